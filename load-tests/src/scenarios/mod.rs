@@ -6,6 +6,7 @@ mod agent_restart;
 mod backup;
 mod batch_prices;
 mod behaviours;
+mod chain_folder;
 mod change_prices;
 mod cold_fleet;
 mod connections;
@@ -40,9 +41,9 @@ pub(crate) struct Scenario {
 }
 
 /// These run only when asked for, by name or with `--full`: a quick run has its five minutes full without them.
-const FULL_ONLY: [&str; 20] = [
-    "P1", "W3", "G1", "G2", "F1", "D2", "L1", "E1", "K1", "O1", "O2", "Q1", "Q2", "S2", "S3", "U1", "U2", "U3", "V1",
-    "X1",
+const FULL_ONLY: [&str; 21] = [
+    "P1", "P2", "W3", "G1", "G2", "F1", "D2", "L1", "E1", "K1", "O1", "O2", "Q1", "Q2", "S2", "S3", "U1", "U2", "U3",
+    "V1", "X1",
 ];
 
 impl Scenario {
@@ -166,6 +167,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         about: "people: reads with a session, a report of 90 days, and e-mails when a chain goes offline",
         run: people::run,
     },
+    Scenario { name: "P2", about: "twinctl config apply of the example chain with 500 stores", run: chain_folder::run },
     Scenario { name: "V1", about: "update rate (W1) of the two builds given with --twinds", run: two_builds::run },
     Scenario { name: "B1", about: "protocol bytes sent per reported number", run: frame_bytes::run },
 ];

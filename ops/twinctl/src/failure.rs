@@ -123,6 +123,9 @@ pub(crate) enum CommandError {
     /// The turn of a behaviour that was tested would fail.
     #[error("{0}")]
     TurnFailed(String),
+    /// A folder was not applied, or only in part. The details stand on standard error.
+    #[error("{0}")]
+    NotApplied(String),
     /// Standard output could not be written.
     #[error("can't write the output: {0}")]
     Output(#[from] io::Error),
@@ -167,6 +170,7 @@ impl CommandError {
             | Self::Stayed { .. }
             | Self::Undelivered { .. }
             | Self::TurnFailed(_)
+            | Self::NotApplied(_)
             | Self::ChangeStopped { .. }
             | Self::Unwell { unreachable: false, .. } => 1,
             Self::Usage(_) | Self::Output(_) => 2,

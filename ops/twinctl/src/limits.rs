@@ -135,3 +135,10 @@ pub(crate) const RECOVERY_LOOK_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) const LIST_FILE_BYTES_MAX: u64 = 128 << 20;
 /// Longest wait for a node to check a price list: millions of lines take minutes on a small machine.
 pub(crate) const LIST_TIMEOUT: Duration = Duration::from_secs(900);
+
+/// One file of a configuration folder: a table of 100,000 boxes fits.
+pub(crate) const CONFIG_FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;
+/// Rows of sites in one test of a configuration, so that the largest tags stay below the node's limit of a body.
+pub(crate) const CONFIG_SITES_PER_TEST: usize = 64;
+/// Twins that `change start --template` compares, all of which are in memory.
+pub(crate) const TEMPLATE_TWINS_MAX: usize = 1_000_000;

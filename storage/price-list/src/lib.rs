@@ -2,7 +2,7 @@
 //!
 //! [`PriceList::read`] finds the header and the role of each column. The caller then looks up the twins, and collects the [`HeldValues`] of
 //! each column. From these, [`PriceList::column_readings`] gives each column one type and one number format, with which
-//! [`PriceList::patches`] converts a row. A node starts with [`UnpackedFile`], which parses a workbook in a child process.
+//! [`PriceList::patches`] converts a row. A node starts with [`UnpackedFile`], which parses a workbook in a child process. [`read_table`] reads any other table as text.
 //!
 //! **Invariant:** nothing is guessed. An ambiguous file or column is a [`ListProblem`] that rejects the whole list. A cell that does not
 //! fit its column rejects only its line.
@@ -24,6 +24,7 @@ mod problem;
 mod respelled;
 mod sheet;
 mod shown;
+mod table;
 mod typing;
 mod workbook;
 
@@ -34,5 +35,6 @@ pub use list::{PriceList, RowPatches};
 pub use options::{ColumnType, ListOptions};
 pub use problem::{LineFaults, ListProblem};
 pub use respelled::DateOrder;
+pub use table::{TableRow, read_table};
 pub use twin_table_file::DecimalSeparator;
 pub use typing::ColumnReading;

@@ -56,7 +56,7 @@ pub(crate) fn read(bytes: &[u8], name: Option<&str>, header: &HeaderTest<'_>) ->
             note_formulas(&mut workbook, name, &mut sheet, are_stale)?;
             Ok(sheet)
         }
-        _ => Err(choose(format!("{} sheets look like price lists", lists.len()), &lists)),
+        _ => Err(choose(format!("{} sheets look like lists", lists.len()), &lists)),
     }
 }
 

@@ -4,7 +4,7 @@ use clap::{ArgGroup, Args, Subcommand};
 
 use super::time::seconds;
 
-/// The commands that rules, filters, series, sinks, roles and policies share.
+/// The commands that rules, filters, series, sinks, templates, roles and policies share.
 #[derive(Debug, Subcommand)]
 pub(crate) enum DefinitionCommand {
     /// List the definitions.

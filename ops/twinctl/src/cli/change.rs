@@ -72,12 +72,15 @@ pub(crate) struct ChangeStartArgs {
     /// An id for the change, such as prices-1223.
     pub(crate) id: String,
     /// Condition that selects the twins, such as `tags.sku = '4711'`.
-    #[arg(long = "where", value_name = "CONDITION", required_unless_present = "from")]
+    #[arg(long = "where", value_name = "CONDITION", required_unless_present_any = ["from", "template"])]
     pub(crate) condition: Option<String>,
     /// Price list, as CSV or xlsx. The column `id`, or `site` and tag columns such as `tags.sku`, select the twins. The other columns, such
     /// as `price`, are desired properties.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["condition", "desired", "tags"])]
     pub(crate) from: Option<PathBuf>,
+    /// Give the existing twins of this template its present values. Shows the differences first.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["condition", "from", "desired", "tags", "method", "prefetch"])]
+    pub(crate) template: Option<String>,
     /// How to read a column of the price list: id, site, ignore, text, number, decimal-point, decimal-comma, boolean, day-first,
     /// month-first, desired.NAME or tags.NAME. Repeatable; '*=ignore' ignores all other value columns.
     #[arg(long = "column", value_name = "HEADER=SETTING", requires = "from", conflicts_with = "condition")]
@@ -95,7 +98,7 @@ pub(crate) struct ChangeStartArgs {
     #[arg(long, value_name = "TEXT", requires = "from", conflicts_with = "condition", allow_hyphen_values = true)]
     pub(crate) remove_marker: Option<String>,
     /// Merge patch for `desired`: JSON, @FILE, or - for standard input.
-    #[arg(long, value_name = "JSON", required_unless_present_any = ["tags", "from", "method"])]
+    #[arg(long, value_name = "JSON", required_unless_present_any = ["tags", "from", "method", "template"])]
     pub(crate) desired: Option<String>,
     /// Merge patch for `tags`: JSON, @FILE, or - for standard input.
     #[arg(long, value_name = "JSON")]

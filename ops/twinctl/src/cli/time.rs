@@ -1,7 +1,10 @@
 //! Times as they are typed.
 
-/// `90s`, `30m`, `12h`, `7d`, in seconds.
+/// `90s`, `30m`, `12h`, `7d` or `PT30M`, in seconds.
 pub(super) fn seconds(text: &str) -> Result<u64, String> {
+    if let Some(ms) = twin_core::duration_text::parse(text) {
+        return Ok(ms / 1000);
+    }
     let (number, unit) = text.split_at(text.len() - text.chars().next_back().map_or(0, char::len_utf8));
     let unit_s = match unit {
         "s" => 1,

@@ -11,6 +11,7 @@ use super::azure::AzureCommand;
 use super::backup::{BackupArgs, BackupFetchArgs};
 use super::behaviour::BehaviourCommand;
 use super::change::ChangeCommand;
+use super::config::ConfigCommand;
 use super::content::ContentCommand;
 use super::device::DeviceCommand;
 use super::gateway::GatewayCommand;
@@ -67,6 +68,12 @@ pub(crate) enum Command {
     /// Manage sites and device enrolment.
     #[command(subcommand)]
     Site(SiteCommand),
+    /// Set up sites, boxes and definitions from a folder.
+    #[command(subcommand)]
+    Config(ConfigCommand),
+    /// Manage templates, which give new twins their values, describe them, and admit devices.
+    #[command(subcommand)]
+    Template(DefinitionCommand),
     /// Manage rules, which set desired properties and open alarms while a condition holds.
     #[command(subcommand)]
     Rule(RuleCommand),

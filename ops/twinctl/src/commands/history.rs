@@ -53,6 +53,7 @@ fn author(by: &Author) -> String {
     let parts = [
         ("rule", by.rule.as_deref()),
         ("behaviour", by.behaviour.as_deref()),
+        ("template", by.template.as_deref()),
         ("change", by.change.as_deref()),
         ("person", by.person.as_deref()),
         ("token", by.token.as_deref()),

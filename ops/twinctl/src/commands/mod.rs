@@ -12,6 +12,7 @@ mod cell;
 mod certificate_file;
 mod certificates;
 mod change;
+mod config;
 mod console;
 mod content;
 mod content_backup;
@@ -46,7 +47,7 @@ mod watch;
 pub(crate) use bulk::ApplyRunId;
 use clap::CommandFactory as _;
 
-use crate::cli::{AzureCommand, Cli, Command, DeviceArgs, DeviceCommand, DeviceVerb, is_verb};
+use crate::cli::{AzureCommand, Cli, Command, ConfigCommand, DeviceArgs, DeviceCommand, DeviceVerb, is_verb};
 use crate::client::Client;
 use crate::failure::CommandError;
 use crate::output::{ResultPrinter, text};
@@ -74,6 +75,8 @@ pub(crate) fn run(cli: Cli) -> Result<(), CommandError> {
         Command::Gateway(command) => gateway::run(&client, output, command),
         Command::Twin(command) => twin::run(&client, output, command),
         Command::Site(command) => site::run(&client, output, command),
+        Command::Config(ConfigCommand::Apply(arguments)) => config::apply(&client, output, &arguments),
+        Command::Template(command) => automation::template(&client, output, command),
         Command::Rule(command) => automation::rule(&client, output, command),
         Command::Behaviour(command) => automation::behaviour(&client, output, command),
         Command::Alarm(command) => automation::alarm(&client, output, command),

@@ -15,13 +15,17 @@ pub(crate) struct LiveNode {
 
 impl LiveNode {
     pub(crate) fn start() -> Self {
+        Self::start_with(|options| options)
+    }
+
+    pub(crate) fn start_with(change: impl FnOnce(NodeOptions) -> NodeOptions) -> Self {
         let operator = Operator::new();
-        let node = BlockingNode::start(NodeOptions::local(operator.path("data")));
+        let node = BlockingNode::start(change(NodeOptions::local(operator.path("data"))));
         fs::write(operator.path("admin.token"), node.admin_token()).unwrap();
         Self { node, operator }
     }
 
-    fn run(&self, words: &str) -> Ran {
+    pub(crate) fn run(&self, words: &str) -> Ran {
         self.operator.run(self.node.http_url(), &words.split(' ').collect::<Vec<_>>())
     }
 

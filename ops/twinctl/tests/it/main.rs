@@ -4,6 +4,7 @@
 mod backup;
 mod bulk;
 mod changes;
+mod config;
 mod content;
 mod credentials;
 mod damaged;

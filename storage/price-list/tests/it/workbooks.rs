@@ -182,3 +182,12 @@ fn a_date_cell_that_has_lost_its_format_holds_the_list() {
     assert_eq!(dated("'id;'until\n'a;46392@3"), r#"a {"until":"2027-01-05"}"#);
     assert_eq!(dated("'id;'until\n'a;46392@3\n'b;46392"), "held: serial-date 3 until");
 }
+
+#[test]
+fn a_table_is_read_as_text_below_its_title() {
+    let read = |rows| twin_price_list::read_table(&workbook(&[("a", rows)], STYLES), &["site"]);
+    let rows = read("'Our stores\n'site;'serial\n'kassel;4711\n'lyon").unwrap();
+    let texts = |cells: [&str; 2]| cells.map(str::to_owned).to_vec();
+    assert_eq!(rows, [(2, texts(["site", "serial"])), (3, texts(["kassel", "4711"])), (4, texts(["lyon", ""]))]);
+    assert_eq!(read("'site;'serial\n'kassel;#REF!").unwrap_err().line, Some(2));
+}

@@ -1,7 +1,7 @@
 use super::*;
 
 /// The verbs that a noun lacks on purpose.
-const OMITTED: [(&str, &[&str]); 11] = [
+const OMITTED: [(&str, &[&str]); 12] = [
     // Only twins and rules open alarms, and a cleared alarm is kept.
     ("alarm", &["get", "put", "delete"]),
     // Protocols rather than nouns.
@@ -11,6 +11,8 @@ const OMITTED: [(&str, &[&str]); 11] = [
     ("cell", &["put"]),
     // A change is started and cancelled, and its record is kept.
     ("change", &["put", "delete"]),
+    // A folder is applied as a whole.
+    ("config", &["list", "get", "put", "delete"]),
     // These are commands of `twin`.
     ("device", &["list", "get", "delete"]),
     // A twin or a site has one at most, which `list` shows.

@@ -175,7 +175,7 @@ fn parse(what: &str, argument: &str) -> Result<Value, CommandError> {
 }
 
 /// Reads a script or a module into a request's body.
-fn code(file: &Path) -> Result<Value, CommandError> {
+pub(in crate::commands) fn code(file: &Path) -> Result<Value, CommandError> {
     let unusable = |why: String| CommandError::Usage(format!("{}: {why}", file.display()));
     let bytes = body::read_given_bytes(&file.to_string_lossy(), INPUT_BYTES_MAX)?;
     let script = file.file_name().unwrap_or_default().to_string_lossy();

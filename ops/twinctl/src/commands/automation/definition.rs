@@ -1,4 +1,4 @@
-//! `twinctl rule`, `filter`, `series`, `sink`, `role` and `policy`.
+//! `twinctl rule`, `filter`, `series`, `sink`, `template`, `role` and `policy`.
 
 use serde_json::Value;
 use twin_client::limits::QUESTION_TIMEOUT;
@@ -104,6 +104,16 @@ pub(in crate::commands) fn filter(
     command: DefinitionCommand,
 ) -> Result<(), CommandError> {
     FILTER.run(client, output, command)
+}
+
+/// Carries out `twinctl template ...`.
+pub(in crate::commands) fn template(
+    client: &Client,
+    output: ResultPrinter,
+    command: DefinitionCommand,
+) -> Result<(), CommandError> {
+    Collection { kind: DefinitionKind::Template, noun: "template", on_delete: "; twins keep their values" }
+        .run(client, output, command)
 }
 
 /// Carries out `twinctl role ...`.
@@ -236,6 +246,11 @@ impl Collection {
                 }
                 if self.kind == DefinitionKind::Policy && !output.json && selects_no_twin(client, &name, &definition) {
                     message.push_str("; its `where` matches no twins yet");
+                }
+                if self.kind == DefinitionKind::Template {
+                    message = format!(
+                        "{message}; existing twins get its values only by `twinctl change start ID --template {name}`"
+                    );
                 }
                 if self.kind == DefinitionKind::Sink && omits_alarms(&definition) {
                     message

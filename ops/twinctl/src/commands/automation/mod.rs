@@ -20,8 +20,8 @@ use crate::output::{self, ResultPrinter};
 use crate::table::{TextTable, printable};
 
 pub(super) use alarm::run as alarm;
-pub(super) use behaviour::run as behaviour;
-pub(super) use definition::{filter, policy, role, rule, series, sink, sink_drops};
+pub(super) use behaviour::{code, run as behaviour};
+pub(super) use definition::{filter, policy, role, rule, series, sink, sink_drops, template};
 pub(super) use people::{mute, person, sign_in};
 pub(super) use reminder::run as reminder;
 

@@ -6,6 +6,7 @@ mod resume;
 mod show;
 mod soak;
 mod start;
+mod template;
 mod view;
 mod watch;
 
@@ -51,7 +52,7 @@ fn steer(client: &Client, output: ResultPrinter, id: &str, what: &str) -> Result
 }
 
 /// Asks a question on standard error, and fails unless standard input answers yes.
-fn confirm(question: &str) -> Result<(), CommandError> {
+pub(super) fn confirm(question: &str) -> Result<(), CommandError> {
     eprint!("{question} [y/N] ");
     let mut answer = String::new();
     std::io::stdin().read_line(&mut answer)?;
@@ -62,6 +63,6 @@ fn confirm(question: &str) -> Result<(), CommandError> {
 }
 
 /// `1 twin`, `2 twins`.
-fn counted(count: u64, noun: &str) -> String {
+pub(super) fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }

@@ -7,6 +7,7 @@ use twin_api::changes::Change;
 use twin_client::{ApiPath, Method, Request};
 
 use super::list::ListFile;
+use super::template::TemplateDifferences;
 use super::view::describe;
 use super::{preview, soak};
 use crate::cli::ChangeStartArgs;
@@ -84,7 +85,7 @@ pub(super) fn run(client: &Client, output: ResultPrinter, start: &ChangeStartArg
     let request = StartChangeRequest {
         id: &start.id,
         r#where: start.condition.as_deref(),
-        list: start.from.as_ref().map(|_| true),
+        list: (start.from.is_some() || start.template.is_some()).then_some(true),
         desired: patch(&start.desired)?,
         tags: patch(&start.tags)?,
         method: start.method.as_deref().map(|name| MethodCallBody {
@@ -110,13 +111,22 @@ pub(super) fn run(client: &Client, output: ResultPrinter, start: &ChangeStartArg
     if start.at.as_deref().is_some_and(|at| !has_zone(at)) {
         eprintln!("warning: --at has no time zone, so it is read as UTC; add an offset such as +01:00 for local time");
     }
+    let differences = start.template.as_deref().map(|name| TemplateDifferences::find(client, name)).transpose()?;
+    if let Some(differences) = &differences {
+        differences.show(output, start)?;
+        if differences.is_empty() {
+            return Ok(());
+        }
+    }
     match &prices {
         Some(prices) if start.dry_run || start.confirm => prices.preview(client, output, waves)?,
-        Some(_) => {}
-        None => check_condition(client, output, start, &body)?,
+        None if differences.is_none() => check_condition(client, output, start, &body)?,
+        _ => {}
     }
     let default_soak_s = if start.soak.is_none() && request.waves.len() > 1 {
-        soak::default_seconds(client, start, request.desired.as_deref().map(RawValue::get), prices.as_ref())?
+        let desired =
+            request.desired.as_deref().map(RawValue::get).or(differences.as_ref().map(TemplateDifferences::desired));
+        soak::default_seconds(client, start, desired, prices.as_ref())?
     } else {
         None
     };
@@ -140,6 +150,9 @@ pub(super) fn run(client: &Client, output: ResultPrinter, start: &ChangeStartArg
     // Both have one format and zone.
     if let Some(start_at) = change.start_at.as_ref().filter(|start_at| Some(*start_at) < change.made_at.as_ref()) {
         eprintln!("warning: --at {} is in the past, so the change starts at once", printable(start_at));
+    }
+    if let Some(differences) = differences {
+        return differences.send(client, output, &change);
     }
     if let Some(prices) = prices {
         if change.state == "listing" {

@@ -1,0 +1,58 @@
+//! `twinctl config`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand, ValueEnum};
+
+/// `twinctl config ...`
+#[derive(Debug, Subcommand)]
+pub(crate) enum ConfigCommand {
+    /// Make the cluster match a folder: definitions in TOML files, and sites and boxes in CSV or xlsx files.
+    ///
+    /// Validates everything, shows the differences, and asks. Safe to repeat, which also finishes an interrupted run.
+    Apply(ConfigApplyArgs),
+}
+
+/// `twinctl config apply`
+#[derive(Args, Debug)]
+pub(crate) struct ConfigApplyArgs {
+    /// The folder. Its subfolders are not read.
+    pub(crate) folder: PathBuf,
+    /// Do not ask.
+    #[arg(long)]
+    pub(crate) yes: bool,
+    /// Only validate, and show the differences.
+    #[arg(long, conflicts_with = "yes")]
+    pub(crate) dry_run: bool,
+    /// Also delete the definitions and the boxes that the folder lacks. Sites and twins are never deleted.
+    #[arg(long)]
+    pub(crate) prune: bool,
+    /// Allow the steps that discard this. Repeatable.
+    #[arg(long, value_name = "WHAT", value_delimiter = ',')]
+    pub(crate) discard: Vec<Discard>,
+}
+
+/// The data that a step may lose.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Discard {
+    /// The points of a series.
+    Readings,
+    /// The twins' state of a behaviour.
+    State,
+    /// The undelivered items of a sink.
+    Queues,
+    /// The key of a box, which disconnects it.
+    Keys,
+}
+
+impl Discard {
+    /// The value of `--discard`.
+    pub(crate) const fn word(self) -> &'static str {
+        match self {
+            Self::Readings => "readings",
+            Self::State => "state",
+            Self::Queues => "queues",
+            Self::Keys => "keys",
+        }
+    }
+}

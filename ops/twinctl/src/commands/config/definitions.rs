@@ -1,0 +1,117 @@
+//! The steps for a folder's definitions.
+
+use serde_json::{Value, json};
+use twin_api::automation::{ConfigTest, TestedItem};
+use twin_client::{ApiPath, Method, Request};
+use twin_core::duration_text;
+
+use super::folder::Problems;
+use super::steps::{Action, Step, differences, test};
+use super::toml_file::{FolderDefinition, KINDS, Kind};
+use crate::cli::Discard;
+use crate::client::Client;
+use crate::failure::CommandError;
+
+fn path((_, collection): Kind, name: &str) -> Result<ApiPath, CommandError> {
+    Ok(if name.is_empty() { ApiPath::new(collection) } else { ApiPath::new(collection).segment(name)? })
+}
+
+/// The steps that create and change definitions.
+pub(super) fn puts(
+    client: &Client,
+    all: &[FolderDefinition],
+    prunes: bool,
+    problems: &mut Problems,
+) -> Result<Vec<Step>, CommandError> {
+    // The code of one behaviour may fill a request.
+    let (behaviours, others): (Vec<_>, Vec<_>) = all.iter().partition(|definition| definition.kind.0 == "behaviour");
+    let mut steps = Vec::new();
+    for group in std::iter::once(&others[..]).chain(behaviours.chunks(1)) {
+        let item = |one: &&FolderDefinition| json!({"kind": one.kind.1, "name": one.name, "definition": one.body});
+        let tested: ConfigTest =
+            test(client, json!({"definitions": group.iter().map(item).collect::<Value>(), "prune": prunes}))?;
+        for (definition, tested) in group.iter().zip(tested.definitions) {
+            match &tested.problem {
+                Some(why) => problems.push((
+                    definition.place(tested.pointer.as_deref().unwrap_or("")),
+                    format!("{}: {why}", definition.title()),
+                )),
+                None => steps.extend(put(definition, tested)?),
+            }
+        }
+    }
+    Ok(steps)
+}
+
+fn put(definition: &FolderDefinition, tested: TestedItem) -> Result<Option<Step>, CommandError> {
+    let TestedItem { mut before, mut after, changes_secrets, .. } = tested;
+    for body in [&mut before, &mut after].into_iter().filter_map(Value::as_object_mut) {
+        body.remove("previous");
+    }
+    let mut details = if before.is_null() { Vec::new() } else { differences(&before, &after) };
+    details.extend(changes_secrets.then(|| "its URL or a secret changes".to_owned()));
+    if !before.is_null() && details.is_empty() {
+        return Ok(None);
+    }
+    let has_new_values =
+        !before.is_null() && ["tags", "desired"].iter().any(|section| before[section] != after[section]);
+    if definition.kind.0 == "template" && has_new_values {
+        details.push(format!(
+            "existing twins stay as they are; see `twinctl change start ID --template {} --dry-run`",
+            definition.name
+        ));
+    }
+    Ok(Some(Step {
+        action: if before.is_null() { Action::Create } else { Action::Update },
+        subject: definition.title(),
+        details,
+        discards: discarded_by_edit(definition.kind, &before, &after),
+        request: Request::new(Method::PUT, path(definition.kind, &definition.name)?).json(&definition.body),
+    }))
+}
+
+/// A new `where` counts too, since the twins that it no longer selects lose their data.
+fn discarded_by_edit((noun, _): Kind, before: &Value, after: &Value) -> Option<Discard> {
+    let differs = |members: &[&str]| !before.is_null() && members.iter().any(|member| before[member] != after[member]);
+    let keep_ms = |series: &Value| series["keep"].as_str().and_then(duration_text::parse);
+    match noun {
+        "series" if differs(&["path", "step", "where"]) || keep_ms(after) < keep_ms(before) => Some(Discard::Readings),
+        "behaviour" if differs(&["where", "run"]) => Some(Discard::State),
+        _ => None,
+    }
+}
+
+/// The steps that delete the definitions which the folder lacks, a policy before its roles and sinks.
+pub(super) fn deletions(client: &Client, all: &[FolderDefinition]) -> Result<Vec<Step>, CommandError> {
+    let mut steps = Vec::new();
+    for kind in KINDS.into_iter().rev() {
+        let names: Vec<String> = match client.get(path(kind, "")?) {
+            Err(CommandError::Refused(problem)) if problem.is("definition-not-found") => Vec::new(),
+            Ok(_) if kind.0 == "sign-in" => vec![String::new()],
+            response => {
+                let list: Value = response?.read()?;
+                list["items"]
+                    .as_array()
+                    .into_iter()
+                    .flatten()
+                    .filter_map(|item| item["name"].as_str().map(str::to_owned))
+                    .collect()
+            }
+        };
+        for name in names.iter().filter(|name| !all.iter().any(|one| one.kind == kind && one.name == **name)) {
+            steps.push(Step {
+                action: Action::Delete,
+                subject: format!("{} {name}", kind.0).trim_end().to_owned(),
+                details: Vec::new(),
+                discards: match kind.0 {
+                    "series" => Some(Discard::Readings),
+                    "behaviour" => Some(Discard::State),
+                    "sink" => Some(Discard::Queues),
+                    _ => None,
+                },
+                request: Request::new(Method::DELETE, path(kind, name)?),
+            });
+        }
+    }
+    Ok(steps)
+}

@@ -1,0 +1,44 @@
+//! Checks the Modbus and MQTT maps in a folder's templates, with the agent's own parser.
+
+use serde_json::{Map, Value};
+
+use super::folder::Problems;
+use super::toml_file::FolderDefinition;
+
+/// A template for boxes must be valid alone, or together with the values of the others.
+pub(super) fn check(definitions: &[FolderDefinition], problems: &mut Problems) {
+    let is_for_boxes = |one: &&FolderDefinition| {
+        one.kind.0 == "template" && one.body["id"].as_str().is_some_and(|id| id.ends_with("@{site}"))
+    };
+    let mut all = Map::new();
+    for template in definitions.iter().filter(is_for_boxes) {
+        fill(&mut all, &maps_of(template));
+    }
+    for template in definitions.iter().filter(is_for_boxes) {
+        let mut maps = maps_of(template);
+        if twin_agent::check_maps(&maps).is_ok() {
+            continue;
+        }
+        fill(&mut maps, &all);
+        if let Err(why) = twin_agent::check_maps(&maps) {
+            let member = why.split([':', ' ']).next().unwrap_or_default().replace('.', "/");
+            problems.push((template.place(&format!("/desired/{member}")), format!("{}: {why}", template.title())));
+        }
+    }
+}
+
+fn maps_of(template: &FolderDefinition) -> Map<String, Value> {
+    let member = |name: &str| Some((name.to_owned(), template.body["desired"].get(name)?.clone()));
+    ["modbus", "mqtt"].into_iter().filter_map(member).collect()
+}
+
+/// Adds the values that `target` lacks, at any depth.
+fn fill(target: &mut Map<String, Value>, defaults: &Map<String, Value>) {
+    for (name, default) in defaults {
+        if let (Value::Object(target), Value::Object(defaults)) =
+            (target.entry(name).or_insert_with(|| default.clone()), default)
+        {
+            fill(target, defaults);
+        }
+    }
+}

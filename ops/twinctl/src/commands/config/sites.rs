@@ -1,0 +1,180 @@
+//! The steps for a folder's sites and boxes.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use serde_json::{Map, Value, json};
+use twin_api::fleet::AcceptedBoxes;
+use twin_api::sites::{Site, Sites};
+use twin_client::{ApiPath, Method, Request};
+
+use super::folder::{Folder, Problems};
+use super::site_table::SiteRow;
+use super::steps::{Action, Step, differences, test};
+use crate::cli::Discard;
+use crate::client::Client;
+use crate::commands::site_list::page_path;
+use crate::failure::CommandError;
+use crate::limits::CONFIG_SITES_PER_TEST;
+
+/// A gateway's site and name.
+type GatewayKey = (String, String);
+
+/// The cluster's sites and boxes.
+pub(super) struct Chain {
+    sites: HashMap<String, Site>,
+    /// The gateway of each accepted serial number.
+    serials: BTreeMap<String, GatewayKey>,
+}
+
+impl Chain {
+    pub(super) fn read(client: &Client) -> Result<Self, CommandError> {
+        let mut chain = Self { sites: HashMap::new(), serials: BTreeMap::new() };
+        let mut cursor = None;
+        loop {
+            let page: Sites = client.get(page_path(cursor.as_deref()))?.read()?;
+            chain.sites.extend(page.sites.into_iter().map(|site| (site.id.clone(), site)));
+            cursor = page.next;
+            if cursor.is_none() {
+                break;
+            }
+        }
+        loop {
+            let page: AcceptedBoxes =
+                client.get(ApiPath::new("gateways:accepted").query_if("cursor", cursor.as_deref()))?.read()?;
+            chain.serials.extend(page.items.into_iter().map(|one| (one.serial, (one.site, one.name))));
+            cursor = page.next;
+            if cursor.is_none() {
+                return Ok(chain);
+            }
+        }
+    }
+
+    fn has_gateway(&self, (site, name): &GatewayKey) -> bool {
+        self.sites.get(site).is_some_and(|site| site.gateways.iter().any(|gateway| gateway.name == *name))
+    }
+
+    /// The steps that create and change sites.
+    pub(super) fn site_steps(
+        &self,
+        client: &Client,
+        rows: &[SiteRow],
+        problems: &mut Problems,
+    ) -> Result<Vec<Step>, CommandError> {
+        let mut wanted: BTreeMap<&str, Map<String, Value>> = BTreeMap::new();
+        for rows in rows.chunks(CONFIG_SITES_PER_TEST) {
+            let tested = test(client, json!({"sites": rows.iter().map(test_item).collect::<Value>()}))?;
+            for (row, tested) in rows.iter().zip(tested.sites) {
+                // The node spells time zones in one way.
+                let mut settings = row.settings.clone();
+                settings.extend(tested.after.get("timeZone").map(|zone| ("timeZone".to_owned(), zone.clone())));
+                let problem = tested.problem.or_else(|| merge(wanted.entry(&row.site).or_default(), settings).err());
+                problems.extend(problem.map(|why| (row.place.clone(), why)));
+            }
+        }
+        let mut steps = Vec::new();
+        for (id, settings) in wanted {
+            let after = Value::Object(without_empty_tags(settings));
+            let (action, details) = self.sites.get(id).map_or((Action::Create, Vec::new()), |site| {
+                let mut before = json!({"title": site.title, "timeZone": site.time_zone, "tags": site.tags});
+                before
+                    .as_object_mut()
+                    .into_iter()
+                    .for_each(|before| before.retain(|name, _| after.get(name).is_some()));
+                (Action::Update, differences(&before, &after))
+            });
+            if action == Action::Create || !details.is_empty() {
+                let request = Request::new(Method::PUT, ApiPath::new("sites").segment(id)?).json(after);
+                steps.push(Step { action, subject: format!("site {id}"), details, discards: None, request });
+            }
+        }
+        Ok(steps)
+    }
+
+    /// The steps that accept boxes.
+    pub(super) fn box_steps(&self, rows: &[SiteRow], problems: &mut Problems) -> Vec<Step> {
+        let mut places = HashMap::new();
+        let mut steps = Vec::new();
+        for (row, (serial, name)) in rows.iter().filter_map(|row| Some((row, row.listed_box.as_ref()?))) {
+            let gateway = (row.site.clone(), name.clone());
+            for unique in [format!("box {serial}"), format!("gateway {}/{name}", row.site)] {
+                if let Some(first) = places.insert(unique.clone(), &row.place) {
+                    problems.push((row.place.clone(), format!("{unique} is also listed in {first}")));
+                }
+            }
+            let conflict = match (self.serials.get(serial), self.has_gateway(&gateway)) {
+                (Some(own), true) if *own == gateway => continue,
+                (Some(own), false) if *own == gateway => {
+                    Some("its gateway was removed; the box is accepted anew".to_owned())
+                }
+                (Some((site, name)), _) => {
+                    Some(format!("it was accepted as gateway {site}/{name}, and needs an empty state directory"))
+                }
+                (None, true) => Some("it replaces the gateway's present box or credentials".to_owned()),
+                (None, false) => None,
+            };
+            let body = json!({"serial": serial, "site": row.site, "name": name, "replace": conflict.is_some()});
+            steps.push(Step {
+                action: if conflict.is_some() { Action::Update } else { Action::Create },
+                subject: format!("box {serial} as gateway {}/{name}", row.site),
+                discards: conflict.as_ref().map(|_| Discard::Keys),
+                details: conflict.into_iter().collect(),
+                request: Request::new(Method::POST, ApiPath::new("gateways:accept")).json(body),
+            });
+        }
+        steps
+    }
+
+    /// The steps that remove the gateways of accepted boxes which the folder lacks. Their twins stay.
+    pub(super) fn box_deletions(&self, folder: &Folder) -> Result<Vec<Step>, CommandError> {
+        let listed: HashSet<_> =
+            folder.rows.iter().filter_map(|row| Some((&row.site, &row.listed_box.as_ref()?.1))).collect();
+        let mut steps = Vec::new();
+        for (serial, gateway) in
+            self.serials.iter().filter(|(_, gateway)| folder.lists_boxes && self.has_gateway(gateway))
+        {
+            let (site, name) = gateway;
+            if !listed.contains(&(site, name)) {
+                let path = ApiPath::new("sites").segment(site)?.segment("gateways")?.segment(name)?;
+                steps.push(Step {
+                    action: Action::Delete,
+                    subject: format!("box {serial} as gateway {site}/{name}"),
+                    details: Vec::new(),
+                    discards: Some(Discard::Keys),
+                    request: Request::new(Method::DELETE, path),
+                });
+            }
+        }
+        Ok(steps)
+    }
+}
+
+fn without_empty_tags(mut settings: Map<String, Value>) -> Map<String, Value> {
+    if let Some(Value::Object(tags)) = settings.get_mut("tags") {
+        tags.retain(|_, value| !value.is_null());
+    }
+    settings
+}
+
+fn test_item(row: &SiteRow) -> Value {
+    let mut item = Value::Object(without_empty_tags(row.settings.clone()));
+    item["site"] = row.site.as_str().into();
+    if let Some((serial, gateway)) = &row.listed_box {
+        item["serial"] = serial.as_str().into();
+        item["gateway"] = gateway.as_str().into();
+    }
+    item
+}
+
+/// Adds a row to the earlier rows of its site. Only one of them needs to fill a cell.
+fn merge(earlier: &mut Map<String, Value>, row: Map<String, Value>) -> Result<(), String> {
+    for (name, value) in row {
+        match (earlier.entry(&name).or_insert(Value::Null), value) {
+            (Value::Object(earlier), Value::Object(tags)) => merge(earlier, tags)?,
+            (empty @ Value::Null, value) => *empty = value,
+            (_, Value::Null) => {}
+            (earlier, value) if *earlier == value => {}
+            (earlier, value) => return Err(format!("{name} is {value}, but {earlier} in an earlier row of this site")),
+        }
+    }
+    Ok(())
+}
