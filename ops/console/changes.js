@@ -2,8 +2,10 @@
 import { Refusal, ask, get, may } from './node.js';
 import { bySite } from './ask.js';
 import { stateOf } from './change.js';
+import { firmwareButton } from './firmware.js';
 import { counted, enable, h, link, many, notice, percent, section, setText, table, to, when } from './parts.js';
 import { previewParts } from './preview.js';
+import { isPrice, jumpConfirmation } from './price-check.js';
 import { priceListForm } from './price-list.js';
 import { fault } from './rules.js';
 import { namesContent, waveGates } from './wave-gates.js';
@@ -23,19 +25,20 @@ export const changes = {
       section('Latest first', all.length ? table('Changes', [['Change'], ['State'], ['Devices', 'n'], ['Created', 'n wide']], all.map(one =>
         [[link(to('change', one.id), one.id), h('small', `by ${one.by}`)], [stateOf(one), one.counts && one.twins > 0 && h('small', `${percent(one.counts.applied, one.twins)} applied`)], counted(one.twins, `${to('change', one.id)}?only=all`), when(one.madeAt)]))
         : notice('What is a change?', 'A change rolls out a price, template or setting to many devices, in waves of stores. It pauses automatically if devices reject it.')),
-      may('steer') && h('div', section('New change from a query', beginning(query.get('where') ?? '')), section('New change from a price list', priceListForm(RULE))))];
+      may('steer') && h('div', section('New change from a query', beginning(query)), section('New change from a price list', priceListForm(RULE)),
+        section('New firmware', h('p', firmwareButton()))))];
   },
 };
 
-/** Asks for a change, says whom it would reach, and begins it when that is right. @param {string} where */
-function beginning(where) {
+/** Asks for a change, says whom it would reach, and begins it when that is right. @param {URLSearchParams} query The fields' first values. */
+function beginning(query) {
   const wrong = h('p', { id: 'change-wrong', class: 'wrong', role: 'alert' }), found = h('div', { id: 'change-found', role: 'status' });
-  const condition = h('textarea', { id: 'where', rows: 2, required: true, spellcheck: 'false', placeholder: "tags.sku = '4711'" }, where);
-  const patch = h('input', { id: 'set', required: true, spellcheck: 'false', autocomplete: 'off', placeholder: '{"price": 2.49}' });
-  const id = h('input', { id: 'change-id', required: true, spellcheck: 'false', autocomplete: 'off', maxlength: 64, pattern: '[A-Za-z0-9._\\-]+', placeholder: 'prices-1223', title: 'Letters, digits, dots, dashes and underscores' });
+  const condition = h('textarea', { id: 'where', rows: 2, required: true, spellcheck: 'false', placeholder: "tags.sku = '4711'" }, query.get('where') ?? '');
+  const patch = h('input', { id: 'set', value: query.get('set'), required: true, spellcheck: 'false', autocomplete: 'off', placeholder: '{"price": 2.49}' });
+  const id = h('input', { id: 'change-id', value: query.get('name'), required: true, spellcheck: 'false', autocomplete: 'off', maxlength: 64, pattern: '[A-Za-z0-9._\\-]+', placeholder: 'prices-1223', title: 'Letters, digits, dots, dashes and underscores' });
   const pace = h('select', { id: 'pace' }, h('option', { value: 'waves' }, 'In waves: one store, then 10 %, then all'), h('option', { value: 'all' }, 'All at once'));
   const gates = waveGates('change', pace);
-  const look = h('button', 'Preview'), begin = h('button', { class: 'main', hidden: true }, 'Start change');
+  const look = h('button', { onclick: () => back() }, 'Preview'), begin = h('button', { class: 'main', hidden: true }, 'Start change');
   let plan = {};
   const back = () => {
     begin.hidden = true;
@@ -55,12 +58,13 @@ function beginning(where) {
         const desired = JSON.parse(patch.value);
         const hasWaves = pace.value === 'waves' && sites.length > 1;
         plan = {
-          id: id.value, where: condition.value, desired,
+          id: id.value, where: condition.value, desired, ...gates.start(),
           ...hasWaves && { waves: [{ sites: [first] }, { percent: 10 }, { percent: 100 }], ...RULE, ...gates.members(namesContent(desired)) },
         };
         const preview = await ask('POST', '/changes:preview', plan, PREVIEW_TIMEOUT_MS);
         begin.hidden = !preview.twins;
-        return found.replaceChildren(h('div', previewParts(preview), hasWaves && gates.summary(namesContent(desired))));
+        return found.replaceChildren(h('div', previewParts(preview), hasWaves && gates.summary(namesContent(desired)), gates.startLine(),
+          isPrice(patch.value) && jumpConfirmation(preview)));
       }
       await ask('POST', '/changes', plan);
       location.hash = to('change', id.value);

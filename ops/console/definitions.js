@@ -1,6 +1,7 @@
-// The screens for rules (with filters and series) and for sinks, and the same for people's definitions.
+// The screens for rules (with filters, series, templates and behaviours) and for sinks, and the same for people's definitions.
+import { definitionFields } from './definition-forms.js';
 import { Refusal, ask, get, may, path } from './node.js';
-import { confirm, count, enable, h, link, many, say, section, setText, stacking, table, to, when } from './parts.js';
+import { confirm, count, enable, folded, h, link, many, say, section, setText, stacking, table, to, when } from './parts.js';
 
 /** @typedef {import('./types.d.ts').Definition} Definition */
 /** @typedef {import('./types.d.ts').Child} Child */
@@ -9,6 +10,8 @@ import { confirm, count, enable, h, link, many, say, section, setText, stacking,
 const TEST_TIMEOUT_MS = 70_000;
 /** Members that are shown first, in reverse order. */
 const FIRST_MEMBERS = ['otherwise', 'desired', 'until', 'for', 'silentFor', 'when', 'where', 'format'];
+/** The pause in typing after which a rule's matches are counted. */
+const COUNT_AFTER_MS = 600;
 const FRIDGES = "tags.kind = 'fridge'";
 
 /** Each collection's singular, and the example that its editor starts with. @type {Record<string, { noun: string, example: object }>} */
@@ -16,7 +19,9 @@ const KINDS = {
   rules: { noun: 'rule', example: { where: FRIDGES, when: 'properties.reported.temperature > 8', for: 'PT5M', alarm: { severity: 'critical' } } },
   filters: { noun: 'filter', example: { where: "tags.kind = 'label'", desired: { properties: { price: { type: 'number', minimum: 0 } } } } },
   series: { noun: 'series', example: { where: FRIDGES, path: 'properties.reported.temperature', step: 'PT5M', keep: 'P365D', decimals: 1 } },
-  sinks: { noun: 'sink', example: { format: 'webhook', url: 'https://ops.example/hook', send: ['alarm'] } },
+  sinks: { noun: 'sink', example: { format: 'webhook', url: 'https://ops.example/hook' } },
+  templates: { noun: 'template', example: { id: '{site}-fridge-*', admit: 50, title: 'Fridges', tags: { kind: 'fridge' }, properties: { temperature: { unit: '°C', decimals: 1, list: true } } } },
+  behaviours: { noun: 'behaviour', example: { where: FRIDGES, code: 'function turn(input) {}' } },
   roles: { noun: 'role', example: { scope: 'steer', members: ['{site}@chain.example'] } },
   policies: { noun: 'policy', example: { severity: ['critical'], steps: [{ to: { role: 'store-manager' } }, { after: 'PT15M', to: { role: 'area-manager' } }], fallback: { address: 'ops@chain.example' } } },
   'sign-in': { noun: 'sign-in', example: { consoleUrl: new URL('.', location.href).href, issuer: 'https://login.chain.example', clientId: 'twinmesh', clientSecret: '' } },
@@ -25,7 +30,7 @@ const KINDS = {
 /** The cluster has one sign-in, whose address has no name. @param {string} collection @param {string} name */
 const addressOf = (collection, name) => collection === 'sign-in' ? '/sign-in' : path`/${collection}/${name}`;
 /** @param {string} collection @returns {Promise<Definition[]>} */
-const loadAll = collection => get(`/${collection}`).then(found => found.items ?? [found], refusal => refusal.code === 'definition-not-found' ? [] : Promise.reject(refusal));
+const loadAll = collection => get(`/${collection}`).then(found => found.items ?? [found], refusal => ['definition-not-found', 'route-not-found'].includes(refusal.code) ? [] : Promise.reject(refusal));
 
 /** @param {string[]} collections @param {string} address @param {(all: Definition[]) => string} heading @returns {import('./types.d.ts').Screen<Definition[][]>} */
 export const screen = (collections, address, heading) => ({
@@ -39,7 +44,7 @@ export const screen = (collections, address, heading) => ({
   },
 });
 
-export const rules = screen(['rules', 'filters', 'series'], '#/rules', all => all.length ? many(all.length, 'rule') : 'No rules yet');
+export const rules = screen(['rules', 'filters', 'series', 'templates', 'behaviours'], '#/rules', all => all.length ? many(all.length, 'rule') : 'No rules yet');
 export const sinks = screen(['sinks'], '#/sinks', all => {
   const stopped = all.filter(sink => sink.paused || failure(sink)).length;
   const dropping = all.filter(dropped).length;
@@ -48,7 +53,7 @@ export const sinks = screen(['sinks'], '#/sinks', all => {
 });
 
 /** The members that a definition was put with. @param {Definition} definition */
-const members = ({ name, revision, cells, endpoint, paused, warnings, ...rest }) =>
+const members = ({ name, revision, cells, endpoint, paused, warnings, previous, ...rest }) =>
   Object.fromEntries(Object.entries(rest).sort(([a], [b]) => FIRST_MEMBERS.indexOf(b) - FIRST_MEMBERS.indexOf(a)));
 /** @param {Definition} sink */
 const failure = sink => Object.values(sink.cells).find(cell => cell?.queue?.error)?.queue?.error;
@@ -87,7 +92,7 @@ function listing(collection, all, address, reload) {
       .then(({ error }) => error ? `The test message was not delivered: ${error}` : 'The receiver accepted the test message.');
     return h('div', { class: 'buttons' }, collection === 'sinks' && button('Test', run('Test', name, test)),
       paused && button('Resume', run('Resume', name, () => ask('POST', path`/sinks/${name}/resume`).then(() => `Resumed sink ${name}.`))),
-      button('Delete', () => confirm(`Delete ${noun} ${name}?`, [address === '#/people' ? 'This takes effect at once.' : 'This also deletes its alarms, data points or queued items.'], 'Delete', remove)));
+      button('Delete', () => confirm(`Delete ${noun} ${name}?`, [address === '#/people' ? 'This takes effect at once.' : 'This also deletes its alarms, data points, state or queued items.'], 'Delete', remove)));
   };
   const row = (/** @type {Definition} */ one) => [
     [may('operate') ? link(`${address}?kind=${collection}&name=${one.name}`, one.name) : one.name, one.endpoint && h('small', one.endpoint)],
@@ -113,10 +118,25 @@ function editor(collection, edited, reload) {
   const text = h('textarea', { id: 'definition', rows: 14, required: true, spellcheck: 'false', 'aria-describedby': 'definition-wrong' }, JSON.stringify(edited ? members(edited) : example, null, 2));
   const wrong = h('p', { id: 'definition-wrong', class: 'wrong', role: 'alert' }), result = h('p', { id: 'result', role: 'status' });
   const test = h('button', 'Test'), save = h('button', { class: 'main' }, 'Save');
+  let counting = 0;
+  const fields = definitionFields(collection, JSON.parse(text.value), definition => {
+    text.value = JSON.stringify(definition, null, 2);
+    clearTimeout(counting);
+    const own = counting = setTimeout(async () => {
+      if (collection !== 'rules') return;
+      const found = await ask('POST', path`/rules/${name.value || 'new'}/test`, definition, TEST_TIMEOUT_MS).then(testResult, refusal => refusal.message);
+      if (own === counting) setText(result, found);
+    }, COUNT_AFTER_MS);
+  });
+  // The fields would overwrite what was typed as JSON.
+  text.oninput = () => fields?.remove();
+  const json = [h('label', { for: 'definition' }, 'Definition (JSON)'), text];
   /** The definition that this form may replace. */
   let own = edited?.name;
   const submit = async (/** @type {any} */ event) => {
     event.preventDefault();
+    clearTimeout(counting);
+    counting = 0;
     wrong.textContent = result.textContent = '';
     test.disabled = save.disabled = true;
     // Sent as it was typed, so that the node names what is wrong in it.
@@ -141,6 +161,6 @@ function editor(collection, edited, reload) {
     }
   };
   return h('form', { class: 'question', 'data-own': '', onsubmit: submit }, h('label', { for: 'name' }, 'Name'), name,
-    h('label', { for: 'definition' }, 'Definition (JSON)'), text, wrong, result, h('div', { class: 'buttons' }, collection === 'rules' && test, save),
+    fields ? [fields, folded('json', 'Edit as JSON', json)] : json, wrong, result, h('div', { class: 'buttons' }, collection === 'rules' && test, save),
     edited?.endpoint && h('p', { class: 'soft' }, collection === 'sinks' ? 'Omit url to keep the current URL.' : 'Omit clientSecret to keep the current secret.'));
 }

@@ -1,17 +1,18 @@
-// A device: its desired and reported properties, charts, alarms, reminders and history, and method calls.
+// A device: its values, desired and reported properties, charts, alarms, reminders and history, and method calls.
 import { alarmDetails, alarmTable } from './alarms.js';
 import { ageOfValues, connectionText, offlineNotice, unknownValue } from './availability.js';
 import { isLive } from './live.js';
-import { Refusal, ask, get, isLimited, may, path } from './node.js';
+import { Refusal, ask, get, getOr, isLimited, may, path } from './node.js';
 import { loadMutes, muting } from './mutes.js';
 import { criticalHeadline } from './open-alarms.js';
-import { enable, facts, h, link, notice, say, section, setText, stacking, state, table, to, when } from './parts.js';
+import { enable, facts, folded, h, link, notice, say, section, setText, stacking, state, table, to, when } from './parts.js';
 import { fault } from './rules.js';
 import { convergence, keys, plain, properties } from './progress.js';
 import { charts, inPeriod } from './series.js';
 import { swapSections } from './swap.js';
 import { loadTitles, storeLink } from './trouble.js';
 import { isEditable, valueField } from './value-field.js';
+import { valueTiles } from './values.js';
 
 const CALL_TIMEOUT_S = 30;
 
@@ -26,7 +27,7 @@ const reasons = {
 };
 
 /** The items of a list; none where the active node's release has no such list. @param {string} address */
-const items = address => get(address).then(list => list.items, refusal => refusal.code === 'route-not-found' ? [] : Promise.reject(refusal));
+const items = address => getOr(address, { items: [] }).then(list => list.items);
 
 /** @type {import('./types.d.ts').Screen<import('./types.d.ts').Device | null>} */
 export const device = {
@@ -37,12 +38,13 @@ export const device = {
   async load({ id, data }, heard) {
     const kept = (/** @type {string[]} */ ...kinds) => heard && !['created', ...kinds].some(kind => heard.has(kind)) ? data : null;
     try {
-      const [twin, { alarms }, history, openAlarms, series, reminders, behaviour] = await Promise.all([
+      const [twin, { alarms }, history, openAlarms, series, reminders, behaviour, description, clearedAlarms] = await Promise.all([
         get(path`/twins/${id}`), kept('alarm') ?? get(path`/twins/${id}/alarms`), kept('desired', 'tags')?.history ?? loadHistory(id),
         kept('alarm')?.openAlarms ?? items(path`/alarms?twin=${id}`), items(path`/twins/${id}/series`).then(latest => inPeriod(id, latest)), kept()?.reminders ?? items(path`/twins/${id}/reminders`),
-        get(path`/twins/${id}/behaviour`), loadTitles(),
+        get(path`/twins/${id}/behaviour`), kept('tags')?.description ?? getOr(path`/twins/${id}/description`, { properties: {}, alarmConditions: {} }),
+        kept('alarm')?.clearedAlarms ?? items(path`/alarms?twin=${id}&state=cleared`), loadTitles(),
       ]);
-      return { twin, alarms, history, openAlarms, series, reminders, behaviour, mutes: kept()?.mutes ?? await loadMutes(twin.site) };
+      return { twin, alarms, history, openAlarms, series, reminders, behaviour, description, clearedAlarms, mutes: kept()?.mutes ?? await loadMutes(twin.site) };
     } catch (refusal) {
       if (refusal instanceof Refusal && refusal.status === 404) return null;
       throw refusal;
@@ -65,10 +67,12 @@ export const device = {
         : desired.size ? 'In sync. ' : 'No desired properties. ',
         'Store: ', storeLink(twin.site), `. ${connectionText(twin)}`,
         twin.lastActivityTime ? `, last active ${when(twin.lastActivityTime)}.` : ', no activity yet.'),
+      may('steer', twin.site) && folded('actions', 'Actions', h('div', { class: 'even' }, section('Edit desired properties as JSON', editor(visit)), section('Invoke a method', caller(visit))), swapSections(visit)),
       offlineNotice(twin),
+      valueTiles(twin, data.description.properties),
       data.openAlarms.length > 0 && section('Open alarms', alarmTable(data.openAlarms, visit.again)),
       muting(twin.site, id, data.mutes, visit.again),
-      ...charts(data.series, visit.again),
+      ...charts(data, visit.again),
       section('Properties', pointers.length ? stacking(table('Properties', [['Property'], ['Desired'], ['Reported'], ['State']], pointers.map(pointer => {
         const one = progress.get(pointer), value = desired.get(pointer);
         const differs = reported.has(pointer) && JSON.stringify(value) !== JSON.stringify(reported.get(pointer));
@@ -77,16 +81,14 @@ export const device = {
           one ? state(one.state, one.reason && `: ${one.reason}`) : h('span', { class: 'soft' }, 'reported only')];
       }))) : h('p', { class: 'soft' }, 'No properties yet.')),
       h('div', { class: 'even' },
-        section('Alarm log', alarms.length ? facts(alarms.toReversed().map(alarm => [when(alarm.at), alarm.name, `, ${alarm.severity}`, alarmDetails(alarm.payload)])) : h('p', { class: 'soft' }, 'None.')),
+        section('Alarm log', alarms.length ? facts(alarms.toReversed().map(alarm => [when(alarm.at), alarm.name, alarm.severity === 'info' ? ' cleared' : ` opened, ${alarm.severity}`, alarmDetails(alarm.payload)])) : h('p', { class: 'soft' }, 'None.')),
         data.behaviour.behaviour !== null && section('Behaviour', facts([
           ['Name', data.behaviour.behaviour], ['Successful runs', String(data.behaviour.turns)], ['State', h('code', {}, JSON.stringify(data.behaviour.state))],
           ['Last error', data.behaviour.lastErrorAt ? `${data.behaviour.lastError} (${when(data.behaviour.lastErrorAt)})` : 'None'],
         ])),
         data.reminders.length > 0 && section('Reminders', facts(data.reminders.map(({ name, dueAt, every }) => [name, `due ${when(dueAt)}`, every && `, every ${every.replace(/[PT]/g, '').toLowerCase()}`]))),
         section('Tags', Object.keys(tags).length ? facts([...properties(tags)].map(([pointer, value]) => [pointer.slice(1), typeof value === 'string' ? value : JSON.stringify(value)])) : h('p', { class: 'soft' }, 'None.'))),
-      may('steer', twin.site) && h('div', { class: 'even' }, section('Edit desired properties as JSON', editor(visit)), section('Invoke a method', caller(visit))),
       data.history && historySection(data.history),
-      may('steer', twin.site) && swapSections(visit),
     ];
   },
 };
@@ -181,7 +183,8 @@ const changed = (name, diff) => diff && [lines(name, diff.patch, diff.before),
   diff.shortened && h('div', { class: 'soft' }, `Further changes to ${name} were too large to record${diff.omitted?.length ? `: ${diff.omitted.join(', ')}` : ''}.`)];
 
 /** @param {HistoryEntry['by']} by @returns {Child} */
-function author({ person, token, parent, policy, change, rule, behaviour, gateway, client, certificate }) {
+function author({ person, token, parent, policy, change, rule, behaviour, template, gateway, client, certificate }) {
+  if (template) return `template ${template}`;
   if (gateway) return `${rule ? `rule ${rule}` : behaviour ? `behaviour ${behaviour}` : token ?? 'local program'} via ${gateway}`;
   if (rule) return `rule ${rule}`;
   if (behaviour) return `behaviour ${behaviour}`;

@@ -12,6 +12,7 @@ import { cluster } from './cluster.js';
 import { answer } from './ask.js';
 import { change } from './change.js';
 import { changes } from './changes.js';
+import { access } from './access.js';
 import { alarms } from './alarms.js';
 import { rules, sinks } from './definitions.js';
 import { people } from './people.js';
@@ -22,7 +23,7 @@ import { forgetSaves } from './value-field.js';
 /** @typedef {import('./types.d.ts').Screen<any>} Screen */
 
 /** @type {Record<string, Screen>} */
-const screens = { stores, store, changes, change, device, alarms, rules, sinks, people, report, cluster, ask: answer };
+const screens = { stores, store, changes, change, device, alarms, rules, sinks, people, access, report, cluster, ask: answer };
 /** The screens for a token or person with only some stores. */
 const STORE_SCREENS = ['', 'stores', 'store', 'device', 'alarms', 'ask', 'report'];
 const RETRY_MS = 1_000;
@@ -76,7 +77,7 @@ function bar(name) {
   nav.hidden = searching.hidden = !signed;
   const entry = (/** @type {string} */ key, /** @type {string} */ text) => h('a', { href: `#/${key}`, 'aria-current': name.startsWith(key.replace(/s$/, '')) ? 'page' : null }, text);
   updateChildren(nav, nodes(!signed ? [] : [entry('stores', ownStore() ? 'My store' : 'Stores'), entry('alarms', 'Alarms'),
-    !isLimited() && [entry('changes', 'Changes'), entry('rules', 'Rules')], may('operate') && [entry('sinks', 'Sinks'), entry('people', 'People'), entry('cluster', 'Cluster')],
+    !isLimited() && [entry('changes', 'Changes'), entry('rules', 'Rules')], may('operate') && [entry('sinks', 'Sinks'), entry('people', 'People'), entry('access', 'Audit'), entry('cluster', 'Cluster')],
     h('button', { title: `Signed in as ${signed.consoleOf ?? signed.name}, scope ${signed.scope}${signed.site ? `, store ${signed.site}` : ''}`, onclick: leave }, 'Sign out')]));
 }
 

@@ -2,7 +2,7 @@
 
 /** @typedef {import('./types.d.ts').Child} Child */
 
-const HANDLERS = /** @type {const} */ (['onclick', 'oninput', 'onsubmit', 'onkeydown']);
+const HANDLERS = /** @type {const} */ (['onclick', 'oninput', 'onsubmit', 'onkeydown', 'onpointermove', 'onpointerleave']);
 
 /** What can be put into an element: no nothing, and no lists. @param {Child[]} children @returns {Node[]} */
 export const nodes = children => /** @type {any[]} */ (children).flat(9).filter(child => child != null && child !== false)
@@ -84,6 +84,12 @@ export function when(time) {
   return (at.toDateString() === new Date().toDateString() ? clock : day).format(at);
 }
 
+/** How long ago something was, or when if that is more than a day. @param {string} time @param {number} now */
+export function age(time, now) {
+  const minutes = Math.floor((now - Date.parse(time)) / 60_000);
+  return minutes < 1 ? 'just now' : minutes < 60 ? `${minutes} min ago` : minutes < 24 * 60 ? `${Math.floor(minutes / 60)} h ago` : when(time);
+}
+
 /** The address of a screen. @param {string} screen @param {...string} ids */
 export const to = (screen, ...ids) => `#/${[screen, ...ids.map(encodeURIComponent)].join('/')}`;
 /** @param {string} href @param {...Child} text */
@@ -129,6 +135,8 @@ export const state = (kind, ...more) => h('span', { class: 'state' }, mark(kind)
 
 /** @param {Child} title @param {...Child} content */
 export const section = (title, ...content) => h('section', h('h2', title), ...content);
+/** Content that opens on request, and stays open when the screen is drawn again. @param {string} id @param {string} title @param {...Child} content */
+export const folded = (id, title, ...content) => h('details', { id, class: 'folded' }, h('summary', title), ...content);
 /**
  * A table. The first cell of a row names it.
  * @param {string} name @param {[Child, string?][]} columns Title and class. @param {Child[][]} rows

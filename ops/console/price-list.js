@@ -1,7 +1,9 @@
 // A new change from a price list. The node reads the file.
+import { remember, remembered } from './list-memory.js';
 import { Refusal, ask, path } from './node.js';
 import { h, many, setText, table, to } from './parts.js';
 import { previewParts } from './preview.js';
+import { jumpConfirmation } from './price-check.js';
 import { waveGates } from './wave-gates.js';
 
 const FILE_MIB_MAX = 128;
@@ -22,7 +24,7 @@ export function priceListForm(rule) {
   const gates = waveGates('list', pace);
   let hasContent = false;
   const options = h('textarea', { id: 'list-options', rows: 2, spellcheck: 'false', placeholder: 'column Notes=ignore\nremoveMarker DELETE' });
-  const look = h('button', 'Preview list'), begin = h('button', { class: 'main', hidden: true });
+  const look = h('button', { onclick: () => back() }, 'Preview list'), begin = h('button', { class: 'main', hidden: true });
   /** The bytes that were previewed, and the number of their faulty lines. */
   let content = new Blob(), skipped = 0;
   /** The options that were chosen by a button. They resolve doubts about one file, and would hide those about the next. @type {string[]} */
@@ -54,23 +56,39 @@ export function priceListForm(rule) {
     if (file.files[0].size > FILE_MIB_MAX << 20) throw new Refusal(413, 'too-large', `The file is larger than ${FILE_MIB_MAX} MiB. Split it into smaller files.`);
     const bytes = await file.files[0].arrayBuffer().catch(() => { throw new Refusal(400, 'unreadable', 'The file was changed or moved. Choose it again.'); });
     content = new Blob([bytes], { type: 'application/octet-stream' });
-    /** @type {ListReport & { preview: import('./types.d.ts').ChangePreview }} */
-    const report = await ask('POST', `/lists:preview${pace.value === 'waves' ? query(['waves', JSON.stringify(waves())]) : query()}`, content, UPLOAD_TIMEOUT_MS);
+    /** @returns {Promise<ListReport & { preview: import('./types.d.ts').ChangePreview }>} */
+    const preview = () => ask('POST', `/lists:preview${pace.value === 'waves' ? query(['waves', JSON.stringify(waves())]) : query()}`, content, UPLOAD_TIMEOUT_MS);
+    /** @param {ListReport} read */
+    const isRemembered = read => read.columns.length > 0 && remembered(read.columns).some(one => one.options.join('\n') === options.value);
+    let report = await preview();
+    // Without a column that selects devices, the first preview has no headers to compare.
+    for (const choice of options.value.trim() ? [] : remembered(report.columns)) {
+      options.value = choice.options.join('\n');
+      const tried = await preview().catch(() => null);
+      if (tried && isRemembered(tried)) {
+        report = tried;
+        chosen = choice.options;
+        break;
+      }
+      options.value = '';
+    }
     const columns = report.columns.map(({ header, role, property, type }) => [header, role === 'key' ? `selects devices by ${property}` : property ?? role, type]);
     const warnings = report.columns.filter(column => column.typeFrom === 'cells').map(({ property }) =>
       h('p', { class: 'wrong' }, `${property} is a new property, which none of these devices has. Check the column's header.`));
     hasContent = Boolean(report.namesContent);
-    found.replaceChildren(h('div', columns.length > 0 && [table('Columns', [['Column'], ['Used as'], ['Type']], columns), warnings, previewParts(report.preview), pace.value === 'waves' && gates.summary(hasContent)], faults(report)));
+    found.replaceChildren(h('div', isRemembered(report) && h('p', 'The options are those of the last list with these columns.'), columns.length > 0 && [table('Columns', [['Column'], ['Used as'], ['Type']], columns), warnings, previewParts(report.preview), pace.value === 'waves' && gates.summary(hasContent),
+      gates.startLine(), jumpConfirmation(report.preview)], faults(report)));
     skipped = report.refused;
     begin.textContent = skipped ? 'Start without these lines' : 'Start rollout';
     begin.hidden = !report.preview.twins;
   };
   const send = async () => {
-    await ask('POST', '/changes', { id: id.value, list: true, ...pace.value === 'waves' && { waves: waves(), ...rule, ...gates.members(hasContent) } });
+    await ask('POST', '/changes', { id: id.value, list: true, ...gates.start(), ...pace.value === 'waves' && { waves: waves(), ...rule, ...gates.members(hasContent) } });
     /** @type {ListReport} */
     const report = await ask('PUT', path`/changes/${id.value}/list` + query(), content, UPLOAD_TIMEOUT_MS);
     if (report.problems.length || report.refused > skipped) return found.replaceChildren(h('div', h('p', 'Devices have changed since the preview. Nothing was started.'), faults(report)));
     if (report.refused) await ask('POST', path`/changes/${id.value}/resume`);
+    remember(report.columns, options.value);
     location.hash = to('change', id.value);
   };
   const submit = async (/** @type {any} */ event) => {

@@ -1,15 +1,16 @@
-// A store: its status, devices, gateways and uplink.
+// A store: its problems, its devices by kind and as a list, gateways and uplink.
 import { boxesSection, loadBoxes } from './boxes.js';
 import { deviceList } from './device-list.js';
 import { loadPage } from './device-pages.js';
+import { kindSections, loadKinds, unknownDevices } from './kinds.js';
 import { isLive } from './live.js';
-import { Refusal, get, isLimited, may, path } from './node.js';
+import { Refusal, get, getOr, isLimited, may, path } from './node.js';
 import { loadMutes, muting } from './mutes.js';
 import { criticalHeadline, loadOpenAlarms } from './open-alarms.js';
 import { loadOverruledEdits, overruledEdits } from './overruled-edits.js';
 import { picture } from './store-picture.js';
 import { profileSection } from './store-profile.js';
-import { asked, count, counted, facts, h, link, mark, notice, section, to, when } from './parts.js';
+import { asked, count, counted, facts, folded, h, link, mark, notice, section, to, when } from './parts.js';
 import { contentTransfers, loadTransfers } from './transfers.js';
 import { devicesOf, name, told, troubles } from './trouble.js';
 import { convergence, setAt } from './progress.js';
@@ -55,7 +56,7 @@ const lacks = {
 /**
  * @type {import('./types.d.ts').Screen<{ site: import('./types.d.ts').Site, summary: import('./types.d.ts').SiteSummary, now: number, twins: TwinPage,
  *   boxes: import('./boxes.js').Box[], alarms: import('./types.d.ts').OpenAlarms, mutes: import('./types.d.ts').Mute[],
- *   edits: import('./overruled-edits.js').Edit[] | null,
+ *   edits: import('./overruled-edits.js').Edit[] | null, kinds: import('./types.d.ts').DeviceKind[], unknown: import('./types.d.ts').UnknownDevice[],
  *   transfers: import('./transfers.js').Transfers | null } | null>}
  */
 export const store = {
@@ -67,12 +68,12 @@ export const store = {
   async load({ id, query, data }) {
     const filter = filters.get(query.get('only'));
     try {
-      const [site, { at, sites: [summary] }, alarms, edits, transfers, mutes] = await Promise.all([get(path`/sites/${id}`), get(path`/sites:summary?site=${id}`), loadOpenAlarms(id),
-        loadOverruledEdits(id), loadTransfers(id), loadMutes(id)]);
+      const [site, { at, sites: [summary] }, alarms, edits, transfers, mutes, { items: unknown }] = await Promise.all([get(path`/sites/${id}`), get(path`/sites:summary?site=${id}`), loadOpenAlarms(id),
+        loadOverruledEdits(id), loadTransfers(id), loadMutes(id), getOr(path`/sites/${id}/unknown-devices`, { items: [] })]);
       // The node's clock says what is late, not the browser's.
       const now = Date.parse(at), kept = data?.twins, isFresh = filter && kept?.readAt && Date.now() - kept.readAt < (kept.requests ?? 0) * KEPT_MS;
-      const boxes = filter ? [] : await loadBoxes(site, id);
-      return { site, summary, now, alarms, boxes, edits, transfers, mutes, twins: isFresh ? kept : await loadPage(selection(id, filter, now), query) };
+      const boxes = filter ? [] : await loadBoxes(site, id), kinds = filter ? [] : await loadKinds(id, data?.kinds ?? []);
+      return { site, summary, now, alarms, boxes, edits, transfers, mutes, kinds, unknown, twins: isFresh ? kept : await loadPage(selection(id, filter, now), query) };
     } catch (refusal) {
       if (refusal instanceof Refusal && refusal.status === 404) return null;
       throw refusal;
@@ -86,23 +87,42 @@ export const store = {
     }
     const { site, summary, twins, alarms } = data, { uplink, place } = site, counts = summary.twins;
     const filter = filters.get(query.get('only'));
-    const devices = section('Devices', deviceList(visit, selection(id, filter, data.now), twins, false,
+    const devices = section(data.kinds.some(kind => kind.twins.length) ? 'All devices' : 'Devices', deviceList(visit, selection(id, filter, data.now), twins, false,
       filter ? 'None.' : 'No devices yet. Register devices with twinctl, or let a gateway enrol them.'));
     if (filter) {
       return [h('h1', 'Devices in ', name(summary), ` that ${filter.says}`),
         h('p', { class: 'lead' }, `Updated ${when(twins.readAt || Date.now())}. `, link(to('store', id), 'Back to the store')), devices];
     }
     const found = troubles(summary);
+    const network = [
+      site.gateways.length > 0 ? section('Gateways', picture(site, counts))
+        : may('operate') && notice('Add a gateway', h('code', `twinctl gateway add --site ${id} --name gw-01 --out gw-01.json`), 'Then start the gateway with that credentials file.'),
+      boxesSection(site, data.boxes),
+      h('div', { class: 'even' },
+        section('Uplink', facts(uplink.mode === 'each' ? [
+          ['Mode', 'each gateway connects directly'], ['Connections', count(uplink.connections)],
+        ] : [
+          ['Proxy', uplink.holder ? `${uplink.holder}${uplink.since ? `, since ${when(uplink.since)}` : ''}` : 'none'],
+          ['Reason', reasons[uplink.why ?? ''] ?? uplink.why ?? 'no gateway has offered to be the proxy yet'],
+          ['Preferred proxy', uplink.proxy ? `${uplink.proxy}${uplink.proxyLacks ? ` (${lacks[uplink.proxyLacks] ?? uplink.proxyLacks})` : ''}` : 'none'],
+          ['Connections', count(uplink.connections)],
+        ])),
+        place && !isLimited() && section('Placement', facts([
+          ['Cell', may('operate') ? link(to('cluster'), place.cell) : place.cell, place.node ? `, led by ${place.node}` : ', without a leader'],
+          ['Since', place.since ? when(place.since) : 'the store was created'],
+          ...place.reason ? [['Reason', place.reason]] : [],
+          ...place.moving ? [['Moving to', place.moving]] : [],
+        ]))),
+      contentTransfers(id, data.transfers),
+    ];
     return [
       h('h1', name(summary), summary.title && [' ', h('small', id)], criticalHeadline(alarms.items, true)),
       found.length ? h('div', found.map(one => h('div', { class: 'reason' }, mark(one.kind), h('div', h('p', h('strong', told(one))),
         h('p', one.todo, one.device && [' ', link(to('device', one.device), `Open ${one.device}`)]), one.kind === 'silent' && offlineGateways(site)))))
         : h('p', { class: 'lead' }, !site.gateways.length ? 'No gateways yet.' : counts ? 'No problems: all gateways are online, and no device is offline, faulty, or out of sync for more than 15 minutes.' : 'Checking devices…'),
-      muting(id, null, data.mutes, visit.again),
+      h('div', muting(id, null, data.mutes, visit.again), unknownDevices(id, data.unknown, visit.again)),
+      h('div', kindSections(data.kinds, alarms.items, data.now)),
       devices,
-      site.gateways.length > 0 ? section('Gateways', picture(site, counts))
-        : may('operate') && notice('Add a gateway', h('code', `twinctl gateway add --site ${id} --name gw-01 --out gw-01.json`), 'Then start the gateway with that credentials file.'),
-      boxesSection(site, data.boxes),
       h('div', { class: 'even' },
         section('Summary', !counts ? h('p', { class: 'soft' }, 'Counting devices…') : facts([
           ['Devices', counted(counts.total, asked(`site = '${id}'`))],
@@ -114,23 +134,9 @@ export const store = {
           ['Open alarms', link(`#/alarms?site=${id}`, alarms.isComplete ? count(alarms.items.length) : 'Show')],
           ['Record for inspections', link(to('report', id), 'Report')],
         ])),
-        section('Uplink', facts(uplink.mode === 'each' ? [
-          ['Mode', 'each gateway connects directly'], ['Connections', count(uplink.connections)],
-        ] : [
-          ['Proxy', uplink.holder ? `${uplink.holder}${uplink.since ? `, since ${when(uplink.since)}` : ''}` : 'none'],
-          ['Reason', reasons[uplink.why ?? ''] ?? uplink.why ?? 'no gateway has offered to be the proxy yet'],
-          ['Preferred proxy', uplink.proxy ? `${uplink.proxy}${uplink.proxyLacks ? ` (${lacks[uplink.proxyLacks] ?? uplink.proxyLacks})` : ''}` : 'none'],
-          ['Connections', count(uplink.connections)],
-        ])),
-        profileSection(site, visit.again),
-        place && !isLimited() && section('Placement', facts([
-          ['Cell', may('operate') ? link(to('cluster'), place.cell) : place.cell, place.node ? `, led by ${place.node}` : ', without a leader'],
-          ['Since', place.since ? when(place.since) : 'the store was created'],
-          ...place.reason ? [['Reason', place.reason]] : [],
-          ...place.moving ? [['Moving to', place.moving]] : [],
-        ]))),
-      overruledEdits(id, data.edits),
-      contentTransfers(id, data.transfers),
+        profileSection(site, visit.again)),
+      h('div', overruledEdits(id, data.edits)),
+      may('operate') ? h('div', network) : folded('network', 'Gateways and uplink', network),
     ];
   },
 };

@@ -1,5 +1,7 @@
 // Stores: which ones need attention, and why?
-import { count, h, link, many, mark, missingNotice, notice, percent, section, table, to, when } from './parts.js';
+import { firstSteps, waitingBoxes } from './first-steps.js';
+import { get, may } from './node.js';
+import { count, h, link, many, mark, missingNotice, percent, section, table, to, when } from './parts.js';
 import { kinds, loadSummary, name, told, troubles, weight } from './trouble.js';
 
 const LISTED_MAX = 50;
@@ -13,19 +15,22 @@ const byName = new Intl.Collator('en', { numeric: true });
 /** Of equal troubles the older is worse, and one whose beginning is not known comes last. @param {string | number | null | undefined} since */
 const began = since => since ? new Date(since).getTime() : Number.MAX_SAFE_INTEGER;
 
-/** @type {import('./types.d.ts').Screen<import('./types.d.ts').Summary>} */
+/** @type {import('./types.d.ts').Screen<import('./types.d.ts').Summary & { boxes: import('./types.d.ts').WaitingBox[] }>} */
 export const stores = {
   // The node computes it anew every ten seconds, and shows the devices once they are counted.
   every: data => (data?.countedAt === null ? 1_000 : 10_000),
-  load: loadSummary,
-  draw({ data: { sites: all, at, countedAt, missingCells = [] }, query }) {
+  async load() {
+    // The stores of the other cells are shown while the first one is down.
+    const summary = await loadSummary(), waiting = may('operate') && !summary.missingCells?.length ? await get('/gateways:waiting').catch(() => null) : null;
+    return { ...summary, boxes: waiting?.boxes.filter((/** @type {{ invited: boolean, site: string | null }} */ box) => box.invited || box.site) ?? [] };
+  },
+  draw({ data: { sites: all, at, countedAt, boxes, missingCells = [] }, query, again }) {
     // Every cluster has `default` from the beginning.
     const sites = all.filter(site => site.id !== 'default' || site.gateways || site.twins?.total).sort((a, b) => byName.compare(name(a), name(b)));
     const unknown = missingCells.reduce((sum, cell) => sum + cell.sites, 0);
     const missing = missingNotice(missingCells, 'The affected stores are not listed below.');
     if (!sites.length && !missing) {
-      return [h('h1', 'No stores yet'), notice('Create the first store', h('code', 'twinctl site put store-1 --enrolment open'),
-        'Then add its gateways with twinctl gateway add. To explore with sample data, run twind demo.')];
+      return [h('h1', 'No stores yet'), firstSteps(), waitingBoxes(boxes, again)];
     }
     const found = new Map(sites.map(site => [site, troubles(site)])), troubled = sites.filter(site => found.get(site)?.length);
     // A store is listed under each of its troubles: one with an alarm may be late as well.
@@ -60,6 +65,7 @@ export const stores = {
             : h('p', why ? 'None.' : 'No problems. A store is listed here if it is offline, has an alarm, a backlog or a faulty box, or has a device that is offline, has a sensor fault, rejects a value or is out of sync for 15 minutes.'),
           shown.length > listed.length && h('p', link(`#/stores?all${why ? `&why=${why}` : ''}`, `Show ${count(shown.length - listed.length)} more`))),
         section('All stores', squares(sites, found))),
+      waitingBoxes(boxes, again),
     ];
   },
 };

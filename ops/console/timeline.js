@@ -1,4 +1,4 @@
-// Charts over time: the progress of a change, and the series of a device.
+// The progress of a change over time.
 import { count, h, percent, s, section, table, when } from './parts.js';
 
 /** @typedef {import('./types.d.ts').ChangeSample} ChangeSample */
@@ -40,42 +40,4 @@ export function timelineSection({ timeline: samples, begunAt, endedAt, method, c
     at(samples[0]) - from > (until - from) * TAIL && h('p', { class: 'soft' }, `No data before ${time(at(samples[0]))}.`),
     h('div', { class: 'hear' }, table('Progress over time', [['Time'], ['Wave'], ...names.map(name => /** @type {[string]} */ ([name]))],
       [...new Set([...firsts, last])].map(sample => [time(at(sample)), sample.wave, count(sample.done), count(sample.failed), count(sample.open)]))));
-}
-
-const MARGIN = 4, STEPS_MIN = 24;
-const number = new Intl.NumberFormat('en', { maximumSignificantDigits: 5 });
-
-/** Converts a duration of ISO 8601 to milliseconds. @param {string} text */
-export function milliseconds(text) {
-  const [days = 0, hours = 0, minutes = 0, seconds = 0] = ['D', 'H', 'M', 'S'].map(unit => Number(text.match(`(\\d+)${unit}`)?.[1] ?? 0));
-  return (((days * 24 + hours) * 60 + minutes) * 60 + seconds) * 1000;
-}
-
-/**
- * A series as a band from each step's minimum to its maximum. Steps without a report stay empty.
- * @param {import('./types.d.ts').Series} series
- * @param {number} periodMs The axis spans this time up to now, so that a silence shows. Zero: it spans the points.
- */
-export function chart({ name, step, points, approximate }, periodMs) {
-  if (!points.length) return section(name, h('p', { class: 'soft' }, 'No value was reported in this period.'));
-  const stepMs = milliseconds(step), steps = points.map(([start, min, max]) => ({ start: Date.parse(start), min, max }));
-  const until = periodMs ? Date.now() : steps[steps.length - 1].start + stepMs;
-  const from = periodMs ? until - periodMs : Math.min(steps[0].start, until - STEPS_MIN * stepMs);
-  const low = Math.min(...steps.map(one => one.min)), high = Math.max(...steps.map(one => one.max));
-  const x = (/** @type {number} */ time) => (Math.min(1, Math.max(0, (time - from) / (until - from))) * WIDTH).toFixed(1);
-  const y = (/** @type {number} */ value) => (high > low ? MARGIN + (high - value) / (high - low) * (HEIGHT - 2 * MARGIN) : HEIGHT / 2).toFixed(1);
-  /** Runs of consecutive steps. @type {(typeof steps)[]} */
-  const runs = [];
-  steps.forEach((one, at) => at && one.start - steps[at - 1].start <= stepMs ? runs[runs.length - 1].push(one) : runs.push([one]));
-  const outline = runs.map(run => {
-    const edge = (/** @type {'min' | 'max'} */ side) => run.flatMap(one => [`${x(one.start)} ${y(one[side])}`, `${x(one.start + stepMs)} ${y(one[side])}`]);
-    return `M${[...edge('max'), ...edge('min').reverse()].join('L')}z`;
-  });
-  const label = `${name} was between ${number.format(low)} and ${number.format(high)} from ${when(from)} to ${when(until)}`;
-  return section(name, h('div', { class: 'timeline' },
-    h('div', { class: 'shares', 'aria-hidden': 'true' }, h('span', number.format(high)), h('span', number.format(low))),
-    s('svg', { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: 'none', role: 'img', 'aria-label': label }, s('path', { class: 'band', d: outline.join('') })),
-    h('div', { class: 'times', 'aria-hidden': 'true' }, [from, (from + until) / 2, until].map(ms => h('span', when(ms))))),
-  periodMs > 0 && h('p', { class: 'soft' }, `Highest: ${number.format(high)}, in the step from ${when(steps.find(one => one.max === high)?.start ?? from)}.`),
-  approximate && h('p', { class: 'soft' }, `Times from ${when(approximate[0])} to ${when(Date.parse(approximate[approximate.length - 1]) + stepMs)} are approximate: the gateway had no reliable clock.`));
 }

@@ -1,7 +1,7 @@
 // What the screens read of the REST's answers, and how a screen is made. For `tsc`, which CI runs; browsers never see this file.
 
 export type Scope = 'read' | 'steer' | 'operate';
-export type Token = { name: string; scope: Scope; site?: string; readSites?: string[]; steerSites?: string[]; person?: boolean; consoleOf?: string; expiresAt: string | null };
+export type Token = { name: string; scope: Scope; site?: string; sites?: string; readSites?: string[]; steerSites?: string[]; person?: boolean; consoleOf?: string; expiresAt: string | null };
 
 export type Alarm = { deviceId: string; name: string; severity: string; at: string; payload?: unknown };
 export type TwinCounts = {
@@ -46,7 +46,7 @@ export type TwinPage = { twins: Twin[]; next: string | null; readAt?: number; re
 export type HistoryDiff = { version: number; patch: Section; before: Section; shortened?: boolean; omitted?: string[] };
 export type HistoryEntry = {
   version: number; at: string; tags?: HistoryDiff; desired?: HistoryDiff;
-  by: { person?: string; token?: string; parent?: string; policy?: string; change?: string; rule?: string; behaviour?: string; gateway?: string; client?: string; certificate?: string };
+  by: { person?: string; token?: string; parent?: string; policy?: string; change?: string; rule?: string; behaviour?: string; template?: string; gateway?: string; client?: string; certificate?: string };
 };
 
 export type Stamp = { at: string; by: string | null };
@@ -66,16 +66,25 @@ export type Report = {
 };
 /** The most severe first. */
 export type OpenAlarms = { items: AlarmOccurrence[]; isComplete: boolean };
-export type Series = { name: string; step: string; keep?: string; points: [string, number, number][]; approximate?: string[] };
+export type Series = { name: string; path: string; step: string; keep?: string; points: [string, number, number][]; approximate?: string[] };
 export type TwinBehaviour = { behaviour: string | null; state: unknown; turns: number; lastError: string | null; lastErrorAt: string | null };
 export type Reminder = { name: string; dueAt: string; every: string | null };
 export type Device = {
   twin: Twin; alarms: Alarm[]; history: HistoryEntry[] | null; openAlarms: AlarmOccurrence[]; series: Series[]; reminders: Reminder[];
-  behaviour: TwinBehaviour; mutes: Mute[];
+  behaviour: TwinBehaviour; mutes: Mute[]; description: TwinDescription; clearedAlarms: AlarmOccurrence[];
 };
+export type PropertyDescription = { title?: string; unit?: string; decimals?: number; min?: number; max?: number; labels?: Record<string, string>; list?: boolean };
+export type TwinDescription = { properties: Record<string, PropertyDescription>; alarmConditions: Record<string, string> };
+/** A template with a title, with its first devices in a store and their series. */
+export type DeviceKind = {
+  name: string; title: string; condition: string; properties: Record<string, PropertyDescription>;
+  twins: Twin[]; hasMore: boolean; series: Map<string, Series[]>; seriesAt: number;
+};
+export type UnknownDevice = { deviceId: string; gateway: string; reason: string };
+export type WaitingBox = { serial: string; key: string; reason: string; peer: string; site: string | null; name: string | null };
 /** A rule, filter, series or sink. The members that it was put with are beside these. */
 export type Definition = {
-  name: string; revision: number; endpoint?: string; paused?: string; warnings?: string[];
+  name: string; revision: number; endpoint?: string; paused?: string; warnings?: string[]; previous?: unknown;
   cells: Record<string, { revision: number; sitesToSweep: number; queue?: { items: number; error: string | null; drops?: SinkDrops | null } } | null>;
 };
 

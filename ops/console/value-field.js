@@ -1,7 +1,8 @@
 // A desired property as a field in a table, with Undo. The value keeps its type, and an ambiguous number is refused.
 import { valueOf } from './columns.js';
 import { Refusal, get, patchIfMatch, path } from './node.js';
-import { h, say, setText } from './parts.js';
+import { confirm, h, say, setText } from './parts.js';
+import { isJump, isPrice } from './price-check.js';
 
 /** A double holds this many digits exactly. */
 const DIGITS_MAX = 15;
@@ -55,6 +56,11 @@ export function valueField(deviceId, keys, old, reload) {
     if (input.readOnly || form.dataset.own === undefined) return;
     const { value, error } = parse(input.value, old);
     if (error) return showError(form, error);
+    if (!isPrice(property) || !isJump(old, value)) return save(form, value);
+    confirm(`Change ${name} from ${old} to ${value}?`, ['That is more than a factor of three. Check the decimal mark.'], 'Change price', () => save(form, value));
+  };
+  const save = async (/** @type {any} */ form, /** @type {unknown} */ value) => {
+    const input = form.querySelector('input');
     input.readOnly = true;
     try {
       // `old` may be stale, and Undo must restore the value that this write replaces.

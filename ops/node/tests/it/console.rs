@@ -43,18 +43,11 @@ async fn every_file_that_the_page_needs_is_served_under_a_strict_policy() {
         assert!(!text.contains("innerHTML"), "{path}: texts become markup");
         let quoted = text.split(['"', '\'']);
         wanted.extend(
-            quoted
-                .clone()
-                .filter(|text| text.starts_with("console/") && text.contains('.'))
-                .map(|path| format!("/{path}")),
-        );
-        wanted.extend(
-            quoted
-                .filter_map(|text| text.strip_prefix("./")?.strip_suffix(".js"))
-                .map(|name| format!("/console/{name}.js")),
+            quoted.filter(|text| text.starts_with("console/") && text.contains('.')).map(|path| format!("/{path}")),
         );
     }
-    assert!(served.len() > 10 && bytes < BYTES_MAX, "{bytes} bytes of {served:?}");
+    assert_eq!(served.iter().collect::<Vec<_>>(), ["/", "/console/console.js", "/console/style.css"]);
+    assert!(bytes < BYTES_MAX, "{bytes} bytes");
     assert_eq!(client.send_bare("GET", "/console/types.d.ts", &[], None).problem(404), "route-not-found");
     let docs = client.send_bare("GET", "/docs/", &[], None).expect(200);
     assert!(docs.header("content-security-policy").unwrap().contains("frame-ancestors 'none'"));

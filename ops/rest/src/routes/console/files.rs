@@ -1,4 +1,4 @@
-//! The console, a page for people: files of `ops/console`, which are in the program and served without their comments.
+//! The console, a page for people: files of `ops/console`, which are in the program.
 //!
 //! **Invariant:** the page holds an admin token, so it runs this node's own scripts only, loads nothing from elsewhere, and stands in no other
 //! site's frame.
@@ -29,91 +29,19 @@ routes! {
 const CONTENT_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; base-uri 'none'; \
                               form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 
-/// A file: its name, media type and content.
-type ConsoleAsset = (&'static str, &'static str, &'static str);
-
-const SCRIPT: &str = "text/javascript; charset=utf-8";
-
-macro_rules! files {
-    ($($name:literal: $media_type:expr;)*) => {
-        [$(($name, $media_type, include_str!(concat!("../../../../console/", $name))),)*]
-    };
-}
-
-const FILES: &[ConsoleAsset] = &files! {
-    "index.html": "text/html; charset=utf-8";
-    "style.css": "text/css; charset=utf-8";
-    "alarms.js": SCRIPT;
-    "ask.js": SCRIPT;
-    "availability.js": SCRIPT;
-    "boxes.js": SCRIPT;
-    "change.js": SCRIPT;
-    "changes.js": SCRIPT;
-    "cluster.js": SCRIPT;
-    "columns.js": SCRIPT;
-    "csv.js": SCRIPT;
-    "definitions.js": SCRIPT;
-    "device-list.js": SCRIPT;
-    "device-pages.js": SCRIPT;
-    "device.js": SCRIPT;
-    "frame.js": SCRIPT;
-    "live.js": SCRIPT;
-    "mutes.js": SCRIPT;
-    "node.js": SCRIPT;
-    "open-alarms.js": SCRIPT;
-    "overruled-edits.js": SCRIPT;
-    "parts.js": SCRIPT;
-    "people.js": SCRIPT;
-    "preview.js": SCRIPT;
-    "price-list.js": SCRIPT;
-    "progress.js": SCRIPT;
-    "report.js": SCRIPT;
-    "rules.js": SCRIPT;
-    "search.js": SCRIPT;
-    "session.js": SCRIPT;
-    "sign-in.js": SCRIPT;
-    "store-picture.js": SCRIPT;
-    "store-profile.js": SCRIPT;
-    "store.js": SCRIPT;
-    "stores.js": SCRIPT;
-    "swap.js": SCRIPT;
-    "series.js": SCRIPT;
-    "timeline.js": SCRIPT;
-    "transfers.js": SCRIPT;
-    "trouble.js": SCRIPT;
-    "value-field.js": SCRIPT;
-    "wave-gates.js": SCRIPT;
-};
-
-/// The files as they are served. Comments and indentation are a fifth of the scripts' compressed size.
-static SERVED: LazyLock<Vec<String>> = LazyLock::new(|| {
-    let served = |&(_, media_type, content): &ConsoleAsset| {
-        if media_type == SCRIPT { without_comments(content) } else { content.to_owned() }
-    };
-    FILES.iter().map(served).collect()
+/// Each file's name, media type and content.
+static FILES: LazyLock<[(&str, &str, String); 3]> = LazyLock::new(|| {
+    [
+        ("index.html", "text/html; charset=utf-8", include_str!("../../../../console/index.html").to_owned()),
+        ("style.css", "text/css; charset=utf-8", include_str!("../../../../console/style.css").to_owned()),
+        ("console.js", "text/javascript; charset=utf-8", super::script::bundle()),
+    ]
 });
 
-/// Removes indentation, and the comments that have their lines to themselves. Line numbers stay.
-fn without_comments(script: &str) -> String {
-    let (mut kept, mut rest) = (String::new(), script);
-    while let Some(line) = rest.split_inclusive('\n').next() {
-        let end = line.trim_start().starts_with("/**").then(|| rest.split_once("*/")).flatten();
-        if let Some((comment, after)) = end.filter(|(_, after)| after.starts_with('\n')) {
-            kept.extend(comment.matches('\n'));
-            rest = after;
-        } else {
-            let code = line.trim_start_matches(' ');
-            kept.push_str(if code.starts_with("//") { "\n" } else { code });
-            rest = &rest[line.len()..];
-        }
-    }
-    kept
-}
-
-/// The ETag of all files together: scripts of two releases never meet in a page.
+/// The ETag of all files together: files of two releases never meet in a page.
 static ETAG: LazyLock<String> = LazyLock::new(|| {
     let mut digest = Context::new(&SHA256);
-    for (.., content) in FILES {
+    for (.., content) in &*FILES {
         digest.update(content.as_bytes());
     }
     format!("\"{}\"", URL_SAFE_NO_PAD.encode(&digest.finish().as_ref()[..12]))
@@ -130,8 +58,7 @@ async fn asset(request: HttpRequest) -> Result<HttpResponse, HttpProblem> {
 }
 
 fn file(request: &HttpRequest, name: &str) -> Result<HttpResponse, HttpProblem> {
-    let Some(((_, media_type, _), content)) = FILES.iter().zip(SERVED.iter()).find(|((known, ..), _)| *known == name)
-    else {
+    let Some((_, media_type, content)) = FILES.iter().find(|(known, ..)| *known == name) else {
         return Err(HttpProblem::new(
             StatusCode::NOT_FOUND,
             "route-not-found",
@@ -149,15 +76,4 @@ fn file(request: &HttpRequest, name: &str) -> Result<HttpResponse, HttpProblem> 
         .insert_header(("cross-origin-opener-policy", "same-origin"))
         .insert_header(("cross-origin-resource-policy", "same-origin"));
     Ok(if is_known { response.finish() } else { response.content_type(*media_type).body(content.as_str()) })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_comments_on_lines_of_their_own_are_removed() {
-        let script = "/** a */\n  /**\n   * b\n   */\nf(/** c */ x);\n/** @type {T} */ (y);\n  // d\n  g('//');\n";
-        assert_eq!(without_comments(script), "\n\n\n\nf(/** c */ x);\n/** @type {T} */ (y);\n\ng('//');\n");
-    }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod codes;
 pub(crate) mod files;
+mod script;
 pub(crate) mod sessions;
 
 use crate::route::Route;

@@ -125,6 +125,11 @@ impl Browser {
         self.keys(("xpath", &button(text)), ENTER);
     }
 
+    /// Opens the folded part with this id.
+    pub fn unfold(&self, id: &str) {
+        self.keys(("css selector", &format!("#{id}:not([open]) > summary")), ENTER);
+    }
+
     /// Presses a button until the page shows this: a busy cluster may refuse a request, or answer too late.
     pub fn press_until(&self, text: &str, shown: &str) {
         let look = || {
@@ -143,6 +148,11 @@ impl Browser {
         self.keys(("css selector", &format!("#{id}")), text);
     }
 
+    /// Replaces the text in the field with this id.
+    pub fn replace(&self, id: &str, text: &str) {
+        self.write(id, &format!("{SELECT_ALL}{text}"));
+    }
+
     /// Replaces the text in the field of a desired property, such as `price of label-1`, and presses Enter.
     pub fn enter_value(&self, name: &str, text: &str) {
         self.keys(("css selector", &format!("[aria-label='Desired {name}']")), &format!("{SELECT_ALL}{text}{ENTER}"));
@@ -150,7 +160,8 @@ impl Browser {
 
     /// Waits until the page's event stream is open.
     pub fn is_live(&self) {
-        let script = "return import(new URL('console/live.js', location)).then(live => live.isLive())";
+        let script =
+            "return import(new URL('console/console.js', location)).then(modules => modules.default.live.isLive())";
         wait_for("the stream has begun", || self.run(script), |is_live| *is_live == true);
     }
 

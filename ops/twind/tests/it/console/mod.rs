@@ -8,6 +8,7 @@ mod lost_query;
 mod people;
 mod price_list;
 mod proxy;
+mod shop_floor;
 mod store_manager;
 
 use std::process::Command;
@@ -121,6 +122,7 @@ fn an_operator_finds_the_store_in_trouble_and_steers_a_device_while_the_active_n
     );
     assert_eq!(browser.run("return [document.images.length, window.hit ?? null]"), json!([0, null]));
 
+    browser.unfold("actions");
     browser.write("patch", r#"{"a.b": 1}"#);
     browser.shows("must not contain a dot, a $ or a space");
     browser.run("document.getElementById('patch').value = ''");
@@ -142,6 +144,7 @@ fn an_operator_finds_the_store_in_trouble_and_steers_a_device_while_the_active_n
     browser.open(&format!("http://{}/#/device/label-1", three.members[(active + 2) % 3].http));
     browser.shows("to 3.49");
     browser.open(&format!("{address}#/device/label-1"));
+    browser.unfold("actions");
     browser.write("patch", r#"{"half": "#);
     three.members[standby].kill();
     browser.shows("No response from this node since");
@@ -164,6 +167,7 @@ fn cells_are_shown_with_their_stores_and_with_what_a_restart_would_stop() {
     let manager = answer(three.any(), "POST", "tokens", Some(manager)).1;
     browser.open(&format!("http://{}/#/store/kassel", three.members[0].http));
     browser.sign_in(manager["token"].as_str().unwrap());
+    browser.unfold("network");
     browser.shows("Uplink");
     assert!(!browser.text().contains("berlin"), "a store's token sees no cells");
     browser.press_until("Sign out", "Signed out");
@@ -220,6 +224,7 @@ fn the_link_of_a_stores_token_opens_that_store_alone_and_follows_its_events() {
 
     sign_in_by_link(&browser, &node, token.as_str().unwrap());
     browser.follow("label-kassel");
+    browser.unfold("actions");
     browser.write("patch", r#"{"price": 2.49}"#);
     browser.press_until("Apply patch", "1 of 1 desired property not applied");
     browser.write("field", "tags.kind = 'label'\n");

@@ -1,0 +1,82 @@
+// A series as a chart, with limits, alarms and gaps, and as a small line for lists.
+import { h, s, section, setText, when } from './parts.js';
+import { formatted } from './values.js';
+
+/** @typedef {import('./types.d.ts').Series} Series @typedef {{ start: number, min: number, max: number }} Step */
+
+const WIDTH = 1000, HEIGHT = 100, MARGIN = 4, STEPS_MIN = 24;
+const DAY_MS = 86_400_000;
+const day = new Intl.DateTimeFormat('en-GB', { day: 'numeric', month: 'short' });
+
+/** Converts a duration of ISO 8601 to milliseconds. @param {string} text */
+export function milliseconds(text) {
+  const [days = 0, hours = 0, minutes = 0, seconds = 0] = ['D', 'H', 'M', 'S'].map(unit => Number(text.match(`(\\d+)${unit}`)?.[1] ?? 0));
+  return (((days * 24 + hours) * 60 + minutes) * 60 + seconds) * 1000;
+}
+
+/** The property of a series, as templates name it. @param {Series} series */
+export const propertyOf = ({ path }) => path.replace('properties.reported.', '');
+
+/**
+ * Lays a series out as a band from each step's minimum to its maximum. Steps without a report stay empty.
+ * @param {Series} series @param {number} periodMs The axis spans this time up to now. Zero: it spans the points. @param {number[]} included Further values of the scale.
+ */
+function layout({ step, points }, periodMs, included) {
+  const stepMs = milliseconds(step), steps = points.map(([start, min, max]) => ({ start: Date.parse(start), min, max }));
+  const until = periodMs ? Date.now() : steps[steps.length - 1].start + stepMs;
+  const from = periodMs ? until - periodMs : Math.min(steps[0].start, until - STEPS_MIN * stepMs);
+  const low = Math.min(...included, ...steps.map(one => one.min)), high = Math.max(...included, ...steps.map(one => one.max));
+  const x = (/** @type {number} */ time) => Number((Math.min(1, Math.max(0, (time - from) / (until - from))) * WIDTH).toFixed(1));
+  const y = (/** @type {number} */ value) => (high > low ? MARGIN + (high - value) / (high - low) * (HEIGHT - 2 * MARGIN) : HEIGHT / 2).toFixed(1);
+  /** Runs of consecutive steps. @type {Step[][]} */
+  const runs = [];
+  steps.forEach((one, at) => at && one.start - steps[at - 1].start <= stepMs ? runs[runs.length - 1].push(one) : runs.push([one]));
+  const outline = runs.map(run => {
+    const edge = (/** @type {'min' | 'max'} */ side) => run.flatMap(one => [`${x(one.start)} ${y(one[side])}`, `${x(one.start + stepMs)} ${y(one[side])}`]);
+    return `M${[...edge('max'), ...edge('min').reverse()].join('L')}z`;
+  });
+  const gaps = runs.map((run, at) => [run[run.length - 1].start + stepMs, runs[at + 1]?.[0].start ?? until - stepMs]).filter(([begin, end]) => end > begin);
+  return { stepMs, steps, from, until, low, high, x, y, gaps, band: s('path', { class: 'band', d: outline.join('') }) };
+}
+
+/** The last day of a series. @param {Series} series @param {string} label */
+export const sparkline = (series, label) => series.points.length > 0
+  && s('svg', { class: 'sparkline', viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: 'none', role: 'img', 'aria-label': label }, layout(series, DAY_MS, []).band);
+
+/** The numbers with which rules compare a series' property. @param {Series} series @param {Record<string, string>} conditions */
+const limitsOf = ({ path }, conditions) => Object.entries(conditions).flatMap(([rule, condition]) =>
+  [...condition.matchAll(/([\w.]+)\s*[<>]=?\s*(-?\d+(?:\.\d+)?)/g)].filter(([, field]) => field === path).map(([, , value]) => ({ rule, value: Number(value) })));
+
+/**
+ * @param {Series} series @param {number} periodMs As for `layout`.
+ * @param {import('./types.d.ts').TwinDescription} described @param {import('./types.d.ts').AlarmOccurrence[]} alarms
+ */
+export function chart(series, periodMs, described, alarms) {
+  const description = described.properties[propertyOf(series)] ?? {}, title = description.title ?? series.name, { points, approximate } = series;
+  if (!points.length) return section(title, h('p', { class: 'soft' }, 'No value was reported in this period.'));
+  const limits = limitsOf(series, described.alarmConditions), text = (/** @type {number} */ value) => formatted(Number(value.toPrecision(6)), description);
+  const { stepMs, steps, from, until, low, high, x, y, gaps, band } = layout(series, periodMs, [...limits.map(one => one.value), ...[description.min, description.max].flatMap(bound => bound ?? [])]);
+  const least = Math.min(...steps.map(one => one.min)), most = Math.max(...steps.map(one => one.max));
+  const alarmed = alarms.filter(alarm => limits.some(({ rule }) => rule === alarm.name))
+    .map(({ openedAt, cleared }) => [Date.parse(openedAt), cleared ? Date.parse(cleared.at) : Infinity]).filter(([, end]) => end > from);
+  const spans = (/** @type {string} */ look, /** @type {number[][]} */ all) => s('path', { class: look, d: all.map(([begin, end]) => `M${x(begin) - 2} 0H${x(end)}V${HEIGHT}H${x(begin) - 2}z`).join('') });
+  const point = (/** @type {any} */ { currentTarget: svg, clientX, type }) => {
+    const { left, width } = svg.getBoundingClientRect(), time = from + (clientX - left) / width * (until - from), isOver = type === 'pointermove';
+    const step = steps.findLast(one => one.start <= time && time < one.start + stepMs);
+    svg.lastChild.setAttribute('d', isOver ? `M${x(time)} 0V${HEIGHT}` : '');
+    setText(svg.parentNode.firstChild, isOver && [when(step?.start ?? time), ': ', !step ? 'no value' : step.min < step.max ? `${text(step.min)} to ${text(step.max)}` : text(step.min)]);
+  };
+  const key = (/** @type {string} */ look, /** @type {string} */ name) => h('li', h('span', { class: `key ${look}` }), name);
+  return section(title, h('div', { class: 'timeline' },
+    h('output', { 'aria-hidden': 'true' }),
+    h('div', { class: 'shares', 'aria-hidden': 'true' }, (high > low ? [high, (high + low) / 2, low] : ['', high, '']).map(value => h('span', typeof value === 'number' && text(value)))),
+    s('svg', { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: 'none', role: 'img', onpointermove: point, onpointerleave: point,
+      'aria-label': `${title} was between ${text(least)} and ${text(most)} from ${when(from)} to ${when(until)}` },
+    spans('gap', gaps), spans('alarmed', alarmed), s('path', { class: 'rule', d: `M0 ${HEIGHT / 2}H${WIDTH}M250 0V${HEIGHT}M500 0V${HEIGHT}M750 0V${HEIGHT}` }), band,
+    s('path', { class: 'limit', d: limits.map(({ value }) => `M0 ${y(value)}H${WIDTH}`).join('') }), s('path', { class: 'wave' })),
+    h('div', { class: 'times', 'aria-hidden': 'true' }, [0, 1, 2, 3, 4].map(at =>
+      h('span', { class: at % 2 ? 'wide' : null }, (until - from > 3 * DAY_MS ? day.format : when)(from + (until - from) * at / 4))))),
+  h('ul', { class: 'legend' }, limits.map(({ rule, value }) => key('limit', `${rule}: ${text(value)}`)), alarmed.length > 0 && key('alarmed', 'Alarm'), gaps.length > 0 && key('gap', 'No readings')),
+  periodMs > 0 && h('p', { class: 'soft' }, `Highest: ${text(most)}, in the step from ${when(steps.find(one => one.max === most)?.start ?? from)}.`),
+  approximate && h('p', { class: 'soft' }, `Times from ${when(approximate[0])} to ${when(Date.parse(approximate[approximate.length - 1]) + stepMs)} are approximate: the gateway had no reliable clock.`));
+}

@@ -1,0 +1,43 @@
+// A device's values as people read them, with the titles and units that its templates give them.
+import { unknownValue } from './availability.js';
+import { valueOf } from './columns.js';
+import { age, h, mark } from './parts.js';
+import { plain } from './progress.js';
+
+/** @typedef {import('./types.d.ts').Twin} Twin @typedef {import('./types.d.ts').PropertyDescription} Description */
+
+/** Tiles of a device that no template describes. */
+const UNDESCRIBED_MAX = 8;
+
+/** @param {unknown} value @param {Description} [description] */
+export function formatted(value, { decimals, unit, labels = {} } = {}) {
+  if (Object.hasOwn(labels, String(value))) return labels[String(value)];
+  if (typeof value !== 'number') return typeof value === 'string' ? value : JSON.stringify(value);
+  const number = value.toLocaleString('en', { minimumFractionDigits: decimals, maximumFractionDigits: decimals ?? 6 });
+  return unit ? `${number}\u00a0${unit}` : number;
+}
+
+/** A property's reported value. A desired one that the device has not reported says so. @param {Twin} twin @param {string} name @param {Description} description */
+export function shownValue(twin, name, description) {
+  const value = valueOf(twin, `reported.${name}`), wanted = valueOf(twin, `desired.${name}`), { min = -Infinity, max = Infinity } = description;
+  const outside = typeof value === 'number' && (value > max ? 'too high' : value < min && 'too low');
+  return [
+    unknownValue(twin, `/${name.replaceAll('.', '/')}`) ?? (value === undefined ? h('span', { class: 'soft' }, '–')
+      : h('span', { class: outside ? 'outside' : twin.connectionState === 'Connected' ? null : 'soft' }, formatted(value, description))),
+    outside && h('small', outside),
+    wanted !== undefined && JSON.stringify(wanted) !== JSON.stringify(value) && h('small', 'should be ', formatted(wanted, description)),
+  ];
+}
+
+/** How old a device's values are. @param {Twin} twin @param {number} now */
+export const freshness = ({ connectionState, lastActivityTime }, now) => h('span', { class: 'state' }, connectionState !== 'Connected' && mark('dead'),
+  h('span', connectionState !== 'Connected' && 'offline, ', lastActivityTime ? age(lastActivityTime, now) : 'never heard'));
+
+/** The tiles with which a device's page begins. @param {Twin} twin @param {Record<string, Description>} described */
+export function valueTiles(twin, described) {
+  const simple = Object.entries(plain(twin.properties.reported)).filter(([, value]) => typeof value !== 'object').slice(0, UNDESCRIBED_MAX);
+  /** @type {[string, Description][]} */
+  const all = Object.keys(described).length ? Object.entries(described) : simple.map(([name]) => [name, {}]);
+  return all.length > 0 && h('dl', { class: 'tiles' }, all.sort(([, a], [, b]) => Number(b.list ?? 0) - Number(a.list ?? 0))
+    .map(([name, description]) => h('div', h('dt', description.title ?? name), h('dd', shownValue(twin, name, description)))));
+}

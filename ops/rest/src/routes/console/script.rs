@@ -1,0 +1,111 @@
+//! Joins the console's modules into one script, which a store's slow line loads in one request.
+//!
+//! The modules have no cycles, and use only `import { a, b } from './file.js';` and `export` before a declaration, each at a line's start.
+
+use std::fmt::Write as _;
+
+macro_rules! modules {
+    ($($name:literal)*) => {
+        [$(($name, include_str!(concat!("../../../../console/", $name, ".js"))),)*]
+    };
+}
+
+const MODULES: &[(&str, &str)] = &modules! {
+    "access" "alarms" "ask" "availability" "boxes" "change" "changes" "chart" "cluster" "columns" "csv"
+    "definition-forms" "definitions" "device" "device-list" "device-pages" "firmware" "first-steps" "frame" "kinds"
+    "list-memory" "live" "mutes" "node" "open-alarms" "overruled-edits" "parts" "people" "preview" "price-check"
+    "price-list" "progress" "report" "rules" "search" "series" "session" "sign-in" "store" "store-picture"
+    "store-profile" "stores" "swap" "timeline" "transfers" "trouble" "value-field" "values" "wave-gates"
+};
+
+/// The script. Its default export has the exports of each module, by name.
+pub(super) fn bundle() -> String {
+    let mut script = "const modules = {};\nexport default modules;\n".to_owned();
+    add("frame", &mut Vec::new(), &mut script);
+    script
+}
+
+/// The names and the module of an import.
+fn import_of(line: &str) -> Option<(&str, &str)> {
+    line.strip_prefix("import ")?.strip_suffix(".js';")?.split_once(" from './")
+}
+
+/// The name that a line declares and exports.
+fn export_of(line: &str) -> Option<&str> {
+    let mut words =
+        line.strip_prefix("export ")?.split(|character: char| !character.is_ascii_alphanumeric() && character != '_');
+    words.find(|word| !["const", "async", "function", "class"].contains(word))
+}
+
+/// Appends a module as a function that is called at once, after the modules that it imports.
+fn add(name: &str, added: &mut Vec<&'static str>, script: &mut String) {
+    let Some(&(name, source)) = MODULES.iter().find(|(known, _)| *known == name && !added.contains(known)) else {
+        return;
+    };
+    added.push(name);
+    for (_, imported) in source.lines().filter_map(import_of) {
+        add(imported, added, script);
+    }
+    // Writing to a string does not fail.
+    let _ = writeln!(script, "modules['{name}'] = (() => {{");
+    for line in without_comments(source).lines().filter(|line| !line.is_empty()) {
+        let _ = match import_of(line) {
+            Some((names, imported)) => writeln!(script, "const {names} = modules['{imported}'];"),
+            None => writeln!(script, "{}", line.strip_prefix("export ").unwrap_or(line)),
+        };
+    }
+    let _ = writeln!(
+        script,
+        "return {{ {} }};\n}})();",
+        source.lines().filter_map(export_of).collect::<Vec<_>>().join(", ")
+    );
+}
+
+/// Removes indentation, and the comments that have their lines to themselves. Line numbers stay.
+fn without_comments(script: &str) -> String {
+    let (mut kept, mut rest) = (String::new(), script);
+    while let Some(line) = rest.split_inclusive('\n').next() {
+        let end = line.trim_start().starts_with("/**").then(|| rest.split_once("*/")).flatten();
+        if let Some((comment, after)) = end.filter(|(_, after)| after.starts_with('\n')) {
+            kept.extend(comment.matches('\n'));
+            rest = after;
+        } else {
+            let code = line.trim_start_matches(' ');
+            kept.push_str(if code.starts_with("//") { "\n" } else { code });
+            rest = &rest[line.len()..];
+        }
+    }
+    kept
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_import_is_an_export_of_a_module_that_comes_earlier() {
+        let script = bundle();
+        let position = |name: &str| {
+            script.find(&format!("modules['{name}'] = ")).unwrap_or_else(|| panic!("{name} is not in the script"))
+        };
+        for (name, source) in MODULES {
+            for line in source.lines().filter(|line| line.starts_with("import ")) {
+                let (names, imported) = import_of(line).unwrap();
+                assert!(position(imported) < position(name), "{name} and {imported} are in a cycle");
+                let (_, exporter) = MODULES.iter().find(|(known, _)| *known == imported).unwrap();
+                for wanted in names.trim_matches(['{', '}']).split(',').map(str::trim) {
+                    assert!(
+                        exporter.lines().filter_map(export_of).any(|found| found == wanted),
+                        "{name} imports {wanted}"
+                    );
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn only_comments_on_lines_of_their_own_are_removed() {
+        let script = "/** a */\n  /**\n   * b\n   */\nf(/** c */ x);\n/** @type {T} */ (y);\n  // d\n  g('//');\n";
+        assert_eq!(without_comments(script), "\n\n\n\nf(/** c */ x);\n/** @type {T} */ (y);\n\ng('//');\n");
+    }
+}
