@@ -135,8 +135,8 @@ fn a_device_that_leaves_the_maps_is_disconnected_until_a_program_or_a_map_serves
     store.desire(BOX, json!({"modbus": {"units": {"fridge": null, "meter": null}}}));
     until_twin(&store, "fridge", is("Disconnected"));
     until_twin(&store, "meter", is("Disconnected"));
-    // The response comes after a save.
-    store.ask("PUT /v1/twins/other/availability", r#"{"state": "online"}"#);
+    // After a kill, the outbox may send the fridge's last report again, which connects it briefly.
+    store.terminate_agent();
     store.restart_agent();
     assert_eq!(store.ask("PATCH /v1/twins/meter/reported", r#"{"volts": 1}"#).0, 202);
     store.until_reported("meter", |reported| reported["volts"] == 1);

@@ -66,6 +66,13 @@ impl Store {
         self.agent = None;
     }
 
+    /// Stops the agent as its unit does, so that it saves its twins and its outbox.
+    pub(crate) fn terminate_agent(&mut self) {
+        let mut agent = self.agent.take().unwrap();
+        agent.signal("-TERM");
+        assert!(until("the agent's exit", || agent.try_wait().unwrap()).success());
+    }
+
     pub(crate) fn restart_agent(&mut self) {
         self.stop_agent();
         self.agent = Some(self.start_agent("bs-1", "state", "127.0.0.1:0", &self.flags));

@@ -401,7 +401,7 @@ mod tests {
             (r#""soak": "PT1M""#, "/soak"),
             (r#""approve": true, "waves": [{"percent": 100}]"#, "/approve"),
             (r#""approve": "yes", "waves": [{"percent": 1}, {"percent": 100}]"#, "/approve"),
-            (r#""prefetch": "6h""#, "/prefetch"),
+            (r#""prefetch": "6 hours""#, "/prefetch"),
             (r#""appliedIf": "tags.sku ~ 1""#, "/appliedIf"),
             (r#""failedIf": true"#, "/failedIf"),
             (r#""atLeast": 0"#, "/atLeast"),
