@@ -84,6 +84,11 @@ offer_azure_node_sdk() {
     if install_node_packages "$folder" .ci/azure-sdk-node; then export TWINMESH_AZURE_NODE="$folder"; fi
 }
 
+offer_typescript() {
+    local folder="$CACHE/twinmesh-typescript"
+    if install_node_packages "$folder" .ci/typescript; then export TWINMESH_TYPESCRIPT="$folder"; fi
+}
+
 offer_aws_sdk() {
     local venv="$CACHE/twinmesh-aws-sdk"
     if make_venv "$venv" .ci/aws-sdk/requirements.txt; then export TWINMESH_AWS_PYTHON="$venv/bin/python"; fi

@@ -21,10 +21,12 @@ declare namespace Twinmesh {
     | Case<"event", { event: DeviceEvent }>
     | Case<"reminder", { reminder: FiredReminder }>
     | Case<"message", { message: IncomingMessage }>
+    | Case<"call", { call: Call }>
+    | Case<"method", { method: MethodOutcome }>
     | Case<"undeliverable", { undeliverable: UndeliverableMessage }>;
 
   type Case<C, M> = Twin & { cause: C } & M & {
-    [K in Exclude<keyof Change | "event" | "reminder" | "message" | "undeliverable", keyof M>]?: undefined;
+    [K in Exclude<keyof Change | "event" | "reminder" | "message" | "call" | "method" | "undeliverable", keyof M>]?: undefined;
   };
 
   interface Twin {
@@ -32,6 +34,8 @@ declare namespace Twinmesh {
     site: string;
     /** The time of the turn, in RFC 3339 format. */
     now: string;
+    /** The same time in the site's zone, such as "2027-07-01T12:00:00+02:00"; `null` if the site has no zone. */
+    localTime: string | null;
     tags: Members;
     desired: Members;
     reported: Members;
@@ -72,6 +76,24 @@ declare namespace Twinmesh {
     site: string | null;
   }
 
+  interface Call {
+    name: string;
+    payload: any;
+    /** `name` is that of the token or gateway, or the person's address. */
+    caller: { kind: "token" | "person" | "gateway"; name: string };
+  }
+
+  /** The outcome of an `invoke`. */
+  interface MethodOutcome {
+    name: string;
+    /** The device's status; `null` if it did not answer. */
+    status: number | null;
+    /** The device's payload; `null` if it was too large. */
+    payload: any;
+    /** Why the device did not answer. After "method-timed-out" and "outcome-unknown" it may have run the method. */
+    error: string | null;
+  }
+
   /** A message from this twin whose receiver does not exist, or does not accept it. */
   interface UndeliverableMessage {
     id: string;
@@ -99,6 +121,12 @@ declare namespace Twinmesh {
     cancel?: string | null;
     /** At most 16 one-way messages. */
     send?: OutgoingMessage[] | null;
+    /** Invokes a method of the twin's device, at most once. `timeout` is an ISO 8601 duration. Needs `method` in `on`. */
+    invoke?: { name: string; payload?: any; timeout?: string } | null;
+    /** The answer to a call. At most 16 KiB of JSON. */
+    reply?: any;
+    /** Refuses a call. The output must have no other member. */
+    error?: { code: string; message?: string } | null;
   }
 
   interface OutgoingMessage {
@@ -119,3 +147,16 @@ interface Console {
   debug(...values: any[]): void;
 }
 declare var console: Console;
+
+declare class TextEncoder {
+  encode(text?: string): Uint8Array;
+  encodeInto(text: string, bytes: Uint8Array): { read: number; written: number };
+}
+
+declare class TextDecoder {
+  constructor(label?: string, options?: { fatal?: boolean; ignoreBOM?: boolean });
+  decode(bytes?: ArrayBuffer | ArrayBufferView): string;
+}
+
+declare function atob(base64: string): string;
+declare function btoa(bytes: string): string;

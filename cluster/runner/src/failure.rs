@@ -1,6 +1,8 @@
 //! Why code was refused or a turn failed.
 
-use crate::limits::{MEMORY_BYTES_MAX, OUTPUT_BYTES_MAX, TEXT_BYTES_MAX, TURN_CPU_MAX};
+use std::time::Duration;
+
+use crate::limits::{MEMORY_BYTES_MAX, OUTPUT_BYTES_MAX, TEXT_BYTES_MAX};
 
 /// A failed check or turn. Displays as `fridge.js:3: TypeError: ...`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -8,7 +10,7 @@ use crate::limits::{MEMORY_BYTES_MAX, OUTPUT_BYTES_MAX, TEXT_BYTES_MAX, TURN_CPU
 pub struct Failure {
     /// The kind of failure.
     pub kind: FailureKind,
-    /// The name given to [`Code::new`](crate::Code::new).
+    /// The name given to [`Code::new`](crate::Code::new), or the original file by the code's source map.
     pub script: String,
     /// The line in a script, counted from 1, where known.
     pub line: Option<u32>,
@@ -23,7 +25,7 @@ pub enum FailureKind {
     Invalid,
     /// An exception, trap, abort or stack overflow, or output that is not JSON or is too large.
     Exception,
-    /// The turn exceeded [`TURN_CPU_MAX`].
+    /// The turn exceeded [`TURN_CPU_MAX`](crate::limits::TURN_CPU_MAX).
     Deadline,
     /// The turn exceeded [`MEMORY_BYTES_MAX`].
     Memory,
@@ -37,17 +39,19 @@ pub enum FailureKind {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Fault {
     pub(crate) kind: FailureKind,
+    /// The original file, by the code's source map.
+    pub(crate) source: Option<String>,
     pub(crate) line: Option<u32>,
     pub(crate) message: String,
 }
 
 impl Fault {
     pub(crate) fn new(kind: FailureKind, message: impl AsRef<str>) -> Self {
-        Self { kind, line: None, message: bounded_text(message.as_ref().as_bytes()) }
+        Self { kind, source: None, line: None, message: bounded_text(message.as_ref().as_bytes()) }
     }
 
-    pub(crate) fn deadline() -> Self {
-        Self::new(FailureKind::Deadline, format!("exceeded {} ms of CPU time", TURN_CPU_MAX.as_millis()))
+    pub(crate) fn deadline(cpu_max: Duration) -> Self {
+        Self::new(FailureKind::Deadline, format!("exceeded {} ms of CPU time", cpu_max.as_millis()))
     }
 
     pub(crate) fn memory() -> Self {
@@ -56,6 +60,11 @@ impl Fault {
 
     pub(crate) fn output_too_large(bytes: usize) -> Self {
         Self::new(FailureKind::Exception, format!("the output has {bytes} bytes; the limit is {OUTPUT_BYTES_MAX}"))
+    }
+
+    /// Takes the file and line of another fault.
+    pub(crate) fn located_like(self, other: Self) -> Self {
+        Self { source: other.source, line: other.line, ..self }
     }
 
     /// Reclassifies an exception that was thrown before `turn` was called: no input can make such code work.
@@ -67,7 +76,12 @@ impl Fault {
     }
 
     pub(crate) fn in_script(self, script: &str) -> Failure {
-        Failure { kind: self.kind, script: script.to_owned(), line: self.line, message: self.message }
+        Failure {
+            kind: self.kind,
+            script: self.source.unwrap_or_else(|| script.to_owned()),
+            line: self.line,
+            message: self.message,
+        }
     }
 }
 

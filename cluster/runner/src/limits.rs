@@ -17,8 +17,15 @@ pub const TURN_CPU_MAX: Duration = Duration::from_millis(100);
 /// CPU time beyond [`TURN_CPU_MAX`] in which QuickJS may stop by itself, which yields a line number and keeps the child alive.
 pub(crate) const INTERRUPT_GRACE: Duration = Duration::from_millis(30);
 
-/// CPU time to validate and compile a module, once per child. Sized for the largest module in a debug build.
+/// CPU time to validate and compile code, once per child. Sized for the largest code in a debug build.
 pub(crate) const COMPILE_CPU_MAX: Duration = Duration::from_secs(5);
+
+/// CPU time to compile an ES module and run its top level, once per child. Sized for a bundle with a few libraries on a small box.
+pub(crate) const MODULE_START_CPU_MAX: Duration = Duration::from_secs(2);
+
+/// Memory that a child's loaded JavaScript may hold between turns. A small script takes under 1 MiB. Beyond it, other code is loaded again
+/// when it is needed.
+pub(crate) const LOADED_BYTES_MAX: usize = 32 << 20;
 
 /// Wall time after which a child is considered stuck, for example because it was stopped. The code is not blamed.
 pub(crate) const REPLY_TIMEOUT: Duration = Duration::from_secs(60);

@@ -15,7 +15,7 @@ use crate::child::serve_unconfined;
 use crate::code::Code;
 use crate::command::{RunnerCommand, SUBCOMMAND};
 use crate::failure::{FailureKind, Fault, bounded_text};
-use crate::limits::{LOG_LINES_MAX, OUTPUT_BYTES_MAX, SLOTS, THREAD_STACK_BYTES};
+use crate::limits::{LOG_LINES_MAX, OUTPUT_BYTES_MAX, SLOTS, THREAD_STACK_BYTES, TURN_CPU_MAX};
 use crate::protocol::{self, DEADLINE_SIGNAL, DONE, FAILED, Header, LOAD, LOG, READY, RUN, VERSION};
 
 /// A running child, which is killed on drop. After an I/O error or a cancelled call it must not be used again.
@@ -31,6 +31,8 @@ pub(crate) struct Process {
     next_slot: usize,
     /// The CPU time that the child has reported, and that no turn has been charged with yet.
     pub(crate) cpu_time: Duration,
+    /// Why the child has no system call filter.
+    pub(crate) unconfined: Option<String>,
 }
 
 impl Process {
@@ -41,10 +43,23 @@ impl Process {
             if command.is_thread { spawn_thread()? } else { spawn_child(command)? }
         };
         let replies = BufReader::new(replies);
-        let mut process =
-            Self { child, requests, replies, slots: [None; SLOTS], next_slot: 0, cpu_time: Duration::ZERO };
+        let mut process = Self {
+            child,
+            requests,
+            replies,
+            slots: [None; SLOTS],
+            next_slot: 0,
+            cpu_time: Duration::ZERO,
+            unconfined: None,
+        };
         match process.receive().await {
-            Ok((READY, version)) if version == VERSION => Ok(process),
+            Ok((READY, greeting)) if greeting.starts_with(VERSION) => {
+                process.unconfined = Some(bounded_text(&greeting[VERSION.len()..])).filter(|reason| !reason.is_empty());
+                if let Some(reason) = &process.unconfined {
+                    tracing::warn!(reason, "the process that runs behaviours has no system call filter");
+                }
+                Ok(process)
+            }
             Ok((FAILED, fault)) => Err(io::Error::other(protocol::decode_fault(&fault)?.message)),
             _ => Err(io::Error::other("handshake failed: the program is not a behaviour runner of this version")),
         }
@@ -66,7 +81,7 @@ impl Process {
         self.child.as_ref()?.id()
     }
 
-    /// Loads the code unless the child has it, and then runs a turn if there is an input.
+    /// Runs a turn, after loading the code if the child lacks it. Without an input, only loads the code, and returns that output.
     pub(crate) async fn call(
         &mut self,
         code: &Code,
@@ -76,19 +91,19 @@ impl Process {
         let hash = Some(code.sha256());
         let loaded = self.slots.iter().position(|slot| *slot == hash);
         let slot = loaded.unwrap_or(self.next_slot);
-        if loaded.is_none() {
-            if let Err(fault) = self.request(LOAD, slot, code.bytes(), logs).await? {
-                return Ok(Err(fault));
+        if loaded.is_none() || input.is_none() {
+            let result = self.request(LOAD, slot, code.bytes(), logs).await?;
+            if result.is_ok() && loaded.is_none() {
+                self.slots[slot] = hash;
+                self.next_slot = (slot + 1) % SLOTS;
             }
-            // The turn evaluates the script again, and repeats these lines.
+            if result.is_err() || input.is_none() {
+                return Ok(result);
+            }
+            // These lines are of no turn, and a script repeats them in each.
             logs.clear();
-            self.slots[slot] = hash;
-            self.next_slot = (slot + 1) % SLOTS;
         }
-        match input {
-            Some(input) => self.request(RUN, slot, input, logs).await,
-            None => Ok(Ok(Vec::new())),
-        }
+        self.request(RUN, slot, input.unwrap_or_default(), logs).await
     }
 
     /// Ends the child after a call failed with `error`, and finds the cause.
@@ -97,7 +112,7 @@ impl Process {
         // A child that has closed its pipes by exiting keeps its own exit status.
         let _ = child.start_kill();
         let cause = match child.wait().await {
-            Ok(status) if status.signal() == Some(DEADLINE_SIGNAL.as_raw()) => return Fault::deadline(),
+            Ok(status) if status.signal() == Some(DEADLINE_SIGNAL.as_raw()) => return Fault::deadline(TURN_CPU_MAX),
             Ok(status) if error.kind() != io::ErrorKind::InvalidData => status.to_string(),
             _ => error.to_string(),
         };

@@ -8,11 +8,12 @@ use rustix::process::Signal;
 
 use crate::failure::{FailureKind, Fault, bounded_text};
 
-/// Request: check code and keep it. The payload is a slot number and the code. A failure leaves the slot unchanged.
+/// Request: check code and keep it. The payload is a slot number and the code. A failure leaves the slot unchanged. The output is
+/// [`ES_MODULE`] or empty.
 pub(crate) const LOAD: u8 = 1;
 /// Request: run a turn. The payload is a slot number and the input.
 pub(crate) const RUN: u8 = 2;
-/// Reply: the child has confined itself. The payload is [`VERSION`].
+/// Reply: the child has confined itself. The payload is [`VERSION`] and, if it has no system call filter, the reason.
 pub(crate) const READY: u8 = 3;
 /// Reply: a log line.
 pub(crate) const LOG: u8 = 4;
@@ -22,7 +23,10 @@ pub(crate) const DONE: u8 = 5;
 pub(crate) const FAILED: u8 = 6;
 
 /// Must change with the protocol, because an embedder's child may be from another release.
-pub(crate) const VERSION: &[u8] = b"twin-runner 2";
+pub(crate) const VERSION: &[u8] = b"twin-runner 3\n";
+
+/// The output of [`LOAD`] for an ES module.
+pub(crate) const ES_MODULE: &[u8] = b"module";
 
 /// The signal by which the child ends itself at a deadline. Unlike `SIGXCPU`, it causes no core dump.
 pub(crate) const DEADLINE_SIGNAL: Signal = Signal::VTALARM;
@@ -54,15 +58,18 @@ pub(crate) fn malformed() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "malformed frame on the pipe to the script runner")
 }
 
-/// Builds a [`FAILED`] frame: the kind, the line or 0, and the message.
+/// Builds a [`FAILED`] frame: the kind, the line or 0, any original file, a line feed, and the message.
 pub(crate) fn encode_fault(fault: &Fault) -> Vec<u8> {
-    frame(FAILED, &[&[fault.kind as u8], &fault.line.unwrap_or(0).to_le_bytes(), fault.message.as_bytes()])
+    let text = format!("{}\n{}", fault.source.as_deref().unwrap_or_default(), fault.message);
+    frame(FAILED, &[&[fault.kind as u8], &fault.line.unwrap_or(0).to_le_bytes(), text.as_bytes()])
 }
 
 pub(crate) fn decode_fault(payload: &[u8]) -> io::Result<Fault> {
     use FailureKind::{Deadline, Exception, Invalid, Memory, Unavailable};
-    let (&[kind, line @ ..], message) = payload.split_first_chunk::<5>().ok_or_else(malformed)?;
+    let (&[kind, line @ ..], text) = payload.split_first_chunk::<5>().ok_or_else(malformed)?;
     let kind = [Invalid, Exception, Deadline, Memory, Unavailable].into_iter().find(|known| *known as u8 == kind);
     let line = Some(u32::from_le_bytes(line)).filter(|line| *line > 0);
-    Ok(Fault { kind: kind.ok_or_else(malformed)?, line, message: bounded_text(message) })
+    let (source, message) = str::from_utf8(text).ok().and_then(|text| text.split_once('\n')).ok_or_else(malformed)?;
+    let source = (!source.is_empty()).then(|| bounded_text(source.as_bytes()));
+    Ok(Fault { kind: kind.ok_or_else(malformed)?, source, line, message: bounded_text(message.as_bytes()) })
 }

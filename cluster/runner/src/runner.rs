@@ -11,6 +11,7 @@ use crate::command::RunnerCommand;
 use crate::failure::{Failure, FailureKind, Fault};
 use crate::limits::{INPUT_BYTES_MAX, REPLY_TIMEOUT};
 use crate::process::Process;
+use crate::protocol::ES_MODULE;
 
 /// Runs one turn at a time. Owns a child process, which is started at first use and again after it ends, and is killed on drop.
 #[derive(Debug)]
@@ -39,10 +40,17 @@ impl Runner {
         Self { command, runtime: Handle::try_current().ok(), idle: None }
     }
 
-    /// Compiles the code and checks that it has a `turn`. This runs a script's top level or a module's start function, within the
-    /// limits of a turn.
-    pub async fn check(&mut self, code: &Code) -> Result<(), Failure> {
-        self.call(code, None, &mut Vec::new()).await.map(drop).map_err(|fault| fault.in_script(code.name()))
+    /// Compiles the code, runs its top level or start function, and checks that it has a function to call. Returns whether it is an ES module.
+    pub async fn check(&mut self, code: &Code) -> Result<bool, Failure> {
+        let loaded = self.call(code, None, &mut Vec::new()).await;
+        loaded.map(|output| output == ES_MODULE).map_err(|fault| fault.in_script(code.name()))
+    }
+
+    /// Checks that a child starts, and has its system call filter.
+    pub async fn check_confinement(&mut self) -> Result<(), String> {
+        let started = timeout(REPLY_TIMEOUT, self.take_process()).await;
+        let process = started.map_err(|_| "the runner process does not respond")?.map_err(|fault| fault.message)?;
+        self.idle.insert(process).unconfined.clone().map_or(Ok(()), Err)
     }
 
     /// Runs one turn on `input`, which must be JSON. Cancel-safe: after a dropped call, the next call starts a new child.

@@ -1,4 +1,4 @@
-//! Drops what the child does not need. The child does this itself, because the parent's `pre_exec` hook would be unsafe code.
+//! Drops what the child does not need. The child does this itself, once its threads and pipes exist.
 
 use std::io;
 
@@ -19,4 +19,12 @@ pub(super) fn confine() -> io::Result<()> {
         setrlimit(resource, Rlimit { current: Some(0), maximum: Some(0) })?;
     }
     Ok(())
+}
+
+/// Forbids the calling thread all system calls that a runner does not need.
+pub(super) fn filter_system_calls() -> io::Result<()> {
+    #[cfg(target_os = "linux")]
+    return super::seccomp::install();
+    #[cfg(not(target_os = "linux"))]
+    Err(io::ErrorKind::Unsupported.into())
 }

@@ -20,6 +20,11 @@ impl Log {
         Self { replies: Rc::clone(replies), lines: Cell::new(0) }
     }
 
+    /// Begins another turn.
+    pub(super) fn reset(&self) {
+        self.lines.set(0);
+    }
+
     pub(super) fn write(&self, line: &[u8]) {
         if self.lines.get() < LOG_LINES_MAX {
             self.lines.set(self.lines.get() + 1);

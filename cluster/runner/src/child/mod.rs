@@ -3,7 +3,8 @@
 mod confine;
 mod javascript;
 mod log;
-mod output;
+#[cfg(target_os = "linux")]
+mod seccomp;
 mod serve;
 mod wasm;
 mod watchdog;

@@ -7,15 +7,17 @@ use std::process::ExitCode;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::confine::confine;
-use super::javascript::Interpreter;
+use super::confine::{confine, filter_system_calls};
+
 use super::log::Log;
-use super::wasm;
 use super::watchdog::{Watchdog, cpu_time};
+use super::{javascript, wasm};
 use crate::code::Language;
 use crate::failure::{FailureKind, Fault};
-use crate::limits::{CODE_BYTES_MAX, COMPILE_CPU_MAX, INPUT_BYTES_MAX, INTERRUPT_GRACE, SLOTS, TURN_CPU_MAX};
-use crate::protocol::{self, DONE, Header, LOAD, READY, RUN, VERSION, encode_fault, frame};
+use crate::limits::{
+    CODE_BYTES_MAX, COMPILE_CPU_MAX, INPUT_BYTES_MAX, INTERRUPT_GRACE, LOADED_BYTES_MAX, SLOTS, TURN_CPU_MAX,
+};
+use crate::protocol::{self, DONE, ES_MODULE, Header, LOAD, READY, RUN, VERSION, encode_fault, frame};
 
 /// Serves the parent's requests until standard input ends.
 ///
@@ -31,27 +33,30 @@ pub fn child_main() -> ExitCode {
 fn serve_confined() -> io::Result<()> {
     // `Stdout` would split a frame into several writes at line breaks.
     let mut replies = File::from(io::stdout().as_fd().try_clone_to_owned()?);
-    let watchdog = Watchdog::start().and_then(|watchdog| confine().map(|()| watchdog)).inspect_err(|error| {
-        let _ = replies.write_all(&encode_fault(&Fault::new(
-            FailureKind::Unavailable,
-            format!("cannot set the runner's resource limits: {error}"),
-        )));
-    })?;
-    serve(&mut io::stdin().lock(), replies, watchdog)
+    let (watchdog, filtered) =
+        Watchdog::start(filter_system_calls).and_then(|started| confine().map(|()| started)).inspect_err(|error| {
+            let _ = replies.write_all(&encode_fault(&Fault::new(
+                FailureKind::Unavailable,
+                format!("cannot set the runner's resource limits: {error}"),
+            )));
+        })?;
+    let unconfined =
+        filtered.and(filter_system_calls()).err().map(|error| format!("cannot install a seccomp filter: {error}"));
+    serve(&mut io::stdin().lock(), replies, watchdog, &unconfined.unwrap_or_default())
 }
 
 /// Serves requests on the calling thread until `socket` is closed. The watchdog's thread is not started.
 pub(crate) fn serve_unconfined(mut socket: File) -> io::Result<()> {
     let replies = socket.try_clone()?;
-    serve(&mut socket, replies, Arc::default())
+    serve(&mut socket, replies, Arc::default(), "")
 }
 
-fn serve(requests: &mut dyn Read, replies: File, watchdog: Arc<Watchdog>) -> io::Result<()> {
+fn serve(requests: &mut dyn Read, replies: File, watchdog: Arc<Watchdog>, unconfined: &str) -> io::Result<()> {
     let replies = Rc::new(replies);
     let reply = |frame: Vec<u8>| (&*replies).write_all(&frame);
-    reply(frame(READY, &[VERSION]))?;
+    reply(frame(READY, &[VERSION, unconfined.as_bytes()]))?;
 
-    let mut engines = Engines { watchdog, interpreter: Interpreter::new(&replies), replies: Rc::clone(&replies) };
+    let engines = Engines { watchdog, replies: Rc::clone(&replies) };
     let mut slots: [Option<Program>; SLOTS] = Default::default();
     let mut reported = cpu_time();
     loop {
@@ -59,12 +64,13 @@ fn serve(requests: &mut dyn Read, replies: File, watchdog: Arc<Watchdog>) -> io:
         requests.read_exact(&mut header)?;
         let (tag, mut payload) = protocol::open(header, 1 + CODE_BYTES_MAX.max(INPUT_BYTES_MAX))?;
         requests.read_exact(&mut payload)?;
-        let (slot, body) = payload.split_first().ok_or_else(protocol::malformed)?;
-        let slot = slots.get_mut(usize::from(*slot)).ok_or_else(protocol::malformed)?;
-        let outcome = match (tag, &*slot) {
-            (LOAD, _) => engines.load(body).map(|program| {
-                *slot = Some(program);
-                Vec::new()
+        let (index, body) = payload.split_first().ok_or_else(protocol::malformed)?;
+        let index = usize::from(*index);
+        let outcome = match (tag, slots.get_mut(index).ok_or_else(protocol::malformed)?) {
+            (LOAD, slot) => engines.load(body).map(|program| {
+                let is_module =
+                    matches!(slot.insert(program), Program::JavaScript(_, Some(loaded)) if loaded.is_module());
+                if is_module { ES_MODULE.to_vec() } else { Vec::new() }
             }),
             (RUN, Some(program)) => engines.run(program, Some(body)),
             _ => return Err(protocol::malformed()),
@@ -72,40 +78,61 @@ fn serve(requests: &mut dyn Read, replies: File, watchdog: Arc<Watchdog>) -> io:
         let before = std::mem::replace(&mut reported, cpu_time());
         let micros = u32::try_from(reported.saturating_sub(before).as_micros()).unwrap_or(u32::MAX).to_le_bytes();
         reply(outcome.map_or_else(|fault| encode_fault(&fault), |output| frame(DONE, &[&micros, &output])))?;
-        engines.interpreter.prepare();
+        tidy(&mut slots, index);
+    }
+}
+
+/// Undoes the turn of the slot at `used` while the parent handles the reply, and unloads other JavaScript if all is too large.
+fn tidy(slots: &mut [Option<Program>], used: usize) {
+    let mut bytes = 0;
+    for index in (used..slots.len()).chain(0..used) {
+        let Some(Program::JavaScript(_, slot)) = &mut slots[index] else { continue };
+        let Some(loaded) = slot else { continue };
+        loaded.reset();
+        if bytes + loaded.bytes() > LOADED_BYTES_MAX {
+            *slot = None;
+        } else {
+            bytes += loaded.bytes();
+        }
     }
 }
 
 /// Code that has passed its check.
 enum Program {
-    /// The source text. QuickJS binds compiled code to its runtime, and loading bytecode into another runtime is an unsafe call.
-    Script(Vec<u8>),
-    Module(Box<wasm::Compiled>),
+    /// The source text, and the code unless it was unloaded.
+    JavaScript(Vec<u8>, Option<Box<javascript::Program>>),
+    Wasm(Box<wasm::Compiled>),
 }
 
 struct Engines {
     watchdog: Arc<Watchdog>,
-    interpreter: Interpreter,
     replies: Rc<File>,
 }
 
 impl Engines {
-    fn load(&mut self, code: &[u8]) -> Result<Program, Fault> {
-        let program = match Language::of(code) {
-            Language::JavaScript => Program::Script(code.to_vec()),
-            Language::Wasm => Program::Module(Box::new(self.watchdog.limit(COMPILE_CPU_MAX, || wasm::compile(code))?)),
+    fn load(&self, code: &[u8]) -> Result<Program, Fault> {
+        let mut program = match Language::of(code) {
+            Language::JavaScript => Program::JavaScript(code.to_vec(), None),
+            Language::Wasm => Program::Wasm(Box::new(self.watchdog.limit(COMPILE_CPU_MAX, || wasm::compile(code))?)),
         };
-        self.run(&program, None)?;
+        self.run(&mut program, None)?;
         Ok(program)
     }
 
     /// Without an input, stops just before calling `turn`. An empty output means that the code returned nothing.
-    fn run(&mut self, program: &Program, input: Option<&[u8]>) -> Result<Vec<u8>, Fault> {
+    fn run(&self, program: &mut Program, input: Option<&[u8]>) -> Result<Vec<u8>, Fault> {
+        let log = Log::new(&self.replies);
         match program {
-            Program::Script(source) => {
-                self.watchdog.limit(TURN_CPU_MAX + INTERRUPT_GRACE, || self.interpreter.run(source, input))
+            Program::JavaScript(source, slot) => {
+                let loaded = match slot {
+                    Some(loaded) => loaded,
+                    None => slot.insert(Box::new(
+                        self.watchdog.limit(COMPILE_CPU_MAX, || javascript::Program::load(source, log))?,
+                    )),
+                };
+                self.watchdog.limit(TURN_CPU_MAX + INTERRUPT_GRACE, || loaded.run(input))
             }
-            Program::Module(module) => self.watchdog.limit(TURN_CPU_MAX, || module.run(input, Log::new(&self.replies))),
+            Program::Wasm(module) => self.watchdog.limit(TURN_CPU_MAX, || module.run(input, log)),
         }
     }
 }

@@ -31,13 +31,24 @@ pub(super) fn compile(code: &[u8]) -> Result<Compiled, Fault> {
     // An engine never frees compiled code, so each module has its own.
     let engine = Engine::new(&config);
     let module = Module::new(&engine, code).map_err(|error| invalid(&format!("invalid module: {error}")))?;
-    if let Some(import) = module.imports().find(|it| !matches!((it.module(), it.name()), ("env", "log" | "abort"))) {
-        let (module, name) = (import.module(), import.name());
-        return Err(invalid(&format!("the module imports {module}.{name}; only env.log and env.abort are available")));
-    }
     let mut linker = Linker::new(&engine);
-    linker.func_wrap("env", "log", log).expect("the name is new");
-    linker.func_wrap("env", "abort", abort).expect("the name is new");
+    linker.allow_shadowing(true);
+    for import in module.imports() {
+        let arity = import.ty().func().map(|function| function.params().len());
+        let (space, name) = (import.module(), import.name());
+        match (space, name, arity) {
+            ("env", "log", _) => linker.func_wrap(space, name, log),
+            ("env", "abort", Some(4)) => linker.func_wrap(space, name, assemblyscript::abort),
+            ("env", "abort", _) => linker.func_wrap(space, name, abort),
+            ("env", "console.log", _) => linker.func_wrap(space, name, assemblyscript::log),
+            _ => {
+                return Err(invalid(&format!(
+                    "the module imports {space}.{name}; only env.log and env.abort are available"
+                )));
+            }
+        }
+        .expect("a name may be repeated");
+    }
     Ok(Compiled { module, linker })
 }
 
@@ -61,6 +72,10 @@ impl Compiled {
             .map_err(|_| missing("turn(i32, i32) -> i64"))?;
         let alloc = instance.get_typed_func::<u32, u32>(&*store, "alloc").map_err(|_| missing("alloc(i32) -> i32"))?;
         let memory = instance.get_memory(&*store, "memory").ok_or_else(|| missing("memory"))?;
+        // A reactor, as clang and TinyGo build it, runs its constructors here.
+        if let Ok(initialize) = instance.get_typed_func::<(), ()>(&*store, "_initialize") {
+            initialize.call(&mut *store, ()).map_err(|error| invalid(&format!("`_initialize` failed: {error}")))?;
+        }
         let Some(input) = input else { return Ok(Vec::new()) };
 
         let exception = |message: &str| Fault::new(FailureKind::Exception, message);
@@ -102,6 +117,37 @@ fn text<'a>(caller: &'a Caller<'_, Host>, address: u32, length: u32) -> Result<&
     memory.and_then(|memory| range(memory.data(caller), address, length)).ok_or_else(|| {
         Error::new("the WebAssembly module called `log` or `abort` with a range outside the module's memory")
     })
+}
+
+/// The imports of AssemblyScript's default build.
+mod assemblyscript {
+    use wasmi::{Caller, Error};
+
+    use super::{Host, text};
+    use crate::limits::TEXT_BYTES_MAX;
+
+    pub(super) fn abort(
+        caller: Caller<'_, Host>,
+        message: u32,
+        file: u32,
+        line: u32,
+        _column: u32,
+    ) -> Result<(), Error> {
+        Err(Error::new(format!("abort: {} ({}:{line})", string(&caller, message)?, string(&caller, file)?)))
+    }
+
+    pub(super) fn log(caller: Caller<'_, Host>, line: u32) -> Result<(), Error> {
+        caller.data().log.write(string(&caller, line)?.as_bytes());
+        Ok(())
+    }
+
+    /// A string is UTF-16, preceded by its length in bytes. Address zero is `null`.
+    fn string(caller: &Caller<'_, Host>, address: u32) -> Result<String, Error> {
+        let Some(header) = address.checked_sub(4) else { return Ok(String::new()) };
+        let length = text(caller, header, 4)?.try_into().map_or(0, u32::from_le_bytes);
+        let bytes = text(caller, address, length.min(2 * TEXT_BYTES_MAX as u32))?;
+        Ok(encoding_rs::UTF_16LE.decode_without_bom_handling(bytes).0.into_owned())
+    }
 }
 
 impl ResourceLimiter for Host {

@@ -32,11 +32,16 @@ struct State {
 }
 
 impl Watchdog {
-    pub(super) fn start() -> io::Result<Arc<Self>> {
+    /// Starts the thread, and returns the result of `prepare`, which the thread runs first.
+    pub(super) fn start(prepare: fn() -> io::Result<()>) -> io::Result<(Arc<Self>, io::Result<()>)> {
         let watchdog = Arc::new(Self::default());
         let shared = Arc::clone(&watchdog);
-        std::thread::Builder::new().name("watchdog".into()).spawn(move || shared.watch())?;
-        Ok(watchdog)
+        let (sender, prepared) = std::sync::mpsc::channel();
+        std::thread::Builder::new().name("watchdog".into()).spawn(move || {
+            drop(sender.send(prepare()));
+            shared.watch();
+        })?;
+        Ok((watchdog, prepared.recv().map_err(io::Error::other)?))
     }
 
     /// Runs `work`, and ends the process if it takes more than `cpu_max`, which must be at least [`TURN_CPU_MAX`].

@@ -34,10 +34,48 @@ async fn nothing_survives_a_turn() {
 }
 
 #[tokio::test]
+async fn a_turn_that_deletes_the_built_ins_and_fills_the_heap_leaves_no_trace() {
+    let code = turn_with(
+        "const seen = [typeof console.log, typeof TextDecoder, Math.random()];
+         delete globalThis.console; delete globalThis.TextDecoder; delete Math.random;
+         for (let i = 0; i < 300; i++) Object.prototype['p' + i] = globalThis['g' + i] = [i];
+         const large = new ArrayBuffer(12 << 20); globalThis.kept = large;
+         return seen",
+    );
+    let mut runner = runner();
+    let mut numbers = std::collections::BTreeSet::new();
+    for _ in 0..20 {
+        let seen = output(&mut runner, &code, json!({})).await;
+        assert_eq!([&seen[0], &seen[1]], ["function", "function"]);
+        assert!(numbers.insert(seen[2].to_string()), "Math.random repeats {}", seen[2]);
+    }
+}
+
+#[tokio::test]
+async fn device_payloads_are_decoded() {
+    let code = turn_with(
+        r"const bytes = Uint8Array.from(atob('77u/Z3LDvMOf'), c => c.charCodeAt(0));
+          const fails = work => { try { work() } catch (error) { return error.name } };
+          const room = new Uint8Array(3);
+          return [
+            new TextDecoder().decode(bytes), new TextDecoder().decode(bytes.subarray(4, 6)), btoa('hi'),
+            new TextDecoder('latin1').decode(new Uint8Array([128])), [...new TextEncoder().encode('€\ud800')],
+            new TextEncoder().encodeInto('aüb', room), fails(() => atob('!')), fails(() => new TextDecoder('x')),
+            fails(() => new TextDecoder('utf-8', { fatal: true }).decode(new Uint8Array([255]))),
+          ]",
+    );
+    let encoded = [226, 130, 172, 239, 191, 189];
+    let expected = json!(["grüß", "r\u{fffd}", "aGk=", "€", encoded, {"read": 2, "written": 3}, "InvalidCharacterError", "RangeError", "TypeError"]);
+    assert_eq!(output(&mut runner(), &code, json!({})).await, expected);
+    let own = script("class TextDecoder {} const atob = () => 1; function btoa() {} const turn = atob");
+    assert_eq!(output(&mut runner(), &own, json!({})).await, 1, "a script may bring its own");
+}
+
+#[tokio::test]
 async fn the_built_ins_are_as_documented() {
     let code = turn_with(
         "return [
-           ['Proxy', 'WeakRef', 'FinalizationRegistry', 'Intl', 'require', 'std', 'os', 'fetch', 'setTimeout', 'performance']
+           ['WeakRef', 'FinalizationRegistry', 'Intl', 'require', 'std', 'os', 'fetch', 'setTimeout', 'performance']
              .filter(name => name in globalThis),
            new Date(0).getHours(), Date.now() > 0, Math.random() < 1, /a(.)/.exec('ab')[1], new Uint8Array([257])[0], String(2n ** 64n),
          ]",
@@ -52,7 +90,12 @@ async fn code_that_cannot_work_is_invalid() {
     for (source, expected) in [
         ("function turn() {\n\n  return (;\n}", "test.js:3: SyntaxError"),
         ("function turn() {}\nundeclared = 1", "test.js:2: ReferenceError"),
-        ("export function turn() {}", "test.js:1: SyntaxError"),
+        ("export function turn() {\n  return (;\n}", "test.js:2: SyntaxError"),
+        ("export const turn = 1", "test.js: the module exports no function"),
+        ("export default function () {}", "test.js: a default export is never called"),
+        ("import { z } from 'zod'; export function turn() {}", "test.js: ReferenceError: could not load module"),
+        ("export function turn() {}\nthrow new Error('early')", "test.js:2: Error: early"),
+        ("export function turn() {}\nawait new Promise(() => {})", "test.js: Error: a promise was left pending"),
         ("const turn = 1", "test.js: the script defines no function `turn`, its required entry point"),
         ("async function turn() {}", "test.js: the script's function `turn` cannot be async"),
         ("const turn = async () => 1", "test.js: the script's function `turn` cannot be async"),
@@ -74,6 +117,7 @@ async fn exceptions_name_the_script_and_line() {
     for (body, expected) in [
         ("\nreturn input.a.b", "test.js:3: TypeError: cannot read property 'b' of undefined"),
         ("JSON.parse('{')", "test.js:2: SyntaxError"),
+        ("throw null", "test.js: null"),
         ("throw 'text'", "test.js: text"),
         ("throw { code: 7 }", r#"test.js: {"code":7}"#),
         ("throw { get stack() { throw 1 }, toString() { throw 2 } }", "test.js: [object]"),

@@ -41,6 +41,14 @@ async fn the_child_is_confined_and_is_killed_on_drop() {
     let child = child_of(&mut runner).await;
     let read = |file: &str| std::fs::read_to_string(format!("/proc/{}/{file}", child.as_raw_pid())).unwrap();
     assert_eq!(read("environ"), "");
+    if runner.check_confinement().await.is_ok() {
+        for thread in std::fs::read_dir(format!("/proc/{}/task", child.as_raw_pid())).unwrap() {
+            let status = std::fs::read_to_string(thread.unwrap().path().join("status")).unwrap();
+            assert!(status.contains("Seccomp:\t2"), "{status}");
+        }
+    } else {
+        assert!(!read("status").contains("Seccomp_filters:"), "the kernel has seccomp");
+    }
     let limits = read("limits");
     for name in ["Max open files", "Max processes", "Max file size", "Max core file size"] {
         let line = limits.lines().find_map(|line| line.strip_prefix(name)).unwrap();

@@ -101,3 +101,16 @@ async fn a_check_refuses_a_module_that_cannot_work() {
         assert!(refused.kind == kind && refused.message.contains(message), "{message}: {refused:?}");
     }
 }
+
+#[tokio::test]
+async fn initialize_runs_before_each_turn() {
+    let text = r#"(module (memory (export "memory") 1) (data (i32.const 0) "0")
+        (func (export "_initialize") (i32.store8 (i32.const 0) (i32.add (i32.load8_u (i32.const 0)) (i32.const 1))))
+        (func (export "alloc") (param i32) (result i32) i32.const 64)
+        (func (export "turn") (param i32 i32) (result i64) i64.const 1))"#;
+    let code = twin_runner::Code::new("test.wasm", wat::parse_str(text).unwrap().into()).unwrap();
+    let mut runner = runner();
+    for _ in 0..2 {
+        assert_eq!(runner.run(&code, b"{}").await.output.unwrap(), b"1");
+    }
+}

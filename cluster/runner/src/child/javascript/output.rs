@@ -74,7 +74,7 @@ fn flaw<'js>(parent: &Object<'js>, key: &str, value: &Value<'js>) -> Result<Opti
 }
 
 /// The `Set` of `[object Set]`.
-fn class(value: &Value<'_>) -> Result<String, Error> {
+pub(super) fn class(value: &Value<'_>) -> Result<String, Error> {
     let to_string: Function<'_> = Object::new(value.ctx().clone())?.get("toString")?;
     let text: String = to_string.call((This(value.clone()),))?;
     Ok(text.trim_start_matches("[object ").trim_end_matches(']').to_owned())
