@@ -4,27 +4,35 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::Serialize;
-use tokio::sync::Notify;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::sync::{Notify, Semaphore, oneshot};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use twin_automation::limits::MAIL_PAYLOAD_BYTES_MAX;
-use twin_automation::store::{StartedTurn, TurnEnd};
-use twin_automation::{BehaviourCause, CauseKind};
-use twin_gateway::{Clock as _, SystemClock, TwinId};
+use twin_automation::store::{EndedTurn, StartedTurn, TurnEnd};
+use twin_automation::{BehaviourCause, Call, CauseKind, Invocation};
+use twin_core::behaviour_call::CallResponse;
+use twin_core::json::to_compact;
+use twin_gateway::{Clock as _, MethodCall, Refusal, SystemClock, TwinId};
 use twin_runner::{FailureKind, Runner, RunnerCommand, Turn};
 
 use crate::agent::Agent;
 use crate::behaviour_code::CodeCache;
 use crate::limits::{
-    CAUSE_BYTES, CAUSES_BYTES_MAX, CAUSES_MERGE_BYTES, EARLY_CAUSES_BYTES_MAX, PENDING_EFFECTS_MAX, RULES_TICK, TICK,
-    UNSAVED_TURNS_MAX,
+    CAUSE_BYTES, CAUSES_BYTES_MAX, CAUSES_MERGE_BYTES, EARLY_CAUSES_BYTES_MAX, INVOCATIONS_MAX, PENDING_EFFECTS_MAX,
+    RULES_TICK, TICK, UNSAVED_TURNS_MAX,
 };
 use crate::twins::{LocalTwins, Object, twin_value};
 
 /// The check in the self-test, which exists only while it fails.
 const CHECK: &str = "behaviours";
+
+type Caller = oneshot::Sender<Result<Called, Refusal>>;
+
+/// A call's response, which must wait until the twins are saved, and whether it is replayed.
+pub(crate) type Called = (CallResponse, bool);
 
 /// The causes that wait for their turns, and the code.
 pub(crate) struct Behaviours {
@@ -34,6 +42,8 @@ pub(crate) struct Behaviours {
     /// Causes of devices whose behaviour is not known yet; `None`: the site runs nothing in the store. Locked after the twins.
     early: Mutex<Option<Causes>>,
     has_causes: Notify,
+    /// A permit for each invoked method without an outcome.
+    invocations: Arc<Semaphore>,
 }
 
 #[derive(Default)]
@@ -43,11 +53,19 @@ struct Causes {
     bytes: usize,
     /// The number of each twin's reports that have no cause in the queue yet.
     merged: HashMap<TwinId, u64>,
+    /// A caller for each call in the queue.
+    callers: VecDeque<Caller>,
 }
 
 impl Behaviours {
     pub(crate) fn new(code: CodeCache) -> Self {
-        Self { code, causes: Mutex::default(), early: Mutex::new(Some(Causes::default())), has_causes: Notify::new() }
+        Self {
+            code,
+            causes: Mutex::default(),
+            early: Mutex::new(Some(Causes::default())),
+            has_causes: Notify::new(),
+            invocations: Arc::new(Semaphore::new(INVOCATIONS_MAX)),
+        }
     }
 
     /// Queues the turn for a report. If many causes wait, the report is only counted.
@@ -79,6 +97,28 @@ impl Behaviours {
         causes.push(id.clone(), BehaviourCause::Event { name: name.to_owned(), payload }, bytes);
         self.has_causes.notify_one();
         true
+    }
+
+    /// Queues a call. `None`: the box does not run the twin's behaviour on calls.
+    pub(crate) fn post_call(
+        &self,
+        twins: &LocalTwins,
+        id: &TwinId,
+        call: &Call,
+    ) -> Option<oneshot::Receiver<Result<Called, Refusal>>> {
+        if !runs_on(twins, id, CauseKind::Call) {
+            return None;
+        }
+        let (caller, response) = oneshot::channel();
+        let mut causes = self.causes.lock();
+        if causes.bytes >= CAUSES_BYTES_MAX {
+            drop(caller.send(Err(busy("the input queue of the box's behaviours is full"))));
+        } else {
+            causes.push(id.clone(), BehaviourCause::Call(Box::new(call.clone())), call.payload.len());
+            causes.callers.push_back(caller);
+            self.has_causes.notify_one();
+        }
+        Some(response)
     }
 
     /// Keeps a cause of a new device until the cell has said whether it has a behaviour. At the limit, the oldest causes are dropped.
@@ -119,10 +159,11 @@ impl Causes {
         self.queue.push_back((id, cause, CAUSE_BYTES + payload_bytes));
     }
 
-    fn pop(&mut self) -> Option<(TwinId, BehaviourCause)> {
+    fn pop(&mut self) -> Option<(TwinId, BehaviourCause, Option<Caller>)> {
         let (id, cause, bytes) = self.queue.pop_front()?;
         self.bytes -= bytes;
-        Some((id, cause))
+        let caller = if cause.kind() == Some(CauseKind::Call) { self.callers.pop_front() } else { None };
+        Some((id, cause, caller))
     }
 
     fn merge(&mut self, id: TwinId, count: u64) {
@@ -137,6 +178,10 @@ impl Causes {
             }
         }
     }
+}
+
+fn busy(what: &str) -> Refusal {
+    Refusal::Busy { what: what.to_owned(), retry_after_ms: TICK.as_millis() as u64 }
 }
 
 fn has_assignment(twins: &LocalTwins, id: &TwinId) -> bool {
@@ -170,12 +215,9 @@ pub(crate) async fn run(agent: Arc<Agent>, runner: RunnerCommand) {
         }
         let next = behaviours.causes.lock().pop();
         let is_idle = next.is_none();
-        if let Some((id, cause)) = next {
-            let mut end = TurnEnd::Stale;
-            while end == TurnEnd::Stale {
-                end = take_turn(&agent, &mut runner, (&id, &cause), has_room).await;
-            }
-            unsaved += usize::from(end == TurnEnd::Queued);
+        if let Some((id, cause, caller)) = next {
+            let end = serve(&agent, &mut runner, (&id, &cause), caller, has_room).await;
+            unsaved += usize::from(end == Some(TurnEnd::Queued));
         }
         if unsaved >= UNSAVED_TURNS_MAX || is_idle && unsaved > 0 {
             // A failure shows in the self-test, and the timers' task retries. That task also saves changes of state alone.
@@ -187,13 +229,72 @@ pub(crate) async fn run(agent: Arc<Agent>, runner: RunnerCommand) {
     }
 }
 
+/// Takes a cause's turn, answers its caller, and invokes its method. `None`: the cause has had no turn.
+async fn serve(
+    agent: &Arc<Agent>,
+    runner: &mut Runner,
+    (id, cause): (&TwinId, &BehaviourCause),
+    caller: Option<Caller>,
+    has_room: bool,
+) -> Option<TurnEnd> {
+    let answer = |result| drop(caller.map(|caller| caller.send(result)));
+    if let BehaviourCause::Call(call) = cause {
+        let recalled = agent.twins.lock().by_id.get_mut(id).map(|twin| twin.store.recall(call, agent.signals.now()));
+        if let Some(recalled) = recalled.and_then(Result::transpose) {
+            answer(recalled.map(|response| (response, true)));
+            return None;
+        }
+    }
+    let EndedTurn { end, response, invocation, .. } = loop {
+        match take_turn(agent, runner, (id, cause), has_room).await {
+            Some(ended) if ended.end == TurnEnd::Stale => {}
+            Some(ended) => break ended,
+            None => {
+                answer(Err(busy("the box is waiting for the twin from the cluster, or has just lost its behaviour")));
+                return None;
+            }
+        }
+    };
+    if let Some(response) = response {
+        answer(Ok((response, false)));
+    }
+    if let Some(invocation) = invocation {
+        invoke(agent, id, invocation).await;
+    }
+    Some(end)
+}
+
+/// Passes a method to the device's program once the turn is saved, and queues the outcome as a cause.
+async fn invoke(agent: &Arc<Agent>, id: &TwinId, invocation: Invocation) {
+    let is_saved = agent.save(false).await.is_ok();
+    let permit = Arc::clone(&agent.behaviours.invocations).try_acquire_owned().ok().filter(|_| is_saved);
+    let method = MethodCall { twin: id.clone(), method: invocation.name.clone(), payload: invocation.payload.clone() };
+    let sent = permit.map(|permit| (permit, agent.subscriptions.call(method)));
+    let agent = Arc::clone(agent);
+    let id = id.clone();
+    tokio::spawn(async move {
+        let timeout_ms = invocation.timeout_ms;
+        let answer = match sent {
+            None => Err(busy("the box cannot invoke a method now")),
+            Some((_, None)) => Err(Refusal::MethodNotFound { method: invocation.name.clone() }),
+            Some((_permit, Some(answer))) => {
+                timeout(Duration::from_millis(timeout_ms), answer).await.map_err(|_| Refusal::TimedOut { timeout_ms })
+            }
+        };
+        let outcome = invocation.outcome(answer.map(|answer| (answer.status.into(), to_compact(&answer.payload))));
+        agent.behaviours.causes.lock().push(id, BehaviourCause::Method(Box::new(outcome)), MAIL_PAYLOAD_BYTES_MAX);
+        agent.behaviours.has_causes.notify_one();
+    });
+}
+
+/// `None`: the cause has no turn now.
 async fn take_turn(
     agent: &Agent,
     runner: &mut Runner,
     (id, cause): (&TwinId, &BehaviourCause),
     has_room: bool,
-) -> TurnEnd {
-    let Some(turn) = begin_turn(agent, id, cause) else { return TurnEnd::Unchanged };
+) -> Option<EndedTurn> {
+    let turn = begin_turn(agent, id, cause)?;
     let output = match agent.behaviours.code.get(&turn.behaviour) {
         None => Err(format!("{}: the box has not downloaded the behaviour's code yet", turn.behaviour.script)),
         Some(code) => {
@@ -207,7 +308,7 @@ async fn take_turn(
             if let Some(failure) = output.as_ref().err().filter(|failure| failure.kind == FailureKind::Unavailable) {
                 agent.health.set(CHECK, Err(failure.message.clone()));
                 sleep_until(Instant::now() + TICK).await;
-                return TurnEnd::Stale;
+                return Some(EndedTurn::STALE);
             }
             agent.health.forget(CHECK);
             for line in logs {
@@ -218,13 +319,13 @@ async fn take_turn(
     };
     let mut twins = agent.twins.lock();
     let LocalTwins { by_id, site, unsaved, .. } = &mut *twins;
-    let Some(twin) = by_id.get_mut(id) else { return TurnEnd::Unchanged };
+    let twin = by_id.get_mut(id)?;
     let (committed, now) = (twin_value(&twin.desired), agent.signals.now());
-    let end = twin.store.end_turn(site, &committed, (&turn, cause), output, (now, has_room));
-    if matches!(end, TurnEnd::StateChanged | TurnEnd::Queued) {
+    let ended = twin.store.end_turn(site, &committed, (&turn, cause), output, (now, has_room));
+    if matches!(ended.end, TurnEnd::StateChanged | TurnEnd::Queued) {
         unsaved.insert(id.clone());
     }
-    end
+    Some(ended)
 }
 
 /// `None`: the cause has no turn now. A report that must wait is merged.
@@ -232,7 +333,8 @@ fn begin_turn(agent: &Agent, id: &TwinId, cause: &BehaviourCause) -> Option<Star
     let twins = agent.twins.lock();
     let twin = twins.by_id.get(id)?;
     let reports = if let BehaviourCause::Change { count, .. } = cause { Some(*count) } else { None };
-    if !twin.store.runs_on(&twins.site, if reports.is_some() { CauseKind::Reported } else { CauseKind::Event }) {
+    let kind = cause.kind()?;
+    if !twin.store.runs_on(&twins.site, kind) || kind == CauseKind::Call && twin.current_desired().is_none() {
         return None;
     }
     let must_wait = twin.current_desired().is_none() || twin.store.behaviour()?.is_throttled(agent.signals.now());

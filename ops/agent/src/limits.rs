@@ -66,6 +66,10 @@ pub(crate) const CAUSE_BYTES: usize = 128;
 pub(crate) const CAUSES_MERGE_BYTES: usize = 1 << 20;
 /// Size at which events cause no turn. The merged reports of 16,384 twins stay below it.
 pub(crate) const CAUSES_BYTES_MAX: usize = 4 << 20;
+/// Methods that the box's behaviours have invoked, and that have no outcome yet.
+pub(crate) const INVOCATIONS_MAX: usize = 256;
+/// Time for which a caller waits for the turn of a behaviour on the box, as for one in the cluster.
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 /// Size of the causes that wait until their devices' behaviours are known: the first reports of a few thousand devices.
 pub(crate) const EARLY_CAUSES_BYTES_MAX: usize = 1 << 20;
 /// Largest body of an edit: room for the largest edit with white space.

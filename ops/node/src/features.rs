@@ -1,6 +1,6 @@
 //! The list of the features that a node runs.
 
-use twin_automation_engine::Automation;
+use twin_automation_engine::{Automation, Calls};
 use twin_changes::Changes;
 use twin_cluster::Fleet;
 use twin_cluster::feature::Features;
@@ -15,6 +15,7 @@ pub(crate) fn features() -> Features {
     Features::default()
         .with::<Changes>()
         .with::<Automation>()
+        .with::<Calls>()
         .with::<Fleet>()
         .with::<Contents>()
         .with::<ContentDelivery>()

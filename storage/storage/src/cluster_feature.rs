@@ -59,6 +59,8 @@ impl ClusterFeature {
     pub const NOTIFICATION: Self = Self::named("notification");
     /// Templates, and their names in histories.
     pub const TEMPLATES: Self = Self::named("templates");
+    /// Behaviours that take calls, invoke methods, or are ES modules.
+    pub const CALLS: Self = Self::named("calls");
 
     /// Declares a feature that nodes announce by name, and that the registry records at its first use. The name is stored: never change it.
     pub const fn named(name: &'static str) -> Self {

@@ -103,7 +103,10 @@ impl Client {
                 reads,
                 || !request.is_costly && may_repeat(&request.safety, backoff.elapsed()),
                 |base| {
-                    send(base, &request)
+                    let marked = tries
+                        .may_have_earlier_attempt()
+                        .then(|| request.as_ref().clone().header("idempotency-retry", "true"));
+                    send(base, marked.as_ref().unwrap_or(&request))
                         .inspect_err(|error| tries.is_in_doubt |= !reads && error.may_have_taken_effect())
                 },
             );

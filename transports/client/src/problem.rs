@@ -32,7 +32,7 @@ pub struct Problem {
     pub detail: Option<String>,
     /// The machine-readable error code.
     pub code: Option<String>,
-    /// The document rule that was violated.
+    /// The document rule that was violated, or a behaviour's own code for refusing a call.
     pub rule: Option<String>,
     /// A JSON pointer to the invalid value.
     pub pointer: Option<String>,

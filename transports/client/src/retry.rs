@@ -50,6 +50,11 @@ impl RetryState {
         if may_pass(error) && self.may_send(sent_by) { RetryDecision::Pause(asked) } else { RetryDecision::GiveUp }
     }
 
+    /// Could an earlier attempt with the request's key still arrive? A given key may have been sent before the caller restarted.
+    pub(crate) fn may_have_earlier_attempt(&self) -> bool {
+        matches!(self.safety, RetrySafety::Keyed { is_generated, .. } if self.is_in_doubt || !is_generated)
+    }
+
     /// Is another try safe, this long after the first one began?
     pub(crate) fn may_send(&self, elapsed: Duration) -> bool {
         !self.is_in_doubt || may_repeat(&self.safety, elapsed)
@@ -57,7 +62,9 @@ impl RetryState {
 
     /// The last try's error, which also tells of earlier tries that may have taken effect.
     pub(crate) fn outcome(&self, mut error: Error) -> Error {
-        if self.is_in_doubt && !error.may_have_taken_effect() {
+        // The twin has kept these responses to a retry under its key, so they hold for all attempts.
+        let is_settled = error.is("call-refused") || error.is("behaviour-failed");
+        if self.is_in_doubt && !is_settled && !error.may_have_taken_effect() {
             match &mut error {
                 Error::Refused(problem) => problem.follows_unknown_outcome = true,
                 Error::Unreachable { was_sent, reason, .. } => {

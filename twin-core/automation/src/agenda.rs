@@ -9,7 +9,7 @@ use twin_core::recovery::CounterRaise;
 use twin_core::value::Value;
 
 use crate::alarm::Alarm;
-use crate::behaviour::CauseKind;
+use crate::behaviour::{CauseKind, MethodOutcome};
 use crate::phase::RulePhase;
 use crate::points::Point;
 use crate::store::{EditId, Outcome};
@@ -41,6 +41,29 @@ record! {
         pub(crate) behaviour: Option<Box<BehaviourState>> = None,
         /// Set from when the device is declared offline until there is evidence of its return.
         pub(crate) offline: Option<Box<OfflinePeriod>> = None,
+        /// The totals of the twin's kept calls, earliest first. They outlive the behaviour, as retries may.
+        pub(crate) kept_calls: Vec<KeptCallsStep> = Vec::new(),
+    }
+}
+
+record! {
+    /// The kept calls of a twin that expire together.
+    #[derive(Clone, Debug, PartialEq)]
+    pub(crate) struct KeptCallsStep {
+        pub(crate) until: SiteTime,
+        pub(crate) keys: u64,
+        pub(crate) bytes: u64,
+    }
+}
+
+record! {
+    /// A method that a behaviour has invoked, until its outcome is in the mailbox.
+    #[derive(Clone, Debug, PartialEq)]
+    pub(crate) struct OpenInvocation {
+        pub(crate) id: String,
+        /// The time at which `unknown` becomes the outcome.
+        pub(crate) until: SiteTime,
+        pub(crate) unknown: MethodOutcome,
     }
 }
 
@@ -88,6 +111,7 @@ record! {
         pub(crate) writes_until: SiteTime,
         /// Since when the twin's turns have found no room for their messages.
         pub(crate) postponed_since: Option<SiteTime>,
+        pub(crate) invocations: Vec<OpenInvocation> = Vec::new(),
     }
 }
 
@@ -185,13 +209,19 @@ impl Agenda {
     pub fn is_empty(&self) -> bool {
         let has_lists =
             !(self.reminders.is_empty() && self.rules.is_empty() && self.alarms.is_empty() && self.steps.is_empty());
-        let has_lists = has_lists || !(self.edit_marks.is_empty() && self.store_rules.is_empty());
+        let has_lists =
+            has_lists || !(self.edit_marks.is_empty() && self.store_rules.is_empty() && self.kept_calls.is_empty());
         !has_lists
             && self.behaviour.is_none()
             && self.offline.is_none()
             && self.wake_at.is_none()
             && self.heard_until.is_none()
             && self.backlog_until.is_none()
+    }
+
+    /// The times at which the twin's kept calls expire, latest first.
+    pub fn kept_calls_until(&self) -> impl Iterator<Item = SiteTime> {
+        self.kept_calls.iter().rev().map(|step| step.until)
     }
 
     /// The current step of a series.

@@ -27,8 +27,8 @@ mod turn;
 pub use agenda::Agenda;
 pub use alarm::{Alarm, AlarmAction, AlarmChange, AlarmSelector, AlarmSource, Stamp, open_device_alarms};
 pub use behaviour::{
-    Activation, BehaviourCause, BehaviourOutput, CauseKind, Completion, MailItem, Message, MessageOrigin, OutputAlarm,
-    OutputMessage, TwinSnapshot,
+    Activation, BehaviourCause, BehaviourOutput, Call, CallCompletion, CallerKind, CauseKind, Completion, Invocation,
+    KeptCall, MailItem, Message, MessageOrigin, MethodOutcome, OutputAlarm, OutputMessage, TwinSnapshot,
 };
 pub use block::{BlockLayout, SeriesBlock};
 pub use body::{Body, beyond, invalid};

@@ -170,6 +170,23 @@ pub const MAIL_RETRY_MS: u64 = SECOND_MS;
 /// Time after which a postponed turn fails. Twins that fill each other's mailbox would otherwise wait forever.
 pub const POSTPONE_MS_MAX: u64 = MINUTE_MS;
 
+/// Bytes of the idempotency keys and responses that a twin keeps of its calls: over 300 small calls a second, without a pause.
+pub const KEPT_CALLS_BYTES_MAX: u64 = 16 * 1024 * 1024;
+/// The same on a box, which rewrites them with the twin's state: about two small calls a second.
+pub const STORE_KEPT_CALLS_BYTES_MAX: usize = 96 * 1024;
+/// Stored bytes of a kept call apart from its key and response.
+pub const KEPT_CALL_OVERHEAD_BYTES: usize = 80;
+/// Kept calls expire together in steps of this. A lookup reads one row for each step in which the twin was called.
+pub const KEPT_CALLS_STEP_MS: u64 = MINUTE_MS;
+/// Methods that a twin's behaviour may have invoked without an outcome. Half of a twin's open method calls are left to other callers.
+pub const INVOCATIONS_MAX: usize = 4;
+/// Default time for a device to answer an invocation.
+pub const INVOCATION_TIMEOUT_MS: u64 = 30 * SECOND_MS;
+/// Timeouts that an invocation may have, as for REST.
+pub const INVOCATION_TIMEOUTS_MS: std::ops::RangeInclusive<u64> = SECOND_MS..=5 * MINUTE_MS;
+/// Time after its timeout at which an invocation's outcome counts as lost, as in a failover.
+pub const INVOCATION_GRACE_MS: u64 = 5 * SECOND_MS;
+
 /// Most roles. Patterns let one role serve all stores.
 pub const ROLES_MAX: usize = 128;
 
@@ -203,7 +220,8 @@ const AGENDA_BYTES: usize = (TWIN_ALARMS + CLEARED_ALARMS_MAX) * (ALARM_BYTES - 
     + EDIT_MARKS_MAX * (4 * OVERRULING_CHARS_MAX + 120)
     + STATE_BYTES_MAX
     + ERROR_BYTES_MAX
-    + 200;
+    + INVOCATIONS_MAX * 400
+    + 400;
 const EVENT_ITEMS_BYTES: usize = SINKS_MAX * (RECORD_BYTES + ITEM_PAYLOAD_BYTES_MAX);
 const ENTRY_BYTES: usize = 1024 * 1024;
 

@@ -1,6 +1,7 @@
 //! Requests to a twin's automation, which travel to its grain as [`TwinCommand::Hook`].
 
 use serde::{Deserialize, Serialize};
+use twin_core::behaviour_call::CallResponse;
 use twin_core::command::{CommandAnswer, HookRequest, HookRequestClass, TwinCommand};
 use twin_core::ids::TwinId;
 use twin_core::ids::{DefinitionName, GatewayName, IdempotencyKey, SiteId};
@@ -13,7 +14,7 @@ use twin_core::rules::check_payload;
 use twin_core::value::Value;
 
 use crate::alarm::{Alarm, AlarmAction, AlarmSelector};
-use crate::behaviour::{Completion, Message};
+use crate::behaviour::{CallCompletion, Completion, Invocation, Message, MethodOutcome};
 use crate::block::BlockLayout;
 use crate::body::{Body, beyond};
 use crate::limits::{DURATION_MS_MAX, REMINDER_PAYLOAD_BYTES_MAX, REMINDER_PERIOD_MS_MIN};
@@ -61,6 +62,10 @@ pub enum TwinRequest {
     Complete(Box<Completion>),
     /// Puts a back office's message into the mailbox, unless the twin has recorded its idempotency key.
     KeyedMessage(Box<Message>, IdempotencyKey, RequestFingerprint),
+    /// Applies the result of a call.
+    CompleteCall(Box<CallCompletion>),
+    /// Puts the outcome of the invocation with this id into the mailbox, unless it already has one.
+    Invoked(String, Box<MethodOutcome>),
 }
 
 /// The response to a [`TwinRequest`].
@@ -92,6 +97,8 @@ pub enum TwinResponse {
     Postponed,
     /// An earlier request with the same idempotency key has put the message into the mailbox.
     Replayed,
+    /// The turn has ended, with the response to its call, and with a method to invoke and its id.
+    Completed(Option<CallResponse>, Option<Box<(String, Invocation)>>),
 }
 
 /// The behaviour of a twin.

@@ -114,6 +114,7 @@ impl TurnRows {
             offline_gateways,
             outages,
             edit,
+            kept_call,
             counts,
             ..
         } = effects;
@@ -125,6 +126,9 @@ impl TurnRows {
         rows.extend(wakes_removed.into_iter().map(|due| RowChange::delete(FAMILY, keys::wake_up(&site, due, twin))));
         rows.extend(wake_added.map(|due| RowChange::put(FAMILY, keys::wake_up(&site, due, twin), encode(&()))));
 
+        if let Some((until, kept)) = kept_call.as_deref() {
+            rows.push(RowChange::put(FAMILY, keys::kept_call(&site, *until, Some((twin, kept.key()))), encode(kept)));
+        }
         let items = items.into_iter().map(|(item, sinks)| (encode(&item), ItemClass::of(&item), sinks));
         Self {
             site,

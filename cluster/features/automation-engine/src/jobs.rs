@@ -16,7 +16,7 @@ use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_transports::server::SubmittedMessage;
 
-use crate::behaviours::{courier, worker};
+use crate::behaviours::{courier, kept_calls, worker};
 use crate::record;
 use crate::runtime::Runtime;
 use crate::{expiry, scheduler, sender, sweep};
@@ -40,6 +40,8 @@ pub(crate) enum Job {
     Runner(usize),
     /// Forwards messages to other sites.
     Courier,
+    /// Deletes expired responses of calls.
+    KeptCalls,
 }
 
 impl fmt::Display for Job {
@@ -52,6 +54,7 @@ impl fmt::Display for Job {
             Self::Sink(number) => write!(f, "sink {number}"),
             Self::Runner(index) => write!(f, "runner {index}"),
             Self::Courier => f.write_str("courier"),
+            Self::KeptCalls => f.write_str("kept calls"),
         }
     }
 }
@@ -66,7 +69,7 @@ impl Driver for Leader {
         if !self.runtime.is_active() {
             return Ok(Vec::new());
         }
-        let mut jobs = vec![Job::Scheduler, Job::Sweep, Job::Expiry, Job::Record, Job::Courier];
+        let mut jobs = vec![Job::Scheduler, Job::Sweep, Job::Expiry, Job::Record, Job::Courier, Job::KeptCalls];
         jobs.extend((0..self.runtime.settings.runners.count()).map(Job::Runner));
         jobs.extend(self.runtime.definitions().sinks.iter().map(|sink| Job::Sink(sink.number)));
         let ledger = self.runtime.ledger.lock();
@@ -85,6 +88,7 @@ impl Driver for Leader {
             Job::Sink(number) => sender::run(self, *number).await,
             Job::Runner(index) => worker::run(self, *index).await,
             Job::Courier => courier::run(self).await,
+            Job::KeptCalls => kept_calls::expire(self).await,
         }
     }
 }

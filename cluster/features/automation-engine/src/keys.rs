@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use twin_automation::{Alarm, SiteTime};
 use twin_cluster::rows::{decode, unreadable};
-use twin_core::ids::{SiteId, TwinId};
+use twin_core::ids::{IdempotencyKey, SiteId, TwinId};
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 use twin_storage::families::{Family, RowType};
@@ -129,6 +129,17 @@ pub(crate) fn parse_mail(key: &[u8]) -> Result<(&str, u64), Refusal> {
         Some((std::str::from_utf8(addressee).ok()?.strip_suffix('\0')?, u64::from_be_bytes(*sequence)))
     });
     parsed.ok_or_else(|| malformed(key))
+}
+
+/// Site, time of expiry, twin, NUL, idempotency key. Without the last three, the prefix of all calls that expire then.
+pub(crate) fn kept_call(site: &SiteId, until: SiteTime, call: Option<(&TwinId, &IdempotencyKey)>) -> Bytes {
+    let until = until.0.to_be_bytes();
+    match call {
+        Some((twin, key)) => {
+            joined(&RowType::KEPT_CALL, site, &[&until, twin.as_str().as_bytes(), &[0], key.as_str().as_bytes()])
+        }
+        None => joined(&RowType::KEPT_CALL, site, &[&until]),
+    }
 }
 
 /// The site in the key of any row that a site owns.

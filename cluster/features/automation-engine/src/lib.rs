@@ -44,7 +44,7 @@ mod zone;
 
 pub use alarm_list::{AlarmCursor, AlarmPage, AlarmQuery, ListedAlarm};
 pub use alarm_rows::{AlarmRows, alarm_subject};
-pub use behaviours::{DryRun, LogLine, RunnerPool};
+pub use behaviours::{Called, Calls, DryRun, LogLine, RunnerPool};
 pub use editing::{Draft, PutOutcome};
 pub use feature::Automation;
 pub use gateway_alarms::GatewayFinding;

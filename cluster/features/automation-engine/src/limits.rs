@@ -93,6 +93,20 @@ pub const RUNNER_RETRY_PAUSE: Duration = Duration::from_secs(5);
 pub const OVERRUNS_MAX: u32 = 100;
 /// The window of [`OVERRUNS_MAX`], and the time for which the behaviour's items in that site then wait.
 pub const OVERRUN_WINDOW: Duration = Duration::from_secs(60);
+/// Time for which a caller waits. A gateway's request times out after ten seconds.
+pub const CALL_TIMEOUT: Duration = Duration::from_secs(8);
+/// Memory of a waiting call apart from its payload.
+pub const CALL_OVERHEAD_BYTES: usize = 512;
+/// Bytes of the calls that wait for one twin: 2,000 small ones, which run in about a second.
+pub const TWIN_CALLS_BYTES_MAX: usize = 1024 * 1024;
+/// Bytes of the calls that wait for one site, as for its mailbox.
+pub const SITE_CALLS_BYTES_MAX: usize = 4 * TWIN_CALLS_BYTES_MAX;
+/// Bytes of the calls that wait in a cell.
+pub const CALLS_BYTES_MAX: usize = 8 * SITE_CALLS_BYTES_MAX;
+/// Interval at which the expired responses of calls are deleted.
+pub const KEPT_CALLS_EXPIRY_INTERVAL: Duration = Duration::from_secs(30);
+/// Kept calls that are deleted at once. Their keys fit an entry.
+pub const KEPT_CALLS_PAGE: usize = 1024;
 /// Pairs of sites between which messages are forwarded at the same time.
 pub const DELIVERIES_IN_FLIGHT: usize = 16;
 /// Log lines that a cell keeps of each behaviour.

@@ -3,6 +3,7 @@
 //! The socket's file permissions are its only access control. `handhelds` offers two of the routes on the LAN, with TLS and tokens.
 
 mod availability;
+mod calls;
 mod client;
 mod content;
 mod edits;

@@ -38,13 +38,19 @@ pub(super) struct Problem {
     code: &'static str,
     detail: String,
     retry_after_s: Option<u64>,
+    /// A behaviour's own code for refusing a call.
+    rule: Option<String>,
 }
 
 impl Problem {
     pub(super) fn new(status: StatusCode, code: &'static str, detail: impl Display) -> Self {
         let retry_after_s =
             matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE).then_some(1);
-        Self { status, code, detail: detail.to_string(), retry_after_s }
+        Self { status, code, detail: detail.to_string(), retry_after_s, rule: None }
+    }
+
+    pub(super) fn with_rule(self, rule: &str) -> Self {
+        Self { rule: Some(rule.to_owned()), ..self }
     }
 
     pub(super) fn bad_request(detail: impl Display) -> Self {
@@ -52,7 +58,10 @@ impl Problem {
     }
 
     pub(super) fn into_response(self) -> Response {
-        let body = json!({"status": self.status.as_u16(), "code": self.code, "detail": self.detail});
+        let mut body = json!({"status": self.status.as_u16(), "code": self.code, "detail": self.detail});
+        if let Some(rule) = self.rule {
+            body["rule"] = rule.into();
+        }
         let mut response = response(self.status, "application/problem+json", format!("{body}\n"));
         if let Some(seconds) = self.retry_after_s {
             response.headers_mut().insert(RETRY_AFTER, seconds.into());

@@ -17,7 +17,7 @@ use twin_core::time_text::parse_time;
 use twin_gateway::{MethodAnswer, Path, Severity, SourcePosition, TwinId, TwinLink};
 
 use super::problem::{Problem, Response, empty, ok, response};
-use super::{availability, edits};
+use super::{availability, calls, edits};
 use crate::agent::Agent;
 use crate::edits::{send_answer, take_answer};
 use crate::limits::{BODY_BYTES_MAX, PATTERNS_MAX, REQUEST_TIMEOUT, STREAMS_MAX};
@@ -137,6 +137,9 @@ impl Api {
             }
             (method @ ("PUT" | "DELETE"), ["v1", "twins", id, "availability"]) => {
                 return availability::set(agent, &self.device(id)?, (method == "PUT").then_some(body)).await;
+            }
+            ("POST", ["v1", "twins", id, "calls", name]) => {
+                return calls::post(agent, &self.device(id)?, name, &head.headers, body).await;
             }
             ("POST", ["v1", "twins", id, "unknown"]) => {
                 return availability::mark(agent, &self.device(id)?, body).await;

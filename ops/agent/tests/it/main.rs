@@ -2,6 +2,7 @@
 #![allow(clippy::disallowed_methods, reason = "tests")]
 
 mod api;
+mod calls;
 mod chain;
 mod content;
 mod declaring;

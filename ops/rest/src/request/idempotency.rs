@@ -16,6 +16,8 @@ use super::problem::HttpProblem;
 
 /// Names a change.
 pub(crate) const KEY: HeaderName = HeaderName::from_static("idempotency-key");
+/// True on a request whose earlier attempt has an unknown outcome.
+pub(crate) const RETRY: HeaderName = HeaderName::from_static("idempotency-retry");
 /// True on an answer that was given before.
 const REPLAYED: HeaderName = HeaderName::from_static("idempotency-replayed");
 /// The header with the outcome of the change when it was carried out: an RFC 9651 dictionary.
@@ -43,6 +45,18 @@ pub(crate) fn key(headers: &HeaderMap) -> Result<Option<IdempotencyKey>, HttpPro
     };
     let bare = text.strip_prefix('"').and_then(|text| text.strip_suffix('"')).unwrap_or(text);
     key_of_text(bare).map(Some)
+}
+
+/// Does the request say that an earlier attempt may still arrive?
+pub(crate) fn is_retry(headers: &HeaderMap) -> Result<bool, HttpProblem> {
+    match headers.get(RETRY).map(HeaderValue::as_bytes) {
+        None | Some(b"false") => Ok(false),
+        Some(b"true") if headers.contains_key(KEY) => Ok(true),
+        Some(b"true") => {
+            Err(HttpProblem::bad_request(BAD_KEY, "a retry needs the Idempotency-Key of its first attempt"))
+        }
+        Some(_) => Err(HttpProblem::bad_request(BAD_KEY, "header Idempotency-Retry must be true or false")),
+    }
 }
 
 /// Refuses a key where nothing would keep it: ignored, it would promise what is not so.
@@ -193,8 +207,13 @@ pub(crate) fn tell_outcome(response: &mut HttpResponse, outcome: &str, replayed:
     if let Ok(outcome) = HeaderValue::from_str(outcome) {
         headers.insert(OUTCOME, outcome);
     }
+    mark_replayed(response, replayed);
+}
+
+/// Sets the replay header.
+pub(crate) fn mark_replayed(response: &mut HttpResponse, replayed: bool) {
     if replayed {
-        headers.insert(REPLAYED, HeaderValue::from_static("true"));
+        response.headers_mut().insert(REPLAYED, HeaderValue::from_static("true"));
     }
 }
 

@@ -54,7 +54,7 @@ pub(crate) struct ProblemBody<'a> {
     /// Stable, machine-readable error code.
     #[schema(example = "twin-not-found")]
     code: &'a str,
-    /// The document rule that was violated, if `code` is `document-rule`.
+    /// The document rule that was violated, if `code` is `document-rule`; the behaviour's own code, if it is `call-refused`.
     #[serde(skip_serializing_if = "Option::is_none")]
     rule: Option<&'a str>,
     /// The filter that refused the write, if `code` is `filter`.
@@ -227,6 +227,11 @@ impl HttpProblem {
 
     pub(crate) fn map_detail(mut self, rewrite: impl FnOnce(&str) -> String) -> Self {
         self.0.detail = rewrite(&self.0.detail);
+        self
+    }
+
+    pub(crate) fn with_rule(mut self, rule: String) -> Self {
+        self.0.rule = Some(rule);
         self
     }
 

@@ -207,6 +207,8 @@ row_types! {
     ESCALATION = Self::automation("Escalation", &[81], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::NOTIFICATION);
     /// A period in which a twin or a site is muted.
     MUTE = Self::automation("Mute", &[82], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::NOTIFICATION);
+    /// The response to a call with an idempotency key.
+    KEPT_CALL = Self::automation("KeptCall", &[18], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::CALLS);
     /// A person, with sessions and sign-in codes.
     PERSON = Self::new("Person", Family::Person, RowOwner::Registry).needing(ClusterFeature::PEOPLE);
 }

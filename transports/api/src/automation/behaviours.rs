@@ -67,3 +67,21 @@ pub struct AcceptedMessage {
     /// The id that the behaviour sees.
     pub id: String,
 }
+
+/// A behaviour's answer to a call.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "openapi"), non_exhaustive)]
+pub struct CallReply {
+    /// The output's `reply`; null if it has none.
+    pub reply: Value,
+}
+
+/// The process in which a node runs behaviours.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[cfg_attr(not(feature = "openapi"), non_exhaustive)]
+pub struct BehaviourRunner {
+    /// Why the process has no system call filter, or does not start; null if it is confined.
+    pub unconfined: Option<String>,
+}

@@ -82,9 +82,18 @@ impl Gateway {
 
 impl GatewayShared {
     pub(crate) async fn ask_feature(&self, feature: &str, body: Bytes) -> Result<Bytes, GetError> {
+        await_response(self.send_to_feature(feature, body)?).await
+    }
+
+    /// After an error, nothing was sent.
+    pub(crate) fn send_to_feature(&self, feature: &str, body: Bytes) -> Result<oneshot::Receiver<Response>, GetError> {
         let receiver = self.feature_requests.lock().add(feature, body)?;
         self.control_wake.notify_one();
-        let response = tokio::time::timeout(GET_TIMEOUT, receiver).await.map_err(|_| GetError::TimedOut)?;
-        response.map_err(|_| GetError::NotConnected)?.map_err(GetError::Refused)
+        Ok(receiver)
     }
+}
+
+pub(crate) async fn await_response(receiver: oneshot::Receiver<Response>) -> Result<Bytes, GetError> {
+    let response = tokio::time::timeout(GET_TIMEOUT, receiver).await.map_err(|_| GetError::TimedOut)?;
+    response.map_err(|_| GetError::NotConnected)?.map_err(GetError::Refused)
 }

@@ -3,7 +3,8 @@
 //! [`Gateway::open`] opens a durable outbox and maintains a session with the node. Messages from devices
 //! ([`Gateway::report`], [`Gateway::event`]) are numbered, made durable and sent, and leave the outbox only after the
 //! node has committed them. Desired state changes arrive as a stream ([`Gateway::desired`]), and method calls go to
-//! handlers ([`Gateway::on_method`]). [`Gateway::get`] and [`Gateway::read_all`] read the site's twins.
+//! handlers ([`Gateway::on_method`]). [`Gateway::get`] and [`Gateway::read_all`] read the site's twins, and
+//! [`Gateway::call`] calls their behaviours.
 //!
 //! # Guarantees
 //!
@@ -23,6 +24,7 @@
 //!   and relays its neighbours' sessions; see [`Lan`].
 
 mod availability;
+mod call;
 mod contest;
 mod core;
 mod dead_letters;
@@ -47,6 +49,7 @@ mod stay;
 mod update;
 
 pub use crate::availability::Availability;
+pub use crate::call::CallError;
 pub use crate::core::admission::AppendError;
 pub use crate::core::attaching::TwinLink;
 pub use crate::core::dead_letters::{DeadLetterPage, ListedDeadLetter, NotReplayed, Outlook};

@@ -234,6 +234,12 @@ pub const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 pub const GET_TIMEOUT: Duration = Duration::from_secs(10);
 /// Requests to features that may be open at once. Contents use six. The node shares 16 places between them and attaches.
 pub const FEATURE_REQUESTS_MAX: usize = 10;
+/// The part of [`FEATURE_REQUESTS_MAX`] that calls may take. Further calls wait, so that edits and contents keep flowing.
+pub const CALLS_IN_FLIGHT: usize = 5;
+/// Time for which a call is retried. It covers a failover, and is far below the five minutes for which a twin keeps the call's key.
+pub const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Least pause between the attempts of a call.
+pub const CALL_RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Interval at which leases are checked, and declarations of availability are retried.
 pub(crate) const AVAILABILITY_TICK: Duration = Duration::from_secs(1);
 /// Changes of one device's availability that wait during an outage. Beyond that, the shortest period is dropped.

@@ -27,6 +27,8 @@ pub(crate) struct GatewayShared {
     /// Readings under way, apart from the rest: they are many, and touch none of it.
     pub(crate) readings: Mutex<PendingReads>,
     pub(crate) feature_requests: Mutex<FeatureRequests>,
+    /// A permit for each call in flight.
+    pub(crate) calls: tokio::sync::Semaphore,
     /// Locked before `core`, never after it.
     pub(crate) availability: Mutex<Tracker>,
     /// Notified when a device's availability has changed.
@@ -96,6 +98,7 @@ impl GatewayShared {
             core: Mutex::new(core),
             readings: Mutex::default(),
             feature_requests: Mutex::default(),
+            calls: tokio::sync::Semaphore::new(crate::limits::CALLS_IN_FLIGHT),
             availability: Mutex::default(),
             availability_wake: Notify::new(),
             clock,

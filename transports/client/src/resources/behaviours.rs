@@ -1,7 +1,7 @@
-//! Behaviours and messages. [`Client::put_definition`] uploads a behaviour.
+//! Behaviours, their calls and messages. [`Client::put_definition`] uploads a behaviour.
 
 use serde_json::{Value, json};
-use twin_api::automation::{BehaviourLog, BehaviourLogLine, BehaviourTest, TwinBehaviour};
+use twin_api::automation::{BehaviourLog, BehaviourLogLine, BehaviourTest, CallReply, TwinBehaviour};
 
 use super::{Definition, DefinitionKind, twins};
 use crate::{Client, Error, Key, Method, Request};
@@ -28,6 +28,15 @@ impl Client {
     pub fn roll_back_behaviour(&self, name: &str) -> Result<Definition, Error> {
         let path = DefinitionKind::Behaviour.path().segment(name)?.segment("rollback")?;
         self.send(&Request::new(Method::POST, path))?.json()
+    }
+
+    /// Calls a twin's behaviour, and returns its reply. Retries are safe, and the call takes effect once.
+    ///
+    /// The code's own refusal is the problem `call-refused`, with its code in [`Problem::rule`](crate::Problem::rule).
+    pub fn call_behaviour(&self, id: &str, name: &str, payload: &Value, key: &Key) -> Result<Value, Error> {
+        let path = twins::path(id)?.segment("calls")?.segment(name)?;
+        let request = Request::new(Method::POST, path).json(json!({ "payload": payload })).key(key);
+        Ok(self.send(&request)?.json::<CallReply>()?.reply)
     }
 
     /// Commits a message to a twin's mailbox. The request is never sent twice, as that would be a second message.

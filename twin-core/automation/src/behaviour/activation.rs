@@ -4,10 +4,12 @@
 //! [`Completion`] only if its [`TurnBasis`] is still the twin's; a wrong prediction costs a repeated run, and never a wrong effect.
 
 use serde::{Deserialize, Serialize};
+use twin_core::ids::IdempotencyKey;
 use twin_core::numbers::{Incarnation, Version};
+use twin_core::once::RequestFingerprint;
 use twin_core::twin::Twin;
 
-use super::{BehaviourCause, BehaviourOutput, CauseKind, MailItem, TwinSnapshot};
+use super::{BehaviourCause, BehaviourOutput, Call, CauseKind, MailItem, TwinSnapshot};
 use crate::agenda::{Agenda, BehaviourState};
 use crate::definitions::{Behaviour, Definitions};
 
@@ -32,6 +34,17 @@ pub struct Completion {
     pub(crate) item_bytes: u64,
     /// The number of reports that the item stands for; zero for other causes.
     pub(crate) reports: u64,
+    /// The output, or the error.
+    pub(crate) outcome: Result<BehaviourOutput, String>,
+}
+
+/// The result of running a call, on its way to the grain.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct CallCompletion {
+    pub(crate) basis: TurnBasis,
+    /// The key under which the response is kept, with the call's fingerprint.
+    pub(crate) key: Option<(IdempotencyKey, RequestFingerprint)>,
+    pub(crate) has_effect: bool,
     /// The output, or the error.
     pub(crate) outcome: Result<BehaviourOutput, String>,
 }
@@ -80,16 +93,31 @@ impl<'a> Activation<'a> {
         let basis = self.basis;
         self.basis.consumed = sequence;
         if let Ok(output) = &outcome {
-            self.basis.turns += 1;
-            if self.snapshot.follow(output) {
-                self.basis.desired = basis.desired.next();
-            }
+            self.predict(output);
         }
         let reports = match cause {
             BehaviourCause::Change { section: CauseKind::Reported, count, .. } => *count,
             _ => 0,
         };
         Completion { basis, sequence, item_bytes, reports, outcome }
+    }
+
+    /// Ends the turn of a call, and prepares for the next.
+    pub fn complete_call(&mut self, call: &Call, outcome: Result<BehaviourOutput, String>) -> CallCompletion {
+        let basis = self.basis;
+        let effect = outcome.as_ref().ok().filter(|output| output.has_effect(self.snapshot.state.as_deref()));
+        if let Some(output) = effect {
+            self.predict(output);
+        }
+        let has_effect = effect.is_some();
+        CallCompletion { basis, key: call.key_to_keep(has_effect), has_effect, outcome }
+    }
+
+    fn predict(&mut self, output: &BehaviourOutput) {
+        self.basis.turns += 1;
+        if self.snapshot.follow(output) {
+            self.basis.desired = self.basis.desired.next();
+        }
     }
 }
 
@@ -103,6 +131,7 @@ impl TwinSnapshot {
             desired: twin.desired()?.to_value(),
             reported: twin.reported()?.to_value(),
             state,
+            local_time: None,
         })
     }
 }

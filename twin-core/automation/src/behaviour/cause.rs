@@ -10,6 +10,7 @@ use twin_core::refusal::Refusal;
 use twin_core::rules::check_payload_within;
 use twin_core::value::Value;
 
+use super::{Call, MethodOutcome};
 use crate::limits::{MAIL_PAYLOAD_BYTES_MAX, MESSAGE_DESCENDANTS_MAX};
 
 /// The kinds of causes that a behaviour's `on` can list.
@@ -27,11 +28,24 @@ pub enum CauseKind {
     Reminder,
     /// A twin or a back office has sent a message.
     Message,
+    /// A caller waits for a reply.
+    Call,
+    /// A method that the behaviour has invoked has ended.
+    Method,
 }
 
 impl CauseKind {
     /// All kinds.
-    pub const ALL: [Self; 6] = [Self::Reported, Self::Desired, Self::Tags, Self::Event, Self::Reminder, Self::Message];
+    pub const ALL: [Self; 8] = [
+        Self::Reported,
+        Self::Desired,
+        Self::Tags,
+        Self::Event,
+        Self::Reminder,
+        Self::Message,
+        Self::Call,
+        Self::Method,
+    ];
 
     /// The kind's name in `on` and in the input's `cause`.
     pub const fn name(self) -> &'static str {
@@ -42,6 +56,8 @@ impl CauseKind {
             Self::Event => "event",
             Self::Reminder => "reminder",
             Self::Message => "message",
+            Self::Call => "call",
+            Self::Method => "method",
         }
     }
 }
@@ -80,6 +96,10 @@ pub enum BehaviourCause {
     Message(Box<Message>),
     /// A message of this twin found no receiver.
     Undeliverable(Box<Message>),
+    /// A caller waits for a reply. Never in a mailbox.
+    Call(Box<Call>),
+    /// A method that the behaviour has invoked has ended.
+    Method(Box<MethodOutcome>),
 }
 
 record! {
@@ -169,10 +189,24 @@ impl MailItem {
 }
 
 impl BehaviourCause {
+    /// The entry of `on` that the cause needs, if any.
+    pub const fn kind(&self) -> Option<CauseKind> {
+        Some(match self {
+            Self::Change { section, .. } => *section,
+            Self::Event { .. } => CauseKind::Event,
+            Self::Reminder { .. } => CauseKind::Reminder,
+            Self::Message(_) => CauseKind::Message,
+            Self::Call(_) => CauseKind::Call,
+            Self::Method(_) => CauseKind::Method,
+            Self::Undeliverable(_) => return None,
+        })
+    }
+
     /// The hops so far, and the number of messages that may descend from the cause.
     pub(crate) fn reach(&self) -> (u8, u16) {
         match self {
             Self::Message(message) | Self::Undeliverable(message) => (message.hops, message.descendants),
+            Self::Method(outcome) => outcome.reach,
             _ => (0, MESSAGE_DESCENDANTS_MAX),
         }
     }

@@ -7,7 +7,7 @@ use twin_core::numbers::WallTime;
 use twin_core::time_text::rfc3339;
 use twin_core::value::Value;
 
-use super::{BehaviourCause, BehaviourOutput, Message};
+use super::{BehaviourCause, BehaviourOutput, Call, Message};
 
 const NULL: &str = "null";
 
@@ -26,6 +26,8 @@ pub struct TwinSnapshot {
     pub reported: Value,
     /// The behaviour's state as JSON text.
     pub state: Option<String>,
+    /// The site's time, and its offset from UTC in seconds; `None`: the site has no zone, or its box does not know the time.
+    pub local_time: Option<(WallTime, i32)>,
 }
 
 impl TwinSnapshot {
@@ -49,16 +51,32 @@ impl TwinSnapshot {
                 let site = sender.map_or_else(|| NULL.to_owned(), |sender| quoted(sender.site.as_str()));
                 ("message", format!(r#""message":{{"from":{from},"site":{site},{}}}"#, content(message)))
             }
+            BehaviourCause::Call(call) => {
+                let Call { name, payload, caller: (kind, caller), .. } = &**call;
+                let caller = format!(r#"{{"kind":"{}","name":{}}}"#, kind.name(), quoted(caller));
+                ("call", format!(r#""call":{{"name":"{name}","payload":{payload},"caller":{caller}}}"#))
+            }
+            BehaviourCause::Method(outcome) => {
+                let name = quoted(&outcome.name);
+                let status = outcome.status.map_or_else(|| NULL.to_owned(), |status| status.to_string());
+                let payload = outcome.payload.as_deref().unwrap_or(NULL);
+                let error = outcome.error.as_deref().map_or_else(|| NULL.to_owned(), quoted);
+                (
+                    "method",
+                    format!(r#""method":{{"name":{name},"status":{status},"payload":{payload},"error":{error}}}"#),
+                )
+            }
             BehaviourCause::Undeliverable(message) => {
                 let (to, site) = (quoted(message.to.as_str()), message.to_site.as_ref().unwrap_or(&self.site));
                 ("undeliverable", format!(r#""undeliverable":{{"to":{to},"site":"{site}",{}}}"#, content(message)))
             }
         };
         format!(
-            r#"{{"cause":"{name}","id":{},"site":"{}","now":"{}","tags":{},"desired":{},"reported":{},"state":{},{members}}}"#,
+            r#"{{"cause":"{name}","id":{},"site":"{}","now":"{}","localTime":{},"tags":{},"desired":{},"reported":{},"state":{},{members}}}"#,
             quoted(self.id.as_str()),
             self.site,
             rfc3339(now),
+            self.local_time.map_or_else(|| NULL.to_owned(), local_time),
             to_compact(&self.tags),
             to_compact(&self.desired),
             to_compact(&self.reported),
@@ -74,6 +92,14 @@ impl TwinSnapshot {
         merge_patch(&mut self.desired, patch.clone());
         self.desired != before
     }
+}
+
+/// A JSON string such as `"2027-07-01T12:00:00+02:00"`.
+fn local_time((at, offset_s): (WallTime, i32)) -> String {
+    let shifted = rfc3339(WallTime::new(at.get().saturating_add(i64::from(offset_s) * 1000)));
+    let sign = if offset_s < 0 { '-' } else { '+' };
+    let minutes = offset_s.unsigned_abs() / 60;
+    format!(r#""{}{sign}{:02}:{:02}""#, &shifted[.."2027-07-01T12:00:00".len()], minutes / 60, minutes % 60)
 }
 
 fn content(Message { id, name, payload, .. }: &Message) -> String {

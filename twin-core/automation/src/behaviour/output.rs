@@ -4,6 +4,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 use twin_core::alarm::Severity;
+use twin_core::behaviour_call::CallResponse;
 use twin_core::ids::{DefinitionName, SiteId, TwinId};
 use twin_core::json::{self, to_compact};
 use twin_core::merge::ops_of_patch;
@@ -13,15 +14,16 @@ use twin_core::rules::{check_name, check_ops, check_payload_within};
 use twin_core::section::SectionKind;
 use twin_core::value::Value;
 
-use super::BehaviourCause;
+use super::{BehaviourCause, CauseKind, Invocation};
 use crate::body::{Body, beyond, invalid};
 use crate::limits::{
-    ALARM_DETAILS_BYTES_MAX, BEHAVIOUR_REMINDER_MS_MIN, MAIL_PAYLOAD_BYTES_MAX, MESSAGE_HOPS_MAX, OUTPUT_BYTES_MAX,
-    STATE_BYTES_MAX, TURN_MESSAGES_MAX,
+    ALARM_DETAILS_BYTES_MAX, BEHAVIOUR_REMINDER_MS_MIN, ERROR_BYTES_MAX, INVOCATION_TIMEOUT_MS, INVOCATION_TIMEOUTS_MS,
+    MAIL_PAYLOAD_BYTES_MAX, MESSAGE_HOPS_MAX, OUTPUT_BYTES_MAX, STATE_BYTES_MAX, TURN_MESSAGES_MAX,
 };
 use crate::request::NewReminder;
 
-const MEMBERS: [&str; 8] = ["state", "desired", "alarm", "clear", "event", "remind", "cancel", "send"];
+const MEMBERS: [&str; 11] =
+    ["state", "desired", "alarm", "clear", "event", "remind", "cancel", "send", "invoke", "reply", "error"];
 const NAME: &str = "a name of 1 to 64 letters, digits and - . _";
 
 /// The effects that a turn asks for. They take place together, or not at all.
@@ -43,6 +45,10 @@ pub struct BehaviourOutput {
     pub cancel: Option<DefinitionName>,
     /// Messages to send, in order.
     pub send: Vec<OutputMessage>,
+    /// A method of the twin's device to invoke.
+    pub invoke: Option<Invocation>,
+    /// The reply to a call, or its refusal; `None`: the reply is null.
+    pub response: Option<CallResponse>,
 }
 
 /// An alarm that a turn opens.
@@ -74,6 +80,9 @@ pub struct OutputMessage {
 }
 
 impl BehaviourOutput {
+    /// The members that an output may have.
+    pub const MEMBERS: &[&str] = &MEMBERS;
+
     /// Parses the JSON that the code has returned for a cause. Except for `state`, a member that is null counts as absent.
     ///
     /// # Errors
@@ -98,6 +107,7 @@ impl BehaviourOutput {
         if let Some(patch) = &desired {
             check_ops(&ops_of_patch(patch.clone()), SectionKind::Desired)?;
         }
+        let reach = reach_of_each(&body, cause)?;
         Ok(Self {
             state,
             desired,
@@ -106,8 +116,32 @@ impl BehaviourOutput {
             event: body.get("event").map(event).transpose()?,
             remind: body.get("remind").map(reminder).transpose()?,
             cancel: parsed(&body, "cancel", NAME)?,
-            send: messages(&body, cause)?,
+            send: messages(&body, reach)?,
+            invoke: body.get("invoke").map(|value| invocation(value, reach)).transpose()?,
+            response: response(&body, cause)?,
         })
+    }
+
+    /// Does the output ask for anything but a response, and the `state` that the twin already has?
+    pub(crate) fn has_effect(&self, current: Option<&str>) -> bool {
+        let Self { state, desired, alarm, clear, event, remind, cancel, send, invoke, response: _ } = self;
+        let others = [
+            desired.is_some(),
+            alarm.is_some(),
+            clear.is_some(),
+            event.is_some(),
+            remind.is_some(),
+            cancel.is_some(),
+            invoke.is_some(),
+        ];
+        others.contains(&true)
+            || !send.is_empty()
+            || state.as_deref().is_some_and(|new| new != current.unwrap_or("null"))
+    }
+
+    /// The response that a caller gets.
+    pub(crate) fn take_response(&mut self) -> CallResponse {
+        self.response.take().unwrap_or_else(|| CallResponse::Reply("null".to_owned()))
     }
 
     pub(crate) fn update_state(&self, state: &mut Option<String>) {
@@ -157,29 +191,79 @@ fn reminder(value: &Value) -> Result<NewReminder, Refusal> {
     Ok(reminder)
 }
 
-fn messages(output: &Body<'_>, cause: &BehaviourCause) -> Result<Vec<OutputMessage>, Refusal> {
+fn invocation(value: &Value, reach: (u8, u16)) -> Result<Invocation, Refusal> {
+    let body = Body::new(value, Path::root().child("invoke"), "invoke", &["name", "payload", "timeout"])?;
+    let name: String = required(&body, "name", "a string")?;
+    check_name(&name, "method")?;
+    let timeout_ms = body.duration_ms("timeout", INVOCATION_TIMEOUTS_MS)?.unwrap_or(INVOCATION_TIMEOUT_MS);
+    Ok(Invocation {
+        name,
+        payload: payload(&body, "payload", "method call", MAIL_PAYLOAD_BYTES_MAX)?,
+        timeout_ms,
+        reach,
+    })
+}
+
+/// A message's `reply` is allowed and goes nowhere, so that one function can serve both.
+fn response(output: &Body<'_>, cause: &BehaviourCause) -> Result<Option<CallResponse>, Refusal> {
+    if let Some(error) = output.get("error") {
+        if cause.kind() != Some(CauseKind::Call) {
+            return Err(
+                output.invalid("error", format!("only a call can be refused with `error`: {}", to_compact(error)))
+            );
+        }
+        if let Some(other) = MEMBERS.into_iter().find(|member| *member != "error" && output.get(member).is_some()) {
+            return Err(
+                output.invalid(other, format!("a refusal changes nothing, so `error` cannot come with `{other}`"))
+            );
+        }
+        let body = Body::new(error, output.path("error"), "error", &["code", "message"])?;
+        let code = required::<DefinitionName>(&body, "code", NAME)?.to_string();
+        let message = body.text("message")?.unwrap_or(&code).chars().take(ERROR_BYTES_MAX).collect();
+        return Ok(Some(CallResponse::Refused { code, message }));
+    }
+    if output.get("reply").is_none() {
+        return Ok(None);
+    }
+    if !matches!(cause.kind(), Some(CauseKind::Call | CauseKind::Message)) {
+        return Err(output.invalid("reply", "only a call has a `reply`"));
+    }
+    Ok(Some(CallResponse::Reply(to_compact(&payload(output, "reply", "reply", MAIL_PAYLOAD_BYTES_MAX)?))))
+}
+
+fn listed_messages<'a>(output: &Body<'a>) -> Result<&'a [Value], Refusal> {
     let all = output.read("send", "an array of messages", |value| match value {
-        Value::Array(all) => Some(all),
+        Value::Array(all) => Some(&all[..]),
         _ => None,
     })?;
-    let Some(all) = all.filter(|all| !all.is_empty()) else { return Ok(Vec::new()) };
+    Ok(all.unwrap_or_default())
+}
+
+/// The hops and descendants of each message. An invocation counts as one, since its outcome is a cause too.
+fn reach_of_each(output: &Body<'_>, cause: &BehaviourCause) -> Result<(u8, u16), Refusal> {
+    let sent = listed_messages(output)?.len();
+    let count = sent + usize::from(output.get("invoke").is_some());
+    if count == 0 {
+        return Ok((0, 0));
+    }
     let (hops, descendants) = cause.reach();
+    let pointer = if sent == 0 { "/invoke" } else { "/send" };
     if hops >= MESSAGE_HOPS_MAX {
         let message = format!(
-            "the behaviour cannot send a message: the chain of messages that triggered it has reached the limit of {MESSAGE_HOPS_MAX} \
-             hops; check for a loop"
+            "the behaviour cannot send a message or invoke a method: the chain that triggered it has reached the limit of \
+             {MESSAGE_HOPS_MAX} hops; check for a loop"
         );
-        return Err(beyond("/send", MESSAGE_HOPS_MAX.into(), message));
+        return Err(beyond(pointer, MESSAGE_HOPS_MAX.into(), message));
     }
-    let (count, limit) = (all.len(), TURN_MESSAGES_MAX.min(descendants.into()));
+    let limit = TURN_MESSAGES_MAX.min(descendants.into());
     if count > limit {
-        return Err(beyond(
-            "/send",
-            limit,
-            format!("the behaviour sent {count} messages in one run; the limit for this run is {limit}"),
-        ));
+        let message = format!("the behaviour sent {count} messages in one run; the limit for this run is {limit}");
+        return Err(beyond(pointer, limit, message));
     }
-    let descendants = (descendants - count as u16) / count as u16;
+    Ok((hops + 1, (descendants - count as u16) / count as u16))
+}
+
+fn messages(output: &Body<'_>, (hops, descendants): (u8, u16)) -> Result<Vec<OutputMessage>, Refusal> {
     let message = |(at, value): (usize, &Value)| -> Result<OutputMessage, Refusal> {
         let at = output.path("send").child(&at.to_string());
         let body = Body::new(value, at, "a message", &["to", "site", "name", "payload"])?;
@@ -188,9 +272,9 @@ fn messages(output: &Body<'_>, cause: &BehaviourCause) -> Result<Vec<OutputMessa
             site: parsed(&body, "site", "a site's id")?,
             name: required(&body, "name", NAME)?,
             payload: to_compact(&payload(&body, "payload", "message", MAIL_PAYLOAD_BYTES_MAX)?),
-            hops: hops + 1,
+            hops,
             descendants,
         })
     };
-    all.iter().enumerate().map(message).collect()
+    listed_messages(output)?.iter().enumerate().map(message).collect()
 }

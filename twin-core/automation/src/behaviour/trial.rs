@@ -9,13 +9,13 @@ use twin_core::refusal::Refusal;
 use twin_core::rules::check_payload_within;
 use twin_core::value::Value;
 
-use super::{BehaviourCause, CauseKind, Message, MessageOrigin, TwinSnapshot};
+use super::{BehaviourCause, Call, CallerKind, CauseKind, Message, MessageOrigin, MethodOutcome, TwinSnapshot};
 use crate::body::{Body, invalid};
-use crate::limits::{MAIL_PAYLOAD_BYTES_MAX, STATE_BYTES_MAX};
+use crate::limits::{MAIL_PAYLOAD_BYTES_MAX, MESSAGE_DESCENDANTS_MAX, STATE_BYTES_MAX};
 
 impl TwinSnapshot {
     /// Prepares a dry run from the body `{"state", CAUSE}`, and returns its cause. `CAUSE` is a merge patch under `reported`, `desired` or
-    /// `tags`, which is applied, or `{"name", "payload"}` under `event`, `reminder` or `message`. The default is an empty report.
+    /// `tags`, which is applied, or `{"name", "payload"}` under `event`, `reminder`, `message`, `call` or `method`. The default is an empty report.
     ///
     /// # Errors
     /// The body is malformed, or has several causes.
@@ -30,15 +30,16 @@ impl TwinSnapshot {
         let empty = Value::empty_object();
         let (kind, value) = causes.next().unwrap_or((CauseKind::Reported, &empty));
         if let Some((second, _)) = causes.next() {
-            return Err(
-                body.invalid(second.name(), "give at most one of reported, desired, tags, event, reminder and message")
-            );
+            return Err(body.invalid(
+                second.name(),
+                "give at most one of reported, desired, tags, event, reminder, message, call and method",
+            ));
         }
         let section = match kind {
             CauseKind::Reported => &mut self.reported,
             CauseKind::Desired => &mut self.desired,
             CauseKind::Tags => &mut self.tags,
-            CauseKind::Event | CauseKind::Reminder | CauseKind::Message => return self.named_cause(kind, value),
+            _ => return self.named_cause(kind, value),
         };
         if value.as_object().is_none() {
             return Err(body.invalid(kind.name(), format!("{} must be a JSON object", kind.name())));
@@ -49,8 +50,12 @@ impl TwinSnapshot {
     }
 
     fn named_cause(&self, kind: CauseKind, value: &Value) -> Result<BehaviourCause, Refusal> {
-        let known: &[&str] =
-            if kind == CauseKind::Message { &["name", "payload", "from"] } else { &["name", "payload"] };
+        let known: &[&str] = match kind {
+            CauseKind::Message => &["name", "payload", "from"],
+            CauseKind::Call => &["name", "payload", "caller"],
+            CauseKind::Method => &["name", "payload", "status", "error"],
+            _ => &["name", "payload"],
+        };
         let body = Body::new(value, Path::root().child(kind.name()), kind.name(), known)?;
         let text = body.text("name")?.ok_or_else(|| body.missing("name"))?;
         let name =
@@ -60,6 +65,25 @@ impl TwinSnapshot {
         Ok(match kind {
             CauseKind::Event => BehaviourCause::Event { name: text.to_owned(), payload: Some(to_compact(&payload)) },
             CauseKind::Reminder => BehaviourCause::Reminder { name: name()?, payload: to_compact(&payload), missed: 0 },
+            CauseKind::Call => {
+                let caller =
+                    body.read("caller", "an object with `kind` (token, person or gateway) and `name`", caller)?;
+                let caller = caller.unwrap_or_else(|| (CallerKind::Token, "test".to_owned()));
+                BehaviourCause::Call(Box::new(Call::new(name()?, &payload, caller)?))
+            }
+            CauseKind::Method => {
+                let error = body.text("error")?.map(str::to_owned);
+                let status = body.read("status", "an integer", |status| to_compact(status).parse().ok())?;
+                let status = status.or(error.is_none().then_some(200));
+                let payload = Some(to_compact(&payload));
+                BehaviourCause::Method(Box::new(MethodOutcome {
+                    name: text.to_owned(),
+                    status,
+                    payload,
+                    error,
+                    reach: (1, MESSAGE_DESCENDANTS_MAX - 1),
+                }))
+            }
             _ => {
                 let twin = body.read("from", "a twin's id", |from| TwinId::new(from.as_str()?).ok())?;
                 let from = twin.map(|twin| MessageOrigin {
@@ -72,4 +96,9 @@ impl TwinSnapshot {
             }
         })
     }
+}
+
+fn caller(value: &Value) -> Option<(CallerKind, String)> {
+    let text = |member: &str| value.as_object()?.get(member)?.as_str();
+    Some((CallerKind::ALL.into_iter().find(|kind| Some(kind.name()) == text("kind"))?, text("name")?.to_owned()))
 }

@@ -6,11 +6,12 @@ use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 
 use super::{DefinitionKind, DefinitionSet, StoredDefinition};
-use crate::behaviour::{BehaviourCause, CauseKind};
+use crate::behaviour::{BehaviourCause, Call, CallerKind, CauseKind};
 use crate::body::{Body, invalid};
 use crate::fields::Selector;
 
-const MEMBERS: [&str; 8] = ["where", "on", "fromSites", "run", "script", "language", "sha256", PREVIOUS];
+const MEMBERS: [&str; 9] =
+    ["where", "on", "fromSites", "fromGateways", "run", "script", "language", "sha256", PREVIOUS];
 /// The member that holds the version before the last edit.
 const PREVIOUS: &str = "previous";
 /// The entry of `fromSites` that allows all sites.
@@ -40,6 +41,8 @@ pub struct Behaviour {
     pub(crate) on_box: Vec<CauseKind>,
     /// The other sites whose messages are taken; `None`: all.
     from_sites: Option<Vec<SiteId>>,
+    /// The gateways of a twin's site may call it.
+    from_gateways: bool,
 }
 
 impl Behaviour {
@@ -61,16 +64,28 @@ impl Behaviour {
             Some(names) => names.into_iter().map(kind).collect::<Result<_, _>>()?,
         };
         let sites = body.texts("fromSites")?.unwrap_or_default();
-        if runs_in_store && on.iter().any(|kind| !matches!(kind, CauseKind::Reported | CauseKind::Event)) {
+        if runs_in_store
+            && on.iter().any(|kind| {
+                !matches!(kind, CauseKind::Reported | CauseKind::Event | CauseKind::Call | CauseKind::Method)
+            })
+        {
             return Err(body.invalid(
                 "on",
-                "a behaviour that runs in the store (on a gateway) can have only `reported` and `event` in `on`",
+                "a behaviour that runs in the store (on a gateway) can have only `reported`, `event`, `call` and `method` in `on`",
             ));
         }
         if runs_in_store && !sites.is_empty() {
             return Err(
                 body.invalid("fromSites", "a behaviour that runs in the store (on a gateway) cannot receive messages")
             );
+        }
+        let from_gateways = body.read("fromGateways", "true or false", |value| match value {
+            Value::Bool(is_allowed) => Some(*is_allowed),
+            _ => None,
+        })?;
+        let from_gateways = from_gateways.unwrap_or(false);
+        if from_gateways && !on.contains(&CauseKind::Call) {
+            return Err(body.invalid("fromGateways", "`fromGateways` needs `call` in `on`"));
         }
         let (on, on_box) = if runs_in_store { (Vec::new(), on) } else { (on, Vec::new()) };
         let site = |site: &&str| SiteId::new(site).map_err(|error| body.invalid("fromSites", error.to_string()));
@@ -89,20 +104,33 @@ impl Behaviour {
             on,
             on_box,
             from_sites,
+            from_gateways,
         })
+    }
+
+    /// Checks that the behaviour takes a call in the cluster, and says why not.
+    pub fn check_call(&self, call: &Call) -> Result<(), String> {
+        let why = if self.on_box.contains(&CauseKind::Call) {
+            "runs in the store: only the box that serves the twin can call it, a few seconds after it has begun to"
+        } else if !self.on.contains(&CauseKind::Call) {
+            "takes no calls: add `call` to its `on`"
+        } else if call.caller.0 == CallerKind::Gateway && !self.from_gateways {
+            "takes no calls from gateways: set its `fromGateways`"
+        } else {
+            return Ok(());
+        };
+        Err(format!("the twin's behaviour {} {why}", self.name))
     }
 
     /// Does the behaviour of a twin in `site` run for this cause?
     pub(crate) fn takes(&self, cause: &BehaviourCause, site: &SiteId) -> bool {
         let is_allowed = |from: &SiteId| from == site || self.from_sites.as_ref().is_none_or(|all| all.contains(from));
         match cause {
-            BehaviourCause::Change { section, .. } => self.on.contains(section),
-            BehaviourCause::Event { .. } => self.on.contains(&CauseKind::Event),
-            BehaviourCause::Reminder { .. } => self.on.contains(&CauseKind::Reminder),
             BehaviourCause::Message(message) => {
                 self.on.contains(&CauseKind::Message) && message.from.as_ref().is_none_or(|from| is_allowed(&from.site))
             }
             BehaviourCause::Undeliverable(_) => !self.runs_in_store,
+            _ => cause.kind().is_some_and(|kind| self.on.contains(&kind)),
         }
     }
 }
@@ -137,6 +165,17 @@ impl DefinitionSet {
         let previous =
             take_previous(&mut body).ok_or_else(|| invalid("", format!("behaviour {name} has no previous version")))?;
         self.put(DefinitionKind::Behaviour, name.clone(), previous, None).map(|()| true)
+    }
+}
+
+impl StoredDefinition {
+    /// Does a behaviour's body have what releases without calls cannot read?
+    pub fn uses_calls(&self) -> bool {
+        let Some(members) = self.body.as_object() else { return false };
+        let is_new =
+            |cause: &Value| [CauseKind::Call, CauseKind::Method].iter().any(|kind| cause.as_str() == Some(kind.name()));
+        members.contains_key("fromGateways")
+            || matches!(members.get("on"), Some(Value::Array(on)) if on.iter().any(is_new))
     }
 }
 

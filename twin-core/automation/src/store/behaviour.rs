@@ -5,13 +5,16 @@
 
 use serde::{Deserialize, Serialize};
 use twin_core::alarm::Severity;
+use twin_core::behaviour_call::CallResponse;
 use twin_core::ids::{DefinitionName, SiteId, TwinId};
 use twin_core::json::{self, to_compact};
+use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 
+use super::calls::KeptCalls;
 use super::twin::changes_of;
 use super::{Assignment, BehaviourTurn, Edit, EditAuthor, PropertyEdit, StoreSite, StoreTwin, lookup};
-use crate::behaviour::{BehaviourCause, BehaviourOutput, CauseKind, TwinSnapshot};
+use crate::behaviour::{BehaviourCause, BehaviourOutput, Call, CauseKind, Invocation, TwinSnapshot};
 use crate::definitions::Behaviour;
 use crate::limits::{
     BEHAVIOUR_ALARMS_MAX, DESIRED_WRITES_MAX, DESIRED_WRITES_WINDOW_MS, ERROR_BYTES_MAX, PEOPLES_EDITS_MAX,
@@ -36,6 +39,8 @@ pub struct BehaviourRun {
     /// The details of the open ones among them.
     #[serde(default)]
     details: Vec<(DefinitionName, Value)>,
+    #[serde(default, skip_serializing_if = "KeptCalls::is_empty")]
+    calls: KeptCalls,
     /// Those of `alarms` that the cell had in another state at the latest sync.
     #[serde(skip)]
     disputed: Vec<DefinitionName>,
@@ -59,6 +64,23 @@ pub struct StartedTurn {
     pub snapshot: TwinSnapshot,
 }
 
+/// A turn that has ended.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct EndedTurn {
+    /// The changes.
+    pub end: TurnEnd,
+    /// The response to a call, which must wait until the twin is saved.
+    pub response: Option<CallResponse>,
+    /// A method to invoke, likewise.
+    pub invocation: Option<Invocation>,
+}
+
+impl EndedTurn {
+    /// A turn that must run again.
+    pub const STALE: Self = Self { end: TurnEnd::Stale, response: None, invocation: None };
+}
+
 /// The changes made at the end of a turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TurnEnd {
@@ -66,7 +88,7 @@ pub enum TurnEnd {
     Stale,
     /// Nothing that is saved.
     Unchanged,
-    /// Only the state.
+    /// Only the state, or the kept calls.
     StateChanged,
     /// An edit was queued.
     Queued,
@@ -167,6 +189,14 @@ impl StoreTwin {
         behaviour.is_some_and(|behaviour| behaviour.on_box.contains(&kind))
     }
 
+    /// Finds the response to an earlier attempt of a call. `None`: the call must run.
+    ///
+    /// # Errors
+    /// The key was used for another call, or there is no room for another key.
+    pub fn recall(&mut self, call: &Call, now: SiteTime) -> Result<Option<CallResponse>, Refusal> {
+        self.behaviour.as_mut().map_or(Ok(None), |run| run.calls.recall(call, now))
+    }
+
     /// Copies what the code reads. `None`: the twin has no behaviour.
     pub fn begin_turn(
         &self,
@@ -183,6 +213,7 @@ impl StoreTwin {
             desired: self.queue.latest(committed),
             reported,
             state: run.state.clone(),
+            local_time: site.local_time(),
         };
         Some(StartedTurn { behaviour: site.catalog.behaviour(run.revision)?.clone(), snapshot })
     }
@@ -197,29 +228,51 @@ impl StoreTwin {
         (turn, cause): (&StartedTurn, &BehaviourCause),
         output: Result<Vec<u8>, String>,
         (now, has_room): (SiteTime, bool),
-    ) -> TurnEnd {
+    ) -> EndedTurn {
         let StartedTurn { behaviour, snapshot } = turn;
         let current = self.behaviour().filter(|run| run.revision == behaviour.revision && run.state == snapshot.state);
         let Some(before) = current.filter(|_| self.queue.latest(committed) == snapshot.desired).cloned() else {
-            return TurnEnd::Stale;
+            return EndedTurn::STALE;
         };
         let mut run = before.clone();
+        let mut has_effect = false;
         let applied = output.and_then(|text| {
-            let applied = self.apply_output(site, &mut run, (&snapshot.desired, cause), &text, (now, has_room));
-            let is_queued = applied.map_err(|error| format!("{}: {error}", behaviour.script))?;
-            Ok(has_room && self.repeat_disputed_alarms(site, &mut run) || is_queued)
+            let described = |error: String| format!("{}: {error}", behaviour.script);
+            let mut output = BehaviourOutput::parse(&text, cause).map_err(|refusal| described(refusal.to_string()))?;
+            let response = output.take_response();
+            if matches!(response, CallResponse::Refused { .. }) {
+                return Ok((false, response, None));
+            }
+            has_effect = output.has_effect(run.state.as_deref());
+            let invocation = output.invoke.take();
+            if invocation.is_some() && !behaviour.on_box.contains(&CauseKind::Method) {
+                return Err(described("`invoke` needs `method` in the behaviour's `on`, for the outcome".to_owned()));
+            }
+            let applied =
+                self.apply_output(site, &mut run, (&snapshot.desired, cause), (&text, output), (now, has_room));
+            let is_queued = applied.map_err(described)?;
+            Ok((has_room && self.repeat_disputed_alarms(site, &mut run) || is_queued, response, invocation))
         });
-        let end = match applied {
-            Ok(true) => TurnEnd::Queued,
-            Ok(false) if run.state == before.state => TurnEnd::Unchanged,
-            Ok(false) => TurnEnd::StateChanged,
+        let (mut end, response, invocation) = match applied {
+            Ok((true, response, invocation)) => (TurnEnd::Queued, response, invocation),
+            Ok((false, response, invocation)) if run.state == before.state => {
+                (TurnEnd::Unchanged, response, invocation)
+            }
+            Ok((false, response, invocation)) => (TurnEnd::StateChanged, response, invocation),
             Err(error) => {
                 run = before;
-                self.fail(site, &mut run, error.chars().take(ERROR_BYTES_MAX).collect())
+                has_effect = false;
+                let error: String = error.chars().take(ERROR_BYTES_MAX).collect();
+                (self.fail(site, &mut run, error.clone()), CallResponse::Failed(error), None)
             }
         };
+        run.calls.expire(now);
+        let call = if let BehaviourCause::Call(call) = cause { Some(call) } else { None };
+        if call.is_some_and(|call| run.calls.keep(call, has_effect, &response, now)) && end == TurnEnd::Unchanged {
+            end = TurnEnd::StateChanged;
+        }
         self.behaviour = Some(Box::new(run));
-        end
+        EndedTurn { end, response: call.map(|_| response), invocation }
     }
 
     /// Makes the behaviour that of the assignment. State belongs to the behaviour's name.
@@ -236,6 +289,7 @@ impl StoreTwin {
                 failed_in: is_failing.then_some(0),
                 alarms: Vec::new(),
                 details: Vec::new(),
+                calls: KeptCalls::default(),
                 disputed: Vec::new(),
                 turns: 0,
                 last_error: None,
@@ -273,10 +327,9 @@ impl StoreTwin {
         site: &StoreSite,
         run: &mut BehaviourRun,
         (desired, cause): (&Value, &BehaviourCause),
-        text: &[u8],
+        (text, mut output): (&[u8], BehaviourOutput),
         (now, has_room): (SiteTime, bool),
     ) -> Result<bool, String> {
-        let mut output = BehaviourOutput::parse(text, cause).map_err(|refusal| refusal.to_string())?;
         if output.remind.is_some() || output.cancel.is_some() {
             return Err("a behaviour that runs in the store (on a gateway) cannot set reminders".to_owned());
         }

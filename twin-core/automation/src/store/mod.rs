@@ -7,6 +7,7 @@
 //! Another kind of definition needs a case in `definitions/for_store.rs`, and an [`EditAuthor`].
 
 mod behaviour;
+mod calls;
 mod edit;
 mod policy;
 mod protocol;
@@ -15,7 +16,7 @@ mod rules;
 mod site;
 mod twin;
 
-pub use behaviour::{BehaviourRun, StartedTurn, TurnEnd};
+pub use behaviour::{BehaviourRun, EndedTurn, StartedTurn, TurnEnd};
 pub(crate) use edit::lookup;
 pub use edit::{
     BehaviourTurn, Edit, EditAuthor, EditId, EditRecord, Firing, Outcome, Overruling, PropertyEdit, SubmittedEdit,

@@ -136,11 +136,25 @@ impl StoreSite {
         true
     }
 
-    /// May a rule start now? The time is the cell's, counted on by the box, or after a restart that of a synchronised clock.
-    pub(super) fn is_in_force(&self, rule: &Rule) -> bool {
+    /// The cell's time, counted on by the box, or after a restart that of a synchronised clock.
+    fn now(&self) -> Option<WallTime> {
         let of_cell = self.terms.sent_at.filter(|_| self.are_terms_current);
-        let now = of_cell.map(|at| at.plus(Duration::from_millis(self.silent_ms))).or(self.synchronised_time);
-        let offset_s = self.terms.offsets.iter().find(|(until, _)| now < Some(*until)).map(|(_, offset_s)| *offset_s);
+        of_cell.map(|at| at.plus(Duration::from_millis(self.silent_ms))).or(self.synchronised_time)
+    }
+
+    fn offset_s(&self, now: Option<WallTime>) -> Option<i32> {
+        self.terms.offsets.iter().find(|(until, _)| now < Some(*until)).map(|(_, offset_s)| *offset_s)
+    }
+
+    /// The time, and the site's offset from UTC in seconds.
+    pub(super) fn local_time(&self) -> Option<(WallTime, i32)> {
+        self.now().zip(self.offset_s(self.now()))
+    }
+
+    /// May a rule start now?
+    pub(super) fn is_in_force(&self, rule: &Rule) -> bool {
+        let now = self.now();
+        let offset_s = self.offset_s(now);
         rule.is_in_force(now.filter(|_| offset_s.is_some() || self.terms.offsets.is_empty()), offset_s)
     }
 

@@ -18,7 +18,7 @@ use super::turn::Turn;
 use crate::agenda::BehaviourState;
 use crate::alarm::{Alarm, AlarmSource};
 use crate::behaviour::{
-    BehaviourCause, BehaviourOutput, CauseKind, Completion, Message, MessageOrigin, OutputAlarm, TurnBasis,
+    BehaviourCause, BehaviourOutput, CauseKind, Completion, Invocation, Message, MessageOrigin, OutputAlarm, TurnBasis,
 };
 use crate::body::{beyond, invalid};
 use crate::definitions::{Behaviour, ItemKind};
@@ -80,6 +80,7 @@ impl<'t> Turn<'t, '_> {
         let current = TurnBasis::of(self.hooked.twin(), self.definitions.revision, self.agenda.behaviour.as_deref());
         let Some((current, behaviour)) = current.zip(self.behaviour()) else { return TwinResponse::Stale };
         let position = |basis: TurnBasis| (basis.revision, basis.incarnation, basis.consumed);
+        let mut invocation = None;
         if reports > 0 && self.is_throttled() && position(current) == position(basis) {
             // The output is discarded, so the rest of its basis does not matter.
             self.merge(CauseKind::Reported, reports);
@@ -96,8 +97,9 @@ impl<'t> Turn<'t, '_> {
                 let applied = self.apply(behaviour, output, sequence, reports > 0);
                 applied.map_err(|refusal| format!("{}: {refusal}", behaviour.script))
             });
-            if let Err(error) = applied {
-                self.fail(behaviour, error);
+            match applied {
+                Ok(opened) => invocation = opened,
+                Err(error) => self.fail(behaviour, error),
             }
             self.effects.counts.behaviour_turns += 1;
         }
@@ -105,7 +107,7 @@ impl<'t> Turn<'t, '_> {
             (state.consumed, state.postponed_since) = (sequence, None);
         }
         self.effects.consumed = Some((sequence, item_bytes));
-        TwinResponse::Done
+        if invocation.is_some() { TwinResponse::Completed(None, invocation) } else { TwinResponse::Done }
     }
 
     /// Carries out the alarms, event and messages of a box's turn, or records its failure. They count even if the turn's values are overruled,
@@ -137,7 +139,7 @@ impl<'t> Turn<'t, '_> {
         true
     }
 
-    fn lacks_room_for(&self, output: &BehaviourOutput) -> bool {
+    pub(super) fn lacks_room_for(&self, output: &BehaviourOutput) -> bool {
         if output.send.is_empty() {
             return false;
         }
@@ -158,14 +160,14 @@ impl<'t> Turn<'t, '_> {
         false
     }
 
-    /// Applies all of an output, or nothing. `sequence` identifies the turn among those of the twin.
-    fn apply(
+    /// Applies all of an output, or nothing. `sequence` identifies the turn among those of the twin. Returns any method to invoke, with its id.
+    pub(super) fn apply(
         &mut self,
         behaviour: &Behaviour,
         mut output: BehaviourOutput,
         sequence: impl Display,
         is_report: bool,
-    ) -> Result<(), Refusal> {
+    ) -> Result<Option<Box<(String, Invocation)>>, Refusal> {
         self.check_limits(&output)?;
         let version = |turn: &Self| turn.hooked.twin().desired().map(Section::version);
         let before = version(self);
@@ -226,10 +228,17 @@ impl<'t> Turn<'t, '_> {
             hops: message.hops,
             descendants: message.descendants,
         }));
-        Ok(())
+        let invocation = output.invoke.map(|invocation| Box::new((format!("{incarnation}-{sequence}"), invocation)));
+        if let Some((id, invocation)) = invocation.as_deref() {
+            self.open_invocation(id.clone(), invocation);
+        }
+        Ok(invocation)
     }
 
     fn check_limits(&self, output: &BehaviourOutput) -> Result<(), Refusal> {
+        if output.invoke.is_some() {
+            self.check_invocation()?;
+        }
         if let Some(new) = &output.alarm {
             let cleared = output.clear.as_ref().map(DefinitionName::as_str);
             let others =
@@ -254,7 +263,7 @@ impl<'t> Turn<'t, '_> {
         Ok(())
     }
 
-    fn fail(&mut self, behaviour: &Behaviour, mut error: String) {
+    pub(super) fn fail(&mut self, behaviour: &Behaviour, mut error: String) {
         while error.len() > ERROR_BYTES_MAX {
             error.pop();
         }

@@ -5,7 +5,7 @@ use twin_core::ids::{DefinitionName, GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::numbers::WallTime;
 
 use crate::alarm::Alarm;
-use crate::behaviour::{MailItem, Message};
+use crate::behaviour::{KeptCall, MailItem, Message};
 use crate::item::Item;
 use crate::points::Point;
 use crate::record::{Departure, Note};
@@ -128,6 +128,8 @@ pub struct Effects {
     pub sent: Vec<Message>,
     /// The sequence number and size of the mailbox item to remove. The agenda changes with it.
     pub consumed: Option<(u64, u64)>,
+    /// A call's response to keep until this time. The agenda changes with it.
+    pub kept_call: Option<Box<(SiteTime, KeptCall)>>,
     /// The entry for the site's list of edits.
     pub edit: Option<Box<EditRecord>>,
     /// A note for the record of this alarm.

@@ -6,10 +6,12 @@
 mod alarms;
 mod availability;
 mod behaviour;
+mod calls;
 mod edits;
 mod effects;
 mod firings;
 mod held;
+mod invocations;
 mod mail;
 mod readings;
 mod reminders;

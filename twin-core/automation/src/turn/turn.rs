@@ -171,6 +171,16 @@ impl<'t, 'h> Turn<'t, 'h> {
                 self.drop_unselected_behaviour();
                 self.complete(*completion)
             }
+            TwinRequest::CompleteCall(completion) => match self.complete_call(*completion)? {
+                // A call that only reads must not become a write.
+                response if self.effects.is_empty() => return Ok(response),
+                response => response,
+            },
+            TwinRequest::Invoked(id, outcome) => {
+                self.drop_unselected_behaviour();
+                self.end_invocation(&id, *outcome);
+                TwinResponse::Done
+            }
             TwinRequest::Reminders => return Ok(TwinResponse::Reminders(self.reminders())),
             TwinRequest::Series => return Ok(TwinResponse::Series(self.series())),
             TwinRequest::Assignment(gateway) => return Ok(self.assignment(&gateway)),
@@ -186,6 +196,7 @@ impl<'t, 'h> Turn<'t, 'h> {
                 self.drop_unselected_behaviour();
                 self.fire_reminders();
                 self.post_merged();
+                self.expire_invocations();
                 self.hold_polled_values();
                 TwinResponse::Done
             }
@@ -261,7 +272,8 @@ impl<'t, 'h> Turn<'t, 'h> {
         self.schedule_polled_values();
         let reminders = self.agenda.reminders.iter().map(|reminder| reminder.due.max(self.reminders_from));
         let merged = self.agenda.behaviour.as_ref().and_then(|state| state.merged_until);
-        let next = reminders.chain(merged).chain(self.deadline).min();
+        let invocations = self.open_invocations().iter().map(|open| open.until);
+        let next = reminders.chain(merged).chain(invocations).chain(self.deadline).min();
         let stored = self.agenda.wake_at;
         if next == stored || stored.zip(next).is_some_and(|(stored, next)| stored < next) {
             return;

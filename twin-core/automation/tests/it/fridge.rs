@@ -7,8 +7,8 @@ use std::time::Duration;
 use twin_automation::store::EditRecord;
 use twin_automation::{
     Activation, Agenda, BehaviourOutput, Completion, DefinitionKind, DefinitionSet, Definitions, Environment,
-    GatewayConnection, Item, ItemContent, MailBytes, MailItem, Message, OfflineGateway, OutageChange, SeriesPoints,
-    SiteTime, TwinAutomation, TwinFields, TwinRequest, TwinResponse,
+    GatewayConnection, Item, ItemContent, KeptCall, MailBytes, MailItem, Message, OfflineGateway, OutageChange,
+    SeriesPoints, SiteTime, TwinAutomation, TwinFields, TwinRequest, TwinResponse,
 };
 use twin_core::availability::{Declaration, DeviceAvailability};
 use twin_core::command::{ChangeKind, CommandAnswer, MessageSender, Precondition, SectionChange, TwinCommand};
@@ -100,6 +100,7 @@ pub(crate) struct Fridge {
     pub(crate) mailbox: VecDeque<(u64, MailItem)>,
     posted: u64,
     pub(crate) messages: Vec<Message>,
+    pub(crate) kept_calls: Vec<(SiteTime, KeptCall)>,
     /// Turns that changed rows of automation.
     pub(crate) writes: usize,
     /// How often an edit of the definitions has woken the twin.
@@ -135,6 +136,7 @@ impl Fridge {
             mailbox: VecDeque::new(),
             posted: 0,
             messages: Vec::new(),
+            kept_calls: Vec::new(),
             writes: 0,
             sweeps: 0,
         };
@@ -236,6 +238,7 @@ impl Fridge {
                 self.mailbox.push_back((self.posted, item));
             }
             self.messages.extend(effects.sent);
+            self.kept_calls.extend(effects.kept_call.map(|kept| *kept));
         }
         assert_eq!(
             rmp_serde::to_vec(automation.agenda()).unwrap(),

@@ -3,6 +3,7 @@
 mod alarm_contents;
 mod backlog;
 mod behaviours;
+mod calls;
 mod definitions;
 mod differential;
 mod edit_model;

@@ -17,7 +17,7 @@ use crate::limits::RUNNER_RETRY_PAUSE;
 const CODE_MEMBERS: [&str; 3] = ["script", "language", "sha256"];
 
 impl Automation {
-    /// Creates or replaces a behaviour from its `where`, `on`, `fromSites` and `run`, and its script's name and code. Without code, an existing
+    /// Creates or replaces a behaviour from its `where`, `on`, `fromSites`, `fromGateways` and `run`, and its script's name and code. Without code, an existing
     /// behaviour keeps its own. The code is compiled first, and a syntax error is refused with its line.
     pub async fn put_behaviour(
         &self,
@@ -49,10 +49,11 @@ impl Automation {
         // Tried first: an invalid request must not close the way back to an earlier release.
         let tried = put(&mut self.definitions().await?)?;
         let code = script.as_ref().map(|(_, code)| code);
+        let mut is_es_module = false;
         if let Some(code) = code {
             let runtime = self.leader()?.runtime;
             let mut runner = runtime.settings.runners.lock_any().await;
-            runner.check(code).await.map_err(refusal_of)?;
+            is_es_module = runner.check(code).await.map_err(refusal_of)?;
         }
         if let Some(set) = draft {
             return Ok(put(set)?);
@@ -62,6 +63,9 @@ impl Automation {
         }
         if tried.definition.compares_versions() {
             self.cell.require(ClusterFeature::VERSION_COMPARISON).await?;
+        }
+        if is_es_module || tried.definition.uses_calls() {
+            self.cell.require(ClusterFeature::CALLS).await?;
         }
         if members.contains_key("run") {
             self.cell.require(ClusterFeature::STORE_EDITS).await?;

@@ -84,6 +84,11 @@ impl Batch<'_> {
         MailBytes { mailbox: row.mailbox_bytes, remote: row.remote_bytes }
     }
 
+    /// The sequence number of the site's latest mail.
+    pub(super) fn latest_mail(&self, site: &SiteId) -> u64 {
+        self.get::<MailboxRow>(&keys::of_site(&RowType::MAILBOX, site)).unwrap_or_default().last
+    }
+
     pub(crate) fn add_mail(&mut self, site: &SiteId, twin: &TwinId, TurnMail { own, sent, consumed }: TurnMail) {
         if let Some((sequence, bytes)) = consumed {
             let key = keys::mail(&RowType::MAIL_ITEM, site, twin.as_str(), Some(sequence));

@@ -1,33 +1,41 @@
 //! Runs behaviours, and carries their messages.
 //!
 //! A twin's turn appends a cause to the site's `mailbox`. The `worker` of each runner takes twins from a `schedule`, and in a `round` runs their
-//! items without any grain's lock. The `courier` forwards messages to other sites.
+//! items without any grain's lock. `calls` wait in memory, and run between the items. The `courier` forwards messages to other sites, and the
+//! `invoker` sends methods to devices.
 //!
 //! **Invariants**
 //! - An item leaves the mailbox in the entry that holds its effects, or it is discarded because no behaviour takes it.
 //! - A message leaves its site's remote queue after the receiver's cell has committed it, or in the entry that returns it to its sender.
 
+mod calls;
 mod code;
 pub(crate) mod courier;
 mod editing;
+mod inbox;
+mod invoker;
+pub(crate) mod kept_calls;
 mod logs;
 pub(crate) mod mailbox;
 mod pool;
 mod round;
 mod schedule;
 mod twins;
+mod waiting_calls;
 pub(crate) mod worker;
 
 use twin_core::ids::{SiteId, TwinId};
 
+pub use calls::{Called, Calls};
 pub use logs::LogLine;
 pub use pool::RunnerPool;
 pub use twins::DryRun;
 
-/// A leader's in-memory state for behaviours. Apart from logs and overruns, all of it can be read from rows again.
+/// A leader's in-memory state for behaviours. Apart from calls, logs and overruns, all of it can be read from rows again.
 #[derive(Default)]
 pub(crate) struct Behaviours {
-    /// The twins that have mailbox items.
+    calls: waiting_calls::WaitingCalls,
+    /// The twins that have mailbox items or calls.
     mailboxes: schedule::Schedule<TwinId>,
     /// The sites to which each site has messages.
     remote: schedule::Schedule<SiteId>,

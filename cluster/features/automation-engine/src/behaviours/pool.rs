@@ -14,6 +14,11 @@ impl RunnerPool {
         Self((0..count).map(|_| Mutex::new(Runner::new(command.clone()))).collect())
     }
 
+    /// Checks that a runner's process starts, and has its system call filter.
+    pub async fn check_confinement(&self) -> Result<(), String> {
+        self.lock_any().await.check_confinement().await
+    }
+
     pub(crate) fn count(&self) -> usize {
         self.0.len()
     }

@@ -1,26 +1,32 @@
-//! A worker's round: reads the mailboxes of some twins, runs their items, and submits all results as one batch.
+//! A worker's round: runs the mailbox items and the calls of some twins, and submits all results as one batch.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::time::Instant;
 use twin_automation::limits::ERROR_BYTES_MAX;
 use twin_automation::{
-    Activation, Agenda, BehaviourCause, BehaviourOutput, Definitions, MailItem, TwinRequest, TwinResponse,
+    Activation, BehaviourCause, BehaviourOutput, Definitions, Environment as _, Invocation, MailItem, TwinRequest,
+    TwinResponse,
 };
 use twin_consensus::boxed_future;
-use twin_core::ids::{SiteId, TwinId};
+use twin_core::behaviour_call::CallResponse;
+use twin_core::ids::{IdempotencyKey, SiteId, TwinId};
 use twin_core::refusal::Refusal;
-use twin_core::twin::Twin;
 use twin_runner::{Code, Failure, FailureKind, Runner, Turn};
 use twin_storage::families::RowType;
 
+use super::calls::{Called, NO_BEHAVIOUR};
+use super::inbox::{self, Inbox};
+use super::invoker;
 use super::logs::LogLine;
-use super::mailbox::{StoredMail, read_mail};
+use super::mailbox::StoredMail;
 use super::schedule::{Claim, Next};
+use super::waiting_calls::WaitingCall;
 use crate::batch::Batch;
 use crate::jobs::Leader;
-use crate::keys;
-use crate::limits::{PAGE, RETRY_PAUSE, ROUND_OUTPUT_BYTES_MAX, ROUND_TIME_MAX, RUNNER_RETRY_PAUSE, TWIN_ITEMS_MAX};
+use crate::limits::{RETRY_PAUSE, ROUND_OUTPUT_BYTES_MAX, ROUND_TIME_MAX, RUNNER_RETRY_PAUSE};
 
 pub(super) enum RoundEnd {
     Done,
@@ -28,22 +34,23 @@ pub(super) enum RoundEnd {
     NoRunner(Failure),
 }
 
-/// A twin's oldest items, and the twin as it was after they were read.
-struct Inbox {
-    site: SiteId,
-    /// The site's epoch before the reads; `None`: the site is moving or being deleted.
-    epoch: Option<u64>,
-    items: Vec<StoredMail<MailItem>>,
-    has_more: bool,
-    twin: Twin,
+/// A claimed twin.
+struct Claimed {
+    address: (SiteId, TwinId),
+    /// The calls that have not run, oldest first.
+    calls: VecDeque<WaitingCall>,
+    /// The calls that must run again, which are older.
+    stale: VecDeque<WaitingCall>,
+    invocations: Vec<(String, Invocation)>,
 }
 
-/// An item that has run.
+/// An item or a call that has run.
 struct Ran {
     /// The twin's index in the claim.
     at: usize,
     behaviour: u64,
     lines: Vec<LogLine>,
+    call: Option<WaitingCall>,
 }
 
 /// An item that no behaviour takes.
@@ -70,11 +77,17 @@ struct Round<'a> {
 /// Serves a claim, and sets when each of its twins is served next.
 #[boxed_future]
 pub(super) async fn run(leader: &Leader, runner: usize, claim: &mut Claim<'_, TwinId>) -> Result<RoundEnd, Refusal> {
-    // The items that caused the claim, and the results of earlier claims, are applied after this.
+    let waiting = &leader.runtime.behaviours.calls;
+    let claimed = claim.entries.iter().map(|(site, twin, _)| {
+        let address = (site.clone(), twin.clone());
+        Claimed { calls: waiting.take(&address), address, stale: VecDeque::new(), invocations: Vec::new() }
+    });
+    let mut claimed: Vec<Claimed> = claimed.collect();
+    // The items that caused the claim or precede its calls, and the results of earlier claims, are applied after this.
     leader.runtime.lead.confirmed().await?;
-    let twins = claim.entries.iter().map(|(site, twin, _)| (site.clone(), twin.clone())).collect();
-    let inboxes = leader.blocking(move |leader| read_inboxes(leader, twins)).await?;
-
+    let keys = |twin: &Claimed| twin.calls.iter().filter_map(|waiting| waiting.call.key.clone()).collect();
+    let twins = claimed.iter().map(|twin| (twin.address.clone(), keys(twin))).collect();
+    let inboxes = leader.blocking(move |leader| inbox::read_all(leader, twins)).await?;
     let mut runner = leader.runtime.settings.runners.lock(runner).await;
     // Taken after the items, so that no item is judged by older definitions than those that posted it.
     let definitions = leader.runtime.definitions();
@@ -94,7 +107,7 @@ pub(super) async fn run(leader: &Leader, runner: usize, claim: &mut Claim<'_, Tw
             Ok(_) if round.is_over() => Next::First,
             Ok(inbox) => {
                 let before = round.cost;
-                let next = round.serve(&mut runner, at, inbox).await;
+                let next = round.serve(&mut runner, (at, &mut claimed[at]), inbox).await;
                 claim.charge(at, round.cost.saturating_sub(before));
                 next
             }
@@ -106,18 +119,13 @@ pub(super) async fn run(leader: &Leader, runner: usize, claim: &mut Claim<'_, Tw
     let discarded: Vec<usize> = discards.iter().map(|discard| discard.at).collect();
     let submit = async { if requests.is_empty() { Vec::new() } else { leader.ask_twins(requests).await } };
     let (answers, is_discarded) = tokio::join!(submit, discard(leader, discards));
-    // A twin's first item that stays makes all its later ones stale, so the first one decides.
+    // A twin's first cause that stays makes all its later ones stale, so the first one decides.
     let mut failed_at = None;
-    for (Ran { at, behaviour, lines }, answer) in ran.into_iter().zip(answers) {
-        let next = match answer.and_then(|answer| TwinResponse::decode(&answer)) {
-            Ok(TwinResponse::Done) => {
-                leader.runtime.log(behaviour, lines);
-                continue;
-            }
-            Ok(TwinResponse::Stale) => Next::Again,
-            _ => Next::After(RETRY_PAUSE),
-        };
-        if failed_at.replace(at) != Some(at) {
+    for (ran, answer) in ran.into_iter().zip(answers) {
+        let at = ran.at;
+        if let Some(next) = claimed[at].settle(leader, ran, answer.and_then(|answer| TwinResponse::decode(&answer)))
+            && failed_at.replace(at) != Some(at)
+        {
             claim.entries[at].2 = next;
         }
     }
@@ -126,24 +134,52 @@ pub(super) async fn run(leader: &Leader, runner: usize, claim: &mut Claim<'_, Tw
             claim.entries[at].2 = Next::After(RETRY_PAUSE);
         }
     }
+    join_all(claimed.into_iter().zip(&mut claim.entries).map(|(twin, (.., next))| twin.release(leader, next))).await;
     Ok(end)
 }
 
-/// Blocks.
-fn read_inboxes(leader: &Leader, twins: Vec<(SiteId, TwinId)>) -> Result<Vec<Result<Inbox, Refusal>>, Refusal> {
-    let limit = (2 * PAGE / twins.len().max(1)).clamp(1, TWIN_ITEMS_MAX);
-    let read = |(site, twin): &(SiteId, TwinId)| {
-        let epoch = leader.open_epoch(site);
-        (epoch, read_mail::<MailItem>(leader.cell.reader(), (&RowType::MAIL_ITEM, site), twin.as_str(), limit))
-    };
-    let mail: Vec<_> = twins.iter().map(read).collect();
-    // Read after the items: a twin that is missing now, or is another incarnation, can never take them.
-    let (sites, ids): (Vec<SiteId>, Vec<TwinId>) = twins.into_iter().unzip();
-    let mut inboxes = Vec::with_capacity(ids.len());
-    for ((site, (epoch, mail)), twin) in sites.into_iter().zip(mail).zip(leader.cell.read_twins(&ids)?) {
-        inboxes.push(mail.and_then(|(items, has_more)| Ok(Inbox { site, epoch, items, has_more, twin: twin? })));
+impl Claimed {
+    /// Takes the grain's response to a turn. Returns when to serve the twin again, if the turn's cause stays.
+    fn settle(&mut self, leader: &Leader, ran: Ran, response: Result<TwinResponse, Refusal>) -> Option<Next> {
+        match (response, ran.call) {
+            (Ok(TwinResponse::Done), _) => {}
+            (Ok(TwinResponse::Completed(response, invocation)), call) => {
+                if let Some((call, response)) = call.zip(response) {
+                    call.answer(Ok(response.into()));
+                }
+                self.invocations.extend(invocation.map(|invocation| *invocation));
+            }
+            (Ok(TwinResponse::Stale), call) => {
+                self.stale.extend(call);
+                return Some(Next::Again);
+            }
+            (Err(refusal), Some(call)) => {
+                call.answer(Err(refusal));
+                return None;
+            }
+            _ => return Some(Next::After(RETRY_PAUSE)),
+        }
+        leader.runtime.log(ran.behaviour, ran.lines);
+        None
     }
-    Ok(inboxes)
+
+    /// Sends the twin's invocations, and returns its remaining calls to their queue. Callers do not wait through a pause.
+    async fn release(mut self, leader: &Leader, next: &mut Next) {
+        let waiting = &leader.runtime.behaviours.calls;
+        self.stale.append(&mut self.calls);
+        if let Next::After(pause) = *next {
+            let what =
+                "the twin's behaviour is paused: its site is moving, its earlier causes wait, or its code cannot run";
+            for call in self.stale.drain(..) {
+                call.answer(Err(Refusal::Busy { what: what.to_owned(), retry_after_ms: pause.as_millis() as u64 }));
+            }
+        }
+        waiting.put_back(&self.address, self.stale);
+        if *next == Next::Idle && waiting.oldest(&self.address).is_some() {
+            *next = Next::Again;
+        }
+        invoker::send_all(leader, &self.address, self.invocations).await;
+    }
 }
 
 /// Removes items, and returns the messages among them to their senders. Returns whether all are gone.
@@ -180,60 +216,126 @@ impl Round<'_> {
             || self.cost >= ROUND_TIME_MAX
     }
 
-    /// Runs a twin's items in order, each on the predicted result of the one before.
-    async fn serve(&mut self, runner: &mut Runner, at: usize, inbox: Inbox) -> Next {
-        let Inbox { site, epoch, items, has_more, twin } = inbox;
-        if items.is_empty() {
+    /// Runs a twin's items and calls in the order of their arrival, each on the predicted result of the one before.
+    async fn serve(&mut self, runner: &mut Runner, (at, claimed): (usize, &mut Claimed), inbox: Inbox) -> Next {
+        let Inbox { epoch, mut items, has_more, twin, agenda, kept } = inbox;
+        let Claimed { address, calls, .. } = claimed;
+        if items.is_empty() && calls.is_empty() {
             return Next::Idle;
         }
         let Some(epoch) = epoch else { return Next::After(RETRY_PAUSE) };
-        // As in the grain, an unreadable agenda begins anew.
-        let agenda: Agenda = twin.hook_row().and_then(|row| keys::parse(row).ok()).unwrap_or_default();
-        let (leader, mut activation) = (self.leader, Activation::new(self.definitions, &twin, &agenda));
-        let overruns = &leader.runtime.behaviours.overruns;
-        for mail in items {
-            if self.is_over() {
-                return Next::Again;
-            }
-            let Some(activation) = activation.as_mut().filter(|own| own.takes(mail.sequence, &mail.content)) else {
-                // A message that returns to its sender is written again.
-                self.output_bytes += mail.bytes as usize;
-                self.discards.push(Discard { at, site: site.clone(), epoch, mail });
-                continue;
-            };
-            let (behaviour, cause, now) = (activation.behaviour, &mail.content.cause, leader.cell.clock().wall());
-            let Ok(code) = leader.code_of(behaviour).await else { return Next::After(RETRY_PAUSE) };
-            let offender = (site.clone(), code.sha256());
-            if let Some(suspension) = overruns.suspension(&offender, Instant::now()) {
-                // Checked again meanwhile, in case the code is replaced.
-                return Next::After(suspension.min(RUNNER_RETRY_PAUSE));
-            }
-            let Turn { output, logs, cost } = run_turn(runner, &code, &activation.snapshot.input(cause, now)).await;
-            self.cost += cost;
-            let line = |text: String, is_error: bool| LogLine { at: now, twin: twin.id().clone(), is_error, text };
-            let outcome = match output {
-                Ok(output) => {
-                    self.output_bytes += output.len();
-                    BehaviourOutput::parse(&output, cause).map_err(|refusal| format!("{}: {refusal}", behaviour.script))
-                }
-                Err(failure) if failure.kind == FailureKind::Unavailable => {
-                    leader.runtime.log(behaviour.number, vec![line(failure.to_string(), true)]);
-                    self.end = RoundEnd::NoRunner(failure);
-                    return Next::After(RUNNER_RETRY_PAUSE);
-                }
-                Err(failure) => {
-                    if matches!(failure.kind, FailureKind::Deadline | FailureKind::Memory | FailureKind::Crashed) {
-                        overruns.add(offender, Instant::now());
-                    }
-                    Err(failure.to_string())
-                }
-            };
-            let error = outcome.as_ref().err().map(|error| line(error.chars().take(ERROR_BYTES_MAX).collect(), true));
-            let lines = logs.into_iter().map(|text| line(text, false)).chain(error).collect();
-            let completion = activation.complete((mail.sequence, mail.bytes), cause, outcome);
-            self.requests.push((twin.id().clone(), TwinRequest::Complete(Box::new(completion))));
-            self.ran.push(Ran { at, behaviour: behaviour.number, lines });
+        let site = &address.0;
+        let runtime = &self.leader.runtime;
+        let mut activation = Activation::new(self.definitions, &twin, &agenda);
+        if let Some(activation) = &mut activation {
+            let now = self.leader.cell.clock().wall();
+            activation.snapshot.local_time = runtime.utc_offset_s(site, now).map(|offset_s| (now, offset_s));
         }
-        if has_more { Next::Again } else { Next::Idle }
+        let later_call = runtime.behaviours.calls.oldest(address);
+        let mut used_keys: Vec<IdempotencyKey> = Vec::new();
+        while !self.is_over() {
+            let next_call = calls.front().map(|waiting| waiting.after).or(later_call);
+            if items.front().is_some_and(|mail| next_call.is_none_or(|after| mail.sequence <= after))
+                && let Some(mail) = items.pop_front()
+            {
+                let Some(activation) = activation.as_mut().filter(|own| own.takes(mail.sequence, &mail.content)) else {
+                    // A message that returns to its sender is written again.
+                    self.output_bytes += mail.bytes as usize;
+                    self.discards.push(Discard { at, site: site.clone(), epoch, mail });
+                    continue;
+                };
+                let cause = &mail.content.cause;
+                let (outcome, lines) = match self.run_code(runner, activation, cause).await {
+                    Ok(ran) => ran,
+                    Err(next) => return next,
+                };
+                let completion = activation.complete((mail.sequence, mail.bytes), cause, outcome);
+                self.requests.push((twin.id().clone(), TwinRequest::Complete(Box::new(completion))));
+                self.ran.push(Ran { at, behaviour: activation.behaviour.number, lines, call: None });
+                continue;
+            }
+            // An unread item may precede the call, and a repeated key must wait until its first call is committed.
+            let must_wait = |waiting: &WaitingCall| {
+                items.is_empty() && has_more || waiting.call.key.as_ref().is_some_and(|key| used_keys.contains(key))
+            };
+            if calls.front().is_some_and(must_wait) {
+                break;
+            }
+            let Some(waiting) = calls.pop_front() else { break };
+            if waiting.is_abandoned() {
+                continue;
+            }
+            if twin.site() != Some(site) {
+                waiting.answer(Err(Refusal::NotFound { twin: twin.id().to_string() }));
+                continue;
+            }
+            if let Some(kept) = kept.iter().find(|kept| Some(kept.key()) == waiting.call.key.as_ref()) {
+                let replayed = kept.replay(&waiting.call).map(|response| Called { response, is_replayed: true });
+                waiting.answer(replayed);
+                continue;
+            }
+            let callable = activation.as_mut().ok_or_else(|| NO_BEHAVIOUR.to_owned());
+            let activation = match callable.and_then(|own| own.behaviour.check_call(&waiting.call).map(|()| own)) {
+                Ok(activation) => activation,
+                Err(why) => {
+                    waiting.answer(Ok(CallResponse::NotCallable(why).into()));
+                    continue;
+                }
+            };
+            let (outcome, lines) =
+                match self.run_code(runner, activation, &BehaviourCause::Call(Box::new(waiting.call.clone()))).await {
+                    Ok(ran) => ran,
+                    Err(next) => {
+                        calls.push_front(waiting);
+                        return next;
+                    }
+                };
+            let completion = activation.complete_call(&waiting.call, outcome);
+            used_keys.extend(waiting.call.key.clone());
+            self.requests.push((twin.id().clone(), TwinRequest::CompleteCall(Box::new(completion))));
+            self.ran.push(Ran { at, behaviour: activation.behaviour.number, lines, call: Some(waiting) });
+        }
+        if has_more || !items.is_empty() { Next::Again } else { Next::Idle }
+    }
+
+    /// Runs the code on a cause, and returns its output or error, and its log. Fails with the twin's pause if the code cannot run now.
+    async fn run_code(
+        &mut self,
+        runner: &mut Runner,
+        Activation { behaviour, snapshot, .. }: &Activation<'_>,
+        cause: &BehaviourCause,
+    ) -> Result<(Result<BehaviourOutput, String>, Vec<LogLine>), Next> {
+        let leader = self.leader;
+        let overruns = &leader.runtime.behaviours.overruns;
+        let code = leader.code_of(behaviour).await.map_err(|_| Next::After(RETRY_PAUSE))?;
+        let offender = (snapshot.site.clone(), code.sha256());
+        if let Some(suspension) = overruns.suspension(&offender, Instant::now()) {
+            // Checked again meanwhile, in case the code is replaced.
+            return Err(Next::After(suspension.min(RUNNER_RETRY_PAUSE)));
+        }
+        let now = leader.cell.clock().wall();
+        let Turn { output, logs, cost } = run_turn(runner, &code, &snapshot.input(cause, now)).await;
+        self.cost += cost;
+        let line = |text: String, is_error: bool| LogLine { at: now, twin: snapshot.id.clone(), is_error, text };
+        let outcome = match output {
+            Ok(output) => {
+                self.output_bytes += output.len();
+                BehaviourOutput::parse(&output, cause).map_err(|refusal| format!("{}: {refusal}", behaviour.script))
+            }
+            Err(failure) if failure.kind == FailureKind::Unavailable => {
+                leader.runtime.log(behaviour.number, vec![line(failure.to_string(), true)]);
+                self.end = RoundEnd::NoRunner(failure);
+                return Err(Next::After(RUNNER_RETRY_PAUSE));
+            }
+            Err(failure) => {
+                if matches!(failure.kind, FailureKind::Deadline | FailureKind::Memory | FailureKind::Crashed) {
+                    overruns.add(offender, Instant::now());
+                }
+                Err(failure.to_string())
+            }
+        };
+        let error = outcome.as_ref().err().map(|error| line(error.chars().take(ERROR_BYTES_MAX).collect(), true));
+        let lines = logs.into_iter().map(|text| line(text, false)).chain(error).collect();
+        Ok((outcome, lines))
     }
 }

@@ -1,6 +1,8 @@
 //! The behaviour of a single twin, on the leader of its cell. With a `limit`, twins of other sites do not exist.
 
-use twin_automation::{BehaviourOutput, BehaviourView, Message, TwinRequest, TwinResponse, TwinSnapshot};
+use twin_automation::{
+    BehaviourOutput, BehaviourView, Environment as _, Message, TwinRequest, TwinResponse, TwinSnapshot,
+};
 use twin_consensus::refusals::owner_changed;
 use twin_core::grain::TurnHook as _;
 use twin_core::ids::{DefinitionName, SiteId, TwinId};
@@ -70,7 +72,9 @@ impl Automation {
             leader.blocking(move |leader| leader.cell.read_twins(&ids)?.pop().ok_or_else(owner_changed)?).await?;
         let mut snapshot = TwinSnapshot::of(&stored, state).ok_or_else(owner_changed)?;
         let cause = snapshot.prepare_trial(trial)?;
-        let input = snapshot.input(&cause, self.cell.clock().wall());
+        let now = self.cell.clock().wall();
+        snapshot.local_time = leader.runtime.utc_offset_s(&snapshot.site, now).map(|offset_s| (now, offset_s));
+        let input = snapshot.input(&cause, now);
         let mut runner = leader.runtime.settings.runners.lock_any().await;
         let Turn { output, logs, .. } = run_turn(&mut runner, code, &input).await;
         let error = match &output {

@@ -15,7 +15,17 @@ use crate::limits::{OVERRUN_WINDOW, OVERRUNS_MAX, ROUND_TWINS_MAX, ROUNDS_IN_FLI
 
 /// Never returns. While one round has the runner, the others read their items or wait for their commits.
 pub(crate) async fn run(leader: &Leader, runner: usize) {
+    let _calls = EndOfCalls(leader);
     join_all((0..ROUNDS_IN_FLIGHT).map(|_| run_rounds(leader, runner))).await;
+}
+
+/// Answers the waiting calls when the leadership ends.
+struct EndOfCalls<'a>(&'a Leader);
+
+impl Drop for EndOfCalls<'_> {
+    fn drop(&mut self) {
+        self.0.runtime.behaviours.calls.clear();
+    }
 }
 
 #[boxed_future]

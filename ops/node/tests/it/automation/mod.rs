@@ -2,6 +2,7 @@
 
 mod behaviours;
 mod brokers;
+mod calls;
 mod cells;
 mod dead_bus;
 mod delivery;

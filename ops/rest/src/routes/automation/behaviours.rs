@@ -51,6 +51,15 @@ routes! {
         )
     }
 
+    GET "/behaviour-runner" => runner {
+        scope: Operate, cell: ThisNode, site_tokens: Refused, idempotency: Ignored,
+        openapi(
+            tag = "automation", operation_id = "getBehaviourRunner",
+            summary = "Checks the confinement of this node's process for behaviours",
+            responses((status = 200, description = "The result", body = api::BehaviourRunner)),
+        )
+    }
+
     GET "/twins/{id}/behaviour" => of_twin {
         scope: Read, cell: Twin, site_tokens: ClusterAccess, idempotency: Ignored,
         openapi(
@@ -92,10 +101,12 @@ const KEYS: &str = "A client-chosen key that makes this message safe to retry. A
      are in use, a new key gets 429";
 
 /// The members of a PUT. A GET adds the last three, which are ignored.
-const PUT_MEMBERS: [&str; 10] =
-    ["where", "on", "fromSites", "run", "script", "code", "module", "language", "sha256", "previous"];
-const TEST_MEMBERS: [&str; 10] =
-    ["script", "code", "module", "state", "reported", "desired", "tags", "event", "reminder", "message"];
+const PUT_MEMBERS: [&str; 11] =
+    ["where", "on", "fromSites", "fromGateways", "run", "script", "code", "module", "language", "sha256", "previous"];
+const TEST_MEMBERS: [&str; 12] = [
+    "script", "code", "module", "state", "reported", "desired", "tags", "event", "reminder", "message", "call",
+    "method",
+];
 
 /// Stores the behaviour in the body of a PUT.
 pub(super) async fn put(
@@ -106,7 +117,7 @@ pub(super) async fn put(
 ) -> Result<PutOutcome, HttpProblem> {
     let mut members = members(body, &PUT_MEMBERS, "a behaviour")?;
     let script = take_code(&mut members, name.as_str())?;
-    members.retain(|member, _| PUT_MEMBERS[..4].contains(&&**member));
+    members.retain(|member, _| PUT_MEMBERS[..5].contains(&&**member));
     Ok(automation.put_behaviour(name, members, script, draft).await?)
 }
 
@@ -154,6 +165,12 @@ async fn logs(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespons
         text: line.text,
     });
     json(StatusCode::OK, &api::BehaviourLog { items: items.collect() })
+}
+
+async fn runner(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let unconfined = rest.cluster.automation().settings()?.runners.check_confinement().await.err();
+    json(StatusCode::OK, &api::BehaviourRunner { unconfined })
 }
 
 async fn of_twin(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {

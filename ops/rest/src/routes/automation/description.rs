@@ -249,20 +249,23 @@ pub(super) struct BehaviourInput {
     /// Selects the twins by their id, site and tags; all by default.
     #[schema(nullable = false)]
     r#where: Option<String>,
-    /// The triggers of the code: any of `reported`, `desired`, `tags`, `event`, `reminder` and `message`; by default `reported`,
+    /// The triggers of the code: any of `reported`, `desired`, `tags`, `event`, `reminder`, `message`, `call` and `method`; by default `reported`,
     /// `message` and `reminder`.
     #[schema(nullable = false)]
     on: Option<Vec<String>>,
     /// The other sites whose messages are accepted, or `["*"]` for all; none by default.
     #[schema(nullable = false)]
     from_sites: Option<Vec<String>>,
-    /// `cluster`, the default, or `store`: on the box that serves the twin, for the causes `reported` (the default) and `event`.
+    /// Whether the gateways of a twin's site may call it; false by default.
+    #[schema(nullable = false)]
+    from_gateways: Option<bool>,
+    /// `cluster`, the default, or `store`: on the box that serves the twin, for the causes `reported` (the default), `event`, `call` and `method`.
     #[schema(nullable = false)]
     run: Option<String>,
     /// The code's file name, shown in error messages.
     #[schema(nullable = false)]
     script: Option<String>,
-    /// JavaScript that defines the function `turn`.
+    /// A script that defines the function `turn`, or an ES module.
     #[schema(nullable = false)]
     code: Option<String>,
     /// A WebAssembly module, in base64.
@@ -276,7 +279,7 @@ pub(super) struct BehaviourTestInput {
     /// The code's file name, shown in error messages.
     #[schema(nullable = false)]
     script: Option<String>,
-    /// JavaScript that defines the function `turn`.
+    /// A script that defines the function `turn`, or an ES module.
     #[schema(nullable = false)]
     code: Option<String>,
     /// A WebAssembly module, in base64.
@@ -302,9 +305,15 @@ pub(super) struct BehaviourTestInput {
     /// A message, with `name`, `payload` and `from`.
     #[schema(nullable = false, value_type = Option<Object>)]
     message: Option<()>,
+    /// A call, with `name`, `payload` and `caller`.
+    #[schema(nullable = false, value_type = Option<Object>)]
+    call: Option<()>,
+    /// The outcome of an invoked method, with `name`, and `status` and `payload` or `error`.
+    #[schema(nullable = false, value_type = Option<Object>)]
+    method: Option<()>,
 }
 
-/// A message to a twin's behaviour.
+/// A message to a twin's behaviour, or a call of it.
 #[derive(ToSchema)]
 pub(super) struct MessageInput {
     /// Any JSON of up to 16 KiB.
@@ -430,7 +439,7 @@ pub(super) struct MuteInput {
 pub(super) fn with_name_parameter(mut route: Route) -> Route {
     if route.path.contains("{name}") {
         route.extensions.push(|operation| {
-            let what = "The name of the definition, reminder or message";
+            let what = "The name of the definition, reminder, message or call";
             let name = text_parameter("name", ParameterIn::Path, what, (1, 64, r"^(?!\.{1,2}$)[A-Za-z0-9._-]+$"));
             operation.parameters.get_or_insert_default().push(RefOr::T(name));
         });

@@ -2,6 +2,7 @@
 
 pub(crate) mod alarms;
 pub(crate) mod behaviours;
+mod calls;
 mod config_test;
 pub(crate) mod definitions;
 mod description;
@@ -22,6 +23,7 @@ use crate::route::Route;
 pub(crate) fn routes() -> Vec<Route> {
     let named = [
         behaviours::routes(),
+        calls::routes(),
         definitions::routes(),
         edits::routes(),
         mutes::routes(),

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use twin_automation::store::{EditPolicy, EditRecord, PolicyChange};
 use twin_automation::{
-    AlarmAction, AlarmSelector, BehaviourView, Definitions, HeldValue, NewReminder, ReminderView, SeriesRange,
+    AlarmAction, AlarmSelector, BehaviourView, Call, Definitions, HeldValue, NewReminder, ReminderView, SeriesRange,
     SeriesView,
 };
 use twin_automation_engine::{
-    AlarmPage, AlarmQuery, Automation, AutomationSettings, ListedAlarm, Report, ReportRequest,
+    AlarmPage, AlarmQuery, Automation, AutomationSettings, Called, Calls, ListedAlarm, Report, ReportRequest,
 };
 use twin_cluster::{FeatureError, UnknownDevice};
 use twin_core::ids::{DefinitionName, SiteId, TwinId};
@@ -148,6 +148,11 @@ impl AutomationAccess<'_> {
         once: Option<KeyedChange>,
     ) -> Result<Option<(String, bool)>, Refusal> {
         self.automation.send_message(twin, self.access.limit_of(twin).await?.as_ref(), message, once).await
+    }
+
+    /// See [`Calls::call`].
+    pub(crate) async fn call(&self, twin: &TwinId, call: Call) -> Result<Called, Refusal> {
+        self.access.cell.feature::<Calls>().call(twin, self.access.limit_of(twin).await?.as_ref(), call).await
     }
 
     pub(crate) async fn held_values(&self, twin: &TwinId) -> Result<Vec<HeldValue>, Refusal> {

@@ -3,7 +3,7 @@
 use actix_web::HttpMessage as _;
 use actix_web::HttpResponse;
 use actix_web::dev::{Payload, ServiceRequest};
-use actix_web::http::header::ContentLength;
+use actix_web::http::header::{ContentLength, HeaderValue};
 use actix_web::http::{Method, StatusCode};
 use actix_web::web::Bytes;
 use tokio::time::{Instant, sleep_until};
@@ -20,7 +20,7 @@ use crate::connections::unauthenticated::AnonymousConnection;
 use crate::limits::{FORWARD_KEPT_BYTES_MAX, FORWARD_REPEAT_INTERVAL, FORWARD_REPEAT_PATIENCE, FORWARD_RETRY_AFTER};
 use crate::request::body::read_bytes;
 use crate::request::departure::{client_left, has_gone};
-use crate::request::idempotency::KEY;
+use crate::request::idempotency::{KEY, RETRY};
 use crate::request::problem::HttpProblem;
 use crate::request::segments::node_name;
 use crate::route::{API, Route, RouteTrait};
@@ -143,6 +143,9 @@ async fn repeat(
     content: &ResendableBody,
 ) -> Option<HttpResponse> {
     let reads = !matches!(content, ResendableBody::Kept(_));
+    if !reads {
+        request.headers_mut().insert(RETRY, HeaderValue::from_static("true"));
+    }
     let deadline = Instant::now() + FORWARD_REPEAT_PATIENCE;
     while Instant::now() < deadline {
         match rest.nodes.active() {

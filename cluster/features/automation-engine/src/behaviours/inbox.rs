@@ -1,0 +1,54 @@
+//! Reads what a round needs of its twins.
+
+use std::collections::VecDeque;
+
+use twin_automation::{Agenda, KeptCall, MailItem};
+use twin_core::ids::{IdempotencyKey, SiteId, TwinId};
+use twin_core::refusal::Refusal;
+use twin_core::twin::Twin;
+use twin_storage::families::RowType;
+
+use super::kept_calls;
+use super::mailbox::{StoredMail, read_mail};
+use crate::jobs::Leader;
+use crate::keys;
+use crate::limits::{PAGE, TWIN_ITEMS_MAX};
+
+/// A twin's oldest items, and the twin as it was after they were read.
+pub(super) struct Inbox {
+    /// The site's epoch before the reads; `None`: the site is moving or being deleted.
+    pub(super) epoch: Option<u64>,
+    pub(super) items: VecDeque<StoredMail<MailItem>>,
+    pub(super) has_more: bool,
+    pub(super) twin: Twin,
+    pub(super) agenda: Agenda,
+    /// The kept calls that have the keys of waiting ones.
+    pub(super) kept: Vec<KeptCall>,
+}
+
+/// Reads an inbox for each twin, which comes with the keys of its waiting calls. Blocks.
+pub(super) fn read_all(
+    leader: &Leader,
+    twins: Vec<((SiteId, TwinId), Vec<IdempotencyKey>)>,
+) -> Result<Vec<Result<Inbox, Refusal>>, Refusal> {
+    let reader = leader.cell.reader();
+    let limit = (2 * PAGE / twins.len().max(1)).clamp(1, TWIN_ITEMS_MAX);
+    let read = |((site, twin), _): &((SiteId, TwinId), _)| {
+        (leader.open_epoch(site), read_mail::<MailItem>(reader, (&RowType::MAIL_ITEM, site), twin.as_str(), limit))
+    };
+    let mail: Vec<_> = twins.iter().map(read).collect();
+    // Read after the items: a twin that is missing now, or is another incarnation, can never take them.
+    let ids: Vec<TwinId> = twins.iter().map(|((_, twin), _)| twin.clone()).collect();
+    let loaded = leader.cell.read_twins(&ids)?;
+    let inboxes = twins.iter().zip(mail).zip(loaded).map(|(((address, call_keys), (epoch, mail)), twin)| {
+        let (items, has_more) = mail?;
+        let twin = twin?;
+        // As in the grain, an unreadable agenda begins anew.
+        let agenda: Agenda = twin.hook_row().and_then(|row| keys::parse(row).ok()).unwrap_or_default();
+        // Read after the twin: a call that is kept later makes the round's results stale.
+        let kept = call_keys.iter().filter_map(|key| kept_calls::find(reader, address, &agenda, key).transpose());
+        let kept = kept.collect::<Result<_, _>>()?;
+        Ok(Inbox { epoch, items: items.into(), has_more, twin, agenda, kept })
+    });
+    Ok(inboxes.collect())
+}

@@ -1,0 +1,53 @@
+//! The rows of kept calls. Their keys begin with the site and the time of expiry, so the expired ones are a site's first.
+
+use twin_automation::{Agenda, KeptCall};
+use twin_consensus::refusals::owner_changed;
+use twin_core::ids::{IdempotencyKey, SiteId, TwinId};
+use twin_core::refusal::Refusal;
+use twin_storage::families::RowType;
+use twin_storage::{GroupReader, RowChange};
+
+use crate::batch::Batch;
+use crate::jobs::{Leader, pause};
+use crate::keys::{self, FAMILY};
+use crate::limits::{KEPT_CALLS_EXPIRY_INTERVAL, KEPT_CALLS_PAGE};
+
+/// Finds the call that a twin has kept under a key. The agenda must have been read first. Blocks.
+pub(super) fn find(
+    reader: &GroupReader,
+    (site, twin): &(SiteId, TwinId),
+    agenda: &Agenda,
+    key: &IdempotencyKey,
+) -> Result<Option<KeptCall>, Refusal> {
+    let read = |until| keys::read(reader, &keys::kept_call(site, until, Some((twin, key)))).transpose();
+    agenda.kept_calls_until().find_map(read).transpose()
+}
+
+/// Deletes expired rows. Never returns.
+pub(crate) async fn expire(leader: &Leader) {
+    loop {
+        pause(KEPT_CALLS_EXPIRY_INTERVAL).await;
+        let sites = leader.blocking(|leader| keys::sites_with(leader.cell.reader(), &RowType::KEPT_CALL)).await;
+        for site in sites.unwrap_or_default() {
+            // A site that is refused is tried again in the next round.
+            while expire_page(leader, &site).await == Ok(true) {}
+        }
+    }
+}
+
+/// Returns whether any row has expired.
+async fn expire_page(leader: &Leader, site: &SiteId) -> Result<bool, Refusal> {
+    let epoch = leader.open_epoch(site).ok_or_else(owner_changed)?;
+    let end = keys::kept_call(site, leader.runtime.running_time(site).ok_or_else(owner_changed)?, None);
+    let prefix = keys::of_site(&RowType::KEPT_CALL, site);
+    let page = leader.blocking(move |leader| keys::scan(leader.cell.reader(), &prefix, None, KEPT_CALLS_PAGE)).await?;
+    let expired =
+        page.rows.into_iter().take_while(|(key, _)| *key < end).map(|(key, _)| RowChange::delete(FAMILY, key));
+    let delete = |batch: &mut Batch<'_>| {
+        if leader.open_epoch(site) == Some(epoch) {
+            batch.rows.extend(expired);
+        }
+        !batch.rows.is_empty()
+    };
+    leader.runtime.write(delete).await
+}

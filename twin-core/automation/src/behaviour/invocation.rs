@@ -1,0 +1,46 @@
+//! A method that a behaviour invokes on its own device, and the outcome, which is a later cause.
+
+use serde::{Deserialize, Serialize};
+use twin_core::record;
+use twin_core::refusal::Refusal;
+use twin_core::value::Value;
+
+use crate::limits::MAIL_PAYLOAD_BYTES_MAX;
+
+/// A method to invoke once its turn is durable.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Invocation {
+    /// The method's name.
+    pub name: String,
+    /// The payload.
+    pub payload: Value,
+    /// The time that the device has to answer.
+    pub timeout_ms: u64,
+    /// The outcome's place in the chain of messages: see [`Message`](super::Message).
+    pub(crate) reach: (u8, u16),
+}
+
+record! {
+    /// The end of an [`Invocation`].
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct MethodOutcome {
+        pub(crate) name: String,
+        pub(crate) status: Option<i32>,
+        /// JSON text; `None`: the device has not answered, or its payload was too large.
+        pub(crate) payload: Option<String>,
+        /// The code of the refusal.
+        pub(crate) error: Option<String>,
+        pub(crate) reach: (u8, u16),
+    }
+}
+
+impl Invocation {
+    /// The outcome, given the device's status and JSON payload, or the reason why there are none.
+    pub fn outcome(&self, answer: Result<(i32, String), Refusal>) -> MethodOutcome {
+        let error = answer.as_ref().err().map(|refusal| refusal.code().to_owned());
+        let (status, payload) = answer.ok().unzip();
+        let payload = payload.filter(|payload| payload.len() <= MAIL_PAYLOAD_BYTES_MAX);
+        MethodOutcome { name: self.name.clone(), status, payload, error, reach: self.reach }
+    }
+}

@@ -1,0 +1,63 @@
+//! The kept responses to the calls of a twin's behaviour on the box. They are saved in one row with its state.
+
+use serde::{Deserialize, Serialize};
+use twin_core::behaviour_call::CallResponse;
+use twin_core::limits::IDEMPOTENCY_KEPT_MIN;
+use twin_core::refusal::Refusal;
+
+use crate::behaviour::{Call, KeptCall};
+use crate::limits::STORE_KEPT_CALLS_BYTES_MAX;
+use crate::time::SiteTime;
+
+const KEPT_MS: u64 = IDEMPOTENCY_KEPT_MIN.as_millis() as u64;
+
+/// Oldest first.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(super) struct KeptCalls(Vec<Timed>);
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(transparent)]
+struct Timed {
+    call: KeptCall,
+    /// Not saved, as the box's clock begins anew with a reboot. The time then runs from the next turn.
+    #[serde(skip)]
+    until: Option<SiteTime>,
+}
+
+impl KeptCalls {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn expire(&mut self, now: SiteTime) {
+        self.0.retain_mut(|timed| now < *timed.until.get_or_insert(now.plus(KEPT_MS)));
+    }
+
+    /// See [`StoreTwin::recall`](super::StoreTwin::recall).
+    pub(super) fn recall(&mut self, call: &Call, now: SiteTime) -> Result<Option<CallResponse>, Refusal> {
+        let Some(key) = &call.key else { return Ok(None) };
+        self.expire(now);
+        if let Some(timed) = self.0.iter().find(|timed| timed.call.key == *key) {
+            return timed.call.replay(call).map(Some);
+        }
+        if self.0.iter().map(|timed| timed.call.bytes()).sum::<usize>() < STORE_KEPT_CALLS_BYTES_MAX {
+            return Ok(None);
+        }
+        Err(Refusal::KeysUsedUp {
+            keys: self.0.len() as u64,
+            of: format!("calls of this twin ({} KiB with their replies)", STORE_KEPT_CALLS_BYTES_MAX >> 10),
+            retry_after_ms: self.0.first().and_then(|timed| timed.until).map_or(0, |until| until.since(now)),
+        })
+    }
+
+    /// Keeps a response if its call needs that. Returns whether it does.
+    pub(super) fn keep(&mut self, call: &Call, has_effect: bool, response: &CallResponse, now: SiteTime) -> bool {
+        let Some((key, fingerprint)) = call.key_to_keep(has_effect) else { return false };
+        self.0.push(Timed {
+            call: KeptCall { key, fingerprint, response: response.clone() },
+            until: Some(now.plus(KEPT_MS)),
+        });
+        true
+    }
+}
