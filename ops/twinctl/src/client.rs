@@ -179,6 +179,11 @@ impl Client {
         }
     }
 
+    /// Returns a client that retries whatever is safe to retry, for this long.
+    pub(crate) fn retrying_for(&self, time: Duration) -> Self {
+        Self { rest: self.rest.retrying_for(time), cell: self.cell.clone(), probes: self.probes.clone() }
+    }
+
     /// Follows an event stream.
     pub(crate) fn events(&self, path: ApiPath) -> Events {
         Events::lazy(&self.rest, path, None)

@@ -142,3 +142,6 @@ pub(crate) const CONFIG_FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 pub(crate) const CONFIG_SITES_PER_TEST: usize = 64;
 /// Twins that `change start --template` compares, all of which are in memory.
 pub(crate) const TEMPLATE_TWINS_MAX: usize = 1_000_000;
+
+/// Time for which a call of a behaviour is retried. It covers a failover.
+pub(crate) const CALL_RETRY_TIME: Duration = Duration::from_secs(30);

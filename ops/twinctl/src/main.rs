@@ -1,5 +1,8 @@
 //! The program `twinctl`. It is a library too, so that simulations can run it.
 
 fn main() -> std::process::ExitCode {
+    if std::env::args_os().skip(1).eq([twin_runner::SUBCOMMAND]) {
+        return twin_runner::child_main();
+    }
     twinctl::run(std::env::args_os().collect())
 }

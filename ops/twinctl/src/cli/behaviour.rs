@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 /// `twinctl behaviour ...`
 #[derive(Debug, Subcommand)]
 pub(crate) enum BehaviourCommand {
-    /// Run a script or module on a copy of a twin, and print its output. Changes nothing.
+    /// Run a script or module on a copy of a twin, and print its output; or run a file of steps without a node. Changes nothing.
     Test(BehaviourTestArgs),
     /// Create or update a behaviour (user script). An option that is left out keeps its stored value.
     Put {
@@ -20,13 +20,16 @@ pub(crate) enum BehaviourCommand {
         selector: Option<String>,
         /// The kinds of input that run the code; reported, message and reminder by default.
         #[arg(long, value_name = "CAUSES", value_delimiter = ',')]
-        #[arg(value_parser = ["reported", "desired", "tags", "event", "reminder", "message"])]
+        #[arg(value_parser = ["reported", "desired", "tags", "event", "reminder", "message", "call", "method"])]
         on: Vec<String>,
         /// Other sites whose twins may send messages to this behaviour: a list, '*' for all, or '' for none.
         #[arg(long, value_name = "SITES", value_delimiter = ',')]
         from_sites: Vec<String>,
+        /// Whether the gateways of a twin's site may call the behaviour.
+        #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        from_gateways: Option<bool>,
         /// Where the code runs: in the cluster (the default), or in the store, on each twin's gateway. In the store, --on allows only
-        /// reported (the default) and event.
+        /// reported (the default), event, call and method.
         #[arg(long, value_name = "PLACE", value_parser = ["cluster", "store"])]
         run: Option<String>,
     },
@@ -56,6 +59,18 @@ pub(crate) enum BehaviourCommand {
         /// The behaviour's name.
         name: String,
     },
+    /// Call a twin's behaviour, and print its reply.
+    Call {
+        /// The twin's id.
+        twin: String,
+        /// The call's name.
+        name: String,
+        /// JSON, @FILE, or - for standard input.
+        payload: Option<String>,
+        /// A unique key for this call, such as a UUID. Repeating the command with the same key prints the same reply.
+        #[arg(long, value_name = "KEY")]
+        idempotency_key: Option<String>,
+    },
     /// Send a message to a twin's behaviour (user script).
     Send {
         /// The twin's id.
@@ -76,8 +91,14 @@ pub(crate) struct BehaviourTestArgs {
     /// A JavaScript file or a WebAssembly module.
     pub(crate) file: PathBuf,
     /// The twin whose tags, properties and state the code sees.
-    #[arg(long, value_name = "ID")]
-    pub(crate) twin: String,
+    #[arg(long, value_name = "ID", required_unless_present = "steps")]
+    pub(crate) twin: Option<String>,
+    /// Run the steps of this JSON file without a node, and compare each output with its `expect`.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["twin", "cause", "state"])]
+    pub(crate) steps: Option<PathBuf>,
+    /// Test the code with this call: a JSON object with `name`, `payload` and `caller`.
+    #[arg(long, value_name = "JSON", group = "cause")]
+    pub(crate) call: Option<String>,
     /// Test the code with this update of reported properties, a JSON merge patch. Empty by default.
     #[arg(long, value_name = "JSON", group = "cause")]
     pub(crate) reported: Option<String>,

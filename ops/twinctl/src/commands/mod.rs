@@ -47,7 +47,10 @@ mod watch;
 pub(crate) use bulk::ApplyRunId;
 use clap::CommandFactory as _;
 
-use crate::cli::{AzureCommand, Cli, Command, ConfigCommand, DeviceArgs, DeviceCommand, DeviceVerb, is_verb};
+use crate::cli::{
+    AzureCommand, BehaviourCommand, BehaviourTestArgs, Cli, Command, ConfigCommand, DeviceArgs, DeviceCommand,
+    DeviceVerb, is_verb,
+};
 use crate::client::Client;
 use crate::failure::CommandError;
 use crate::output::{ResultPrinter, text};
@@ -62,6 +65,9 @@ pub(crate) fn run(cli: Cli) -> Result<(), CommandError> {
             let mut script = Vec::new();
             clap_complete::generate(*shell, &mut Cli::command(), "twinctl", &mut script);
             return text(&String::from_utf8_lossy(&script));
+        }
+        Command::Behaviour(BehaviourCommand::Test(BehaviourTestArgs { file, steps: Some(steps), .. })) => {
+            return automation::behaviour_steps(output, file, steps);
         }
         Command::Manual { folder } => return Ok(clap_mangen::generate_to(Cli::command(), folder)?),
         _ => {}

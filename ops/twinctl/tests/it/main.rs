@@ -2,6 +2,7 @@
 #![allow(clippy::disallowed_methods, reason = "tests may use the clock")]
 
 mod backup;
+mod behaviours;
 mod bulk;
 mod changes;
 mod config;

@@ -5,8 +5,10 @@ use std::path::Path;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
-use twin_client::{ApiPath, BehaviourLogLine, BehaviourTest, Definition, DefinitionKind, Method, Request};
+use twin_api::automation::CallReply;
+use twin_client::{ApiPath, BehaviourLogLine, BehaviourTest, Definition, DefinitionKind, Key, Method, Request};
 
+use super::code_file::{self, CodeFile};
 use super::takeovers::{count_twins, describe_takeovers};
 use super::{list, report};
 use crate::cli::{BehaviourCommand, BehaviourTestArgs};
@@ -14,7 +16,8 @@ use crate::client::Client;
 use crate::commands::body;
 use crate::commands::twin::keyed;
 use crate::failure::CommandError;
-use crate::limits::INPUT_BYTES_MAX;
+use crate::limits::CALL_RETRY_TIME;
+
 use crate::output::ResultPrinter;
 use crate::table::{TextTable, printable};
 
@@ -27,12 +30,12 @@ pub(in crate::commands) fn run(
     let path = |name: &str| DefinitionKind::Behaviour.path().segment(name);
     match command {
         BehaviourCommand::Test(arguments) => dry_run(client, output, arguments),
-        BehaviourCommand::Put { name, file, selector, on, from_sites, run } => {
+        BehaviourCommand::Put { name, file, selector, on, from_sites, from_gateways, run } => {
             let mut body = file.as_deref().map_or_else(|| Ok(json!({})), code)?;
             // A PUT replaces the whole definition, and without `where` it would take over the twins of other behaviours.
             match stored(client, path(&name)?)? {
                 Some(definition) => {
-                    for member in ["where", "on", "fromSites", "run"] {
+                    for member in ["where", "on", "fromSites", "fromGateways", "run"] {
                         if let Some(value) = definition.get(member) {
                             body[member] = value.clone();
                         }
@@ -49,6 +52,9 @@ pub(in crate::commands) fn run(
                 selector.as_deref().map(|selector| describe_takeovers(client, &name, selector)).unwrap_or_default();
             if let Some(selector) = selector {
                 body["where"] = selector.into();
+            }
+            if let Some(is_allowed) = from_gateways {
+                body["fromGateways"] = is_allowed.into();
             }
             if let Some(run) = run {
                 body["run"] = run.into();
@@ -108,6 +114,15 @@ pub(in crate::commands) fn run(
             client.ask(Request::new(Method::DELETE, path(&name)?))?;
             report(output, "", &format!("behaviour {name}: deleted, with its state and alarms"))
         }
+        BehaviourCommand::Call { twin, name, payload, idempotency_key } => {
+            let payload = parse("the payload", payload.as_deref().unwrap_or("null"))?;
+            let request = Request::new(Method::POST, of_twin(&twin, "calls")?.segment(&name)?)
+                .json(json!({ "payload": payload }));
+            let response = client
+                .retrying_for(CALL_RETRY_TIME)
+                .ask(request.key(&idempotency_key.map_or(Key::Generated, Key::Given)))?;
+            output.document(&response.read::<CallReply>()?.reply.to_string())
+        }
         BehaviourCommand::Send { twin, name, payload, idempotency_key } => {
             let payload = parse("the payload", payload.as_deref().unwrap_or("null"))?;
             let request = Request::new(Method::POST, of_twin(&twin, "messages")?.segment(&name)?);
@@ -132,16 +147,22 @@ fn matches_nothing(client: &Client, condition: &Value) -> bool {
 }
 
 fn dry_run(client: &Client, output: ResultPrinter, arguments: BehaviourTestArgs) -> Result<(), CommandError> {
-    let BehaviourTestArgs { file, twin, reported, message, event, reminder, state } = arguments;
+    let BehaviourTestArgs { file, twin, reported, message, event, reminder, call, state, steps: _ } = arguments;
     let mut body = code(&file)?;
-    let given =
-        [("reported", reported), ("message", message), ("event", event), ("reminder", reminder), ("state", state)];
+    let given = [
+        ("reported", reported),
+        ("message", message),
+        ("event", event),
+        ("reminder", reminder),
+        ("call", call),
+        ("state", state),
+    ];
     for (member, text) in given {
         if let Some(text) = text {
             body[member] = parse(&format!("--{member}"), &text)?;
         }
     }
-    let path = of_twin(&twin, "behaviour")?.segment("test")?;
+    let path = of_twin(&twin.unwrap_or_default(), "behaviour")?.segment("test")?;
     let response = client.ask(Request::new(Method::POST, path).json(body).only_reads())?;
     let test: BehaviourTest = response.read()?;
     if output.json {
@@ -176,13 +197,9 @@ fn parse(what: &str, argument: &str) -> Result<Value, CommandError> {
 
 /// Reads a script or a module into a request's body.
 pub(in crate::commands) fn code(file: &Path) -> Result<Value, CommandError> {
-    let unusable = |why: String| CommandError::Usage(format!("{}: {why}", file.display()));
-    let bytes = body::read_given_bytes(&file.to_string_lossy(), INPUT_BYTES_MAX)?;
     let script = file.file_name().unwrap_or_default().to_string_lossy();
-    if bytes.starts_with(b"\0asm") {
-        return Ok(json!({ "script": script, "module": STANDARD.encode(bytes) }));
-    }
-    let text = twin_table_file::decode_text(&bytes)
-        .map_err(|error| unusable(format!("neither a WebAssembly module nor a script: {error}")))?;
-    Ok(json!({ "script": script, "code": text }))
+    Ok(match code_file::read(file)? {
+        CodeFile::Wasm(bytes) => json!({ "script": script, "module": STANDARD.encode(bytes) }),
+        CodeFile::JavaScript(text) => json!({ "script": script, "code": text }),
+    })
 }

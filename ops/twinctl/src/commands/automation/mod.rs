@@ -2,10 +2,12 @@
 
 mod alarm;
 mod behaviour;
+mod code_file;
 mod definition;
 mod pem_files;
 mod people;
 mod reminder;
+mod steps;
 mod takeovers;
 
 use serde::Deserialize;
@@ -24,6 +26,7 @@ pub(super) use behaviour::{code, run as behaviour};
 pub(super) use definition::{filter, policy, role, rule, series, sink, sink_drops, template};
 pub(super) use people::{mute, person, sign_in};
 pub(super) use reminder::run as reminder;
+pub(super) use steps::run as behaviour_steps;
 
 /// A page of a list, with each item as it was sent.
 #[derive(Deserialize)]

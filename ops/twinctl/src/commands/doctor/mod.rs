@@ -11,6 +11,7 @@ mod keys;
 mod link;
 mod load;
 mod people;
+mod runners;
 mod sinks;
 mod sites;
 mod survey;
@@ -86,6 +87,7 @@ pub(crate) fn run(client: &Client, connection: &ConnectionArgs, output: ResultPr
         cells::look(&mut findings, &speaker, &known)?;
         sinks::look(&mut findings, &speaker, &known)?;
         people::look(&mut findings, &speaker)?;
+        runners::look(&mut findings, &speaker, &known)?;
         survey::look_at_others(&mut findings, &speaker, given.bases(), known, &mut elections)?;
         sites::look(&mut findings, &speaker)?;
     } else {
