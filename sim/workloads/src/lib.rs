@@ -11,6 +11,7 @@
 
 mod agent;
 pub mod alarms;
+pub mod calls;
 pub mod changes;
 pub mod counters;
 mod device;

@@ -2,11 +2,13 @@
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use tokio::task::JoinSet;
 use twin_gateway::{Credentials, Gateway, Lan, Options};
 use twin_node::RunnerCommand;
+use twin_workloads::calls::CalledCounter;
 use twin_workloads::reporter::{self, Pace};
 use twin_workloads::{Agent, Device, Testbed};
 
@@ -49,6 +51,34 @@ pub(super) fn start_gateway(world: &'static World, store: &str, name: &str, devi
             Some(failed) = reporters.join_next() => failed?,
         };
         reporters.shutdown().await;
+        gateway.shutdown().await;
+        result
+    });
+}
+
+/// Adds a box that calls a counter through the SDK, until the load first ends.
+pub(super) fn start_till(world: &'static World, store: &str, counter: &'static CalledCounter) {
+    static HAS_ENDED: AtomicBool = AtomicBool::new(false);
+    counter.expect_gateway(world.testbed);
+    // The history does not hold for a restored cluster.
+    world.testbed.at_end(|| HAS_ENDED.store(true, Relaxed));
+    world.add_box(store, "till", async move |machine, nodes, credentials, stop| {
+        let mut options = Options::new(nodes, Credentials::from_json(credentials)?, machine.folder());
+        reporter::configure(&mut options);
+        let gateway = Gateway::open(options)?;
+        let call = async {
+            loop {
+                tokio::time::sleep(Duration::from_millis(rand::random_range(0..1200))).await;
+                if world.testbed.has_load() && !HAS_ENDED.load(Relaxed) {
+                    counter.call_through(&gateway).await;
+                }
+            }
+        };
+        let result = tokio::select! {
+            () = stop.cancelled() => Ok(()),
+            () = call => Ok(()),
+            error = await_disk_failure(&gateway) => Err(error),
+        };
         gateway.shutdown().await;
         result
     });

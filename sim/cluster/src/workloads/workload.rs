@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 use rand::random_range;
 use twin_workloads::alarms::{self, Rules};
+use twin_workloads::calls::CalledCounter;
 use twin_workloads::mqtt::{self, Fleet};
 use twin_workloads::register::Register;
 use twin_workloads::store::{Store, StoreBox};
@@ -29,6 +30,8 @@ pub enum Workload {
     Transfers,
     /// Behaviours send numbered messages within and between sites.
     Messages,
+    /// A counter is called through every node and a gateway, with retries.
+    Calls,
     /// An agent takes edits, runs a store rule, and serves a counting device and one that dies.
     Offline,
     /// Devices are replaced and moved, and one id is created in two sites at once.
@@ -55,6 +58,15 @@ impl Workload {
                 transfers::start(testbed, transfers::Options { clients: 2, pause_ms: 500, wants_key });
             }
             Self::Messages => messages::start(testbed),
+            Self::Calls => {
+                let store = pick(&testbed.stores);
+                // A jump of the clock expires idempotency keys, and the SDK always retries.
+                let may_retry = !world.plan.faults.contains(&Fault::ClockJump);
+                let counter = CalledCounter::start(testbed, &store, may_retry);
+                if may_retry {
+                    boxes::start_till(world, &store, counter);
+                }
+            }
             Self::Offline => start_store(world),
             Self::Swaps => swaps::start(testbed),
             Self::Changes => changes::start(testbed),
