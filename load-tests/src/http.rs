@@ -1,4 +1,4 @@
-//! The cheapest client of HTTP/1.1 that will do: one connection, one GET after the other, kept alive. Not [`twin_client`]: the generator shares its cores with
+//! The cheapest client of HTTP/1.1 that will do: one connection, one request after the other, kept alive. Not [`twin_client`]: the generator shares its cores with
 //! the node, and its cost would be measured as the node's.
 
 use std::net::SocketAddr;
@@ -11,7 +11,7 @@ use twin_node_harness::http::Request;
 use crate::measure::ClosedLoopClient;
 
 /// A connection with the prepared requests that it sends in turn.
-pub(crate) struct HttpGetClient {
+pub(crate) struct HttpClient {
     stream: TcpStream,
     requests: Vec<Vec<u8>>,
     next: usize,
@@ -23,18 +23,29 @@ pub(crate) fn get_request(addr: SocketAddr, path: &str, token: &str) -> Vec<u8> 
     Request::to_host(addr, format_args!("GET {path}")).bearer(token).keep_alive().to_bytes()
 }
 
-impl HttpGetClient {
+impl HttpClient {
     pub(crate) async fn connect(addr: SocketAddr, requests: Vec<Vec<u8>>) -> anyhow::Result<Self> {
         let stream = TcpStream::connect(addr).await?;
         stream.set_nodelay(true)?;
         Ok(Self { stream, requests, next: 0, input: Vec::with_capacity(16 * 1024) })
     }
 
-    /// Sends the next request and reads its answer, which must be a 200: its body.
+    /// Sends the next of its requests, and returns the answer's body.
     pub(crate) async fn get(&mut self) -> anyhow::Result<&[u8]> {
         let request = self.requests.get(self.next).context("no request")?;
         self.next = (self.next + 1) % self.requests.len();
         self.stream.write_all(request).await?;
+        self.read_answer().await
+    }
+
+    /// Sends any request, and returns the answer's body.
+    pub(crate) async fn send(&mut self, request: &[u8]) -> anyhow::Result<&[u8]> {
+        self.stream.write_all(request).await?;
+        self.read_answer().await
+    }
+
+    /// The status must be 200 or 202.
+    async fn read_answer(&mut self) -> anyhow::Result<&[u8]> {
         self.input.clear();
         loop {
             if self.stream.read_buf(&mut self.input).await? == 0 {
@@ -47,7 +58,7 @@ impl HttpGetClient {
     }
 }
 
-impl ClosedLoopClient for HttpGetClient {
+impl ClosedLoopClient for HttpClient {
     async fn step(&mut self) -> anyhow::Result<u64> {
         self.get().await?;
         Ok(1)
@@ -58,7 +69,7 @@ impl ClosedLoopClient for HttpGetClient {
 fn answer(input: &[u8]) -> anyhow::Result<Option<(usize, usize)>> {
     let Some(end) = input.windows(4).position(|four| four == b"\r\n\r\n") else { return Ok(None) };
     let head = std::str::from_utf8(&input[..end]).context("the head of an answer")?;
-    if !head.starts_with("HTTP/1.1 200") {
+    if !head.starts_with("HTTP/1.1 200") && !head.starts_with("HTTP/1.1 202") {
         bail!("the server answered {}", head.lines().next().unwrap_or_default());
     }
     let length = head.lines().find_map(|line| {
@@ -81,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_but_200_is_an_error() {
+    fn a_refusal_is_an_error() {
         assert!(answer(b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n").is_err());
         assert!(answer(b"HTTP/1.1 200 OK\r\n\r\n").is_err(), "no length");
     }

@@ -5,6 +5,7 @@
 //! TCP connection ([`pipelined`]). A program that is not installed is skipped by name.
 
 mod beside;
+pub(crate) mod counters;
 mod etcd;
 pub(crate) mod mosquitto;
 mod nats;

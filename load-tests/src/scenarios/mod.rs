@@ -6,6 +6,7 @@ mod agent_restart;
 mod backup;
 mod batch_prices;
 mod behaviours;
+mod calls;
 mod chain_folder;
 mod change_prices;
 mod cold_fleet;
@@ -41,9 +42,9 @@ pub(crate) struct Scenario {
 }
 
 /// These run only when asked for, by name or with `--full`: a quick run has its five minutes full without them.
-const FULL_ONLY: [&str; 21] = [
+const FULL_ONLY: [&str; 22] = [
     "P1", "P2", "W3", "G1", "G2", "F1", "D2", "L1", "E1", "K1", "O1", "O2", "Q1", "Q2", "S2", "S3", "U1", "U2", "U3",
-    "V1", "X1",
+    "U4", "V1", "X1",
 ];
 
 impl Scenario {
@@ -145,6 +146,11 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         name: "U3",
         about: "behaviours: runs per second, latency, and the effect of hostile code on other twins",
         run: behaviours::run,
+    },
+    Scenario {
+        name: "U4",
+        about: "calls of behaviours: rate and latency, compared with Restate and workerd",
+        run: calls::run,
     },
     Scenario {
         name: "X1",

@@ -21,7 +21,7 @@ use twin_wires::mailbox::{Mail, Mailbox};
 use super::read_rate::watched;
 use crate::agent_process::wait_for;
 use crate::bench::BenchmarkContext;
-use crate::http::{HttpGetClient, get_request};
+use crate::http::{HttpClient, get_request};
 use crate::output::figure::ratios;
 use crate::output::{FigureTarget, MeasuredFigure};
 use crate::rest::NodeRestClient;
@@ -79,7 +79,7 @@ fn sessions(bench: &mut BenchmarkContext, stores: u32) -> anyhow::Result<()> {
         for (token, us) in [rest.token(), &session].into_iter().zip(&mut us) {
             bench.doing("reads with a token and with a session");
             let connect =
-                |_| HttpGetClient::connect(spec.http, vec![get_request(spec.http, "/api/v1/twins/label", token)]);
+                |_| HttpClient::connect(spec.http, vec![get_request(spec.http, "/api/v1/twins/label", token)]);
             let clients = bench.runtime.block_on(try_join_all((0..CONNECTIONS).map(connect)))?;
             let (reads, used) = watched(bench, node.pid(), clients)?;
             us.push(used.pids_s.iter().sum::<f64>() * 1e6 / reads.operations.max(1) as f64);

@@ -11,7 +11,7 @@ use anyhow::Context as _;
 use crate::baselines::start_actix;
 use crate::bench::BenchmarkContext;
 use crate::document::ReportDocuments;
-use crate::http::{HttpGetClient, get_request};
+use crate::http::{HttpClient, get_request};
 use crate::measure::{ClosedLoopMeasurement, CpuTimeMeter, CpuUse, closed_loop};
 use crate::output::figure::ratios;
 use crate::output::{FigureTarget, MeasuredFigure};
@@ -47,7 +47,7 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
     };
     let http = stage.spec.http;
     let body = runtime.block_on(async {
-        let mut client = HttpGetClient::connect(http, request(http)).await?;
+        let mut client = HttpClient::connect(http, request(http)).await?;
         anyhow::Ok(client.get().await?.to_vec())
     })?;
     let actix = start_actix(&body, &dir.join("body"))?;
@@ -66,7 +66,7 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
                     let mut requests = request(addr);
                     let turn = at * requests.len() / CONNECTIONS;
                     requests.rotate_left(turn);
-                    clients.push(HttpGetClient::connect(addr, requests).await?);
+                    clients.push(HttpClient::connect(addr, requests).await?);
                 }
                 anyhow::Ok(clients)
             })?;

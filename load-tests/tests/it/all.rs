@@ -205,3 +205,12 @@ fn the_agent_is_compared_with_the_sdk_alone() {
         assert!(median(&report, "G1", name) > 0.0, "{name} in {report}");
     }
 }
+
+#[test]
+#[ignore = "a benchmark scenario: `.ci/run long` runs it"]
+fn calls_are_measured_and_add_up() {
+    let (_, report, _) = tiny("U4");
+    for name in ["Twinmesh: calls", "Twinmesh: calls of one counter", "one caller's median / a REST write's"] {
+        assert!(median(&report, "U4", name) > 0.0, "{name} in {report}");
+    }
+}

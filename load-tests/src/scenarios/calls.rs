@@ -1,0 +1,255 @@
+//! U4: calls of durable JavaScript counters over HTTP/1.1, beside Restate, workerd, and one-way messages to the first build of `--twinds`.
+//!
+//! Each system runs alone, in turn, and every counter is called once before the measurement. Our calls have idempotency keys; the peers'
+//! have none.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use serde_json::json;
+use twin_node_harness::http::Request;
+
+use crate::bench::BenchmarkContext;
+use crate::http::HttpClient;
+use crate::measure::{ClosedLoopClient, ClosedLoopMeasurement, closed_loop};
+use crate::node_process::{NodeProcess, NodeSpec};
+use crate::output::figure::ratios;
+use crate::output::{FigureTarget, MeasuredFigure};
+use crate::peers::counters::{self, FOLDER_VARIABLE};
+use crate::rest::NodeRestClient;
+
+const COUNTERS_MAX: u32 = 1000;
+const CALLERS: u32 = 64;
+/// Keys that the hot twin gets, within its 16 MiB. Its later calls have none.
+const HOT_KEYS_MAX: u64 = 150_000;
+/// Short enough that the messages fit the site's mailbox.
+const MESSAGES_SLICE: Duration = Duration::from_secs(1);
+const TURNS: &str = "twinmesh_behaviour_turns_total";
+const CALLED: &str = "export const add = ({ state }) => ({ state: state + 1, reply: state + 1 });";
+const MESSAGED: &str = "function turn({ state }) { return { state: state + 1 }; }";
+
+/// Builds the request with a serial number, for a counter.
+type MakeRequest = Arc<dyn Fn(u64, u64) -> Request + Send + Sync>;
+
+/// A server, and the number of requests that it has answered.
+#[derive(Clone)]
+struct Target {
+    addr: SocketAddr,
+    request: MakeRequest,
+    sent: Arc<AtomicU64>,
+}
+
+struct Caller {
+    http: HttpClient,
+    target: Target,
+    counters: u64,
+}
+
+impl ClosedLoopClient for Caller {
+    async fn step(&mut self) -> anyhow::Result<u64> {
+        let serial = self.target.sent.fetch_add(1, Relaxed);
+        self.http.send(&(self.target.request)(serial, serial % self.counters).keep_alive().to_bytes()).await?;
+        Ok(1)
+    }
+}
+
+/// The repeats of one system.
+#[derive(Default)]
+struct Rates {
+    spread_per_s: Vec<f64>,
+    hot_per_s: Vec<f64>,
+    median_ms: Vec<f64>,
+}
+
+impl Target {
+    fn new(addr: SocketAddr, request: impl Fn(u64, u64) -> Request + Send + Sync + 'static) -> Self {
+        Self { addr, request: Arc::new(request), sent: Arc::default() }
+    }
+
+    fn load(
+        &self,
+        bench: &BenchmarkContext,
+        callers: u32,
+        counters: u32,
+        lasting: Duration,
+    ) -> anyhow::Result<ClosedLoopMeasurement> {
+        bench.runtime.block_on(async {
+            let mut clients = Vec::new();
+            for _ in 0..callers {
+                clients.push(Caller {
+                    http: HttpClient::connect(self.addr, Vec::new()).await?,
+                    target: self.clone(),
+                    counters: counters.into(),
+                });
+            }
+            Ok(closed_loop(clients, bench.plan.warm_up, lasting, || {}).await?.0)
+        })
+    }
+
+    fn measure(&self, bench: &BenchmarkContext, name: &str) -> anyhow::Result<Rates> {
+        let counters = counter_count(bench);
+        while self.sent.load(Relaxed) < counters.into() {
+            self.load(bench, CALLERS, counters, Duration::ZERO)?;
+        }
+        let mut rates = Rates::default();
+        for repeat in 1..=bench.plan.repeats {
+            bench.doing(format!("calls of {name}, repeat {repeat}"));
+            rates.spread_per_s.push(self.load(bench, CALLERS, counters, bench.plan.slice)?.per_s());
+            rates.hot_per_s.push(self.load(bench, CALLERS, 1, bench.plan.slice)?.per_s());
+            rates.median_ms.push(self.load(bench, 1, counters, bench.plan.slice)?.latencies.ms(0.5));
+        }
+        Ok(rates)
+    }
+}
+
+fn counter_count(bench: &BenchmarkContext) -> u32 {
+    bench.plan.hot_per_gateway.min(COUNTERS_MAX)
+}
+
+fn start(
+    bench: &BenchmarkContext,
+    spec: &mut NodeSpec,
+    on: &str,
+    code: &str,
+) -> anyhow::Result<(NodeProcess, NodeRestClient)> {
+    let node = spec.start()?;
+    let rest = spec.rest()?;
+    rest.put("behaviours/counter", &json!({"on": [on], "code": code}))?;
+    for counter in 0..counter_count(bench) {
+        rest.put(&format!("twins/c{counter}"), &json!({}))?;
+    }
+    Ok((node, rest))
+}
+
+pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
+    let ours = our_calls(bench)?;
+    let restate = peer(bench, "Restate")?;
+    let workerd = peer(bench, "workerd")?;
+    let earlier = earlier_turns(bench)?;
+    let mut compare = |name: &str, ours: &[f64], theirs: Option<&Vec<f64>>, target| {
+        bench
+            .figures
+            .extend(theirs.map(|theirs| MeasuredFigure::new("U4", name, "x", ratios(ours, theirs)).target(target)));
+    };
+    compare(
+        "calls / Restate's",
+        &ours.spread_per_s,
+        restate.as_ref().map(|peer| &peer.spread_per_s),
+        FigureTarget::AtLeast(10.0),
+    );
+    compare(
+        "calls / workerd's",
+        &ours.spread_per_s,
+        workerd.as_ref().map(|peer| &peer.spread_per_s),
+        FigureTarget::AtLeast(3.0),
+    );
+    compare("calls / the earlier build's turns", &ours.spread_per_s, earlier.as_ref(), FigureTarget::AtLeast(3.0));
+    compare(
+        "one caller's median / workerd's",
+        &ours.median_ms,
+        workerd.as_ref().map(|peer| &peer.median_ms),
+        FigureTarget::AtMost(1.0),
+    );
+    compare(
+        "one hot twin / Restate's",
+        &ours.hot_per_s,
+        restate.as_ref().map(|peer| &peer.hot_per_s),
+        FigureTarget::AtLeast(1.0),
+    );
+    Ok(())
+}
+
+fn record(bench: &mut BenchmarkContext, name: &str, rates: &Rates) {
+    bench.figures.extend([
+        MeasuredFigure::new("U4", format!("{name}: calls"), "/s", rates.spread_per_s.clone()),
+        MeasuredFigure::new("U4", format!("{name}: calls of one counter"), "/s", rates.hot_per_s.clone()),
+        MeasuredFigure::new("U4", format!("{name}: one caller's median"), "ms", rates.median_ms.clone()),
+    ]);
+}
+
+fn our_calls(bench: &mut BenchmarkContext) -> anyhow::Result<Rates> {
+    let mut spec = bench.node()?;
+    let (node, rest) = start(bench, &mut spec, "call", CALLED)?;
+    let token = rest.token().to_owned();
+    let hot_keys = AtomicU64::new(0);
+    let calls = Target::new(spec.http, move |serial, counter| {
+        let request = Request::api("POST", &format!("twins/c{counter}/calls/add"), &token).json(&json!({}));
+        if counter == 0 && hot_keys.fetch_add(1, Relaxed) >= HOT_KEYS_MAX {
+            request
+        } else {
+            request.header("Idempotency-Key", serial)
+        }
+    });
+    let rates = calls.measure(bench, "Twinmesh")?;
+    let count = |counter| Ok(rest.client().twin_behaviour(&format!("c{counter}"))?.state.as_u64().unwrap_or(0));
+    let sum = (0..counter_count(bench)).map(count).sum::<anyhow::Result<u64>>()?;
+    ensure!(sum == calls.sent.load(Relaxed), "the counters add up to {sum}, after {} calls", calls.sent.load(Relaxed));
+    record(bench, "Twinmesh", &rates);
+
+    let token = rest.token().to_owned();
+    let writes = Target::new(spec.http, move |serial, counter| {
+        let patch = json!({"desired": {"n": serial}}).to_string();
+        Request::api("PATCH", &format!("twins/c{counter}"), &token).typed_body("application/merge-patch+json", patch)
+    });
+    let write_ms = (0..bench.plan.repeats)
+        .map(|_| Ok(writes.load(bench, 1, counter_count(bench), bench.plan.slice)?.latencies.ms(0.5)));
+    let write_ms = write_ms.collect::<anyhow::Result<Vec<f64>>>()?;
+    let ratio =
+        MeasuredFigure::new("U4", "one caller's median / a REST write's", "x", ratios(&rates.median_ms, &write_ms));
+    bench.figures.extend([ratio.target(FigureTarget::AtMost(2.0))]);
+    node.stop()?;
+    Ok(rates)
+}
+
+fn peer(bench: &mut BenchmarkContext, name: &str) -> anyhow::Result<Option<Rates>> {
+    let dir = bench.directory(name)?;
+    let started = match name {
+        _ if !bench.peers => return Ok(None),
+        "Restate" => bench.runtime.block_on(counters::restate(&dir))?,
+        _ => bench.runtime.block_on(counters::workerd(&dir))?,
+    };
+    let Some(peer) = started else {
+        bench.notes.push(format!("U4: {name} is skipped, as it is not installed in {FOLDER_VARIABLE}"));
+        return Ok(None);
+    };
+    bench.notes.push(format!("U4: {}", peer.about));
+    let addr = peer.addr;
+    let target = Target::new(addr, move |_, counter| {
+        Request::to_host(addr, format_args!("POST /counter/{counter}/add")).json(&json!({}))
+    });
+    let rates = target.measure(bench, name)?;
+    record(bench, name, &rates);
+    Ok(Some(rates))
+}
+
+/// The committed turns a second of a build without calls. The time runs from the first message to the last turn.
+fn earlier_turns(bench: &mut BenchmarkContext) -> anyhow::Result<Option<Vec<f64>>> {
+    let Some(twind) = bench.twinds.first().cloned() else {
+        bench.notes.push("U4: the earlier build is skipped, as it needs --twinds BEFORE AFTER".to_owned());
+        return Ok(None);
+    };
+    let mut spec = NodeSpec { twind: Some(twind), ..bench.node()? };
+    let (_node, rest) = start(bench, &mut spec, "message", MESSAGED)?;
+    let token = rest.token().to_owned();
+    let messages = Target::new(spec.http, move |_, counter| {
+        Request::api("POST", &format!("twins/c{counter}/messages/add"), &token).json(&json!({}))
+    });
+    let mut per_s = Vec::new();
+    for repeat in 1..=bench.plan.repeats {
+        bench.doing(format!("messages to the earlier build, repeat {repeat}"));
+        let before = messages.sent.load(Relaxed);
+        let begun = Instant::now();
+        messages.load(bench, CALLERS, counter_count(bench), MESSAGES_SLICE)?;
+        let sent = messages.sent.load(Relaxed);
+        while rest.metrics()?.sum(TURNS) < sent as f64 {
+            ensure!(begun.elapsed() < Duration::from_secs(120), "the messages do not run");
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        per_s.push((sent - before) as f64 / begun.elapsed().as_secs_f64());
+    }
+    bench.figures.push(MeasuredFigure::new("U4", "the earlier build: turns from messages", "/s", per_s.clone()));
+    Ok(Some(per_s))
+}
