@@ -121,7 +121,7 @@ declare namespace Twinmesh {
     cancel?: string | null;
     /** At most 16 one-way messages. */
     send?: OutgoingMessage[] | null;
-    /** Invokes a method of the twin's device, at most once. `timeout` is an ISO 8601 duration. Needs `method` in `on`. */
+    /** Invokes a method of the twin's device, at most once. `timeout` is a duration, such as "1m". Needs `method` in `on`. */
     invoke?: { name: string; payload?: any; timeout?: string } | null;
     /** The answer to a call. At most 16 KiB of JSON. */
     reply?: any;
