@@ -53,7 +53,7 @@ fn text(response: &Response) -> String {
 }
 
 /// Operations that take the token of a site, beside those of a twin's sections. A new one is refused until it is limited to the site.
-const LIMITED: [&str; 45] = [
+const LIMITED: [&str; 46] = [
     "getTwinDescription",
     "listDeviceKinds",
     "listUnknownDevices",
@@ -79,6 +79,7 @@ const LIMITED: [&str; 45] = [
     "deleteReminder",
     "getTwinBehaviour",
     "sendMessage",
+    "callBehaviour",
     "listTwinSeries",
     "getTwinSeries",
     "listTwins",

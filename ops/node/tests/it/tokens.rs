@@ -264,6 +264,7 @@ fn expected(operation: &str) -> &'static str {
         "listSinks",
         "getSink",
         "getSinkHosts",
+        "getBehaviourRunner",
         "testSink",
         "resumeSink",
         "rollBackBehaviour",
@@ -355,8 +356,8 @@ async fn every_operation_refuses_a_lesser_scope_and_names_the_one_it_needs() {
                 let challenge = refused.header("www-authenticate").unwrap();
                 assert!(challenge.contains(&format!("scope=\"{needed}\"")), "{challenge}");
             }
-            // Streams would not end.
-            if !path.ends_with("/events") && id != "reloadCertificates" {
+            // Streams would not end, and a simulation cannot start the behaviour runner.
+            if !path.ends_with("/events") && !["reloadCertificates", "getBehaviourRunner"].contains(&id) {
                 let let_through = clients[needed].send(&method.to_uppercase(), &real, &[], None);
                 assert_ne!(let_through.status, 403, "{id} by {needed}");
                 assert_ne!(let_through.status, 401, "{id} by {needed}");
