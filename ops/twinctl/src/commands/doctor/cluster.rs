@@ -111,7 +111,8 @@ pub(super) fn look(
             ("away", _) => (
                 format!("node {name} is not responding"),
                 format!(
-                    "restart the node; if its disk is lost, run `twinctl node invite --replace {name}` and start a new node with that token"
+                    "restart the node; if its disk is lost, run `twinctl node invite --replace {name}` and start a new node with that token \
+                     (a node with --cluster-urls needs none)"
                 ),
             ),
             // The active node needs some seconds to notice a failure.
