@@ -134,7 +134,7 @@ impl NodeCollector {
         out.counter("twinmesh_carried_links", help, stats.carried_links.get())?;
         let help = "Open gateway connections through a proxy gateway";
         out.gauge("twinmesh_carried_links_open", help, stats.carried_links_open.get())?;
-        let help = "Gateway addresses that did not trust the node's certificate in the last five minutes";
+        let help = "Gateway addresses that did not trust the node's certificate in the last five minutes, up to 1,024";
         out.gauge("twinmesh_gateways_distrusting", help, stats.distrust.sources() as u64)?;
         out.counter("twinmesh_quic_sessions", "Gateway sessions opened", stats.sessions.get())?;
         let by_certificate = stats.sessions_by_certificate.get();

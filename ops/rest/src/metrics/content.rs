@@ -24,7 +24,11 @@ pub(super) fn write(out: &mut MetricWriter<'_>, cluster: &CellHandle) -> fmt::Re
     for (name, help, counter) in [
         ("twinmesh_content_repairs", "Missing or damaged content files fetched from other nodes", &counters.repairs),
         ("twinmesh_content_delivered_bytes", "Bytes of content files sent to gateways", &counters.delivered_bytes),
-        ("twinmesh_content_downloaded_bytes", "Bytes of content files served over HTTP", &counters.downloaded_bytes),
+        (
+            "twinmesh_content_downloaded_bytes",
+            "Bytes of content files served over HTTP, except in backups",
+            &counters.downloaded_bytes,
+        ),
     ] {
         out.counter(name, help, counter.load(Ordering::Relaxed))?;
     }

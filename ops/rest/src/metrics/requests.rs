@@ -62,7 +62,11 @@ impl ForwardingMetrics {
     pub(crate) fn register(registry: &mut Registry) -> Self {
         let metrics = Self::default();
         let (sent, lost) = (metrics.sent.clone(), metrics.lost.clone());
-        registry.register("twinmesh_http_forwarded", "Requests forwarded to the active node", sent);
+        registry.register(
+            "twinmesh_http_forwarded",
+            "Requests forwarded to the active node; both nodes also count them as requests",
+            sent,
+        );
         registry.register(
             "twinmesh_http_forwarded_lost",
             "Forwarded requests whose connection was lost before the response",

@@ -28,13 +28,13 @@ pub(crate) struct DemoArgs {
     /// Run the placement demo instead: nodes in two cities 40 ms apart, and a store that moves to the nearest cell automatically. It ends after the move
     #[arg(long, conflicts_with_all = ["seconds", "data_dir", "nodes", "stores", "gateways", "devices", "rate", "http", "quic", "seed"])]
     pub(crate) places: bool,
-    /// Number of stores, including the main store
+    /// Number of stores, including the main store, up to 50
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..=STORES_MAX as u64))]
     pub(crate) stores: u64,
-    /// Number of gateways in the main store
+    /// Number of gateways in the main store, up to 100
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=GATEWAYS_MAX))]
     pub(crate) gateways: u16,
-    /// Number of devices in the main store
+    /// Number of devices in the main store, up to 20,000
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=DEVICES_MAX))]
     pub(crate) devices: u32,
     /// Reports per second of the main store [default: as many as the machine acknowledges quickly, up to one per device]
