@@ -23,6 +23,7 @@ struct Pods<'a> {
     folder: &'a Path,
     http: [SocketAddr; 3],
     peer: [SocketAddr; 3],
+    flags: &'a [&'a str],
 }
 
 impl Pods<'_> {
@@ -38,7 +39,7 @@ impl Pods<'_> {
         let name = format!("n{pod}");
         let mut command = twind(&["serve", "--node-name", &name, "--data-dir", &name, "--quic", "127.0.0.1:0"]);
         command.args(["--http", &self.http[pod].to_string(), "--peer", &self.peer[pod].to_string()]);
-        command.args(["--encrypt-state", "--state-key-file", "state.key"]);
+        command.args(self.flags);
         command.env("TWIND_CLUSTER_URLS", urls).env("TWIND_CLUSTER_TOKEN_FILE", token_file);
         let log = File::create(self.folder.join(format!("{name}.log"))).unwrap();
         Process::start(command.current_dir(self.folder).stderr(log))
@@ -70,12 +71,22 @@ impl Pods<'_> {
 
 #[test]
 fn only_empty_nodes_create_a_cluster_and_a_wiped_first_node_replaces_itself() {
+    form_a_cluster_and_wipe_nodes(&[]);
+}
+
+#[test]
+fn sealed_nodes_join_by_themselves_too() {
+    form_a_cluster_and_wipe_nodes(&["--encrypt-state", "--state-key-file", "state.key"]);
+}
+
+fn form_a_cluster_and_wipe_nodes(flags: &[&str]) {
     twin_testkit::acquire_cluster_slot();
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("token"), TOKEN).unwrap();
     fs::write(dir.path().join("other-token"), TOKEN.replace("shared", "another")).unwrap();
     key_file(dir.path(), "state.key", "5");
-    let pods = Pods { folder: dir.path(), http: [(); 3].map(|()| free_local()), peer: [(); 3].map(|()| free_local()) };
+    let pods =
+        Pods { folder: dir.path(), http: [(); 3].map(|()| free_local()), peer: [(); 3].map(|()| free_local()), flags };
     let (first, second) = (pods.start(0), pods.start(1));
     pods.first_waits(&["n0 is empty", "n1 is empty"]);
     let mut doctor = Command::new(built("twinctl"));
