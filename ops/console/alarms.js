@@ -82,11 +82,11 @@ export function alarmTable(list, reload, titles) {
     return [deviceId ? link(to('device', deviceId), title || deviceId) : 'Store-wide', title && h('small', deviceId), h('div', { class: 'soft' }, storeLink(site))];
   };
   return stacking(table('Alarms', [['Alarm'], ...titles ? [/** @type {[string]} */ (['Device'])] : [], ['Opened'], ['Details'], ['State']], list.toSorted(byUrgency).map(alarm => [
-    h('span', { class: 'state' }, mark(alarm.cleared ? 'safe' : 'alarm'), h('span', alarm.name, h('small', alarm.severity))),
+    h('span', { class: 'state' }, mark(alarm.ending === 'recovered' ? 'safe' : alarm.cleared ? 'dead' : 'alarm'), h('span', alarm.name, h('small', alarm.severity))),
     ...titles ? [owner(alarm)] : [],
     `${alarm.approximate ? 'about ' : ''}${when(alarm.openedAt)}`,
     [alarmDetails(alarm.details), alarm.notes?.map(({ at, by, text }) => h('p', h('q', text), ' ', h('small', by, `, ${when(at)}`)))],
-    alarm.cleared ? `Cleared ${when(alarm.cleared.at)}${alarm.cleared.by ? ` by ${alarm.cleared.by}` : ''}` : [
+    alarm.cleared ? [`${alarm.ending === 'recovered' ? 'Cleared' : 'Ended'} ${when(alarm.cleared.at)}${alarm.cleared.by ? ` by ${alarm.cleared.by}` : ''}`, endingNote(alarm)] : [
       alarm.acknowledged ? h('div', `Acknowledged by ${alarm.acknowledged.by}`) : !may('steer', alarm.site) && 'Open',
       may('steer', alarm.site) && h('div', { class: 'buttons' }, !alarm.acknowledged && action(alarm, 'Acknowledge', reload), noteButton(alarm, reload), action(alarm, 'Clear', reload))],
   ])));
@@ -123,4 +123,15 @@ function action(alarm, verb, reload) {
     }
   };
   return h('button', { onclick: act, 'aria-label': `${verb} ${name} on ${deviceId ?? site}` }, verb);
+}
+
+/** @type {Record<string, string>} */
+const ENDINGS = {
+  manual: 'Closed by hand', edited: 'Rule or limit edited', deselected: 'Device no longer checked', deleted: 'Rule deleted',
+  'device-gone': 'Device replaced, moved or deleted', superseded: 'Replaced by another alarm', past: 'Reported after the fact',
+};
+
+/** Explains an end that is no recovery. @param {Pick<Alarm, 'cleared' | 'ending'>} alarm */
+export function endingNote({ cleared, ending = '' }) {
+  return cleared && ending !== 'recovered' && h('div', { class: 'soft' }, ENDINGS[ending] ?? 'Reason for the end unknown');
 }

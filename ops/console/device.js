@@ -81,7 +81,7 @@ export const device = {
           one ? state(one.state, one.reason && `: ${one.reason}`) : h('span', { class: 'soft' }, 'reported only')];
       }))) : h('p', { class: 'soft' }, 'No properties yet.')),
       h('div', { class: 'even' },
-        section('Alarm log', alarms.length ? facts(alarms.toReversed().map(alarm => [when(alarm.at), alarm.name, alarm.severity === 'info' ? ' cleared' : ` opened, ${alarm.severity}`, alarmDetails(alarm.payload)])) : h('p', { class: 'soft' }, 'None.')),
+        section('Alarm log', alarms.length ? facts(alarms.toReversed().map(alarm => [when(alarm.at), alarm.name, alarm.severity === 'info' ? ' ended' : ` opened, ${alarm.severity}`, alarmDetails(alarm.payload)])) : h('p', { class: 'soft' }, 'None.')),
         data.behaviour.behaviour !== null && section('Behaviour', facts([
           ['Name', data.behaviour.behaviour], ['Successful runs', String(data.behaviour.turns)], ['State', h('code', {}, JSON.stringify(data.behaviour.state))],
           ['Last error', data.behaviour.lastErrorAt ? `${data.behaviour.lastError} (${when(data.behaviour.lastErrorAt)})` : 'None'],

@@ -1,4 +1,5 @@
 // A store's report for an inspector, made to be printed. Its times are the store's, as the node has written them.
+import { endingNote } from './alarms.js';
 import { saveCsv } from './csv.js';
 import { get, path } from './node.js';
 import { h, link, many, notice, say, stacking, table, to } from './parts.js';
@@ -61,8 +62,8 @@ function calendar({ days: ranges, alarms, gaps }, days) {
 /** @param {Pick<Device, 'alarms' | 'dropped'>} owner @param {string} first @returns {Entry[]} */
 const alarmEntries = ({ alarms, dropped }, first) => [
   ...dropped ? [{ from: first, what: `${many(dropped, 'older entry', 'older entries')} did not fit the record` }] : [],
-  ...alarms.map(({ name, severity, openedAt, acknowledged, cleared, notes }) => ({
-    from: openedAt, until: cleared?.at ?? 'still open', what: h('strong', 'Alarm: ', name, ` (${severity})`),
+  ...alarms.map(({ name, severity, openedAt, acknowledged, cleared, ending, notes }) => ({
+    from: openedAt, until: cleared?.at ?? 'still open', what: [h('strong', 'Alarm: ', name, ` (${severity})`), endingNote({ cleared, ending })],
     done: (notes.length ? notes : acknowledged ? [{ ...acknowledged, text: '' }] : []).map(({ at, by, text }) => h('div', `${local(at)} `, by, text ? [': ', text] : at === cleared?.at ? ' cleared it' : ' acknowledged')),
   })),
 ];

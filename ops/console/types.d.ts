@@ -52,11 +52,11 @@ export type HistoryEntry = {
 export type Stamp = { at: string; by: string | null };
 export type AlarmOccurrence = {
   site: string; deviceId: string | null; name: string; source: string; number: number; severity: string; openedAt: string; details: unknown;
-  approximate?: boolean; acknowledged: Stamp | null; cleared: Stamp | null; notes?: Note[];
+  approximate?: boolean; acknowledged: Stamp | null; cleared: Stamp | null; ending?: string; notes?: Note[];
 };
 export type Note = Stamp & { text: string };
 export type Mute = { deviceId: string | null; from: string; until: string; by: string; reason: string };
-type ReportAlarm = Pick<AlarmOccurrence, 'name' | 'severity' | 'openedAt' | 'acknowledged' | 'cleared'> & { notes: Note[] };
+type ReportAlarm = Pick<AlarmOccurrence, 'name' | 'severity' | 'openedAt' | 'acknowledged' | 'cleared' | 'ending'> & { notes: Note[] };
 export type ReportDevice = {
   deviceId: string; title: string | null; leftAt: string | null; swaps: { deviceId: string; at: string }[]; days: ([number, number] | null)[];
   gaps: { from: string; until: string; cause: string }[]; alarms: ReportAlarm[]; dropped: number;

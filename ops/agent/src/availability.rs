@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tokio::time::{Instant, MissedTickBehavior, interval};
+use twin_automation::Ending;
 use twin_gateway::{Availability, AvailabilityState, ReportError, Severity, TwinId, TwinLink};
 
 use crate::agent::Agent;
@@ -122,13 +123,13 @@ pub(crate) async fn watch_faults(agent: Arc<Agent>) {
     loop {
         let now = ticks.tick().await;
         review_leases(&agent);
-        for (id, payload) in review_faults(&agent, now) {
-            let severity = if payload.is_null() { Severity::Info } else { Severity::Major };
+        for (id, severity, payload) in review_faults(&agent, now) {
             // A failure is retried at the next tick.
             if agent.gateway.alarm(&id, SENSOR_ALARM, severity, &payload).await.is_ok() {
                 let mut twins = agent.twins.lock();
                 if let Some(faults) = twins.by_id.get_mut(&id).and_then(|twin| twin.faults.as_mut()) {
-                    faults.is_raised = !payload.is_null();
+                    faults.is_raised = severity > Severity::Info;
+                    faults.has_unmapped = false;
                     twins.unsaved.insert(id);
                 }
             }
@@ -137,14 +138,20 @@ pub(crate) async fn watch_faults(agent: Arc<Agent>) {
 }
 
 /// Returns the alarms that are due.
-fn review_faults(agent: &Agent, now: Instant) -> Vec<(TwinId, serde_json::Value)> {
+fn review_faults(agent: &Agent, now: Instant) -> Vec<(TwinId, Severity, serde_json::Value)> {
     let mut alarms = Vec::new();
     let mut twins = agent.twins.lock();
     let LocalTwins { by_id, unsaved, .. } = &mut *twins;
     let mut checks = Vec::new();
     for (id, twin) in by_id.iter_mut().filter(|(_, twin)| twin.faults.is_some() && !twin.is_withheld) {
         let Some(faults) = &mut twin.faults else { continue };
-        alarms.extend(faults.step(now).map(|payload| (id.clone(), payload)));
+        alarms.extend(faults.step(now).map(|payload| match payload {
+            serde_json::Value::Null if faults.has_unmapped => {
+                (id.clone(), Severity::Info, serde_json::json!({"ending": Ending::Deselected.name()}))
+            }
+            serde_json::Value::Null => (id.clone(), Severity::Info, payload),
+            _ => (id.clone(), Severity::Major, payload),
+        }));
         let unknown = faults.unknown();
         checks
             .extend(unknown.first().map(|first| (format!("device {id}"), format!("{}: {}", first.path, first.reason))));

@@ -34,6 +34,8 @@ pub(crate) struct Faults {
     by_pointer: BTreeMap<String, Fault>,
     /// The alarm is open.
     pub(crate) is_raised: bool,
+    /// A faulty property has left the maps while the alarm was open, so the alarm's end is no recovery.
+    pub(crate) has_unmapped: bool,
     /// Faults that began soon after each other, and when the latest did.
     #[serde(skip)]
     recent: Option<(u32, Instant)>,
@@ -84,6 +86,7 @@ impl Faults {
     pub(crate) fn retain(&mut self, is_read: impl Fn(&Path) -> bool) {
         let before = self.by_pointer.len();
         self.by_pointer.retain(|pointer, _| Path::from_pointer(pointer).is_ok_and(|path| is_read(&path)));
+        self.has_unmapped |= self.is_raised && self.by_pointer.len() < before;
         self.is_declared &= self.by_pointer.len() == before;
     }
 

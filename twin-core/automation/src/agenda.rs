@@ -10,6 +10,7 @@ use twin_core::value::Value;
 
 use crate::alarm::Alarm;
 use crate::behaviour::{CauseKind, MethodOutcome};
+use crate::evaluator::Limits;
 use crate::phase::RulePhase;
 use crate::points::Point;
 use crate::store::{EditId, Outcome};
@@ -43,6 +44,8 @@ record! {
         pub(crate) offline: Option<Box<OfflinePeriod>> = None,
         /// The totals of the twin's kept calls, earliest first. They outlive the behaviour, as retries may.
         pub(crate) kept_calls: Vec<KeptCallsStep> = Vec::new(),
+        /// Set while a value is unknown and its gateway's alarm is not open: when the cluster opens its own.
+        pub(crate) sensor_alarm_due: Option<SiteTime> = None,
     }
 }
 
@@ -141,6 +144,8 @@ pub(crate) struct RuleState {
     pub(crate) has_failed: bool,
     /// The twin's box moves the phase.
     pub(crate) runs_in_store: bool,
+    /// The limits under which the active rule last held; `None`: unknown, as after an upgrade.
+    pub(crate) limits: Option<Limits>,
 }
 
 /// A [`RuleState`]'s `phase`, `rearm` and `held`.
@@ -156,23 +161,24 @@ record! {
         held: Option<Vec<HeldProperty>>,
         has_failed: bool,
         in_store: Option<RuleProgress> = None,
+        limits: Option<Limits> = None,
     }
 }
 
 impl From<RuleState> for StoredRuleState {
-    fn from(RuleState { name, revision, phase, rearm, held, has_failed, runs_in_store }: RuleState) -> Self {
+    fn from(RuleState { name, revision, phase, rearm, held, has_failed, runs_in_store, limits }: RuleState) -> Self {
         let mut progress = (phase, rearm, held);
         let in_store = runs_in_store.then(|| std::mem::take(&mut progress));
         let (phase, rearm, held) = progress;
-        Self { name, revision, phase, rearm, held, has_failed, in_store }
+        Self { name, revision, phase, rearm, held, has_failed, in_store, limits }
     }
 }
 
 impl From<StoredRuleState> for RuleState {
-    fn from(StoredRuleState { name, revision, phase, rearm, held, has_failed, in_store }: StoredRuleState) -> Self {
+    fn from(StoredRuleState { name, revision, phase, rearm, held, has_failed, in_store, limits }: StoredRuleState) -> Self {
         let runs_in_store = in_store.is_some();
         let (phase, rearm, held) = in_store.unwrap_or((phase, rearm, held));
-        Self { name, revision, phase, rearm, held, has_failed, runs_in_store }
+        Self { name, revision, phase, rearm, held, has_failed, runs_in_store, limits }
     }
 }
 
@@ -180,7 +186,7 @@ impl RuleState {
     /// The state of a rule that was never evaluated.
     pub(crate) fn new(name: DefinitionName) -> Self {
         let phase = RulePhase::default();
-        Self { name, revision: 0, phase, rearm: None, held: None, has_failed: false, runs_in_store: false }
+        Self { name, revision: 0, phase, rearm: None, held: None, has_failed: false, runs_in_store: false, limits: None }
     }
 
     /// The state of a store rule whose latest transition was made and written elsewhere.
@@ -214,6 +220,7 @@ impl Agenda {
         !has_lists
             && self.behaviour.is_none()
             && self.offline.is_none()
+            && self.sensor_alarm_due.is_none()
             && self.wake_at.is_none()
             && self.heard_until.is_none()
             && self.backlog_until.is_none()

@@ -9,6 +9,7 @@ use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 
 use crate::definitions::Definitions;
+use crate::ending::Ending;
 use crate::limits::ACKNOWLEDGEMENT_MS;
 use crate::limits::ALARM_DETAILS_BYTES_MAX;
 use crate::record::Note;
@@ -124,6 +125,8 @@ record! {
         pub sinks: Vec<u64> = Vec::new(),
         /// The notes. They are stored in the site's record, so only lists and sinks' items have them.
         pub notes: Vec<Note> = Vec::new(),
+        /// Why the alarm ended; `None`: it is open, or an earlier release cleared it.
+        pub ending: Option<Ending> = None,
     }
 }
 
@@ -146,7 +149,13 @@ impl Alarm {
             is_approximate: false,
             sinks: Vec::new(),
             notes: Vec::new(),
+            ending: None,
         }
+    }
+
+    /// Ends the alarm.
+    pub fn ended(self, stamp: Stamp, ending: Ending) -> Self {
+        Self { cleared: Some(stamp), ending: Some(ending), ..self }
     }
 
     /// Sets the details, or marks them as cut if they are too large to keep.

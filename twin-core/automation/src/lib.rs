@@ -11,6 +11,7 @@ mod behaviour;
 mod block;
 mod body;
 mod definitions;
+mod ending;
 mod evaluator;
 mod fields;
 mod item;
@@ -36,6 +37,7 @@ pub use definitions::{
     Admission, Behaviour, DefinitionKind, DefinitionSet, Definitions, DeviceKind, FILTER_CODE_PREFIX, InitialValues,
     Rule, Sink, SinkFormat, SinkTarget, SinkTls, StoredDefinition, TwinDescription,
 };
+pub use ending::Ending;
 pub use fields::{LocalFields, Selector, SiteCondition, SiteLookup, TwinFields};
 pub use item::{Item, ItemContent, ItemOrigin};
 pub use points::{Point, SeriesPoints};

@@ -7,7 +7,7 @@ use twin_core::availability::clipped;
 use twin_core::grain::TurnHook as _;
 use twin_core::ids::{GatewayName, SiteId};
 use twin_core::refusal::Refusal;
-use twin_core::value::Members;
+use twin_core::value::{Members, Value};
 
 use crate::batch::Batch;
 use crate::feature::Automation;
@@ -49,9 +49,12 @@ impl Batch<'_> {
     fn follow_finding(&mut self, site: &SiteId, name: &str, finding: &GatewayFinding) {
         let mut row = self.site_alarms(site);
         let now = self.runtime.context.clock.wall();
+        let named = |alarm: &Alarm| alarm.details.as_object().and_then(|details| details.get("gateways")).cloned();
         match (row.open_at(AlarmSource::System, name), finding) {
             (Some(at), GatewayFinding::Healthy) => {
-                self.clear_site_alarm(site, &mut row, at, Stamp { at: now, by: None });
+                let names = if let Some(Value::Array(names)) = named(&row.alarms[at]) { names } else { <_>::default() };
+                let ending = self.ending_of_gateways(site, names.iter().filter_map(|name| name.as_str()?.parse().ok()));
+                self.clear_site_alarm(site, &mut row, at, Stamp { at: now, by: None }, ending);
             }
             (open, GatewayFinding::Faulty { gateways, reason }) => {
                 let reason =
@@ -59,8 +62,6 @@ impl Batch<'_> {
                 let details = details_naming(reason, "gateways", gateways.iter().map(GatewayName::as_str));
                 let new =
                     Alarm::new(0, AlarmSource::System, name.to_owned(), Severity::Major, now).with_details(details);
-                let named =
-                    |alarm: &Alarm| alarm.details.as_object().and_then(|details| details.get("gateways")).cloned();
                 let has_rule_alarm =
                     gateways.iter().all(|name| row.gateways.iter().any(|(_, covered)| covered == name));
                 let mut clearings =

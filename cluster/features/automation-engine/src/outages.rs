@@ -1,7 +1,7 @@
 //! A site's outages: a failed bus, bridge or broker is one alarm, which names its devices.
 
 use twin_automation::limits::{ALARM_DETAILS_BYTES_MAX, OFFLINE_ALARM_MS};
-use twin_automation::{Alarm, AlarmSource, Environment as _, OutageChange, SiteTime, Stamp};
+use twin_automation::{Ending, Alarm, AlarmSource, Environment as _, OutageChange, SiteTime, Stamp};
 use twin_core::alarm::Severity;
 use twin_core::availability::clipped;
 use twin_core::ids::{SiteId, TwinId};
@@ -85,13 +85,13 @@ impl Batch<'_> {
                 let now = self.runtime.context.clock.wall();
                 match row.open_at(AlarmSource::System, &name) {
                     Some(open) if row.alarms[open].severity >= severity => return,
-                    Some(open) => drop(self.clear_site_alarm(site, &mut row, open, Stamp { at: now, by: None })),
+                    Some(open) => drop(self.clear_site_alarm(site, &mut row, open, Stamp { at: now, by: None }, Ending::Superseded)),
                     None => {}
                 }
                 let alarm = row.outages[at].alarm(severity, now);
                 self.open_site_alarm(site, &mut row, alarm);
             }
-            (Some(at), OutageChange::Left { at: left_at }) => {
+            (Some(at), OutageChange::Left { at: left_at, ending }) => {
                 // An outage in the past begins and ends between two reviews.
                 self.open_due_outages(site, &mut row);
                 let outage = &mut row.outages[at];
@@ -100,7 +100,7 @@ impl Batch<'_> {
                 if outage.devices == 0 {
                     row.outages.remove(at);
                     if let Some(open) = row.open_at(AlarmSource::System, &name) {
-                        self.clear_site_alarm(site, &mut row, open, Stamp { at: left_at, by: None });
+                        self.clear_site_alarm(site, &mut row, open, Stamp { at: left_at, by: None }, ending);
                     }
                 }
             }

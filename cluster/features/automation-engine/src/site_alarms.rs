@@ -3,7 +3,7 @@
 use twin_automation::Note;
 use twin_automation::limits::{BACKLOG_AGE_MS, CLEARED_ALARMS_MAX};
 use twin_automation::{
-    Alarm, AlarmAction, AlarmChange, AlarmSelector, AlarmSource, Environment as _, Item, ItemContent, OfflineGateway,
+    Alarm, AlarmAction, AlarmChange, AlarmSelector, AlarmSource, Ending, Environment as _, Item, ItemContent, OfflineGateway,
     Stamp, TwinFields,
 };
 use twin_cluster::rows::encode;
@@ -73,12 +73,12 @@ impl Batch<'_> {
     /// Clears the site's alarms whose gateways are all back or removed, or whose rule is removed.
     pub(crate) fn review_site_alarms(&mut self, site: &SiteId) {
         let (mut row, definitions) = (self.site_alarms(site), self.runtime.definitions());
-        let before = row.gateways.len();
+        let before = row.gateways.clone();
         row.gateways.retain(|(rule, name)| {
             !self.runtime.gateway(&GatewayId { site: site.clone(), name: name.clone() }).is_connected
                 && definitions.rules.iter().any(|own| own.name == *rule)
         });
-        if row.gateways.len() == before {
+        if row.gateways.len() == before.len() {
             return self.watch_site_alarms(site);
         }
         let is_over = |row: &SiteAlarms, alarm: &Alarm| {
@@ -87,9 +87,23 @@ impl Batch<'_> {
                 && row.gateways.iter().all(|(rule, _)| rule.as_str() != alarm.name)
         };
         while let Some(at) = row.alarms.iter().position(|alarm| is_over(&row, alarm)) {
-            self.clear_site_alarm(site, &mut row, at, Stamp { at: self.runtime.context.clock.wall(), by: None });
+            let name = row.alarms[at].name.as_str();
+            let ending = if definitions.rules.iter().any(|rule| rule.name.as_str() == name) {
+                let gateways = before.iter().filter(|(rule, _)| rule.as_str() == name);
+                self.ending_of_gateways(site, gateways.map(|(_, gateway)| gateway.clone()))
+            } else {
+                Ending::Deleted
+            };
+            let stamp = Stamp { at: self.runtime.context.clock.wall(), by: None };
+            self.clear_site_alarm(site, &mut row, at, stamp, ending);
         }
         self.store_site_alarms(site, row);
+    }
+
+    /// The ending of an alarm about gateways that have no fault any more. A removed one has not recovered.
+    pub(crate) fn ending_of_gateways(&self, site: &SiteId, mut names: impl Iterator<Item = GatewayName>) -> Ending {
+        let is_removed = |name| self.runtime.context.is_gateway_removed(&GatewayId { site: site.clone(), name });
+        if names.any(is_removed) { Ending::DeviceGone } else { Ending::Recovered }
     }
 
     /// Has the ledger watch a site exactly while it has outages, or open alarms of rules.
@@ -119,7 +133,7 @@ impl Batch<'_> {
         }
         let alarm = match action {
             AlarmAction::Clear => {
-                let alarm = self.clear_site_alarm(site, &mut row, at, stamp);
+                let alarm = self.clear_site_alarm(site, &mut row, at, stamp, Ending::Manual);
                 self.rearm_outage(site, &mut row, &alarm);
                 alarm
             }
@@ -147,12 +161,12 @@ impl Batch<'_> {
         count(&self.runtime.settings.counters.alarms_opened, 1);
     }
 
-    pub(crate) fn clear_site_alarm(&mut self, site: &SiteId, row: &mut SiteAlarms, at: usize, stamp: Stamp) -> Alarm {
+    pub(crate) fn clear_site_alarm(&mut self, site: &SiteId, row: &mut SiteAlarms, at: usize, stamp: Stamp, ending: Ending) -> Alarm {
         let open = row.alarms.remove(at);
         self.set_alarm(site, None, &open, false);
         row.gateways.retain(|(rule, _)| open.source != AlarmSource::Rule || rule.as_str() != open.name);
         let cleared_at = stamp.at;
-        let mut cleared = Alarm { cleared: Some(stamp), ..open };
+        let mut cleared = open.ended(stamp, ending);
         self.announce(site, AlarmChange::Cleared, &mut cleared, cleared_at);
         self.end_alarm(site, None, &cleared);
         row.alarms.push(cleared.clone());

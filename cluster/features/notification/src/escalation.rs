@@ -181,6 +181,7 @@ impl Escalation {
         let is_acknowledged = alarm.acknowledged != self.alarm.acknowledged;
         self.alarm = Alarm {
             cleared: self.alarm.cleared.clone().filter(|_| self.ended_at.is_some()),
+            ending: alarm.ending.or(self.alarm.ending.filter(|_| self.ended_at.is_some())),
             notes: Vec::new(),
             ..alarm.clone()
         };

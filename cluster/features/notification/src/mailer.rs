@@ -217,9 +217,6 @@ impl Round<'_> {
                 news.twin_title = with_owner(&cell, &news.site, news.twin.as_ref(), |owner| {
                     owner.title().unwrap_or_default().to_owned()
                 })?;
-                if let Some(twin) = &news.twin {
-                    news.has_left = cell.site_of_twin(twin)?.as_ref() != Some(&news.site);
-                }
                 news.zone = SiteZone::of(&cell.site_profiles().of(&news.site)?);
             }
             let directory = People::of(&cell).directory()?;

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use twin_automation::{Alarm, Stamp};
+use twin_automation::{Alarm, Ending, Stamp};
 use twin_automation_engine::SiteZone;
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::json::to_compact;
@@ -23,8 +23,6 @@ pub(crate) struct News {
     pub(crate) site_title: String,
     pub(crate) twin_title: String,
     pub(crate) zone: SiteZone,
-    /// The twin was deleted, replaced or moved, which clears its alarms whatever its readings are.
-    pub(crate) has_left: bool,
 }
 
 impl News {
@@ -36,17 +34,23 @@ impl News {
             site_title: String::new(),
             twin_title: String::new(),
             zone: SiteZone::of(&SiteProfile::default()),
-            has_left: false,
         }
     }
 
     /// Such as `Critical: warm on Dairy fridge in Kassel Harbour`.
     fn headline(&self) -> String {
         let name = |title: &str, id: &str| one_line(if title.is_empty() { id } else { title }, TITLE_CHARS_MAX);
-        let state = match (self.alarm.is_open(), self.has_left) {
-            (true, _) => self.alarm.severity.name(),
-            (false, true) => "device gone",
-            (false, false) => "cleared",
+        let state = match self.alarm.ending {
+            _ if self.alarm.is_open() => self.alarm.severity.name(),
+            Some(Ending::Recovered) => "cleared",
+            Some(Ending::Manual) => "closed by hand",
+            Some(Ending::Edited) => "rule or limit edited",
+            Some(Ending::Deselected) => "no longer checked",
+            Some(Ending::Deleted) => "rule deleted",
+            Some(Ending::DeviceGone) => "device gone",
+            Some(Ending::Superseded) => "alarm replaced",
+            Some(Ending::Past) => "past alarm",
+            None => "ended",
         };
         let (first, rest) = state.split_at(1);
         let twin =
@@ -76,11 +80,11 @@ impl News {
         }
         lines.extend(alarm.acknowledged.as_ref().map(|acknowledged| stamp("Acknowledged", acknowledged)));
         lines.extend(alarm.notes.iter().map(|note| format!("Note by {}: {}", note.by, note.text)));
-        lines.extend(alarm.cleared.as_ref().map(|cleared| stamp("Cleared", cleared)));
-        if alarm.is_open() && alarm.acknowledged.is_none() {
-            lines.push("Nobody has acknowledged this alarm.".to_owned());
-        } else if self.has_left {
-            lines.push("The device was replaced, moved or deleted. The cause of the alarm may remain.".to_owned());
+        match (&alarm.cleared, Ending::caution(alarm.ending)) {
+            (Some(end), None) => lines.push(stamp("Cleared", end)),
+            (Some(end), Some(caution)) => lines.extend([stamp("Ended", end), caution.to_owned()]),
+            (None, _) if alarm.acknowledged.is_none() => lines.push("Nobody has acknowledged this alarm.".to_owned()),
+            (None, _) => {}
         }
         let state = if alarm.is_open() { "" } else { "&state=cleared" };
         let link = console_url.map(|url| format!("{url}/#/alarms?site={}{state}", self.site));
@@ -88,9 +92,12 @@ impl News {
     }
 }
 
-/// Puts open alarms first, and the most severe first among them.
+/// Puts open alarms first and recoveries last, so that the subject is an all-clear only if all are. Within these, the most severe come first.
 pub(crate) fn order(all: &mut [News]) {
-    all.sort_by_key(|news| (!news.alarm.is_open(), Reverse(news.alarm.severity), news.alarm.opened_at));
+    all.sort_by_key(|news| {
+        let is_recovered = news.alarm.ending == Some(Ending::Recovered);
+        (!news.alarm.is_open(), is_recovered, Reverse(news.alarm.severity), news.alarm.opened_at)
+    });
 }
 
 /// Writes the message about some alarms, which are in [`order`].
@@ -100,11 +107,13 @@ pub(crate) fn compose(to: String, all: &[News], console_url: Option<&str>) -> Ma
     if all.len() > 1 {
         let open = all.iter().filter(|news| news.alarm.is_open()).count();
         let stores = all.iter().map(|news| &news.site).collect::<BTreeSet<_>>().len();
+        let cleared = all.iter().filter(|news| news.alarm.ending == Some(Ending::Recovered)).count();
+        let others = all.len() - open - cleared;
         subject = format!("{subject}, and {} more", all.len() - 1);
         paragraphs.push(format!(
-            "Alarms in {stores} store{}: {open} open, {} cleared.",
+            "Alarms in {stores} store{}: {open} open, {cleared} cleared{}.",
             if stores == 1 { "" } else { "s" },
-            all.len() - open
+            if others == 0 { String::new() } else { format!(", {others} ended without a recovery") }
         ));
     }
     paragraphs.extend(

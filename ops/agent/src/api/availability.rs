@@ -134,6 +134,8 @@ pub(super) async fn unmark(agent: &Arc<Agent>, id: &TwinId) -> Result<Response, 
         let mut twins = agent.twins.lock();
         if let Some(faults) = &mut twins.by_id.get_mut(id).ok_or_else(|| not_served(id))?.faults {
             faults.retain(|_| false);
+            // The program says that its values are valid.
+            faults.has_unmapped = false;
             twins.unsaved.insert(id.clone());
         }
     }

@@ -29,6 +29,9 @@ fn alert(Delivery { site, item, .. }: &Delivery, now: WallTime) -> Option<Value>
             if alarm.is_approximate {
                 alert["annotations"]["approximate"] = "true".into();
             }
+            if let Some(ending) = alarm.ending {
+                alert["annotations"]["ending"] = ending.name().into();
+            }
             if let Some(stamp) = &alarm.acknowledged {
                 alert["annotations"]["acknowledgedBy"] = json!(stamp.by);
             }

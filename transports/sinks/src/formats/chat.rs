@@ -1,7 +1,7 @@
 //! Formats an item as a line of text, in the body that the incoming webhooks of Slack and Mattermost accept.
 
 use serde_json::json;
-use twin_automation::{Alarm, AlarmChange, ItemContent};
+use twin_automation::{Alarm, AlarmChange, Ending, ItemContent};
 use twin_core::json::to_compact;
 use twin_core::time_text::rfc3339;
 use twin_core::value::Value;
@@ -43,7 +43,10 @@ fn alarm_line(change: AlarmChange, alarm: &Alarm, place: &str) -> String {
         AlarmChange::Acknowledged => {
             format!("Alarm {name} on {place} acknowledged{}{note}", by(alarm.acknowledged.as_ref()))
         }
-        AlarmChange::Cleared => format!("Alarm {name} on {place} cleared{}{note}", by(alarm.cleared.as_ref())),
+        AlarmChange::Cleared => match Ending::caution(alarm.ending) {
+            None => format!("Alarm {name} on {place} cleared{note}"),
+            Some(caution) => format!("Alarm {name} on {place} ended{}{note}. {caution}", by(alarm.cleared.as_ref())),
+        },
         AlarmChange::Notice => format!("Notice {name} from {place}{details}"),
     }
 }

@@ -60,6 +60,9 @@ fn alarm_data(change: AlarmChange, alarm: &Alarm) -> serde_json::Value {
         data["notes"] =
             alarm.notes.iter().map(|note| json!({"at": rfc3339(note.at), "by": note.by, "text": note.text})).collect();
     }
+    if let Some(ending) = alarm.ending {
+        data["ending"] = ending.name().into();
+    }
     if alarm.is_approximate {
         data["approximate"] = true.into();
     }

@@ -33,8 +33,9 @@ pub struct Rule {
     pub(super) selector: Selector,
     pub(crate) during: Option<Schedule>,
     pub(crate) trigger: Trigger,
-    /// The text of `when`.
-    pub(super) when: Option<String>,
+    /// The texts of `when` and `until`.
+    pub(crate) when: Option<String>,
+    pub(crate) until: Option<String>,
     pub(crate) properties: Vec<RuleProperty>,
     pub(crate) severity: Option<Severity>,
 }
@@ -71,6 +72,7 @@ impl Rule {
             selector,
             during: Schedule::parse(&body)?,
             when: body.text("when")?.map(str::to_owned),
+            until: body.text("until")?.map(str::to_owned),
             trigger,
             properties,
             severity,

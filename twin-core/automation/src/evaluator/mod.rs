@@ -5,5 +5,7 @@
 
 mod conditions;
 mod holds;
+mod limits;
 
 pub(crate) use holds::{RuleWrite, next_write};
+pub(crate) use limits::Limits;

@@ -13,6 +13,7 @@ use crate::alarm::{
     Alarm, AlarmAction, AlarmChange, AlarmSelector, AlarmSource, CLUSTER_GATEWAY, Stamp, open_device_alarms,
 };
 use crate::definitions::ItemKind;
+use crate::ending::Ending;
 use crate::item::Item;
 use crate::item::ItemContent;
 use crate::limits::{BACKLOG_AGE_MS, CLEARED_ALARMS_MAX, DEVICE_ALARMS_MAX};
@@ -33,7 +34,7 @@ impl Turn<'_, '_> {
             return self.queue(ItemKind::Alarm, now, ItemContent::Alarm(AlarmChange::Repeated, whole(alarm)));
         }
         if let Some(at) = open {
-            self.clear_at(at, Stamp { at: now, by: None });
+            self.clear_at(at, Stamp { at: now, by: None }, Some(device_ending(&recorded.alarm)));
         }
         if new.severity > Severity::Info {
             self.make_room_for_device_alarm();
@@ -77,11 +78,11 @@ impl Turn<'_, '_> {
         self.queue(ItemKind::Alarm, at, ItemContent::Alarm(AlarmChange::Opened, Box::new(alarm)));
     }
 
-    /// Clears an alarm of a rule or of the system as of `at`, if it is open.
-    pub(super) fn clear_alarm(&mut self, source: AlarmSource, name: &str, at: WallTime) {
+    /// Clears an alarm of a rule or of the system as of `at`, if it is open. The ending `None` is unknown.
+    pub(super) fn clear_alarm(&mut self, source: AlarmSource, name: &str, at: WallTime, ending: impl Into<Option<Ending>>) {
         if let Some(index) = self.open_alarm_at(source, name) {
             self.publish(name, Severity::Info, Value::Null, at);
-            self.clear_at(index, Stamp { at, by: None });
+            self.clear_at(index, Stamp { at, by: None }, ending.into());
         }
     }
 
@@ -110,7 +111,7 @@ impl Turn<'_, '_> {
             }
             AlarmAction::Clear => {
                 self.publish(&selector.name, Severity::Info, Value::Null, stamp.at);
-                let alarm = self.clear_at(at, stamp);
+                let alarm = self.clear_at(at, stamp, Some(Ending::Manual));
                 if alarm.source == AlarmSource::Rule {
                     self.rearm(&alarm.name);
                 } else if alarm.source == AlarmSource::System {
@@ -131,7 +132,7 @@ impl Turn<'_, '_> {
         let now = self.hooked.now();
         for alarm in alarms {
             if alarm.is_open() {
-                let cleared = Alarm { cleared: Some(Stamp { at: now, by: None }), ..alarm.clone() };
+                let cleared = alarm.clone().ended(Stamp { at: now, by: None }, Ending::DeviceGone);
                 self.effects.ended.push(cleared.clone());
                 self.queue(ItemKind::Alarm, now, ItemContent::Alarm(AlarmChange::Cleared, Box::new(cleared)));
             }
@@ -159,7 +160,7 @@ impl Turn<'_, '_> {
         let oldest =
             self.open_device_alarms().next().filter(|_| self.open_device_alarms().count() >= DEVICE_ALARMS_MAX);
         if let Some(oldest) = oldest {
-            self.clear_at(oldest, Stamp { at: self.hooked.now(), by: None });
+            self.clear_at(oldest, Stamp { at: self.hooked.now(), by: None }, Some(Ending::Superseded));
         }
     }
 
@@ -177,10 +178,10 @@ impl Turn<'_, '_> {
         alarm
     }
 
-    fn clear_at(&mut self, index: usize, stamp: Stamp) -> Alarm {
+    fn clear_at(&mut self, index: usize, stamp: Stamp, ending: Option<Ending>) -> Alarm {
         let (open, at) = (self.edit().alarms.remove(index), stamp.at);
         let is_approximate = open.is_approximate || self.is_approximate;
-        let cleared = Alarm { cleared: Some(stamp), is_approximate, ..open.clone() };
+        let cleared = Alarm { cleared: Some(stamp), ending, is_approximate, ..open.clone() };
         self.effects.alarms.extend([(open, false), (cleared.clone(), true)]);
         self.effects.ended.push(cleared.clone());
         self.queue(ItemKind::Alarm, at, ItemContent::Alarm(AlarmChange::Cleared, Box::new(cleared.clone())));
@@ -201,5 +202,15 @@ impl Turn<'_, '_> {
             GatewayName::new(CLUSTER_GATEWAY).unwrap_or_else(|error| unreachable!("the name is valid: {error}"));
         let alarm = core_alarm::Alarm { name: name.to_owned(), severity, raised_at, payload };
         self.hooked.record_alarm(gateway, alarm).unwrap_or_default().get()
+    }
+}
+
+/// The ending that a device's alarm of another severity gives the open one. A gateway says in the payload that it has stopped checking.
+fn device_ending(alarm: &core_alarm::Alarm) -> Ending {
+    let said = alarm.payload.as_object().and_then(|members| members.get("ending")?.as_str());
+    match alarm.severity {
+        Severity::Info if said == Some(Ending::Deselected.name()) => Ending::Deselected,
+        Severity::Info => Ending::Recovered,
+        _ => Ending::Superseded,
     }
 }

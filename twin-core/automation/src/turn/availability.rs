@@ -13,8 +13,10 @@ use super::effects::OutageChange;
 use super::turn::Turn;
 use crate::agenda::OfflinePeriod;
 use crate::alarm::AlarmSource;
+use crate::ending::Ending;
 use crate::fields::{TwinFields, dotted};
 use crate::limits::{BACKLOG_AGE_MS, OFFLINE_ALARM_MS};
+use crate::time::SiteTime;
 
 const OFFLINE_ALARM: &str = "device-offline";
 const SENSOR_ALARM: &str = "sensor-fault";
@@ -59,29 +61,34 @@ impl Turn<'_, '_> {
     /// Follows the twin's availability. `declared` is set if the turn has changed that.
     pub(super) fn watch_availability(&mut self, declared: Option<DeclaredTimes>, evidence_age_ms: Option<u64>) {
         let has_fault = self.hooked.twin().availability().is_some_and(|stored| stored.declared.has_fault());
-        if !has_fault && self.agenda.offline.is_none() && self.agenda.alarms.is_empty() {
+        let has_timer = self.agenda.offline.is_some() || self.agenda.sensor_alarm_due.is_some();
+        if !has_fault && !has_timer && self.agenda.alarms.is_empty() {
             return;
         }
         // A takeover resets the declaration, which is no evidence of a recovery.
-        let is_decided = declared.is_some() || evidence_age_ms.is_some_and(|age_ms| age_ms <= BACKLOG_AGE_MS);
-        self.watch_offline(declared.unwrap_or_default(), is_decided);
-        self.watch_unknown_values(is_decided);
+        let is_heard = evidence_age_ms.is_some_and(|age_ms| age_ms <= BACKLOG_AGE_MS);
+        let is_declared = self.hooked.twin().availability().is_some_and(|stored| !stored.declared.is_empty());
+        let ending = if is_heard || is_declared { Ending::Recovered } else { Ending::Deselected };
+        let ending = (is_heard || declared.is_some()).then_some(ending);
+        self.watch_offline(declared.unwrap_or_default(), ending);
+        self.watch_unknown_values(ending);
     }
 
-    fn watch_offline(&mut self, DeclaredTimes { age_ms, lasted_ms }: DeclaredTimes, is_decided: bool) {
+    /// `ending` is set if the turn decides whether the device is offline.
+    fn watch_offline(&mut self, DeclaredTimes { age_ms, lasted_ms }: DeclaredTimes, ending: Option<Ending>) {
         let changed_at = self.hooked.now().minus_ms(age_ms);
         let stored = self.hooked.twin().availability().filter(|stored| stored.declared.is_offline());
         let Some(offline) = stored.map(|stored| stored.declared.clone()) else {
-            if is_decided && self.agenda.offline.is_some() {
-                self.leave_outage(changed_at);
+            if let Some(ending) = ending.filter(|_| self.agenda.offline.is_some()) {
+                self.leave_outage(changed_at, ending);
                 self.edit().offline = None;
-                self.clear_alarm(AlarmSource::System, OFFLINE_ALARM, changed_at);
+                self.clear_alarm(AlarmSource::System, OFFLINE_ALARM, changed_at, ending);
             }
             return;
         };
         let mut alarm_at = self.hooked.now();
         if self.agenda.offline.as_ref().is_none_or(|period| period.cause != offline.cause) {
-            self.leave_outage(changed_at);
+            self.leave_outage(changed_at, Ending::Superseded);
             let due = self.now().minus(lasted_ms).plus(OFFLINE_ALARM_MS);
             alarm_at = WallTime::new(changed_at.get().saturating_add_unsigned(OFFLINE_ALARM_MS));
             self.edit().offline = Some(Box::new(OfflinePeriod { cause: offline.cause.clone(), due }));
@@ -109,9 +116,9 @@ impl Turn<'_, '_> {
     }
 
     /// Takes the device out of its site's outage, if it is in one.
-    pub(super) fn leave_outage(&mut self, at: WallTime) {
+    pub(super) fn leave_outage(&mut self, at: WallTime, ending: Ending) {
         if let Some(period) = self.agenda.offline.as_ref().filter(|period| !period.cause.is_empty()) {
-            self.effects.outages.push((period.cause.clone(), OutageChange::Left { at }));
+            self.effects.outages.push((period.cause.clone(), OutageChange::Left { at, ending }));
         }
     }
 
@@ -132,23 +139,48 @@ impl Turn<'_, '_> {
         }
     }
 
-    /// Raises the alarm for a value that was never valid, if a rule or a series reads it. The gateway raises that of other values.
-    fn watch_unknown_values(&mut self, is_decided: bool) {
+    /// Keeps a `sensor-fault` open while a value is unknown.
+    ///
+    /// For a value that was never valid, the cluster raises the alarm if a rule or a series reads the value. For others the gateway does, once.
+    /// If that alarm is cleared by hand or lost in a restore, the cluster raises its own.
+    fn watch_unknown_values(&mut self, decided: Option<Ending>) {
         let stored = self.hooked.twin().availability();
-        let mut unknown = stored.iter().flat_map(|stored| &stored.declared.unknown);
-        let Some(UnknownValue { path, reason, .. }) =
-            unknown.find(|value| !value.was_valid && self.is_read(value)).cloned()
-        else {
-            if is_decided || stored.is_some() {
-                self.clear_alarm(AlarmSource::System, SENSOR_ALARM, self.hooked.now());
+        let unknown = || stored.iter().flat_map(|stored| &stored.declared.unknown);
+        let has_gateway_alarm = self.open_alarm_at(AlarmSource::Device, SENSOR_ALARM).is_some();
+        let never_valid = unknown().find(|value| !value.was_valid && self.is_read(value));
+        let cause = never_valid.or_else(|| unknown().find(|value| value.was_valid && !has_gateway_alarm)).cloned();
+        let Some(UnknownValue { path, reason, was_valid, .. }) = cause else {
+            let open = self.open_alarm_at(AlarmSource::System, SENSOR_ALARM).map(|at| &self.agenda.alarms[at]);
+            let property = open.and_then(|alarm| alarm.details.as_object()?.get("property")?.as_str());
+            let ending = match unknown().find(|value| Some(&*dotted(&value.path)) == property) {
+                Some(value) if value.was_valid => Some(Ending::Superseded),
+                Some(_) => Some(Ending::Deselected),
+                None => decided.or(stored.map(|_| Ending::Recovered)),
+            };
+            if ending.is_some() {
+                self.clear_alarm(AlarmSource::System, SENSOR_ALARM, self.hooked.now(), ending);
             }
-            return;
+            return self.set_sensor_alarm_due(None);
         };
-        if self.open_alarm_at(AlarmSource::System, SENSOR_ALARM).is_none() && self.has_system_alarms() {
+        if self.open_alarm_at(AlarmSource::System, SENSOR_ALARM).is_some() {
+            return;
+        }
+        let due = self.agenda.sensor_alarm_due.unwrap_or_else(|| self.now().plus(OFFLINE_ALARM_MS));
+        if was_valid && due > self.now() {
+            self.set_sensor_alarm_due(Some(due));
+            self.wake_at(due);
+        } else if self.has_system_alarms() {
+            self.set_sensor_alarm_due(None);
             let details =
                 [("property".into(), dotted(&path).as_str().into()), ("reason".into(), reason.as_str().into())];
             let details = Value::Object(details.into());
             self.open_alarm(AlarmSource::System, SENSOR_ALARM, Severity::Major, details, self.hooked.now());
+        }
+    }
+
+    fn set_sensor_alarm_due(&mut self, due: Option<SiteTime>) {
+        if self.agenda.sensor_alarm_due != due {
+            self.edit().sensor_alarm_due = due;
         }
     }
 

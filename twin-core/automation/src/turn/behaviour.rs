@@ -16,6 +16,7 @@ use twin_core::value::Value;
 
 use super::turn::Turn;
 use crate::agenda::BehaviourState;
+use crate::ending::Ending;
 use crate::alarm::{Alarm, AlarmSource};
 use crate::behaviour::{
     BehaviourCause, BehaviourOutput, CauseKind, Completion, Invocation, Message, MessageOrigin, OutputAlarm, TurnBasis,
@@ -60,12 +61,14 @@ impl<'t> Turn<'t, '_> {
         if self.agenda.behaviour.as_ref().is_none_or(|state| Some(state.number) == selected) {
             return;
         }
-        self.edit().behaviour = None;
+        let former = self.edit().behaviour.take().map(|state| state.number);
+        let exists = self.definitions.behaviours.iter().any(|behaviour| Some(behaviour.number) == former);
+        let ending = if exists { Ending::Deselected } else { Ending::Deleted };
         let (now, open) = (self.hooked.now(), self.own_alarms().map(|alarm| alarm.name.clone()).collect::<Vec<_>>());
         for name in open {
-            self.clear_alarm(AlarmSource::Behaviour, &name, now);
+            self.clear_alarm(AlarmSource::Behaviour, &name, now, ending);
         }
-        self.clear_alarm(AlarmSource::System, FAILED_ALARM, now);
+        self.clear_alarm(AlarmSource::System, FAILED_ALARM, now, ending);
     }
 
     /// Has the behaviour changed `desired` on reports so often that further reports must wait?
@@ -194,13 +197,13 @@ impl<'t> Turn<'t, '_> {
             state.writes += u16::from(is_counted);
         }
         let now = self.hooked.now();
-        self.clear_alarm(AlarmSource::System, FAILED_ALARM, now);
+        self.clear_alarm(AlarmSource::System, FAILED_ALARM, now, Ending::Recovered);
         if let Some(name) = &output.clear {
-            self.clear_alarm(AlarmSource::Behaviour, name.as_str(), now);
+            self.clear_alarm(AlarmSource::Behaviour, name.as_str(), now, Ending::Recovered);
         }
         if let Some(OutputAlarm { name, severity, details }) = output.alarm {
             if self.own_alarms().any(|open| open.name == name.as_str() && open.severity != severity) {
-                self.clear_alarm(AlarmSource::Behaviour, name.as_str(), now);
+                self.clear_alarm(AlarmSource::Behaviour, name.as_str(), now, Ending::Superseded);
             }
             self.open_alarm(AlarmSource::Behaviour, name.as_str(), severity, details, now);
         }

@@ -11,6 +11,7 @@ use super::behaviour::FAILED_ALARM;
 use super::mail::mailbox_full;
 use super::turn::Turn;
 use crate::agenda::KeptCallsStep;
+use crate::ending::Ending;
 use crate::alarm::AlarmSource;
 use crate::behaviour::{CallCompletion, KeptCall, TurnBasis};
 use crate::limits::{ERROR_BYTES_MAX, KEPT_CALLS_BYTES_MAX, KEPT_CALLS_STEP_MS};
@@ -53,7 +54,7 @@ impl Turn<'_, '_> {
             (response, None)
         });
         if matches!(response, CallResponse::Reply(_)) {
-            self.clear_alarm(AlarmSource::System, FAILED_ALARM, self.hooked.now());
+            self.clear_alarm(AlarmSource::System, FAILED_ALARM, self.hooked.now(), Ending::Recovered);
         }
         if let Some((key, fingerprint)) = key {
             self.keep(KeptCall { key, fingerprint, response: response.clone() });

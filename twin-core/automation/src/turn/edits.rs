@@ -13,6 +13,7 @@ use twin_core::value::{Members, Value};
 use super::behaviour::FAILED_ALARM;
 use super::turn::Turn;
 use crate::agenda::EditMark;
+use crate::ending::Ending;
 use crate::alarm::AlarmSource;
 use crate::fields::TwinFields;
 use crate::limits::{ALARM_DETAILS_BYTES_MAX, EDIT_MARKS_MAX, GATEWAY_EDIT_MARKS_MAX, RECORDED_VALUE_BYTES_MAX};
@@ -212,7 +213,7 @@ impl Turn<'_, '_> {
             whole.insert("cluster".into(), found(change));
             let whole = Value::Object(whole);
             let details = if compact_len(&whole) <= ALARM_DETAILS_BYTES_MAX { whole } else { Value::Object(brief) };
-            self.clear_alarm(AlarmSource::System, OVERRULED_ALARM, at);
+            self.clear_alarm(AlarmSource::System, OVERRULED_ALARM, at, Ending::Superseded);
             self.open_alarm(AlarmSource::System, OVERRULED_ALARM, Severity::Warning, details, at);
         }
         self.effects.edit = Some(Box::new(EditRecord {

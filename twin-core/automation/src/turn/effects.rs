@@ -4,6 +4,7 @@ use twin_core::alarm::Severity;
 use twin_core::ids::{DefinitionName, GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::numbers::WallTime;
 
+use crate::ending::Ending;
 use crate::alarm::Alarm;
 use crate::behaviour::{KeptCall, MailItem, Message};
 use crate::item::Item;
@@ -83,6 +84,8 @@ pub enum OutageChange {
     Left {
         /// When.
         at: WallTime,
+        /// The ending of the outage's alarm, if the device is its last.
+        ending: Ending,
     },
 }
 

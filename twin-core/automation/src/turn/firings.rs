@@ -17,7 +17,8 @@ use super::turn::Turn;
 use crate::agenda::RuleState;
 use crate::alarm::AlarmSource;
 use crate::definitions::Rule;
-use crate::evaluator::RuleWrite;
+use crate::ending::Ending;
+use crate::evaluator::{Limits, RuleWrite};
 use crate::phase::RulePhase;
 use crate::store::{Edit, Firing, Overruling, PropertyEdit, SubmittedEdit, lookup};
 
@@ -95,10 +96,12 @@ impl<'t> Turn<'t, '_> {
         self.effects.counts.transitions += 1;
         let now = self.hooked.now();
         match rule.severity.filter(|_| phase.is_active) {
-            Some(severity) => {
-                self.open_alarm(AlarmSource::Rule, rule.name.as_str(), severity, firing.details.clone(), now);
-            }
-            None => self.clear_alarm(AlarmSource::Rule, rule.name.as_str(), now),
+            Some(severity) => self.open_rule_alarm(rule, severity, firing.details.clone(), now),
+            None => self.clear_rule_alarm(rule, now),
+        }
+        if phase.is_active && firing.revision != rule.revision {
+            // The box has started an earlier revision, which may have had other limits.
+            self.agenda.rules[at].limits = Some(Limits::EDITED);
         }
         Some(at)
     }
@@ -120,7 +123,7 @@ impl<'t> Turn<'t, '_> {
             && self.open_alarm_at(AlarmSource::Rule, name).is_none()
         {
             self.open_alarm(AlarmSource::Rule, name, severity, firing.details.clone(), self.hooked.now());
-            self.clear_alarm(AlarmSource::Rule, name, self.hooked.now());
+            self.clear_alarm(AlarmSource::Rule, name, self.hooked.now(), Ending::Past);
         }
     }
 }

@@ -7,9 +7,12 @@ use twin_core::value::Value;
 
 use super::effects::OfflineGateway;
 use super::turn::Turn;
+use super::writes::FAILED_ALARM;
 use crate::agenda::RuleState;
 use crate::alarm::AlarmSource;
 use crate::definitions::{Rule, Trigger};
+use crate::ending::Ending;
+use crate::evaluator::Limits;
 use crate::fields::TwinFields;
 use crate::limits::SCHEDULE_CHECK_S;
 use crate::limits::{
@@ -74,13 +77,14 @@ impl<'t> Turn<'t, '_> {
         for rule in self.selected_rules() {
             if self.has_room_for_transition() {
                 self.evaluate(rule, report_age_ms.unwrap_or(0));
+                self.follow_limits(rule);
             }
         }
         if self.agenda.rules.is_empty() && self.agenda.alarms.is_empty() {
             return;
         }
         if !self.agenda.rules.iter().any(|state| state.phase.is_flapping()) {
-            self.clear_alarm(AlarmSource::System, FLAPPING_ALARM, self.hooked.now());
+            self.clear_alarm(AlarmSource::System, FLAPPING_ALARM, self.hooked.now(), Ending::Recovered);
         }
         if backlog_age_ms.is_some() && !self.agenda.rules.is_empty() {
             return self.extend_backlog();
@@ -132,9 +136,59 @@ impl<'t> Turn<'t, '_> {
                 (state.phase, state.rearm) = (RulePhase::default(), None);
                 self.agenda.store_rules.retain(|other| *other != name);
                 self.effects.counts.transitions += u64::from(was_active);
-                self.clear_alarm(AlarmSource::Rule, name.as_str(), self.hooked.now());
+                let ending = match self.definitions.rules.iter().find(|rule| rule.name == name) {
+                    None => Ending::Deleted,
+                    Some(_) if self.selected_rules().any(|rule| rule.name == name) => Ending::Edited,
+                    Some(_) => Ending::Deselected,
+                };
+                self.clear_alarm(AlarmSource::Rule, name.as_str(), self.hooked.now(), ending);
+                self.clear_alarms_about_rules(ending);
             }
         }
+    }
+
+    /// Clears `rule-flapping` and `rule-failed` if their last rule has just been taken from the twin.
+    fn clear_alarms_about_rules(&mut self, ending: Ending) {
+        let now = self.hooked.now();
+        if !self.agenda.rules.iter().any(|state| state.phase.is_flapping()) {
+            self.clear_alarm(AlarmSource::System, FLAPPING_ALARM, now, ending);
+        }
+        if !self.agenda.rules.iter().any(|state| state.has_failed && state.phase.is_active) {
+            self.clear_alarm(AlarmSource::System, FAILED_ALARM, now, ending);
+        }
+    }
+
+    /// Keeps the limits under which an active rule with an alarm last held.
+    pub(super) fn follow_limits(&mut self, rule: &Rule) {
+        let is_active = |state: &RuleState| state.phase.is_active && state.name == rule.name;
+        let Some(at) = self.agenda.rules.iter().position(is_active).filter(|_| rule.severity.is_some()) else { return };
+        let current = Limits::of(rule, TwinFields::Live(self.hooked.twin()));
+        let RuleState { phase, limits: held, .. } = self.agenda.rules[at];
+        if held == Some(current) {
+            return;
+        }
+        let limits = match self.conditions(rule, &phase, None) {
+            Conditions { is_unknown: true, .. } => held,
+            Conditions { ends: true, .. } => held.map(|_| Limits::EDITED),
+            _ => Some(current),
+        };
+        if limits != held {
+            self.edit().rules[at].limits = limits;
+        }
+    }
+
+    /// Opens the alarm of a rule that starts.
+    pub(super) fn open_rule_alarm(&mut self, rule: &Rule, severity: Severity, details: Value, at: WallTime) {
+        let state = self.rule_state_at(&rule.name);
+        self.agenda.rules[state].limits = Some(Limits::of(rule, TwinFields::Live(self.hooked.twin())));
+        self.open_alarm(AlarmSource::Rule, rule.name.as_str(), severity, details, at);
+    }
+
+    /// Clears the alarm of a rule that ends.
+    pub(super) fn clear_rule_alarm(&mut self, rule: &Rule, at: WallTime) {
+        let held = self.agenda.rules.iter().find(|state| state.name == rule.name).and_then(|state| state.limits);
+        let ending = Limits::of(rule, TwinFields::Live(self.hooked.twin())).ending(held);
+        self.clear_alarm(AlarmSource::Rule, rule.name.as_str(), at, ending);
     }
 
     /// The index of a rule's state, which is created if there is none. The caller changes the state.
@@ -283,13 +337,13 @@ impl<'t> Turn<'t, '_> {
 
     fn transition(&mut self, rule: &Rule, is_active: bool, due: SiteTime) {
         self.effects.counts.transitions += 1;
-        let (name, at) = (rule.name.as_str(), self.wall_time(due));
+        let at = self.wall_time(due);
         match rule.severity {
             Some(severity) if is_active => {
                 let details = rule.details(TwinFields::Live(self.hooked.twin()));
-                self.open_alarm(AlarmSource::Rule, name, severity, details, at);
+                self.open_rule_alarm(rule, severity, details, at);
             }
-            _ => self.clear_alarm(AlarmSource::Rule, name, at),
+            _ => self.clear_rule_alarm(rule, at),
         }
     }
 
@@ -297,8 +351,14 @@ impl<'t> Turn<'t, '_> {
     fn follow_edited_alarm(&mut self, rule: &Rule) {
         let open = self.open_alarm_at(AlarmSource::Rule, rule.name.as_str()).map(|at| self.agenda.alarms[at].severity);
         if open != rule.severity {
-            self.transition(rule, false, self.now());
+            let ending = if rule.severity.is_some() { Ending::Superseded } else { Ending::Edited };
+            self.effects.counts.transitions += 1;
+            self.clear_alarm(AlarmSource::Rule, rule.name.as_str(), self.hooked.now(), ending);
+            // The same edit may have changed the limits.
+            let at = self.rule_state_at(&rule.name);
+            let held = self.agenda.rules[at].limits;
             self.transition(rule, true, self.now());
+            self.agenda.rules[at].limits = held;
         }
     }
 

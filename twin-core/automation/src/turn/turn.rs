@@ -19,6 +19,7 @@ use super::held::held_values;
 use crate::agenda::Agenda;
 use crate::alarm::Alarm;
 use crate::definitions::{Definitions, ItemKind, Selection};
+use crate::ending::Ending;
 use crate::item::{Item, ItemContent};
 use crate::limits::ITEM_PAYLOAD_BYTES_MAX;
 use crate::record::{Departure, Note};
@@ -228,7 +229,7 @@ impl<'t, 'h> Turn<'t, 'h> {
         if self.agenda.is_empty() {
             return;
         }
-        self.leave_outage(self.hooked.now());
+        self.leave_outage(self.hooked.now(), Ending::DeviceGone);
         let agenda = std::mem::take(self.edit());
         self.effects.wakes_removed.extend(agenda.wake_at);
         self.effects.departure = departure.map(Box::new);

@@ -10,9 +10,10 @@ use twin_core::value::{Members, Value};
 
 use super::turn::Turn;
 use crate::alarm::AlarmSource;
+use crate::ending::Ending;
 use crate::evaluator::{RuleWrite, next_write};
 
-const FAILED_ALARM: &str = "rule-failed";
+pub(super) const FAILED_ALARM: &str = "rule-failed";
 /// Characters of a refusal that fit into an alarm's details beside the rule's name.
 const REASON_CHARS_MAX: usize = 150;
 
@@ -34,7 +35,7 @@ impl<'t> Turn<'t, '_> {
             has_failed |= !is_written;
         }
         if !has_failed && !self.agenda.rules.iter().any(|state| state.has_failed && !state.runs_in_store) {
-            self.clear_alarm(AlarmSource::System, FAILED_ALARM, self.hooked.now());
+            self.clear_alarm(AlarmSource::System, FAILED_ALARM, self.hooked.now(), Ending::Recovered);
         }
     }
 

@@ -8,6 +8,7 @@ mod definitions;
 mod differential;
 mod edit_model;
 mod edits;
+mod endings;
 mod filters;
 mod fridge;
 mod health;

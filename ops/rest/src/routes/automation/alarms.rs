@@ -117,6 +117,11 @@ pub(crate) struct AlarmBody<'a> {
     details_cut: bool,
     acknowledged: Option<api::AlarmStamp>,
     cleared: Option<api::AlarmStamp>,
+    /// Why the alarm ended: `recovered`, `manual`, `edited`, `deselected`, `deleted`, `device-gone`, `superseded` or `past`. Only `recovered`
+    /// is an all-clear. Absent while the alarm is open, and if the reason is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    ending: Option<&'static str>,
     /// The notes, oldest first. Absent if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
@@ -157,6 +162,7 @@ impl<'a> From<&'a ListedAlarm> for AlarmBody<'a> {
             details_cut: alarm.is_cut,
             acknowledged: alarm.acknowledged.as_ref().map(stamp),
             cleared: alarm.cleared.as_ref().map(stamp),
+            ending: alarm.ending.map(twin_automation::Ending::name),
             notes: alarm
                 .notes
                 .iter()

@@ -126,6 +126,10 @@ pub(super) struct AlarmBody<'a> {
     pub(super) opened_at: String,
     pub(super) acknowledged: Option<api::AlarmStamp>,
     pub(super) cleared: Option<api::AlarmStamp>,
+    /// Why the alarm ended, as in the list of alarms.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub(super) ending: Option<&'static str>,
     /// The notes and acknowledgements, oldest first.
     pub(super) notes: Vec<api::AlarmNote>,
 }
@@ -146,6 +150,7 @@ fn alarm_bodies<'a>(alarms: &'a [Alarm], zone: &SiteZone) -> Vec<AlarmBody<'a>> 
         opened_at: zone.rfc3339(alarm.opened_at),
         acknowledged: alarm.acknowledged.as_ref().map(stamp),
         cleared: alarm.cleared.as_ref().map(stamp),
+        ending: alarm.ending.map(twin_automation::Ending::name),
         notes: alarm.notes.iter().map(note).collect(),
     };
     alarms.iter().map(body).collect()

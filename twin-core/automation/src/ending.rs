@@ -1,0 +1,57 @@
+//! Why an alarm ended.
+//!
+//! **Invariant:** only a reading under the alarm's own limits, or the word of its source, is a recovery.
+
+use serde::{Deserialize, Serialize};
+
+/// The reason for an alarm's end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Ending {
+    /// A reading, or the alarm's source, shows that the cause is gone.
+    Recovered,
+    /// A person or token cleared the alarm.
+    Manual,
+    /// The rule, or a limit that it reads, was edited.
+    Edited,
+    /// The rule, behaviour or map does not cover the twin any more.
+    Deselected,
+    /// The rule or behaviour was deleted.
+    Deleted,
+    /// The twin, its gateway or its site was deleted, replaced or moved.
+    DeviceGone,
+    /// Another alarm took its place.
+    Superseded,
+    /// The alarm was reported after the fact, and nothing follows its cause.
+    Past,
+}
+
+impl Ending {
+    /// The ending's name in JSON.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Recovered => "recovered",
+            Self::Manual => "manual",
+            Self::Edited => "edited",
+            Self::Deselected => "deselected",
+            Self::Deleted => "deleted",
+            Self::DeviceGone => "device-gone",
+            Self::Superseded => "superseded",
+            Self::Past => "past",
+        }
+    }
+
+    /// Tells people why an end is no all-clear; `None` for a recovery. An earlier release stores no ending.
+    pub const fn caution(ending: Option<Self>) -> Option<&'static str> {
+        Some(match ending {
+            Some(Self::Recovered) => return None,
+            Some(Self::Manual) => "The alarm was closed by hand. Its cause may remain.",
+            Some(Self::Edited) => "The rule or its limit was edited. The cause of the alarm may remain.",
+            Some(Self::Deselected) => "The device is no longer checked for this alarm. Its cause may remain.",
+            Some(Self::Deleted) => "The rule or behaviour was deleted. The cause of the alarm may remain.",
+            Some(Self::DeviceGone) => "The device was replaced, moved or deleted. The cause of the alarm may remain.",
+            Some(Self::Superseded) => "Another alarm has replaced this one. Its cause may remain.",
+            Some(Self::Past) => "The alarm was reported after the fact. Its cause may remain.",
+            None => "The reason for the end is unknown. The cause of the alarm may remain.",
+        })
+    }
+}

@@ -1,0 +1,42 @@
+//! Tells a recovery from an edit: a rule has recovered only if it ends under the limits under which it last held.
+
+use serde::{Deserialize, Serialize};
+use twin_core::json::to_compact;
+use twin_core::section::SectionKind;
+use twin_core::view::Scalar;
+
+use crate::definitions::{Rule, Trigger};
+use crate::ending::Ending;
+use crate::fields::TwinFields;
+
+/// A fingerprint of a rule's conditions, and of the tags and desired values that they read. It is stored: never change its computation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Limits(u32);
+
+impl Limits {
+    /// Marks an end that began under other limits, even if the edit is undone just as `for` runs out. No rule has this fingerprint.
+    pub(crate) const EDITED: Self = Self(0);
+
+    pub(crate) fn of(rule: &Rule, twin: TwinFields<'_>) -> Self {
+        let mut hasher = crc32fast::Hasher::new();
+        let mut add = |part: &[u8]| {
+            hasher.update(part);
+            hasher.update(&[0]);
+        };
+        if let Trigger::Silence { for_ms } = rule.trigger {
+            add(&for_ms.to_be_bytes());
+        }
+        for text in [&rule.when, &rule.until] {
+            add(text.as_deref().unwrap_or_default().as_bytes());
+        }
+        for (kind, path) in rule.reads().filter(|(kind, _)| *kind != SectionKind::Reported) {
+            add(to_compact(&twin.section(kind, path).and_then(Scalar::to_value).unwrap_or_default()).as_bytes());
+        }
+        Self(hasher.finalize().max(1))
+    }
+
+    /// The ending of a rule that ends under these limits, and last held under `held`.
+    pub(crate) fn ending(self, held: Option<Self>) -> Option<Ending> {
+        held.map(|held| if held == self { Ending::Recovered } else { Ending::Edited })
+    }
+}
