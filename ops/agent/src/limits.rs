@@ -212,3 +212,5 @@ pub(crate) const ROOT_COPY_TIME: Duration = Duration::from_secs(15 * 60);
 pub(crate) const INSTALLED_BYTES_MAX: u64 = 4 << 30;
 /// The end of a command's output that fits into a rejection beside its status.
 pub(crate) const OUTPUT_END_CHARS: usize = 140;
+/// Interval at which the agent asks again for topic filters that the broker has refused.
+pub(crate) const MQTT_RESUBSCRIBE: Duration = Duration::from_secs(30);

@@ -62,8 +62,15 @@ async fn try_topics(broker: &Broker, rules: &[Rule], listen: Duration) -> anyhow
     let mut connection = broker.connect(&client_id, true, rules).await.context("cannot connect to the broker")?;
     let (until, mut is_well, mut is_heard) = (Instant::now() + listen, true, false);
     eprintln!("listening for {} s", listen.as_secs());
+    let mut subscriptions = crate::mqtt::Subscriptions::new(rules);
+    let mut refusal = None;
     while let Ok(messages) = timeout_at(until, connection.receive()).await {
         let messages = messages?;
+        if let Some(Err(refused)) = subscriptions.review(&mut connection)?
+            && refusal.as_ref() != Some(&refused)
+        {
+            is_well = failed("subscriptions", refusal.insert(refused).as_str());
+        }
         for message in &messages {
             if let Err(error) = crate::mqtt::check_matched(rules, message) {
                 is_well = failed(&message.topic, error);

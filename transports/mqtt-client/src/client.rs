@@ -5,15 +5,19 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mqtt_proto::{Pid, QoS, TopicFilter, TopicName, VarBytes, v3};
+use mqtt_proto::v5::PubackReasonCode;
+use mqtt_proto::{Pid, QoS, QosPid, TopicFilter, TopicName, VarBytes, v3};
 
-use crate::error::Error;
+use crate::error::{Error, Refusal};
 use crate::limits::{IN_FLIGHT_MAX, PING_INTERVAL, QUEUED_MAX};
 use crate::packets::{Incoming, Login, Message, Version};
 use crate::wire::{Reader, Transport, Writer};
 
 /// The largest packet that MQTT can encode.
 const ENCODABLE_BYTES_MAX: usize = (1 << 28) + 4;
+
+/// The number and topic of a published message.
+type Published = (u64, TopicName);
 
 /// A connection to a broker.
 ///
@@ -24,11 +28,21 @@ pub struct Client {
     version: Version,
     in_flight_max: usize,
     packet_bytes_max: usize,
+    /// The broker takes no messages at QoS 1.
+    is_qos_0: bool,
     last_id: Pid,
+    /// Messages published so far.
+    published: u64,
     /// Messages that wait for a place in `in_flight`.
-    waiting: VecDeque<(TopicName, Bytes)>,
-    /// The topics of the published messages that the broker has yet to acknowledge.
-    in_flight: BTreeMap<Pid, TopicName>,
+    waiting: VecDeque<(Published, Bytes)>,
+    /// The published messages that the broker has yet to acknowledge.
+    in_flight: BTreeMap<Pid, Published>,
+    refusals: Vec<Refusal>,
+    /// The filters of the subscriptions that the broker has yet to answer.
+    subscribing: BTreeMap<Pid, String>,
+    refused_filters: BTreeMap<String, String>,
+    /// Answers to pings so far.
+    pongs: u64,
     /// The received messages that the caller has yet to acknowledge.
     unacknowledged: BTreeSet<Pid>,
 }
@@ -43,9 +57,15 @@ impl Client {
             version: login.version,
             in_flight_max: 0,
             packet_bytes_max: ENCODABLE_BYTES_MAX,
+            is_qos_0: false,
             last_id: Pid::default() - 1,
+            published: 0,
             waiting: VecDeque::new(),
             in_flight: BTreeMap::new(),
+            refusals: Vec::new(),
+            subscribing: BTreeMap::new(),
+            refused_filters: BTreeMap::new(),
+            pongs: 0,
             unacknowledged: BTreeSet::new(),
         };
         client.queue(login.encode())?;
@@ -54,38 +74,56 @@ impl Client {
         };
         client.in_flight_max = limits.receive_max.unwrap_or(u16::MAX).clamp(1, IN_FLIGHT_MAX).into();
         client.packet_bytes_max = limits.max_packet_size.map_or(ENCODABLE_BYTES_MAX, |bytes| bytes as usize);
+        client.is_qos_0 = limits.max_qos == Some(QoS::Level0);
         if let Some(seconds @ 1..) = limits.server_keep_alive {
             client.writer.ping_interval = PING_INTERVAL.min(Duration::from_secs(seconds.into()));
         }
         Ok(client)
     }
 
-    /// Subscribes at QoS 1 to the `wanted` filters, of which there must be one, and unsubscribes from the `unwanted`.
-    ///
-    /// Panics unless the version is 3.1.1.
+    /// Subscribes at QoS 1 to the `wanted` filters, and unsubscribes from the `unwanted`. Each filter has a packet, and so a verdict, of its own.
     pub fn subscribe(&mut self, wanted: &[String], unwanted: &[String]) -> Result<(), Error> {
-        assert_eq!(self.version, Version::V3, "subscriptions need MQTT 3.1.1");
         let parse = |text: &String| TopicFilter::try_from(text.as_str()).map_err(|_| Error::InvalidTopic(text.clone()));
-        let topics = wanted.iter().map(|text| Ok((parse(text)?, QoS::Level1))).collect::<Result<_, Error>>()?;
-        let subscribe = v3::Subscribe { pid: self.next_id(), topics };
-        self.queue(v3::Packet::from(subscribe).encode())?;
-        if !unwanted.is_empty() {
-            let topics = unwanted.iter().map(parse).collect::<Result<_, _>>()?;
-            let unsubscribe = v3::Unsubscribe { pid: self.next_id(), topics };
-            self.queue(v3::Packet::from(unsubscribe).encode())?;
+        for text in wanted {
+            let id = self.next_id();
+            match self.queue(self.version.subscribe(id, parse(text)?)) {
+                Err(Error::TooLarge(_)) => self.refused_filters.insert(text.clone(), "PacketTooLarge".to_owned()),
+                queued => queued.map(|()| self.subscribing.insert(id, text.clone()))?,
+            };
+        }
+        for text in unwanted {
+            let id = self.next_id();
+            self.refused_filters.remove(text);
+            match self.queue(self.version.unsubscribe(id, parse(text)?)) {
+                Err(Error::TooLarge(_)) => {}
+                queued => queued?,
+            }
         }
         Ok(())
     }
 
-    /// Publishes a message at QoS 1, without retaining it.
-    pub fn publish(&mut self, topic: &str, payload: Bytes) -> Result<(), Error> {
-        let name = TopicName::try_from(topic).ok().filter(|name| !name.is_empty());
-        let name = name.ok_or_else(|| Error::InvalidTopic(topic.to_owned()))?;
+    /// The filters that the broker has refused, each with the name of its reason code; `None`: it has yet to answer a subscription.
+    pub fn refused_filters(&self) -> Option<&BTreeMap<String, String>> {
+        self.subscribing.is_empty().then_some(&self.refused_filters)
+    }
+
+    /// Publishes a message without retaining it. Returns its number, which counts from 0 on this connection.
+    pub fn publish(&mut self, topic: &str, payload: Bytes) -> Result<u64, Error> {
         if self.waiting.len() == QUEUED_MAX {
             return Err(Error::QueueFull);
         }
-        self.waiting.push_back((name, payload));
-        self.release_waiting()
+        let number = self.published;
+        self.published += 1;
+        match TopicName::try_from(topic).ok().filter(|name| !name.is_empty()) {
+            Some(name) => self.waiting.push_back(((number, name), payload)),
+            None => self.refuse(number, topic, ("TopicNameInvalid".to_owned(), true), String::new()),
+        }
+        self.release_waiting().map(|()| number)
+    }
+
+    /// Takes the refusals of published messages so far. A client that publishes must call this, or wait for its verdicts.
+    pub fn take_refusals(&mut self) -> Vec<Refusal> {
+        std::mem::take(&mut self.refusals)
     }
 
     /// Acknowledges received messages.
@@ -111,8 +149,16 @@ impl Client {
                     self.release_waiting()?;
                 }
                 Incoming::Refused { id, code, reason } => {
-                    return Err(Error::MessageRefused { topic: self.complete(id)?.to_string(), code, reason });
+                    let (number, topic) = self.complete(id)?;
+                    self.refuse(number, &topic, (format!("{code:?}"), is_permanent(code)), reason);
+                    self.release_waiting()?;
                 }
+                Incoming::Subscribed(id, refusal) => match (self.subscribing.remove(&id), refusal) {
+                    (Some(filter), Some(code)) => drop(self.refused_filters.insert(filter, code)),
+                    (Some(filter), None) => drop(self.refused_filters.remove(&filter)),
+                    (None, _) => {}
+                },
+                Incoming::Pong => self.pongs += 1,
                 Incoming::Connected(_) => return Err(Error::Malformed("a second CONNACK".to_owned())),
                 Incoming::Other => {}
             }
@@ -121,12 +167,21 @@ impl Client {
         Ok(messages)
     }
 
-    /// Waits until the broker has accepted all published messages. For clients without subscriptions: it discards messages.
-    pub async fn wait_until_accepted(&mut self) -> Result<(), Error> {
-        while !self.in_flight.is_empty() {
+    /// Waits until the broker has answered all published messages, and returns the refusals. For clients without subscriptions: it discards
+    /// messages.
+    ///
+    /// A message at QoS 0 has no answer. The answer to a later ping shows that the broker has read it.
+    pub async fn wait_for_verdicts(&mut self) -> Result<Vec<Refusal>, Error> {
+        let pings = if self.is_qos_0 { self.writer.ping().map(|()| self.writer.pings)? } else { 0 };
+        while !self.in_flight.is_empty() || self.pongs < pings {
             self.receive().await?;
         }
-        Ok(())
+        Ok(self.take_refusals())
+    }
+
+    /// Like [`Self::wait_for_verdicts`], with a refusal as an error.
+    pub async fn wait_until_accepted(&mut self) -> Result<(), Error> {
+        self.wait_for_verdicts().await?.into_iter().next().map_or(Ok(()), |refusal| Err(refusal.into()))
     }
 
     /// Keeps the connection open without reading from it, while the caller cannot take messages. Cancel-safe.
@@ -152,18 +207,26 @@ impl Client {
         self.reader.take()?.map(|frame| self.version.decode(&frame)).transpose()
     }
 
-    /// Ends the flight of a published message, and returns its topic.
-    fn complete(&mut self, id: Pid) -> Result<TopicName, Error> {
+    /// Ends the flight of a published message, and returns its number and topic.
+    fn complete(&mut self, id: Pid) -> Result<Published, Error> {
         self.in_flight.remove(&id).ok_or_else(|| Error::Malformed(format!("PUBACK for the unused id {}", id.value())))
+    }
+
+    fn refuse(&mut self, number: u64, topic: &str, (code, is_permanent): (String, bool), reason: String) {
+        self.refusals.push(Refusal { number, topic: topic.to_owned(), code, reason, is_permanent });
     }
 
     fn release_waiting(&mut self) -> Result<(), Error> {
         while self.in_flight.len() < self.in_flight_max
-            && let Some((topic, payload)) = self.waiting.pop_front()
+            && let Some(((number, topic), payload)) = self.waiting.pop_front()
         {
-            let id = self.next_id();
-            self.in_flight.insert(id, topic.clone());
-            self.queue(self.version.publish(id, topic, payload))?;
+            let id = if self.is_qos_0 { QosPid::Level0 } else { QosPid::Level1(self.next_id()) };
+            match self.queue(self.version.publish(id, topic.clone(), payload)) {
+                Err(error @ Error::TooLarge(_)) => {
+                    self.refuse(number, &topic, ("PacketTooLarge".to_owned(), true), error.to_string());
+                }
+                queued => queued.map(|()| self.in_flight.extend(id.pid().map(|id| (id, (number, topic)))))?,
+            }
         }
         Ok(())
     }
@@ -171,7 +234,7 @@ impl Client {
     fn next_id(&mut self) -> Pid {
         loop {
             self.last_id += 1;
-            if !self.in_flight.contains_key(&self.last_id) {
+            if !self.in_flight.contains_key(&self.last_id) && !self.subscribing.contains_key(&self.last_id) {
                 return self.last_id;
             }
         }
@@ -182,4 +245,9 @@ impl Client {
         let packet = encoded.ok().filter(|packet| packet.as_ref().len() <= self.packet_bytes_max);
         self.writer.queue(packet.ok_or(Error::TooLarge(self.packet_bytes_max))?.as_ref())
     }
+}
+
+/// Is the verdict about the message, and not about the broker's present state?
+const fn is_permanent(code: PubackReasonCode) -> bool {
+    matches!(code, PubackReasonCode::NotAuthorized | PubackReasonCode::TopicNameInvalid | PubackReasonCode::PayloadFormatInvalid)
 }

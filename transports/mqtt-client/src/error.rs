@@ -25,23 +25,13 @@ pub enum Error {
     /// The broker refused the login, with this code.
     #[error("the broker refused the connection: {0}")]
     ConnectionRefused(String),
-    /// The broker refused at least one topic filter.
-    #[error("the broker refused a subscription")]
-    SubscriptionRefused,
-    /// An MQTT 5 broker refused a published message.
-    #[error("the broker refused the message on {topic}: {code}")]
-    MessageRefused {
-        /// The message's topic.
-        topic: String,
-        /// The reason code.
-        code: String,
-        /// The broker's unfiltered explanation, which may be empty.
-        reason: String,
-    },
+    /// A message was refused, for a caller that takes no verdicts.
+    #[error(transparent)]
+    MessageRefused(#[from] Refusal),
     /// An MQTT 5 broker ended the connection, with this code and unfiltered explanation.
     #[error("the broker disconnected: {0}")]
     Disconnected(String),
-    /// A topic or topic filter cannot be sent.
+    /// A topic filter cannot be sent.
     #[error("{0} is not a valid MQTT topic")]
     InvalidTopic(String),
     /// A packet exceeds the limit of the broker or of MQTT, in bytes.
@@ -50,6 +40,29 @@ pub enum Error {
     /// The broker does not keep up.
     #[error("more than {QUEUED_MAX} packets are waiting to be sent to the broker")]
     QueueFull,
+}
+
+impl Error {
+    /// May a login by MQTT 5 have failed because the broker is older? Such a broker answers in its own format, or closes the connection.
+    pub const fn suggests_older_broker(&self) -> bool {
+        matches!(self, Self::UnsupportedVersion | Self::Malformed(_) | Self::Closed | Self::Io(_) | Self::Disconnected(_))
+    }
+}
+
+/// A published message that the broker has refused, or that exceeds its limits and was not sent.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the broker refused the message on {topic}: {code}")]
+pub struct Refusal {
+    /// The number that [`Client::publish`](crate::Client::publish) returned.
+    pub number: u64,
+    /// The message's topic.
+    pub topic: String,
+    /// The name of the reason code.
+    pub code: String,
+    /// The broker's unfiltered explanation, which may be empty.
+    pub reason: String,
+    /// The same message would be refused again.
+    pub is_permanent: bool,
 }
 
 impl From<mqtt_proto::Error> for Error {

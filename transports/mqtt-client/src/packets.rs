@@ -1,11 +1,11 @@
 //! The packets of both protocol versions, in the client's terms.
 
 use bytes::Bytes;
-use mqtt_proto::v5::{ConnackProperties, ConnectReasonCode, PubackReasonCode};
-use mqtt_proto::{Pid, QosPid, TopicName, VarBytes, v3, v5};
+use mqtt_proto::v5::{ConnackProperties, ConnectReasonCode, PubackReasonCode, SubscribeReasonCode};
+use mqtt_proto::{Pid, QoS, QosPid, TopicFilter, TopicName, VarBytes, v3, v5};
 
 use crate::error::Error;
-use crate::limits::PACKET_BYTES_MAX;
+use crate::limits::IN_FLIGHT_MAX;
 use crate::wire::Frame;
 
 /// A version of MQTT.
@@ -24,7 +24,7 @@ pub struct Login<'a> {
     pub version: Version,
     /// A broker closes the older of two connections with one id.
     pub client_id: &'a str,
-    /// Unless set, an MQTT 3.1.1 broker keeps the subscriptions and queues messages while the client is offline.
+    /// Unless set, the broker keeps the subscriptions and queues messages while the client is offline.
     pub is_clean: bool,
     /// The time in seconds after which the broker may close an idle connection.
     pub keep_alive_s: u16,
@@ -52,7 +52,10 @@ pub(crate) enum Incoming {
     Connected(Box<ConnackProperties>),
     Message(Message),
     Accepted(Pid),
-    Refused { id: Pid, code: String, reason: String },
+    Refused { id: Pid, code: PubackReasonCode, reason: String },
+    /// The answer to a subscription to one filter, with the name of its reason code if it was refused.
+    Subscribed(Pid, Option<String>),
+    Pong,
     Other,
 }
 
@@ -67,7 +70,9 @@ impl Login<'_> {
             }
             Version::V5 => {
                 let mut connect = v5::Connect::new(self.client_id.into(), self.keep_alive_s);
-                connect.properties.max_packet_size = Some(PACKET_BYTES_MAX as u32);
+                // No maximum packet size is announced: the broker would drop a larger message unnoticed.
+                connect.properties.receive_max = Some(IN_FLIGHT_MAX);
+                connect.properties.session_expiry_interval = (!self.is_clean).then_some(u32::MAX);
                 v5::Packet::from(v5::Connect { clean_start: self.is_clean, username, password, ..connect }).encode()
             }
         }
@@ -75,14 +80,30 @@ impl Login<'_> {
 }
 
 impl Version {
-    pub(crate) fn publish(self, id: Pid, topic: TopicName, payload: Bytes) -> Result<VarBytes, mqtt_proto::Error> {
+    pub(crate) fn publish(self, id: QosPid, topic: TopicName, payload: Bytes) -> Result<VarBytes, mqtt_proto::Error> {
         match self {
-            Self::V3 => v3::Packet::from(v3::Publish::new(QosPid::Level1(id), topic, payload)).encode(),
-            Self::V5 => v5::Packet::from(v5::Publish::new(QosPid::Level1(id), topic, payload)).encode(),
+            Self::V3 => v3::Packet::from(v3::Publish::new(id, topic, payload)).encode(),
+            Self::V5 => v5::Packet::from(v5::Publish::new(id, topic, payload)).encode(),
         }
     }
 
-    /// Decodes a packet. One that refuses the connection or a subscription, or that disconnects, is an error.
+    pub(crate) fn subscribe(self, pid: Pid, filter: TopicFilter) -> Result<VarBytes, mqtt_proto::Error> {
+        // As in 3.1.1, only the messages that were stored before the subscription are marked as retained.
+        let options = v5::SubscriptionOptions { retain_as_published: false, ..v5::SubscriptionOptions::new(QoS::Level1) };
+        match self {
+            Self::V3 => v3::Packet::from(v3::Subscribe { pid, topics: vec![(filter, QoS::Level1)] }).encode(),
+            Self::V5 => v5::Packet::from(v5::Subscribe::new(pid, vec![(filter, options)])).encode(),
+        }
+    }
+
+    pub(crate) fn unsubscribe(self, pid: Pid, filter: TopicFilter) -> Result<VarBytes, mqtt_proto::Error> {
+        match self {
+            Self::V3 => v3::Packet::from(v3::Unsubscribe { pid, topics: vec![filter] }).encode(),
+            Self::V5 => v5::Packet::from(v5::Unsubscribe::new(pid, vec![filter])).encode(),
+        }
+    }
+
+    /// Decodes a packet. One that refuses the connection, or that disconnects, is an error.
     pub(crate) fn decode(self, frame: &Frame) -> Result<Incoming, Error> {
         match self {
             Self::V3 => decode_v3(frame),
@@ -109,17 +130,16 @@ fn decode_v3(Frame { type_and_flags, body, is_oversized }: &Frame) -> Result<Inc
         }
         (v3::PacketType::Puback, &[high, low]) => Incoming::Accepted(u16::from_be_bytes([high, low]).try_into()?),
         (v3::PacketType::Suback, _) => {
-            if v3::Suback::decode(body, &mut 0, header)?.topics.contains(&v3::SubscribeReturnCode::Failure) {
-                return Err(Error::SubscriptionRefused);
-            }
-            Incoming::Other
+            let v3::Suback { pid, topics } = v3::Suback::decode(body, &mut 0, header)?;
+            Incoming::Subscribed(pid, topics.contains(&v3::SubscribeReturnCode::Failure).then(|| "Failure".to_owned()))
         }
-        (v3::PacketType::Unsuback | v3::PacketType::Pingresp, _) => Incoming::Other,
+        (v3::PacketType::Unsuback, _) => Incoming::Other,
+        (v3::PacketType::Pingresp, _) => Incoming::Pong,
         (other, _) => return Err(Error::Malformed(format!("unexpected {other:?}"))),
     })
 }
 
-fn decode_v5(Frame { type_and_flags, body, .. }: &Frame) -> Result<Incoming, Error> {
+fn decode_v5(Frame { type_and_flags, body, is_oversized }: &Frame) -> Result<Incoming, Error> {
     let header = v5::Header::new_with(*type_and_flags, body.len() as u32, 0)?;
     match header.typ {
         v5::PacketType::Connack => {
@@ -136,14 +156,30 @@ fn decode_v5(Frame { type_and_flags, body, .. }: &Frame) -> Result<Incoming, Err
                 return Ok(Incoming::Accepted(id));
             }
             let reason = properties.reason_string.as_deref().unwrap_or_default().to_owned();
-            Ok(Incoming::Refused { id, code: format!("{reason_code:?}"), reason })
+            Ok(Incoming::Refused { id, code: reason_code, reason })
         }
+        v5::PacketType::Publish => {
+            let publish = v5::Publish::decode(body, &mut 0, header)?;
+            Ok(Incoming::Message(Message {
+                topic: publish.topic_name.to_string(),
+                payload: (!is_oversized).then_some(publish.payload),
+                is_retained: publish.retain,
+                id: publish.qos_pid.pid(),
+            }))
+        }
+        v5::PacketType::Suback => {
+            use SubscribeReasonCode::{GrantedQoS0, GrantedQoS1, GrantedQoS2};
+            let v5::Suback { pid, topics, .. } = v5::Suback::decode(body, &mut 0, header)?;
+            let refusal = topics.iter().find(|code| !matches!(code, GrantedQoS0 | GrantedQoS1 | GrantedQoS2));
+            Ok(Incoming::Subscribed(pid, refusal.map(|code| format!("{code:?}"))))
+        }
+        v5::PacketType::Unsuback => Ok(Incoming::Other),
         v5::PacketType::Disconnect => {
             let v5::Disconnect { reason_code, properties } = v5::Disconnect::decode(body, &mut 0, header)?;
             let reason = properties.reason_string.map(|reason| format!(": {reason}")).unwrap_or_default();
             Err(Error::Disconnected(format!("{reason_code:?}{reason}")))
         }
-        v5::PacketType::Pingresp => Ok(Incoming::Other),
+        v5::PacketType::Pingresp => Ok(Incoming::Pong),
         other => Err(Error::Malformed(format!("unexpected {other:?}"))),
     }
 }

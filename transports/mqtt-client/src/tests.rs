@@ -1,7 +1,7 @@
 //! The client against a scripted broker, since a real one cannot run on a paused clock.
 
 use bytes::Bytes;
-use mqtt_proto::Pid;
+use mqtt_proto::{Pid, QosPid};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex};
 use tokio::time::{Instant, timeout};
 
@@ -69,7 +69,7 @@ async fn a_silent_broker_is_noticed_also_while_messages_are_sent() {
         let error = loop {
             match timeout(PING_INTERVAL / 2, client.receive()).await {
                 Ok(received) => break received.unwrap_err(),
-                Err(_) if publishes => client.publish("t", Bytes::new()).unwrap(),
+                Err(_) if publishes => _ = client.publish("t", Bytes::new()).unwrap(),
                 Err(_) => {}
             }
         };
@@ -98,7 +98,7 @@ async fn only_an_oversized_payload_is_skipped_however_the_bytes_arrive() {
         let (mut client, mut broker) = connected(Version::V3, &CONNACK, buffer_bytes).await;
         let send = async {
             for (id, size) in (1..).zip(sizes) {
-                let packet = Version::V3.publish(Pid::default() + id, "t".try_into().unwrap(), vec![0xff; size].into());
+                let packet = Version::V3.publish(QosPid::Level1(Pid::default() + id), "t".try_into().unwrap(), vec![0xff; size].into());
                 broker.write_all(packet.unwrap().as_ref()).await.unwrap();
             }
         };
@@ -124,8 +124,30 @@ async fn the_limits_of_an_mqtt_5_broker_are_kept() {
         connected(Version::V5, &[0x20, 11, 0, 0, 8, 0x21, 0, 1, 0x27, 0, 0, 0, 50], 1024).await;
     client.publish("a", Bytes::new()).unwrap();
     client.publish("b", vec![0; 50].into()).unwrap();
+    client.publish("c", Bytes::new()).unwrap();
     let (_, first) = sent(&mut client, &mut broker).await;
     assert_eq!(sent(&mut client, &mut broker).await.0, PINGREQ);
     broker.write_all(&[0x40, 2, first[3], first[4]]).await.unwrap();
-    assert!(matches!(client.wait_until_accepted().await, Err(Error::TooLarge(50))));
+    let (refusals, ()) = tokio::join!(client.wait_for_verdicts(), async {
+        let (_, third) = next_packet(&mut broker).await;
+        assert_eq!(third[2], b'c');
+        // The quota is exceeded.
+        broker.write_all(&[0x40, 4, third[3], third[4], 0x97, 0]).await.unwrap();
+    });
+    let refusals: Vec<_> = refusals.unwrap().into_iter().map(|refusal| (refusal.number, refusal.is_permanent)).collect();
+    assert_eq!(refusals, [(1, true), (2, false)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_message_at_qos_0_counts_once_a_later_ping_is_answered() {
+    let (mut client, mut broker) = connected(Version::V5, &[0x20, 5, 0, 0, 2, 0x24, 0], 1024).await;
+    assert_eq!(sent(&mut client, &mut broker).await.0, PINGREQ);
+    client.publish("a", Bytes::new()).unwrap();
+    let mut verdicts = std::pin::pin!(client.wait_for_verdicts());
+    // This answers the earlier ping.
+    broker.write_all(&[0xd0, 0]).await.unwrap();
+    assert!(timeout(PING_INTERVAL / 2, &mut verdicts).await.is_err());
+    assert_eq!([next_packet(&mut broker).await.0, next_packet(&mut broker).await.0], [0x30, PINGREQ]);
+    broker.write_all(&[0xd0, 0]).await.unwrap();
+    assert_eq!(verdicts.await.unwrap(), []);
 }

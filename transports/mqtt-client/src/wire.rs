@@ -80,6 +80,8 @@ pub(crate) struct Writer {
     queued: usize,
     last_queued_at: Instant,
     pub(crate) ping_interval: Duration,
+    /// Pings queued so far.
+    pub(crate) pings: u64,
 }
 
 impl Writer {
@@ -90,6 +92,7 @@ impl Writer {
             queued: 0,
             last_queued_at: Instant::now(),
             ping_interval: PING_INTERVAL,
+            pings: 0,
         }
     }
 
@@ -103,13 +106,18 @@ impl Writer {
         Ok(())
     }
 
+    pub(crate) fn ping(&mut self) -> Result<(), Error> {
+        self.pings += 1;
+        self.queue(&PINGREQ)
+    }
+
     /// Writes the queued packets, and then pings.
     ///
     /// A failure is left for the reader to notice, after the broker's last messages, such as the wills at its shutdown.
     pub(crate) async fn run(&mut self) -> Infallible {
         while self.flush().await.is_ok() {
             sleep_until(self.last_queued_at + self.ping_interval).await;
-            self.queue(&PINGREQ).expect("the queue is empty");
+            self.ping().expect("the queue is empty");
         }
         pending().await
     }

@@ -45,6 +45,15 @@ impl Delivery {
     }
 }
 
+/// The outcome of a batch that the receiver has accepted, in whole or in part.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Sent {
+    /// The HTTP status, if there was a response.
+    pub status: Option<u16>,
+    /// The deliveries that an MQTT broker has refused for good while it accepted others: each one's index, and the reason.
+    pub refused: Vec<(usize, String)>,
+}
+
 enum Transport {
     Http(Box<HttpClient>),
     Mqtt(Box<MqttClient>),
@@ -119,23 +128,24 @@ impl SinkClient {
         }
     }
 
-    /// Sends a batch, and returns the HTTP status if there is one. After an error, any part of the batch may have arrived.
+    /// Sends a batch. After an error, any part of the batch may have arrived.
     ///
     /// Several batches may be under way, each on its own connection. Cancelling one affects no other.
-    pub async fn send(&self, batch: &[Delivery]) -> Result<Option<u16>, SendError> {
+    pub async fn send(&self, batch: &[Delivery]) -> Result<Sent, SendError> {
         assert!(batch.len() <= self.batch_max(), "a batch fits its format");
         let sent = async {
             match &self.transport {
                 Transport::Http(http) => {
-                    let Some(request) = self.request(batch)? else { return Ok(None) };
-                    http.send(request, &self.secrets, &*self.clock).await.map(Some)
+                    let Some(request) = self.request(batch)? else { return Ok(Sent::default()) };
+                    let status = http.send(request, &self.secrets, &*self.clock).await?;
+                    Ok(Sent { status: Some(status), refused: Vec::new() })
                 }
                 // Nothing is queued for an e-mail sink, so this is its test.
-                Transport::Mail(mail) => Box::pin(mail.send_test()).await.map(|()| None),
+                Transport::Mail(mail) => Box::pin(mail.send_test()).await.map(|()| Sent::default()),
                 Transport::Mqtt(mqtt) => {
                     let message = |delivery| (formats::topic(&self.topic, delivery), formats::json(delivery));
                     let messages: Vec<_> = batch.iter().map(message).collect();
-                    Box::pin(mqtt.publish(&messages, &self.secrets)).await.map(|()| None)
+                    Box::pin(mqtt.publish(&messages, &self.secrets)).await
                 }
             }
         };

@@ -11,6 +11,9 @@ pub enum SendError {
     /// The receiver rejects the content, with status 400, 413 or 422. A retry would fail again.
     #[error("the receiver rejected the request with status {}{}", .0.status, .0.reason)]
     Rejected(Rejection),
+    /// An MQTT broker refuses every message of the batch, for its size or its topic. A retry would fail again.
+    #[error("{0}")]
+    Refused(String),
     /// The receiver wants no more requests.
     #[error("the receiver answered 410 Gone{0}")]
     Gone(Reason),
@@ -27,7 +30,7 @@ pub enum SendError {
     /// The connection failed or timed out.
     #[error("{0}")]
     Connection(String),
-    /// The sink cannot be used as it is configured, or an MQTT broker refuses its message.
+    /// The sink cannot be used as it is configured, or an MQTT broker takes no message at present.
     #[error("{0}")]
     Configuration(String),
 }
@@ -47,7 +50,7 @@ impl SendError {
         match self {
             Self::Rejected(Rejection { status, .. }) | Self::Status { status, .. } => Some(*status),
             Self::Gone(_) => Some(410),
-            Self::Connection(_) | Self::Configuration(_) => None,
+            Self::Refused(_) | Self::Connection(_) | Self::Configuration(_) => None,
         }
     }
 

@@ -23,7 +23,7 @@ mod signature;
 #[cfg(test)]
 mod tests;
 
-pub use client::{Delivery, SinkClient};
+pub use client::{Delivery, Sent, SinkClient};
 pub use connect::TlsSettings;
 pub use endpoint::{AllowedHost, Endpoint};
 pub use error::{Rejection, SendError};

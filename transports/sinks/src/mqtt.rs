@@ -1,4 +1,4 @@
-//! Publishes to a broker at QoS 1: by MQTT 5, in which a broker can refuse a message, or else by MQTT 3.1.1.
+//! Publishes to a broker: by MQTT 5, in which a broker can refuse a message, or else by MQTT 3.1.1.
 //!
 //! Each batch has a clean session to itself, so a cancelled batch only closes its own.
 
@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
-use twin_mqtt_client::{Client, Error, Login, Version};
+use twin_mqtt_client::{Client, Error, Login, Refusal, Version};
 
+use crate::client::Sent;
 use crate::connect::Route;
 use crate::error::SendError;
 use crate::limits::{IDLE_MAX, MQTT_KEEP_ALIVE_S, MQTT_LOGIN_TIMEOUT};
@@ -31,8 +32,8 @@ impl MqttClient {
         Self { route, next_id: AtomicU64::new(nonce >> 4), has_v5: AtomicBool::new(false), idle: Mutex::default() }
     }
 
-    /// Publishes the messages, and waits until the broker has accepted them all.
-    pub(crate) async fn publish(&self, messages: &[Message], secrets: &Secrets) -> Result<(), SendError> {
+    /// Publishes the messages, and waits for the broker's verdicts.
+    pub(crate) async fn publish(&self, messages: &[Message], secrets: &Secrets) -> Result<Sent, SendError> {
         if let Some(session) = self.take_idle() {
             match self.publish_in(session, messages, secrets).await {
                 // The broker may have closed the idle connection.
@@ -63,14 +64,8 @@ impl MqttClient {
                     self.has_v5.fetch_or(login.version == Version::V5, Ordering::Relaxed);
                     return Ok(session);
                 }
-                // An older broker answers in its own format, or just closes the connection.
-                Err(
-                    Error::UnsupportedVersion
-                    | Error::Malformed(_)
-                    | Error::Closed
-                    | Error::Io(_)
-                    | Error::Disconnected(_),
-                ) if login.version == Version::V5 && !self.has_v5.load(Ordering::Relaxed) => {
+                Err(error)
+                    if error.suggests_older_broker() && login.version == Version::V5 && !self.has_v5.load(Ordering::Relaxed) => {
                     login.version = Version::V3;
                 }
                 Err(error) => return Err(send_error(&error, secrets)),
@@ -84,24 +79,31 @@ impl MqttClient {
         idle.pop().map(|(session, _)| session)
     }
 
-    async fn publish_in(&self, mut session: Client, messages: &[Message], secrets: &Secrets) -> Result<(), SendError> {
+    async fn publish_in(&self, mut session: Client, messages: &[Message], secrets: &Secrets) -> Result<Sent, SendError> {
+        let mut first = None;
         for (topic, payload) in messages {
-            session.publish(topic, payload.clone().into()).map_err(|error| send_error(&error, secrets))?;
+            let number = session.publish(topic, payload.clone().into()).map_err(|error| send_error(&error, secrets))?;
+            first.get_or_insert(number);
         }
-        session.wait_until_accepted().await.map_err(|error| send_error(&error, secrets))?;
+        let refusals = session.wait_for_verdicts().await.map_err(|error| send_error(&error, secrets))?;
         self.idle.lock().push((session, Instant::now()));
-        Ok(())
+        let explain = |refusal: &Refusal| format!("{refusal}{}", secrets.reason(&refusal.reason));
+        if let Some(passing) = refusals.iter().find(|refusal| !refusal.is_permanent) {
+            return Err(SendError::Configuration(explain(passing)));
+        }
+        // A wrong `topic` refuses all messages. Only beside an accepted message is a refused one at fault.
+        if let Some(refusal) = refusals.first().filter(|_| refusals.len() == messages.len()) {
+            return Err(SendError::Refused(explain(refusal)));
+        }
+        let place = |refusal: &Refusal| (refusal.number - first.unwrap_or(0)) as usize;
+        Ok(Sent { status: None, refused: refusals.iter().map(|refusal| (place(refusal), explain(refusal))).collect() })
     }
 }
 
 /// Masks the secrets wherever the error may quote the broker.
 fn send_error(error: &Error, secrets: &Secrets) -> SendError {
-    match error {
-        Error::InvalidTopic(_) => SendError::Configuration(error.to_string()),
-        Error::MessageRefused { reason, .. } => SendError::Configuration(format!("{error}{}", secrets.reason(reason))),
-        Error::ConnectionRefused(_) => SendError::Connection(error.to_string()),
-        _ => {
-            SendError::Connection(format!("the connection to the broker failed{}", secrets.reason(&error.to_string())))
-        }
-    }
+    SendError::Connection(match error {
+        Error::ConnectionRefused(_) => error.to_string(),
+        _ => format!("the connection to the broker failed{}", secrets.reason(&error.to_string())),
+    })
 }

@@ -101,7 +101,7 @@ const PROXY_LOGIN: &str = "proxy-authorization: basic bwu6cebzcw==";
 async fn send(client: &SinkClient, twin: &str) -> Result<Option<u16>, String> {
     let item = Item::new(twin.parse().ok(), WallTime::new(0), ItemContent::Test);
     let batch = [Delivery { site: "store".parse().unwrap(), stream: 0, sequence: 0, item }];
-    client.send(&batch).await.map_err(|error| error.to_string())
+    client.send(&batch).await.map(|sent| sent.status).map_err(|error| error.to_string())
 }
 
 #[tokio::test]

@@ -159,7 +159,7 @@ impl Automation {
         let sample = [Delivery { site: SiteId::default_site(), stream: runtime.nonce(), sequence: 0, item }];
         let client =
             SinkClient::new(sink, &runtime.settings.sink_hosts, runtime.nonce(), runtime.context.clock.clone());
-        let result = async { client?.send(&sample).await }.await;
+        let result = async { client?.send(&sample).await.map(|sent| sent.status) }.await;
         if result.is_ok() {
             self.tell_cells(|| Request::RetrySink(sink.number)).await;
         }

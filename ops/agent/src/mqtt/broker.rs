@@ -6,7 +6,7 @@ use anyhow::{Context as _, anyhow, bail};
 use percent_encoding::percent_decode_str;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use twin_mqtt_client::{Client, Login, Transport, Version};
+use twin_mqtt_client::{Client, Error, Login, Transport, Version};
 
 use super::Rule;
 use super::filters::Filters;
@@ -27,8 +27,12 @@ impl Broker {
         // The URL may hold a password, so the error does not quote it.
         let url = url::Url::parse(url).ok().filter(|url| ["mqtt", "mqtts"].contains(&url.scheme()) && url.has_host());
         let url = url.context(
-            "the broker's URL must be mqtt://[USER:PASSWORD@]HOST[:PORT], or the same with mqtts:// and ?ca=FILE",
+            "the broker's URL must be mqtt://[USER:PASSWORD@]HOST[:PORT], or the same with mqtts:// and ?ca=FILE; \
+             percent-encode the password, such as %2F for /",
         )?;
+        if url.path().contains('@') || url.fragment().is_some() {
+            bail!("the broker's URL has a password with / or #; percent-encode them, as %2F and %23");
+        }
         let (host, mut options) = (url.host_str().unwrap_or_default(), url.query_pairs());
         let (tls, default_port) = match (url.scheme(), options.next(), options.next()) {
             ("mqtt", None, _) => (None, 1883),
@@ -47,29 +51,38 @@ impl Broker {
     /// Connects and subscribes. Unless the session `is_clean`, the broker queues messages while the agent is offline.
     pub(crate) async fn connect(&self, client_id: &str, is_clean: bool, rules: &[Rule]) -> anyhow::Result<Client> {
         let connect = async {
+            // Only by MQTT 5 does a broker announce its limits, and say that it refuses a command.
+            let is_older = |error: &anyhow::Error| error.downcast_ref().is_some_and(|error: &Error| error.suggests_older_broker() || matches!(error, Error::Silent));
+            let mut client = match self.log_in(Version::V5, client_id, is_clean).await {
+                Err(error) if is_older(&error) => self.log_in(Version::V3, client_id, is_clean).await?,
+                client => client?,
+            };
+            let filters = Filters::of(rules, |_| false);
+            client.subscribe(&filters.wanted, &filters.covered)?;
+            anyhow::Ok(client)
+        };
+        Box::pin(connect).await.with_context(|| self.address.clone())
+    }
+
+    async fn log_in(&self, version: Version, client_id: &str, is_clean: bool) -> anyhow::Result<Client> {
+        let open = async {
             let stream = TcpStream::connect(&self.address).await?;
             stream.set_nodelay(true)?;
-            let stream: Box<dyn Transport> = match &self.tls {
+            anyhow::Ok(match &self.tls {
                 Some(tls) => tls.connect(stream).await?,
-                None => Box::new(stream),
-            };
-            let login = Login {
-                version: Version::V3,
-                client_id,
-                is_clean,
-                keep_alive_s: MQTT_KEEP_ALIVE_S,
-                user: self.user.as_deref(),
-                password: self.password.as_deref(),
-            };
-            let mut client = Client::connect(stream, login).await?;
-            let filters = Filters::of(rules);
-            client.subscribe(&filters.wanted, &filters.covered)?;
-            Ok(client)
+                None => Box::new(stream) as Box<dyn Transport>,
+            })
         };
-        timeout(MQTT_TIMEOUT, Box::pin(connect))
-            .await
-            .unwrap_or_else(|_| Err(anyhow!("timed out")))
-            .with_context(|| self.address.clone())
+        let stream = timeout(MQTT_TIMEOUT, open).await.unwrap_or_else(|_| Err(anyhow!("timed out")))?;
+        let login = Login {
+            version,
+            client_id,
+            is_clean,
+            keep_alive_s: MQTT_KEEP_ALIVE_S,
+            user: self.user.as_deref(),
+            password: self.password.as_deref(),
+        };
+        Ok(timeout(MQTT_TIMEOUT, Client::connect(stream, login)).await.unwrap_or(Err(Error::Silent))?)
     }
 }
 
@@ -84,6 +97,8 @@ mod tests {
         for (url, why) in [
             ("mqtts://127.0.0.1", "needs ?ca"),
             ("mqtt://127.0.0.1?ca=a", "needs ?ca"),
+            ("mqtt://me:a/b@127.0.0.1", "percent-encode"),
+            ("mqtt://me:1/b@127.0.0.1", "percent-encode"),
             (with_empty_ca.as_str(), "no certificate"),
         ] {
             assert!(Broker::parse(url).is_err_and(|error| error.to_string().contains(why)), "{url}");

@@ -16,6 +16,7 @@ use super::broker::Broker;
 use super::intake::{Arrival, Intake};
 use super::roster::{self, Review};
 use super::rule::Rule;
+use super::subscriptions::Subscriptions;
 use crate::agent::{Agent, is_permanent};
 use crate::availability::declare;
 use crate::limits::{MQTT_CATCH_UP, MQTT_OUTAGE_AFTER, TICK};
@@ -23,6 +24,7 @@ use crate::subscriptions::{Notice, TwinPatterns};
 use crate::twins::ReportPatch;
 
 const CHECK: &str = "mqtt broker";
+const SUBSCRIPTIONS_CHECK: &str = "mqtt subscriptions";
 
 /// Applies new rules to the devices, while no driver runs. Returns those that have left the maps, whose availability is withdrawn.
 pub(crate) fn follow_rules(agent: &Agent, rules: &[Rule]) -> Vec<TwinId> {
@@ -131,6 +133,7 @@ impl Session<'_, '_> {
         let caught_up_at = Instant::now() + MQTT_CATCH_UP;
         self.take(&first, true).await?;
         let subscriber = self.agent.reader.subscribe(TwinPatterns::all(), false);
+        let mut subscriptions = Subscriptions::new(self.driver.intake.rules);
         let mut ticks = interval_at(caught_up_at, TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -141,6 +144,15 @@ impl Session<'_, '_> {
                 },
                 _ = ticks.tick() => {
                     self.driver.down_since = None;
+                    match subscriptions.review(&mut self.connection)? {
+                        Some(Ok(())) => self.agent.health.forget(SUBSCRIPTIONS_CHECK),
+                        Some(refused) => self.agent.health.set(SUBSCRIPTIONS_CHECK, refused),
+                        None => {}
+                    }
+                    for refusal in self.connection.take_refusals() {
+                        let reason = format!("the broker refused a command: {}", refusal.code);
+                        self.agent.health.unreadable(&format!("mqtt topic {}", refusal.topic), &reason);
+                    }
                     for twin in self.driver.review(None).retries {
                         self.send_commands(&twin, &BTreeSet::new())?;
                     }

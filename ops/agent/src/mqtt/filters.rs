@@ -14,14 +14,15 @@ pub(super) struct Filters {
 }
 
 impl Filters {
-    pub(super) fn of(rules: &[Rule]) -> Self {
+    /// A filter that the broker has refused covers no other.
+    pub(super) fn of(rules: &[Rule], is_refused: impl Fn(&String) -> bool) -> Self {
         let mut all = BTreeSet::new();
         for rule in rules {
             all.extend(rule.topic.filters());
             all.extend(rule.bridge.iter().flat_map(|bridge| bridge.topic.filters()));
             all.extend(rule.watch.iter().cloned());
         }
-        let is_covered = |filter: &String| all.iter().any(|other| other != filter && covers(other, filter));
+        let is_covered = |filter: &String| all.iter().any(|other| other != filter && !is_refused(other) && covers(other, filter));
         let (covered, wanted) = all.iter().cloned().partition(is_covered);
         Self { wanted, covered }
     }

@@ -3,7 +3,7 @@
 //! `map` parses maps and the `presets.json` into rules, with the placeholders of `template`. A `rule` reads one message, with `payload` and
 //! `validity`. `intake` weighs these readings: `identity` keeps devices apart, and `evidence` tells news from cached and unknown values.
 //! `roster` follows each device's `presence` and the `bridges`, and `commands` decides what to send. None of them does I/O: `driver` runs
-//! them over a connection to the `broker`, which subscribes to the `filters`.
+//! them over a connection to the `broker`, which subscribes to the `filters`; `subscriptions` follows its verdicts.
 
 mod bridges;
 mod broker;
@@ -17,6 +17,7 @@ mod map;
 mod payload;
 mod presence;
 mod roster;
+mod subscriptions;
 mod rule;
 mod template;
 #[cfg(test)]
@@ -29,4 +30,5 @@ pub(crate) use driver::{drive, follow_rules};
 pub(crate) use filters::check_matched;
 pub(crate) use map::{check_property, parse_map};
 pub(crate) use roster::Device;
+pub(crate) use subscriptions::Subscriptions;
 pub(crate) use rule::Rule;

@@ -161,11 +161,14 @@ impl Sender<'_> {
     fn finish(&mut self, turn: &Turn, outcome: Outcome, entries: Entries) {
         let error = outcome.failed.as_ref().map(|request| request.failure.message.clone());
         let is_dropped = self.schedule.finish(turn, outcome, self.begun.elapsed());
+        if let Some((site, reason)) = entries.refusal(turn) {
+            self.outlet.set_drop_reason(site, reason);
+        }
         let removals = entries.into_removals(turn, is_dropped);
         // A dropped gap message is no lost item.
         let has_lost_item = removals.iter().flat_map(|removal| &removal.items).any(|(_, is_dropped)| *is_dropped);
         match error {
-            Some(error) if has_lost_item => self.outlet.set_drop_reason(&turn.queues[0].0, &error),
+            Some(error) if is_dropped && has_lost_item => self.outlet.set_drop_reason(&turn.queues[0].0, &error),
             Some(_) => count(&self.leader.runtime.settings.counters.delivery_failures, 1),
             None => {}
         }

@@ -5,7 +5,7 @@ use tokio::time::{Instant, timeout};
 use twin_automation::{Item, ItemContent, ItemOrigin, Sink, SinkFormat};
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
-use twin_sinks::{Delivery, SendError, SinkClient};
+use twin_sinks::{Delivery, SendError, Sent, SinkClient};
 
 use super::schedule::{FailedRequest, Failure, FailureKind, GAP, Outcome, Turn, Work};
 use crate::jobs::Leader;
@@ -18,11 +18,19 @@ use crate::queues::{QueueRow, QueuedItem, Removal, read_items};
 pub(super) struct Entries {
     /// The index of each delivery's queue in the turn, and its item; `None`: a gap message.
     all: Vec<(usize, Option<QueuedItem>)>,
-    /// Number of deliveries that the receiver has accepted.
+    /// Number of deliveries that the receiver has accepted, or has refused in a batch of which it accepted others.
     delivered: usize,
+    /// The indexes of the latter, each with its reason.
+    refused: Vec<(usize, String)>,
 }
 
 impl Entries {
+    /// The site and the reason of the latest item that was refused beside accepted ones.
+    pub(super) fn refusal<'t>(&self, turn: &'t Turn) -> Option<(&'t SiteId, &str)> {
+        let (at, reason) = self.refused.iter().rfind(|(at, _)| self.all[*at].1.is_some())?;
+        Some((&turn.queues[self.all[*at].0].0, reason))
+    }
+
     /// The removals of the delivered items, and of the next one if it is dropped. A dropped gap message counts as reported.
     pub(super) fn into_removals(self, turn: &Turn, drops_next: bool) -> Vec<Removal> {
         let mut removals: Vec<Removal> = Vec::new();
@@ -34,7 +42,8 @@ impl Entries {
             match item {
                 Some(item) => {
                     removal.first = item.sequence + 1;
-                    removal.items.push((item, at == self.delivered));
+                    let is_refused = self.refused.iter().any(|(refused, _)| *refused == at);
+                    removal.items.push((item, is_refused || at == self.delivered));
                 }
                 None => removal.reported = row.dropped,
             }
@@ -73,8 +82,11 @@ pub(super) async fn take_turn(
         if accepted != Some(first) {
             match send(client, request, turn.queues.len() > 1).await {
                 // The format had nothing to send, such as Alertmanager's for a notice. That proves nothing about the receiver.
-                Ok(None) if sink.format != SinkFormat::Mqtt => {}
-                Ok(_) => outcome.accepted += 1,
+                Ok(Sent { status: None, .. }) if sink.format != SinkFormat::Mqtt => {}
+                Ok(Sent { refused, .. }) => {
+                    outcome.accepted += 1;
+                    entries.refused.extend(refused.into_iter().map(|(at, reason)| (entries.delivered + at, reason)));
+                }
                 Err(error) => {
                     let is_adopted = request[0].site != turn.queues[0].0;
                     let failure = error.into();
@@ -99,7 +111,7 @@ pub(super) async fn take_turn(
 }
 
 /// A request that several sites share gets little time, since the item of one may make it hang.
-async fn send(client: &SinkClient, request: &[Delivery], is_shared: bool) -> Result<Option<u16>, SendError> {
+async fn send(client: &SinkClient, request: &[Delivery], is_shared: bool) -> Result<Sent, SendError> {
     let sent = client.send(request);
     if !is_shared {
         return sent.await;

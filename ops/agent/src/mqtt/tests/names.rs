@@ -121,7 +121,7 @@ fn a_message_for_the_twin_of_a_modbus_unit_is_reported_and_counted() {
 
 #[test]
 fn no_subscription_covers_another_or_the_whole_broker() {
-    let filters = |preset: &str| Filters::of(&parse_map("m", json!({"preset": preset}), "s").unwrap());
+    let filters = |preset: &str| Filters::of(&parse_map("m", json!({"preset": preset}), "s").unwrap(), |_| false);
     let zigbee = filters("zigbee2mqtt");
     assert_eq!(zigbee.wanted, ["zigbee2mqtt/#"]);
     assert!(zigbee.covered.contains(&"zigbee2mqtt/+".to_owned()));

@@ -30,9 +30,16 @@ fn mosquitto(addr: SocketAddr, settings: &str, files: &[(&str, &str)]) -> Option
 }
 
 #[tokio::test]
-async fn a_forbidden_topic_fails_its_own_batch_only() {
+async fn a_forbidden_topic_or_a_large_message_is_refused_alone_at_either_qos() {
+    for qos in [0, 1] {
+        check_verdicts(qos).await;
+    }
+}
+
+async fn check_verdicts(qos: u8) {
     let addr = free_local();
-    let Some(_server) = mosquitto(addr, "", &[("acl_file", "topic write twinmesh/allowed/#\n")]) else { return };
+    let settings = format!("max_packet_size 4096\nmax_qos {qos}");
+    let Some(_server) = mosquitto(addr, &settings, &[("acl_file", "topic write twinmesh/allowed/#\n")]) else { return };
     let url = format!("mqtt://{addr}");
     let target: SinkTarget = serde_json::from_value(json!([url, url, null, null])).unwrap();
     let mut set = DefinitionSet::first();
@@ -41,21 +48,23 @@ async fn a_forbidden_topic_fails_its_own_batch_only() {
     let sink = &Definitions::compile(&set).unwrap().sinks[0];
     let client = SinkClient::new(sink, &[addr.to_string().parse().unwrap()], 0, Arc::new(SystemClock::new())).unwrap();
 
-    let batches = ["allowed", "forbidden", "allowed"].map(|last_site| {
-        let delivery = |site: &str| {
-            let item = Item::new(None, WallTime::new(0), ItemContent::Test);
-            Delivery { site: site.parse().unwrap(), stream: 0, sequence: 0, item }
-        };
-        let mut batch = vec![delivery("allowed"); client.batch_max() - 1];
-        batch.push(delivery(last_site));
-        batch
-    });
+    let delivery = |site: &str, bytes: usize| {
+        let content = ItemContent::Event { name: "log".to_owned(), payload: Some("1".repeat(bytes)) };
+        Delivery { site: site.parse().unwrap(), stream: 0, sequence: 0, item: Item::new(None, WallTime::new(0), content) }
+    };
+    let mut mixed = vec![delivery("allowed", 1); client.batch_max()];
+    mixed[1] = delivery("allowed", 5000);
+    mixed[40] = delivery("forbidden", 1);
+    let batches = [mixed, vec![delivery("allowed", 5000)], vec![delivery("allowed", 1)]];
+    let large = "the broker refused the message on twinmesh/allowed/~/event: PacketTooLarge: the packet exceeds the broker's limit of 4096 bytes";
+    let forbidden = "the broker refused the message on twinmesh/forbidden/~/event: NotAuthorized";
+    // At QoS 0, the broker answers no message.
+    let refused = [(1, large.to_owned()), (40, forbidden.to_owned())][..=usize::from(qos)].to_vec();
     // The second round reuses connections.
     for _ in 0..2 {
         let results = join_all(batches.iter().map(|batch| client.send(batch))).await;
-        let errors: Vec<_> = results.into_iter().map(|result| result.err().map(|error| error.to_string())).collect();
-        let refused = "the broker refused the message on twinmesh/forbidden/~/test: NotAuthorized";
-        assert_eq!(errors, [None, Some(refused.to_owned()), None]);
+        let results: Vec<_> = results.into_iter().map(|result| result.map(|sent| sent.refused)).collect();
+        assert_eq!(results, [Ok(refused.clone()), Err(twin_sinks::SendError::Refused(large.to_owned())), Ok(Vec::new())]);
     }
 }
 

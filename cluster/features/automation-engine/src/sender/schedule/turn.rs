@@ -85,7 +85,7 @@ pub(crate) enum FailureKind {
 impl From<SendError> for Failure {
     fn from(error: SendError) -> Self {
         let kind = match error.status() {
-            _ if matches!(error, SendError::Rejected { .. }) => FailureKind::Rejected,
+            _ if matches!(error, SendError::Rejected(_) | SendError::Refused(_)) => FailureKind::Rejected,
             Some(429) => FailureKind::TooManyRequests,
             Some(503) => FailureKind::Unavailable,
             Some(410) => FailureKind::Gone,
