@@ -6,7 +6,7 @@ CARGO_DENY_VERSION=0.20.2
 CACHE="${XDG_CACHE_HOME:-$HOME/.cache}"
 # A C compiler for linking and ring, and the tools for the manual, fuzzing, packaging and the integration tests.
 DEBIAN_PACKAGES=(gcc libc6-dev curl openssl g++ python3-venv mosquitto-clients chromium chromium-driver debootstrap lintian
-    prometheus-alertmanager influxdb mosquitto nats-server mbpoll nginx clang lld strace)
+    prometheus-alertmanager influxdb mosquitto nats-server mbpoll nginx clang lld strace libsasl2-modules)
 
 install_debian_packages() {
     local package missing=()
@@ -123,20 +123,29 @@ offer_mail_server() {
     if make_venv "$venv" .ci/aiosmtpd/requirements.txt; then export TWINMESH_SMTP_PYTHON="$venv/bin/python"; fi
 }
 
-# Checks the alert rules. Extracted from Debian's package, because installing the package would start a server.
+# Unpacks the Debian package $1 into the cache, unless it is there. Installing it would start a server.
+unpack_debian_package() {
+    local folder="$CACHE/twinmesh-$1-package"
+    if [[ -d $folder ]]; then return; fi
+    rm -rf "$folder.partial"
+    mkdir -p "$folder.partial"
+    (cd "$folder.partial" && { apt-get -qq download "$1" || { apt-get -qq update && apt-get -qq download "$1"; }; } \
+        && dpkg-deb -x "$1"_*.deb . && rm "$1"_*.deb) && mv "$folder.partial" "$folder"
+}
+
+# Checks the alert rules.
 offer_promtool() {
-    local folder="$CACHE/twinmesh-promtool"
     if command -v promtool >/dev/null; then return; fi
-    if [[ ! -x $folder/usr/bin/promtool ]]; then
-        rm -rf "$folder"
-        mkdir -p "$folder"
-        if ! (cd "$folder" && { apt-get -qq download prometheus || { apt-get -qq update && apt-get -qq download prometheus; }; } \
-            && dpkg-deb --fsys-tarfile prometheus_*.deb | tar x ./usr/bin/promtool && rm prometheus_*.deb); then
-            skipped "promtool: apt could not download the package prometheus"
-            return
-        fi
+    if unpack_debian_package prometheus; then
+        PATH="$PATH:$CACHE/twinmesh-prometheus-package/usr/bin"
+    else
+        skipped "promtool: apt could not download the package prometheus"
     fi
-    PATH="$PATH:$folder/usr/bin"
+}
+
+# A mail server, which only root can start.
+offer_postfix() {
+    if ((EUID == 0)) && unpack_debian_package postfix; then export TWINMESH_POSTFIX="$CACHE/twinmesh-postfix-package"; fi
 }
 
 # The programs of earlier releases, for the upgrade tests.

@@ -38,7 +38,7 @@ jobs:
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup component add clippy rustfmt
-      - run: .ci/run
+      - run: .ci/run all
 
   rust-version:
     runs-on: ubuntu-24.04
