@@ -87,19 +87,12 @@ fn what_was_acknowledged_survives_kill_9() {
 
 #[test]
 fn an_idle_node_is_lean() {
-    // The system's temporary directory may be mounted `noexec`.
-    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    // The kernel maps up to 14 MB more of an executable that is in the page cache, so the node runs from an uncached copy.
-    let (copy, script) = (dir.path().join("twind"), r#"cp "$0" "$1" && sync "$1" && dd if="$1" iflag=nocache count=0"#);
-    let copied =
-        std::process::Command::new("sh").args(["-c", script]).arg(crate::process::program()).arg(&copy).output();
-    assert!(copied.as_ref().unwrap().status.success(), "{copied:?}");
-    let node = Twind::start_program(&copy, &dir.path().join("data"), "127.0.0.1:0", &[], std::process::Stdio::null());
+    let dir = tempfile::tempdir().unwrap();
+    let node = Twind::start(dir.path());
     assert_eq!(node.request("PUT", "twins/t", Some(json!({}))).0, 201);
-    let resident = node.resident_bytes();
-    // Code that is not optimized is itself some 10 MB more.
-    let bound = if cfg!(debug_assertions) { 80 } else { 50 } * 1024 * 1024;
-    assert!(resident < bound, "{resident} bytes resident");
+    // The pages of the executable are left out: how many the kernel maps depends on its page cache, and not on the node.
+    let own = node.memory_bytes("RssAnon");
+    assert!(own < 24 * 1024 * 1024, "{own} bytes of heap and stacks");
     node.kill();
 }
 
