@@ -117,8 +117,8 @@ async fn a_restored_twin_has_its_blocks_until_they_expire_by_the_restored_clock(
     let client = client_of(&node);
     let points = || client.get("twins/fridge/series/t?from=1970-01-01").json()["points"].as_array().map(Vec::len);
     assert_eq!(until(points, Option::is_some), Some(4));
-    // The edit begins a round of expiry, in which only the older block is due.
+    // The edit begins a round of expiry, in which only the older block is due. The point from before `keep` is hidden at once.
     client.put("series/t", definition("PT30M")).expect(200);
-    assert_eq!(until(points, |points| *points < Some(4)), Some(3));
+    assert_eq!(until(points, |points| *points < Some(3)), Some(2));
     node.shutdown().await;
 }
