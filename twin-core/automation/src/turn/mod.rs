@@ -15,6 +15,7 @@ mod invocations;
 mod mail;
 mod readings;
 mod reminders;
+mod rule_alarms;
 mod rules;
 mod state;
 mod templates;

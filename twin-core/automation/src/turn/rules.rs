@@ -1,18 +1,14 @@
-//! Evaluates the rules that select a twin, and opens and clears their alarms.
+//! Evaluates the rules that select a twin.
 
-use twin_core::alarm::Severity;
 use twin_core::ids::DefinitionName;
 use twin_core::numbers::WallTime;
-use twin_core::value::Value;
 
 use super::effects::OfflineGateway;
 use super::turn::Turn;
-use super::writes::FAILED_ALARM;
 use crate::agenda::RuleState;
 use crate::alarm::AlarmSource;
 use crate::definitions::{Rule, Trigger};
 use crate::ending::Ending;
-use crate::evaluator::Limits;
 use crate::fields::TwinFields;
 use crate::limits::SCHEDULE_CHECK_S;
 use crate::limits::{
@@ -21,8 +17,6 @@ use crate::limits::{
 };
 use crate::phase::{Conditions, PhaseStep, RulePhase};
 use crate::time::SiteTime;
-
-const FLAPPING_ALARM: &str = "rule-flapping";
 
 impl<'t> Turn<'t, '_> {
     pub(super) fn selected_rules(&self) -> impl Iterator<Item = &'t Rule> + use<'t> {
@@ -83,9 +77,7 @@ impl<'t> Turn<'t, '_> {
         if self.agenda.rules.is_empty() && self.agenda.alarms.is_empty() {
             return;
         }
-        if !self.agenda.rules.iter().any(|state| state.phase.is_flapping()) {
-            self.clear_alarm(AlarmSource::System, FLAPPING_ALARM, self.hooked.now(), Ending::Recovered);
-        }
+        self.follow_flapping();
         if backlog_age_ms.is_some() && !self.agenda.rules.is_empty() {
             return self.extend_backlog();
         }
@@ -147,50 +139,6 @@ impl<'t> Turn<'t, '_> {
         }
     }
 
-    /// Clears `rule-flapping` and `rule-failed` if their last rule has just been taken from the twin.
-    fn clear_alarms_about_rules(&mut self, ending: Ending) {
-        let now = self.hooked.now();
-        if !self.agenda.rules.iter().any(|state| state.phase.is_flapping()) {
-            self.clear_alarm(AlarmSource::System, FLAPPING_ALARM, now, ending);
-        }
-        if !self.agenda.rules.iter().any(|state| state.has_failed && state.phase.is_active) {
-            self.clear_alarm(AlarmSource::System, FAILED_ALARM, now, ending);
-        }
-    }
-
-    /// Keeps the limits under which an active rule with an alarm last held.
-    pub(super) fn follow_limits(&mut self, rule: &Rule) {
-        let is_active = |state: &RuleState| state.phase.is_active && state.name == rule.name;
-        let Some(at) = self.agenda.rules.iter().position(is_active).filter(|_| rule.severity.is_some()) else { return };
-        let current = Limits::of(rule, TwinFields::Live(self.hooked.twin()));
-        let RuleState { phase, limits: held, .. } = self.agenda.rules[at];
-        if held == Some(current) {
-            return;
-        }
-        let limits = match self.conditions(rule, &phase, None) {
-            Conditions { is_unknown: true, .. } => held,
-            Conditions { ends: true, .. } => held.map(|_| Limits::EDITED),
-            _ => Some(current),
-        };
-        if limits != held {
-            self.edit().rules[at].limits = limits;
-        }
-    }
-
-    /// Opens the alarm of a rule that starts.
-    pub(super) fn open_rule_alarm(&mut self, rule: &Rule, severity: Severity, details: Value, at: WallTime) {
-        let state = self.rule_state_at(&rule.name);
-        self.agenda.rules[state].limits = Some(Limits::of(rule, TwinFields::Live(self.hooked.twin())));
-        self.open_alarm(AlarmSource::Rule, rule.name.as_str(), severity, details, at);
-    }
-
-    /// Clears the alarm of a rule that ends.
-    pub(super) fn clear_rule_alarm(&mut self, rule: &Rule, at: WallTime) {
-        let held = self.agenda.rules.iter().find(|state| state.name == rule.name).and_then(|state| state.limits);
-        let ending = Limits::of(rule, TwinFields::Live(self.hooked.twin())).ending(held);
-        self.clear_alarm(AlarmSource::Rule, rule.name.as_str(), at, ending);
-    }
-
     /// The index of a rule's state, which is created if there is none. The caller changes the state.
     pub(super) fn rule_state_at(&mut self, name: &DefinitionName) -> usize {
         let states = &mut self.edit().rules;
@@ -198,11 +146,6 @@ impl<'t> Turn<'t, '_> {
             states.insert(at, RuleState::new(name.clone()));
             at
         })
-    }
-
-    pub(super) fn open_flapping_alarm(&mut self, rule: &Rule) {
-        let details = Value::Object([("rule".into(), rule.name.as_str().into())].into());
-        self.open_alarm(AlarmSource::System, FLAPPING_ALARM, Severity::Warning, details, self.hooked.now());
     }
 
     /// Evaluates a rule as of the time when the turn's report was measured. Of a store rule, only the alarm is evaluated.
@@ -274,7 +217,7 @@ impl<'t> Turn<'t, '_> {
     }
 
     /// `start_age_ms` is set if the rule can start or open its alarm again: the age of the values.
-    fn conditions(&mut self, rule: &Rule, phase: &RulePhase, start_age_ms: Option<u64>) -> Conditions {
+    pub(super) fn conditions(&mut self, rule: &Rule, phase: &RulePhase, start_age_ms: Option<u64>) -> Conditions {
         match &rule.trigger {
             Trigger::Condition { .. } => {
                 let conditions = rule.conditions(TwinFields::Live(self.hooked.twin()), phase);
@@ -335,7 +278,7 @@ impl<'t> Turn<'t, '_> {
         false
     }
 
-    fn transition(&mut self, rule: &Rule, is_active: bool, due: SiteTime) {
+    pub(super) fn transition(&mut self, rule: &Rule, is_active: bool, due: SiteTime) {
         self.effects.counts.transitions += 1;
         let at = self.wall_time(due);
         match rule.severity {
@@ -344,21 +287,6 @@ impl<'t> Turn<'t, '_> {
                 self.open_rule_alarm(rule, severity, details, at);
             }
             _ => self.clear_rule_alarm(rule, at),
-        }
-    }
-
-    /// Opens, replaces or clears the alarm of an active rule whose `alarm` was edited.
-    fn follow_edited_alarm(&mut self, rule: &Rule) {
-        let open = self.open_alarm_at(AlarmSource::Rule, rule.name.as_str()).map(|at| self.agenda.alarms[at].severity);
-        if open != rule.severity {
-            let ending = if rule.severity.is_some() { Ending::Superseded } else { Ending::Edited };
-            self.effects.counts.transitions += 1;
-            self.clear_alarm(AlarmSource::Rule, rule.name.as_str(), self.hooked.now(), ending);
-            // The same edit may have changed the limits.
-            let at = self.rule_state_at(&rule.name);
-            let held = self.agenda.rules[at].limits;
-            self.transition(rule, true, self.now());
-            self.agenda.rules[at].limits = held;
         }
     }
 

@@ -85,7 +85,7 @@ fn an_edited_rule_or_limit_is_no_recovery_although_reports_follow() {
 fn each_other_end_has_its_own_ending() {
     ends_as(Ending::Deselected, |fridge| fridge.patch(r#"{"kind": "shelf"}"#, "{}").unwrap());
     ends_as(Ending::Deleted, |fridge| fridge.undefine(DefinitionKind::Rule, "warm"));
-    ends_as(Ending::Superseded, |fridge| edit(fridge, "{}", r#"{"severity": "warning"}"#));
+    ends_as(Ending::Superseded, |fridge| edit(fridge, "{}", r#"{"severity": "critical"}"#));
     ends_as(Ending::Manual, |fridge| clear(fridge, "warm"));
     ends_as(Ending::DeviceGone, |fridge| {
         fridge.turn(TwinCommand::Delete { precondition: <_>::default() }).unwrap();
@@ -163,7 +163,27 @@ fn an_edit_of_both_severity_and_limit_is_no_recovery() {
     set_limit(&mut fridge, 8);
     fridge.report(14);
     fridge.wait(300);
-    fridge.define(DefinitionKind::Rule, "warm", &RULE.replace("tags.limit", "80").replace("{}", r#"{"severity": "warning"}"#));
+    fridge.define(
+        DefinitionKind::Rule,
+        "warm",
+        &RULE.replace("tags.limit", "80").replace("{}", r#"{"severity": "critical"}"#),
+    );
     fridge.wait(300);
     assert_eq!(endings(&fridge), [Ending::Superseded, Ending::Edited].map(Some));
+}
+
+#[test]
+fn rule_flapping_comes_back_while_the_rule_flaps() {
+    let mut fridge = Fridge::with_rule(r#"{"when": "properties.reported.temperature > 8", "desired": {"fan": true}}"#);
+    let flap = |fridge: &mut Fridge, seconds| {
+        for second in 0..seconds {
+            fridge.report(4 + 10 * (second % 2));
+            fridge.wait(1);
+        }
+        fridge.open_alarms() == ["rule-flapping"]
+    };
+    assert!(flap(&mut fridge, 20));
+    clear(&mut fridge, "rule-flapping");
+    assert!(!flap(&mut fridge, 298));
+    assert!(flap(&mut fridge, 4));
 }

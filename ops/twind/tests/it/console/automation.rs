@@ -52,7 +52,7 @@ fn an_operator_saves_a_rule_acknowledges_its_alarm_and_sees_the_chart() {
     fridge.node.client().put_definition(DefinitionKind::Sink, "team", &sink).unwrap();
     browser.follow("Sinks");
     browser.press_until("Test", "The receiver accepted the test message");
-    fridge.receiver.reject_bodies_with("cleared");
+    fridge.receiver.reject_bodies_with("closed by hand");
     let client = fridge.node.client();
     client.clear_alarm(&client.alarms(&AlarmFilter::default()).next().unwrap().unwrap()).unwrap();
     browser.press_until("Test", "Dropped 1 item");
