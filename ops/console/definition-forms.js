@@ -54,7 +54,7 @@ const FORMS = {
   },
   sinks: {
     fields: [
-      { key: 'format', label: 'Receiver', choices: { webhook: 'Webhook', chat: 'Slack or Mattermost', email: 'Mail server', alertmanager: 'Alertmanager', mqtt: 'MQTT broker' } },
+      { key: 'format', label: 'Receiver', choices: { webhook: 'Webhook', chat: 'Slack or Mattermost', email: 'Mail server', alertmanager: 'Alertmanager', mqtt: 'MQTT broker', heartbeat: 'Heartbeat monitor' } },
       { key: 'url', label: 'URL (smtp://USER:PASSWORD@HOST:587 for a mail server)' },
       { key: 'from', label: 'Sender’s address', isShown: ({ format }) => format === 'email' },
     ],

@@ -73,7 +73,9 @@ function stateOf(definition) {
   const trouble = definition.paused ? `Paused: ${definition.paused}` : error ? `Failing: ${error}` : silent && `Cell ${silent[0]} is not responding`;
   const isApplying = cells.some(([, cell]) => cell && (cell.revision < definition.revision || !cell.queue && cell.sitesToSweep > 0));
   const drops = dropped(definition);
-  return [trouble ? h('mark', trouble) : isApplying ? 'Applying' : 'Active', [drops, ...definition.warnings ?? []].map(text => text && h('div', h('mark', text))),
+  const undelivered = cells.flatMap(([, cell]) => cell?.undelivered ?? []).filter(({ oldestSeconds }) => oldestSeconds >= 120)
+    .map(({ oldest, oldestSeconds }) => `Undelivered for ${many(Math.floor(oldestSeconds / 60), 'minute')}: ${oldest}`);
+  return [trouble ? h('mark', trouble) : isApplying ? 'Applying' : 'Active', [drops, ...undelivered, ...definition.warnings ?? []].map(text => text && h('div', h('mark', text))),
     queued > 0 && h('div', { class: 'soft' }, `${count(queued)} queued`)];
 }
 

@@ -85,7 +85,7 @@ export type WaitingBox = { serial: string; key: string; reason: string; peer: st
 /** A rule, filter, series or sink. The members that it was put with are beside these. */
 export type Definition = {
   name: string; revision: number; endpoint?: string; paused?: string; warnings?: string[]; previous?: unknown;
-  cells: Record<string, { revision: number; sitesToSweep: number; queue?: { items: number; error: string | null; drops?: SinkDrops | null } } | null>;
+  cells: Record<string, { revision: number; sitesToSweep: number; queue?: { items: number; error: string | null; drops?: SinkDrops | null }; undelivered?: { steps: number; oldest: string; oldestSeconds: number } } | null>;
 };
 
 export type SinkDrops = { total: number; lastAt: string; reason: string | null };

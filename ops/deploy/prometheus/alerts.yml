@@ -190,6 +190,13 @@ groups:
         annotations:
           summary: "Node {{ $labels.instance }} is losing audit log entries"
           description: "While the audit log cannot be written, changes to sites, gateways and tokens are refused, and twin updates are not logged. Check for free disk space."
+      - alert: TwinmeshAlarmUndelivered
+        expr: twinmesh_undelivered_step_age_seconds_max >= 300
+        labels:
+          severity: page
+        annotations:
+          summary: "An alarm in a cell that {{ $labels.instance }} leads has reached nobody for {{ $value }} s"
+          description: "Neither a step of its policy nor the fallback was accepted. `twinctl doctor` names the alarm, and `twinctl sink list` shows the error."
       - alert: TwinmeshGatewayBacklogOld
         expr: twinmesh_gateway_backlog_age_seconds_max > 600
         for: 10m

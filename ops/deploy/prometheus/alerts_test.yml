@@ -257,3 +257,16 @@ tests:
             value: 1
           - labels: '{job="neglected", alertname="TwinmeshVersionsDiffer"}'
             value: 1
+  # A step that is accepted after four minutes, and one that is not.
+  - interval: 1m
+    input_series:
+      - series: 'twinmesh_undelivered_step_age_seconds_max{job="slow", instance="n1"}'
+        values: '0+60x4 0x5'
+      - series: 'twinmesh_undelivered_step_age_seconds_max{job="undelivered", instance="n1"}'
+        values: '0+60x10'
+    promql_expr_test:
+      - expr: count by (job, alertname) (count_over_time(ALERTS{alertstate="firing"}[10m]))
+        eval_time: 5m
+        exp_samples:
+          - labels: '{job="undelivered", alertname="TwinmeshAlarmUndelivered"}'
+            value: 1

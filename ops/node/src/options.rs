@@ -67,6 +67,8 @@ pub struct NodeOptions {
     pub advertise: Option<String>,
     /// The hosts that sinks may connect to.
     pub sink_hosts: Vec<AllowedHost>,
+    /// For simulations: the factor by which the delays of notifications' delivery run faster.
+    pub delivery_speedup: Option<u32>,
     /// The bytes of contents that the node sends to all gateways in a second; 0 pauses.
     pub content_rate: u64,
     /// The program that runs behaviours and parses workbooks. By default it is this one, which must then have both subcommands.
@@ -156,6 +158,7 @@ impl NodeOptions {
             bootstrap: None,
             advertise: None,
             sink_hosts: Vec::new(),
+            delivery_speedup: None,
             content_rate: twin_content_delivery::limits::NODE_RATE_DEFAULT,
             runner: RunnerCommand::this_program(),
             cluster: ClusterOptions::default(),

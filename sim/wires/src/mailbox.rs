@@ -1,5 +1,6 @@
 //! An SMTP server on loopback, without TLS, that records the messages it accepts.
 
+use std::collections::BTreeMap;
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
@@ -63,6 +64,8 @@ pub struct Mailbox {
     /// The address.
     pub addr: SocketAddr,
     is_down: Arc<AtomicBool>,
+    /// Replies by the beginning of their commands.
+    replies: Arc<Mutex<BTreeMap<String, &'static str>>>,
     received: Arc<Mutex<Vec<Mail>>>,
 }
 
@@ -70,7 +73,12 @@ impl Mailbox {
     /// Starts a server.
     pub fn start() -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
-        let mailbox = Self { addr: listener.local_addr()?, is_down: Arc::default(), received: Arc::default() };
+        let mailbox = Self {
+            addr: listener.local_addr()?,
+            is_down: Arc::default(),
+            replies: Arc::default(),
+            received: Arc::default(),
+        };
         let server = mailbox.clone();
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
@@ -86,6 +94,17 @@ impl Mailbox {
         self.is_down.store(is_down, Ordering::SeqCst);
     }
 
+    /// Answers the commands with this beginning by `reply`, or as usual by `None`. The longest beginning counts. `.` is a message's end.
+    pub fn answer(&self, command: &str, reply: Option<&'static str>) {
+        let mut replies = self.replies.lock();
+        replies.remove(command);
+        replies.extend(reply.map(|reply| (command.to_owned(), reply)));
+    }
+
+    fn reply_to(&self, line: &str) -> Option<&'static str> {
+        self.replies.lock().iter().rfind(|(command, _)| line.starts_with(*command)).map(|(_, reply)| *reply)
+    }
+
     /// The messages so far, in order of arrival.
     pub fn received(&self) -> Vec<Mail> {
         self.received.lock().clone()
@@ -99,14 +118,14 @@ impl Mailbox {
     fn serve(&self, mut stream: &TcpStream) -> io::Result<()> {
         let mut lines = BufReader::new(stream).lines().map_while(Result::ok);
         let mut to = String::new();
-        let mut reply = "220 mailbox\r\n";
+        let mut reply = "220 mailbox";
         while !self.is_down.load(Ordering::SeqCst) {
-            stream.write_all(reply.as_bytes())?;
+            stream.write_all(format!("{reply}\r\n").as_bytes())?;
             let Some(line) = lines.next() else { break };
-            reply = "250 ok\r\n";
+            reply = self.reply_to(&line).unwrap_or("250 ok");
             if let Some(address) = line.strip_prefix("RCPT TO:") {
                 address.trim_matches(['<', '>']).clone_into(&mut to);
-                reply = if to.starts_with("unknown") { "550 no such user\r\n" } else { reply };
+                reply = if to.starts_with("unknown") { "550 no such user" } else { reply };
             } else if line == "DATA" {
                 stream.write_all(b"354 go on\r\n")?;
                 let message = lines
@@ -114,7 +133,10 @@ impl Mailbox {
                     .take_while(|line| line != ".")
                     .map(|line| line.strip_prefix('.').unwrap_or(&line).to_owned());
                 let mail = Mail::parse(to.clone(), &message.collect::<Vec<_>>().join("\r\n"));
-                self.received.lock().push(mail);
+                match self.reply_to(".") {
+                    Some(refusal) => reply = refusal,
+                    None => self.received.lock().push(mail),
+                }
             } else if line == "QUIT" {
                 return stream.write_all(b"221 bye\r\n");
             }

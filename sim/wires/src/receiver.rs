@@ -34,6 +34,7 @@ pub struct Receiver {
     pub addr: SocketAddr,
     status: Arc<AtomicU16>,
     rejected_text: Arc<Mutex<Option<String>>>,
+    response: Arc<Mutex<String>>,
     received: Arc<Mutex<Vec<Received>>>,
 }
 
@@ -45,6 +46,7 @@ impl Receiver {
             addr: listener.local_addr()?,
             status: Arc::new(AtomicU16::new(200)),
             rejected_text: Arc::default(),
+            response: Arc::default(),
             received: Arc::default(),
         };
         let server = receiver.clone();
@@ -60,6 +62,11 @@ impl Receiver {
     /// Answers with this status from now on. Only with 200 are requests recorded, and 429 asks for a pause of five minutes.
     pub fn answer_with(&self, status: u16) {
         self.status.store(status, Ordering::SeqCst);
+    }
+
+    /// Gives each response this body from now on.
+    pub fn answer_body(&self, body: &str) {
+        body.clone_into(&mut self.response.lock());
     }
 
     /// Answers with status 400 to every request whose body contains this text.
@@ -83,7 +90,9 @@ impl Receiver {
             let head = reader.by_ref().lines().take_while(|line| !line.as_ref().is_ok_and(String::is_empty));
             let mut request =
                 Received { head: head.collect::<io::Result<_>>()?, body: String::new(), at: Instant::now() };
-            let Some(length) = request.header("content-length").and_then(|length| length.parse().ok()) else {
+            let is_get = request.head.first().is_some_and(|line| line.starts_with("GET "));
+            let length = request.header("content-length").and_then(|length| length.parse().ok());
+            let Some(length) = length.or(is_get.then_some(0)) else {
                 return Ok(());
             };
             if reader.by_ref().take(length).read_to_string(&mut request.body)? as u64 != length {
@@ -95,8 +104,11 @@ impl Receiver {
             if status == 200 {
                 self.received.lock().push(request);
             }
-            stream
-                .write_all(format!("HTTP/1.1 {status} Status\r\n{header}\r\ncontent-length: 0\r\n\r\n").as_bytes())?;
+            let body = self.response.lock().clone();
+            stream.write_all(
+                format!("HTTP/1.1 {status} Status\r\n{header}\r\ncontent-length: {}\r\n\r\n{body}", body.len())
+                    .as_bytes(),
+            )?;
         }
     }
 }

@@ -79,6 +79,10 @@ impl ClusterFeature {
     pub const PEOPLE: Self = Self::named("people");
     /// Notification policies, mutes, and the sinks that only policies use.
     pub const NOTIFICATION: Self = Self::named("notification");
+    /// Sinks of the format `heartbeat`.
+    pub const HEARTBEAT: Self = Self::named("heartbeat");
+    /// E-mail sinks that sign in by XOAUTH2.
+    pub const MAIL_OAUTH: Self = Self::named("mail-oauth");
     /// Templates, and their names in histories.
     pub const TEMPLATES: Self = Self::named("templates");
     /// Behaviours that take calls, invoke methods, or are ES modules.

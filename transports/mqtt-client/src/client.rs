@@ -249,5 +249,8 @@ impl Client {
 
 /// Is the verdict about the message, and not about the broker's present state?
 const fn is_permanent(code: PubackReasonCode) -> bool {
-    matches!(code, PubackReasonCode::NotAuthorized | PubackReasonCode::TopicNameInvalid | PubackReasonCode::PayloadFormatInvalid)
+    matches!(
+        code,
+        PubackReasonCode::NotAuthorized | PubackReasonCode::TopicNameInvalid | PubackReasonCode::PayloadFormatInvalid
+    )
 }

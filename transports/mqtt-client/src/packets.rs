@@ -52,7 +52,11 @@ pub(crate) enum Incoming {
     Connected(Box<ConnackProperties>),
     Message(Message),
     Accepted(Pid),
-    Refused { id: Pid, code: PubackReasonCode, reason: String },
+    Refused {
+        id: Pid,
+        code: PubackReasonCode,
+        reason: String,
+    },
     /// The answer to a subscription to one filter, with the name of its reason code if it was refused.
     Subscribed(Pid, Option<String>),
     Pong,
@@ -89,7 +93,8 @@ impl Version {
 
     pub(crate) fn subscribe(self, pid: Pid, filter: TopicFilter) -> Result<VarBytes, mqtt_proto::Error> {
         // As in 3.1.1, only the messages that were stored before the subscription are marked as retained.
-        let options = v5::SubscriptionOptions { retain_as_published: false, ..v5::SubscriptionOptions::new(QoS::Level1) };
+        let options =
+            v5::SubscriptionOptions { retain_as_published: false, ..v5::SubscriptionOptions::new(QoS::Level1) };
         match self {
             Self::V3 => v3::Packet::from(v3::Subscribe { pid, topics: vec![(filter, QoS::Level1)] }).encode(),
             Self::V5 => v5::Packet::from(v5::Subscribe::new(pid, vec![(filter, options)])).encode(),

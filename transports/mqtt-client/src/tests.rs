@@ -98,7 +98,11 @@ async fn only_an_oversized_payload_is_skipped_however_the_bytes_arrive() {
         let (mut client, mut broker) = connected(Version::V3, &CONNACK, buffer_bytes).await;
         let send = async {
             for (id, size) in (1..).zip(sizes) {
-                let packet = Version::V3.publish(QosPid::Level1(Pid::default() + id), "t".try_into().unwrap(), vec![0xff; size].into());
+                let packet = Version::V3.publish(
+                    QosPid::Level1(Pid::default() + id),
+                    "t".try_into().unwrap(),
+                    vec![0xff; size].into(),
+                );
                 broker.write_all(packet.unwrap().as_ref()).await.unwrap();
             }
         };
@@ -134,7 +138,8 @@ async fn the_limits_of_an_mqtt_5_broker_are_kept() {
         // The quota is exceeded.
         broker.write_all(&[0x40, 4, third[3], third[4], 0x97, 0]).await.unwrap();
     });
-    let refusals: Vec<_> = refusals.unwrap().into_iter().map(|refusal| (refusal.number, refusal.is_permanent)).collect();
+    let refusals: Vec<_> =
+        refusals.unwrap().into_iter().map(|refusal| (refusal.number, refusal.is_permanent)).collect();
     assert_eq!(refusals, [(1, true), (2, false)]);
 }
 

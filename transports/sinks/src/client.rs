@@ -5,7 +5,7 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use http::{Request, header};
+use http::{Method, Request, header};
 use http_body_util::Full;
 use tokio::time::timeout;
 use twin_automation::{Item, Sink, SinkFormat, SinkTarget};
@@ -121,7 +121,7 @@ impl SinkClient {
     /// The most deliveries that [`Self::send`] takes at once.
     pub const fn batch_max(&self) -> usize {
         match self.format {
-            SinkFormat::Webhook | SinkFormat::Chat | SinkFormat::Email => 1,
+            SinkFormat::Webhook | SinkFormat::Chat | SinkFormat::Email | SinkFormat::Heartbeat => 1,
             SinkFormat::Alertmanager => ALERTS_BATCH,
             SinkFormat::Influx => INFLUX_BATCH,
             SinkFormat::Mqtt => MQTT_BATCH,
@@ -149,7 +149,12 @@ impl SinkClient {
                 }
             }
         };
-        timeout(REQUEST_TIMEOUT, sent).await.unwrap_or_else(|_| Err(SendError::timed_out()))
+        timeout(REQUEST_TIMEOUT, sent).await.unwrap_or_else(|_| match (&self.transport, SendError::timed_out()) {
+            (Transport::Mail(_), error) => {
+                Err(SendError::Connection(format!("{error}; the test may still arrive, and notifications wait longer")))
+            }
+            (_, error) => Err(error),
+        })
     }
 
     /// Builds the request for a batch; `None`: the format has nothing to say about these items.
@@ -157,6 +162,7 @@ impl SinkClient {
         const JSON: &str = "application/json";
         let (media_type, body) = match self.format {
             SinkFormat::Webhook | SinkFormat::Mqtt | SinkFormat::Email => (JSON, batch.first().map(formats::json)),
+            SinkFormat::Heartbeat => ("text/plain", Some(String::new())),
             SinkFormat::Chat => (JSON, batch.first().map(formats::chat)),
             SinkFormat::Alertmanager => (JSON, formats::alerts(batch, self.clock.wall())),
             SinkFormat::Influx => (
@@ -168,6 +174,9 @@ impl SinkClient {
         let mut request = Request::post(format!("{}{}", self.endpoint, self.endpoint.request_target(self.format)))
             .header(header::USER_AGENT, concat!("twinmesh/", env!("CARGO_PKG_VERSION")))
             .header(header::CONTENT_TYPE, media_type);
+        if self.format == SinkFormat::Heartbeat {
+            request = request.method(Method::GET);
+        }
         if let Some((scheme, credentials)) = authorization(self.format, &self.target, &self.endpoint) {
             request = request.header(header::AUTHORIZATION, format!("{scheme} {credentials}"));
         }

@@ -54,6 +54,12 @@ impl Endpoint {
         if text.len() > URL_BYTES_MAX {
             return Err(format!("url exceeds the limit of {URL_BYTES_MAX} bytes"));
         }
+        // One of these characters in a password ends the host early. The path of an HTTP URL may have an @ of its own.
+        let after_host = text.split_once("://").and_then(|(_, rest)| rest.split_once(['/', '?', '#']));
+        let has_no_path = matches!(format, SinkFormat::Email | SinkFormat::Mqtt);
+        if after_host.is_some_and(|(_, rest)| rest.contains('@')) && (has_no_path || Url::parse(text).is_err()) {
+            return Err("the user name or password in url must be percent-encoded: write %2F for /, %3F for ?, %23 for # and %25 for %".to_owned());
+        }
         let url = Url::parse(text)
             .map_err(|error| format!("url is invalid ({error}); expected a URL such as https://ops.example/hook"))?;
         let default_port = match (format == SinkFormat::Mqtt, url.scheme()) {
@@ -130,6 +136,11 @@ impl Endpoint {
         self.is_tls() || self.is_loopback()
     }
 
+    /// Does the URL have a password?
+    pub fn has_password(&self) -> bool {
+        self.url.password().is_some()
+    }
+
     /// The user name and password in the URL.
     pub(crate) fn credentials(&self) -> Option<(String, String)> {
         let decoded = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
@@ -197,6 +208,21 @@ mod tests {
         for entry in ["", "*.example", "https://ops.example", "ops.example:x", "ops.example/hook"] {
             assert!(entry.parse::<AllowedHost>().is_err(), "{entry}");
         }
+    }
+
+    #[test]
+    fn a_password_that_breaks_the_url_is_explained_and_not_quoted() {
+        for (url, format) in [
+            ("smtp://me:Bq+k7/x2@mail.example:587", SinkFormat::Email),
+            ("smtp://me:25/x2@mail.example", SinkFormat::Email),
+            ("mqtt://me:#x2@bus.example", SinkFormat::Mqtt),
+            ("https://me:a?x2@ops.example/hook", SinkFormat::Webhook),
+        ] {
+            let error = Endpoint::parse(url, format).err().unwrap();
+            assert!(error.contains("percent-encoded") && !error.contains("x2"), "{error}");
+        }
+        assert!(Endpoint::parse("https://ops.example/hook/a@b", SinkFormat::Webhook).is_ok());
+        assert!(Endpoint::parse("smtp://me@chain.example:a%2Fb@mail.example", SinkFormat::Email).is_ok());
     }
 
     #[test]

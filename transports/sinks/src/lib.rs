@@ -28,6 +28,9 @@ pub use connect::TlsSettings;
 pub use endpoint::{AllowedHost, Endpoint};
 pub use error::{Rejection, SendError};
 pub use fetch::{Fetcher, Form};
-pub use mail::{Mail, MailClient, MailConnection, mail_address, one_line};
+pub use mail::{
+    Failures, Mail, MailAttempt, MailClient, MailConnection, MailError, MailFailure, MailPace, MailPurpose,
+    mail_address, one_line,
+};
 pub use reason::Reason;
 pub use signature::{former_secrets, new_secret};

@@ -53,3 +53,42 @@ pub const SUBJECT_CHARS_MAX: usize = 200;
 
 /// Most bytes of a mail server's replies before TLS begins.
 pub const SMTP_GREETING_BYTES_MAX: u64 = 16 * 1024;
+
+/// Longest wait for the greeting and for the reply to a command, by RFC 5321, 4.5.3.2.
+pub const SMTP_COMMAND_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+
+/// Longest wait for the reply to DATA, likewise.
+pub const SMTP_DATA_TIMEOUT: Duration = Duration::from_secs(2 * 60);
+
+/// Longest time for a message's content, likewise: three minutes to write it, and ten for the server to confirm it.
+pub const SMTP_CONTENT_TIMEOUT: Duration = Duration::from_secs(13 * 60);
+
+/// Connections of a node for notifications, while the server answers promptly. Microsoft 365 allows a mailbox three.
+pub const MAIL_CONNECTIONS: usize = 3;
+
+/// Time after which an attempt is slow, and another may start beside it. Exchange waits five seconds before it refuses a recipient.
+pub const MAIL_STALL: Duration = Duration::from_secs(7);
+
+/// Most attempts of one purpose at a time, slow ones included.
+pub const MAIL_ATTEMPTS_MAX: usize = 12;
+
+/// Time after which an attempt without a verdict shows as the sink's error.
+pub const MAIL_SILENCE_SHOWN: Duration = Duration::from_secs(60);
+
+/// First and longest pause after the mail server could not be reached, or has refused the sender. Each backoff doubles.
+pub const SERVER_BACKOFF: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(60));
+
+/// First and longest pause after a 4xx for a recipient. Greylisting usually lasts up to five minutes.
+pub const DEFERRED_BACKOFF: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(5 * 60));
+
+/// First and longest pause after a 5xx for a recipient or the login. That makes four logins in ten minutes; fail2ban bans at five.
+pub const REFUSED_BACKOFF: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(15 * 60));
+
+/// Time for which the failures of an address are remembered without another attempt.
+pub const ADDRESS_MEMORY: Duration = Duration::from_secs(24 * 3600);
+
+/// Longest access token. Its AUTH command stays within RFC 4954's 12,288 bytes.
+pub const ACCESS_TOKEN_BYTES_MAX: usize = 8 * 1024;
+
+/// Time before its expiry from which an access token is replaced.
+pub const ACCESS_TOKEN_MARGIN: Duration = Duration::from_secs(5 * 60);

@@ -65,7 +65,10 @@ impl MqttClient {
                     return Ok(session);
                 }
                 Err(error)
-                    if error.suggests_older_broker() && login.version == Version::V5 && !self.has_v5.load(Ordering::Relaxed) => {
+                    if error.suggests_older_broker()
+                        && login.version == Version::V5
+                        && !self.has_v5.load(Ordering::Relaxed) =>
+                {
                     login.version = Version::V3;
                 }
                 Err(error) => return Err(send_error(&error, secrets)),
@@ -79,7 +82,12 @@ impl MqttClient {
         idle.pop().map(|(session, _)| session)
     }
 
-    async fn publish_in(&self, mut session: Client, messages: &[Message], secrets: &Secrets) -> Result<Sent, SendError> {
+    async fn publish_in(
+        &self,
+        mut session: Client,
+        messages: &[Message],
+        secrets: &Secrets,
+    ) -> Result<Sent, SendError> {
         let mut first = None;
         for (topic, payload) in messages {
             let number = session.publish(topic, payload.clone().into()).map_err(|error| send_error(&error, secrets))?;

@@ -175,7 +175,9 @@ impl From<RuleState> for StoredRuleState {
 }
 
 impl From<StoredRuleState> for RuleState {
-    fn from(StoredRuleState { name, revision, phase, rearm, held, has_failed, in_store, limits }: StoredRuleState) -> Self {
+    fn from(
+        StoredRuleState { name, revision, phase, rearm, held, has_failed, in_store, limits }: StoredRuleState,
+    ) -> Self {
         let runs_in_store = in_store.is_some();
         let (phase, rearm, held) = in_store.unwrap_or((phase, rearm, held));
         Self { name, revision, phase, rearm, held, has_failed, runs_in_store, limits }
@@ -186,7 +188,16 @@ impl RuleState {
     /// The state of a rule that was never evaluated.
     pub(crate) fn new(name: DefinitionName) -> Self {
         let phase = RulePhase::default();
-        Self { name, revision: 0, phase, rearm: None, held: None, has_failed: false, runs_in_store: false, limits: None }
+        Self {
+            name,
+            revision: 0,
+            phase,
+            rearm: None,
+            held: None,
+            has_failed: false,
+            runs_in_store: false,
+            limits: None,
+        }
     }
 
     /// The state of a store rule whose latest transition was made and written elsewhere.

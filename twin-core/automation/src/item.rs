@@ -22,6 +22,8 @@ record! {
         pub is_approximate: bool = false,
         /// Set if the item was taken over from the queue of a deleted site.
         pub origin: Option<Box<ItemOrigin>> = None,
+        /// A line for people, if a notification policy has queued the item.
+        pub text: Option<String> = None,
     }
 }
 
@@ -41,7 +43,7 @@ record! {
 impl Item {
     /// Creates an item with an exact time.
     pub const fn new(twin: Option<TwinId>, at: WallTime, content: ItemContent) -> Self {
-        Self { twin, at, content, is_approximate: false, origin: None }
+        Self { twin, at, content, is_approximate: false, origin: None, text: None }
     }
 }
 

@@ -35,7 +35,7 @@ pub use block::{BlockLayout, SeriesBlock};
 pub use body::{Body, beyond, invalid};
 pub use definitions::{
     Admission, Behaviour, DefinitionKind, DefinitionSet, Definitions, DeviceKind, FILTER_CODE_PREFIX, InitialValues,
-    Rule, Sink, SinkFormat, SinkTarget, SinkTls, StoredDefinition, TwinDescription,
+    Rule, Sink, SinkFormat, SinkOAuth, SinkTarget, SinkTls, StoredDefinition, TwinDescription,
 };
 pub use ending::Ending;
 pub use fields::{LocalFields, Selector, SiteCondition, SiteLookup, TwinFields};

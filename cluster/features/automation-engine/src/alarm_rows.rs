@@ -17,7 +17,8 @@ use crate::batch::Batch;
 use crate::feature::Automation;
 use crate::jobs::Leader;
 use crate::keys;
-use crate::queues::ItemClass;
+use crate::limits::QUEUE_BYTES_MAX;
+use crate::queues::{ItemClass, QueueProgress, QueueRow, read_items};
 use crate::runtime::site_lookup;
 
 /// The part of a key that names what an alarm is about, and is the same when the alarm opens again: twin, NUL, source, severity, name.
@@ -45,7 +46,7 @@ impl Batch<'_> {
         }
     }
 
-    fn note_changed_alarms(&mut self, site: &SiteId) {
+    pub(crate) fn note_changed_alarms(&mut self, site: &SiteId) {
         if let Some(sites) = self.ledger.changed_alarms.as_mut().filter(|sites| !sites.contains(site)) {
             sites.insert(site.clone());
         }
@@ -96,11 +97,17 @@ impl AlarmRows<'_, '_> {
         self.batch.note_changed_alarms(site);
     }
 
-    /// Queues a message about an alarm for a sink.
-    pub fn enqueue(&mut self, (site, twin): (&SiteId, Option<&TwinId>), sink: u64, change: AlarmChange, alarm: Alarm) {
+    /// Queues a message about an alarm for a sink, with a line for people. Returns its sequence number; `None`: the sink was just removed.
+    pub fn enqueue(
+        &mut self,
+        (site, twin): (&SiteId, Option<&TwinId>),
+        sink: u64,
+        (change, alarm): (AlarmChange, Alarm),
+        text: String,
+    ) -> Option<u64> {
         let content = ItemContent::Alarm(change, Box::new(Alarm { sinks: Vec::new(), ..alarm }));
-        let item = Item::new(twin.cloned(), self.leader.cell.clock().wall(), content);
-        self.batch.enqueue(site, sink, encode(&item), ItemClass::of(&item));
+        let item = Item { text: Some(text), ..Item::new(twin.cloned(), self.leader.cell.clock().wall(), content) };
+        self.batch.enqueue(site, sink, encode(&item), ItemClass::of(&item))
     }
 
     /// Counts a dropped e-mail in the status of its sink.
@@ -133,14 +140,23 @@ impl Automation {
         Ok(self.leader()?.runtime.site_time(site))
     }
 
-    /// Sets the number of waiting e-mails and the latest error in the status of their sink.
-    pub fn set_mail_status(&self, sink: u64, waiting: u64, error: Option<String>) -> Result<(), Refusal> {
-        let runtime = self.leader()?.runtime;
-        let mut ledger = runtime.ledger.lock();
-        let queues = ledger.sinks.entry(sink).or_default();
-        let since = queues.mail_failure.take().map_or_else(|| self.cell.clock().wall(), |(_, since)| since);
-        queues.mail_failure = error.map(|error| (error, since));
-        queues.waiting_mails = waiting;
-        Ok(())
+    /// Reads the progress of a site's queue. Blocks.
+    pub fn queue_progress(&self, site: &SiteId, sink: u64) -> Result<QueueProgress, Refusal> {
+        let row: QueueRow = keys::read(self.cell.reader(), &keys::queue(site, sink))?.unwrap_or_default();
+        Ok(QueueProgress { first: row.first, last_dropped: row.last_dropped_alarm })
+    }
+
+    /// Reads a site's queued openings and repetitions of alarms, oldest first: each one's sequence number and [subject](alarm_subject). Blocks.
+    pub fn queued_alarms(&self, site: &SiteId, sink: u64) -> Result<Vec<(u64, Bytes)>, Refusal> {
+        let items = read_items(self.cell.reader(), (site, sink), 0, (usize::MAX, 2 * QUEUE_BYTES_MAX as usize))?;
+        let alarms = items.iter().filter(|stored| stored.is_alarm).filter_map(|stored| {
+            match keys::parse(&stored.value).ok()? {
+                Item {
+                    twin, content: ItemContent::Alarm(AlarmChange::Opened | AlarmChange::Repeated, alarm), ..
+                } => Some((stored.sequence, alarm_subject(twin.as_ref(), &alarm))),
+                _ => None,
+            }
+        });
+        Ok(alarms.collect())
     }
 }

@@ -5,6 +5,7 @@
 //! sites that it has found open under that lock.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
 
 use bytes::Bytes;
 use foldhash::{HashMap, HashSet};
@@ -32,6 +33,7 @@ use crate::keys::{self, FAMILY};
 use crate::limits::NOTES_MAX;
 use crate::queues::{ItemClass, QueueRow, SinkQueues};
 use crate::runtime::Runtime;
+use crate::status::UndeliveredSteps;
 
 /// Upper bound of a small row with its key, such as a clock's or a queue's counters.
 const SMALL_ROW_BYTES: usize = 200;
@@ -54,6 +56,8 @@ pub(crate) struct Ledger {
     pub(crate) alarmed_sites: HashSet<SiteId>,
     /// The sites whose alarms have changed since notification looked; `None`: any site.
     pub(crate) changed_alarms: Option<HashSet<SiteId>>,
+    /// Notification's latest finding, with its [time](crate::AutomationSettings::delivery_time).
+    pub(crate) undelivered: Option<(Vec<UndeliveredSteps>, Duration)>,
     /// The growth of each site's record since it was last trimmed.
     pub(crate) recorded_bytes: HashMap<SiteId, u64>,
 }

@@ -3,7 +3,7 @@
 use futures_util::future::join_all;
 use tokio::time::timeout;
 use twin_automation::{
-    DefinitionKind, DefinitionSet, Item, ItemContent, SinkFormat, SinkTarget, SinkTls, StoredDefinition, invalid,
+    DefinitionKind, DefinitionSet, Item, ItemContent, SinkFormat, SinkOAuth, SinkTarget, SinkTls, StoredDefinition,
 };
 use twin_automation::{Definitions, Sink};
 use twin_cluster::rows::encode;
@@ -14,16 +14,14 @@ use twin_core::ids::{DefinitionName, SiteId};
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_runner::Code;
-use twin_sinks::MailClient;
-use twin_sinks::limits::URL_BYTES_MAX;
-use twin_sinks::{Delivery, Endpoint, SendError, SinkClient, TlsSettings, former_secrets, new_secret};
+use twin_sinks::{Delivery, SendError, SinkClient};
 use twin_storage::families::RowType;
 use twin_storage::{ClusterFeature, RowChange};
 
 use crate::feature::{Automation, Request, SINK_TLS};
 use crate::keys::{self, FAMILY};
 use crate::limits::CELL_TIMEOUT;
-use crate::runtime::Runtime;
+use crate::sink_target::take_target;
 
 /// A copy of the definitions, to which an edit goes instead of being stored. `None`: the edit is stored.
 pub type Draft<'a> = Option<&'a mut DefinitionSet>;
@@ -59,7 +57,6 @@ impl Automation {
     ) -> Result<PutOutcome, FeatureError> {
         let runtime = self.leader()?.runtime;
         let take_secrets = |body: &mut Value, old: Option<&StoredDefinition>| {
-            let old = old.and_then(|old| old.target.as_ref());
             (kind == DefinitionKind::Sink).then(|| take_target(&runtime, body, old)).transpose()
         };
         self.put_with(kind, name, body, draft, take_secrets).await
@@ -93,6 +90,12 @@ impl Automation {
         // Tried first: an invalid request must not close the way back to an earlier release.
         let mut set = self.definitions().await?;
         let tried = put(&mut set)?;
+        if kind == DefinitionKind::Sink && SinkFormat::of(&tried.definition.body)? == SinkFormat::Heartbeat {
+            self.cell.require(ClusterFeature::HEARTBEAT).await?;
+        }
+        if kind == DefinitionKind::Sink && SinkOAuth::of(&tried.definition.body)?.is_some() {
+            self.cell.require(ClusterFeature::MAIL_OAUTH).await?;
+        }
         if tried.definition.compares_versions() {
             self.cell.require(ClusterFeature::VERSION_COMPARISON).await?;
         }
@@ -252,52 +255,4 @@ impl Automation {
     pub fn stored_revision(&self) -> Result<u64, Refusal> {
         Ok(keys::read(self.cell.site_profiles().0, RowType::DEFINITIONS_REVISION.prefix)?.unwrap_or(0))
     }
-}
-
-/// Takes the secret members out of a sink's body.
-fn take_target(runtime: &Runtime, body: &mut Value, old: Option<&SinkTarget>) -> Result<SinkTarget, Refusal> {
-    let format = SinkFormat::of(body)?;
-    let mut remove = |member: &str| if let Value::Object(members) = body { members.remove(member) } else { None };
-    let mut take = |member: &str| match remove(member) {
-        None => Ok(None),
-        Some(Value::String(text)) => Ok(Some(text.into_string())),
-        Some(_) => Err(invalid(format!("/{member}"), format!("{member} must be a string"))),
-    };
-    let (url, token) = (take("url")?, take("token")?);
-    let client_key = take("clientKey")?;
-    let url = url.or_else(|| old.map(|old| old.url.clone())).ok_or_else(|| invalid("/url", "url is required"))?;
-    let endpoint = Endpoint::parse(&url, format).map_err(|why| invalid("/url", why))?;
-    endpoint.check_allowed(&runtime.settings.sink_hosts).map_err(|why| invalid("/url", why))?;
-    if format == SinkFormat::Email
-        && let Some(from) = body.as_object().and_then(|members| members.get("from")?.as_str())
-    {
-        MailClient::check_sender(from).map_err(|why| invalid("/from", why))?;
-    }
-    if let Some(token) = &token {
-        if matches!(format, SinkFormat::Mqtt | SinkFormat::Email) {
-            return Err(invalid(
-                "/token",
-                "an mqtt or email sink has no token; put the user name and password into its url",
-            ));
-        }
-        if token.is_empty() || token.len() > URL_BYTES_MAX || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err(invalid("/token", format!("token must have 1 to {URL_BYTES_MAX} visible ASCII characters")));
-        }
-    }
-    let kept = old.filter(|old| old.url == url);
-    let generate = || {
-        new_secret(&*runtime.context.random).ok_or_else(|| keys::broken("the system random number generator failed"))
-    };
-    let secret =
-        (format == SinkFormat::Webhook).then(|| kept.and_then(|old| old.secret.clone()).map_or_else(generate, Ok));
-    let token = token.or_else(|| kept.and_then(|old| old.token.clone()));
-    let tls = SinkTls::of(body)?;
-    let client_key = client_key.or_else(|| kept?.client_key.clone().filter(|_| tls.client_certificate.is_some()));
-    let secret = secret.transpose()?;
-    let former_secrets = former_secrets(old, secret.as_deref(), runtime.context.clock.wall());
-    let has_typed_fields = old.is_none_or(|old| old.has_typed_fields);
-    let endpoint = endpoint.to_string();
-    let target = SinkTarget { endpoint, url, token, secret, client_key, former_secrets, has_typed_fields };
-    TlsSettings::parse(&tls, &target).map_err(|(member, why)| invalid(format!("/{member}"), why))?;
-    Ok(target)
 }

@@ -97,7 +97,8 @@ impl Feature for Automation {
         SINK_TLS,
         ClusterFeature::SITE_PROFILES,
         ClusterFeature::RECORD,
-        ClusterFeature::NOTIFICATION,
+        ClusterFeature::HEARTBEAT,
+        ClusterFeature::MAIL_OAUTH,
         ClusterFeature::TEMPLATES,
     ];
     const REQUEST_NAME: &'static str = FEATURE_NAME;

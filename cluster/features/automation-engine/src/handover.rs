@@ -6,7 +6,7 @@
 //!
 //! Rows without a site would need their own rules for moves, backups and removed cells.
 
-use twin_automation::{Ending, Alarm, Item, ItemOrigin, Stamp};
+use twin_automation::{Alarm, Ending, Item, ItemOrigin, Stamp};
 use twin_cluster::FIRST_CELL;
 use twin_cluster::rows::encode;
 use twin_consensus::boxed_future;
@@ -112,7 +112,13 @@ impl Batch<'_> {
             return;
         }
         while let Some(at) = row.alarms.iter().position(Alarm::is_open) {
-            self.clear_site_alarm(site, &mut row, at, Stamp { at: self.runtime.context.clock.wall(), by: None }, Ending::DeviceGone);
+            self.clear_site_alarm(
+                site,
+                &mut row,
+                at,
+                Stamp { at: self.runtime.context.clock.wall(), by: None },
+                Ending::DeviceGone,
+            );
         }
         self.store_site_alarms(site, row);
     }

@@ -178,3 +178,5 @@ pub const REPORT_ROWS_MAX: usize = 100_000;
 
 /// Replaced devices whose points a twin's series continues.
 pub const SWAPS_MAX: usize = 8;
+/// Age up to which notification's finding of undelivered steps counts. It is renewed every few seconds.
+pub(crate) const FINDING_LIFE: Duration = Duration::from_secs(120);

@@ -1,7 +1,7 @@
 //! A site's outages: a failed bus, bridge or broker is one alarm, which names its devices.
 
 use twin_automation::limits::{ALARM_DETAILS_BYTES_MAX, OFFLINE_ALARM_MS};
-use twin_automation::{Ending, Alarm, AlarmSource, Environment as _, OutageChange, SiteTime, Stamp};
+use twin_automation::{Alarm, AlarmSource, Ending, Environment as _, OutageChange, SiteTime, Stamp};
 use twin_core::alarm::Severity;
 use twin_core::availability::clipped;
 use twin_core::ids::{SiteId, TwinId};
@@ -85,7 +85,13 @@ impl Batch<'_> {
                 let now = self.runtime.context.clock.wall();
                 match row.open_at(AlarmSource::System, &name) {
                     Some(open) if row.alarms[open].severity >= severity => return,
-                    Some(open) => drop(self.clear_site_alarm(site, &mut row, open, Stamp { at: now, by: None }, Ending::Superseded)),
+                    Some(open) => drop(self.clear_site_alarm(
+                        site,
+                        &mut row,
+                        open,
+                        Stamp { at: now, by: None },
+                        Ending::Superseded,
+                    )),
                     None => {}
                 }
                 let alarm = row.outages[at].alarm(severity, now);

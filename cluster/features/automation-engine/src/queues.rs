@@ -46,7 +46,18 @@ record! {
         pub(crate) last_critical: Option<u64> = None,
         /// When an item was last dropped.
         pub(crate) dropped_at: Option<WallTime> = None,
+        /// The highest sequence number of a dropped alarm item.
+        pub(crate) last_dropped_alarm: u64 = 0,
     }
+}
+
+/// How far a site's queue has come with its alarm items, which leave it in order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct QueueProgress {
+    /// Alarm items from this sequence number on are still queued.
+    pub first: u64,
+    /// Items after this one that have left the queue were accepted. Earlier ones may have been dropped.
+    pub last_dropped: u64,
 }
 
 impl QueueRow {
@@ -126,9 +137,9 @@ pub(crate) struct SinkQueues {
     /// The sites whose queues have changed since the sender looked.
     pub(crate) changed: HashSet<SiteId>,
     pub(crate) failures: SinkFailures,
-    /// The e-mails that notification has yet to send through the sink, and its latest error.
-    pub(crate) waiting_mails: u64,
-    pub(crate) mail_failure: Option<(String, WallTime)>,
+    /// The messages that another feature has yet to send through the sink, such as e-mails, and its latest error.
+    pub(crate) waiting_outside: u64,
+    pub(crate) failure_outside: Option<(String, WallTime)>,
     /// Why this leader last dropped an item.
     pub(crate) drop_reason: Option<String>,
     /// Notified when a queue has changed.
@@ -194,13 +205,13 @@ pub(crate) fn pick_oldest(
 }
 
 impl Batch<'_> {
-    /// Appends an encoded item, unless its sink has just been removed.
-    pub(crate) fn enqueue(&mut self, site: &SiteId, sink: u64, value: Bytes, class: ItemClass) {
+    /// Appends an encoded item, unless its sink has just been removed. Returns its sequence number.
+    pub(crate) fn enqueue(&mut self, site: &SiteId, sink: u64, value: Bytes, class: ItemClass) -> Option<u64> {
         let is_alarm = class != ItemClass::Other;
         let id = (site.clone(), sink);
         let mut row = match self.queues.get(&id) {
             Some(Some(row)) => *row,
-            _ if self.runtime.definitions.borrow().sink(sink).is_none() => return,
+            _ if self.runtime.definitions.borrow().sink(sink).is_none() => return None,
             _ => self.stored_queue(site, sink).unwrap_or_else(|| QueueRow {
                 stream: self.runtime.nonce(),
                 next: 1,
@@ -216,6 +227,7 @@ impl Batch<'_> {
         row.alarm_bytes += if is_alarm { bytes } else { 0 };
         self.rows.push(RowChange::put(FAMILY, key, value));
         self.queues.insert(id, Some(row));
+        Some(row.next - 1)
     }
 
     /// Removes items that the caller has found to exist. A removed sink's empty queue is deleted. Returns the number of dropped items.
@@ -225,7 +237,13 @@ impl Batch<'_> {
             return 0;
         };
         let dropped = items.iter().filter(|(_, is_dropped)| *is_dropped).count() as u64;
-        for (item, _) in items {
+        if items.iter().any(|(item, _)| item.is_alarm) {
+            self.note_changed_alarms(&site);
+        }
+        for (item, is_dropped) in items {
+            if is_dropped && item.is_alarm {
+                row.last_dropped_alarm = row.last_dropped_alarm.max(item.sequence);
+            }
             (row.items, row.bytes) = (row.items.saturating_sub(1), row.bytes.saturating_sub(item.bytes()));
             row.alarm_bytes = row.alarm_bytes.saturating_sub(if item.is_alarm { item.bytes() } else { 0 });
             self.rows.push(RowChange::delete(FAMILY, item.key));

@@ -141,6 +141,9 @@ impl Runtime {
 
     /// Ends a sink's pauses after failures.
     pub(crate) fn retry_sink(&self, sink: u64) {
+        if self.definitions().mail_sink().is_some_and(|mail| mail.number == sink) {
+            self.settings.mail_pace.retry_now();
+        }
         if let Some(queues) = self.ledger.lock().sinks.get(&sink) {
             queues.retry.notify_waiters();
         }

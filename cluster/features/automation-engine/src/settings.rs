@@ -1,8 +1,10 @@
 //! The configuration and counters that all cells of a node share.
 
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
-use twin_sinks::AllowedHost;
+use twin_core::clock::Clock;
+use twin_sinks::{AllowedHost, MailPace};
 
 use crate::behaviours::RunnerPool;
 
@@ -15,6 +17,17 @@ pub struct AutomationSettings {
     pub runners: RunnerPool,
     /// This node's counters.
     pub counters: AutomationCounters,
+    /// This node's attempts to send e-mail.
+    pub mail_pace: MailPace,
+    /// For simulations: the factor by which backoffs, the wait for a fallback and the heartbeat run faster.
+    pub delivery_speedup: Option<u32>,
+}
+
+impl AutomationSettings {
+    /// The monotonic time that the delays of delivery follow.
+    pub fn delivery_time(&self, clock: &dyn Clock) -> Duration {
+        clock.monotonic() * self.delivery_speedup.unwrap_or(1)
+    }
 }
 
 /// Counts since the node started. Effects of turns are counted when they are proposed.

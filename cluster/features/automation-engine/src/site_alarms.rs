@@ -3,8 +3,8 @@
 use twin_automation::Note;
 use twin_automation::limits::{BACKLOG_AGE_MS, CLEARED_ALARMS_MAX};
 use twin_automation::{
-    Alarm, AlarmAction, AlarmChange, AlarmSelector, AlarmSource, Ending, Environment as _, Item, ItemContent, OfflineGateway,
-    Stamp, TwinFields,
+    Alarm, AlarmAction, AlarmChange, AlarmSelector, AlarmSource, Ending, Environment as _, Item, ItemContent,
+    OfflineGateway, Stamp, TwinFields,
 };
 use twin_cluster::rows::encode;
 use twin_core::ids::{DefinitionName, GatewayId, GatewayName, SiteId};
@@ -161,7 +161,14 @@ impl Batch<'_> {
         count(&self.runtime.settings.counters.alarms_opened, 1);
     }
 
-    pub(crate) fn clear_site_alarm(&mut self, site: &SiteId, row: &mut SiteAlarms, at: usize, stamp: Stamp, ending: Ending) -> Alarm {
+    pub(crate) fn clear_site_alarm(
+        &mut self,
+        site: &SiteId,
+        row: &mut SiteAlarms,
+        at: usize,
+        stamp: Stamp,
+        ending: Ending,
+    ) -> Alarm {
         let open = row.alarms.remove(at);
         self.set_alarm(site, None, &open, false);
         row.gateways.retain(|(rule, _)| open.source != AlarmSource::Rule || rule.as_str() != open.name);

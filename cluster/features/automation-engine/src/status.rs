@@ -16,12 +16,12 @@ use twin_storage::families::RowType;
 use crate::feature::{Automation, Request, Response};
 use crate::jobs::Leader;
 use crate::keys::{self, FAMILY};
-use crate::limits::{CELL_TIMEOUT, DROP_SHOWN_MS};
+use crate::limits::{CELL_TIMEOUT, DROP_SHOWN_MS, FINDING_LIFE};
 use crate::queues::QueueRow;
 use crate::sweep::unswept_sites;
 
 /// The state of automation in one cell.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 #[non_exhaustive]
 pub struct CellStatus {
     /// The revision of the definitions that the cell uses.
@@ -30,6 +30,36 @@ pub struct CellStatus {
     pub sites_to_sweep: u64,
     /// The sinks.
     pub sinks: Vec<SinkStatus>,
+    /// See [`Automation::undelivered`].
+    #[serde(default)]
+    pub undelivered: Option<Vec<UndeliveredSteps>>,
+}
+
+record! {
+    /// The steps of one policy in one cell that have reached nobody, while their alarms are open, not muted and not acknowledged.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct UndeliveredSteps {
+        /// The number of the policy's definition.
+        pub policy: u64,
+        /// The number of such steps.
+        pub steps: u64,
+        /// The age of the oldest, in milliseconds.
+        pub oldest_ms: u64,
+        /// Names the oldest, for people.
+        pub oldest: String,
+    }
+}
+
+/// Writes a map, like [`SinkStatus`].
+impl Serialize for CellStatus {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(Some(4))?;
+        map.serialize_entry("revision", &self.revision)?;
+        map.serialize_entry("sites_to_sweep", &self.sites_to_sweep)?;
+        map.serialize_entry("sinks", &self.sinks)?;
+        map.serialize_entry("undelivered", &self.undelivered)?;
+        map.end()
+    }
 }
 
 /// The state of a sink in one cell.
@@ -99,7 +129,7 @@ impl Automation {
             let queues = ledger.sinks.get(&sink.number)?;
             Some(SinkStatus {
                 name: sink.name.clone(),
-                queued_items: queues.sites.values().map(|row| row.items).sum::<u64>() + queues.waiting_mails,
+                queued_items: queues.sites.values().map(|row| row.items).sum::<u64>() + queues.waiting_outside,
                 queued_bytes: queues.bytes,
                 dropped_items: queues.sites.values().map(|row| row.dropped - row.reported).sum(),
                 failure: queues
@@ -107,15 +137,42 @@ impl Automation {
                     .of_queues
                     .clone()
                     .or_else(|| queues.failures.of_repeats.clone())
-                    .or_else(|| queues.mail_failure.clone()),
+                    .or_else(|| queues.failure_outside.clone()),
                 drops: None,
             })
         };
         definitions.sinks.iter().filter_map(status).collect()
     }
 
+    /// Sets the waiting messages and the latest error of a sink through which another feature sends.
+    pub fn set_sink_status(&self, sink: u64, waiting: u64, error: Option<String>) -> Result<(), Refusal> {
+        let runtime = self.leader()?.runtime;
+        let mut ledger = runtime.ledger.lock();
+        let queues = ledger.sinks.entry(sink).or_default();
+        let since = queues.failure_outside.take().map_or_else(|| self.cell.clock().wall(), |(_, since)| since);
+        queues.failure_outside = error.map(|error| (error, since));
+        queues.waiting_outside = waiting;
+        Ok(())
+    }
+
+    /// Sets the undelivered steps of this cell, once notification has followed all its alarms.
+    pub fn set_undelivered(&self, steps: Vec<UndeliveredSteps>) -> Result<(), Refusal> {
+        let runtime = self.leader()?.runtime;
+        runtime.ledger.lock().undelivered = Some((steps, runtime.settings.delivery_time(self.cell.clock())));
+        Ok(())
+    }
+
+    /// The undelivered steps of this cell, by policy; `None`: this node has no recent finding.
+    pub fn undelivered(&self) -> Option<Vec<UndeliveredSteps>> {
+        let runtime = self.leader().ok()?.runtime;
+        let (steps, at) = runtime.ledger.lock().undelivered.clone()?;
+        (runtime.settings.delivery_time(self.cell.clock()) < at + FINDING_LIFE).then_some(steps)
+    }
+
     pub(crate) async fn own_status(&self) -> Result<CellStatus, Refusal> {
         let leader = self.leader()?;
+        // A leader without a majority has no status.
+        leader.runtime.lead.confirmed().await?;
         let sites_to_sweep = leader.blocking(unswept_sites).await?.len() as u64;
         if sites_to_sweep > 0 {
             // A new site has no record of a sweep, though its twins were evaluated when they were created.
@@ -126,7 +183,7 @@ impl Automation {
         for sink in &mut sinks {
             sink.drops = drops.remove(&sink.name);
         }
-        Ok(CellStatus { revision: leader.runtime.revision(), sites_to_sweep, sinks })
+        Ok(CellStatus { revision: leader.runtime.revision(), sites_to_sweep, sinks, undelivered: self.undelivered() })
     }
 }
 
@@ -169,6 +226,21 @@ mod tests {
         queued_bytes: u64,
         dropped_items: u64,
         failure: Option<(String, WallTime)>,
+    }
+
+    #[test]
+    fn a_cell_status_passes_between_releases() {
+        #[derive(Debug, PartialEq, Serialize, Deserialize)]
+        struct ReleasedCell {
+            revision: u64,
+            sites_to_sweep: u64,
+            sinks: Vec<Released>,
+        }
+        let released = ReleasedCell { revision: 1, sites_to_sweep: 2, sinks: Vec::new() };
+        let mut status: CellStatus = keys::parse(&encode(&released)).unwrap();
+        assert_eq!(status.undelivered.replace(Vec::new()), None);
+        assert_eq!(keys::parse::<ReleasedCell>(&encode(&status)).unwrap(), released);
+        assert_eq!(keys::parse::<CellStatus>(&encode(&status)).unwrap().undelivered, Some(Vec::new()));
     }
 
     #[test]

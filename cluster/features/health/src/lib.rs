@@ -12,6 +12,7 @@
 mod counts;
 mod facts;
 mod feature;
+mod heartbeat;
 mod limits;
 mod verdict;
 mod watch;

@@ -22,3 +22,15 @@ pub(crate) const COUNT_WAIT: Duration = Duration::from_millis(500);
 pub(crate) const COUNTS_KEPT_FOR: Duration = Duration::from_secs(60);
 /// Longest wait for the open alarms. A cluster without automation finds them by a scan, which may wait behind queries.
 pub(crate) const ALARMS_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Interval of the heartbeat.
+pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Interval at which a withheld heartbeat is tried again, so that a failover costs no beat.
+pub(crate) const HEARTBEAT_RETRY: Duration = Duration::from_secs(10);
+
+/// Interval at which new and edited heartbeat sinks are noticed.
+pub(crate) const HEARTBEAT_POLL: Duration = Duration::from_secs(1);
+
+/// Age of an undelivered step that stops the heartbeat, in milliseconds. Its fallback has had ten minutes by then.
+pub(crate) const UNDELIVERED_MS_MAX: u64 = 15 * 60_000;

@@ -6,7 +6,7 @@ use tokio::sync::Notify;
 use twin_automation::limits::OFFLINE_ALARM_MS;
 use twin_automation_engine::{Automation, GatewayFinding};
 use twin_cluster::feature::{Driver, async_trait};
-use twin_cluster::{GatewayView, SiteView};
+use twin_cluster::{FIRST_CELL, GatewayView, SiteView};
 use twin_core::ids::{GatewayId, GatewayName, MQTT_GATEWAY};
 use twin_core::refusal::Refusal;
 
@@ -15,6 +15,7 @@ use crate::limits::{SITES_PAGE, WATCH_INTERVAL, WATCH_PAUSE_TIMES};
 
 const OFFLINE_ALARM: &str = "gateway-offline";
 const BOX_ALARM: &str = "box-fault";
+const HEARTBEAT_JOB: &str = "heartbeat";
 
 /// Runs until the leadership ends.
 pub(crate) async fn run(health: Health) {
@@ -36,11 +37,14 @@ impl Driver for Watch {
     const KIND: &'static str = "health";
 
     async fn pending(&self) -> Result<Vec<Self::Job>, Refusal> {
-        Ok(vec!["watch"])
+        Ok(if self.health.cell.id() == FIRST_CELL { vec!["watch", HEARTBEAT_JOB] } else { vec!["watch"] })
     }
 
-    async fn drive(&self, _: &Self::Job) {
+    async fn drive(&self, job: &Self::Job) {
         let cell = &self.health.cell;
+        if *job == HEARTBEAT_JOB {
+            return crate::heartbeat::run(cell).await;
+        }
         let mut took = Duration::ZERO;
         while cell.pause(WATCH_INTERVAL.max(took * WATCH_PAUSE_TIMES).min(WATCH_INTERVAL * 6)).await {
             let begun = cell.clock().monotonic();

@@ -3,6 +3,10 @@
 //! **Invariants**
 //! - No step fires, and no e-mail about the opening is due, while the alarm is acknowledged or muted.
 //! - Whoever may believe that the alarm is open is told of its end.
+//!
+//! This file decides when steps fire, and `route` whom they reach.
+
+mod route;
 
 use twin_automation::limits::ACKNOWLEDGEMENT_MS;
 use twin_automation::{Alarm, AlarmChange, SiteTime, Stamp};
@@ -11,8 +15,10 @@ use twin_core::ids::DefinitionName;
 use twin_core::numbers::WallTime;
 use twin_core::record;
 
-use crate::limits::{RECIPIENTS_MAX, REOPEN_MS};
-use crate::policy::{Policy, Target};
+pub(crate) use self::route::{Addressees, Routes};
+use self::route::{Pass, Receipt, Wait};
+use crate::limits::REOPEN_MS;
+use crate::policy::Policy;
 
 record! {
     /// The row of one alarm, which outlasts the alarm by [`REOPEN_MS`].
@@ -29,6 +35,8 @@ record! {
         pub(crate) recipients: Vec<Recipient>,
         /// The sinks that a step has reached, by number, each with whether it believes that the alarm is open.
         sinks: Vec<(u64, bool)>,
+        /// The messages that sinks have yet to accept; `None`: an earlier release has written the row, and has kept no waits either.
+        receipts: Option<Vec<Receipt>> = None,
     }
 }
 
@@ -42,6 +50,8 @@ record! {
         since: SiteTime,
         /// The steps up to this long after `since` have fired.
         fired_ms: Option<u64>,
+        /// The fired steps that their own targets have not accepted.
+        waits: Vec<Wait> = Vec::new(),
     }
 }
 
@@ -58,14 +68,20 @@ record! {
         pub(crate) is_told: bool,
         /// An e-mail about the alarm's present state is due.
         pub(crate) is_due: bool,
+        /// The mail server has refused the due e-mail for good.
+        pub(crate) is_rejected: bool = false,
+        /// When the e-mail became due. A retry keeps this time, and with it its Message-ID.
+        pub(crate) due_at: SiteTime = SiteTime::default(),
     }
 }
 
-/// Whom a target means for an alarm's site.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Addressees {
-    pub(crate) addresses: Vec<String>,
-    pub(crate) sink: Option<u64>,
+impl Recipient {
+    fn make_due(&mut self, now: SiteTime) {
+        if !std::mem::replace(&mut self.is_due, true) {
+            self.is_rejected = false;
+            self.due_at = now;
+        }
+    }
 }
 
 /// The circumstances of an alarm.
@@ -75,7 +91,9 @@ pub(crate) struct Facts<'a> {
     pub(crate) is_muted: bool,
     /// The policies that select the alarm.
     pub(crate) policies: &'a [&'a Policy],
-    pub(crate) resolve: &'a dyn Fn(&Target) -> Addressees,
+    pub(crate) routes: &'a dyn Routes,
+    /// See [`FALLBACK_MS`](crate::limits::FALLBACK_MS).
+    pub(crate) fallback_ms: u64,
 }
 
 /// The effects of a change besides the row.
@@ -96,6 +114,7 @@ pub(crate) fn follow(
 ) -> (Option<Escalation>, Output) {
     let mut output = Output::default();
     row = row.filter(|row| !row.is_over(facts.now));
+    let is_adopted = row.as_mut().is_some_and(|row| row.read_receipts(facts));
     for alarm in ended.into_iter().chain(open) {
         let is_new = row.as_ref().is_none_or(|row| !row.is_of(alarm));
         if row.is_none() && facts.policies.is_empty() {
@@ -108,14 +127,15 @@ pub(crate) fn follow(
         row.observe(alarm, facts, &mut output);
         // A new occurrence fires its first steps even if it has cleared already.
         if alarm.is_open() || is_new {
-            row.advance(facts, &mut output);
+            row.advance(facts, is_adopted, &mut output);
         }
         if !alarm.is_open() {
-            row.end(alarm.cleared.clone(), facts, &mut output);
+            row.end(Some(alarm), facts, &mut output);
         }
     }
     if let Some(row) = row.as_mut().filter(|_| open.is_none()) {
         row.end(None, facts, &mut output);
+        row.follow_unheard(facts, &mut output);
     }
     let is_unused = |row: &Escalation| facts.policies.is_empty() && row.recipients.is_empty() && row.sinks.is_empty();
     (row.filter(|row| !is_unused(row)), output)
@@ -132,6 +152,7 @@ impl Escalation {
             ended_at: Some(now),
             recipients: Vec::new(),
             sinks: Vec::new(),
+            receipts: Some(Vec::new()),
         }
     }
 
@@ -146,9 +167,11 @@ impl Escalation {
     }
 
     /// The time at which [`follow`] has something to do although nothing has changed.
-    pub(crate) fn deadline(&self, policies: &[&Policy]) -> Option<SiteTime> {
+    pub(crate) fn deadline(&self, policies: &[&Policy], fallback_ms: u64) -> Option<SiteTime> {
+        let of_delivery = self.delivery_deadline(fallback_ms);
         if let Some(at) = self.ended_at {
-            return self.recipients.iter().all(|recipient| !recipient.is_due).then(|| at.plus(REOPEN_MS));
+            let is_idle = self.recipients.iter().all(|recipient| !recipient.is_due);
+            return is_idle.then(|| at.plus(REOPEN_MS)).into_iter().chain(of_delivery).min();
         }
         let next = |ladder: &Ladder| {
             let policy = policies.iter().find(|policy| policy.number == ladder.policy)?;
@@ -159,7 +182,13 @@ impl Escalation {
                 .min()
                 .map(|at_ms| ladder.since.plus(at_ms))
         };
-        self.ladders.iter().filter(|_| self.stopped_at.is_none()).filter_map(next).chain(self.lapse()).min()
+        self.ladders
+            .iter()
+            .filter(|_| self.stopped_at.is_none())
+            .filter_map(next)
+            .chain(self.lapse())
+            .chain(of_delivery)
+            .min()
     }
 
     /// When the acknowledgement lapses.
@@ -181,7 +210,7 @@ impl Escalation {
         let is_acknowledged = alarm.acknowledged != self.alarm.acknowledged;
         self.alarm = Alarm {
             cleared: self.alarm.cleared.clone().filter(|_| self.ended_at.is_some()),
-            ending: alarm.ending.or(self.alarm.ending.filter(|_| self.ended_at.is_some())),
+            ending: self.alarm.ending.filter(|_| self.ended_at.is_some()),
             notes: Vec::new(),
             ..alarm.clone()
         };
@@ -195,9 +224,11 @@ impl Escalation {
     fn stop(&mut self, now: SiteTime) {
         self.stopped_at.get_or_insert(now);
         self.recipients.iter_mut().for_each(|recipient| recipient.is_due = false);
+        self.ladders.iter_mut().for_each(|ladder| ladder.waits.clear());
     }
 
-    fn advance(&mut self, facts: &Facts<'_>, output: &mut Output) {
+    /// `is_adopted`: an earlier release has left messages undelivered.
+    fn advance(&mut self, facts: &Facts<'_>, is_adopted: bool, output: &mut Output) {
         if self.lapse().is_some_and(|at| at <= facts.now) {
             self.acknowledged_at = None;
             self.ladders.clear();
@@ -211,77 +242,50 @@ impl Escalation {
             ladder.since = ladder.since.plus(stopped_at.map_or(0, |at| facts.now.since(at)));
         }
         if stopped_at.is_some() && !self.ladders.is_empty() {
-            self.recipients.iter_mut().for_each(|recipient| recipient.is_due = true);
+            self.recipients.iter_mut().for_each(|recipient| recipient.make_due(facts.now));
             for sink in self.sinks.clone().into_iter().filter(|(_, is_told)| !is_told) {
                 self.reach_sink(sink.0, output);
             }
         }
+        let mut pass = Pass::new(facts, output);
         for policy in facts.policies {
-            self.climb(policy, facts, output);
+            self.climb(policy, is_adopted || stopped_at.is_some(), &mut pass);
         }
+        self.forget_unwanted(&pass);
     }
 
-    /// Fires the steps of a policy that have become due. After an edit of the policy, earlier steps reach only those who are new in them.
-    fn climb(&mut self, policy: &Policy, facts: &Facts<'_>, output: &mut Output) {
+    /// Fires the steps of a policy that have become due. Earlier steps reach those who are new in their targets.
+    ///
+    /// With `is_restart`, and after an edit of the policy, earlier steps need an acceptance again.
+    fn climb(&mut self, policy: &Policy, is_restart: bool, pass: &mut Pass<'_>) {
+        let now = pass.facts.now;
         let at = self.ladders.iter().position(|ladder| ladder.policy == policy.number).unwrap_or_else(|| {
             self.ladders.push(Ladder {
                 policy: policy.number,
                 revision: policy.revision,
-                since: facts.now,
+                since: now,
                 fired_ms: None,
+                waits: Vec::new(),
             });
             self.ladders.len() - 1
         });
         let Ladder { revision, since, fired_ms, .. } = self.ladders[at];
-        let elapsed_ms = facts.now.since(since);
-        for step in &policy.steps {
+        let elapsed_ms = now.since(since);
+        let waits = std::mem::take(&mut self.ladders[at].waits);
+        for (index, step) in policy.steps.iter().enumerate() {
             let is_due = step.next_ms(fired_ms).is_some_and(|at_ms| at_ms <= elapsed_ms);
-            if !is_due && (revision == policy.revision || step.after_ms > elapsed_ms) {
+            if is_due {
+                self.ladders[at].fired_ms = fired_ms.max(Some(elapsed_ms));
+            } else if fired_ms < Some(step.after_ms) {
                 continue;
             }
-            self.ladders[at].fired_ms = fired_ms.max(Some(elapsed_ms));
-            let reach = |target| {
-                Some((target, (facts.resolve)(target)))
-                    .filter(|(_, found)| found.sink.is_some() || !found.addresses.is_empty())
-            };
-            let Some((target, Addressees { addresses, sink })) = reach(&step.to).or_else(|| reach(&policy.fallback))
-            else {
-                continue;
-            };
-            if let Some(sink) = sink.filter(|sink| is_due || self.sinks.iter().all(|(known, _)| known != sink)) {
-                self.reach_sink(sink, output);
-            }
-            let role = if let Target::Role(role) = target { Some(role.clone()) } else { None };
-            for address in addresses {
-                let new = Recipient {
-                    address,
-                    role: role.clone(),
-                    is_first: step.after_ms == 0,
-                    is_told: false,
-                    is_due: true,
-                };
-                let has_room = self.recipients.len() < RECIPIENTS_MAX;
-                match self.recipients.iter_mut().find(|known| known.address == new.address) {
-                    Some(known) if is_due => {
-                        *known = Recipient { is_first: known.is_first || new.is_first, is_told: known.is_told, ..new }
-                    }
-                    Some(_) => {}
-                    None if has_room => self.recipients.push(new),
-                    None => output.has_overflowed = true,
-                }
-            }
+            let needs_acceptance = is_due || is_restart || revision != policy.revision;
+            let wait = waits.iter().find(|wait| wait.step == index).copied();
+            let wait = wait.or_else(|| needs_acceptance.then(|| Wait::new(index, now)));
+            let wait = self.route((policy, step), wait, is_due, pass);
+            self.ladders[at].waits.extend(wait);
         }
         self.ladders[at].revision = policy.revision;
-    }
-
-    /// A sink hears `opened` first, and `repeated` for each further step. A sink that gets all alarms anyway hears only the latter.
-    fn reach_sink(&mut self, sink: u64, output: &mut Output) {
-        let was_told = self.sinks.contains(&(sink, true));
-        self.sinks.retain(|(known, _)| *known != sink);
-        self.sinks.push((sink, true));
-        let change =
-            if was_told || self.alarm.sinks.contains(&sink) { AlarmChange::Repeated } else { AlarmChange::Opened };
-        output.messages.push((sink, change, self.alarm.clone()));
     }
 
     fn tell_sinks(&self, change: AlarmChange, output: &mut Output) {
@@ -289,15 +293,21 @@ impl Escalation {
         output.messages.extend(told.map(|(sink, _)| (*sink, change, self.alarm.clone())));
     }
 
-    fn end(&mut self, cleared: Option<Stamp>, facts: &Facts<'_>, output: &mut Output) {
+    /// `ended` is the alarm with its end, if that is known.
+    fn end(&mut self, ended: Option<&Alarm>, facts: &Facts<'_>, output: &mut Output) {
         if self.ended_at.is_some() {
             return;
         }
         self.ended_at = Some(facts.now);
         self.stopped_at.get_or_insert(facts.now);
-        self.alarm.cleared = Some(cleared.unwrap_or(Stamp { at: facts.wall, by: None }));
+        self.alarm.cleared = ended.and_then(|alarm| alarm.cleared.clone()).or(Some(Stamp { at: facts.wall, by: None }));
+        self.alarm.ending = ended.and_then(|alarm| alarm.ending);
         for recipient in &mut self.recipients {
-            recipient.is_due = recipient.is_told || recipient.is_due && recipient.is_first;
+            if recipient.is_told {
+                recipient.make_due(facts.now);
+            } else {
+                recipient.is_due &= recipient.is_first;
+            }
         }
         self.tell_sinks(AlarmChange::Cleared, output);
         self.sinks.iter_mut().for_each(|(_, is_told)| *is_told = false);
@@ -309,6 +319,15 @@ impl Escalation {
         for recipient in self.recipients.iter_mut().filter(|recipient| recipient.address == address) {
             recipient.is_told = sent.is_open();
             recipient.is_due &= !is_current;
+            recipient.is_rejected = false;
+        }
+    }
+
+    /// Notes that the mail server has refused an e-mail for good. `was_told` is as before the attempt.
+    pub(crate) fn note_rejected(&mut self, address: &str, was_told: bool) {
+        for recipient in self.recipients.iter_mut().filter(|recipient| recipient.address == address) {
+            recipient.is_told = was_told;
+            recipient.is_rejected = true;
         }
     }
 }

@@ -9,15 +9,20 @@ use tokio::sync::Notify;
 use twin_automation::{DefinitionKind, Definitions, StoredDefinition, invalid};
 use twin_automation_engine::Draft;
 use twin_automation_engine::{Automation, PutOutcome};
-use twin_cluster::FeatureError;
 use twin_cluster::feature::{Driver, Feature, FeatureContext, async_trait};
+use twin_cluster::rows::{RowError, decode, encode};
+use twin_cluster::{FeatureError, run_blocking};
 use twin_consensus::LeaderHandle;
 use twin_core::ids::{DefinitionName, SiteId};
+use twin_core::recovery::CounterRaise;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_people::People;
 use twin_storage::ClusterFeature;
+use twin_storage::families::RowType;
 
+use crate::mail_queue::Owed;
+use crate::mutes::Mute;
 use crate::policy::Policy;
 use crate::{follower, mailer};
 
@@ -29,8 +34,8 @@ pub struct Notification {
     pub(crate) outbox: Arc<Outbox>,
 }
 
-/// The e-mails that are due in each site: the address, and the key of the escalation. The follower rebuilds it from the rows.
-pub(crate) type Outbox = Mutex<BTreeMap<SiteId, Vec<(String, Bytes)>>>;
+/// The e-mails that are due in each site: by address. The follower rebuilds it from the rows.
+pub(crate) type Outbox = Mutex<BTreeMap<SiteId, Vec<(String, Owed)>>>;
 
 impl Notification {
     /// Creates or replaces a policy, on the first cell's leader. Its roles and sinks must exist.
@@ -53,8 +58,9 @@ impl Notification {
     /// Says where a policy reaches nobody.
     pub async fn warnings(&self, policy: &StoredDefinition) -> Result<Vec<String>, Refusal> {
         let (definitions, sites) = self.automation.definitions_in_use()?;
-        let directory = People::of(&self.cell).directory_with_people().await?;
-        Ok(Policy::of_stored(policy, &sites)?.warnings(&definitions, &directory))
+        let people = People::of(&self.cell);
+        let book = run_blocking(move || people.address_book()).await?;
+        Ok(Policy::of_stored(policy, &sites)?.warnings(&definitions, &book))
     }
 }
 
@@ -78,6 +84,14 @@ impl Feature for Notification {
 
     async fn answer(self, (): ()) -> Result<(), Refusal> {
         Ok(())
+    }
+
+    fn restore_row(row_type: &RowType, value: Bytes, raise: CounterRaise) -> Result<Bytes, RowError> {
+        Ok(if *row_type == RowType::MUTE {
+            encode(&decode::<Mute>(row_type.name, &value)?.restored(raise))
+        } else {
+            value
+        })
     }
 }
 

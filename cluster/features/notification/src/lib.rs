@@ -1,7 +1,7 @@
 //! Tells people of alarms, and more people when nobody acknowledges.
 //!
-//! A `policy` has steps. An `escalation` is the pure state of one alarm under all policies. On each cell's leader, `follower` keeps the
-//! escalations' rows in line with the alarms, `mutes` and the site's clock, and `mailer` sends what they owe, in the words of `message`.
+//! A `policy` has steps. An `escalation` is the pure state of one alarm under all policies. On each cell's leader, `follower` has a `look` at
+//! each site that needs one, which keeps its rows in line with its alarms, `mutes`, queues and clock. `mailer` sends what they owe, in the words of `message`.
 //!
 //! **Invariant:** all state is in rows of the alarm's site, and follows from the alarms as they are. So a new policy, a failover, a move and
 //! the end of a mute need no handling of their own.
@@ -10,6 +10,8 @@ mod escalation;
 mod feature;
 mod follower;
 pub mod limits;
+mod look;
+mod mail_queue;
 mod mailer;
 mod message;
 mod mutes;

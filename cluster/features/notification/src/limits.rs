@@ -56,13 +56,16 @@ pub const MAIL_LISTED_MAX: usize = 50;
 /// Longest title or name in a message, in characters.
 pub const TITLE_CHARS_MAX: usize = 60;
 
-/// Connections to the mail server. Microsoft 365 allows a mailbox three.
-pub const CONNECTIONS: usize = 3;
+/// Time without acceptance after which a step's fallback fires, and the pause before a message that a sink has dropped is queued again.
+pub const FALLBACK_MS: u64 = 5 * MINUTE_MS;
 
-/// Pause after a failed connection to the mail server.
-pub const SERVER_RETRY: Duration = Duration::from_secs(10);
+/// Time for which looks at a site may fail, as during its move, before the cell stops vouching for its notifications.
+pub const LOOK_FAILING_MAX: Duration = Duration::from_secs(120);
 
-/// Time for which the mail server may refuse an address before its messages are dropped. It allows for a repair on the next working day.
+/// Longest wait for a current copy of the registry. A cell notifies from the copy that it has while the first cell is down.
+pub const REGISTRY_WAIT: Duration = Duration::from_secs(1);
+
+/// Time for which an address may fail before its messages about ended alarms are dropped. It allows for a repair on the next working day.
 pub const GIVE_UP_AFTER: Duration = Duration::from_secs(24 * 3600);
 
 /// Longest mute. A forgotten one must not hide a warm fridge for long.

@@ -2,180 +2,230 @@
 //!
 //! **Invariants**
 //! - An e-mail is claimed in a commit just before it is sent, which checks the alarm and the person's role again. Only a leader can commit.
-//! - It is marked as sent afterwards, so a failover may repeat it, but loses none.
+//! - It is marked as sent once the server has accepted it, so a failover may repeat it, but loses none.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
-use parking_lot::Mutex;
-use twin_automation::Sink;
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use twin_automation::{Sink, SiteTime};
 use twin_automation_engine::{AlarmRows, AutomationSettings, SiteZone, twin_of_alarm};
 use twin_cluster::rows::encode;
 use twin_cluster::run_blocking;
-use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
 use twin_people::People;
-use twin_sinks::{Mail, MailClient, MailConnection};
+use twin_sinks::{Mail, MailAttempt, MailClient, MailConnection, MailError, MailFailure};
 
 use crate::escalation::Escalation;
 use crate::feature::Notification;
-use crate::follower::with_owner;
-use crate::limits::{
-    CONNECTIONS, DIGEST_INTERVAL, GATHER, GIVE_UP_AFTER, MAIL_ALARMS_MAX, MAIL_LISTED_MAX, SERVER_RETRY, TICK,
-    WRITE_ROWS_MAX,
-};
-use crate::message::{News, compose, order};
-
-/// The escalations that owe one person an e-mail, each by its site and key.
-type Owed = Vec<(SiteId, Bytes)>;
-
-#[derive(Default)]
-struct Mailbox {
-    /// The monotonic time before which the person gets no e-mail.
-    next_at: Duration,
-    /// The mail server's refusal of this address, and since when it has refused.
-    refusal: Option<(String, Duration)>,
-}
-
-#[derive(Default)]
-struct Mailer {
-    mailboxes: BTreeMap<String, Mailbox>,
-    /// The error of the last connection, and the time of the next.
-    server_failure: Option<(String, Duration)>,
-}
+use crate::limits::{GIVE_UP_AFTER, MAIL_ALARMS_MAX, MAIL_LISTED_MAX, TICK, WRITE_ROWS_MAX};
+use crate::mail_queue::{Letter, MailQueue, Owed};
+use crate::message::{News, Titles, compose, order};
 
 /// Runs until the leadership ends.
 pub(crate) async fn run(notification: &Notification) {
-    let mailer = Mutex::new(Mailer::default());
+    let settings = notification.cell.settings::<AutomationSettings>();
     while notification.cell.pause(TICK).await {
-        let Ok((definitions, _)) = notification.automation.definitions_in_use() else { continue };
-        let Some(sink) = definitions.mail_sink() else { continue };
-        let mut owed: BTreeMap<String, Owed> = BTreeMap::new();
-        for (site, due) in notification.outbox.lock().iter() {
-            for (address, key) in due {
-                owed.entry(address.clone()).or_default().push((site.clone(), key.clone()));
-            }
-        }
-        let waiting = owed.len() as u64;
-        let due = mailer.lock().take_due(owed, notification.cell.clock().monotonic());
-        drop(notification.automation.set_mail_status(sink.number, waiting, mailer.lock().error()));
-        if sink.paused.is_none() && !due.is_empty() {
-            let round = Round { notification, sink, mailer: &mailer, due: Mutex::new(due) };
-            join_all((0..CONNECTIONS).map(|_| Box::pin(round.work()))).await;
+        if let Some(sink) = mail_sink(notification) {
+            settings.mail_pace.follow_sink(sink.revision);
+            Box::pin(Mailer { notification, settings: &settings, sink: &sink }.run()).await;
         }
     }
 }
 
-impl Mailer {
-    fn take_due(&mut self, mut owed: BTreeMap<String, Owed>, now: Duration) -> BTreeMap<String, Owed> {
-        self.mailboxes.retain(|address, mailbox| owed.contains_key(address) || now < mailbox.next_at);
-        self.server_failure.take_if(|_| owed.is_empty());
-        let is_server_due = self.server_failure.as_ref().is_none_or(|(_, at)| *at <= now);
-        owed.retain(|address, _| {
-            let mailbox =
-                self.mailboxes.entry(address.clone()).or_insert(Mailbox { next_at: now + GATHER, refusal: None });
-            is_server_due && mailbox.next_at <= now
-        });
-        owed
-    }
-
-    fn error(&self) -> Option<String> {
-        let refusal = || self.mailboxes.values().find_map(|mailbox| mailbox.refusal.as_ref());
-        self.server_failure.as_ref().or_else(refusal).map(|(error, _)| error.clone())
-    }
+fn mail_sink(notification: &Notification) -> Option<Sink> {
+    notification.automation.definitions_in_use().ok()?.0.mail_sink().cloned()
 }
 
-/// The e-mails that are due at one moment.
-struct Round<'a> {
+/// Sends by one revision of the sink.
+#[derive(Clone, Copy)]
+struct Mailer<'a> {
     notification: &'a Notification,
+    settings: &'a AutomationSettings,
     sink: &'a Sink,
-    mailer: &'a Mutex<Mailer>,
-    due: Mutex<BTreeMap<String, Owed>>,
 }
 
-impl Round<'_> {
-    /// Sends over one connection until nothing is due, or the server cannot be reached.
-    async fn work(&self) {
+/// An alarm in an e-mail that is about to be sent.
+struct Claim {
+    key: Bytes,
+    news: News,
+    /// Whether the person may have known of the alarm before.
+    was_told: bool,
+    due_at: SiteTime,
+}
+
+impl Mailer<'_> {
+    /// Returns when the sink is edited, which cancels the attempts under way: they may wait for a wrong server.
+    async fn run(self) {
         let cell = &self.notification.cell;
-        let client = MailClient::new(self.sink, &cell.settings::<AutomationSettings>().sink_hosts, cell.shared_clock());
-        let mut open: Option<MailConnection<'_>> = None;
+        let pace = &self.settings.mail_pace;
+        let client = MailClient::new(self.sink, &self.settings.sink_hosts, cell.shared_clock());
+        let mut queue = MailQueue::default();
+        let mut attempts = FuturesUnordered::new();
+        let mut closing = FuturesUnordered::new();
+        let mut tick = pin!(cell.pause(Duration::ZERO));
+        let mut shown = None;
         loop {
-            let Some((address, owed)) = self.due.lock().pop_first() else { break };
-            let connected = match (open.take(), &client) {
-                (Some(connection), _) => Ok(connection),
-                (None, Ok(client)) => client.connect().await,
-                (None, Err(error)) => Err(error.clone()),
-            };
-            let failure =
-                connected.as_ref().err().map(|error| (error.to_string(), cell.clock().monotonic() + SERVER_RETRY));
-            if let (None, Some((error, _))) =
-                (std::mem::replace(&mut self.mailer.lock().server_failure, failure.clone()), failure)
-            {
-                tracing::warn!(sink = %self.sink.name, %error, "cannot send e-mail; retrying");
+            let mut idle = None;
+            tokio::select! {
+                is_running = &mut tick => {
+                    let Some(current) = mail_sink(self.notification).filter(|sink| is_running && sink.revision == self.sink.revision) else { return };
+                    tick.set(cell.pause(TICK));
+                    let mut owed = self.owed();
+                    let error = client.as_ref().err().map(ToString::to_string).or_else(|| self.error(&owed));
+                    if let (None, Some(error)) = (std::mem::replace(&mut shown, error.clone()), &error) {
+                        tracing::warn!(sink = %self.sink.name, %error, "cannot send e-mail; retrying");
+                    }
+                    drop(self.notification.automation.set_sink_status(self.sink.number, owed.len() as u64, error));
+                    owed.retain(|_, _| current.paused.is_none());
+                    queue.fill(owed, pace, self.now());
+                }
+                Some(done) = attempts.next() => {
+                    let (address, is_accepted, connection): (String, _, _) = done;
+                    queue.finish(&address, is_accepted, self.now());
+                    idle = connection;
+                }
+                Some(()) = closing.next() => {}
             }
-            let Ok(connection) = connected else { return };
-            open = self.deliver(connection, &address, owed).await.unwrap_or_else(|refusal| {
-                tracing::debug!(%refusal, "failed to record an e-mail; retrying");
-                None
-            });
-        }
-        if let Some(connection) = open {
-            connection.close().await;
+            while let Ok(client) = &client
+                && let Some((letter, attempt)) = queue.next(pace, self.now())
+            {
+                attempts.push(self.attempt(client, idle.take(), letter, attempt));
+            }
+            closing.extend(idle.map(MailConnection::close));
         }
     }
 
-    /// Sends one person's message. Returns the connection if it is still usable.
-    async fn deliver<'c>(
-        &self,
-        mut connection: MailConnection<'c>,
-        address: &str,
-        mut owed: Owed,
-    ) -> Result<Option<MailConnection<'c>>, Refusal> {
-        owed.truncate(MAIL_ALARMS_MAX);
-        let claimed = self.claim(address, &owed).await?;
-        if claimed.is_empty() {
-            return Ok(Some(connection));
+    fn now(self) -> Duration {
+        self.settings.delivery_time(self.notification.cell.clock())
+    }
+
+    fn owed(self) -> BTreeMap<String, Vec<Owed>> {
+        let mut by_address: BTreeMap<String, Vec<Owed>> = BTreeMap::new();
+        for (address, owed) in self.notification.outbox.lock().values().flatten() {
+            by_address.entry(address.clone()).or_default().push(owed.clone());
         }
-        let mail = self.compose(address, claimed.iter().map(|(_, news)| news.clone()).collect()).await?;
-        let error = connection.send(&mail).await.err().map(|error| error.to_string());
-        let now = self.notification.cell.clock().monotonic();
-        let refused_since = {
-            let mut mailer = self.mailer.lock();
-            let mailbox = mailer.mailboxes.entry(address.to_owned()).or_default();
-            let since = mailbox.refusal.take().map_or(now, |(_, since)| since);
-            *mailbox = Mailbox { next_at: now + DIGEST_INTERVAL, refusal: error.clone().map(|error| (error, since)) };
-            since
+        by_address
+    }
+
+    /// The reason why e-mails wait.
+    fn error(self, owed: &BTreeMap<String, Vec<Owed>>) -> Option<String> {
+        let pace = &self.settings.mail_pace;
+        let failure = |(address, owed): (&String, &Vec<Owed>)| match pace.failures_of(address) {
+            Some(failures) => Some(failures.error.message),
+            None => owed.iter().any(|owed| owed.is_rejected).then(|| format!("the mail server has rejected {address}")),
         };
-        if error.is_some() && now < refused_since + GIVE_UP_AFTER {
-            return Ok(None);
+        pace.server_error(self.now()).filter(|_| !owed.is_empty()).or_else(|| {
+            let mut failures = owed.iter().filter_map(failure);
+            let first = failures.next()?;
+            Some(match failures.count() {
+                0 => first,
+                more => format!("{first}; {} addresses fail", more + 1),
+            })
+        })
+    }
+
+    /// Tries one person's e-mail. Returns the address, whether the server has accepted the e-mail, and the connection if it is still usable.
+    async fn attempt<'c>(
+        self,
+        client: &'c MailClient,
+        idle: Option<MailConnection<'c>>,
+        (address, owed): Letter,
+        attempt: MailAttempt<'_>,
+    ) -> (String, bool, Option<MailConnection<'c>>) {
+        let connected = if let Some(idle) = idle { Ok(idle) } else { Box::pin(client.connect()).await };
+        let mut connection = match connected {
+            Ok(connection) => connection,
+            Err(error) => {
+                attempt.finish(Err(error), self.now());
+                return (address, false, None);
+            }
+        };
+        attempt.connected(self.now());
+        let (claims, mail) = match self.prepare(&address, &owed[..owed.len().min(MAIL_ALARMS_MAX)]).await {
+            Ok((claims, mail)) if !claims.is_empty() => (claims, mail),
+            _ => return (address, false, Some(connection)),
+        };
+        let sent = Box::pin(connection.send(&mail)).await;
+        let connection = if sent.is_ok() {
+            Some(connection)
+        } else {
+            connection.close().await;
+            None
+        };
+        attempt.finish(sent.clone(), self.now());
+        if let Err(refusal) = self.mark(&address, &claims, sent.as_ref().err()).await {
+            tracing::debug!(%refusal, "failed to record an e-mail; retrying");
         }
-        for page in claimed.chunks(WRITE_ROWS_MAX) {
+        (address, sent.is_ok(), connection)
+    }
+
+    /// Stores the server's verdict. An open alarm is retried for as long as it is open.
+    async fn mark(self, address: &str, claims: &[Claim], error: Option<&MailError>) -> Result<(), Refusal> {
+        let failures = self.settings.mail_pace.failures_of(address);
+        let is_hopeless = failures.is_some_and(|failures| self.now() >= failures.since + GIVE_UP_AFTER);
+        for page in claims.chunks(WRITE_ROWS_MAX) {
             let mark = |rows: &mut AlarmRows<'_, '_>| {
-                for (key, News { site, alarm, .. }) in page {
-                    let Some(mut row) = rows.get::<Escalation>(key).filter(|_| rows.is_open(site)) else { continue };
-                    row.note_sent(address, alarm);
-                    rows.set(key.clone(), Some(encode(&row)));
-                    rows.note_change(site);
-                    if let Some(error) = &error {
-                        rows.count_dropped(site, self.sink.number, error);
+                for Claim { key, news: News { site, alarm, .. }, was_told, .. } in page {
+                    let Some(stored) = rows.get::<Escalation>(key).filter(|_| rows.is_open(site)) else { continue };
+                    let mut row = stored.clone();
+                    match error {
+                        None => row.note_sent(address, alarm),
+                        Some(error) if is_hopeless && !alarm.is_open() => {
+                            row.note_sent(address, alarm);
+                            rows.count_dropped(site, self.sink.number, &error.message);
+                        }
+                        Some(error) if error.failure == MailFailure::Rejected => row.note_rejected(address, *was_told),
+                        Some(_) => {}
+                    }
+                    if row != stored {
+                        rows.set(key.clone(), Some(encode(&row)));
+                        rows.note_change(site);
                     }
                 }
             };
             self.notification.automation.write_alarm_rows(mark).await?;
         }
-        Ok(error.is_none().then_some(connection))
+        Ok(())
+    }
+
+    async fn prepare(self, address: &str, owed: &[Owed]) -> Result<(Vec<Claim>, Mail), Refusal> {
+        let claims = self.claim(address, owed).await?;
+        let identity = claims.iter().map(|Claim { key, news: News { alarm, .. }, due_at, .. }| {
+            (key, alarm.number, alarm.opened_at.get(), alarm.is_open(), due_at.0)
+        });
+        let identity = format!("{:?}", identity.collect::<Vec<_>>());
+        let mut all: Vec<News> = claims.iter().map(|claim| claim.news.clone()).collect();
+        let cell = self.notification.cell.clone();
+        let address = address.to_owned();
+        let write = move || {
+            order(&mut all);
+            for news in all.iter_mut().take(MAIL_LISTED_MAX) {
+                news.titles = Titles::read(&cell, &news.site, news.twin.as_ref())?;
+                news.zone = Some(SiteZone::of(&cell.site_profiles().of(&news.site)?));
+            }
+            let directory = People::of(&cell).directory()?;
+            Ok::<_, Refusal>(compose(
+                address,
+                identity,
+                &all,
+                directory.sign_in.as_ref().map(|settings| settings.console_url.as_str()),
+            ))
+        };
+        Ok((claims, run_blocking(write).await?))
     }
 
     /// Returns the alarms of which the person is still to be told, and notes that they may know of them.
-    async fn claim(&self, address: &str, owed: &Owed) -> Result<Vec<(Bytes, News)>, Refusal> {
-        let directory = People::of(&self.notification.cell).directory_with_people().await?;
-        let mut claimed = Vec::new();
-        let mut checked = BTreeSet::new();
+    async fn claim(self, address: &str, owed: &[Owed]) -> Result<Vec<Claim>, Refusal> {
+        let people = People::of(&self.notification.cell);
+        let book = run_blocking(move || people.address_book()).await?;
+        let mut claims = Vec::new();
         for page in owed.chunks(WRITE_ROWS_MAX) {
             let claim = |rows: &mut AlarmRows<'_, '_>| {
-                for (site, key) in page {
+                for Owed { site, key, .. } in page {
                     let Some(mut row) = rows.get::<Escalation>(key).filter(|_| rows.is_open(site)) else { continue };
                     let Some(at) = row.recipients.iter().position(|own| own.address == address && own.is_due) else {
                         continue;
@@ -186,15 +236,20 @@ impl Round<'_> {
                     if row.alarm.is_open() && live.is_none_or(|live| live.acknowledged != row.alarm.acknowledged) {
                         continue;
                     }
-                    let is_member = row.recipients[at].role.clone().is_none_or(|role| {
-                        let id = (role, site.clone());
-                        checked.contains(&id)
-                            || directory.addresses(&id.0, site).contains(address) && checked.insert(id)
-                    });
-                    if is_member {
-                        row.recipients[at].is_told |= row.alarm.is_open();
-                        let alarm = rows.with_notes(site, twin.as_ref(), row.alarm.clone());
-                        claimed.push((key.clone(), News::new(site.clone(), twin, alarm)));
+                    let recipient = &mut row.recipients[at];
+                    if recipient.role.as_ref().is_none_or(|role| book.addresses(role, site).contains(address)) {
+                        let news = News::new(
+                            site.clone(),
+                            twin.clone(),
+                            rows.with_notes(site, twin.as_ref(), row.alarm.clone()),
+                        );
+                        claims.push(Claim {
+                            key: key.clone(),
+                            news,
+                            was_told: recipient.is_told,
+                            due_at: recipient.due_at,
+                        });
+                        recipient.is_told |= row.alarm.is_open();
                     } else {
                         row.recipients.remove(at);
                         rows.note_change(site);
@@ -204,24 +259,6 @@ impl Round<'_> {
             };
             self.notification.automation.write_alarm_rows(claim).await?;
         }
-        Ok(claimed)
-    }
-
-    async fn compose(&self, address: &str, mut all: Vec<News>) -> Result<Mail, Refusal> {
-        let cell = self.notification.cell.clone();
-        let address = address.to_owned();
-        run_blocking(move || {
-            order(&mut all);
-            for news in all.iter_mut().take(MAIL_LISTED_MAX) {
-                news.site_title = cell.sites().site_of_copy(&news.site).map(|site| site.title).unwrap_or_default();
-                news.twin_title = with_owner(&cell, &news.site, news.twin.as_ref(), |owner| {
-                    owner.title().unwrap_or_default().to_owned()
-                })?;
-                news.zone = SiteZone::of(&cell.site_profiles().of(&news.site)?);
-            }
-            let directory = People::of(&cell).directory()?;
-            Ok(compose(address, &all, directory.sign_in.as_ref().map(|settings| settings.console_url.as_str())))
-        })
-        .await
+        Ok(claims)
     }
 }

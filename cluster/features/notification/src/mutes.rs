@@ -1,16 +1,19 @@
 //! Mutes of twins and sites. They hold back notification, never an alarm, and stay for the site's report.
+//!
+//! **Invariant:** a mute ends with its twin. It never silences a later twin of the same id.
 
 use bytes::Bytes;
-use twin_automation::{Body, invalid};
+use twin_automation::{Body, TwinFields, invalid};
 use twin_automation_engine::limits::{PAGE, RECORD_KEEP_MS};
 use twin_automation_engine::{AlarmRows, each_row};
 use twin_cluster::feature::FeatureContext;
 use twin_cluster::rows::{decode, encode, unreadable};
 use twin_cluster::{FeatureError, run_blocking};
 use twin_core::ids::{SiteId, TwinId};
-use twin_core::numbers::WallTime;
+use twin_core::numbers::{Incarnation, WallTime};
 use twin_core::path::Path;
 use twin_core::record;
+use twin_core::recovery::CounterRaise;
 use twin_core::refusal::Refusal;
 use twin_core::time_text::parse_time;
 use twin_core::value::Value;
@@ -19,6 +22,7 @@ use twin_storage::families::RowType;
 
 use crate::feature::Notification;
 use crate::limits::{MUTE_MS_MAX, REASON_CHARS_MAX, RECENT_MUTES_MAX};
+use crate::look::with_owner;
 
 record! {
     /// A period in which nobody is notified of the alarms of a twin, or of a whole site.
@@ -35,6 +39,8 @@ record! {
         pub by: String,
         /// Why.
         pub reason: String,
+        /// The incarnation of the twin. An earlier release stores none, and the first look at the mute adds it.
+        incarnation: Option<Incarnation> = None,
     }
 }
 
@@ -42,6 +48,24 @@ impl Mute {
     /// Is the mute in force? A clock that is far behind does not prolong it.
     pub fn is_active(&self, now: WallTime) -> bool {
         (self.from.minus_ms(60_000)..self.until).contains(&now)
+    }
+
+    /// Converts the mute for a restored cluster, whose twins are the same under raised incarnations.
+    pub(crate) fn restored(self, raise: CounterRaise) -> Self {
+        Self { incarnation: self.incarnation.map(|incarnation| raise.incarnation(incarnation)), ..self }
+    }
+
+    /// Binds an active mute to its twin, or ends it if that was deleted or moved. Blocks.
+    fn follow_twin(self, cell: &FeatureContext, site: &SiteId, now: WallTime) -> Result<Self, Refusal> {
+        if self.twin.is_none() || !self.is_active(now) {
+            return Ok(self);
+        }
+        let incarnation = with_owner(cell, site, self.twin.as_ref(), |owner| match owner {
+            TwinFields::Stored(_, stored) => stored.incarnation().ok(),
+            _ => None,
+        })?;
+        let is_same = incarnation.is_some() && self.incarnation.is_none_or(|own| Some(own) == incarnation);
+        Ok(if is_same { Self { incarnation, ..self } } else { Self { until: now, ..self } })
     }
 
     /// Site, beginning, twin.
@@ -89,6 +113,7 @@ impl NewMute {
             until,
             by,
             reason: reason.ok_or_else(|| body.missing("reason"))?.to_owned(),
+            incarnation: None,
         }))
     }
 }
@@ -98,7 +123,7 @@ fn parse(row: &[u8]) -> Result<Mute, Refusal> {
 }
 
 /// The mutes that may still be active. Blocks.
-pub(crate) fn recent_mutes(cell: &FeatureContext, site: &SiteId) -> Result<Vec<Mute>, Refusal> {
+fn recent_mutes(cell: &FeatureContext, site: &SiteId) -> Result<Vec<Mute>, Refusal> {
     let after = time_key(site, cell.clock().wall().minus_ms(MUTE_MS_MAX + 1));
     let prefix = RowType::MUTE.site_prefix(None, site);
     let page =
@@ -107,16 +132,43 @@ pub(crate) fn recent_mutes(cell: &FeatureContext, site: &SiteId) -> Result<Vec<M
 }
 
 impl Notification {
+    /// The mutes that are in force in an open site. Stores the end of those whose twins are gone.
+    pub(crate) async fn active_mutes(&self, site: &SiteId) -> Result<Vec<Mute>, Refusal> {
+        let cell = self.cell.clone();
+        let own_site = site.clone();
+        let now = cell.clock().wall();
+        let follow = move || {
+            let pair = |stored: Mute| Ok((stored.clone().follow_twin(&cell, &own_site, now)?, stored));
+            recent_mutes(&cell, &own_site)?.into_iter().map(pair).collect::<Result<Vec<_>, Refusal>>()
+        };
+        let mutes = run_blocking(follow).await?;
+        let changed: Vec<_> = mutes.iter().filter(|(mute, stored)| mute != stored).collect();
+        for page in changed.chunks(PAGE) {
+            let write = |rows: &mut AlarmRows<'_, '_>| {
+                for (mute, stored) in page {
+                    if rows.is_open(site) && rows.get(&mute.key(site)).as_ref() == Some(stored) {
+                        rows.set(mute.key(site), Some(encode(mute)));
+                    }
+                }
+            };
+            self.automation.write_alarm_rows(write).await?;
+        }
+        Ok(mutes.into_iter().map(|(mute, _)| mute).filter(|mute| mute.is_active(now)).collect())
+    }
+
     /// The mutes of a site that were in force at some time from `from` on, oldest first. On the leader of the site's cell.
     pub async fn mutes(&self, site: &SiteId, from: WallTime) -> Result<Vec<Mute>, Refusal> {
         self.cell.confirm_committed().await?;
         let cell = self.cell.clone();
         let prefix = RowType::MUTE.site_prefix(None, site);
         self.cell.check_site(site)?;
+        let own_site = site.clone();
+        let now = cell.clock().wall();
         let read = move || {
             let mut mutes = Vec::new();
             each_row(cell.reader(), (RowType::MUTE.family, &prefix), |_, row| {
-                parse(row).map(|mute| mutes.extend(Some(mute).filter(|mute| mute.until > from)))
+                mutes.extend(Some(parse(row)?.follow_twin(&cell, &own_site, now)?).filter(|mute| mute.until > from));
+                Ok(())
             })?;
             Ok::<_, Refusal>(mutes)
         };
@@ -134,7 +186,10 @@ impl Notification {
         self.cell.check_site_is_open(site)?;
         self.cell.require(ClusterFeature::NOTIFICATION).await?;
         self.automation.activate().await?;
-        let mute = Mute { twin, ..mute };
+        let cell = self.cell.clone();
+        let own_site = site.clone();
+        let mute =
+            run_blocking(move || Mute { twin, ..mute }.follow_twin(&cell, &own_site, cell.clock().wall())).await?;
         self.replace_mute(site, mute.twin.as_ref(), Some(&mute)).await?;
         Ok(mute)
     }
@@ -145,8 +200,8 @@ impl Notification {
     }
 
     async fn replace_mute(&self, site: &SiteId, twin: Option<&TwinId>, new: Option<&Mute>) -> Result<bool, Refusal> {
-        let now = self.cell.clock().wall();
         let all = self.mutes(site, WallTime::default()).await?;
+        let now = self.cell.clock().wall();
         if new.is_some() && all.iter().filter(|mute| mute.from > now.minus_ms(MUTE_MS_MAX)).count() >= RECENT_MUTES_MAX
         {
             return Err(Refusal::Invalid {

@@ -1,14 +1,14 @@
 //! Parses a policy, and checks it against the roles and sinks.
 
 use twin_automation::{
-    Alarm, Body, Definitions, Selector, SinkFormat, SiteLookup, StoredDefinition, TwinFields, beyond,
+    Alarm, Body, Definitions, Selector, Sink, SinkFormat, SiteLookup, StoredDefinition, TwinFields, beyond,
 };
 use twin_core::alarm::Severity;
 use twin_core::ids::DefinitionName;
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::value::{Number, Value};
-use twin_people::Directory;
+use twin_people::AddressBook;
 use twin_sinks::mail_address;
 
 use crate::limits::{COUNT_DEFAULT, COUNT_MAX, DELAY_MS_MAX, EVERY_MS_MIN, SITES_NAMED_MAX, STEPS_MAX};
@@ -85,7 +85,7 @@ impl Target {
     /// Why nothing can be sent to the target.
     fn fault(&self, definitions: &Definitions, has_role: impl Fn(&DefinitionName) -> bool) -> Option<String> {
         match self {
-            Self::Sink(name) if sink_number(definitions, name).is_none() => {
+            Self::Sink(name) if step_sink(definitions, name).is_none() => {
                 Some(format!("there is no sink {name} of format webhook, chat or mqtt"))
             }
             Self::Role(name) if !has_role(name) => Some(format!("there is no role {name}")),
@@ -97,10 +97,10 @@ impl Target {
     }
 }
 
-/// The number of a sink that takes single messages about alarms.
-pub(crate) fn sink_number(definitions: &Definitions, name: &DefinitionName) -> Option<u64> {
+/// Finds a sink that takes single messages about alarms.
+pub(crate) fn step_sink<'d>(definitions: &'d Definitions, name: &DefinitionName) -> Option<&'d Sink> {
     let sink = definitions.sinks.iter().find(|sink| sink.name == *name)?;
-    matches!(sink.format, SinkFormat::Webhook | SinkFormat::Chat | SinkFormat::Mqtt).then_some(sink.number)
+    matches!(sink.format, SinkFormat::Webhook | SinkFormat::Chat | SinkFormat::Mqtt).then_some(sink)
 }
 
 impl Policy {
@@ -160,12 +160,12 @@ impl Policy {
     }
 
     /// Names the sites in which a step reaches nobody. The default site is left out: every cluster has it, and few use it.
-    pub(crate) fn warnings(&self, definitions: &Definitions, directory: &Directory) -> Vec<String> {
+    pub(crate) fn warnings(&self, definitions: &Definitions, book: &AddressBook) -> Vec<String> {
+        let directory = &book.directory;
         let steps = self.steps.iter().zip(1..).map(|(step, at)| (format!("step {at}"), &step.to));
         let unstaffed = |(what, target): (String, &Target)| {
             let Target::Role(role) = target else { return None };
-            let staffed = directory.staffed_sites(role);
-            let sites = directory.sites().iter().map(|(site, _)| site).filter(|site| !staffed.contains(site));
+            let sites = directory.sites().iter().map(|(site, _)| site).filter(|site| !book.is_staffed(role, site));
             let is_covered = |site: &&str| *site != "default" && self.selector.selects(TwinFields::Site(site));
             let sites: Vec<&str> = sites.map(twin_core::ids::SiteId::as_str).filter(is_covered).collect();
             let named = sites[..sites.len().min(SITES_NAMED_MAX)].join(", ");

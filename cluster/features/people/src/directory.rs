@@ -1,7 +1,7 @@
 //! The roles, sites and people of one moment, and the rights that follow from them.
 
-use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, OnceLock};
+use std::collections::HashMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -11,6 +11,7 @@ use twin_core::ids::{DefinitionName, SiteId};
 use twin_core::refusal::Refusal;
 use twin_core::site::{SiteProfile, SiteReach};
 
+use crate::limits::CACHED_GROUPS_MAX;
 use crate::person::Identity;
 use crate::role::{Role, group};
 use crate::sessions::KnownPerson;
@@ -48,8 +49,6 @@ pub struct Directory {
     groups: Mutex<HashMap<String, SiteReach>>,
     /// People who have made a request, each with the row that they were decoded from.
     pub(crate) known: Mutex<HashMap<String, (Bytes, Arc<KnownPerson>)>>,
-    /// For each role, the addresses of the people who have it by their claims, with their sites.
-    pub(crate) signed_in: OnceLock<Vec<Vec<(String, SiteReach)>>>,
 }
 
 impl Directory {
@@ -76,13 +75,22 @@ impl Directory {
             return Ok(reach.clone());
         }
         let reach = group(&SiteCondition::parse(condition)?, &self.sites);
-        self.groups.lock().insert(condition.to_owned(), reach.clone());
+        let mut groups = self.groups.lock();
+        if groups.len() >= CACHED_GROUPS_MAX {
+            groups.clear();
+        }
+        groups.insert(condition.to_owned(), reach.clone());
         Ok(reach)
     }
 
     /// Is there a role of this name?
     pub fn has_role(&self, name: &DefinitionName) -> bool {
         self.roles.iter().any(|role| role.name == *name)
+    }
+
+    /// Does a role take its people from their claims?
+    pub(crate) fn reads_claims(&self) -> bool {
+        self.roles.iter().any(|role| role.claims().next().is_some())
     }
 
     /// Likely mistakes in a role.
@@ -106,26 +114,6 @@ impl Directory {
         self.sign_in.as_ref().is_some_and(|settings| match &settings.provider {
             _ if person.issuer.is_empty() => settings.has_links,
             provider => provider.as_ref().is_some_and(|provider| provider.issuer == person.issuer),
-        })
-    }
-
-    /// The addresses of a role's people in a site: the listed ones, and those who have signed in.
-    /// [`People::directory_with_people`](crate::People::directory_with_people) has loaded the latter.
-    pub fn addresses(&self, name: &DefinitionName, site: &SiteId) -> BTreeSet<String> {
-        self.members(name).filter(|(_, reach)| reach.contains(site)).map(|(address, _)| address.clone()).collect()
-    }
-
-    /// The sites in which a role has somebody with an address.
-    pub fn staffed_sites(&self, name: &DefinitionName) -> SiteReach {
-        let mut parts: Vec<_> = self.members(name).map(|(_, reach)| reach).collect();
-        parts.dedup();
-        SiteReach::union(&parts)
-    }
-
-    fn members(&self, name: &DefinitionName) -> impl Iterator<Item = (&String, &SiteReach)> {
-        self.roles.iter().position(|role| role.name == *name).into_iter().flat_map(|at| {
-            let signed_in = self.signed_in.get().into_iter().flat_map(move |by_role| &by_role[at]);
-            self.roles[at].addresses().chain(signed_in.map(|(address, reach)| (address, reach)))
         })
     }
 }

@@ -5,6 +5,8 @@
 //!
 //! **Invariant:** a session names a person, and holds no rights. Those follow from the current roles and tags at each request.
 
+mod address_book;
+mod cache;
 mod directory;
 mod feature;
 mod id_token;
@@ -16,6 +18,7 @@ mod role;
 mod sessions;
 mod settings;
 
+pub use address_book::AddressBook;
 pub use directory::{Directory, Rights};
 pub use feature::People;
 pub use provider::{SignInError, SignInStart};

@@ -38,8 +38,14 @@ pub const LINK_SOURCES_MAX: usize = 10_000;
 /// Links that wait for the mail server, and sign-ins that wait for the provider.
 pub const SIGN_INS_MAX: usize = 256;
 
-/// Pause before a link is offered to the mail server again.
-pub const LINK_RETRY: Duration = Duration::from_secs(20);
+/// Links that wait for addresses that have failed. They take no place of the others.
+pub const FAILING_LINKS_MAX: usize = 16;
+
+/// Interval at which a waiting link asks for its turn with the mail server.
+pub const LINK_POLL: Duration = Duration::from_millis(250);
+
+/// Least life that a link has left when it is sent, and the time for which its failure is shown.
+pub const LINK_MARGIN: Duration = Duration::from_secs(60);
 
 /// Time that a person has at the provider, which may ask for a second factor.
 pub const FLOW_LIFE: Duration = Duration::from_secs(10 * 60);
@@ -65,5 +71,14 @@ pub const TEXT_BYTES_MAX: usize = 512;
 /// Most patterns of a role. Each is expanded for each site.
 pub const PATTERNS_MAX: usize = 8;
 
-/// Age up to which rights are reused if no role or tag has changed. New and deleted sites, and new people, count after this.
-pub const DIRECTORY_LIFE: Duration = Duration::from_secs(3);
+/// Time for which rights may ignore a new or deleted site. Expanding the roles takes most of a second at 5,000 sites.
+pub const SITES_LAG_MAX: Duration = Duration::from_secs(3);
+
+/// Changed sites or people that are noted between two uses of the roles. Beyond it, the roles are expanded again.
+pub const WATCHED_KEYS_MAX: usize = 10_000;
+
+/// Conditions of tokens whose sites are cached.
+pub const CACHED_GROUPS_MAX: usize = 4096;
+
+/// Most sites of a person whose address is indexed by site. The few people with more are searched.
+pub const INDEXED_SITES_MAX: usize = 64;

@@ -7,12 +7,11 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use twin_automation::Definitions;
-use twin_automation_engine::Automation;
 use twin_core::refusal::Refusal;
-use twin_sinks::{Mail, MailClient, mail_address};
+use twin_sinks::{Mail, MailClient, MailFailure, MailPurpose, mail_address};
 
 use crate::feature::People;
-use crate::limits::{LINK_LIFE, LINK_REQUESTS_MAX, LINK_RETRY, LINK_SOURCES_MAX};
+use crate::limits::{LINK_LIFE, LINK_MARGIN, LINK_POLL, LINK_REQUESTS_MAX, LINK_SOURCES_MAX};
 use crate::person::Identity;
 
 /// The requests of each source in the current minute.
@@ -70,32 +69,54 @@ impl People {
         if self.directory()?.rights_of(&identity).is_none() {
             return Ok(());
         }
-        let definitions = Definitions::compile(&self.cell.feature::<Automation>().stored_definitions()?)?;
-        let sink = definitions.mail_sink().ok_or("there is no sink of format email")?;
-        let client = MailClient::new(sink, &self.sink_hosts().sink_hosts, self.cell.shared_clock())?;
-        let _permit =
-            self.state.links.clone().try_acquire_owned().map_err(|_| "too many links wait for the mail server")?;
+        self.mail_client()?;
+        let settings = self.sink_hosts();
+        let pace = &settings.mail_pace;
+        let places = if pace.failures_of(address).is_some() { &self.state.failing_links } else { &self.state.links };
+        let _permit = places.try_acquire().map_err(|_| "too many links wait for the mail server")?;
         let Some(code) = self.issue_code(identity, LINK_LIFE, false).await? else { return Ok(()) };
         let text = format!(
             "Open this link to sign in to Twinmesh:\n\n{console_url}/#link={code}\n\n\
              It works once, within {} minutes. If you did not ask for it, ignore this message.\n",
             LINK_LIFE.as_secs() / 60
         );
-        let mail = Mail { to: address.to_owned(), subject: "Sign in to Twinmesh".to_owned(), text };
-        let give_up_at = self.cell.clock().monotonic() + LINK_LIFE.saturating_sub(2 * LINK_RETRY);
-        while let Err(error) = client.send(&mail).await {
-            *self.state.link_failure.lock() = Some((error.to_string(), self.cell.clock().monotonic()));
-            if self.cell.clock().monotonic() >= give_up_at || !self.cell.pause(LINK_RETRY).await {
-                return Err(error.into());
+        let mail = Mail { to: address.to_owned(), subject: "Sign in to Twinmesh".to_owned(), text, identity: code };
+        let give_up_at = self.cell.clock().monotonic() + LINK_LIFE.saturating_sub(LINK_MARGIN);
+        let note = |error: Option<String>| {
+            *self.state.link_failure.lock() = error.map(|error| (error, self.cell.clock().monotonic()));
+        };
+        loop {
+            let now = settings.delivery_time(self.cell.clock());
+            let failures = pace.failures_of(address);
+            let is_due = failures.as_ref().is_none_or(|failures| failures.retry_at <= now);
+            if let Some(attempt) =
+                is_due.then(|| pace.start(MailPurpose::Link, address, failures.is_some(), now)).flatten()
+            {
+                let sent = self.mail_client()?.send(&mail).await;
+                attempt.finish(sent.clone(), settings.delivery_time(self.cell.clock()));
+                note(sent.as_ref().err().map(ToString::to_string));
+                if sent.as_ref().err().is_none_or(|error| error.failure == MailFailure::Rejected) {
+                    return Ok(sent?);
+                }
+            } else if let Some(error) = pace.server_error(now).or(failures.map(|failures| failures.error.message)) {
+                note(Some(error));
+            }
+            if self.cell.clock().monotonic() >= give_up_at || !self.cell.pause(LINK_POLL).await {
+                return Err("the mail server did not accept the link in time".into());
             }
         }
-        *self.state.link_failure.lock() = None;
-        Ok(())
+    }
+
+    /// A client by the current definition, which an operator may correct while a link waits.
+    fn mail_client(&self) -> Result<MailClient, Box<dyn std::error::Error + Send + Sync>> {
+        let definitions = Definitions::compile(&self.automation.stored_definitions()?)?;
+        let sink = definitions.mail_sink().ok_or("there is no sink of format email")?;
+        Ok(MailClient::new(sink, &self.sink_hosts().sink_hosts, self.cell.shared_clock())?)
     }
 
     /// The mail server's error, while a link waits for it on this node.
     pub fn link_failure(&self) -> Option<String> {
         let failure = self.state.link_failure.lock().clone();
-        failure.filter(|(_, at)| self.cell.clock().monotonic() < *at + 3 * LINK_RETRY).map(|(error, _)| error)
+        failure.filter(|(_, at)| self.cell.clock().monotonic() < *at + LINK_MARGIN).map(|(error, _)| error)
     }
 }

@@ -107,7 +107,12 @@ impl People {
                 rights: directory.rights_of(&identity),
                 sessions,
             });
-            directory.known.lock().insert(id.to_owned(), (row, known.clone()));
+            let mut all = directory.known.lock();
+            // Forgotten people stay here until then.
+            if all.len() > PEOPLE_MAX {
+                all.clear();
+            }
+            all.insert(id.to_owned(), (row, known.clone()));
             known
         };
         let until = Secret::find(&known.sessions, text).map(|at| known.sessions[at].until);

@@ -52,7 +52,11 @@ impl Broker {
     pub(crate) async fn connect(&self, client_id: &str, is_clean: bool, rules: &[Rule]) -> anyhow::Result<Client> {
         let connect = async {
             // Only by MQTT 5 does a broker announce its limits, and say that it refuses a command.
-            let is_older = |error: &anyhow::Error| error.downcast_ref().is_some_and(|error: &Error| error.suggests_older_broker() || matches!(error, Error::Silent));
+            let is_older = |error: &anyhow::Error| {
+                error
+                    .downcast_ref()
+                    .is_some_and(|error: &Error| error.suggests_older_broker() || matches!(error, Error::Silent))
+            };
             let mut client = match self.log_in(Version::V5, client_id, is_clean).await {
                 Err(error) if is_older(&error) => self.log_in(Version::V3, client_id, is_clean).await?,
                 client => client?,

@@ -22,7 +22,8 @@ impl Filters {
             all.extend(rule.bridge.iter().flat_map(|bridge| bridge.topic.filters()));
             all.extend(rule.watch.iter().cloned());
         }
-        let is_covered = |filter: &String| all.iter().any(|other| other != filter && !is_refused(other) && covers(other, filter));
+        let is_covered =
+            |filter: &String| all.iter().any(|other| other != filter && !is_refused(other) && covers(other, filter));
         let (covered, wanted) = all.iter().cloned().partition(is_covered);
         Self { wanted, covered }
     }

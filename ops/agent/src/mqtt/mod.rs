@@ -17,8 +17,8 @@ mod map;
 mod payload;
 mod presence;
 mod roster;
-mod subscriptions;
 mod rule;
+mod subscriptions;
 mod template;
 #[cfg(test)]
 mod tests;
@@ -30,5 +30,5 @@ pub(crate) use driver::{drive, follow_rules};
 pub(crate) use filters::check_matched;
 pub(crate) use map::{check_property, parse_map};
 pub(crate) use roster::Device;
-pub(crate) use subscriptions::Subscriptions;
 pub(crate) use rule::Rule;
+pub(crate) use subscriptions::Subscriptions;

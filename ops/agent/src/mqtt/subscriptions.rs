@@ -30,7 +30,8 @@ impl<'a> Subscriptions<'a> {
         if is_retry {
             self.retry_at = Instant::now() + MQTT_RESUBSCRIBE;
         }
-        let is_due = |filter: &&String| !self.filters.wanted.contains(filter) || is_retry && refused.contains_key(*filter);
+        let is_due =
+            |filter: &&String| !self.filters.wanted.contains(filter) || is_retry && refused.contains_key(*filter);
         let wanted: Vec<String> = filters.wanted.iter().filter(is_due).cloned().collect();
         let covered: Vec<String> =
             filters.covered.iter().filter(|filter| !self.filters.covered.contains(filter)).cloned().collect();

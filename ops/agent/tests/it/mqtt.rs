@@ -114,3 +114,52 @@ fn a_broker_with_tls_is_used_only_if_its_certificate_is_from_the_given_ca() {
     store.restart_agent();
     store.until_reported("s1-door", |reported| reported["contact"] == true);
 }
+
+#[test]
+fn a_refused_filter_or_command_leaves_the_connection_to_the_others() {
+    let plugin = format!("/usr/lib/{}-linux-gnu/mosquitto_dynamic_security.so", std::env::consts::ARCH);
+    if !Path::new(&plugin).exists() || !Path::new("/usr/bin/mosquitto_pub").exists() {
+        return skipped("the MQTT driver with access rights: mosquitto or its clients are not installed");
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let acls = json!([
+        {"acltype": "subscribePattern", "topic": "zigbee2mqtt/#", "allow": true},
+        {"acltype": "publishClientSend", "topic": "zigbee2mqtt/+/set/state", "allow": false},
+    ]);
+    let rights = json!({
+        "defaultACLAccess": {"publishClientSend": true, "publishClientReceive": true, "subscribe": false, "unsubscribe": true},
+        "clients": [], "anonymousGroup": "all", "groups": [{"groupname": "all", "roles": [{"rolename": "zigbee"}]}],
+        "roles": [{"rolename": "zigbee", "acls": acls}],
+    });
+    std::fs::write(dir.path().join("rights.json"), rights.to_string()).unwrap();
+    let port = free_port().to_string();
+    let settings = format!(
+        "user root\nallow_anonymous true\nlistener {port} 127.0.0.1\nplugin {plugin}\nplugin_opt_config_file rights.json\n"
+    );
+    std::fs::write(dir.path().join("mosquitto.conf"), settings).unwrap();
+    let _broker = Process::start(
+        Command::new(MOSQUITTO).args(["-c", "mosquitto.conf"]).current_dir(dir.path()).stderr(Stdio::null()),
+    );
+    until("the broker", || TcpStream::connect(format!("127.0.0.1:{port}")));
+
+    let store = Store::start(&["--broker", &format!("mqtt://127.0.0.1:{port}"), "--command-topics", "zigbee2mqtt/"]);
+    store.desire(
+        BOX,
+        json!({"mqtt": {"plugs": {"preset": "tasmota", "readOnly": true}, "zigbee": {"preset": "zigbee2mqtt"}}}),
+    );
+    let status = || store.ask("GET /v1/status", "").1;
+    wait_for("the refused filters", status, |status| {
+        status["selfTest"]["boxFailures"][0]
+            .as_str()
+            .is_some_and(|failure| failure.starts_with("mqtt subscriptions: the broker refused "))
+    });
+    let mut publish = Command::new("mosquitto_pub");
+    publish.args(["-h", "127.0.0.1", "-p", &port, "-q", "1", "-t", "zigbee2mqtt/light", "-m", r#"{"state": "OFF"}"#]);
+    assert!(publish.status().unwrap().success());
+    store.until_reported("s1-light", |reported| reported["state"] == "OFF");
+    store.desire("s1-light", json!({"state": "ON"}));
+    wait_for("the refused command", status, |status| {
+        status["unreadable"]["latest"][0]
+            == "mqtt topic zigbee2mqtt/light/set/state: the broker refused a command: NotAuthorized"
+    });
+}

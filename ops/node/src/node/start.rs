@@ -95,6 +95,7 @@ impl Node {
         cluster_options.on_security_event = Some(telling(watch.clone(), audit.clone()));
         let automation = AutomationSettings {
             sink_hosts: options.sink_hosts.clone(),
+            delivery_speedup: options.delivery_speedup,
             runners: RunnerPool::new(&options.runner),
             ..AutomationSettings::default()
         };

@@ -46,6 +46,18 @@ pub(super) fn write(out: &mut MetricWriter<'_>, cluster: &CellHandle) -> fmt::Re
         out.counter(name, help, counter.load(Ordering::Relaxed))?;
     }
     let cells = cluster.node().replicas();
+    let undelivered: Vec<_> =
+        cells.iter().filter_map(|(_, cell)| cell.feature::<Automation>().undelivered()).flatten().collect();
+    out.gauge(
+        "twinmesh_undelivered_steps",
+        "Steps of notification policies that have reached nobody, while their alarms are open, not muted and not acknowledged",
+        undelivered.iter().map(|policy| policy.steps).sum::<u64>(),
+    )?;
+    out.gauge(
+        "twinmesh_undelivered_step_age_seconds_max",
+        "Longest time for which a step of a notification policy has been undelivered",
+        undelivered.iter().map(|policy| policy.oldest_ms / 1000).max().unwrap_or(0),
+    )?;
     let sinks: Vec<SinkStatus> =
         cells.iter().flat_map(|(_, cell)| cell.feature::<Automation>().sink_status()).collect();
     let mut gauge = |name, help, value: fn(&SinkStatus) -> u64| {

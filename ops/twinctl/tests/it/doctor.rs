@@ -472,3 +472,33 @@ fn an_online_node_that_doctor_cannot_reach_is_a_warning() {
     says(&ran, "ok", "cluster", &["tolerates the loss of any one"]);
     assert_eq!(ran.code, 0, "{ran:?}");
 }
+
+#[test]
+fn an_alarm_that_has_reached_nobody_for_five_minutes_is_wrong_also_without_its_sink() {
+    let dir = tempfile::tempdir().unwrap();
+    let nobody = free_local();
+    let sink_hosts = vec![nobody.to_string().parse().unwrap()];
+    let options = NodeOptions { sink_hosts, delivery_speedup: Some(100), ..NodeOptions::local(dir.path()) };
+    let patient = Patient { node: BlockingNode::start(options), dir };
+    let url = patient.node.http_url();
+    let sink = format!(r#"{{"format": "chat", "url": "http://{nobody}", "send": []}}"#);
+    for arguments in [
+        &["sink", "put", "chat", &sink][..],
+        &["policy", "put", "all", r#"{"steps": [{"to": {"sink": "chat"}}], "fallback": {"sink": "chat"}}"#],
+        &["sink", "delete", "chat"],
+        &["rule", "put", "warm", r#"{"when": "tags.warm = true", "alarm": {}}"#],
+        &["twin", "put", "fridge", r#"{"tags": {"warm": true}}"#],
+    ] {
+        let output = command(patient.path())
+            .args(["--url", url, "--token-file", "admin.token"])
+            .args(arguments)
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
+    let found = r#"all: step 1 of alarm "warm" on fridge in default has reached nobody for "#;
+    let ran = twin_testkit::blocking::until("the undelivered step", || {
+        Some(patient.examined(url, &[])).filter(|ran| ran.stdout.contains(found))
+    });
+    assert_ne!(ran.code, 0, "{}", ran.stdout);
+}

@@ -16,6 +16,24 @@ pub struct DefinitionInCell {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub queue: Option<SinkQueue>,
+    #[cfg_attr(not(feature = "openapi"), doc = "A policy's undelivered steps, if it has any.")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub undelivered: Option<UndeliveredSteps>,
+}
+
+/// The steps of a policy in one cell that no receiver has accepted, nor their fallback, while their alarms are open, not muted and not acknowledged.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+#[cfg_attr(not(feature = "openapi"), non_exhaustive)]
+pub struct UndeliveredSteps {
+    /// Number of such steps.
+    pub steps: u64,
+    /// Names the step that has been undelivered for the longest time.
+    pub oldest: String,
+    /// That time, in seconds.
+    pub oldest_seconds: u64,
 }
 
 /// A sink's queue in one cell.

@@ -29,7 +29,7 @@ pub use series::{Series, SeriesPoint};
 pub use sites::{Enrolment, Site, SiteGateway, SiteSettings};
 pub use twin_api::automation::{
     AlarmNote, AlarmStamp, BehaviourLogLine, BehaviourTest, DefinitionInCell, Reminder, SinkDrops, SinkQueue, SinkTest,
-    TwinBehaviour,
+    TwinBehaviour, UndeliveredSteps,
 };
 pub use twin_api::changes::{ChangeState, LateDevice, ListFault, SitePrefetch};
 pub use twin_api::twins::{Author, Transacted, TransactedTwin};

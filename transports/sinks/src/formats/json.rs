@@ -34,8 +34,14 @@ pub(crate) fn json(delivery: &Delivery) -> String {
     let (id, kind, at, twin) = (delivery.id(), item.content.type_name(), rfc3339(item.at), json!(item.twin));
     let sequence = json!(Some(sequence).filter(|_| !matches!(item.content, ItemContent::Gap { .. })));
     let approximate = if item.is_approximate { r#","approximate":true"# } else { "" };
+    let text = match &item.content {
+        ItemContent::Gap { dropped, .. } => Some(format!("{dropped} messages about site {site} were dropped")),
+        ItemContent::Test => Some("Test message from Twinmesh".to_owned()),
+        _ => item.text.clone(),
+    };
+    let text = text.map(|text| format!(r#","text":{}"#, json!(text))).unwrap_or_default();
     format!(
-        r#"{{"id":"{id}","type":"{kind}","timestamp":"{at}"{approximate},"site":"{site}","deviceId":{twin},"sequence":{sequence},"data":{data}}}"#
+        r#"{{"id":"{id}","type":"{kind}","timestamp":"{at}"{approximate},"site":"{site}","deviceId":{twin},"sequence":{sequence}{text},"data":{data}}}"#
     )
 }
 

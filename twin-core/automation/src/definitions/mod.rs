@@ -22,7 +22,7 @@ pub use rule::Rule;
 pub(crate) use rule::{RuleProperty, Trigger};
 pub(crate) use series::Series;
 pub(crate) use sink::ItemKind;
-pub use sink::{Sink, SinkFormat, SinkTarget, SinkTls};
+pub use sink::{Sink, SinkFormat, SinkOAuth, SinkTarget, SinkTls};
 pub use stored::{DefinitionKind, DefinitionSet, StoredDefinition};
 pub(crate) use template::draft;
 pub use template::{Admission, DeviceKind, InitialValues, TwinDescription};

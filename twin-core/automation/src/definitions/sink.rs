@@ -14,8 +14,8 @@ use crate::body::{Body, beyond, invalid};
 use crate::fields::{Selector, TwinFields, dotted, reported_path};
 use crate::limits::{READING_BYTES_MAX, READINGS_MAX, TOPIC_BYTES_MAX};
 
-/// The members of a sink. `url`, `token` and `clientKey` are secret, and are taken out of the body before it is stored.
-const MEMBERS: [&str; 12] = [
+/// The members of a sink. `url`, `token`, `clientKey` and `clientSecret` are secret, and are taken out of the body before it is stored.
+const MEMBERS: [&str; 16] = [
     "format",
     "url",
     "token",
@@ -28,6 +28,10 @@ const MEMBERS: [&str; 12] = [
     "ca",
     "clientCertificate",
     "clientKey",
+    "tokenUrl",
+    "clientId",
+    "clientSecret",
+    "scope",
 ];
 const TOPIC_DEFAULT: &str = "twinmesh/{site}/{twin}/{type}";
 
@@ -46,6 +50,8 @@ pub enum SinkFormat {
     Mqtt,
     /// The mail server for notification policies and sign-in links.
     Email,
+    /// A request each minute, while alarms reach people.
+    Heartbeat,
 }
 
 impl SinkFormat {
@@ -58,7 +64,13 @@ impl SinkFormat {
             Some("influx") => Self::Influx,
             Some("mqtt") => Self::Mqtt,
             Some("email") => Self::Email,
-            _ => return Err(invalid("/format", "format must be webhook, chat, alertmanager, influx, mqtt or email")),
+            Some("heartbeat") => Self::Heartbeat,
+            _ => {
+                return Err(invalid(
+                    "/format",
+                    "format must be webhook, chat, alertmanager, influx, mqtt, email or heartbeat",
+                ));
+            }
         })
     }
 }
@@ -71,7 +83,7 @@ record! {
         pub endpoint: String,
         /// The whole URL.
         pub url: String,
-        /// The token for the `Authorization` header.
+        /// The token for the `Authorization` header; of an e-mail sink, the client secret.
         pub token: Option<String>,
         /// The key that signs webhooks, as `whsec_…`.
         pub secret: Option<String>,
@@ -113,6 +125,33 @@ impl SinkTls {
     }
 }
 
+/// The identity provider from which an e-mail sink gets its access tokens.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SinkOAuth {
+    /// The token endpoint.
+    pub token_url: String,
+    /// The id of the application.
+    pub client_id: String,
+    /// The scope to request.
+    pub scope: Option<String>,
+}
+
+impl SinkOAuth {
+    /// Reads the members `tokenUrl`, `clientId` and `scope` of a sink's body.
+    pub fn of(sink: &Value) -> Result<Option<Self>, Refusal> {
+        let body = Body::new(sink, Path::root(), "a sink", &MEMBERS)?;
+        let text = |member| body.text(member).map(|text| text.map(str::to_owned));
+        match (text("tokenUrl")?, text("clientId")?, text("scope")?) {
+            (None, None, None) => Ok(None),
+            _ if SinkFormat::of(sink)? != SinkFormat::Email => Err(body
+                .invalid("tokenUrl", "`tokenUrl`, `clientId` and `scope` are allowed only for a sink of format email")),
+            (Some(token_url), Some(client_id), scope) => Ok(Some(Self { token_url, client_id, scope })),
+            (None, ..) => Err(body.missing("tokenUrl")),
+            (_, None, _) => Err(body.missing("clientId")),
+        }
+    }
+}
+
 /// The kinds of items that `send` names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ItemKind {
@@ -134,6 +173,8 @@ pub struct Sink {
     pub topic: String,
     /// The sender of an e-mail sink.
     pub from: Option<String>,
+    /// Set if an e-mail sink signs in by XOAUTH2.
+    pub oauth: Option<SinkOAuth>,
     /// The certificates.
     pub tls: SinkTls,
     /// `None` after a restore from a backup without keys.
@@ -155,7 +196,9 @@ impl Sink {
         let body = Body::new(&stored.body, Path::root(), "a sink", &MEMBERS)?;
         let (format, readings) = (SinkFormat::of(&stored.body)?, readings(&body)?);
         let send = match body.texts("send")? {
-            None if readings.is_empty() && !matches!(format, SinkFormat::Influx | SinkFormat::Email) => {
+            None if readings.is_empty()
+                && !matches!(format, SinkFormat::Influx | SinkFormat::Email | SinkFormat::Heartbeat) =>
+            {
                 vec![ItemKind::Alarm]
             }
             names => names.into_iter().flatten().map(|name| item_kind(&body, name)).collect::<Result<_, _>>()?,
@@ -173,6 +216,9 @@ impl Sink {
                 "send",
                 "an email sink has no `send`, `readings` or `where`: notification policies decide what it sends",
             )),
+            SinkFormat::Heartbeat if !send.is_empty() || !readings.is_empty() || body.get("where").is_some() => {
+                Some(("send", "a heartbeat sink has no `send`, `readings` or `where`"))
+            }
             SinkFormat::Email if body.get("from").is_none() => {
                 Some(("from", "an email sink needs `from`, the sender's address"))
             }
@@ -203,6 +249,7 @@ impl Sink {
             format,
             topic: topic(&body)?,
             from: body.text("from")?.map(str::to_owned),
+            oauth: SinkOAuth::of(&stored.body)?,
             tls: SinkTls::of(&stored.body)?,
             target: stored.target.clone(),
             paused: stored.paused.clone(),

@@ -79,7 +79,13 @@ impl Turn<'_, '_> {
     }
 
     /// Clears an alarm of a rule or of the system as of `at`, if it is open. The ending `None` is unknown.
-    pub(super) fn clear_alarm(&mut self, source: AlarmSource, name: &str, at: WallTime, ending: impl Into<Option<Ending>>) {
+    pub(super) fn clear_alarm(
+        &mut self,
+        source: AlarmSource,
+        name: &str,
+        at: WallTime,
+        ending: impl Into<Option<Ending>>,
+    ) {
         if let Some(index) = self.open_alarm_at(source, name) {
             self.publish(name, Severity::Info, Value::Null, at);
             self.clear_at(index, Stamp { at, by: None }, ending.into());

@@ -16,13 +16,13 @@ use twin_core::value::Value;
 
 use super::turn::Turn;
 use crate::agenda::BehaviourState;
-use crate::ending::Ending;
 use crate::alarm::{Alarm, AlarmSource};
 use crate::behaviour::{
     BehaviourCause, BehaviourOutput, CauseKind, Completion, Invocation, Message, MessageOrigin, OutputAlarm, TurnBasis,
 };
 use crate::body::{beyond, invalid};
 use crate::definitions::{Behaviour, ItemKind};
+use crate::ending::Ending;
 use crate::item::ItemContent;
 use crate::limits::{
     ALARM_DETAILS_BYTES_MAX, BEHAVIOUR_ALARMS_MAX, DESIRED_WRITES_MAX, DESIRED_WRITES_WINDOW_MS, ERROR_BYTES_MAX,

@@ -4,9 +4,9 @@ use twin_core::alarm::Severity;
 use twin_core::ids::{DefinitionName, GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::numbers::WallTime;
 
-use crate::ending::Ending;
 use crate::alarm::Alarm;
 use crate::behaviour::{KeptCall, MailItem, Message};
+use crate::ending::Ending;
 use crate::item::Item;
 use crate::points::Point;
 use crate::record::{Departure, Note};

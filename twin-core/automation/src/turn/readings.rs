@@ -140,6 +140,7 @@ impl<'t> Turn<'t, '_> {
             content: ItemContent::Reading(values),
             is_approximate: self.is_approximate && own_time.is_none(),
             origin: None,
+            text: None,
         })
     }
 

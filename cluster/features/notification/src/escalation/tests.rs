@@ -1,6 +1,11 @@
 use twin_automation::AlarmSource;
+use twin_automation_engine::QueueProgress;
 
 use super::*;
+use crate::limits::FALLBACK_MS;
+use crate::policy::Target;
+
+mod delivery;
 
 const MINUTE_MS: u64 = 60_000;
 const POLICY: &str = r#"{"fallback": {"address": "office@chain.example"}, "steps": [
@@ -12,7 +17,7 @@ fn policy(text: &str) -> Policy {
     Policy::parse(&twin_core::json::parse(text.as_bytes(), "a policy").unwrap()).unwrap()
 }
 
-/// One fridge, with a mail server that takes everything at once unless it is down.
+/// One fridge, with a mail server and a sink that take everything at once unless they are down. A role has the address of its name.
 struct World {
     policy: Policy,
     row: Option<Escalation>,
@@ -21,7 +26,41 @@ struct World {
     minute: u64,
     is_muted: bool,
     is_mail_down: bool,
+    /// The mail server rejects these.
+    unknown: Vec<&'static str>,
+    /// The addresses of the role `manager`.
+    managers: Vec<&'static str>,
+    /// The sink's number, and whether it is paused.
+    sink: Option<(u64, bool)>,
+    is_sink_down: bool,
+    /// The changes in the sink's queue.
+    queue: Vec<AlarmChange>,
+    progress: QueueProgress,
     log: Vec<String>,
+}
+
+impl Routes for World {
+    fn resolve(&self, target: &Target) -> Addressees {
+        let addresses = match target {
+            Target::Role(role) if role.as_str() == "empty" => Vec::new(),
+            Target::Role(role) if role.as_str() == "manager" => self.managers.iter().map(ToString::to_string).collect(),
+            Target::Role(role) => vec![role.to_string()],
+            Target::Address(address) => vec![address.clone()],
+            Target::Sink(_) => {
+                let (sink, is_blocked) = self.sink.unzip();
+                return Addressees { addresses: Vec::new(), sink, is_blocked: is_blocked == Some(true) };
+            }
+        };
+        Addressees { addresses, ..Addressees::default() }
+    }
+
+    fn progress(&self, sink: u64) -> Option<QueueProgress> {
+        self.sink.filter(|(number, _)| *number == sink).map(|_| self.progress)
+    }
+
+    fn queued(&self, _: u64) -> Option<u64> {
+        self.queue.len().checked_sub(1).map(|last| self.progress.first + last as u64)
+    }
 }
 
 impl World {
@@ -34,6 +73,12 @@ impl World {
             minute: 0,
             is_muted: false,
             is_mail_down: false,
+            unknown: Vec::new(),
+            managers: vec!["manager"],
+            sink: Some((7, false)),
+            is_sink_down: false,
+            queue: Vec::new(),
+            progress: QueueProgress { first: 1, last_dropped: 0 },
             log: Vec::new(),
         }
     }
@@ -58,46 +103,65 @@ impl World {
         self
     }
 
-    /// Follows the alarm now, and then only at its deadlines, as the follower does.
+    /// Follows the alarm now, and then only at its deadlines and after a verdict, as the follower does.
     fn until(&mut self, minute: u64) -> &mut Self {
-        let resolve = |target: &Target| match target {
-            Target::Role(role) if role.as_str() == "empty" => Addressees::default(),
-            Target::Role(role) => Addressees { addresses: vec![role.to_string()], sink: None },
-            Target::Address(address) => Addressees { addresses: vec![address.clone()], sink: None },
-            Target::Sink(_) => Addressees { addresses: Vec::new(), sink: Some(7) },
-        };
         while self.minute < minute {
-            let policies = [&self.policy];
-            let facts = Facts {
-                now: SiteTime(self.minute * MINUTE_MS),
-                wall: self.wall(),
-                is_muted: self.is_muted,
-                policies: &policies,
-                resolve: &resolve,
-            };
-            let (mut row, output) = follow(self.row.take(), self.ended.take().as_ref(), self.open.as_ref(), &facts);
-            self.log
-                .extend(output.messages.iter().map(|(_, change, _)| format!("{} sink {}", self.minute, change.name())));
-            if let Some(row) = row.as_mut().filter(|_| !self.is_mail_down) {
-                let alarm = row.alarm.clone();
-                for recipient in row.recipients.clone().iter().filter(|recipient| recipient.is_due) {
-                    self.log.push(format!(
-                        "{} {} {}",
-                        self.minute,
-                        recipient.address,
-                        if alarm.is_open() { "open" } else { "cleared" }
-                    ));
-                    row.note_sent(&recipient.address, &alarm);
-                }
+            self.look();
+            while self.deliver() {
+                self.look();
             }
-            // A sent e-mail causes another look.
-            let row = follow(row, None, self.open.as_ref(), &facts).0;
-            let deadline = row.as_ref().and_then(|row| row.deadline(&policies)).map_or(minute, |at| at.0 / MINUTE_MS);
+            let deadline = self.row.as_ref().and_then(|row| row.deadline(&[&self.policy], FALLBACK_MS));
+            let deadline = deadline.map_or(minute, |at| at.0 / MINUTE_MS);
             assert!(deadline > self.minute, "a deadline that has passed would be a busy loop");
             self.minute = deadline.min(minute);
-            self.row = row;
         }
         self
+    }
+
+    fn look(&mut self) {
+        let ended = self.ended.take();
+        let facts = Facts {
+            now: SiteTime(self.minute * MINUTE_MS),
+            wall: self.wall(),
+            is_muted: self.is_muted,
+            policies: &[&self.policy],
+            routes: self,
+            fallback_ms: FALLBACK_MS,
+        };
+        let (row, output) = follow(self.row.clone(), ended.as_ref(), self.open.as_ref(), &facts);
+        self.row = row;
+        for (sink, change, _) in output.messages {
+            if matches!(change, AlarmChange::Opened | AlarmChange::Repeated) {
+                self.row.as_mut().unwrap().note_queued(sink, self.progress.first + self.queue.len() as u64);
+            }
+            self.queue.push(change);
+        }
+    }
+
+    /// Returns whether there was a verdict.
+    fn deliver(&mut self) -> bool {
+        let before = (self.row.clone(), self.progress);
+        if !self.is_sink_down && self.sink.is_some_and(|(_, is_paused)| !is_paused) {
+            self.progress.first += self.queue.len() as u64;
+            self.log.extend(self.queue.drain(..).map(|change| format!("{} sink {}", self.minute, change.name())));
+        }
+        if let Some(row) = self.row.as_mut().filter(|_| !self.is_mail_down) {
+            let alarm = row.alarm.clone();
+            for Recipient { address, is_told, .. } in row.recipients.clone().iter().filter(|recipient| recipient.is_due)
+            {
+                if self.unknown.contains(&address.as_str()) {
+                    row.note_rejected(address, *is_told);
+                } else {
+                    self.log.push(format!(
+                        "{} {address} {}",
+                        self.minute,
+                        if alarm.is_open() { "open" } else { "cleared" }
+                    ));
+                    row.note_sent(address, &alarm);
+                }
+            }
+        }
+        before != (self.row.clone(), self.progress)
     }
 
     #[track_caller]
@@ -148,12 +212,12 @@ fn a_muted_alarm_is_notified_at_the_end_of_the_mute() {
 }
 
 #[test]
-fn waiting_mail_is_cancelled_by_an_acknowledgement_and_only_the_first_step_hears_of_a_past_alarm() {
+fn waiting_mail_is_cancelled_by_an_acknowledgement_and_only_the_first_step_and_its_fallback_hear_of_a_past_alarm() {
     let mut world = World { is_mail_down: true, ..World::new() };
     world.raise().until(20).acknowledge().until(21).is_mail_down = false;
     world.until(30).clear().until(60).told(&[]).is_mail_down = true;
     world.raise().until(80).clear().until(200).is_mail_down = false;
-    world.until(300).told(&["200 manager cleared"]);
+    world.until(300).told(&["200 manager cleared", "200 office@chain.example cleared"]);
     world.raise().clear().until(301).told(&["300 manager cleared"]);
 }
 

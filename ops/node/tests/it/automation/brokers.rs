@@ -50,7 +50,12 @@ async fn check_verdicts(qos: u8) {
 
     let delivery = |site: &str, bytes: usize| {
         let content = ItemContent::Event { name: "log".to_owned(), payload: Some("1".repeat(bytes)) };
-        Delivery { site: site.parse().unwrap(), stream: 0, sequence: 0, item: Item::new(None, WallTime::new(0), content) }
+        Delivery {
+            site: site.parse().unwrap(),
+            stream: 0,
+            sequence: 0,
+            item: Item::new(None, WallTime::new(0), content),
+        }
     };
     let mut mixed = vec![delivery("allowed", 1); client.batch_max()];
     mixed[1] = delivery("allowed", 5000);
@@ -64,7 +69,10 @@ async fn check_verdicts(qos: u8) {
     for _ in 0..2 {
         let results = join_all(batches.iter().map(|batch| client.send(batch))).await;
         let results: Vec<_> = results.into_iter().map(|result| result.map(|sent| sent.refused)).collect();
-        assert_eq!(results, [Ok(refused.clone()), Err(twin_sinks::SendError::Refused(large.to_owned())), Ok(Vec::new())]);
+        assert_eq!(
+            results,
+            [Ok(refused.clone()), Err(twin_sinks::SendError::Refused(large.to_owned())), Ok(Vec::new())]
+        );
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpStream};
-use std::path::Path;
 use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
@@ -25,9 +24,9 @@ pub(super) struct Server {
 impl Server {
     /// Starts a program in a folder that holds the file `config`, and waits until it listens. `None`: it is not installed.
     pub(super) fn start(program: &str, arguments: &[&str], config: &str, addr: SocketAddr) -> Option<Self> {
-        let Some(path) = ["/usr/bin", "/usr/sbin"]
-            .map(|folder| Path::new(folder).join(program))
-            .into_iter()
+        let Some(path) = std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default())
+            .chain(["/usr/sbin".into()])
+            .map(|folder| folder.join(program))
             .find(|path| path.exists())
         else {
             skipped(&format!("a sink to {program}: it is not installed"));
@@ -171,5 +170,36 @@ async fn nats_takes_an_alarm_over_mqtt() {
     report(&store.gateway, "fridge", 9.0).await;
     let message = lines.find(|line| line.starts_with('{')).unwrap();
     assert_eq!(super::summary(&serde_json::from_str(&message).unwrap()), "fridge alarm warm opened");
+    store.world.node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ntfy_shows_the_text_of_a_policys_webhook() {
+    let addr = free_local();
+    let config = format!("listen-http: \"{addr}\"\n");
+    let Some(_server) = Server::start("ntfy", &["serve", "--config", "config"], &config, addr) else { return };
+    let store = store_sending_to(addr).await;
+    // The query is that of docs/notifications.md.
+    put_sink(
+        &store,
+        json!({"format": "webhook", "url": format!("http://{addr}/alarms?tpl=yes&m={{{{.text}}}}&p=high"), "send": []}),
+    );
+    let to = json!({"sink": "out"});
+    store.client.put("policies/all", json!({"steps": [{"to": to}], "fallback": to})).expect(201);
+    report(&store.gateway, "fridge", 9.5).await;
+    let messages = || {
+        let lines = Client { addr, token: String::new() }
+            .send_bare("GET", "/alarms/json?poll=1", &[], None)
+            .text()
+            .into_owned();
+        lines
+            .lines()
+            .filter_map(|line| Some(serde_json::from_str::<Value>(line).ok()?["message"].take()))
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(
+        until(messages, |messages| messages.len() >= 2),
+        ["Test message from Twinmesh", "Critical: warm on fridge in store. temperature then: 9.5"]
+    );
     store.world.node.shutdown().await;
 }

@@ -1,6 +1,8 @@
 //! People who sign in by e-mail: their rights, their notifications, and the record of what they did.
 
+mod delivery;
 mod notification;
+mod postfix;
 mod record;
 mod rights;
 

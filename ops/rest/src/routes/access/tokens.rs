@@ -230,8 +230,7 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
         // An earlier release would give the token all sites.
         rest.cluster.registry()?.require_feature(ClusterFeature::PEOPLE).await?;
         let people = rest.cluster.people()?;
-        people.forget_directory();
-        reach = people.directory()?.group(group)?;
+        reach = people.current_directory()?.group(group)?;
     }
     let made = rest
         .cluster

@@ -193,7 +193,13 @@ impl<'a> DefinitionBody<'a> {
                     reason: drops.reason.clone(),
                 }),
             });
-            api::DefinitionInCell { revision: cell.revision, sites_to_sweep: cell.sites_to_sweep, queue }
+            let undelivered = cell.undelivered.iter().flatten().find(|steps| steps.policy == definition.number);
+            let undelivered = undelivered.map(|steps| api::UndeliveredSteps {
+                steps: steps.steps,
+                oldest: steps.oldest.clone(),
+                oldest_seconds: steps.oldest_ms / 1000,
+            });
+            api::DefinitionInCell { revision: cell.revision, sites_to_sweep: cell.sites_to_sweep, queue, undelivered }
         };
         Self {
             name: definition.name.as_str(),

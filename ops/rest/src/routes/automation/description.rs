@@ -163,7 +163,7 @@ pub(super) struct SeriesInput {
 #[schema(rename_all = "camelCase")]
 pub(super) struct SinkInput {
     /// The protocol.
-    #[schema(pattern = "^(webhook|chat|alertmanager|influx|mqtt|email)$")]
+    #[schema(pattern = "^(webhook|chat|alertmanager|influx|mqtt|email|heartbeat)$")]
     format: String,
     /// The receiver's URL, whose host must be in `--sink-hosts`. Never returned. If omitted, an existing sink keeps its URL.
     #[schema(nullable = false, max_length = 2048)]
@@ -198,6 +198,18 @@ pub(super) struct SinkInput {
     /// The PEM key of `clientCertificate`. Never returned. If omitted, a sink with the same URL keeps its key.
     #[schema(nullable = false, max_length = 8192)]
     client_key: Option<String>,
+    /// The OAuth 2 token endpoint of an e-mail sink that signs in by XOAUTH2 with client credentials. Its host must be in `--sink-hosts`.
+    #[schema(nullable = false, max_length = 2048)]
+    token_url: Option<String>,
+    /// The application's id at `tokenUrl`.
+    #[schema(nullable = false)]
+    client_id: Option<String>,
+    /// The application's secret. Never returned. If omitted, a sink with the same `url` and `tokenUrl` keeps its secret.
+    #[schema(nullable = false, max_length = 2048)]
+    client_secret: Option<String>,
+    /// The scope to request from `tokenUrl`.
+    #[schema(nullable = false)]
+    scope: Option<String>,
 }
 
 /// A site's edit policy: what may be edited on its boxes, even offline. Omitted members stay as they are.

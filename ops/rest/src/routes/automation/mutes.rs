@@ -78,7 +78,9 @@ async fn owner(request: &HttpRequest, rest: &RestState) -> Result<(SiteId, Optio
 
 async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let (site, _) = owner(&request, &rest).await?;
-    let mutes = rest.cluster.automation().notification(&site)?.mutes(&site, rest.clock.wall()).await?;
+    let mut mutes = rest.cluster.automation().notification(&site)?.mutes(&site, rest.clock.wall()).await?;
+    // The mute of a deleted twin may have ended only by that reading.
+    mutes.retain(|mute| mute.until > rest.clock.wall());
     json(StatusCode::OK, &api::Mutes { items: mutes.into_iter().map(|mute| mute_body(mute, rfc3339)).collect() })
 }
 

@@ -38,7 +38,10 @@ impl Table<'_> {
         for AlarmBody { name, opened_at, acknowledged, cleared, ending, notes, .. } in alarms {
             let until = cleared.as_ref().map_or("", |stamp| &stamp.at);
             let by = acknowledged.iter().chain(cleared).find_map(|stamp| stamp.by.as_deref()).unwrap_or_default();
-            self.add("alarm", &Row { from: opened_at, until, name, by, note: ending.unwrap_or_default(), ..Row::default() });
+            self.add(
+                "alarm",
+                &Row { from: opened_at, until, name, by, note: ending.unwrap_or_default(), ..Row::default() },
+            );
             for note in notes {
                 self.add("action", &Row { from: &note.at, name, by: &note.by, note: &note.text, ..Row::default() });
             }

@@ -11,7 +11,7 @@ use crate::request::problem::HttpProblem;
 pub(super) async fn warnings(rest: &RestState, definition: &StoredDefinition) -> Result<Vec<String>, HttpProblem> {
     let people = rest.cluster.people()?;
     Ok(match definition.kind {
-        DefinitionKind::Role => people.directory()?.warnings(&definition.name),
+        DefinitionKind::Role => people.current_directory()?.warnings(&definition.name),
         DefinitionKind::Policy => rest.cluster.cell()?.feature::<Notification>().warnings(definition).await?,
         DefinitionKind::SignIn => {
             let Some(settings) = people.directory()?.sign_in.clone() else { return Ok(Vec::new()) };

@@ -37,7 +37,9 @@ pub(in crate::commands) fn run(
 
 fn add_row(table: &mut TextTable, alarm: Alarm) {
     let state = match (alarm.cleared, alarm.acknowledged) {
-        (Some(cleared), _) => format!("cleared {} ({})", cleared.at, alarm.ending.as_deref().unwrap_or("reason unknown")),
+        (Some(cleared), _) => {
+            format!("cleared {} ({})", cleared.at, alarm.ending.as_deref().unwrap_or("reason unknown"))
+        }
         (None, Some(acknowledged)) => format!("acknowledged by {}", acknowledged.by.unwrap_or_default()),
         (None, None) => "open".to_owned(),
     };

@@ -7,6 +7,9 @@ use super::sinks::{DefinitionList, read};
 use crate::client::Client;
 use crate::failure::CommandError;
 
+/// The age of an undelivered step from which the check fails, as in `alerts.yml`.
+const UNDELIVERED_SECONDS_MAX: u64 = 300;
+
 /// Prints the cluster's warnings about these definitions. Says nothing if the token may not read them.
 pub(super) fn look(findings: &mut DoctorFindings, client: &Client) -> Result<(), CommandError> {
     if let Some(settings) = read::<Definition>(client, ApiPath::new("sign-in")) {
@@ -28,9 +31,21 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client) -> Result<(),
     for (kind, noun) in
         [(DefinitionKind::Role, "role"), (DefinitionKind::Policy, "policy"), (DefinitionKind::Rule, "rule")]
     {
-        for Definition { name, warnings, .. } in
+        for Definition { name, warnings, cells, .. } in
             read::<DefinitionList>(client, kind.path()).into_iter().flat_map(|list| list.items)
         {
+            for undelivered in cells.values().filter_map(|cell| cell.as_ref()?.undelivered.as_ref()) {
+                if undelivered.oldest_seconds >= UNDELIVERED_SECONDS_MAX {
+                    let found = format!(
+                        "{name}: {} has reached nobody for {} minutes; undelivered steps: {}",
+                        undelivered.oldest,
+                        undelivered.oldest_seconds / 60,
+                        undelivered.steps
+                    );
+                    let remedy = "tell the store yourself, then see `twinctl sink list` and the policy's roles; retries continue while the alarm is open";
+                    findings.add(FindingSeverity::Wrong, noun, &found, remedy)?;
+                }
+            }
             for warning in warnings {
                 findings.add(
                     FindingSeverity::Warning,

@@ -1,0 +1,184 @@
+//! The order in which people get their e-mails. No I/O: times are given.
+//!
+//! **Invariant:** a new alarm waits behind no backlog. The newest and the oldest e-mail take turns, and addresses that have failed have a queue
+//! of their own.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use bytes::Bytes;
+use twin_core::ids::SiteId;
+use twin_sinks::{MailAttempt, MailFailure, MailPace, MailPurpose};
+
+use crate::limits::{DIGEST_INTERVAL, GATHER};
+
+/// An escalation that owes a person an e-mail.
+#[derive(Clone, Debug)]
+pub struct Owed {
+    pub(crate) site: SiteId,
+    pub(crate) key: Bytes,
+    /// The row knows that the mail server has rejected the address.
+    pub(crate) is_rejected: bool,
+}
+
+/// The e-mail of one person.
+pub(crate) type Letter = (String, Vec<Owed>);
+
+struct Mailbox {
+    /// The time before which the person gets no e-mail.
+    next_at: Duration,
+    is_busy: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct MailQueue {
+    mailboxes: BTreeMap<String, Mailbox>,
+    /// The letters that are due, oldest first.
+    fresh: VecDeque<Letter>,
+    takes_oldest: bool,
+    /// The next letter to an address that has failed. There is one for each call of [`Self::fill`], which bounds their rate.
+    failing: Option<Letter>,
+}
+
+impl MailQueue {
+    /// Replaces the letters by those that are due now.
+    pub(crate) fn fill(&mut self, owed: BTreeMap<String, Vec<Owed>>, pace: &MailPace, now: Duration) {
+        self.mailboxes
+            .retain(|address, mailbox| owed.contains_key(address) || mailbox.is_busy || now < mailbox.next_at);
+        let mut fresh = Vec::new();
+        let mut failing = Vec::new();
+        for (address, owed) in owed {
+            let mailbox =
+                self.mailboxes.entry(address.clone()).or_insert(Mailbox { next_at: now + GATHER, is_busy: false });
+            let has_news = owed.iter().any(|owed| !owed.is_rejected);
+            let retry_at = match pace.failures_of(&address) {
+                _ if mailbox.is_busy || now < mailbox.next_at => continue,
+                // A further alarm needs a verdict of its own, for which its fallback waits.
+                Some(failures) if has_news && failures.error.failure == MailFailure::Rejected => {
+                    failures.retry_at.min(failures.failed_at + DIGEST_INTERVAL)
+                }
+                Some(failures) => failures.retry_at,
+                // An earlier leader has tried the address.
+                None if owed.iter().any(|owed| owed.is_rejected) => mailbox.next_at,
+                None => {
+                    fresh.push((mailbox.next_at, (address, owed)));
+                    continue;
+                }
+            };
+            failing.extend((retry_at <= now).then_some(((!has_news, retry_at), (address, owed))));
+        }
+        fresh.sort_by_key(|(due_at, _)| *due_at);
+        self.fresh = fresh.into_iter().map(|(_, letter)| letter).collect();
+        self.failing = failing.into_iter().min_by_key(|(rank, _)| *rank).map(|(_, letter)| letter);
+    }
+
+    /// Takes the next letter for which there is a connection.
+    pub(crate) fn next<'p>(&mut self, pace: &'p MailPace, now: Duration) -> Option<(Letter, MailAttempt<'p>)> {
+        let start = |letter: Option<&Letter>, is_failing| pace.start(MailPurpose::Alarm, &letter?.0, is_failing, now);
+        let next = if self.takes_oldest { self.fresh.front() } else { self.fresh.back() };
+        let (letter, attempt) = if let Some(attempt) = start(next, false) {
+            self.takes_oldest = !self.takes_oldest;
+            (if self.takes_oldest { self.fresh.pop_back() } else { self.fresh.pop_front() }?, attempt)
+        } else {
+            let attempt = start(self.failing.as_ref(), true)?;
+            (self.failing.take()?, attempt)
+        };
+        self.mailboxes.get_mut(&letter.0)?.is_busy = true;
+        Some((letter, attempt))
+    }
+
+    /// Ends a person's turn.
+    pub(crate) fn finish(&mut self, address: &str, is_accepted: bool, now: Duration) {
+        if let Some(mailbox) = self.mailboxes.get_mut(address) {
+            *mailbox = Mailbox { next_at: now + if is_accepted { DIGEST_INTERVAL } else { GATHER }, is_busy: false };
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use twin_sinks::MailError;
+
+    use super::*;
+
+    /// Plays a server that takes `seconds` for the verdict on an address, and returns each attempt's address and second.
+    fn play(
+        due: &[(String, u64)],
+        until_s: u64,
+        server: impl Fn(&str) -> (u64, Option<MailFailure>),
+    ) -> Vec<(String, u64)> {
+        let pace = MailPace::default();
+        let mut queue = MailQueue::default();
+        let mut owed: BTreeMap<String, Vec<Owed>> = BTreeMap::new();
+        let mut running: Vec<(u64, String, MailAttempt<'_>)> = Vec::new();
+        let mut attempts = Vec::new();
+        for second in 0..until_s {
+            let now = Duration::from_secs(second);
+            let one = Owed { site: SiteId::default_site(), key: Bytes::new(), is_rejected: false };
+            owed.extend(
+                due.iter().filter(|(_, at)| *at == second).map(|(address, _)| (address.clone(), vec![one.clone()])),
+            );
+            for (_, address, attempt) in running.extract_if(.., |(end, ..)| *end <= second) {
+                let failure = server(&address).1;
+                match failure {
+                    None => drop(owed.remove(&address)),
+                    Some(failure) => owed.get_mut(&address).unwrap()[0].is_rejected = failure == MailFailure::Rejected,
+                }
+                attempt
+                    .finish(failure.map_or(Ok(()), |failure| Err(MailError { failure, message: String::new() })), now);
+                queue.finish(&address, failure.is_none(), now);
+            }
+            queue.fill(owed.clone(), &pace, now);
+            while let Some(((address, _), attempt)) = queue.next(&pace, now) {
+                let (seconds, failure) = server(&address);
+                if failure != Some(MailFailure::Login) {
+                    attempt.connected(now);
+                }
+                attempts.push((address.clone(), second));
+                running.push((second + seconds, address, attempt));
+            }
+        }
+        attempts
+    }
+
+    fn seconds_of(attempts: &[(String, u64)], prefix: &str) -> Vec<u64> {
+        attempts.iter().filter(|(address, _)| address.starts_with(prefix)).map(|(_, second)| *second).collect()
+    }
+
+    #[test]
+    fn five_hundred_addresses_that_are_rejected_slowly_delay_no_other() {
+        let mut due: Vec<_> = (0..500).map(|number| (format!("gone-{number}"), 0)).collect();
+        // During the first attempts for the others, and during their retries.
+        let opened = [1, 20, 33, 47, 400, 1000, 1013];
+        due.extend(opened.map(|second| (format!("store-{second}"), second)));
+        let attempts =
+            play(
+                &due,
+                1100,
+                |address| if address.starts_with("gone") { (5, Some(MailFailure::Rejected)) } else { (1, None) },
+            );
+        let delays: Vec<u64> =
+            seconds_of(&attempts, "store").iter().zip(opened).map(|(at, opened)| at - opened).collect();
+        assert!(delays.len() == opened.len() && delays.iter().all(|delay| *delay <= 7), "{delays:?}");
+        let late = seconds_of(&attempts, "gone").into_iter().filter(|second| *second >= 1000).count();
+        assert!((1..=20).contains(&late), "{late} retries in 100 s need more than one connection");
+    }
+
+    #[test]
+    fn slow_messages_delay_no_other() {
+        let due =
+            [("slow-1", 0), ("slow-2", 0), ("slow-3", 0), ("store", 5)].map(|(address, at)| (address.to_owned(), at));
+        let attempts = play(&due, 700, |address| (if address == "store" { 1 } else { 600 }, None));
+        assert_eq!(seconds_of(&attempts, "slow"), [2, 2, 2]);
+        assert_eq!(seconds_of(&attempts, "store"), [9]);
+    }
+
+    #[test]
+    fn a_refused_login_and_a_failing_address_back_off() {
+        let due: Vec<_> = (0..5).map(|number| (format!("store-{number}"), 0)).collect();
+        let seconds = |due, failure| seconds_of(&play(due, 1000, |_| (1, Some(failure))), "store");
+        assert_eq!(seconds(&due, MailFailure::Login), [2, 63, 184, 425, 906]);
+        assert_eq!(seconds(&due[..1], MailFailure::Rejected), [2, 63, 184, 425, 906]);
+        assert_eq!(seconds(&due[..1], MailFailure::Deferred), [2, 63, 184, 425, 726]);
+    }
+}

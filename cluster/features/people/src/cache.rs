@@ -1,0 +1,98 @@
+//! Keeps the expanded roles until a role, a site or a person changes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use twin_cluster::rows::unreadable;
+use twin_core::refusal::Refusal;
+use twin_storage::KeyWatch;
+use twin_storage::families::{Family, person, site};
+
+use crate::address_book::AddressBook;
+use crate::directory::Directory;
+use crate::feature::People;
+use crate::limits::{SITES_LAG_MAX, WATCHED_KEYS_MAX};
+
+#[derive(Default)]
+pub(crate) struct Cache {
+    directory: Mutex<Option<CachedDirectory>>,
+    /// With a watch of the people's rows.
+    addresses: Mutex<Option<(Arc<AddressBook>, KeyWatch)>>,
+}
+
+struct CachedDirectory {
+    directory: Arc<Directory>,
+    /// The revision of the definitions, which an edit of a site's tags also raises.
+    revision: u64,
+    /// The monotonic time at which the expansion ended.
+    built_at: Duration,
+    sites: KeyWatch,
+    /// A site has been created or deleted since.
+    is_outdated: bool,
+}
+
+impl People {
+    /// The roles and sites in this node's copy of the registry. While sites are being created or deleted, they may lag by three seconds, so
+    /// that not every request expands the roles. Blocks.
+    pub fn directory(&self) -> Result<Arc<Directory>, Refusal> {
+        self.directory_within(SITES_LAG_MAX)
+    }
+
+    /// Like [`Self::directory`], without any lag. For decisions that last.
+    pub fn current_directory(&self) -> Result<Arc<Directory>, Refusal> {
+        self.directory_within(Duration::ZERO)
+    }
+
+    /// The addresses that follow from the current directory and people. Blocks.
+    pub fn address_book(&self) -> Result<Arc<AddressBook>, Refusal> {
+        let mut cached = self.state.cache.addresses.lock();
+        let directory = self.current_directory()?;
+        let is_current = |(book, people): &(Arc<AddressBook>, KeyWatch)| {
+            let has_same_people = people.drain().is_some_and(|changed| changed.is_empty());
+            Arc::ptr_eq(&book.directory, &directory) && (has_same_people || !directory.reads_claims())
+        };
+        let (book, people) = if let Some(current) = cached.take().filter(is_current) {
+            current
+        } else {
+            let people = self.watch(person::FAMILY);
+            (Arc::new(AddressBook::read(self, directory)?), people)
+        };
+        *cached = Some((book.clone(), people));
+        Ok(book)
+    }
+
+    fn directory_within(&self, lag: Duration) -> Result<Arc<Directory>, Refusal> {
+        let mut cached = self.state.cache.directory.lock();
+        // Read first: the definitions that follow are at least as new.
+        let revision = self.automation.stored_revision()?;
+        if let Some(own) = cached.as_mut().filter(|own| own.revision == revision) {
+            let is_same = |key: &Bytes| self.has_same_site(&own.directory, key).unwrap_or(false);
+            own.is_outdated = own.is_outdated || !own.sites.drain().is_some_and(|changed| changed.iter().all(is_same));
+            if !own.is_outdated || self.cell.clock().monotonic() < own.built_at + lag {
+                return Ok(own.directory.clone());
+            }
+        }
+        let sites = self.watch(Family::Site);
+        let directory =
+            Arc::new(Directory::new(&self.automation.stored_definitions()?, self.cell.site_profiles().all()?)?);
+        let built_at = self.cell.clock().monotonic();
+        *cached = Some(CachedDirectory { directory: directory.clone(), revision, built_at, sites, is_outdated: false });
+        Ok(directory)
+    }
+
+    /// Is a site whose row has changed still as the directory has it? Most changes, such as a move, do not affect roles.
+    fn has_same_site(&self, directory: &Directory, key: &Bytes) -> Result<bool, Refusal> {
+        let id = site::decode(key).map_err(|error| unreadable("sites", error))?;
+        let exists = self.cell.reader().get(Family::Site, key).map_err(|error| unreadable("sites", error))?.is_some();
+        let profile = exists.then(|| self.cell.site_profiles().of(&id)).transpose()?;
+        let known = directory.sites().binary_search_by(|(site, _)| site.cmp(&id));
+        Ok(known.ok().map(|at| &directory.sites()[at].1) == profile.as_ref())
+    }
+
+    /// Begins before the rows are read, so that it misses no change.
+    fn watch(&self, family: Family) -> KeyWatch {
+        self.cell.reader().watch(vec![family], Bytes::new(), WATCHED_KEYS_MAX)
+    }
+}

@@ -1,0 +1,55 @@
+//! Whose fault a failed e-mail is, by the step of the session and the class of the reply.
+
+/// The part that has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MailFailure {
+    /// The server cannot be reached, or takes no mail at present.
+    Server,
+    /// The server or the identity provider refuses the credentials.
+    Login,
+    /// The server refuses the sender or this client.
+    Sender,
+    /// The server does not take the recipient's message at present, or has not confirmed it.
+    Deferred,
+    /// The server refuses the recipient or the message for good.
+    Rejected,
+}
+
+/// A failed e-mail. The message is safe to show and to log.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct MailError {
+    /// The part that has failed.
+    pub failure: MailFailure,
+    /// The description, with the server's reply.
+    pub message: String,
+}
+
+/// A step of an SMTP session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    Greeting,
+    Login,
+    Sender,
+    Recipient,
+    Data,
+    Content,
+}
+
+impl Stage {
+    /// Classifies a failure. `code` is that of the reply, if there was one.
+    pub(super) fn failure(self, code: Option<u16>, text: &str) -> MailFailure {
+        // Postfix delays its verdicts on the client and the sender until RCPT. X.1.7 and X.1.8 are RFC 3463's codes for the sender.
+        const OF_SENDER: [&str; 5] =
+            [" 5.1.7 ", " 5.1.8 ", "Sender address rejected", "Client host rejected", "Helo command rejected"];
+        let is_permanent = code.is_some_and(|code| code >= 500);
+        match self {
+            Self::Login if is_permanent => MailFailure::Login,
+            Self::Sender if is_permanent => MailFailure::Sender,
+            Self::Greeting | Self::Login | Self::Sender => MailFailure::Server,
+            _ if !is_permanent => MailFailure::Deferred,
+            _ if code == Some(530) || OF_SENDER.iter().any(|mark| text.contains(mark)) => MailFailure::Sender,
+            _ => MailFailure::Rejected,
+        }
+    }
+}

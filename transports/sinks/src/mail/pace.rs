@@ -1,0 +1,204 @@
+//! Decides when a node may try an address. Alarms and sign-in links of all cells share it. No I/O: times are given, and are monotonic.
+//!
+//! **Invariants**
+//! - Addresses that have failed share one connection, and each backs off alone.
+//! - Until a login has succeeded, one attempt runs at a time. A refused login backs off far enough that no server locks the account.
+//! - A slow attempt gives up its place to the next.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::failure::{MailError, MailFailure};
+use crate::limits::{
+    ADDRESS_MEMORY, DEFERRED_BACKOFF, MAIL_ATTEMPTS_MAX, MAIL_CONNECTIONS, MAIL_SILENCE_SHOWN, MAIL_STALL,
+    REFUSED_BACKOFF, SERVER_BACKOFF,
+};
+
+/// The kind of a message. Each has its own connections, so that neither can delay the other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MailPurpose {
+    /// A notification.
+    Alarm,
+    /// A sign-in link.
+    Link,
+}
+
+/// The failures of an address, or of the server, since its last success.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failures {
+    /// The latest error.
+    pub error: MailError,
+    /// The time of the first failure.
+    pub since: Duration,
+    /// The time of the latest failure.
+    pub failed_at: Duration,
+    /// The end of the backoff.
+    pub retry_at: Duration,
+    count: u32,
+}
+
+impl Failures {
+    fn after(earlier: Option<Self>, error: MailError, now: Duration) -> Self {
+        let count = earlier.as_ref().map_or(0, |earlier| earlier.count);
+        let (first, longest) = match error.failure {
+            MailFailure::Server | MailFailure::Sender => SERVER_BACKOFF,
+            MailFailure::Deferred => DEFERRED_BACKOFF,
+            MailFailure::Login | MailFailure::Rejected => REFUSED_BACKOFF,
+        };
+        let retry_at = now + (first * (1 << count.min(10))).min(longest);
+        Self { error, since: earlier.map_or(now, |earlier| earlier.since), failed_at: now, retry_at, count: count + 1 }
+    }
+}
+
+#[derive(Debug)]
+struct Running {
+    id: u64,
+    purpose: MailPurpose,
+    address: String,
+    is_failing: bool,
+    started_at: Duration,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The revision of the sink that the failures are of.
+    revision: u64,
+    last_id: u64,
+    running: Vec<Running>,
+    /// The failures that affect all addresses.
+    server: Option<Failures>,
+    /// Until this time, a recent login vouches for further ones.
+    proven_until: Duration,
+    addresses: HashMap<String, Failures>,
+}
+
+/// A node's attempts to send e-mail, and their failures.
+#[derive(Debug, Default)]
+pub struct MailPace(Mutex<State>);
+
+/// The permission to send one message. Dropping it frees its place.
+#[derive(Debug)]
+pub struct MailAttempt<'a> {
+    pace: &'a MailPace,
+    id: u64,
+}
+
+impl MailPace {
+    /// Forgets all failures if the sink has been edited or replaced.
+    pub fn follow_sink(&self, revision: u64) {
+        let mut state = self.0.lock();
+        if revision > state.revision {
+            *state = State { revision, last_id: state.last_id, ..State::default() };
+        }
+    }
+
+    /// Ends all backoffs, for an operator who has corrected something.
+    pub fn retry_now(&self) {
+        let mut state = self.0.lock();
+        state.server = None;
+        state.addresses.values_mut().for_each(|failures| failures.retry_at = Duration::ZERO);
+    }
+
+    /// The failures of an address.
+    pub fn failures_of(&self, address: &str) -> Option<Failures> {
+        self.0.lock().addresses.get(address).cloned()
+    }
+
+    /// The error that affects all addresses, or else a long wait for the server.
+    pub fn server_error(&self, now: Duration) -> Option<String> {
+        let state = self.0.lock();
+        let silent = state.running.iter().find(|attempt| now >= attempt.started_at + MAIL_SILENCE_SHOWN);
+        let silent = silent.map(|attempt| {
+            format!("the mail server has not confirmed the message to {} for over a minute", attempt.address)
+        });
+        state.server.as_ref().map(|server| server.error.message.clone()).or(silent)
+    }
+
+    /// Has the server refused the login or the sender, with the next attempt still ahead?
+    pub fn is_refused(&self, now: Duration) -> bool {
+        self.0
+            .lock()
+            .server
+            .as_ref()
+            .is_some_and(|server| server.error.failure != MailFailure::Server && now < server.retry_at)
+    }
+
+    /// Begins an attempt, unless the server backs off or no connection is free. The caller obeys the [address's backoff](Self::failures_of).
+    ///
+    /// `is_failing`: the address has failed, on this node or another.
+    pub fn start(
+        &self,
+        purpose: MailPurpose,
+        address: &str,
+        is_failing: bool,
+        now: Duration,
+    ) -> Option<MailAttempt<'_>> {
+        let mut state = self.0.lock();
+        let own = || state.running.iter().filter(|attempt| attempt.purpose == purpose);
+        let places = if purpose == MailPurpose::Alarm && now < state.proven_until { MAIL_CONNECTIONS } else { 1 };
+        // An address that has failed never takes the only place.
+        let takes_place = |attempt: &&Running| {
+            now < attempt.started_at + MAIL_STALL && (places > 1 || is_failing || !attempt.is_failing)
+        };
+        let prompt = own().filter(takes_place).count();
+        let is_blocked = state.server.as_ref().is_some_and(|server| now < server.retry_at)
+            || prompt >= places
+            || own().count() >= MAIL_ATTEMPTS_MAX
+            || is_failing && own().any(|attempt| attempt.is_failing);
+        if is_blocked {
+            return None;
+        }
+        state.last_id += 1;
+        let id = state.last_id;
+        state.running.push(Running { id, purpose, address: address.to_owned(), is_failing, started_at: now });
+        Some(MailAttempt { pace: self, id })
+    }
+}
+
+impl MailAttempt<'_> {
+    /// Notes that the attempt has a connection on which the login has succeeded.
+    pub fn connected(&self, now: Duration) {
+        let mut state = self.pace.0.lock();
+        if state.server.is_none() {
+            state.proven_until = now + MAIL_STALL;
+        }
+    }
+
+    /// Takes the attempt's outcome.
+    pub fn finish(self, outcome: Result<(), MailError>, now: Duration) {
+        let mut state = self.pace.0.lock();
+        let Some(at) = state.running.iter().position(|attempt| attempt.id == self.id) else { return };
+        let Running { address, is_failing, started_at, .. } = state.running.swap_remove(at);
+        let Err(error) = outcome else {
+            state.server = None;
+            state.addresses.remove(&address);
+            return;
+        };
+        // A server may refuse the sender for one recipient only. That address must not hold up the others again and again.
+        let (is_of_server, is_of_address) = match error.failure {
+            MailFailure::Server | MailFailure::Login => (true, false),
+            MailFailure::Sender => (!is_failing, true),
+            MailFailure::Deferred | MailFailure::Rejected => (false, true),
+        };
+        if is_of_address {
+            state.addresses.retain(|_, failures| now < failures.failed_at + ADDRESS_MEMORY);
+            let failures = Failures::after(state.addresses.remove(&address), error.clone(), now);
+            state.addresses.insert(address, failures);
+        }
+        if !is_of_server {
+            state.server.take_if(|_| error.failure != MailFailure::Sender);
+        } else if state.server.as_ref().is_none_or(|server| server.failed_at <= started_at) {
+            // Attempts that ran together are one failure.
+            state.server = Some(Failures::after(state.server.take(), error, now));
+            state.proven_until = Duration::ZERO;
+        }
+    }
+}
+
+impl Drop for MailAttempt<'_> {
+    fn drop(&mut self) {
+        self.pace.0.lock().running.retain(|attempt| attempt.id != self.id);
+    }
+}
