@@ -2,6 +2,10 @@
 //!
 //! The sink gets these alarms anyway, so each step is one message `repeated`, in the same queue as the acknowledgement. **An alarm that
 //! nobody acknowledges has each step once, and no step follows an acknowledgement.**
+//!
+//! [`delivery`] has a further policy, whose routes fail.
+
+pub mod delivery;
 
 use std::collections::BTreeSet;
 

@@ -117,7 +117,7 @@ pub(super) fn join_node(injection: &Injection) {
         let name = injection.new_name();
         injection.begin(&name);
         let invite = || pick(&world.nodes).invite(&world.office, None);
-        let node = Node::start(&name, &world.plan, world.webhook.addr, Some(invite()));
+        let node = Node::start(&name, &world.plan, &world.sink_hosts, Some(invite()));
         // A join may be refused during faults, and a removed node stops with an error.
         node.machine.excuse_failures(true);
         await_member(world, &node, world.nodes.len() + 1, invite);

@@ -37,7 +37,7 @@ pub(super) fn start(world: &'static World) {
         for (index, (backup, checks)) in earlier.into_iter().enumerate() {
             let name = format!("restored-{index}");
             restore_as(&name, &backup);
-            let node = Node::start(&name, &world.plan, world.webhook.addr, None);
+            let node = Node::start(&name, &world.plan, &world.sink_hosts, None);
             check_restored(&node, checks);
             node.machine.stop();
         }

@@ -20,7 +20,7 @@ use crate::world::{Machine, Node, World};
 /// A kind of load, with its checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Workload {
-    /// Devices count through the SDK, for an observer, rules with a webhook, and behaviours.
+    /// Devices count through the SDK, for an observer, rules with a webhook, policies, and behaviours.
     Counters,
     /// A device counts through MQTT.
     Mqtt,
@@ -93,6 +93,7 @@ fn start_counters(world: &'static World) {
     let all: &'static [&Device] = gateways.iter().flat_map(|(_, _, devices)| *devices).collect::<Vec<_>>().leak();
     alarms::start(testbed, "counter-", all, Rules { count: 6, scale: 4 }, &world.webhook);
     escalations::start(testbed, "counter-", all, &world.webhook);
+    escalations::delivery::start(testbed, &world.routes);
     counters::start(testbed, "counter-", all);
     for (store, name, devices) in gateways {
         boxes::start_gateway(world, store, &name, devices);

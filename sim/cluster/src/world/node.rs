@@ -29,13 +29,14 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Starts a node on the folder of its name. Without an invitation or data, it founds a cluster. Sinks may deliver to `webhook`.
-    pub(crate) fn start(name: &str, plan: &Plan, webhook: SocketAddr, invitation: Option<JoinOptions>) -> Self {
+    /// Starts a node on the folder of its name. Without an invitation or data, it founds a cluster.
+    pub(crate) fn start(name: &str, plan: &Plan, sink_hosts: &[SocketAddr], invitation: Option<JoinOptions>) -> Self {
         let invitation = Arc::new(Mutex::new(invitation));
         let shared = Arc::clone(&invitation);
         let own_plan = plan.clone();
+        let sink_hosts = sink_hosts.to_vec();
         let machine = Machine::start(name, plan.cpus, async move |machine, stop| {
-            let options = options(machine, &own_plan, webhook, shared.lock().clone())?;
+            let options = options(machine, &own_plan, &sink_hosts, shared.lock().clone())?;
             let served = twin_node::serve(options, async |phase| match phase {
                 Phase::Stopping { .. } => std::future::pending().await,
                 _ => stop.cancelled().await,
@@ -88,7 +89,7 @@ impl Node {
 fn options(
     machine: &Machine,
     plan: &Plan,
-    webhook: SocketAddr,
+    sink_hosts: &[SocketAddr],
     mut join: Option<JoinOptions>,
 ) -> anyhow::Result<NodeOptions> {
     let address = |port| SocketAddr::from((machine.host.ip(), port));
@@ -101,7 +102,12 @@ fn options(
         quic: address(QUIC_PORT),
         mqtt: Some(address(MQTT_PORT)),
         peer: Some(PeerOptions { addr: address(PEER_PORT), advertise: None, join }),
-        sink_hosts: vec![webhook.to_string().parse().map_err(anyhow::Error::msg)?],
+        sink_hosts: sink_hosts
+            .iter()
+            .map(|host| host.to_string().parse())
+            .collect::<Result<_, _>>()
+            .map_err(anyhow::Error::msg)?,
+        delivery_speedup: Some(twin_workloads::escalations::delivery::SPEEDUP),
         runner: RunnerCommand::on_thread(),
         ..NodeOptions::local(machine.folder())
     };

@@ -3,8 +3,10 @@
 use anyhow::Context as _;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
+use std::net::SocketAddr;
 use tokio_util::sync::CancellationToken;
 use twin_wires::receiver::Receiver;
+use twin_workloads::escalations::delivery::Routes;
 use twin_workloads::json::items;
 use twin_workloads::ledger::retry;
 use twin_workloads::{Office, Testbed};
@@ -27,18 +29,23 @@ pub struct World {
     pub(crate) cells: Vec<String>,
     pub(crate) lines: Lines,
     pub(crate) webhook: Receiver,
+    pub(crate) routes: Routes,
+    /// The addresses of the webhook and the routes.
+    pub(crate) sink_hosts: Vec<SocketAddr>,
 }
 
 impl World {
     pub(crate) fn build(plan: Plan) -> &'static Self {
         let webhook = Receiver::start().expect("cannot start the webhook");
-        let mut nodes = vec![Node::start("n1", &plan, webhook.addr, None)];
+        let routes = Routes::start().expect("cannot start the routes of notifications");
+        let sink_hosts: Vec<_> = routes.hosts().into_iter().chain([webhook.addr]).collect();
+        let mut nodes = vec![Node::start("n1", &plan, &sink_hosts, None)];
         let token = nodes[0].admin_token();
         let founder = Office::new(&[nodes[0].url()], &token);
         // The token's file exists before the node accepts it.
         retry("founding the cluster", || founder.attempt("GET", "nodes", Value::Null));
         for number in 2..=plan.nodes {
-            nodes.push(Node::start(&format!("n{number}"), &plan, webhook.addr, Some(nodes[0].invite(&founder, None))));
+            nodes.push(Node::start(&format!("n{number}"), &plan, &sink_hosts, Some(nodes[0].invite(&founder, None))));
         }
         let office = Office::new(&nodes.iter().map(Node::url).collect::<Vec<_>>(), &token);
         let stores = (1..=plan.stores).map(|number| format!("store-{number}")).collect();
@@ -53,6 +60,8 @@ impl World {
                 .collect(),
             lines: Lines::default(),
             webhook,
+            routes,
+            sink_hosts,
             plan,
         }));
         world.await_health();

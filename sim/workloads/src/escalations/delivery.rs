@@ -1,0 +1,159 @@
+//! A policy whose mail server and chat fail, and whose roles and sinks are edited while messages wait.
+//!
+//! **Each step of an open alarm is accepted by a receiver, or its fallback is, or the heartbeat stops.** Once the routes are repaired, every
+//! step is accepted and the heartbeat resumes.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use anyhow::ensure;
+use serde_json::{Value, json};
+use twin_wires::mailbox::Mailbox;
+use twin_wires::receiver::Receiver;
+
+use crate::json::text;
+use crate::ledger::{retry, settle, tally};
+use crate::office::Office;
+use crate::testbed::{Testbed, pick};
+
+/// The factor by which the nodes must shorten the delays of delivery: a minute takes a second.
+pub const SPEEDUP: u32 = 60;
+/// The time without a beat after which the heartbeat has stopped.
+const SILENCE: Duration = Duration::from_secs(5);
+/// The twins, each of which has an open alarm from its creation.
+const TWINS: u32 = 12;
+const MAIL_SINKS: [&str; 2] = ["sinks/mail", "sinks/relay"];
+const COMMANDS: [&str; 6] = ["MAIL", "RCPT TO:<manager-1", "RCPT TO:<manager", "RCPT TO:<area", "RCPT TO:<office", "."];
+
+/// The servers outside the cluster.
+pub struct Routes {
+    mailbox: Mailbox,
+    chat: Receiver,
+    monitor: Receiver,
+}
+
+impl Routes {
+    /// Starts the servers.
+    pub fn start() -> io::Result<Self> {
+        Ok(Self { mailbox: Mailbox::start()?, chat: Receiver::start()?, monitor: Receiver::start()? })
+    }
+
+    /// The hosts that the nodes must allow.
+    pub const fn hosts(&self) -> [SocketAddr; 3] {
+        [self.mailbox.addr, self.chat.addr, self.monitor.addr]
+    }
+
+    fn mail_sink(&self) -> Value {
+        json!({"format": "email", "url": format!("smtp://{}", self.mailbox.addr), "from": "twinmesh@chain.example"})
+    }
+
+    fn chat_sink(&self) -> Value {
+        json!({"format": "webhook", "url": format!("http://{}/", self.chat.addr), "send": []})
+    }
+
+    /// Breaks, edits or repairs one thing.
+    fn disturb(&self, office: &Office) {
+        let request = |method, path: &str, body| drop(office.attempt(method, path, body));
+        match rand::random_range(0..10) {
+            0 => self.mailbox.set_down(rand::random_bool(0.5)),
+            1..=3 => self.mailbox.answer(pick(&COMMANDS), pick(&[None, Some("450 later"), Some("550 never")])),
+            4 => request(
+                "PUT",
+                "roles/manager",
+                role(&pick(&[&[][..], &["unknown"], &["manager-1"], &["manager-2", "unknown"]])),
+            ),
+            5 => {
+                request("DELETE", pick(&MAIL_SINKS), Value::Null);
+                request("PUT", pick(&MAIL_SINKS), self.mail_sink());
+            }
+            6 => self.chat.answer_with(pick(&[200, 400, 410, 500])),
+            7 => request("DELETE", pick(&["sinks/chat", "sinks/mail"]), Value::Null),
+            8 => request("PUT", "sinks/chat", self.chat_sink()),
+            _ => request("POST", "sinks/chat/resume", Value::Null),
+        }
+    }
+
+    fn repair(&self, office: &Office) {
+        self.mailbox.set_down(false);
+        for command in COMMANDS {
+            self.mailbox.answer(command, None);
+        }
+        self.chat.answer_with(200);
+        drop(office.call("DELETE", "sinks/relay", Value::Null));
+        office.put("sinks/mail", self.mail_sink());
+        office.put("sinks/chat", self.chat_sink());
+        office.must("POST", "sinks/chat/resume", Value::Null);
+        office.put("roles/manager", role(&["manager-2"]));
+        office.put("roles/area", role(&["area"]));
+    }
+
+    /// Names a step that neither its receiver nor the fallback has accepted.
+    fn undelivered(&self, twins: &[String]) -> Option<String> {
+        let mails = self.mailbox.received();
+        let chats = self.chat.received();
+        twins.iter().find_map(|twin| {
+            let headline = format!("mailed on {twin} in");
+            let has_mail = |to: &str| mails.iter().any(|mail| mail.to.starts_with(to) && mail.text.contains(&headline));
+            let steps = [has_mail("manager"), chats.iter().any(|chat| chat.body.contains(&headline)), has_mail("area")];
+            let step = steps.iter().position(|is_accepted| !is_accepted).filter(|_| !has_mail("office"))?;
+            Some(format!("step {} of {twin}", step + 1))
+        })
+    }
+
+    fn is_beating(&self) -> bool {
+        self.monitor.received().last().is_some_and(|beat| beat.at.elapsed() < SILENCE)
+    }
+}
+
+fn role(people: &[&str]) -> Value {
+    let members: Vec<String> = people.iter().map(|name| format!("{name}@chain.example")).collect();
+    json!({"scope": "read", "sites": "all", "members": members})
+}
+
+/// Defines the policy, and starts the alarms and the faults.
+pub fn start(testbed: &'static Testbed, routes: &'static Routes) {
+    let office = &testbed.office;
+    routes.repair(office);
+    office.put("sinks/heartbeat", json!({"format": "heartbeat", "url": format!("http://{}/", routes.monitor.addr)}));
+    office.put(
+        "rules/mailed",
+        json!({"where": "STARTSWITH(deviceId, 'mailed-')", "when": "tags.warm = true", "alarm": {}}),
+    );
+    let steps = json!([{"to": {"role": "manager"}}, {"after": "PT2S", "to": {"sink": "chat"}}, {"after": "PT4S", "to": {"role": "area"}}]);
+    office.put(
+        "policies/mailed",
+        json!({"alarms": ["mailed"], "steps": steps, "fallback": {"address": "office@chain.example"}}),
+    );
+    let twin = |number: u32| {
+        let site = &testbed.stores[number as usize % testbed.stores.len()];
+        (format!("twins/mailed-{number}"), json!({"site": site, "tags": {"warm": true}}))
+    };
+    testbed.repeat(3000, move || {
+        let (path, body) = twin(rand::random_range(0..TWINS));
+        drop(office.attempt("PUT", &path, body));
+    });
+    testbed.repeat(1000, move || routes.disturb(office));
+    testbed.at_end(move || {
+        // The last faults stay, and meet one more alarm.
+        let (path, body) = twin(TWINS);
+        office.put(&path, body);
+        let open = retry("listing the alarms", || office.attempt("GET", "alarms?limit=1000", Value::Null));
+        let open = open["items"].as_array().expect("a list has items").iter().filter(|alarm| alarm["name"] == "mailed");
+        let twins: Vec<String> = open.map(|alarm| text(&alarm["deviceId"]).to_owned()).collect();
+        settle("each step is accepted, or its fallback is, or the heartbeat stops", || {
+            let undelivered = routes.undelivered(&twins).filter(|_| routes.is_beating());
+            ensure!(undelivered.is_none(), "the heartbeat continues despite {undelivered:?}");
+            Ok(())
+        });
+        tally("stopped heartbeats", routes.undelivered(&twins).is_some().into());
+        routes.repair(office);
+        routes.monitor.take();
+        settle("after a repair each step is accepted, and the heartbeat resumes", || {
+            let undelivered = routes.undelivered(&twins);
+            ensure!(undelivered.is_none() && routes.is_beating(), "undelivered: {undelivered:?}");
+            Ok(())
+        });
+        tally("mailed alarms", twins.len() as u64);
+    });
+}
