@@ -84,7 +84,7 @@ pub const DEFERRED_BACKOFF: (Duration, Duration) = (Duration::from_secs(60), Dur
 /// First and longest pause after a 5xx for a recipient or the login. That makes four logins in ten minutes; fail2ban bans at five.
 pub const REFUSED_BACKOFF: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(15 * 60));
 
-/// Time for which the failures of an address are remembered without another attempt.
+/// Time for which the verdict on an address is remembered without another attempt.
 pub const ADDRESS_MEMORY: Duration = Duration::from_secs(24 * 3600);
 
 /// Longest access token. Its AUTH command stays within RFC 4954's 12,288 bytes.

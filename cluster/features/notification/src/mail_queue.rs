@@ -1,13 +1,14 @@
 //! The order in which people get their e-mails. No I/O: times are given.
 //!
-//! **Invariant:** a new alarm waits behind no backlog. The newest and the oldest e-mail take turns, and addresses that have failed have a queue
-//! of their own.
+//! **Invariant:** a new alarm waits behind no backlog. The newest and the oldest e-mail take turns, with addresses that have accepted mail
+//! counted as the oldest. Addresses that have failed have a queue of their own.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
 use twin_core::ids::SiteId;
+use twin_sinks::limits::ADDRESS_MEMORY;
 use twin_sinks::{MailAttempt, MailFailure, MailPace, MailPurpose};
 
 use crate::limits::{DIGEST_INTERVAL, GATHER};
@@ -24,10 +25,15 @@ pub struct Owed {
 /// The e-mail of one person.
 pub(crate) type Letter = (String, Vec<Owed>);
 
+#[derive(Default)]
 struct Mailbox {
     /// The time before which the person gets no e-mail.
     next_at: Duration,
     is_busy: bool,
+    /// The number of alarms that the person is owed, and when that last grew, as it does for the fallback of many rejected addresses.
+    owed: (usize, Duration),
+    /// Until this time, the address is known to accept mail.
+    trusted_until: Duration,
 }
 
 #[derive(Default)]
@@ -43,13 +49,20 @@ pub(crate) struct MailQueue {
 impl MailQueue {
     /// Replaces the letters by those that are due now.
     pub(crate) fn fill(&mut self, owed: BTreeMap<String, Vec<Owed>>, pace: &MailPace, now: Duration) {
-        self.mailboxes
-            .retain(|address, mailbox| owed.contains_key(address) || mailbox.is_busy || now < mailbox.next_at);
+        self.mailboxes.retain(|address, mailbox| {
+            owed.contains_key(address) || mailbox.is_busy || now < mailbox.next_at.max(mailbox.trusted_until)
+        });
+        for (_, mailbox) in self.mailboxes.iter_mut().filter(|(address, _)| !owed.contains_key(*address)) {
+            mailbox.owed.0 = 0;
+        }
         let mut fresh = Vec::new();
         let mut failing = Vec::new();
         for (address, owed) in owed {
-            let mailbox =
-                self.mailboxes.entry(address.clone()).or_insert(Mailbox { next_at: now + GATHER, is_busy: false });
+            let mailbox = self.mailboxes.entry(address.clone()).or_default();
+            if mailbox.owed.0 == 0 {
+                mailbox.next_at = mailbox.next_at.max(now + GATHER);
+            }
+            mailbox.owed = (owed.len(), if owed.len() > mailbox.owed.0 { now } else { mailbox.owed.1 });
             let has_news = owed.iter().any(|owed| !owed.is_rejected);
             let retry_at = match pace.failures_of(&address) {
                 _ if mailbox.is_busy || now < mailbox.next_at => continue,
@@ -61,13 +74,13 @@ impl MailQueue {
                 // An earlier leader has tried the address.
                 None if owed.iter().any(|owed| owed.is_rejected) => mailbox.next_at,
                 None => {
-                    fresh.push((mailbox.next_at, (address, owed)));
+                    fresh.push(((now >= mailbox.trusted_until, mailbox.next_at.max(mailbox.owed.1)), (address, owed)));
                     continue;
                 }
             };
             failing.extend((retry_at <= now).then_some(((!has_news, retry_at), (address, owed))));
         }
-        fresh.sort_by_key(|(due_at, _)| *due_at);
+        fresh.sort_by_key(|(rank, _)| *rank);
         self.fresh = fresh.into_iter().map(|(_, letter)| letter).collect();
         self.failing = failing.into_iter().min_by_key(|(rank, _)| *rank).map(|(_, letter)| letter);
     }
@@ -90,7 +103,11 @@ impl MailQueue {
     /// Ends a person's turn.
     pub(crate) fn finish(&mut self, address: &str, is_accepted: bool, now: Duration) {
         if let Some(mailbox) = self.mailboxes.get_mut(address) {
-            *mailbox = Mailbox { next_at: now + if is_accepted { DIGEST_INTERVAL } else { GATHER }, is_busy: false };
+            mailbox.is_busy = false;
+            mailbox.next_at = now + if is_accepted { DIGEST_INTERVAL } else { GATHER };
+            if is_accepted {
+                mailbox.trusted_until = now + ADDRESS_MEMORY;
+            }
         }
     }
 }
@@ -115,9 +132,9 @@ mod tests {
         for second in 0..until_s {
             let now = Duration::from_secs(second);
             let one = Owed { site: SiteId::default_site(), key: Bytes::new(), is_rejected: false };
-            owed.extend(
-                due.iter().filter(|(_, at)| *at == second).map(|(address, _)| (address.clone(), vec![one.clone()])),
-            );
+            for (address, _) in due.iter().filter(|(_, at)| *at == second) {
+                owed.entry(address.clone()).or_default().push(one.clone());
+            }
             for (_, address, attempt) in running.extract_if(.., |(end, ..)| *end <= second) {
                 let failure = server(&address).1;
                 match failure {
@@ -162,6 +179,21 @@ mod tests {
         assert!(delays.len() == opened.len() && delays.iter().all(|delay| *delay <= 7), "{delays:?}");
         let late = seconds_of(&attempts, "gone").into_iter().filter(|second| *second >= 1000).count();
         assert!((1..=20).contains(&late), "{late} retries in 100 s need more than one connection");
+    }
+
+    #[test]
+    fn a_fallback_and_an_address_that_has_accepted_mail_do_not_wait_amid_untried_ones() {
+        let mut due: Vec<_> = (0..500).map(|number| (format!("gone-{number}"), 100 + number / 25)).collect();
+        due.extend([0, 110].map(|second| ("store".to_owned(), second)));
+        due.extend((108..150).map(|second| ("office".to_owned(), second)));
+        let attempts =
+            play(
+                &due,
+                150,
+                |address| if address.starts_with("gone") { (5, Some(MailFailure::Rejected)) } else { (1, None) },
+            );
+        let [store, office] = ["store", "office"].map(|address| seconds_of(&attempts, address));
+        assert!(matches!((&store[..], &office[..]), ([2, ..=117], [..=127])), "{store:?} {office:?}");
     }
 
     #[test]

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 use twin_wires::mailbox::Mailbox;
 use twin_wires::receiver::Receiver;
 
@@ -21,6 +22,8 @@ use crate::testbed::{Testbed, pick};
 pub const SPEEDUP: u32 = 60;
 /// The time without a beat after which the heartbeat has stopped.
 const SILENCE: Duration = Duration::from_secs(5);
+/// The time in which the heartbeat resumes once all cells answer.
+const RECOVERY: Duration = Duration::from_secs(4);
 /// The twins, each of which has an open alarm from its creation.
 const TWINS: u32 = 12;
 const MAIL_SINKS: [&str; 2] = ["sinks/mail", "sinks/relay"];
@@ -135,14 +138,22 @@ pub fn start(testbed: &'static Testbed, routes: &'static Routes) {
     });
     testbed.repeat(1000, move || routes.disturb(office));
     testbed.at_end(move || {
-        // The last faults stay, and meet one more alarm.
+        // The last faults stay, or a repair and two new faults, and meet one more alarm.
+        if rand::random_bool(0.5) {
+            routes.repair(office);
+            routes.disturb(office);
+            routes.disturb(office);
+        }
         let (path, body) = twin(TWINS);
         office.put(&path, body);
         let open = retry("listing the alarms", || office.attempt("GET", "alarms?limit=1000", Value::Null));
+        let up_at = Instant::now();
         let open = open["items"].as_array().expect("a list has items").iter().filter(|alarm| alarm["name"] == "mailed");
         let twins: Vec<String> = open.map(|alarm| text(&alarm["deviceId"]).to_owned()).collect();
         settle("each step is accepted, or its fallback is, or the heartbeat stops", || {
-            let undelivered = routes.undelivered(&twins).filter(|_| routes.is_beating());
+            // A silence that the cluster's faults have caused must not count.
+            let has_stopped = up_at.elapsed() > SILENCE + RECOVERY && !routes.is_beating();
+            let undelivered = routes.undelivered(&twins).filter(|_| !has_stopped);
             ensure!(undelivered.is_none(), "the heartbeat continues despite {undelivered:?}");
             Ok(())
         });
