@@ -44,7 +44,7 @@ record! {
         pub(crate) offline: Option<Box<OfflinePeriod>> = None,
         /// The totals of the twin's kept calls, earliest first. They outlive the behaviour, as retries may.
         pub(crate) kept_calls: Vec<KeptCallsStep> = Vec::new(),
-        /// Set while a value is unknown and its gateway's alarm is not open: when the cluster opens its own.
+        /// When the cluster opens its own `sensor-fault`, or ends it for lack of both a fault and a value.
         pub(crate) sensor_alarm_due: Option<SiteTime> = None,
     }
 }

@@ -3,9 +3,11 @@
 //! **Invariant:** one cause is one alarm. A device that is offline together with others joins its site's outage, and raises none of its own.
 
 use twin_core::alarm::Severity;
-use twin_core::availability::{AvailabilityState, UnknownValue};
+use twin_core::availability::{AvailabilityState, DeviceAvailability, UnknownValue};
 use twin_core::command::TwinCommand;
 use twin_core::numbers::WallTime;
+use twin_core::path::Path;
+use twin_core::section::SectionKind;
 use twin_core::twin::Twin;
 use twin_core::value::Value;
 
@@ -71,7 +73,7 @@ impl Turn<'_, '_> {
         let ending = if is_heard || is_declared { Ending::Recovered } else { Ending::Deselected };
         let ending = (is_heard || declared.is_some()).then_some(ending);
         self.watch_offline(declared.unwrap_or_default(), ending);
-        self.watch_unknown_values(ending);
+        self.watch_unknown_values(ending.is_some());
     }
 
     /// `ending` is set if the turn decides whether the device is offline.
@@ -143,27 +145,17 @@ impl Turn<'_, '_> {
     ///
     /// For a value that was never valid, the cluster raises the alarm if a rule or a series reads the value. For others the gateway does, once.
     /// If that alarm is cleared by hand or lost in a restore, the cluster raises its own.
-    fn watch_unknown_values(&mut self, decided: Option<Ending>) {
+    fn watch_unknown_values(&mut self, is_decided: bool) {
         let stored = self.hooked.twin().availability();
         let unknown = || stored.iter().flat_map(|stored| &stored.declared.unknown);
         let has_gateway_alarm = self.open_alarm_at(AlarmSource::Device, SENSOR_ALARM).is_some();
         let never_valid = unknown().find(|value| !value.was_valid && self.is_read(value));
         let cause = never_valid.or_else(|| unknown().find(|value| value.was_valid && !has_gateway_alarm)).cloned();
         let Some(UnknownValue { path, reason, was_valid, .. }) = cause else {
-            let open = self.open_alarm_at(AlarmSource::System, SENSOR_ALARM).map(|at| &self.agenda.alarms[at]);
-            let property = open.and_then(|alarm| alarm.details.as_object()?.get("property")?.as_str());
-            let ending = match unknown().find(|value| Some(&*dotted(&value.path)) == property) {
-                Some(value) if value.was_valid => Some(Ending::Superseded),
-                Some(_) => Some(Ending::Deselected),
-                None => decided.or(stored.map(|_| Ending::Recovered)),
-            };
-            if ending.is_some() {
-                self.clear_alarm(AlarmSource::System, SENSOR_ALARM, self.hooked.now(), ending);
-            }
-            return self.set_sensor_alarm_due(None);
+            return self.end_sensor_alarm(is_decided);
         };
         if self.open_alarm_at(AlarmSource::System, SENSOR_ALARM).is_some() {
-            return;
+            return self.set_sensor_alarm_due(None);
         }
         let due = self.agenda.sensor_alarm_due.unwrap_or_else(|| self.now().plus(OFFLINE_ALARM_MS));
         if was_valid && due > self.now() {
@@ -176,6 +168,38 @@ impl Turn<'_, '_> {
             let details = Value::Object(details.into());
             self.open_alarm(AlarmSource::System, SENSOR_ALARM, Severity::Major, details, self.hooked.now());
         }
+    }
+
+    /// Ends the cluster's `sensor-fault`, for which no unknown value is a cause any more.
+    ///
+    /// Only a value is a recovery. Without one the alarm waits a minute, since the report may follow its declaration, and a restarted
+    /// gateway may have yet to find the fault again.
+    fn end_sensor_alarm(&mut self, is_decided: bool) {
+        let Some(at) = self.open_alarm_at(AlarmSource::System, SENSOR_ALARM) else {
+            return self.set_sensor_alarm_due(None);
+        };
+        let property = self.agenda.alarms[at].details.as_object().and_then(|details| details.get("property")?.as_str());
+        let path = Path::from_keys(property.unwrap_or_default().split('.'));
+        let twin = self.hooked.twin();
+        let declared = twin.availability().map(|stored| &stored.declared);
+        let ending = match declared.and_then(|declared| declared.unknown.iter().find(|value| value.path == path)) {
+            Some(value) if value.was_valid => Ending::Superseded,
+            Some(_) => Ending::Deselected,
+            // A takeover resets the declaration, and an offline device says nothing of its values.
+            None if !is_decided && declared.is_none() && self.agenda.sensor_alarm_due.is_none() => return,
+            None if declared.is_some_and(DeviceAvailability::is_offline) => return self.set_sensor_alarm_due(None),
+            None if TwinFields::Live(twin).section(SectionKind::Reported, &path).is_some() => Ending::Recovered,
+            None => {
+                let due = self.agenda.sensor_alarm_due.unwrap_or_else(|| self.now().plus(BACKLOG_AGE_MS));
+                if due > self.now() {
+                    self.set_sensor_alarm_due(Some(due));
+                    return self.wake_at(due);
+                }
+                Ending::Deselected
+            }
+        };
+        self.set_sensor_alarm_due(None);
+        self.clear_alarm(AlarmSource::System, SENSOR_ALARM, self.hooked.now(), ending);
     }
 
     fn set_sensor_alarm_due(&mut self, due: Option<SiteTime>) {

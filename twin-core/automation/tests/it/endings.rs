@@ -154,7 +154,26 @@ fn a_sensor_fault_comes_back_while_its_value_is_unknown() {
     }
     fridge.wait(300);
     fridge.declare(DeviceAvailability::new(Some(Polled), "", ""), 0, 0);
+    fridge.report(4);
     assert_eq!(endings(&fridge), [Ending::Manual, Ending::Manual, Ending::Recovered].map(Some));
+}
+
+#[test]
+fn a_sensor_fault_outlasts_a_restart_of_its_gateway_and_recovers_only_by_a_value() {
+    let mut fridge = Fridge::with_rule(RULE);
+    let declaration = |state| DeviceAvailability::new(state, "", "");
+    let mut broken = declaration(Some(Polled));
+    broken.unknown.push(UnknownValue::new(Path::from_keys(["temperature"]), "open circuit", false));
+    fridge.declare(broken.clone(), 0, 0);
+    for (state, seconds) in [(None, 59), (Some(Polled), 59), (Some(Offline), 299)] {
+        fridge.declare(declaration(state), 0, 0);
+        fridge.wait(seconds);
+        fridge.declare(broken.clone(), 0, 0);
+    }
+    assert_eq!(endings(&fridge), []);
+    fridge.declare(declaration(Some(Polled)), 0, 0);
+    fridge.wait(60);
+    assert_eq!(endings(&fridge), [Some(Ending::Deselected)]);
 }
 
 #[test]

@@ -184,6 +184,7 @@ fn a_value_that_was_never_valid_has_an_alarm_only_if_it_is_read() {
     fridge.define(DefinitionKind::Series, "probe2", r#"{"path": "properties.reported.probe2"}"#);
     assert_eq!(fridge.open_alarms(), ["sensor-fault"]);
     declare(&mut fridge, Polled, "");
+    fridge.report_aged(r#"{"probe2": 4}"#, 0);
     assert!(fridge.open_alarms().is_empty());
 }
 
