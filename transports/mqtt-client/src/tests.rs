@@ -152,7 +152,9 @@ async fn a_message_at_qos_0_counts_once_a_later_ping_is_answered() {
     // This answers the earlier ping.
     broker.write_all(&[0xd0, 0]).await.unwrap();
     assert!(timeout(PING_INTERVAL / 2, &mut verdicts).await.is_err());
-    assert_eq!([next_packet(&mut broker).await.0, next_packet(&mut broker).await.0], [0x30, PINGREQ]);
+    for kind in [0x30, PINGREQ] {
+        assert_eq!(next_packet(&mut broker).await.0, kind);
+    }
     broker.write_all(&[0xd0, 0]).await.unwrap();
     assert_eq!(verdicts.await.unwrap(), []);
 }

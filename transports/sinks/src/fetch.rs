@@ -63,7 +63,9 @@ impl Fetcher<'_> {
         let request = request.body(Full::<Bytes>::from(body));
         let request =
             request.map_err(|error| SendError::Configuration(format!("cannot build the request: {error}")))?;
-        let secrets = Secrets::new(self.secret.into_iter().chain(authorization).map(str::to_owned).collect());
+        let encoded = self.secret.map(|secret| url::form_urlencoded::byte_serialize(secret.as_bytes()).collect());
+        let secrets =
+            Secrets::new(self.secret.into_iter().chain(authorization).map(str::to_owned).chain(encoded).collect());
         let response = timeout(REQUEST_TIMEOUT, HttpClient::new(route).exchange(request, &secrets, self.clock)).await;
         Ok(response.map_err(|_| SendError::timed_out())??.1)
     }

@@ -53,7 +53,13 @@ impl MailClient {
             let target = sink.target.as_ref().ok_or("the sink has no url; update the sink with a url")?;
             let endpoint = Endpoint::parse(&target.url, SinkFormat::Email)?;
             endpoint.check_allowed(allowed)?;
-            let secrets = Secrets::new(endpoint.secrets());
+            // The password as the mechanisms PLAIN and LOGIN send it.
+            let encoded = endpoint
+                .credentials()
+                .into_iter()
+                .flat_map(|(user, password)| [format!("\0{user}\0{password}"), password]);
+            let secrets =
+                Secrets::new(endpoint.secrets().into_iter().chain(encoded.map(|text| STANDARD.encode(text))).collect());
             let tls = TlsSettings::parse(&sink.tls, target).map_err(|(_, why)| why)?;
             let from = sender(sink.from.as_deref().unwrap_or_default())?;
             let tokens = sink.oauth.clone().map(|settings| Tokens {
@@ -134,9 +140,10 @@ impl MailClient {
         if let (Some(token), Some(tokens)) = (token, &self.tokens) {
             let user = endpoint.credentials().map_or_else(|| self.from.email.to_string(), |(user, _)| user);
             let response = STANDARD.encode(format!("user={user}\x01auth=Bearer {token}\x01\x01"));
-            if let Err(error) = self.step(Stage::Login, "", log_in_with_token(&mut smtp, &response)).await {
+            if let Err((code, text)) = within_timeout(Stage::Login, log_in_with_token(&mut smtp, &response)).await {
                 *tokens.cached.lock() = None;
-                return Err(MailError { message: error.message.replace(&token, "***"), ..error });
+                let text = text.replace(&response, "***").replace(&token, "***");
+                return Err(self.error(Stage::Login.failure(code, &text), "", text));
             }
         } else if let Some((user, password)) = endpoint.credentials() {
             let credentials = Credentials::new(user, password);
@@ -145,24 +152,14 @@ impl MailClient {
         Ok(MailConnection { client: self, smtp })
     }
 
-    /// Runs one step of the session within its timeout. `to` is the recipient, once there is one.
+    /// Runs one step of the session, and classifies its failure. `to` is the recipient, once there is one.
     async fn step<T>(
         &self,
         stage: Stage,
         to: &str,
         step: impl Future<Output = Result<T, SmtpError>>,
     ) -> Result<T, MailError> {
-        let limit = match stage {
-            Stage::Data => SMTP_DATA_TIMEOUT,
-            Stage::Content => SMTP_CONTENT_TIMEOUT,
-            _ => SMTP_COMMAND_TIMEOUT,
-        };
-        let (code, text) = match timeout(limit, Box::pin(step)).await {
-            Ok(Ok(done)) => return Ok(done),
-            Ok(Err(error)) => (error.status().map(u16::from), error.to_string()),
-            Err(_) => (None, format!("no reply within {} minutes", limit.as_secs() / 60)),
-        };
-        Err(self.error(stage.failure(code, &text), to, text))
+        within_timeout(stage, step).await.map_err(|(code, text)| self.error(stage.failure(code, &text), to, text))
     }
 
     fn error(&self, failure: MailFailure, to: &str, text: impl fmt::Display) -> MailError {
@@ -173,6 +170,22 @@ impl MailClient {
             MailFailure::Deferred | MailFailure::Rejected => format!("cannot send to {to}"),
         };
         MailError { failure, message: format!("{what}{}", self.secrets.reason(&text.to_string())) }
+    }
+}
+
+/// Runs one step. The error has the reply's code, if there was one, and an unmasked description.
+async fn within_timeout<T>(
+    stage: Stage,
+    step: impl Future<Output = Result<T, SmtpError>>,
+) -> Result<T, (Option<u16>, String)> {
+    let limit = match stage {
+        Stage::Data => SMTP_DATA_TIMEOUT,
+        Stage::Content => SMTP_CONTENT_TIMEOUT,
+        _ => SMTP_COMMAND_TIMEOUT,
+    };
+    match timeout(limit, Box::pin(step)).await {
+        Ok(outcome) => outcome.map_err(|error| (error.status().map(u16::from), error.to_string())),
+        Err(_) => Err((None, format!("no reply within {} minutes", limit.as_secs() / 60))),
     }
 }
 

@@ -193,15 +193,16 @@ async fn xoauth2_signs_in_with_a_token_of_its_client_credentials() {
     assert_eq!(sink("elsewhere", None).expect(422).json()["pointer"], "/clientSecret");
 
     let login = STANDARD.encode("user=alarms@chain.example\x01auth=Bearer good\x01\x01");
-    mailbox.answer("AUTH", Some("535 5.7.3 Authentication unsuccessful"));
+    let expired = STANDARD.encode("user=alarms@chain.example\x01auth=Bearer expired\x01\x01");
+    mailbox.answer("AUTH", Some(format!("535 5.7.3 {expired} is unsuccessful").leak()));
     mailbox.answer(&format!("AUTH XOAUTH2 {login}"), Some("235 2.7.0 Authentication successful"));
     let error = || admin.send("POST", "sinks/mail/test", &[], None).expect(200).json()["error"].to_string();
     provider.answer_with(401);
-    provider.answer_body(r#"{"error": "invalid_client", "error_description": "a secret& is wrong"}"#);
-    assert!(error().contains("cannot get an access token") && error().contains("*** is wrong"), "{}", error());
+    provider.answer_body(r#"{"error": "invalid_client", "error_description": "a secret& or a+secret%26 is wrong"}"#);
+    assert!(error().contains("cannot get an access token") && error().contains("*** or *** is wrong"), "{}", error());
     provider.answer_with(200);
     provider.answer_body(r#"{"access_token": "expired"}"#);
-    assert!(error().contains("refused the login"), "{}", error());
+    assert!(error().contains("refused the login: permanent error (535): 5.7.3 *** is"), "{}", error());
     assert_eq!(
         provider.take()[0].body,
         "grant_type=client_credentials&client_id=twinmesh&client_secret=a+secret%26&scope=https%3A%2F%2Fmail.example%2F.default"
