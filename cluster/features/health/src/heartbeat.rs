@@ -11,7 +11,7 @@ use twin_cluster::feature::FeatureContext;
 use twin_core::ids::SiteId;
 use twin_sinks::{Delivery, SendError, SinkClient};
 
-use crate::limits::{HEARTBEAT_INTERVAL, HEARTBEAT_POLL, HEARTBEAT_RETRY, UNDELIVERED_MS_MAX};
+use crate::limits::{HEARTBEAT_INTERVAL, HEARTBEAT_POLL, HEARTBEAT_RETRY, HEARTBEAT_START, UNDELIVERED_MS_MAX};
 
 /// Runs on the first cell's leader, until the leadership ends.
 pub(crate) async fn run(cell: &FeatureContext) {
@@ -20,7 +20,8 @@ pub(crate) async fn run(cell: &FeatureContext) {
     let mut next_at = Duration::ZERO;
     let mut revisions = Vec::new();
     let mut was_withheld = false;
-    while cell.pause(HEARTBEAT_POLL).await {
+    let mut pause = HEARTBEAT_START;
+    while cell.pause(std::mem::replace(&mut pause, HEARTBEAT_POLL)).await {
         let Ok((definitions, _)) = automation.definitions_in_use() else { continue };
         let sinks =
             || definitions.sinks.iter().filter(|sink| sink.format == SinkFormat::Heartbeat && sink.paused.is_none());

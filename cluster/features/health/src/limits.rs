@@ -29,6 +29,9 @@ pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
 /// Interval at which a withheld heartbeat is tried again, so that a failover costs no beat.
 pub(crate) const HEARTBEAT_RETRY: Duration = Duration::from_secs(10);
 
+/// Time that a new leader gives notification for its first finding, before it judges the heartbeat.
+pub(crate) const HEARTBEAT_START: Duration = Duration::from_secs(3);
+
 /// Interval at which new and edited heartbeat sinks are noticed.
 pub(crate) const HEARTBEAT_POLL: Duration = Duration::from_secs(1);
 

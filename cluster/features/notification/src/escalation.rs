@@ -72,6 +72,8 @@ record! {
         pub(crate) is_rejected: bool = false,
         /// When the e-mail became due. A retry keeps this time, and with it its Message-ID.
         pub(crate) due_at: SiteTime = SiteTime::default(),
+        /// The person gets the alarm only because a step has reached nobody.
+        pub(crate) is_fallback: bool = false,
     }
 }
 

@@ -238,11 +238,8 @@ impl Mailer<'_> {
                     }
                     let recipient = &mut row.recipients[at];
                     if recipient.role.as_ref().is_none_or(|role| book.addresses(role, site).contains(address)) {
-                        let news = News::new(
-                            site.clone(),
-                            twin.clone(),
-                            rows.with_notes(site, twin.as_ref(), row.alarm.clone()),
-                        );
+                        let alarm = rows.with_notes(site, twin.as_ref(), row.alarm.clone());
+                        let news = News { is_fallback: recipient.is_fallback, ..News::new(site.clone(), twin, alarm) };
                         claims.push(Claim {
                             key: key.clone(),
                             news,

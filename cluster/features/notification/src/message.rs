@@ -23,6 +23,8 @@ pub(crate) struct News {
     pub(crate) twin: Option<TwinId>,
     pub(crate) alarm: Alarm,
     pub(crate) titles: Titles,
+    /// The reader is the fallback of a step.
+    pub(crate) is_fallback: bool,
     /// `None`: UTC.
     pub(crate) zone: Option<SiteZone>,
 }
@@ -46,7 +48,7 @@ impl Titles {
 
 impl News {
     pub(crate) fn new(site: SiteId, twin: Option<TwinId>, alarm: Alarm) -> Self {
-        Self { site, twin, alarm, titles: Titles::default(), zone: None }
+        Self { site, twin, alarm, titles: Titles::default(), is_fallback: false, zone: None }
     }
 
     /// Such as `Critical: warm on Dairy fridge in Kassel Harbour`.
@@ -118,6 +120,9 @@ impl News {
             (Some(end), Some(caution)) => lines.extend([stamp("Ended", end), caution.to_owned()]),
             (None, _) if alarm.acknowledged.is_none() => lines.push("Nobody has acknowledged this alarm.".to_owned()),
             (None, _) => {}
+        }
+        if self.is_fallback && alarm.is_open() {
+            lines.push("You get this alarm because its usual recipients could not be reached.".to_owned());
         }
         let state = if alarm.is_open() { "" } else { "&state=cleared" };
         let link = console_url.map(|url| format!("{url}/#/alarms?site={}{state}", self.site));

@@ -85,9 +85,9 @@ impl Target {
     /// Why nothing can be sent to the target.
     fn fault(&self, definitions: &Definitions, has_role: impl Fn(&DefinitionName) -> bool) -> Option<String> {
         match self {
-            Self::Sink(name) if step_sink(definitions, name).is_none() => {
-                Some(format!("there is no sink {name} of format webhook, chat or mqtt"))
-            }
+            Self::Sink(name) if step_sink(definitions, name).is_none() => Some(format!(
+                "there is no sink {name} of format webhook, chat or mqtt (an e-mail goes to a role or an address)"
+            )),
             Self::Role(name) if !has_role(name) => Some(format!("there is no role {name}")),
             Self::Role(_) | Self::Address(_) if definitions.mail_sink().is_none() => {
                 Some("there is no sink of format email, so nobody can get an e-mail".to_owned())

@@ -64,7 +64,7 @@ impl Routes {
             4 => request(
                 "PUT",
                 "roles/manager",
-                role(&pick(&[&[][..], &["unknown"], &["manager-1"], &["manager-2", "unknown"]])),
+                role(pick(&[&[][..], &["unknown"], &["manager-1"], &["manager-2", "unknown"]])),
             ),
             5 => {
                 request("DELETE", pick(&MAIL_SINKS), Value::Null);

@@ -221,6 +221,7 @@ impl Escalation {
                     is_due: false,
                     is_rejected: false,
                     due_at: now,
+                    is_fallback: true,
                 });
                 self.recipients.len() - 1
             });
@@ -228,6 +229,7 @@ impl Escalation {
             if fires || known.is_none() || is_open && !recipient.is_told && !recipient.is_due {
                 recipient.role = role.cloned();
                 recipient.is_first |= step.after_ms == 0;
+                recipient.is_fallback &= *target != step.to;
                 recipient.make_due(now);
             }
             best = best.max(match (recipient.is_due, recipient.is_rejected) {

@@ -84,7 +84,7 @@ async fn an_alarm_escalates_until_it_is_acknowledged_and_all_who_were_told_hear_
         ["manager@chain.example", "Critical: warm on Dairy  Bcc: x@evil.example in Köln Harbour"]
     );
     assert!(!mail.head.iter().any(|line| line.starts_with("Bcc")), "{mail:?}");
-    assert!(mail.text.contains("Opened 15 Jan 09:0"), "{mail:?}");
+    assert!(mail.text.contains("Opened 15 Jan 09:0") && !mail.text.contains("usual recipients"), "{mail:?}");
     assert_eq!(mail.link(), Some("https://console.chain.example/#/alarms?site=store"));
 
     chain.clock.0.advance(15 * MINUTE);
@@ -168,6 +168,7 @@ async fn the_alarms_of_many_stores_are_one_message_and_a_step_that_reaches_nobod
     assert!(warnings.contains("step 1 reaches nobody in s0, s1, s10, s11, s12 and 15 more sites"), "{warnings}");
     let [mail] = &chain.mails(1)[..] else { panic!("not one e-mail") };
     assert!(mail.to == "fallback@chain.example" && mail.text.starts_with("Alarms in 20 stores: 20 open"), "{mail:?}");
+    assert!(mail.text.contains("its usual recipients could not be reached"), "{mail:?}");
     let typo = json!({"where": "site.tags.regoin = 'north'", "steps": [{"to": {"role": "area"}}], "fallback": {"role": "area"}});
     assert_eq!(put(admin, "policies/typo", &typo)["warnings"], json!(["`where` matches no site, so nobody is told"]));
     admin.put("policies/x", json!({"steps": [{"to": {"role": "nobody"}}], "fallback": {"role": "area"}})).expect(422);

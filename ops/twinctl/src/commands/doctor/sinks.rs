@@ -39,8 +39,15 @@ pub(super) fn look(
                 format!("the sink's queue is filling up: run `twinctl sink resume {name}`, or delete the sink");
             findings.add(FindingSeverity::Warning, "sinks", &format!("{name} is paused: {why}"), &remedy)?;
         } else if let Some(found) = failure {
-            let remedy =
-                format!("check the receiver, then try `twinctl sink test {name}`; a full queue drops its oldest items");
+            let remedy = match sink.body.get("format").and_then(serde_json::Value::as_str) {
+                Some("heartbeat") => "remove the cause; the heartbeat then resumes by itself".to_owned(),
+                Some("email") => {
+                    format!("correct the sink, the server or the address; `twinctl sink resume {name}` retries at once")
+                }
+                _ => format!(
+                    "check the receiver, then try `twinctl sink test {name}`; a full queue drops its oldest items"
+                ),
+            };
             findings.add(FindingSeverity::Wrong, "sinks", &found, &remedy)?;
         } else if drops.is_none() {
             findings.fine("sinks", &format!("{name} has no failed deliveries"))?;
