@@ -124,22 +124,20 @@ impl Context {
     pub(crate) async fn look(self, site: &SiteId) -> Result<Option<Pending>, Refusal> {
         let notification = self.notification.clone();
         let is_open = notification.cell.check_site_is_open(site);
-        let may_decide = is_open.is_ok();
-        let mutes = if may_decide { notification.active_mutes(site).await? } else { Vec::new() };
-        let mut look = Look { context: self, site: site.clone(), queues: BTreeMap::new() };
-        let read = move || {
-            let mut subjects = look.read()?;
-            if may_decide && !subjects.is_empty() {
-                look.read_routes(&mut subjects)?;
-                look.decide(&mut subjects, &mutes)?;
-            }
-            Ok::<_, Refusal>((look, subjects, mutes))
-        };
-        let (look, subjects, mutes) = run_blocking(read).await?;
-        if subjects.is_empty() || !may_decide {
+        let look = Look { context: self, site: site.clone(), queues: BTreeMap::new() };
+        let (mut subjects, mut look) = run_blocking(move || look.read().map(|subjects| (subjects, look))).await?;
+        // Read after the alarms, so that no alarm is newer than its mute.
+        let mutes = if is_open.is_ok() { notification.active_mutes(site).await? } else { Vec::new() };
+        if subjects.is_empty() || is_open.is_err() {
             notification.outbox.lock().remove(site);
             return if subjects.is_empty() { Ok(None) } else { is_open.map(|()| None) };
         }
+        let decide = move || {
+            look.read_routes(&mut subjects)?;
+            look.decide(&mut subjects, &mutes)?;
+            Ok::<_, Refusal>((look, subjects, mutes))
+        };
+        let (look, subjects, mutes) = run_blocking(decide).await?;
         look.update(subjects, &mutes).await
     }
 }
