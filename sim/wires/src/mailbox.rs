@@ -67,6 +67,7 @@ pub struct Mailbox {
     /// Replies by the beginning of their commands.
     replies: Arc<Mutex<BTreeMap<String, &'static str>>>,
     received: Arc<Mutex<Vec<Mail>>>,
+    tried: Arc<Mutex<Vec<String>>>,
 }
 
 impl Mailbox {
@@ -78,6 +79,7 @@ impl Mailbox {
             is_down: Arc::default(),
             replies: Arc::default(),
             received: Arc::default(),
+            tried: Arc::default(),
         };
         let server = mailbox.clone();
         thread::spawn(move || {
@@ -105,6 +107,11 @@ impl Mailbox {
         self.replies.lock().iter().rfind(|(command, _)| line.starts_with(*command)).map(|(_, reply)| *reply)
     }
 
+    /// The recipients of all attempts so far, accepted or not.
+    pub fn tried(&self) -> Vec<String> {
+        self.tried.lock().clone()
+    }
+
     /// The messages so far, in order of arrival.
     pub fn received(&self) -> Vec<Mail> {
         self.received.lock().clone()
@@ -125,6 +132,7 @@ impl Mailbox {
             reply = self.reply_to(&line).unwrap_or("250 ok");
             if let Some(address) = line.strip_prefix("RCPT TO:") {
                 address.trim_matches(['<', '>']).clone_into(&mut to);
+                self.tried.lock().push(to.clone());
                 reply = if to.starts_with("unknown") { "550 no such user" } else { reply };
             } else if line == "DATA" {
                 stream.write_all(b"354 go on\r\n")?;

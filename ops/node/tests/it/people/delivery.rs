@@ -13,7 +13,7 @@ use twin_node_harness::start_node;
 use twin_wires::mailbox::Mailbox;
 use twin_wires::receiver::Receiver;
 
-use super::set_up;
+use super::{code_for, post_without_token, set_up};
 use crate::automation::series::FastClock;
 use crate::cells::{answered, put};
 use crate::http::Client;
@@ -215,5 +215,26 @@ async fn xoauth2_signs_in_with_a_token_of_its_client_credentials() {
         assert_eq!(mails(&mailbox).len(), 1);
     }
     assert_eq!(provider.take().len(), 1, "the token is reused");
+    world.node.shutdown().await;
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn a_link_to_a_rejected_address_backs_off_and_delays_no_other() {
+    let mailbox = Mailbox::start().unwrap();
+    let (world, admin, clock) = start(&[mailbox.addr]).await;
+    set_up(&admin, &mailbox);
+    put(
+        &admin,
+        "roles/all",
+        &json!({"scope": "read", "sites": "all", "members": ["unknown@chain.example", "anna@chain.example"]}),
+    );
+    let ask = || post_without_token(&admin, "/sign-in/link", &json!({"address": "unknown@chain.example"})).expect(204);
+    ask();
+    until(|| admin.get("sign-in").text().into_owned(), |settings| settings.contains("cannot send to unknown@"));
+    ask();
+    code_for(&admin, &mailbox, "anna@chain.example");
+    assert_eq!(mailbox.tried(), ["unknown@chain.example", "anna@chain.example"]);
+    clock.0.advance(MINUTE);
+    assert_eq!(until(|| mailbox.tried(), |tried| tried.len() > 2)[2..], ["unknown@chain.example"]);
     world.node.shutdown().await;
 }
