@@ -85,7 +85,7 @@ async fn ask(
 
 /// Refuses a command of a site's token that would create a twin whose id is on another site's list, and not on its own.
 pub(crate) async fn check_lists(local: &CellHandle, twin: &TwinId, site: &SiteId) -> Result<(), Refusal> {
-    if local.directory.home(twin)?.is_some() || local.sites().is_listed(site, twin) {
+    if local.directory.home(twin)?.is_some() || local.sites().is_listed(site, twin)? {
         return Ok(());
     }
     let cells = local.registry().cell_ids()?;

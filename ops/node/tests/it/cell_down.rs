@@ -1,9 +1,13 @@
 //! A further cell without a majority affects only the requests that need its sites.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
+use twin_core::ids::TwinId;
+use twin_gateway::{Gateway, Options, TwinLink};
 use twin_node::JoinOptions;
 
-use crate::cells::{answered, put, start, three};
+use crate::cells::{add_gateway, answered, put, start, three};
 use crate::looks::until;
 use crate::site_tokens::token_of;
 
@@ -59,6 +63,20 @@ async fn requests_for_other_sites_work_and_partial_answers_name_the_cell() {
     }
     let create = || answered(|| store.put("twins/unheard-of", json!({"site": "up", "desired": {}})), &[503]);
     until(create, |problem| says(problem, "cell (Raft group) berlin could not check"));
+
+    // Nor can a template admit a device. That decides nothing, so the device is not refused, and its report waits.
+    put(client, "sites/store", &json!({"place": {"cell": "first"}}));
+    put(client, "templates/fridge", &json!({"id": "{site}-fridge-*", "admit": 1}));
+    let addresses: Vec<String> = nodes.iter().map(|node| node.quic_addr().to_string()).collect();
+    let options = Options::new(addresses.join(","), add_gateway(client), folder.path().join("outbox"));
+    let (gateway, fridge) = (Gateway::open(options).unwrap(), TwinId::new("store-fridge-1").unwrap());
+    let receipt = gateway.report(&fridge, &json!({"temperature": 4})).await.unwrap();
+    until(|| gateway.session().is_some(), |is_connected| *is_connected);
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert_eq!((gateway.refusal(&fridge), gateway.link(&fridge)), (None, TwinLink::Pending));
+    put(client, "twins/store-fridge-1", &json!({"site": "store"}));
+    receipt.acked().await.unwrap();
+    gateway.shutdown().await;
 
     let completed = |id: &str, price: u32| {
         until(|| answered(|| client.get(&format!("changes/{id}")), &[200]), |change| change["state"] == "completed");

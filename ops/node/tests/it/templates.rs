@@ -37,7 +37,7 @@ fn refusal_of(client: &Client, gateway: &Gateway, id: &str) -> String {
             .find(|device| device["deviceId"] == id)
             .map(|device| device["reason"].to_string())
     };
-    until(reason, |reason| reason.as_ref().is_some_and(|reason| !reason.contains("yet"))).unwrap()
+    until(reason, Option::is_some).unwrap()
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]

@@ -23,7 +23,7 @@ use twin_transports::server::{
     VerifiedHello, WatchGuard,
 };
 
-use super::new_devices::UNCHECKED;
+use super::new_devices::undecided;
 use crate::FIRST_CELL;
 use crate::cell::events::SecurityEvent;
 use crate::cell::gateways::GatewayRow;
@@ -48,16 +48,20 @@ impl CellHandle {
 }
 
 impl GatewayBackend {
-    fn enrolment(&self, site: &SiteId) -> EnrolmentPolicy {
-        self.cell.directory.open_site(site).map(|row| row.enrolment).unwrap_or_default()
+    /// A site that is gone enrols nobody. A passing failure is an error, since it decides nothing.
+    fn enrolment(&self, site: &SiteId) -> Result<EnrolmentPolicy, Refusal> {
+        match self.cell.directory.open_site(site) {
+            Err(refusal) if refusal.retry_after().is_some() => Err(refusal),
+            row => Ok(row.map(|row| row.enrolment).unwrap_or_default()),
+        }
     }
 
     /// May the first attach of a device, or the first update of its shadow, register it?
-    fn enrols(&self, site: &SiteId, twin: &TwinId) -> bool {
-        match self.enrolment(site) {
-            EnrolmentPolicy::Open => true,
+    fn enrols(&self, site: &SiteId, twin: &TwinId) -> Result<bool, Refusal> {
+        match self.enrolment(site)? {
+            EnrolmentPolicy::Open => Ok(true),
             EnrolmentPolicy::List => self.cell.sites().is_listed(site, twin),
-            EnrolmentPolicy::Registered => false,
+            EnrolmentPolicy::Registered => Ok(false),
         }
     }
 
@@ -111,13 +115,21 @@ impl GatewayBackend {
     async fn admit(self, twin: TwinId, gateway: GatewayId, attach: TwinCommand, reply: ReplyHandle) {
         let site = &gateway.site;
         let terms = self.cell.store.hooks().iter().find_map(|hook| hook.admission(&twin, site));
+        // The hooks end with the leadership.
+        let enrolment = match self.cell.store.lead().and_then(|_| self.enrolment(site)) {
+            Ok(enrolment) => enrolment,
+            Err(refusal) => return reply.send(Err(refusal)),
+        };
         let admitted = match terms {
-            _ if self.enrolment(site) == EnrolmentPolicy::List => Err("the id is not on the site's list"),
+            _ if enrolment == EnrolmentPolicy::List => Err("the id is not on the site's list"),
             None => Err("no template admits the id"),
             Some(terms) => {
                 let admitting =
                     tokio::time::timeout(ADMISSION_TIMEOUT, Box::pin(self.cell.admit_device(&twin, site, terms)));
-                admitting.await.unwrap_or(Err(UNCHECKED))
+                match admitting.await {
+                    Ok(Ok(decided)) => decided,
+                    _ => return reply.send(Err(undecided(&twin))),
+                }
             }
         };
         match admitted {
@@ -149,8 +161,11 @@ impl GatewayBackend {
                 Err(refusal) => return reply.send(Err(refusal)),
             };
             // As the site is now, not as it was when the session was opened.
-            *may_create =
-                is_admitted || self.enrols(&sender.gateway.site, twin) || matches!(self.cell.box_of(twin), Ok(Some(_)));
+            let enrols = self.enrols(&sender.gateway.site, twin);
+            *may_create = match enrols.and_then(|enrols| Ok(enrols || self.cell.box_of(twin)?.is_some())) {
+                Ok(enrols) => is_admitted || enrols,
+                Err(refusal) => return reply.send(Err(refusal)),
+            };
             if *may_create {
                 reply = inside.until_answered(reply);
             }
@@ -159,10 +174,11 @@ impl GatewayBackend {
             reply = self.on_refused_attach(twin.clone(), gateway, attach, reply);
         }
         if let TwinCommand::ChangeBoth { site, may_create: may_create @ true, .. } = command.bare_mut() {
-            match self.cell.gates.enter(site).ok().filter(|_| self.enrols(site, twin)) {
-                Some(inside) => reply = inside.until_answered(reply),
+            match self.cell.gates.enter(site).and_then(|inside| Ok(self.enrols(site, twin)?.then_some(inside))) {
+                Ok(Some(inside)) => reply = inside.until_answered(reply),
+                Err(refusal) if refusal.retry_after().is_some() => return reply.send(Err(refusal)),
                 // A twin that there is may be changed all the same.
-                None => *may_create = false,
+                _ => *may_create = false,
             }
         }
         self.cell.dispatch(twin, SubmittedCommand { command, bytes, reply, urgent });
@@ -354,7 +370,7 @@ impl SessionBackend for GatewayBackend {
         Ok(SessionGrant {
             session: number,
             owner,
-            enrolment_open: self.enrolment(&gateway.site) == EnrolmentPolicy::Open,
+            enrolment_open: self.enrolment(&gateway.site) == Ok(EnrolmentPolicy::Open),
         })
     }
 

@@ -3,7 +3,8 @@
 //! Admission follows an attach that has found no twin, so known devices pay nothing for it. Its bound counts the site's matching twins, and needs no
 //! row.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -13,8 +14,9 @@ use twin_core::refusal::Refusal;
 use twin_storage::families::{Family, site_twin};
 
 use crate::cell::{CellHandle, check_lists};
-use crate::limits::{ADMISSION_COUNT_KEPT, UNKNOWN_DEVICE_KEPT, UNKNOWN_DEVICES_MAX};
+use crate::limits::{ADMISSION_COUNT_KEPT, RETRY_CELL_MS, UNKNOWN_DEVICE_KEPT, UNKNOWN_DEVICES_MAX};
 use crate::rows::unreadable;
+use crate::run_blocking;
 
 /// The terms on which a device is admitted.
 #[derive(Clone, Debug)]
@@ -44,44 +46,80 @@ pub struct UnknownDevice {
 #[derive(Default)]
 pub(crate) struct NewDevices {
     unknown: Mutex<HashMap<SiteId, BTreeMap<TwinId, UnknownDevice>>>,
-    /// The matching twins of a site, with those that are being admitted, and the time of the last change.
-    counts: tokio::sync::Mutex<HashMap<(SiteId, IdPattern), (usize, Duration)>>,
+    /// Each count has its own lock, so that one site's admissions delay no other's.
+    counts: Mutex<HashMap<(SiteId, IdPattern), SharedCount>>,
 }
 
-pub(super) const UNCHECKED: &str = "the cluster could not check the id yet";
+type SharedCount = Arc<tokio::sync::Mutex<AdmissionCount>>;
+
+/// The twins of a site that match a pattern.
+#[derive(Default)]
+struct AdmissionCount {
+    /// The twins that existed when they were counted.
+    counted: usize,
+    /// The devices admitted since. A retried attach takes no second place.
+    admitted: HashSet<TwinId>,
+    /// The twins are counted again after this time.
+    current_until: Duration,
+}
+
+/// The decision on a device: admitted, or the reason why not.
+pub(super) type Admitted = Result<(), &'static str>;
+
+/// The answer to an attach on which no decision was reached. The gateway retries, and keeps the device's messages.
+pub(super) fn undecided(twin: &TwinId) -> Refusal {
+    let message = format!("the cluster could not yet check whether device {twin} may be admitted");
+    Refusal::Unavailable { message, retry_after_ms: RETRY_CELL_MS }
+}
 
 impl CellHandle {
-    /// Takes one of a site's admissions for a device, or says why not.
+    /// Takes one of a site's admissions for a device, or says why not. An error decides nothing.
     pub(super) async fn admit_device(
         &self,
         twin: &TwinId,
         site: &SiteId,
         terms: AdmissionTerms,
-    ) -> Result<(), &'static str> {
+    ) -> Result<Admitted, Refusal> {
         for rival in &terms.rival_sites {
-            if self.registry().cell_of_site(rival).map_err(|_| UNCHECKED)?.is_some() {
-                return Err("the id also matches a template for another site");
+            if self.registry().cell_of_site(rival)?.is_some() {
+                return Ok(Err("the id also matches a template for another site"));
             }
         }
-        check_lists(self, twin, site).await.map_err(|refusal| match refusal {
-            Refusal::OtherSite { .. } => "the id is on another site's list",
-            _ => UNCHECKED,
-        })?;
-        let mut counts = self.new_devices.counts.lock().await;
-        let now = self.node.clock.monotonic();
-        let is_current = |changed_at: Duration| now < changed_at + ADMISSION_COUNT_KEPT;
-        let key = (site.clone(), terms.pattern);
-        if !counts.get(&key).is_some_and(|(_, changed_at)| is_current(*changed_at)) {
-            counts.retain(|_, (_, changed_at)| is_current(*changed_at));
-            let this = self.clone();
-            let (site, pattern) = key.clone();
-            let counted = tokio::task::spawn_blocking(move || this.count_matching(&site, &pattern)).await;
-            counts.insert(key.clone(), (counted.ok().and_then(Result::ok).ok_or(UNCHECKED)?, now));
+        match check_lists(self, twin, site).await {
+            Err(Refusal::OtherSite { .. }) => return Ok(Err("the id is on another site's list")),
+            checked => checked?,
         }
-        let count = counts.get_mut(&key).filter(|(twins, _)| *twins < terms.twins_max);
-        let count = count.ok_or("the site has as many devices as the template admits")?;
-        *count = (count.0 + 1, now);
-        Ok(())
+        let mut count = self.admission_count(site, &terms.pattern).lock_owned().await;
+        if self.node.clock.monotonic() >= count.current_until {
+            let this = self.clone();
+            let site = site.clone();
+            // The lock moves along, so that a count outlives the timeout of the attach that began it.
+            count = run_blocking(move || {
+                let counted = this.count_matching(&site, &terms.pattern)?;
+                let current_until = this.node.clock.monotonic() + ADMISSION_COUNT_KEPT;
+                *count = AdmissionCount { counted, admitted: HashSet::new(), current_until };
+                Ok(count)
+            })
+            .await?;
+        }
+        if !count.admitted.contains(twin) && count.counted + count.admitted.len() >= terms.twins_max {
+            return Ok(Err("the site has as many devices as the template admits"));
+        }
+        count.admitted.insert(twin.clone());
+        count.current_until = self.node.clock.monotonic() + ADMISSION_COUNT_KEPT;
+        Ok(Ok(()))
+    }
+
+    fn admission_count(&self, site: &SiteId, pattern: &IdPattern) -> SharedCount {
+        let mut counts = self.new_devices.counts.lock();
+        let key = (site.clone(), pattern.clone());
+        if !counts.contains_key(&key) {
+            let now = self.node.clock.monotonic();
+            counts.retain(|_, count| {
+                Arc::strong_count(count) > 1 || count.try_lock().is_ok_and(|count| now < count.current_until)
+            });
+        }
+        Arc::clone(counts.entry(key).or_default())
     }
 
     /// Blocks.

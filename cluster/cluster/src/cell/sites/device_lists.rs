@@ -41,9 +41,9 @@ struct DeviceListDiff {
 
 impl Sites {
     /// Is the id on the site's list?
-    pub(crate) fn is_listed(&self, site: &SiteId, twin: &TwinId) -> bool {
+    pub(crate) fn is_listed(&self, site: &SiteId, twin: &TwinId) -> Result<bool, Refusal> {
         let row = self.cell.store.reader().get(Family::SiteDevice, &site_device::key(site, twin));
-        row.map_err(|error| unreadable("a site's list", error)).is_ok_and(|row| row.is_some())
+        Ok(row.map_err(|error| unreadable("a site's list", error))?.is_some())
     }
 
     /// Adds ids to a site's list and removes others. Both do nothing to an id that is as asked already, so that a change whose outcome
