@@ -44,6 +44,22 @@ pub fn public_key(spki: &[u8]) -> Option<(&[u8], &[u8])> {
 
 /// The end of a certificate's validity, which may be [`NO_EXPIRY`]. Returns `None` if the certificate is malformed.
 pub fn not_after(certificate: &[u8]) -> Option<WallTime> {
+    let (validity, _) = inside(SEQUENCE, from_validity(certificate)?)?;
+    let (_, _, rest) = element(validity)?;
+    let (tag, end, _) = element(rest)?;
+    time(tag, end)
+}
+
+/// The whole `SubjectPublicKeyInfo` of a certificate of any version. webpki reads only version 3.
+pub fn subject_public_key_info(certificate: &[u8]) -> Option<&[u8]> {
+    let (_, from_subject) = inside(SEQUENCE, from_validity(certificate)?)?;
+    let (_, from_key) = inside(SEQUENCE, from_subject)?;
+    let (_, rest) = inside(SEQUENCE, from_key)?;
+    Some(&from_key[..from_key.len() - rest.len()])
+}
+
+/// The signed fields of a certificate, from its validity on.
+fn from_validity(certificate: &[u8]) -> Option<&[u8]> {
     let (certificate, _) = inside(SEQUENCE, certificate)?;
     let (mut rest, _) = inside(SEQUENCE, certificate)?;
     if let (VERSION, _, after) = element(rest)? {
@@ -53,10 +69,7 @@ pub fn not_after(certificate: &[u8]) -> Option<WallTime> {
     for _ in 0..3 {
         (_, _, rest) = element(rest)?;
     }
-    let (validity, _) = inside(SEQUENCE, rest)?;
-    let (_, _, rest) = element(validity)?;
-    let (tag, end, _) = element(rest)?;
-    time(tag, end)
+    Some(rest)
 }
 
 /// `YYMMDDHHMMSSZ` (of 1950 to 2049) or `YYYYMMDDHHMMSSZ`.

@@ -4,7 +4,6 @@
 use std::fmt;
 
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
-use rustls::server::ParsedCertificate;
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{AlgorithmIdentifier, CertificateDer, alg_id};
 use twin_core::numbers::WallTime;
@@ -122,10 +121,11 @@ pub fn read_certificate(certificate: &CertificateDer<'_>) -> Result<CertificateK
     if certificate.len() > CERTIFICATE_BYTES_MAX {
         return Err(CertificateError::TooLarge { bytes: certificate.len() });
     }
-    let parsed = ParsedCertificate::try_from(certificate).map_err(|error| unreadable(error.to_string()))?;
-    let spki = parsed.subject_public_key_info();
+    // Only the key is pinned, so the certificate's version and extensions do not matter.
+    let spki =
+        twin_x509::subject_public_key_info(certificate).ok_or_else(|| unreadable("it is not X.509 in DER".into()))?;
     let (algorithm, key) =
-        twin_x509::public_key(&spki).ok_or_else(|| unreadable("cannot parse the public key".into()))?;
+        twin_x509::public_key(spki).ok_or_else(|| unreadable("cannot parse the public key".into()))?;
     let known: [AlgorithmIdentifier; 4] =
         [alg_id::ECDSA_P256, alg_id::ECDSA_P384, alg_id::ED25519, alg_id::RSA_ENCRYPTION];
     let is_rsa = algorithm == &*alg_id::RSA_ENCRYPTION;
@@ -135,7 +135,7 @@ pub fn read_certificate(certificate: &CertificateDer<'_>) -> Result<CertificateK
     let expiry =
         twin_x509::not_after(certificate).ok_or_else(|| unreadable("cannot parse the validity period".into()))?;
     let ends_at = (expiry != twin_x509::NO_EXPIRY).then_some(expiry);
-    Ok(CertificateKey { sha256: sha256(&spki), ends_at, thumbprints: Thumbprints::of(certificate) })
+    Ok(CertificateKey { sha256: sha256(spki), ends_at, thumbprints: Thumbprints::of(certificate) })
 }
 
 /// The first certificate of a PEM text, which is the gateway's own where a chain follows it.

@@ -4,13 +4,13 @@ use std::fmt;
 use std::sync::Arc;
 
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
     CertificateError as TlsCertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError,
     SignatureScheme,
 };
-use rustls_pki_types::{CertificateDer, UnixTime};
+use rustls_pki_types::{CertificateDer, SubjectPublicKeyInfoDer, UnixTime};
 
 use super::certificate::{CertificateError, check_chain, read_certificate};
 
@@ -57,7 +57,16 @@ impl ClientCertVerifier for OptionalClientCertVerifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signed, &self.0)
+        // rustls has this check with a raw key only for TLS 1.3. In TLS 1.2 a scheme may stand for several curves.
+        let spki = key_of(certificate)?;
+        let key = webpki::RawPublicKeyEntity::try_from(&spki).map_err(|_| TlsCertificateError::BadEncoding)?;
+        let schemes = self.0.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
+        let mut algorithms = schemes.flat_map(|(_, algorithms)| *algorithms);
+        if algorithms.any(|algorithm| key.verify_signature(*algorithm, message, signed.signature()).is_ok()) {
+            Ok(HandshakeSignatureValid::assertion())
+        } else {
+            Err(TlsCertificateError::BadSignature.into())
+        }
     }
 
     fn verify_tls13_signature(
@@ -66,7 +75,7 @@ impl ClientCertVerifier for OptionalClientCertVerifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signed, &self.0)
+        verify_tls13_signature_with_raw_key(message, &key_of(certificate)?, signed, &self.0)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -93,4 +102,9 @@ impl std::error::Error for ReadableCertificateError {}
 
 fn refused(error: CertificateError) -> Error {
     Error::InvalidCertificate(TlsCertificateError::Other(OtherError(Arc::new(ReadableCertificateError(error)))))
+}
+
+/// The key by which a handshake is verified. It is the one that is pinned, and is read from a certificate of any version.
+fn key_of<'a>(certificate: &'a CertificateDer<'_>) -> Result<SubjectPublicKeyInfoDer<'a>, Error> {
+    Ok(twin_x509::subject_public_key_info(certificate).ok_or(TlsCertificateError::BadEncoding)?.into())
 }

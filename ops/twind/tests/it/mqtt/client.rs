@@ -70,6 +70,10 @@ impl Client {
         roots.add(CertificateDer::from_pem_file(node.ca_file()).unwrap()).unwrap();
         let (chain, key) = certificate.identity();
         let config = ClientConfig::builder().with_root_certificates(roots).with_client_auth_cert(chain, key).unwrap();
+        Self::connect_with(node, config)
+    }
+
+    pub fn connect_with(node: &Node, config: ClientConfig) -> Self {
         Self(Box::new(tls(Ipv4Addr::LOCALHOST, node, config, (8883, "mqtt"))))
     }
 

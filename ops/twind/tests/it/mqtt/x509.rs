@@ -1,11 +1,23 @@
 //! Devices that sign in with a certificate.
 
+use std::io::Read as _;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use rcgen::{CertificateParams, KeyPair};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::version::{TLS12, TLS13};
+use rustls::{ClientConfig, RootCertStore};
 use serde_json::json;
 use twin_testkit::blocking::wait_for;
 
 use super::Node;
 use super::certificate::Certificate;
-use super::client::Client;
+use super::client::{Client, tls};
 use super::sdk::Device;
 
 fn refusals(node: &Node) -> String {
@@ -55,4 +67,42 @@ fn a_certificate_holds_until_it_ends_or_a_key_or_another_one_takes_its_place() {
     let derived = json!({ "id": "lamp-7", "derivedKey": true });
     assert_eq!(node.twind.request("POST", "sites/default/mqtt-devices", Some(derived)).0, 200);
     assert_eq!(sign_in(&node, &newer), [0, 5], "it signs in with its key");
+}
+
+/// A certificate without its version field, which makes it version 1. That breaks its signature, which the node does not check.
+fn version_1(key: &KeyPair) -> Vec<u8> {
+    let mut der = CertificateParams::default().self_signed(key).unwrap().der().to_vec();
+    assert_eq!((&der[..2], &der[4..6], &der[7..12]), (&[0x30, 0x82][..], &[0x30, 0x81][..], &[0xa0, 3, 2, 1, 2][..]));
+    der.drain(7..12);
+    der[6] -= 5;
+    let length = u16::try_from(der.len() - 4).unwrap();
+    der[2..4].copy_from_slice(&length.to_be_bytes());
+    der
+}
+
+#[test]
+fn a_version_1_certificate_signs_in_only_with_its_key() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::start(dir.path());
+    let (key, other_key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
+    let der = version_1(&key);
+    let pem = format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", BASE64_STANDARD.encode(&der));
+    let (status, body) =
+        node.twind.request("POST", "sites/default/mqtt-devices", Some(json!({"id": "lamp-7", "certificate": pem})));
+    assert_eq!(status, 200, "{body}");
+    let config = |version, key: &KeyPair| {
+        let mut roots = RootCertStore::empty();
+        roots.add(CertificateDer::from_pem_file(node.ca_file()).unwrap()).unwrap();
+        let builder = ClientConfig::builder_with_protocol_versions(&[version]);
+        let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
+        let key = builder.crypto_provider().key_provider.load_private_key(key).unwrap();
+        let identity = SingleCertAndKey::from(CertifiedKey::new(vec![der.clone().into()], key));
+        builder.with_root_certificates(roots).with_client_cert_resolver(Arc::new(identity))
+    };
+    for version in [&TLS12, &TLS13] {
+        assert_eq!(Client::connect_with(&node, config(version, &key)).sign_in("lamp-7", "", true), [0, 0]);
+        let mut stream = tls(Ipv4Addr::LOCALHOST, &node, config(version, &other_key), (8883, "mqtt"));
+        let error = stream.read(&mut [0]).unwrap_err();
+        assert!(error.to_string().contains("alert"), "{version:?}: {error}");
+    }
 }
