@@ -99,6 +99,10 @@ async fn answer(rest: &Data<RestState>, place: Option<&RoutedPath>, mut request:
         let problem = HttpProblem::new(StatusCode::NOT_FOUND, "not-served", detail);
         return request.error_response(problem);
     }
+    // The route is matched before the token, which for a device's or AWS's route is not one that this port knows.
+    if let Some(detail) = device_route(request.path()) {
+        return request.error_response(HttpProblem::new(StatusCode::NOT_FOUND, "not-served", detail));
+    }
     // The SDK for Java has no PATCH.
     if *request.method() == Method::POST && request.headers().get(OVERRIDE).is_some_and(|method| method == "PATCH") {
         request.head_mut().method = Method::PATCH;
@@ -168,6 +172,20 @@ fn other_service(path: &str) -> Option<&'static str> {
         _ => false,
     };
     is_provisioning.then_some("Azure's Device Provisioning Service")
+}
+
+/// Says what to use in place of a route for devices, or of AWS's.
+fn device_route(path: &str) -> Option<&'static str> {
+    match &path.split('/').skip(1).collect::<Vec<_>>()[..] {
+        ["devices", _, "messages", ..] => {
+            Some("devices' messages by HTTPS are not supported: select MQTT, or MQTT over WebSockets, in Azure's SDK")
+        }
+        ["devices", _, "files", ..] => Some("file upload is not supported, because it needs Azure Blob Storage"),
+        ["things" | "topics", ..] => {
+            Some("AWS's HTTPS API is not supported: use the shadow topics over MQTT, or the REST API under /api/v1")
+        }
+        _ => None,
+    }
 }
 
 fn not_found(request: &ServiceRequest) -> HttpProblem {

@@ -477,3 +477,17 @@ fn a_registration_that_was_cut_off_is_ended_by_the_same_request() {
     assert_eq!(office.refused(json!(["create", "lamp-7", other])), error(409, "DeviceAlreadyExists"));
     assert_eq!(node.register("lamp-7"), own);
 }
+
+#[test]
+fn routes_for_devices_and_of_aws_are_refused_by_name_before_the_token() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = node(dir.path());
+    for (path, name) in [
+        ("/devices/lamp/messages/events", "select MQTT"),
+        ("/devices/lamp/files", "file upload"),
+        ("/things/lamp/shadow", "AWS"),
+    ] {
+        let (status, problem) = ask(&node, path, "SharedAccessSignature sr=x&sig=x&se=1");
+        assert!(status == 404 && problem.to_string().contains(name), "{path}: {status} {problem}");
+    }
+}
