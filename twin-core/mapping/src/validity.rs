@@ -3,14 +3,15 @@
 use std::ops::RangeInclusive;
 
 use serde_json::Value;
-use twin_gateway::Path;
+use twin_core::path::Path;
 
-use super::payload::is_non_finite;
-use crate::subscriptions::TwinPatterns;
-use crate::twins::is_same;
+use crate::patch::is_same;
+use crate::patterns::Patterns;
+use crate::payload::is_non_finite;
 
+/// The reason for a [`Gap`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum GapKind {
+pub enum GapKind {
     /// NaN, or a number that the map excludes.
     InvalidNumber,
     /// Another value that the map excludes.
@@ -23,38 +24,47 @@ pub(super) enum GapKind {
 
 /// A property for which a message has no valid value.
 #[derive(Debug)]
-pub(super) struct Gap {
-    pub(super) path: Path,
-    pub(super) reason: String,
-    pub(super) kind: GapKind,
+pub struct Gap {
+    /// The property.
+    pub path: Path,
+    /// The reason, for people.
+    pub reason: String,
+    /// The kind of reason.
+    pub kind: GapKind,
 }
 
 /// Each entry is for the properties that its pattern matches. `/` separates the keys of a nested property.
-#[derive(Debug)]
-pub(super) struct Validity {
+#[derive(Clone, Debug)]
+pub(crate) struct Validity {
     /// Raw values; `None` turns the defaults off.
-    invalid: Vec<(TwinPatterns, Option<Vec<Value>>)>,
-    valid: Vec<(TwinPatterns, RangeInclusive<f64>)>,
+    invalid: Vec<(Patterns, Option<Vec<Value>>)>,
+    valid: Vec<(Patterns, RangeInclusive<f64>)>,
 }
 
 impl Validity {
-    pub(super) fn parse(invalid: Option<Value>, valid: Option<Value>) -> Result<Self, String> {
+    pub(crate) fn parse(invalid: Option<Value>, valid: Option<Value>) -> Result<Self, String> {
         Ok(Self { invalid: by_property(invalid, raw_values)?, valid: by_property(valid, range)? })
     }
 
     /// The patterns that the map names.
-    pub(super) fn properties(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn properties(&self) -> impl Iterator<Item = &str> {
         let patterns = self.invalid.iter().map(|entry| &entry.0).chain(self.valid.iter().map(|entry| &entry.0));
         patterns.flat_map(|patterns| &patterns.0).map(String::as_str)
     }
 
     /// Do null, NaN and text make the property unknown?
-    pub(super) fn has_defaults(&self, path: &Path) -> bool {
+    pub(crate) fn has_defaults(&self, path: &Path) -> bool {
         matching(&self.invalid, path).all(Option::is_some)
     }
 
+    /// Is the property a number, because `valid` has a range for it? A range for all properties counts only if it `is_listed` in the map.
+    pub(crate) fn is_number(&self, path: &Path, is_listed: bool) -> bool {
+        let text = path.keys().join("/");
+        self.valid.iter().any(|(patterns, _)| patterns.matches_text(&text) && (is_listed || patterns.0 != ["*"]))
+    }
+
     /// Checks a raw value; `None`: it is valid.
-    pub(super) fn check(&self, path: &Path, value: &Value) -> Option<Gap> {
+    pub(crate) fn check(&self, path: &Path, value: &Value) -> Option<Gap> {
         let gap = |kind, reason| Some(Gap { path: path.clone(), reason, kind });
         let number = value.as_f64().or_else(|| value.as_str()?.trim().parse().ok()).filter(|number| number.is_finite());
         let is_listed = |raw: &Value| is_same(raw, value) || number.is_some() && raw.as_f64() == number;
@@ -77,21 +87,21 @@ impl Validity {
     }
 }
 
-fn matching<'a, T>(entries: &'a [(TwinPatterns, T)], path: &'a Path) -> impl Iterator<Item = &'a T> {
+fn matching<'a, T>(entries: &'a [(Patterns, T)], path: &'a Path) -> impl Iterator<Item = &'a T> {
     entries.iter().filter(|(patterns, _)| patterns.matches_text(&path.keys().join("/"))).map(|(_, entry)| entry)
 }
 
 /// Parses an object by property, or one value for all properties.
-fn by_property<T>(
+pub(crate) fn by_property<T>(
     option: Option<Value>,
     parse: fn(Value) -> Result<T, String>,
-) -> Result<Vec<(TwinPatterns, T)>, String> {
+) -> Result<Vec<(Patterns, T)>, String> {
     let entries = match option {
         None => Vec::new(),
         Some(Value::Object(members)) => members.into_iter().collect(),
         Some(value) => vec![("*".to_owned(), value)],
     };
-    entries.into_iter().map(|(name, value)| Ok((TwinPatterns(vec![name]), parse(value)?))).collect()
+    entries.into_iter().map(|(name, value)| Ok((Patterns(vec![name]), parse(value)?))).collect()
 }
 
 fn raw_values(value: Value) -> Result<Option<Vec<Value>>, String> {

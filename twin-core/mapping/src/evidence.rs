@@ -1,0 +1,146 @@
+//! Compares a device's values with those that its twin has: which are current, which are late, and which are unknown.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use twin_core::path::Path;
+use twin_core::provenance::ReportOrigin;
+
+use crate::freshness::{Arrival, Freshness};
+use crate::limits::DEVICE_ENTRIES_MAX;
+use crate::patch::{Object, ReportPatch, lookup};
+use crate::payload::parse_number;
+use crate::validity::{Gap, GapKind};
+use crate::value_map::{Sample, ValueMap};
+
+/// The properties that a map has removed as unknown, by JSON pointer, each with whether it is a number.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct UnknownValues(BTreeMap<String, bool>);
+
+impl UnknownValues {
+    /// Builds the reports of a reading, and says why parts of it are unreadable. `cache` has the twin's values.
+    ///
+    /// Without `freshness` all values are current. The last report is a current one, unless all values are history.
+    pub fn weigh(
+        &mut self,
+        map: &ValueMap,
+        sample: Sample,
+        cache: &Object,
+        freshness: Option<(&mut Freshness, Arrival)>,
+    ) -> (Vec<ReportPatch>, Vec<String>) {
+        let measured_at = sample.measured_at();
+        let time_error = sample.time.clone().and_then(Result::err);
+        let parts = match freshness {
+            Some((freshness, arrival)) => freshness.split(sample, cache, arrival),
+            None => vec![(ReportOrigin::Device, sample)],
+        };
+        let mut errors = Vec::new();
+        let mut patches = Vec::new();
+        for (origin, mut part) in parts {
+            let patch = if origin == ReportOrigin::History {
+                self.take_texts(map, &Path::root(), &mut part.values, cache, &mut part.gaps);
+                errors.extend(part.problems());
+                ReportPatch::live(part.values)
+            } else {
+                let (patch, unreadable) = self.report(map, part.values, part.gaps, cache);
+                errors.extend(unreadable);
+                patch
+            };
+            let measured_at = measured_at.filter(|_| origin != ReportOrigin::Redated);
+            patches.push(ReportPatch { origin, measured_at, is_judged: true, ..patch });
+        }
+        errors.extend(time_error);
+        (patches, errors)
+    }
+
+    /// Remembers that the expired properties of a report were numbers.
+    pub fn note_expired(&mut self, patch: &ReportPatch) {
+        self.0.extend(patch.expired.iter().map(|path| (path.to_string(), true)));
+    }
+
+    fn report(
+        &mut self,
+        map: &ValueMap,
+        mut values: Object,
+        mut gaps: Vec<Gap>,
+        cache: &Object,
+    ) -> (ReportPatch, Vec<String>) {
+        self.take_texts(map, &Path::root(), &mut values, cache, &mut gaps);
+        self.retain(|path| lookup(&values, path).is_none());
+        let mut patch = ReportPatch::live(values);
+        let mut errors = Vec::new();
+        for Gap { path, reason, kind } in gaps {
+            let mut unknown = self.numbers_at(&path, cache);
+            let is_number = !unknown.is_empty() || kind == GapKind::InvalidNumber;
+            match kind {
+                _ if !unknown.is_empty() => {}
+                GapKind::InvalidNumber | GapKind::Invalid => unknown.push(path),
+                GapKind::Unreadable => errors.push(reason.clone()),
+                // The twin may have a number that a box has never seen.
+                GapKind::Null if lookup(cache, &path).is_none() => patch.remove(&path),
+                GapKind::Null => {}
+            }
+            for path in unknown {
+                let pointer = path.to_string();
+                if self.0.len() < DEVICE_ENTRIES_MAX || self.0.contains_key(&pointer) {
+                    *self.0.entry(pointer).or_default() |= is_number;
+                    patch.set_unknown(path, reason.clone());
+                } else {
+                    errors.push(format!("{pointer}: {reason}"));
+                    patch.remove(&path);
+                }
+            }
+        }
+        (patch, errors)
+    }
+
+    /// Forgets properties, and returns them.
+    pub fn retain(&mut self, keeps: impl Fn(&Path) -> bool) -> Vec<Path> {
+        let dropped: Vec<Path> = self.paths().map(|(path, _)| path).filter(|path| !keeps(path)).collect();
+        for path in &dropped {
+            self.0.remove(&path.to_string());
+        }
+        dropped
+    }
+
+    fn paths(&self) -> impl Iterator<Item = (Path, bool)> {
+        self.0.iter().filter_map(|(pointer, is_number)| Some((Path::from_pointer(pointer).ok()?, *is_number)))
+    }
+
+    /// The properties at or below a path that have been numbers.
+    fn numbers_at(&self, path: &Path, cache: &Object) -> Vec<Path> {
+        let lost = self.paths().filter(|(other, is_number)| *is_number && path.covers(other));
+        let mut numbers: Vec<Path> = lost.map(|(path, _)| path).collect();
+        let mut open: Vec<(Path, &Value)> =
+            lookup(cache, path).map(|value| (path.clone(), value)).into_iter().collect();
+        while let Some((path, value)) = open.pop() {
+            match value {
+                Value::Number(_) => numbers.push(path),
+                Value::Object(members) => open.extend(members.iter().map(|(key, value)| (path.child(key), value))),
+                _ => {}
+            }
+        }
+        numbers
+    }
+
+    /// Turns the texts of properties that have been numbers into numbers, or else into gaps.
+    fn take_texts(&self, map: &ValueMap, parent: &Path, values: &mut Object, cache: &Object, gaps: &mut Vec<Gap>) {
+        values.retain(|key, value| {
+            if let Value::Object(members) = value {
+                self.take_texts(map, &parent.child(key), members, cache, gaps);
+            }
+            let Value::String(text) = &*value else { return true };
+            let path = parent.child(key);
+            let is_meant = map.word(value).is_some() || !map.validity.has_defaults(&path);
+            if is_meant || self.numbers_at(&path, cache).is_empty() {
+                return true;
+            } else if let Some(number) = parse_number(text) {
+                *value = number;
+                return true;
+            }
+            gaps.push(Gap { path, reason: format!("the device reports {value}"), kind: GapKind::Null });
+            false
+        });
+    }
+}

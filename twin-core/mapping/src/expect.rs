@@ -1,0 +1,92 @@
+//! A map's `expect`: the time within which a device must be heard, and each of its numbers.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::limits::{EXPECT_DEFAULT, EXPECT_HOURS_MAX};
+use crate::patterns::Patterns;
+use crate::validity::by_property;
+
+/// A longest silence.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Within {
+    ms: u64,
+    text: String,
+}
+
+impl Within {
+    fn parse(value: Value) -> Result<Self, String> {
+        let text = if let Value::String(text) = value { text } else { value.to_string() };
+        let ms = match text.as_str() {
+            "none" => u64::MAX,
+            text => duration_up_to(text, EXPECT_HOURS_MAX)
+                .map_err(|error| format!("expect: {error}, or \"none\""))?
+                .as_millis() as u64,
+        };
+        Ok(Self { ms, text })
+    }
+
+    /// The time in milliseconds; `None`: any silence is normal.
+    pub fn ms(&self) -> Option<u64> {
+        (self.ms != u64::MAX).then_some(self.ms)
+    }
+
+    /// The time as the user wrote it.
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// The reason why a device is offline after this silence.
+    pub fn offline_reason(&self) -> String {
+        format!("no message from the device within {}", self.text)
+    }
+}
+
+impl Default for Within {
+    fn default() -> Self {
+        Self::parse(EXPECT_DEFAULT.into()).unwrap_or_else(|error| unreachable!("the default is a duration: {error}"))
+    }
+}
+
+/// The times by property. The default names none.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Expectation(Vec<(Patterns, Within)>);
+
+impl Expectation {
+    /// Parses one time for all properties, or an object with a time for each pattern of properties.
+    pub fn parse(value: Option<Value>) -> Result<Self, String> {
+        by_property(value, Within::parse).map(Self)
+    }
+
+    /// The time for the device as a whole; `None`: the default.
+    ///
+    /// It is the shortest of all, so that no value needs a timer: if nothing arrives, the device is offline in time.
+    pub fn of_device(&self) -> Option<Within> {
+        let shortest = self.0.iter().map(|(_, within)| within).min()?.clone();
+        let covers_all = self.0.iter().any(|(patterns, _)| patterns.0 == ["*"]);
+        Some(if covers_all { shortest } else { shortest.min(Within::default()) })
+    }
+
+    /// The time for the property with these keys, by the longest pattern that matches; `None`: the default.
+    pub fn of(&self, keys: &[Box<str>]) -> Option<&Within> {
+        let matching = self.0.iter().filter(|(patterns, _)| patterns.matches_text(&keys.join("/")));
+        matching.max_by_key(|(patterns, _)| patterns.0.concat().replace('*', "").len()).map(|(_, within)| within)
+    }
+
+    pub(crate) fn properties(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().flat_map(|(patterns, _)| &patterns.0).map(String::as_str)
+    }
+}
+
+/// Parses a duration such as `500ms`, `5s`, `1m`, `2h` or `PT5M`.
+pub fn duration_up_to(text: &str, hours_max: u64) -> Result<Duration, String> {
+    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+    let unit_ms = [("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000)].into_iter().find(|(name, _)| *name == unit);
+    let ms = number.parse::<u32>().ok().zip(unit_ms).map(|(number, (_, unit_ms))| u64::from(number) * unit_ms);
+    ms.or_else(|| twin_core::duration_text::parse(text))
+        .filter(|ms| (1..=hours_max * 3_600_000).contains(ms))
+        .map(Duration::from_millis)
+        .ok_or_else(|| format!("{text:?} is not a duration from 1ms to {hours_max}h"))
+}

@@ -1,0 +1,224 @@
+//! The newest time of each of a device's properties: which readings are late, and which values are too old to count.
+//!
+//! A twin cannot tell either, since it dates only changes. So the entry point keeps this state: the agent, or the node for a template's
+//! `messages`.
+//!
+//! **Invariant:** a reading that is dated before a property's newest is never current under its own time.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use twin_core::numbers::WallTime;
+use twin_core::path::Path;
+use twin_core::provenance::ReportOrigin;
+use twin_core::record;
+
+use crate::expect::Within;
+use crate::limits::{
+    ARRIVAL_PRECISION_MS, CLOCK_SKEW, DEVICE_ENTRIES_MAX, LIST_ARRIVAL_MS, PLAUSIBLE_FROM, POINTER_BYTES_MAX,
+    SET_BACK_MS, SET_BACK_READINGS,
+};
+use crate::patch::{Object, ReportPatch, insert, is_same, leaves, lookup};
+use crate::value_map::Sample;
+
+/// The key of the properties that have no entry of their own. No JSON pointer equals it.
+const OTHERS: &str = "*";
+
+/// When a reading arrives.
+#[derive(Clone, Copy, Debug)]
+pub struct Arrival {
+    /// The time by the cluster's clock.
+    pub wall: WallTime,
+    /// The time on a clock that runs only while the device can be heard, in milliseconds.
+    pub listened_ms: u64,
+}
+
+/// A reading's own time, unless it is from a clock that was never set, or that is ahead.
+pub fn plausible(measured_at: Option<WallTime>, now: WallTime) -> Option<WallTime> {
+    measured_at.filter(|time| (PLAUSIBLE_FROM..=now.plus(CLOCK_SKEW)).contains(time))
+}
+
+record! {
+    /// Consecutive late readings that advance as their arrivals do.
+    #[derive(Clone, Copy, Debug, PartialEq)]
+    struct LateRun {
+        first_arrival: WallTime,
+        last_arrival: WallTime,
+        last_measured: WallTime,
+        count: u8,
+    }
+}
+
+record! {
+    #[derive(Clone, Debug, Default, PartialEq)]
+    struct Property {
+        /// The time of the newest reading, and not after its arrival.
+        newest: WallTime,
+        /// That reading's own time, by which its repeats are known.
+        measured_at: Option<WallTime>,
+        /// The [`Arrival::listened_ms`] of the latest current reading.
+        heard_ms: u64,
+        /// The device has sent the same value twice in a row, so it does not send only changes.
+        is_repeated: bool,
+        is_expired: bool,
+        late: Option<LateRun>,
+        /// The run as it was before the latest message, which each reading of a list is compared with.
+        late_before: Option<LateRun>,
+    }
+}
+
+impl Property {
+    /// Judges and notes a reading. `newest` also covers the properties above and below this one.
+    fn take(&mut self, own: Option<WallTime>, newest: WallTime, is_unchanged: bool, arrival: Arrival) -> ReportOrigin {
+        let is_duplicate = own.is_some() && own == self.measured_at;
+        let origin = match own {
+            Some(own) if own < newest => self.follow_late(own, arrival.wall),
+            _ if is_duplicate && self.is_expired => ReportOrigin::History,
+            _ => ReportOrigin::Device,
+        };
+        if origin == ReportOrigin::History || is_duplicate && is_unchanged {
+            return origin;
+        }
+        if origin == ReportOrigin::Device {
+            let time = own.map_or(arrival.wall.minus_ms(ARRIVAL_PRECISION_MS), |own| own.min(arrival.wall));
+            self.newest = time.max(newest);
+            self.measured_at = own;
+            (self.late, self.late_before) = (None, None);
+        }
+        self.heard_ms = arrival.listened_ms;
+        self.is_repeated |= is_unchanged;
+        self.is_expired = false;
+        origin
+    }
+
+    /// Tells a resent reading from a live one whose clock was set back.
+    fn follow_late(&mut self, own: WallTime, now: WallTime) -> ReportOrigin {
+        let continues = |run: &LateRun| {
+            let waited_ms = now.get() - run.last_arrival.get();
+            let advanced_ms = own.get() - run.last_measured.get();
+            // Times may be in whole seconds.
+            advanced_ms > 0 && (advanced_ms - waited_ms).abs() <= waited_ms / 4 + 1000
+        };
+        if self.late.is_some_and(|run| run.last_measured == own) {
+            return ReportOrigin::History;
+        }
+        let is_in_list = |run: LateRun| !continues(&run) && now.minus_ms(LIST_ARRIVAL_MS) <= run.last_arrival;
+        if !self.late.is_some_and(is_in_list) {
+            self.late_before = self.late;
+        }
+        let run = self.late_before.filter(continues);
+        let (first_arrival, before) = run.map_or((now, 0), |run| (run.first_arrival, run.count));
+        let count = before.saturating_add(1);
+        self.late = Some(LateRun { first_arrival, last_arrival: now, last_measured: own, count });
+        let is_set_back = count >= SET_BACK_READINGS && first_arrival <= now.minus_ms(SET_BACK_MS);
+        if is_set_back { ReportOrigin::Redated } else { ReportOrigin::History }
+    }
+}
+
+/// The times of one device's properties, by JSON pointer.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Freshness(BTreeMap<String, Property>);
+
+impl Freshness {
+    /// The state of a device whose values arrived undated.
+    pub fn of_values(values: Object, arrival: Arrival) -> Self {
+        let mut freshness = Self::default();
+        freshness.split(Sample { values, ..Sample::default() }, &Object::new(), arrival);
+        freshness
+    }
+
+    /// Has the property been in a reading?
+    pub fn has(&self, path: &Path) -> bool {
+        self.0.contains_key(&path.to_string())
+    }
+
+    /// Has the device sent a current reading with this time before?
+    pub fn has_reading(&self, measured_at: WallTime) -> bool {
+        self.0.values().any(|property| property.measured_at == Some(measured_at))
+    }
+
+    /// Notes a reading, and splits it by origin. `cache` has the twin's values. The parts have no time; only history can be the sole one.
+    pub fn split(&mut self, sample: Sample, cache: &Object, arrival: Arrival) -> Vec<(ReportOrigin, Sample)> {
+        let own = plausible(sample.measured_at(), arrival.wall);
+        let is_empty = sample.is_empty();
+        // Properties that share an entry are judged once.
+        let mut judged = BTreeMap::new();
+        let mut judge = |path: &Path, value: Option<&Value>| {
+            let key = self.key_of(path);
+            *judged.entry(key.clone()).or_insert_with(|| {
+                let newest = self.newest(&key, arrival.wall);
+                let is_unchanged = value.zip(lookup(cache, path)).is_some_and(|(new, old)| is_same(new, old));
+                self.0.entry(key).or_default().take(own, newest, is_unchanged, arrival)
+            })
+        };
+        let mut parts = [ReportOrigin::History, ReportOrigin::Redated, ReportOrigin::Device]
+            .map(|origin| (origin, Sample::default()));
+        let place = |origin| usize::from(origin != ReportOrigin::History) + usize::from(origin == ReportOrigin::Device);
+        for (path, value) in leaves(sample.values) {
+            let origin = judge(&path, Some(&value));
+            insert(&mut parts[place(origin)].1.values, &path, value);
+        }
+        for gap in sample.gaps {
+            parts[place(judge(&gap.path, None))].1.gaps.push(gap);
+        }
+        let is_kept = |(origin, part): &(_, Sample)| !part.is_empty() || is_empty && *origin == ReportOrigin::Device;
+        parts.into_iter().filter(is_kept).collect()
+    }
+
+    /// Notes that a property has arrived by another way than the map.
+    pub fn hear(&mut self, written: &Path, listened_ms: u64) {
+        let pointer = written.to_string();
+        for (_, property) in self.0.iter_mut().filter(|(other, _)| covers(&pointer, other)) {
+            property.heard_ms = listened_ms;
+            property.is_expired = false;
+        }
+    }
+
+    /// Makes a current report remove a number that has stayed away for longer than `within` and `slack_ms`.
+    ///
+    /// Under the default time (`None`) only a number that the device has repeated expires, since others may be sent only on change.
+    pub fn expire(
+        &mut self,
+        patch: &mut ReportPatch,
+        (path, within): (&Path, Option<&Within>),
+        cache: &Object,
+        (listened_ms, slack_ms): (u64, u64),
+    ) {
+        let is_unknown = patch.unknown.iter().any(|(other, _)| other.covers(path));
+        if is_unknown || !patch.is_current() || !lookup(cache, path).is_some_and(Value::is_number) {
+            return;
+        }
+        let new = || Property { heard_ms: listened_ms, ..Property::default() };
+        let pointer = path.to_string();
+        if self.0.len() >= 2 * DEVICE_ENTRIES_MAX && !self.0.contains_key(&pointer) || pointer.len() > POINTER_BYTES_MAX
+        {
+            return;
+        }
+        let property = self.0.entry(pointer).or_insert_with(new);
+        property.heard_ms = property.heard_ms.min(listened_ms);
+        let Some(within) = within.cloned().or_else(|| property.is_repeated.then(Within::default)) else { return };
+        if within.ms().is_some_and(|ms| listened_ms - property.heard_ms > ms + slack_ms) {
+            property.is_expired = true;
+            patch.set_expired(path.clone(), format!("the device has sent no value within {}", within.text()));
+        }
+    }
+
+    fn key_of(&self, path: &Path) -> String {
+        let pointer = path.to_string();
+        let has_room = self.0.len() < DEVICE_ENTRIES_MAX && pointer.len() <= POINTER_BYTES_MAX;
+        if has_room || self.0.contains_key(&pointer) { pointer } else { OTHERS.to_owned() }
+    }
+
+    /// The newest time at, above or below a property. A time after `now` is from a clock that has been corrected since, and is ignored.
+    fn newest(&self, key: &str, now: WallTime) -> WallTime {
+        let related = self.0.iter().filter(|(other, _)| covers(key, other) || covers(other, key));
+        let times = related.map(|(_, property)| property.newest);
+        times.filter(|time| time.minus_ms(ARRIVAL_PRECISION_MS) <= now).max().unwrap_or_default()
+    }
+}
+
+/// Is the property at `pointer` the one at `other`, or above it?
+fn covers(pointer: &str, other: &str) -> bool {
+    other.strip_prefix(pointer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}

@@ -1,0 +1,50 @@
+//! The uplink messages of LoRaWAN network servers, which have decoded the payload.
+
+/// Where a network server puts the parts of an uplink.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct NetworkServer {
+    /// The name of the preset.
+    pub preset: &'static str,
+    /// The MQTT topic.
+    pub topic: &'static str,
+    /// The default twin id in an agent's map.
+    pub twin_in_site: &'static str,
+    /// The default twin id in a template's `messages`.
+    pub twin: &'static str,
+    values: &'static str,
+    time: &'static str,
+}
+
+impl NetworkServer {
+    /// All presets.
+    pub const ALL: [Self; 2] = [
+        Self {
+            preset: "chirpstack",
+            topic: "application/{app}/device/{eui}/event/up",
+            twin_in_site: "{site}-{eui}",
+            twin: "{/deviceInfo/devEui}",
+            values: "/object",
+            time: "/time",
+        },
+        Self {
+            preset: "things-stack",
+            topic: "v3/{app}/devices/{name}/up",
+            twin_in_site: "{site}-{name}",
+            twin: "{/end_device_ids/device_id}",
+            values: "/uplink_message/decoded_payload",
+            time: "/received_at",
+        },
+    ];
+
+    /// Finds a preset.
+    pub fn named(preset: &serde_json::Value) -> Option<Self> {
+        Self::ALL.into_iter().find(|server| preset == server.preset)
+    }
+
+    /// Gives a map the preset's `reported` and `time`, unless it has its own.
+    pub fn fill(self, map: &mut crate::Object) {
+        map.entry("reported").or_insert_with(|| serde_json::json!({"*": self.values}));
+        map.entry("time").or_insert_with(|| self.time.into());
+    }
+}

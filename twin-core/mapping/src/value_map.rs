@@ -1,0 +1,291 @@
+//! The members of a map that say how a message's values become reported properties.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde_json::Value;
+use twin_core::numbers::WallTime;
+use twin_core::path::Path;
+
+use crate::expect::Expectation;
+use crate::limits::EACH_MAX;
+use crate::patch::{Object, is_same};
+use crate::payload::{parse_number, parse_time};
+use crate::validity::{Gap, GapKind, Validity};
+
+/// The beginning of the error about a message that is not for the map.
+pub const NO_FIELDS: &str = "the payload has none of the mapped fields";
+
+/// The name in `reported` that stands for a level of the topic.
+const PROPERTY: &str = "{property}";
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct MapBody {
+    reported: BTreeMap<String, String>,
+    except: Vec<String>,
+    values: BTreeMap<String, Value>,
+    invalid: Option<Value>,
+    valid: Option<Value>,
+    time: Option<String>,
+    zone: Option<String>,
+    each: Option<String>,
+    expect: Option<Value>,
+}
+
+/// Reads the values of messages.
+#[derive(Clone, Debug)]
+pub struct ValueMap {
+    /// JSON pointers into the payload, by property. `*` takes all members of an object, and `{property}` a level of the topic.
+    pub reported: BTreeMap<String, String>,
+    /// The times within which the device and its numbers must be heard.
+    pub expect: Expectation,
+    /// Members that `*` leaves out.
+    except: Vec<String>,
+    /// The values that words in payloads stand for.
+    words: BTreeMap<String, Value>,
+    pub(crate) validity: Validity,
+    /// A JSON pointer to the time of the measurement.
+    time: Option<String>,
+    /// Is a time without a zone in UTC?
+    is_utc: bool,
+    /// A JSON pointer to a list of readings.
+    each: Option<String>,
+}
+
+/// The values of one reading.
+#[derive(Debug, Default)]
+pub struct Sample {
+    /// The valid values.
+    pub values: Object,
+    /// The properties for which the reading has no valid value.
+    pub gaps: Vec<Gap>,
+    /// The reading's own time, or why it is unreadable.
+    pub time: Option<Result<WallTime, String>>,
+}
+
+impl Sample {
+    /// Has the reading neither a value nor a gap?
+    pub fn is_empty(&self) -> bool {
+        self.values.is_empty() && self.gaps.is_empty()
+    }
+
+    /// The reading's own time, if it is readable.
+    pub fn measured_at(&self) -> Option<WallTime> {
+        self.time.as_ref()?.as_ref().ok().copied()
+    }
+
+    /// The invalid and unreadable parts of the reading.
+    pub fn problems(&self) -> impl Iterator<Item = String> {
+        let gaps = self.gaps.iter().filter(|gap| gap.kind != GapKind::Null);
+        gaps.map(|gap| format!("{}: {}", gap.path, gap.reason)).chain(self.time.clone().and_then(Result::err))
+    }
+
+    /// Puts the values below a property, such as a component's name.
+    #[must_use]
+    pub fn below(mut self, name: &str) -> Self {
+        let name = property_name(name);
+        for gap in &mut self.gaps {
+            gap.path = Path::from_keys([name.as_str()].into_iter().chain(gap.path.keys().iter().map(AsRef::as_ref)));
+        }
+        let values = Some(self.values).filter(|values| !values.is_empty());
+        Self { values: values.map(|values| (name, values.into())).into_iter().collect(), ..self }
+    }
+}
+
+impl ValueMap {
+    /// The members that [`Self::take`] reads.
+    pub const MEMBERS: [&str; 9] =
+        ["reported", "except", "values", "invalid", "valid", "time", "zone", "each", "expect"];
+
+    /// Takes its members out of a map's body, and parses them.
+    pub fn take(body: &mut Object) -> Result<Self, String> {
+        let own: Object = Self::MEMBERS.iter().filter_map(|name| body.remove_entry(*name)).collect();
+        let body = MapBody::deserialize(Value::Object(own)).map_err(|error| error.to_string())?;
+        for (name, pointer) in &body.reported {
+            if name != PROPERTY {
+                check_property(name)?;
+            }
+            check_pointer(name, pointer)?;
+        }
+        body.time.iter().try_for_each(|pointer| check_pointer("time", pointer))?;
+        body.each.iter().try_for_each(|pointer| check_pointer("each", pointer))?;
+        if let Some(zone) = body.zone.as_ref().filter(|zone| *zone != "UTC" || body.time.is_none()) {
+            return Err(format!("zone: {zone:?} is not supported; with `time`, it may be \"UTC\""));
+        }
+        Ok(Self {
+            reported: body.reported,
+            expect: Expectation::parse(body.expect)?,
+            except: body.except,
+            words: body.values,
+            validity: Validity::parse(body.invalid, body.valid)?,
+            time: body.time,
+            is_utc: body.zone.is_some(),
+            each: body.each,
+        })
+    }
+
+    /// Refuses options for properties that are not reported, so that a typing error does not disable a safeguard.
+    pub fn check_named(&self, reports: impl Fn(&str) -> bool) -> Result<(), String> {
+        let is_reported = |name: &str| name.contains('*') || reports(name);
+        let is_missing = |path: &&str| !is_reported(path) && !path.split('/').next().is_some_and(is_reported);
+        if let Some(path) = self.validity.properties().find(is_missing) {
+            return Err(format!("`invalid` or `valid` names {path}, which the map does not report"));
+        }
+        match self.expect.properties().find(is_missing) {
+            Some(path) => Err(format!("`expect` names {path}, which the map does not report")),
+            None => Ok(()),
+        }
+    }
+
+    /// Can the map report this property?
+    pub fn reports(&self, property: &str) -> bool {
+        self.reported.contains_key(property)
+            || self.reported.contains_key(PROPERTY)
+            || self.reported.contains_key("*") && self.except.iter().all(|other| other != property)
+    }
+
+    /// Can readings have a time of their own?
+    pub const fn has_time(&self) -> bool {
+        self.time.is_some()
+    }
+
+    /// The value that a word in a payload stands for.
+    pub fn meaning(&self, word: &str) -> Option<&Value> {
+        self.words.get(word)
+    }
+
+    /// The word that stands for a value.
+    pub fn word(&self, value: &Value) -> Option<&str> {
+        self.words.iter().find(|(_, meaning)| is_same(meaning, value)).map(|(word, _)| word.as_str())
+    }
+
+    /// The readings in a payload, oldest first. A payload without the list of `each` is one reading.
+    ///
+    /// An item without a readable time is an error if the map has `time`: as a current reading it could end an alarm.
+    pub fn items<'a>(&self, payload: &'a Value) -> Result<Vec<Result<&'a Value, String>>, String> {
+        let Some(Value::Array(items)) = self.each.as_ref().and_then(|pointer| payload.pointer(pointer)) else {
+            return Ok(vec![Ok(payload)]);
+        };
+        if items.len() > EACH_MAX {
+            return Err(format!("the list has {} readings; the limit is {EACH_MAX}", items.len()));
+        }
+        let missing = |pointer| Err(format!("a reading in the list has no time at {pointer}"));
+        let time_of = |item| self.time.as_ref().map(|pointer| self.time_of(item).unwrap_or_else(|| missing(pointer)));
+        let mut dated: Vec<_> = items.iter().map(|item| (time_of(item).transpose(), item)).collect();
+        dated.sort_by_key(|(time, _)| time.as_ref().ok().copied());
+        Ok(dated.into_iter().map(|(time, item)| time.map(|_| item)).collect())
+    }
+
+    /// Fails with [`NO_FIELDS`] if a reading has none of the map's fields, nor of `others`.
+    pub fn check_fields<'a>(&'a self, item: &Value, others: impl Iterator<Item = &'a String>) -> Result<(), String> {
+        let pointers: Vec<&str> = self.reported.values().chain(others).map(String::as_str).collect();
+        if pointers.iter().all(|pointer| item.pointer(pointer).is_none()) {
+            return Err(format!("{NO_FIELDS}: {}", pointers.join(", ")));
+        }
+        Ok(())
+    }
+
+    /// Reads one reading. `property` is the value of the placeholder `{property}`.
+    pub fn read(&self, item: &Value, property: Option<&str>) -> Result<Sample, String> {
+        let mut found = Vec::new();
+        for (name, pointer) in &self.reported {
+            match (name.as_str(), item.pointer(pointer)) {
+                ("*", Some(Value::Object(members))) => {
+                    let kept = members.iter().filter(|(key, _)| !self.except.contains(key));
+                    found.extend(kept.map(|(key, value)| (property_name(key), value)));
+                }
+                ("*", Some(_)) => return Err("the payload is not a JSON object".to_owned()),
+                (_, None) if !(item.is_object() || item.is_array()) => {
+                    return Err("the payload is not a JSON object".to_owned());
+                }
+                (_, value) => found.extend(value.map(|value| (Self::name_of(name, property), value))),
+            }
+        }
+        Ok(Sample { time: self.time_of(item), ..self.sample_of(found) })
+    }
+
+    /// Checks and converts raw values, by property.
+    pub fn sample_of(&self, found: Vec<(String, &Value)>) -> Sample {
+        let mut sample = Sample::default();
+        for (name, value) in found {
+            let value = self.convert(&Path::from_keys([name.as_str()]), value, &mut sample.gaps);
+            sample.values.extend(value.map(|value| (name, value)));
+        }
+        sample
+    }
+
+    /// The gaps of the properties that an unreadable payload would have given whole.
+    pub fn unreadable(&self, error: &str, property: Option<&str>) -> Vec<Gap> {
+        let whole = self.reported.iter().filter(|(name, pointer)| pointer.is_empty() && *name != "*");
+        let paths = whole.map(|(name, _)| Path::from_keys([Self::name_of(name, property)]));
+        let gap = |path| Gap { path, reason: error.to_owned(), kind: GapKind::Unreadable };
+        paths.filter(|path| self.validity.has_defaults(path)).map(gap).collect()
+    }
+
+    /// Resolves a name that may be `{property}`.
+    pub fn name_of(name: &str, property: Option<&str>) -> String {
+        property.filter(|_| name == PROPERTY).map_or_else(|| name.to_owned(), property_name)
+    }
+
+    fn time_of(&self, item: &Value) -> Option<Result<WallTime, String>> {
+        let time = item.pointer(self.time.as_ref()?).filter(|time| !time.is_null())?;
+        Some(parse_time(time, self.is_utc))
+    }
+
+    /// Converts a value for a twin; `None`: it is not valid.
+    fn convert(&self, path: &Path, value: &Value, gaps: &mut Vec<Gap>) -> Option<Value> {
+        if let Some(gap) = self.validity.check(path, value) {
+            gaps.push(gap);
+            return None;
+        }
+        let is_listed = || matches!(path.keys(), [name] if self.reported.contains_key(&**name));
+        match value {
+            Value::Null => None,
+            Value::String(word) if self.words.contains_key(word) => self.words.get(word).cloned(),
+            Value::String(text) if self.validity.is_number(path, is_listed()) => parse_number(text).or_else(|| {
+                if !self.validity.is_number(path, false) || !self.validity.has_defaults(path) {
+                    return Some(value.clone());
+                }
+                let reason = format!("the device reports {value}, which is not a number");
+                gaps.push(Gap { path: path.clone(), reason, kind: GapKind::InvalidNumber });
+                None
+            }),
+            Value::Object(members) => {
+                let convert = |(key, value): (&String, &Value)| {
+                    let name = property_name(key);
+                    self.convert(&path.child(&name), value, gaps).map(|value| (name, value))
+                };
+                Some(members.iter().filter_map(convert).collect())
+            }
+            other => Some(other.clone()),
+        }
+    }
+}
+
+/// Refuses a text that is no JSON pointer. `name` is the member that has it.
+pub fn check_pointer(name: &str, pointer: &str) -> Result<(), String> {
+    if !pointer.is_empty() && !pointer.starts_with('/') {
+        return Err(format!(
+            "{name}: {pointer:?} is not a JSON pointer such as \"/{pointer}\", or \"\" for the whole payload"
+        ));
+    }
+    Ok(())
+}
+
+/// Refuses a text that cannot be a property's name.
+pub fn check_property(name: &str) -> Result<(), String> {
+    if name.is_empty() || !name.chars().all(is_name_char) {
+        return Err(format!("{name:?} is not a property name: '.', '$' and spaces are not allowed"));
+    }
+    Ok(())
+}
+
+/// Makes a text fit for a property's name.
+fn property_name(text: &str) -> String {
+    text.replace(|c| !is_name_char(c), "_")
+}
+
+fn is_name_char(c: char) -> bool {
+    !(c.is_control() || matches!(c, '.' | '$' | ' '))
+}
