@@ -342,3 +342,6 @@ pub(crate) const UNKNOWN_DEVICE_KEPT: Duration = Duration::from_secs(60);
 
 /// Accepted boxes in one page of their list, which is read without a blocking thread.
 pub(crate) const ACCEPTED_BOXES_PAGE: usize = 1_000;
+
+/// Directly connected devices of one site that a count lists as lost: above the connections that a node takes by default.
+pub(crate) const LOST_DEVICES_MAX: usize = 20_000;

@@ -85,6 +85,14 @@ impl ClusterFeature {
     pub const MAIL_OAUTH: Self = Self::named("mail-oauth");
     /// Templates, and their names in histories.
     pub const TEMPLATES: Self = Self::named("templates");
+    /// Templates with `messages`, and tokens of scope `report`.
+    ///
+    /// Agendas gain the state of a device's messages.
+    pub const MESSAGES: Self = Self::named("messages");
+    /// The expiry of values, the alarms of late readings, and those of directly connected devices.
+    ///
+    /// The definitions gain the switch, and agendas the phases of late readings.
+    pub const COVERAGE: Self = Self::named("coverage");
     /// Behaviours that take calls, invoke methods, or are ES modules.
     ///
     /// Agendas gain the totals of kept calls and the open invocations, and mailboxes the cause `method`. An earlier agent skips such a

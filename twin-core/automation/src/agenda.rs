@@ -7,6 +7,7 @@ use twin_core::path::Path;
 use twin_core::record;
 use twin_core::recovery::CounterRaise;
 use twin_core::value::Value;
+use twin_mapping::{Freshness, UnknownValues};
 
 use crate::alarm::Alarm;
 use crate::behaviour::{CauseKind, MethodOutcome};
@@ -46,6 +47,44 @@ record! {
         pub(crate) kept_calls: Vec<KeptCallsStep> = Vec::new(),
         /// When the cluster opens its own `sensor-fault`, or ends it for lack of both a fault and a value.
         pub(crate) sensor_alarm_due: Option<SiteTime> = None,
+        /// The series whose value a poll does not confirm until it is reported again: after a restore, or the loss of a box's state.
+        pub(crate) unconfirmed: Vec<u64> = Vec::new(),
+        /// The rules that late readings have recently moved.
+        pub(crate) history: Vec<HistoryState> = Vec::new(),
+        /// Set while the cluster expects to hear from a device without a gateway.
+        pub(crate) watch: Option<Box<DeviceWatch>> = None,
+    }
+}
+
+record! {
+    /// The phase of one rule over a twin's late readings.
+    #[derive(Clone, Debug, PartialEq)]
+    pub(crate) struct HistoryState {
+        pub(crate) name: DefinitionName,
+        pub(crate) revision: u64,
+        /// Its times are those of the readings.
+        pub(crate) phase: RulePhase,
+        pub(crate) measured_at: WallTime,
+        /// The state is forgotten at this time, unless an alarm waits.
+        pub(crate) kept_until: SiteTime,
+        /// No alarm opens before this time.
+        pub(crate) quiet_until: SiteTime,
+        /// The starts that wait for that: the time of the first, that of the last, and their number.
+        pub(crate) waiting: Option<(WallTime, WallTime, u64)>,
+    }
+}
+
+record! {
+    /// The cluster's state as the entry point of a device.
+    #[derive(Clone, Debug, Default, PartialEq)]
+    pub(crate) struct DeviceWatch {
+        /// The device was not heard after this time.
+        pub(crate) heard_until: SiteTime,
+        pub(crate) freshness: Freshness,
+        pub(crate) unknown: UnknownValues,
+        /// The messages and readings that the map could not read, and the time and reason of the latest.
+        pub(crate) unreadable: u64,
+        pub(crate) last_error: Option<(WallTime, String)>,
     }
 }
 
@@ -230,6 +269,8 @@ impl Agenda {
             has_lists || !(self.edit_marks.is_empty() && self.store_rules.is_empty() && self.kept_calls.is_empty());
         !has_lists
             && self.behaviour.is_none()
+            && self.history.is_empty()
+            && self.watch.is_none()
             && self.offline.is_none()
             && self.sensor_alarm_due.is_none()
             && self.wake_at.is_none()
@@ -254,8 +295,14 @@ impl Agenda {
             .filter(|name| !self.rules.iter().any(|state| state.name == **name && state.runs_in_store))
     }
 
+    /// Keeps polls from confirming the values of the twin's series, which may be outdated.
+    pub(crate) fn withdraw_confirmation(&mut self) {
+        self.unconfirmed = self.steps.iter().map(|(number, _)| *number).collect();
+    }
+
     /// Converts the agenda for a restored cluster, in which the versions of `desired` are raised.
     pub fn restored(mut self, raise: CounterRaise) -> Self {
+        self.withdraw_confirmation();
         for held in self.rules.iter_mut().flat_map(|rule| rule.held.iter_mut().flatten()) {
             held.version = held.version.map(|version| Version::new(raise.number(version.get())));
         }

@@ -34,15 +34,18 @@ pub use behaviour::{
 pub use block::{BlockLayout, SeriesBlock};
 pub use body::{Body, beyond, invalid};
 pub use definitions::{
-    Admission, Behaviour, DefinitionKind, DefinitionSet, Definitions, DeviceKind, FILTER_CODE_PREFIX, InitialValues,
-    Rule, Sink, SinkFormat, SinkOAuth, SinkTarget, SinkTls, StoredDefinition, TwinDescription,
+    Admission, Behaviour, Coverage, DefinitionKind, DefinitionSet, Definitions, DeviceKind, FILTER_CODE_PREFIX,
+    InitialValues, MessageMap, Rule, Sink, SinkFormat, SinkOAuth, SinkTarget, SinkTls, StoredDefinition,
+    TwinDescription,
 };
 pub use ending::Ending;
 pub use fields::{LocalFields, Selector, SiteCondition, SiteLookup, TwinFields};
 pub use item::{Item, ItemContent, ItemOrigin};
 pub use points::{Point, SeriesPoints};
 pub use record::{Departure, Note, RecordEntry};
-pub use request::{BehaviourView, HOOK_NAME, NewReminder, ReminderView, SeriesView, TwinRequest, TwinResponse};
+pub use request::{
+    BehaviourView, HOOK_NAME, Ingested, MessagesView, NewReminder, ReminderView, SeriesView, TwinRequest, TwinResponse,
+};
 pub use series_read::SeriesRange;
 pub use time::SiteTime;
 pub use turn::{

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use twin_core::limits::UNKNOWN_VALUES_MAX;
 use twin_core::limits::{ALARM_PAYLOAD_BYTES_MAX, EVENT_BYTES_MAX, LARGE_EVENT_BYTES, TURNS_BYTES_MAX};
 use twin_core::numbers::WallTime;
+use twin_mapping::limits::{DEVICE_ENTRIES_MAX, POINTER_BYTES_MAX};
 
 const SECOND_MS: u64 = 1000;
 const MINUTE_MS: u64 = 60 * SECOND_MS;
@@ -221,6 +223,8 @@ const AGENDA_BYTES: usize = (TWIN_ALARMS + CLEARED_ALARMS_MAX) * (ALARM_BYTES - 
     + STATE_BYTES_MAX
     + ERROR_BYTES_MAX
     + INVOCATIONS_MAX * 400
+    + RULES_MAX * 150
+    + WATCH_BYTES
     + 400;
 const EVENT_ITEMS_BYTES: usize = SINKS_MAX * (RECORD_BYTES + ITEM_PAYLOAD_BYTES_MAX);
 const ENTRY_BYTES: usize = 1024 * 1024;
@@ -229,10 +233,16 @@ const ENTRY_BYTES: usize = 1024 * 1024;
 const _: () = {
     let (head_and_hot, other_rows) = (150 * 1024, 130 * 1024);
     // A large event: committed alone, and its rules are deferred.
-    assert!(EVENT_BYTES_MAX + head_and_hot + AGENDA_BYTES + EVENT_ITEMS_BYTES + RECORD_BYTES < ENTRY_BYTES);
+    let items_without_payload = (SINKS_MAX + 1) * RECORD_BYTES;
+    assert!(EVENT_BYTES_MAX + head_and_hot + AGENDA_BYTES + items_without_payload < ENTRY_BYTES);
     // Any other turn, at the end of a full batch. Reminders and a device's alarm weigh less than the event.
     let transitions = (TURN_TRANSITIONS_MAX + BEHAVIOUR_ALARMS_MAX + 7) * ALARM_ROWS * ALARM_BYTES;
-    let event = LARGE_EVENT_BYTES + EVENT_ITEMS_BYTES + RECORD_BYTES + MAIL_PAYLOAD_BYTES_MAX;
+    let event = 176 * 1024;
+    // Only a small payload is copied into items and mail.
+    let small_event = ITEM_PAYLOAD_BYTES_MAX + EVENT_ITEMS_BYTES + MAIL_PAYLOAD_BYTES_MAX + RECORD_BYTES;
+    assert!(LARGE_EVENT_BYTES + items_without_payload + MAIL_PAYLOAD_BYTES_MAX < event);
+    assert!(MESSAGE_BYTES_MAX + items_without_payload + MAIL_PAYLOAD_BYTES_MAX < small_event);
+    assert!(small_event + MESSAGE_EFFECTS_BYTES < event);
     assert!(OUTPUT_BYTES_MAX + EVENT_ITEMS_BYTES + 2 * TURN_MESSAGES_MAX * RECORD_BYTES < event);
     assert!(2 * (SINKS_MAX + 1) * (RECORD_BYTES + ALARM_PAYLOAD_BYTES_MAX) < event);
     assert!(REMINDERS_MAX * (SINKS_MAX + 2) * (RECORD_BYTES + REMINDER_PAYLOAD_BYTES_MAX) < event);
@@ -250,3 +260,27 @@ pub const TITLE_CHARS_MAX: usize = 64;
 
 /// Templates that a history entry names, so that the entry stays small.
 pub const TEMPLATES_NAMED_MAX: usize = 3;
+
+/// A reading that was measured this long before an alarm opened cannot end it. Less may be the error of a clock.
+pub(crate) const LATE_READING_MS: u64 = 5 * MINUTE_MS;
+
+/// Least time between two alarms that late readings raise for one twin and rule, and time after which their phase is forgotten.
+pub(crate) const HISTORY_QUIET_MS: u64 = 60 * MINUTE_MS;
+
+/// Longest time for which a late reading is taken to have held: two intervals of an hourly logger.
+pub(crate) const HISTORY_GAP_MS: u64 = 120 * MINUTE_MS;
+
+/// Largest message that a template's map reads: as large as a twin's `reported`.
+pub const MESSAGE_BYTES_MAX: usize = 32 * 1024;
+
+/// Room in a turn's entry for the effects of a message's readings: 256 short readings, or fewer that go to sinks.
+pub(crate) const MESSAGE_EFFECTS_BYTES: usize = 80 * 1024;
+
+/// Size of a row that a reading adds, apart from its values.
+pub(crate) const READING_ROW_BYTES: usize = 200;
+
+/// Largest block of a series: 288 steps with two floats each.
+pub(crate) const BLOCK_BYTES: usize = 7 * 1024;
+
+/// The state of a device's messages: the times of its properties, and its unknown values.
+const WATCH_BYTES: usize = 2 * DEVICE_ENTRIES_MAX * (POINTER_BYTES_MAX + 95) + UNKNOWN_VALUES_MAX * 210 + 400;

@@ -37,9 +37,9 @@ record! {
 }
 
 impl SeriesPoints {
-    /// Adds a point, or merges it into the point of its step. A full series loses the point at the far end, so that points from a wall clock
-    /// that was wrong cannot displace all others.
-    pub fn add(&mut self, number: u64, point: Point) {
+    /// Adds a point, or merges it into the point of its step. A full series loses its oldest point, or else one from after `now_s`, so
+    /// that points from a wall clock that was wrong cannot displace all others.
+    pub fn add(&mut self, number: u64, point: Point, now_s: i64) {
         let at = self.series.iter().position(|(own, _)| *own == number).unwrap_or_else(|| {
             self.series.push((number, Vec::new()));
             self.series.len() - 1
@@ -50,7 +50,8 @@ impl SeriesPoints {
             Err(at) => {
                 points.insert(at, point);
                 if points.len() > SERIES_POINTS_MAX {
-                    points.remove(if at == 0 { SERIES_POINTS_MAX } else { 0 });
+                    let is_ahead = at == 0 && points[SERIES_POINTS_MAX].start_s > now_s;
+                    points.remove(if is_ahead { SERIES_POINTS_MAX } else { 0 });
                 }
             }
         }

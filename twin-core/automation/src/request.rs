@@ -66,6 +66,37 @@ pub enum TwinRequest {
     CompleteCall(Box<CallCompletion>),
     /// Puts the outcome of the invocation with this id into the mailbox, unless it already has one.
     Invoked(String, Box<MethodOutcome>),
+    /// Takes a message that was posted to this template, as JSON text.
+    Ingest(DefinitionName, String),
+    /// Reads the state of the twin's `messages`.
+    Messages,
+}
+
+/// The outcome of a message that was posted to a template.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Ingested {
+    /// The twin has the message's values.
+    Taken,
+    /// The message is for no twin that the template feeds, for this reason.
+    Unknown(String),
+    /// The map could not read the message, or a part of it, for this reason.
+    Unreadable(String),
+}
+
+impl Ingested {
+    /// The reason for a twin that does not exist, or that the sender may not reach.
+    pub const NO_TWIN: &str = "there is no such twin";
+}
+
+/// The state of a twin's `messages`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MessagesView {
+    /// The template whose map applies.
+    pub template: Option<DefinitionName>,
+    /// The number of messages and readings that the map could not read.
+    pub unreadable: u64,
+    /// The time and the reason of the latest.
+    pub last_error: Option<(WallTime, String)>,
 }
 
 /// The response to a [`TwinRequest`].
@@ -99,6 +130,10 @@ pub enum TwinResponse {
     Replayed,
     /// The turn has ended, with the response to its call, and with a method to invoke and its id.
     Completed(Option<CallResponse>, Option<Box<(String, Invocation)>>),
+    /// The response to [`TwinRequest::Ingest`].
+    Ingested(Ingested),
+    /// The response to [`TwinRequest::Messages`].
+    Messages(MessagesView),
 }
 
 /// The behaviour of a twin.
@@ -188,9 +223,12 @@ impl TwinRequest {
     pub fn command(&self) -> TwinCommand {
         let class = match self {
             Self::Wake { .. } | Self::Edit(_) => HookRequestClass::Urgent,
-            Self::Reminders | Self::Series | Self::HeldValues | Self::Assignment(_) | Self::Behaviour => {
-                HookRequestClass::Read
-            }
+            Self::Reminders
+            | Self::Series
+            | Self::Messages
+            | Self::HeldValues
+            | Self::Assignment(_)
+            | Self::Behaviour => HookRequestClass::Read,
             _ => HookRequestClass::Write,
         };
         TwinCommand::Hook(HookRequest { hook: HOOK_NAME, body: encode(self), class })

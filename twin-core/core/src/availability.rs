@@ -16,6 +16,12 @@ use crate::section::SectionKind;
 /// The feature to which gateways send a [`DeclarationRequest`]. The response has a `bool` for each item: whether the twin has it.
 pub const FEATURE_NAME: &str = "health";
 
+/// The reason why a directly connected device is offline after it has lost its connection.
+pub const CONNECTION_LOST: &str = "the device's connection has ended without a DISCONNECT";
+
+/// The reason why a directly connected device has no state after its connection.
+const LEFT: &str = "the device has disconnected on purpose, or was locked out";
+
 /// Whether a device is reachable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -50,13 +56,21 @@ record! {
         pub reason: String,
         /// The property has had a valid value. The gateway raises the alarm for such a fault, and the cluster for the others.
         pub was_valid: bool,
+        /// The value has only stayed away for too long, which raises no `sensor-fault`.
+        pub is_expired: bool = false,
     }
 }
 
 impl UnknownValue {
     /// Creates an unknown value. The reason is cut to its limit.
     pub fn new(path: Path, reason: &str, was_valid: bool) -> Self {
-        Self { path, reason: clipped(reason, AVAILABILITY_REASON_BYTES_MAX), was_valid }
+        Self { path, reason: clipped(reason, AVAILABILITY_REASON_BYTES_MAX), was_valid, is_expired: false }
+    }
+
+    /// Sets whether the value has only stayed away for too long.
+    #[must_use]
+    pub fn with_expiry(self, is_expired: bool) -> Self {
+        Self { is_expired, ..self }
     }
 }
 
@@ -67,7 +81,7 @@ record! {
     pub struct DeviceAvailability {
         /// The state; `None`: the gateway declares none.
         pub state: Option<AvailabilityState>,
-        /// Why the device is offline.
+        /// Why the device is offline; without a state, its new name.
         pub reason: String,
         /// The failed part that the device shares with others, such as `Modbus bus cold`. Empty if the fault is the device's own.
         pub cause: String,
@@ -94,7 +108,27 @@ impl DeviceAvailability {
 
     /// Is nothing declared?
     pub fn is_empty(&self) -> bool {
-        self.state.is_none() && self.unknown.is_empty()
+        self.state.is_none() && self.unknown.is_empty() && self.reason.is_empty()
+    }
+
+    /// The declaration of a directly connected device whose absence is no fault.
+    pub fn left() -> Self {
+        Self::new(None, "", LEFT)
+    }
+
+    /// Is this a declaration of [`Self::left`]? A device that left under an earlier release has none, since it may have died.
+    pub fn has_left(&self) -> bool {
+        self.state.is_none() && self.reason == LEFT
+    }
+
+    /// Does the device report to another twin now?
+    pub fn is_renamed(&self) -> bool {
+        self.state.is_none() && !self.reason.is_empty() && !self.has_left()
+    }
+
+    /// Is this a directly connected device that has lost its connection?
+    pub fn is_lost(&self) -> bool {
+        self.is_offline() && self.reason == CONNECTION_LOST
     }
 
     /// Is the device offline, or one of its values unknown?

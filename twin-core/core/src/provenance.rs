@@ -12,6 +12,12 @@ pub enum ReportOrigin {
     /// A cached value of unknown age, such as a retained MQTT message. Fills only properties that the twin lacks and that are not
     /// known to be faulty, ends no rule, and reaches neither series nor sinks.
     Retained,
+    /// A reading with its own time, which precedes the property's newest. It fills series and reaches sinks, and may raise an alarm.
+    /// It changes no property and ends no alarm. A node of an earlier release gets none: the report becomes a dead letter.
+    History,
+    /// A live reading from a source whose clock was set back. It is dated by its arrival, and ends only an alarm that such readings opened.
+    /// For a node of an earlier release it becomes a dead letter too.
+    Redated,
 }
 
 impl ReportOrigin {
@@ -21,6 +27,8 @@ impl ReportOrigin {
             Self::Device => 0,
             Self::Notice => 1,
             Self::Retained => 2,
+            Self::History => 3,
+            Self::Redated => 4,
         }
     }
 
@@ -29,6 +37,8 @@ impl ReportOrigin {
         match code {
             0 => Self::Device,
             2 => Self::Retained,
+            3 => Self::History,
+            4 => Self::Redated,
             _ => Self::Notice,
         }
     }

@@ -18,6 +18,7 @@
 use bytes::Bytes;
 
 use crate::alarm::Alarms;
+use crate::availability::AvailabilityState;
 use crate::convergence::DesiredRejection;
 use crate::delta::Desired;
 use crate::mark::{HighWaterMark, HighWaterMarks};
@@ -124,6 +125,8 @@ impl CounterRaise {
         head.tags.raise(self);
         head.delivered = Version::default();
         head.acked = Version::default();
+        // A poll confirms the values that its gateway has sent, and the twin may have lost the latest.
+        head.availability.take_if(|stored| stored.declared.state == Some(AvailabilityState::Polled));
         head.last_call = CallNo::new(self.number(head.last_call.get()));
         // The callers that waited for them are gone.
         head.open_calls.clear();

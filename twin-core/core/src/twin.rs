@@ -10,6 +10,7 @@ mod attach;
 mod availability;
 mod calls;
 mod device;
+mod direct;
 mod fleet_step;
 mod hooked;
 mod idempotency;
@@ -150,7 +151,7 @@ impl Twin {
     }
 
     /// The gateway that serves the device now, if one does.
-    pub(crate) fn gateway(&self) -> Option<&GatewayId> {
+    pub fn gateway(&self) -> Option<&GatewayId> {
         self.life.as_deref().and_then(ExistingTwin::gateway)
     }
 
@@ -177,7 +178,7 @@ impl Twin {
             _ => {}
         }
         let evidence_at = self.activity_age_ms(&command).map(|age_ms| context.now.minus_ms(age_ms));
-        let heard_before = self.life.as_deref().map(ExistingTwin::heard_at).unwrap_or_default();
+        let heard_before = self.heard_at();
         let mut effect = self.effect_of(command, context);
         if let (Ok(effect), Some(life)) = (&mut effect, self.life.as_deref_mut())
             && !effect.changed.is_empty()
@@ -298,6 +299,9 @@ impl Twin {
             TwinCommand::UnnumberedEvent { site, name, payload } => self.life()?.unnumbered_event(&site, name, payload),
             TwinCommand::DesiredDelivered { gateway, version } => self.life_mut()?.delivered(&gateway, version),
             TwinCommand::Listens { gateway, listens } => self.life_mut()?.listens(&gateway, listens),
+            TwinCommand::Declare { gateway, declaration } if direct::is_direct(&gateway) => {
+                self.life_mut()?.declare_direct(&gateway, *declaration, context.now)
+            }
             TwinCommand::Declare { gateway, declaration } => {
                 self.life_mut()?.declare(&gateway, *declaration, context.now)
             }

@@ -295,6 +295,11 @@ impl FeatureContext {
         SiteProfiles(self.cell.node.registry.reader())
     }
 
+    /// Was the cluster created by a release that has the feature `coverage`? Only the first cell can tell.
+    pub fn is_born_with_coverage(&self) -> Result<bool, Refusal> {
+        Ok(self.cell.directory.cluster()?.is_born_with_coverage)
+    }
+
     /// See [`crate::RegistryHandle::has_further_cells`].
     pub fn has_further_cells(&self) -> bool {
         self.cell.registry().has_further_cells()

@@ -339,6 +339,7 @@ fn new_cluster(random: &dyn SecureRandom) -> ClusterRow {
         last_cell: 0,
         highest_span: 0,
         open_changes: OpenChanges::NONE,
+        is_born_with_coverage: true,
     }
 }
 

@@ -10,7 +10,7 @@ use twin_automation::store::{
     BoxRequest, BoxResponse, Edit, EditAuthor, EditPolicy, EditToken, Outcome, Overruling, SiteTerms, SubmittedEdit,
     SyncResponse, TwinPresence, Verdict,
 };
-use twin_automation::{TwinFields, TwinRequest, TwinResponse};
+use twin_automation::{Definitions, TwinFields, TwinRequest, TwinResponse};
 use twin_cluster::FeatureError;
 use twin_cluster::feature::{Devices, Tokens};
 use twin_cluster::security::SecurityEvent;
@@ -44,6 +44,31 @@ fn is_monitored(leader: &Leader, site: &SiteId, twin: &TwinId) -> Result<Option<
         stored.availability().is_ok_and(|stored| stored.is_some_and(|stored| !stored.declared.unknown.is_empty()));
     let is_monitored = || leader.runtime.definitions().monitors(TwinFields::Stored(twin.as_str(), stored), is_unknown);
     Ok((stored.site() == Ok(site.as_str())).then(is_monitored))
+}
+
+/// Reads from the twins' rows which of their values rules and series read. Blocks.
+fn monitored_values(leader: &Leader, site: &SiteId, twins: &[TwinId]) -> Result<BoxResponse, Refusal> {
+    let definitions = leader.runtime.definitions();
+    let mut distinct = Vec::new();
+    let mut indexes = Vec::new();
+    for twin in twins {
+        let head = leader.cell.reader().get(Family::TwinHead, twin.as_str().as_bytes()).map_err(broken)?;
+        let stored = StoredTwin { head: head.as_deref(), ..StoredTwin::default() };
+        indexes.push((stored.site() == Ok(site.as_str())).then(|| {
+            let values = definitions.monitored_values(TwinFields::Stored(twin.as_str(), stored));
+            distinct.iter().position(|known| *known == values).unwrap_or_else(|| {
+                distinct.push(values);
+                distinct.len() - 1
+            })
+        }));
+    }
+    Ok(BoxResponse::MonitoredValues(distinct, indexes))
+}
+
+/// The revisions that a box watches: those of what it runs, and the last one that may have changed which values are monitored.
+fn watched_revisions(definitions: &Definitions) -> Vec<u64> {
+    let monitoring = definitions.has_monitoring().then_some(definitions.sweep_revision);
+    definitions.store_revisions().into_iter().chain(monitoring).collect()
 }
 
 impl Automation {
@@ -94,10 +119,10 @@ impl Automation {
                 let mut current = leader.runtime.definitions.subscribe();
                 // The wait must not keep an ended leadership alive.
                 drop(leader);
-                let changed = current.wait_for(|definitions| definitions.store_revisions() != known);
+                let changed = current.wait_for(|definitions| watched_revisions(definitions) != known);
                 let waited = timeout(Duration::from_millis(WATCH_MS), changed).await;
                 let revisions =
-                    waited.map_or_else(|_| Ok(known.clone()), |found| found.map(|all| all.store_revisions()));
+                    waited.map_or_else(|_| Ok(known.clone()), |found| found.map(|all| watched_revisions(&all)));
                 revisions.map(BoxResponse::Watch).map_err(|_| owner_changed())
             }
             (BoxRequest::Presence(twins), _) => {
@@ -111,6 +136,13 @@ impl Automation {
                 let site = gateway.site.clone();
                 let read = move |leader: &Leader| twins.iter().map(|twin| is_monitored(leader, &site, twin)).collect();
                 leader.blocking(read).await.map(BoxResponse::Monitored)
+            }
+            (BoxRequest::MonitoredValues(twins), _) if !definitions.has_monitoring() => {
+                Ok(BoxResponse::MonitoredValues(vec![<_>::default()], vec![Some(0); twins.len()]))
+            }
+            (BoxRequest::MonitoredValues(twins), _) => {
+                let site = gateway.site.clone();
+                leader.blocking(move |leader| monitored_values(leader, &site, &twins)).await
             }
             (BoxRequest::Edits(edits), mut policy) => {
                 // A restore can lose the policy. The default one overrules edits in their twin's turn, which records them.

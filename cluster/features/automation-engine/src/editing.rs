@@ -2,10 +2,10 @@
 
 use futures_util::future::join_all;
 use tokio::time::timeout;
+use twin_automation::{Coverage, Definitions, Rule, Sink};
 use twin_automation::{
     DefinitionKind, DefinitionSet, Item, ItemContent, SinkFormat, SinkOAuth, SinkTarget, SinkTls, StoredDefinition,
 };
-use twin_automation::{Definitions, Sink};
 use twin_cluster::rows::encode;
 use twin_cluster::{FIRST_CELL, FeatureError};
 use twin_consensus::WriteGuard;
@@ -82,7 +82,7 @@ impl Automation {
                 new_secret.filter(|secret| old_target.is_none_or(|old| old.secret.as_ref() != Some(secret)));
             set.put(kind, name.clone(), body, target)?;
             let Some(definition) = set.get(kind, name).cloned() else { unreachable!("the definition was just put") };
-            Ok(PutOutcome { definition, is_created: old.is_none(), new_secret })
+            Ok::<_, Refusal>(PutOutcome { definition, is_created: old.is_none(), new_secret })
         };
         if let Some(set) = draft {
             return Ok(put(set)?);
@@ -113,6 +113,9 @@ impl Automation {
         if kind == DefinitionKind::Template {
             self.cell.require(ClusterFeature::TEMPLATES).await?;
         }
+        if tried.definition.has_messages() {
+            self.cell.require(ClusterFeature::MESSAGES).await?;
+        }
         if matches!(kind, DefinitionKind::Role | DefinitionKind::SignIn) {
             self.cell.require(ClusterFeature::PEOPLE).await?;
         }
@@ -123,11 +126,44 @@ impl Automation {
             self.cell.require(SINK_TLS).await?;
         }
         self.cell.require(ClusterFeature::AUTOMATION).await?;
-        let outcome = self.edit(put).await?;
+        let starts_coverage = kind == DefinitionKind::Rule && self.may_start_coverage(&set).await?;
+        let outcome = self
+            .edit(|set| {
+                let outcome = put(set)?;
+                set.enable_coverage(if starts_coverage { Coverage::Automatic } else { Coverage::Off });
+                Ok(outcome)
+            })
+            .await?;
         if kind == DefinitionKind::Sink {
             self.tell_cells(|| Request::RetrySink(outcome.definition.number)).await;
         }
         Ok(outcome)
+    }
+
+    /// Turns on the expiry of values, the alarms of late readings, and those of directly connected devices.
+    pub async fn enable_coverage(&self) -> Result<(), FeatureError> {
+        self.cell.require(ClusterFeature::AUTOMATION).await?;
+        self.cell.require(ClusterFeature::COVERAGE).await?;
+        let enable = |set: &mut DefinitionSet| {
+            set.enable_coverage(Coverage::Explicit);
+            Ok(())
+        };
+        Ok(self.edit(enable).await?)
+    }
+
+    /// Is this a new cluster with an alarm rule? A node that is too old for coverage refuses no rule.
+    async fn may_start_coverage(&self, set: &DefinitionSet) -> Result<bool, Refusal> {
+        let is_due = set.coverage == Coverage::Off
+            && self.cell.is_born_with_coverage()?
+            && Definitions::compile(set)?.rules.iter().any(Rule::has_alarm);
+        if !is_due {
+            return Ok(false);
+        }
+        match self.cell.require(ClusterFeature::COVERAGE).await {
+            Ok(()) => Ok(true),
+            Err(FeatureError::NodesTooOld { .. }) => Ok(false),
+            Err(FeatureError::Refusal(refusal)) => Err(refusal),
+        }
     }
 
     /// Removes a definition. Returns whether it existed.

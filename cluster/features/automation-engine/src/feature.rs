@@ -100,6 +100,7 @@ impl Feature for Automation {
         ClusterFeature::HEARTBEAT,
         ClusterFeature::MAIL_OAUTH,
         ClusterFeature::TEMPLATES,
+        ClusterFeature::COVERAGE,
     ];
     const REQUEST_NAME: &'static str = FEATURE_NAME;
     const REQUEST_TIMEOUT: Duration = REQUEST_TIMEOUT;

@@ -49,7 +49,7 @@ impl Batch<'_> {
             }
             let row = row.get_or_insert_with(|| self.get(&row_key).unwrap_or_default());
             match point {
-                Some(point) => row.add(series, point),
+                Some(point) => row.add(series, point, self.runtime.context.clock.wall().get() / 1000),
                 None => row.remove(series),
             }
         }

@@ -7,7 +7,7 @@ use twin_cluster::feature::FeatureContext;
 use twin_cluster::rows::encode;
 use twin_consensus::refusals::owner_changed;
 use twin_core::availability::AvailabilityState;
-use twin_core::ids::{SiteId, TwinId};
+use twin_core::ids::{MQTT_GATEWAY, SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_core::view::StoredTwin;
 use twin_storage::RowChange;
@@ -109,6 +109,8 @@ fn affected_twins(
 ) -> Result<(Vec<TwinId>, Option<Bytes>), Refusal> {
     let page =
         cell.reader().scan(Family::SiteTwin, &site_twin::prefix(site), after.as_deref(), PAGE).map_err(broken)?;
+    let gateways = cell.sites().site_of_copy(site)?.gateways;
+    let has_direct = gateways.iter().any(|gateway| gateway.name.as_str() == MQTT_GATEWAY);
     let mut twins = Vec::new();
     for (key, _) in &page.rows {
         let (_, twin) = site_twin::decode(key).map_err(broken)?;
@@ -132,7 +134,14 @@ fn affected_twins(
                 stored.is_some_and(|stored| stored.declared.state == Some(AvailabilityState::Polled))
             })
         };
+        // A direct device that is silent causes no turn, which would begin to count its silence.
+        let is_direct = || {
+            let hot = read(Family::TwinHot, id)?;
+            let gateway = StoredTwin { hot: hot.as_deref(), ..stored }.last_gateway();
+            Ok::<_, Refusal>(gateway.is_ok_and(|gateway| gateway.is_some_and(|(_, name)| name == MQTT_GATEWAY)))
+        };
         if agenda.ok().is_none_or(is_affected)
+            || has_direct && is_direct()?
             || has_fault()
             || is_polled() && definitions.has_kept_series(fields)
             || swept == 0 && read(Family::TwinAlarms, id)?.is_some()

@@ -114,6 +114,8 @@ record! {
         pub feature_requests: bool = false,
         /// The time on the node's wall clock, by which the gateway dates messages of its earlier boots.
         pub time: Option<WallTime> = None,
+        /// The node knows late readings. An earlier one would apply them as current values.
+        pub history: bool = false,
     }
 }
 

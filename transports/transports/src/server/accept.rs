@@ -336,6 +336,7 @@ impl<B: SessionBackend> GatewayServer<B> {
             nodes: self.backend.gateway_addresses(),
             feature_requests: true,
             time: self.backend.wall_time(),
+            history: true,
         };
         let welcomed = async {
             writer.send(welcome).await.map_err(|error| LinkError::Lost(error.to_string()))?;

@@ -274,6 +274,11 @@ pub trait Downlink: Send + Sync {
         true
     }
 
+    /// Has the session attached this device? Unlike [`Self::serves`], that is not so for a device that a gateway has yet to attach again.
+    fn has_attached(&self, twin: &TwinId) -> bool {
+        self.serves(twin)
+    }
+
     /// Payloads of calls that the session's devices take.
     fn call_payloads(&self) -> CallPayloadLimits {
         CallPayloadLimits { bytes_max: PAYLOAD_BYTES_MAX, any_json: false }

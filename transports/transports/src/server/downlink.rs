@@ -181,6 +181,10 @@ impl SessionDownlink {
 }
 
 impl Downlink for SessionDownlink {
+    fn has_attached(&self, twin: &TwinId) -> bool {
+        self.twins.lock().is_attached(twin)
+    }
+
     fn desired_changed(&self, twin: &TwinId) {
         if self.twins.lock().changed(twin) {
             self.wake();

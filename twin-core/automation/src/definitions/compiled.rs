@@ -10,7 +10,7 @@ use super::filter::Filter;
 use super::series::Series;
 use super::template::Template;
 use super::{Behaviour, DefinitionKind, DefinitionSet, Rule, Sink, Trigger, for_store};
-use super::{SinkFormat, StoredDefinition};
+use super::{Coverage, SinkFormat, StoredDefinition};
 use crate::agenda::Agenda;
 use crate::alarm::AlarmSource;
 use crate::block::BlockLayout;
@@ -18,7 +18,7 @@ use crate::body::invalid;
 use crate::fields::SiteLookup;
 use crate::fields::{Selector, TwinFields, dotted};
 use crate::limits::TWIN_SERIES_MAX;
-use crate::store::StoreDefinition;
+use crate::store::{MonitoredValues, StoreDefinition};
 
 /// A [`DefinitionSet`], parsed. Each kind is ordered by name.
 #[derive(Debug, Default)]
@@ -28,6 +28,8 @@ pub struct Definitions {
     /// See [`DefinitionSet::sweep_revision`].
     pub sweep_revision: u64,
     restored_revision: u64,
+    /// Is [`DefinitionSet::coverage`] on?
+    pub has_coverage: bool,
     /// The rules.
     pub rules: Vec<Rule>,
     /// The sinks.
@@ -50,6 +52,8 @@ pub(crate) struct Selection {
     pub(crate) series: Vec<usize>,
     pub(crate) sinks: Vec<usize>,
     pub(crate) behaviour: Option<usize>,
+    /// The template whose `messages` apply.
+    pub(crate) messages: Option<usize>,
 }
 
 impl Definitions {
@@ -60,6 +64,7 @@ impl Definitions {
     pub fn compile(set: &DefinitionSet) -> Result<Self, Refusal> {
         let mut all = Self { revision: set.revision, sweep_revision: set.sweep_revision, ..Self::default() };
         all.restored_revision = set.restored_revision;
+        all.has_coverage = set.coverage != Coverage::Off;
         for stored in &set.all {
             match stored.kind {
                 DefinitionKind::Rule => all.rules.push(Rule::parse(stored)?),
@@ -140,6 +145,7 @@ impl Definitions {
             || agenda.alarms.iter().any(|alarm| alarm.is_open() && alarm.source == AlarmSource::Behaviour);
         selecting.clone().any(|rule| rule.revision > swept)
             || !agenda.rules.iter().map(|state| &state.name).chain(&agenda.store_rules).all(is_unchanged)
+            || agenda.watch.is_some()
             || agenda.heard_until.is_some() && !selecting.any(|rule| matches!(rule.trigger, Trigger::Silence { .. }))
             || !agenda.steps.iter().all(|(number, _)| is_charted(*number))
             || agenda.behaviour.as_ref().is_some_and(|state| behaviour.is_none_or(|own| own.number != state.number))
@@ -167,6 +173,15 @@ impl Definitions {
         read.filter(|(kind, _)| *kind == SectionKind::Reported)
             .map(|(_, path)| path)
             .chain(self.selected_series(twin).map(|series| &series.path))
+    }
+
+    /// The values of a twin that its box must vouch for.
+    pub fn monitored_values(&self, twin: TwinFields<'_>) -> MonitoredValues {
+        let mut paths: Vec<Path> = self.monitored_paths(twin).cloned().collect();
+        paths.sort_unstable();
+        paths.dedup();
+        let kept = self.selected_series(twin).filter(|series| series.blocks.is_some());
+        MonitoredValues { paths, step_ms: kept.map(|series| series.step_ms).min(), expire: self.has_coverage }
     }
 
     /// The definitions that boxes get.
@@ -222,9 +237,12 @@ impl Definitions {
         if twin.id().is_move_placeholder() {
             return Selection::default();
         }
-        let (behaviour, twin) = (self.behaviour_of(twin), TwinFields::Live(twin));
+        let behaviour = self.behaviour_of(twin);
+        let messages = self.messages_of(twin);
+        let twin = TwinFields::Live(twin);
         Selection {
             behaviour,
+            messages,
             rules: indexes(&self.rules, |rule| rule.selects(twin)).collect(),
             series: indexes(&self.series, |series| series.selector.selects(twin)).take(TWIN_SERIES_MAX).collect(),
             sinks: indexes(&self.sinks, |sink| sink.selects(twin)).collect(),

@@ -56,6 +56,11 @@ pub(crate) struct RuleProperty {
 }
 
 impl Rule {
+    /// Does the rule open an alarm?
+    pub const fn has_alarm(&self) -> bool {
+        self.severity.is_some()
+    }
+
     pub(super) fn parse(stored: &StoredDefinition) -> Result<Self, Refusal> {
         let body = Body::new(&stored.body, Path::root(), "a rule", &MEMBERS)?;
         let (selector, trigger) = (Selector::parse(&body)?, trigger(&body)?);

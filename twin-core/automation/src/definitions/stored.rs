@@ -106,13 +106,27 @@ record! {
         pub all: Vec<StoredDefinition>,
         /// The revision of the last restore or recovery, before which revisions say nothing about what a twin has seen.
         pub restored_revision: u64 = 0,
+        /// Whether the named feature `coverage` is on.
+        pub coverage: Coverage = Coverage::Off,
     }
+}
+
+/// Whether values expire, and late readings and directly connected devices raise alarms. Once on, it stays on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Coverage {
+    /// As after an upgrade, which alone must notify nobody.
+    #[default]
+    Off,
+    /// On since the first alarm rule of a new cluster.
+    Automatic,
+    /// On by an operator's request.
+    Explicit,
 }
 
 impl DefinitionSet {
     /// The set of a cluster that begins to use automation.
     pub const fn first() -> Self {
-        Self { revision: 1, sweep_revision: 1, all: Vec::new(), restored_revision: 0 }
+        Self { revision: 1, sweep_revision: 1, all: Vec::new(), restored_revision: 0, coverage: Coverage::Off }
     }
 
     /// Finds a definition.
@@ -154,7 +168,7 @@ impl DefinitionSet {
         }
         next.check_limits(kind, size_bytes)?;
         Definitions::compile(&next)?;
-        next.edited(kind);
+        next.edited(kind, self.has_messages() || next.has_messages());
         *self = next;
         Ok(())
     }
@@ -162,9 +176,18 @@ impl DefinitionSet {
     /// Removes a definition. Returns whether it existed.
     pub fn remove(&mut self, kind: DefinitionKind, name: &DefinitionName) -> bool {
         let Ok(at) = self.position(kind, name) else { return false };
-        self.all.remove(at);
-        self.edited(kind);
+        let removed = self.all.remove(at);
+        self.edited(kind, removed.has_messages());
         true
+    }
+
+    /// Turns coverage on. Twins with a fault are woken, and boxes ask again which values expire.
+    pub fn enable_coverage(&mut self, how: Coverage) {
+        if self.coverage < how {
+            self.coverage = how;
+            self.revision += 1;
+            self.sweep_revision = self.revision;
+        }
     }
 
     /// Pauses a sink for a reason, or resumes it. Returns whether it exists.
@@ -172,7 +195,7 @@ impl DefinitionSet {
         let Ok(at) = self.position(DefinitionKind::Sink, name) else { return false };
         if self.all[at].paused != reason {
             self.all[at].paused = reason;
-            self.edited(DefinitionKind::Sink);
+            self.edited(DefinitionKind::Sink, false);
         }
         true
     }
@@ -203,9 +226,14 @@ impl DefinitionSet {
         self.all.binary_search_by(|definition| (definition.kind, &definition.name).cmp(&(kind, name)))
     }
 
-    fn edited(&mut self, kind: DefinitionKind) {
+    fn has_messages(&self) -> bool {
+        self.all.iter().any(StoredDefinition::has_messages)
+    }
+
+    fn edited(&mut self, kind: DefinitionKind, has_messages: bool) {
         self.revision += 1;
-        if matches!(kind, DefinitionKind::Rule | DefinitionKind::Series | DefinitionKind::Behaviour) {
+        let is_map = kind == DefinitionKind::Template && has_messages;
+        if is_map || matches!(kind, DefinitionKind::Rule | DefinitionKind::Series | DefinitionKind::Behaviour) {
             self.sweep_revision = self.revision;
         }
     }

@@ -14,7 +14,7 @@ use twin_core::section::SectionKind;
 use twin_core::twin::{StepContext, Twin};
 use twin_core::value::{Members, Number, Value};
 
-use super::{Definitions, StoredDefinition};
+use super::{Definitions, MessageMap, StoredDefinition};
 use crate::body::Body;
 use crate::fields::{Selector, TwinFields};
 use crate::limits::{ADMITTED_MAX, SERIES_DECIMALS_MAX, TITLE_CHARS_MAX};
@@ -32,6 +32,7 @@ pub(crate) struct Template {
     admit: Option<usize>,
     title: Option<String>,
     properties: Members,
+    pub(crate) messages: Option<MessageMap>,
 }
 
 /// The values that templates give a new twin.
@@ -84,7 +85,7 @@ pub struct TwinDescription {
 
 impl Template {
     pub(super) fn parse(stored: &StoredDefinition) -> Result<Self, Refusal> {
-        let known = ["id", "where", "tags", "desired", "admit", "title", "properties"];
+        let known = ["id", "where", "tags", "desired", "admit", "title", "properties", "messages"];
         let body = Body::new(&stored.body, Path::root(), "a template", &known)?;
         let pattern = body.text("id")?.map(IdPattern::parse).transpose().map_err(|why| body.invalid("id", why))?;
         let admit = body.read(
@@ -115,6 +116,7 @@ impl Template {
             admit,
             title: short_text(&body, "title")?.map(str::to_owned),
             properties,
+            messages: MessageMap::parse(&stored.name, &body)?,
         })
     }
 
@@ -238,6 +240,16 @@ impl Definitions {
             }
         }
         values
+    }
+
+    /// The `messages` of the template with this name.
+    pub fn message_map(&self, name: &DefinitionName) -> Option<&MessageMap> {
+        self.templates.iter().find(|template| template.name == *name)?.messages.as_ref()
+    }
+
+    /// The index of the first template with `messages` that selects a twin.
+    pub(super) fn messages_of(&self, twin: &Twin) -> Option<usize> {
+        self.templates.iter().position(|template| template.messages.is_some() && template.selects(twin))
     }
 
     /// The terms of the first template that admits this device.

@@ -23,6 +23,7 @@ pub use edit::{
     Verdict,
 };
 pub use policy::{EditPolicy, PolicyChange};
+pub use protocol::MonitoredValues;
 pub use protocol::{
     Assignment, BoxRequest, BoxResponse, EditToken, FEATURE_NAME, SiteTerms, StoreDefinition, SyncResponse,
     TwinPresence,

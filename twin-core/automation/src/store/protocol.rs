@@ -8,6 +8,7 @@ use twin_core::ids::{DefinitionName, GatewayName, TokenName, TwinId};
 use twin_core::limits::NESTING_MAX;
 use twin_core::numbers::Version;
 use twin_core::numbers::WallTime;
+use twin_core::path::Path;
 use twin_core::record;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
@@ -38,6 +39,8 @@ pub enum BoxRequest {
     Monitored(Vec<TwinId>),
     /// Waits for up to [`WATCH_MS`](crate::limits::WATCH_MS) until the definitions that concern boxes have other revisions than these.
     Watch(Vec<u64>),
+    /// Asks which values of these twins a rule or a series reads. An earlier node knows only [`Self::Monitored`].
+    MonitoredValues(Vec<TwinId>),
 }
 
 /// The response to a [`BoxRequest`].
@@ -59,6 +62,21 @@ pub enum BoxResponse {
     Monitored(Vec<Option<bool>>),
     /// The revisions of the definitions that concern boxes.
     Watch(Vec<u64>),
+    /// The distinct answers, and for each twin, in order, the index of its own; `None`: the site has no such twin.
+    MonitoredValues(Vec<MonitoredValues>, Vec<Option<usize>>),
+}
+
+record! {
+    /// The reported values of a twin that rules and series read.
+    #[derive(Clone, Debug, Default, PartialEq, Eq)]
+    pub struct MonitoredValues {
+        /// The properties.
+        pub paths: Vec<Path>,
+        /// The shortest step of the twin's kept series, in each of which a polled value belongs.
+        pub step_ms: Option<u64>,
+        /// Numbers expire: the cluster has the feature `coverage`.
+        pub expire: bool,
+    }
 }
 
 /// Whether a box's site has a twin.
@@ -166,7 +184,9 @@ impl BoxRequest {
     pub fn decode(bytes: &[u8]) -> Result<Self, Refusal> {
         let request: Self = decode(bytes)?;
         let (count, limit) = match &request {
-            Self::Sync(twins, _) | Self::Presence(twins) | Self::Monitored(twins) => (twins.len(), SYNC_TWINS_MAX),
+            Self::Sync(twins, _) | Self::Presence(twins) | Self::Monitored(twins) | Self::MonitoredValues(twins) => {
+                (twins.len(), SYNC_TWINS_MAX)
+            }
             Self::Edits(edits) => (edits.len(), REQUEST_EDITS_MAX),
             Self::Code(..) | Self::ServedBy(_) | Self::Deletions | Self::Watch(_) => return Ok(request),
         };

@@ -118,6 +118,19 @@ impl StoreTwin {
         }
     }
 
+    /// Would a report meet the ending condition of an active rule? `committed` is the twin's `desired`.
+    pub fn would_end(&self, site: &StoreSite, ids: (&str, &str), committed: &Value, patch: &Value) -> bool {
+        let new = self.read_values(site, patch).into_iter().map(|(path, value)| (path.clone(), value.clone()));
+        let heard: Vec<_> = new.chain(self.evaluation.heard.iter().cloned()).collect();
+        let desired = self.queue.latest(committed);
+        self.assigned_rules(site).into_iter().any(|rule| {
+            let mut active = self.evaluation.states.iter().filter(|state| state.phase.is_active);
+            active.any(|state| {
+                state.name == rule.name && rule.conditions(fields(ids, &desired, &heard), &state.phase).ends
+            })
+        })
+    }
+
     /// Gives newly assigned rules the values that were heard before the assignment arrived. Values that a rule already has are kept.
     pub fn hear_earlier(&mut self, site: &StoreSite, reported: &Value) {
         for (path, value) in self.read_values(site, reported) {

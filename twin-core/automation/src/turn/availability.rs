@@ -5,6 +5,7 @@
 use twin_core::alarm::Severity;
 use twin_core::availability::{AvailabilityState, DeviceAvailability, UnknownValue};
 use twin_core::command::TwinCommand;
+use twin_core::ids::MQTT_GATEWAY;
 use twin_core::numbers::WallTime;
 use twin_core::path::Path;
 use twin_core::section::SectionKind;
@@ -31,13 +32,14 @@ pub(super) struct DeclaredTimes {
 }
 
 impl DeclaredTimes {
-    /// A detach withdraws the declaration.
+    /// A detach withdraws the declaration, and a device's own connection declares it online.
     pub(super) fn of(command: &TwinCommand) -> Option<Self> {
         match command {
             TwinCommand::Declare { declaration, .. } => {
                 Some(Self { age_ms: declaration.age_ms, lasted_ms: declaration.lasted_ms })
             }
             TwinCommand::Detach { .. } => Some(Self::default()),
+            TwinCommand::Attach { sender, .. } if sender.gateway.name.as_str() == MQTT_GATEWAY => Some(Self::default()),
             _ => None,
         }
     }
@@ -69,7 +71,11 @@ impl Turn<'_, '_> {
         }
         // A takeover resets the declaration, which is no evidence of a recovery.
         let is_heard = evidence_age_ms.is_some_and(|age_ms| age_ms <= BACKLOG_AGE_MS);
-        let is_declared = self.hooked.twin().availability().is_some_and(|stored| !stored.declared.is_empty());
+        let is_declared = self
+            .hooked
+            .twin()
+            .availability()
+            .is_some_and(|stored| stored.declared.state.is_some() || !stored.declared.unknown.is_empty());
         let ending = if is_heard || is_declared { Ending::Recovered } else { Ending::Deselected };
         let ending = (is_heard || declared.is_some()).then_some(ending);
         self.watch_offline(declared.unwrap_or_default(), ending);
@@ -81,13 +87,14 @@ impl Turn<'_, '_> {
         let changed_at = self.hooked.now().minus_ms(age_ms);
         let stored = self.hooked.twin().availability().filter(|stored| stored.declared.is_offline());
         let Some(offline) = stored.map(|stored| stored.declared.clone()) else {
-            if let Some(ending) = ending.filter(|_| self.agenda.offline.is_some()) {
-                self.leave_outage(changed_at, ending);
-                self.edit().offline = None;
-                self.clear_alarm(AlarmSource::System, OFFLINE_ALARM, changed_at, ending);
+            if let Some(ending) = ending {
+                self.end_offline(changed_at, ending);
             }
             return;
         };
+        if self.hooked.twin().is_direct() && !self.definitions.has_coverage {
+            return;
+        }
         let mut alarm_at = self.hooked.now();
         if self.agenda.offline.as_ref().is_none_or(|period| period.cause != offline.cause) {
             self.leave_outage(changed_at, Ending::Superseded);
@@ -114,6 +121,15 @@ impl Turn<'_, '_> {
                 details,
                 alarm_at.min(self.hooked.now()),
             );
+        }
+    }
+
+    /// Ends the period in which the device was offline, and its alarm.
+    pub(super) fn end_offline(&mut self, at: WallTime, ending: Ending) {
+        if self.agenda.offline.is_some() {
+            self.leave_outage(at, ending);
+            self.edit().offline = None;
+            self.clear_alarm(AlarmSource::System, OFFLINE_ALARM, at, ending);
         }
     }
 
@@ -147,7 +163,7 @@ impl Turn<'_, '_> {
     /// If that alarm is cleared by hand or lost in a restore, the cluster raises its own.
     fn watch_unknown_values(&mut self, is_decided: bool) {
         let stored = self.hooked.twin().availability();
-        let unknown = || stored.iter().flat_map(|stored| &stored.declared.unknown);
+        let unknown = || stored.iter().flat_map(|stored| &stored.declared.unknown).filter(|value| !value.is_expired);
         let has_gateway_alarm = self.open_alarm_at(AlarmSource::Device, SENSOR_ALARM).is_some();
         let never_valid = unknown().find(|value| !value.was_valid && self.is_read(value));
         let cause = never_valid.or_else(|| unknown().find(|value| value.was_valid && !has_gateway_alarm)).cloned();
@@ -208,7 +224,7 @@ impl Turn<'_, '_> {
         }
     }
 
-    fn is_read(&self, value: &UnknownValue) -> bool {
+    pub(super) fn is_read(&self, value: &UnknownValue) -> bool {
         self.definitions.monitored_paths(TwinFields::Live(self.hooked.twin())).any(|path| value.path.covers(path))
     }
 

@@ -148,6 +148,7 @@ impl Effects {
         !self.is_agenda_changed
             && self.wakes_removed.is_empty()
             && self.items.is_empty()
+            && self.points.is_empty()
             && self.mail.is_empty()
             && self.offline_gateways.is_empty()
             && self.outages.is_empty()

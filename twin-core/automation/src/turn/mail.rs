@@ -32,9 +32,8 @@ impl Turn<'_, '_> {
         if self.selection.behaviour.is_none() {
             return;
         }
-        if let Some(report) = report.filter(|_| self.runs_on(CauseKind::Reported)) {
-            let patch = report.ops.as_ref().and_then(|ops| patch_text(&ops.unpack()));
-            self.post_change(CauseKind::Reported, patch, report.age_ms);
+        if let Some(report) = report {
+            self.post_report(report);
         }
         for at in 0..self.hooked.step().events.len() {
             let (section, patch) = match &self.hooked.step().events[at].kind {
@@ -51,6 +50,13 @@ impl Turn<'_, '_> {
                 _ => continue,
             };
             self.post_change(section, patch, 0);
+        }
+    }
+
+    pub(super) fn post_report(&mut self, report: &Report) {
+        if self.runs_on(CauseKind::Reported) {
+            let patch = report.ops.as_ref().and_then(|ops| patch_text(&ops.unpack()));
+            self.post_change(CauseKind::Reported, patch, report.age_ms);
         }
     }
 

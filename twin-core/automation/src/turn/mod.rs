@@ -11,8 +11,10 @@ mod edits;
 mod effects;
 mod firings;
 mod held;
+mod history;
 mod invocations;
 mod mail;
+mod messages;
 mod readings;
 mod reminders;
 mod rule_alarms;
@@ -20,6 +22,7 @@ mod rules;
 mod state;
 mod templates;
 mod turn;
+mod watch;
 mod writes;
 
 pub use effects::{Effects, Environment, GatewayConnection, MailBytes, OfflineGateway, OutageChange, TurnCounts};

@@ -48,6 +48,7 @@ impl<'t> Turn<'t, '_> {
         let is_selected = |number: u64| selection.series.iter().any(|at| definitions.series[*at].number == number);
         while let Some(at) = self.agenda.steps.iter().position(|(number, _)| !is_selected(*number)) {
             let (number, _) = self.edit().steps.remove(at);
+            self.agenda.unconfirmed.retain(|other| *other != number);
             self.effects.points.push((number, None));
         }
     }
@@ -59,10 +60,16 @@ impl<'t> Turn<'t, '_> {
             let Some(value) = self.reported(report, &series.path).and_then(number) else { continue };
             let step_s = (series.step_ms / 1000).cast_signed();
             let start_s = measured_at.get().div_euclid(1000 * step_s) * step_s;
-            self.add_point(
-                series.number,
-                Point { start_s, min: value, max: value, is_approximate: self.is_approximate },
-            );
+            let point = Point { start_s, min: value, max: value, is_approximate: self.is_approximate };
+            if report.past.is_none() && self.agenda.unconfirmed.contains(&series.number) {
+                self.edit().unconfirmed.retain(|number| *number != series.number);
+            }
+            // A late reading leaves the current step alone.
+            if report.past.is_some() && self.agenda.step_of(series.number).is_some_and(|step| start_s < step.start_s) {
+                self.effects.points.push((series.number, Some(point)));
+            } else {
+                self.add_point(series.number, point);
+            }
         }
         for sink in selection.sinks.iter().map(|at| &definitions.sinks[*at]) {
             if let Some(item) = self.reading_for(sink, report, measured_at) {
@@ -87,7 +94,7 @@ impl<'t> Turn<'t, '_> {
             // After an outage, newer values may still be in the gateway's backlog.
             let is_settled =
                 connection.for_ms >= GATEWAY_SETTLE_MS || current_s.is_none_or(|at| at >= start_s - 2 * step_s);
-            if is_settled && current_s != Some(start_s) {
+            if is_settled && current_s != Some(start_s) && !self.agenda.unconfirmed.contains(&series.number) {
                 self.add_point(series.number, Point { start_s, min: value, max: value, is_approximate: false });
             }
         }
@@ -145,9 +152,10 @@ impl<'t> Turn<'t, '_> {
     }
 
     /// The value of a property, if this report has carried it.
-    fn reported(&self, report: &Report, path: &Path) -> Option<Scalar<'_>> {
+    fn reported<'a>(&'a self, report: &'a Report, path: &Path) -> Option<Scalar<'a>> {
         let is_carried = report.ops.as_ref().is_none_or(|ops| ops.paths().any(|written| written.covers(path)));
-        is_carried.then(|| self.hooked.twin().scalar(SectionKind::Reported, path)).flatten()
+        let twin = report.past.as_deref().unwrap_or(self.hooked.twin());
+        is_carried.then(|| twin.scalar(SectionKind::Reported, path)).flatten()
     }
 }
 

@@ -250,7 +250,7 @@ impl<'t> Turn<'t, '_> {
         self.is_in_force(rule, now.minus_ms(age_ms))
     }
 
-    fn is_in_force(&self, rule: &Rule, at: WallTime) -> bool {
+    pub(super) fn is_in_force(&self, rule: &Rule, at: WallTime) -> bool {
         rule.is_in_force(Some(at), self.environment.utc_offset_s(&self.site, at))
     }
 

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use twin_core::command::{CommandAnswer, StateBody, TwinCommand};
 use twin_core::fleet_change::FleetChangeAction;
 use twin_core::ids::{DefinitionName, SiteId};
+use twin_core::json::JsonText;
 use twin_core::numbers::Version;
+use twin_core::payload::Payload;
 use twin_core::provenance::{Provenance, ReportOrigin};
 use twin_core::refusal::Refusal;
 use twin_core::report::PackedReport;
@@ -18,7 +20,9 @@ use twin_core::will::{WillChange, WillMessage};
 use super::availability::{DeclaredTimes, is_polled};
 use super::effects::{Effects, Environment};
 use super::held::{held_values, record_released, revert_to_rules};
+use super::history::guard_alarms;
 use super::mail::mailbox_full;
+use super::messages::{Message, TELEMETRY};
 use super::templates;
 use super::turn::{Cause, Report, Turn};
 use crate::agenda::Agenda;
@@ -27,7 +31,7 @@ use crate::definitions::{Definitions, Rule, Selection};
 use crate::fields::TwinFields;
 use crate::limits::MAILBOX_REFUSE_BYTES;
 use crate::record::Departure;
-use crate::request::TwinRequest;
+use crate::request::{Ingested, TwinRequest, TwinResponse};
 
 /// The automation of one active twin.
 #[derive(Clone, Debug)]
@@ -68,8 +72,62 @@ impl TwinAutomation {
         environment: &dyn Environment,
     ) -> Option<(SiteId, Effects)> {
         if let TwinCommand::Hook(request) = &command {
-            return self.answer_request(hooked, TwinRequest::decode(request), environment);
+            return match TwinRequest::decode(request) {
+                Ok(TwinRequest::Ingest(template, body)) => self.ingest(hooked, &template, &body, environment),
+                request => self.answer_request(hooked, request, environment),
+            };
         }
+        self.take_command(hooked, command, environment, &mut None)
+    }
+
+    /// Publishes a message that was posted to a template as the twin's event, which the template's map then reads.
+    fn ingest(
+        &mut self,
+        hooked: &mut HookedTurn<'_>,
+        template: &DefinitionName,
+        body: &str,
+        environment: &dyn Environment,
+    ) -> Option<(SiteId, Effects)> {
+        let event = match self.event_of(hooked.twin(), template, body) {
+            Ok(event) => event,
+            Err(outcome) => {
+                hooked.answer(Ok(TwinResponse::Ingested(outcome).answer()));
+                return None;
+            }
+        };
+        let mut unreadable = None;
+        let effects = self.take_command(hooked, event, environment, &mut unreadable);
+        if hooked.step().answer.is_ok() {
+            hooked
+                .answer(Ok(TwinResponse::Ingested(unreadable.map_or(Ingested::Taken, Ingested::Unreadable)).answer()));
+        }
+        effects
+    }
+
+    fn event_of(&mut self, twin: &Twin, template: &DefinitionName, body: &str) -> Result<TwinCommand, Ingested> {
+        let unknown = |why: &str| Ingested::Unknown(why.to_owned());
+        let site = self.select(twin).cloned().ok_or_else(|| unknown(Ingested::NO_TWIN))?;
+        let map = self.selection.messages.and_then(|at| self.definitions.templates[at].messages.as_ref());
+        let applied = &map.ok_or_else(|| unknown("the template does not select the twin"))?.template;
+        if applied != template {
+            return Err(unknown(&format!("the twin takes the messages of template {applied}")));
+        } else if twin.gateway().is_some() || twin.is_direct() {
+            return Err(unknown("the twin's device has a gateway, or connects by MQTT"));
+        }
+        let body =
+            JsonText::parse(body.as_bytes(), "message").map_err(|error| Ingested::Unreadable(error.to_string()))?;
+        let payload = Payload::Text(JsonText::object([("body", body)]));
+        Ok(TwinCommand::UnnumberedEvent { site, name: TELEMETRY.to_owned(), payload })
+    }
+
+    /// `unreadable` gets the reason why the command's message could not be read.
+    fn take_command(
+        &mut self,
+        hooked: &mut HookedTurn<'_>,
+        command: TwinCommand,
+        environment: &dyn Environment,
+        unreadable: &mut Option<String>,
+    ) -> Option<(SiteId, Effects)> {
         if self.lacks_room_for_event(&command, hooked.twin(), environment) {
             hooked.answer(Err(mailbox_full()));
             return None;
@@ -79,7 +137,11 @@ impl TwinAutomation {
         let is_recorded = is_delete && self.definitions.keeps_record();
         let departure = is_recorded.then(|| Departure::of(TwinFields::Live(hooked.twin()), hooked.now()));
         let mut command = self.without_retained_rule_values(command);
+        if let TwinCommand::Report { report, .. } = &mut command {
+            guard_alarms(report, hooked, &self.definitions, &self.agenda);
+        }
         let cause = self.cause_of(&command, hooked.twin());
+        let outbox = matches!(command, TwinCommand::Attach { .. }).then(|| hooked.twin().outbox());
         let mut held = Vec::new();
         let mut reverted = Vec::new();
         if let TwinCommand::FleetStep(step) = command.bare_mut() {
@@ -99,8 +161,9 @@ impl TwinAutomation {
         }
         let has_alarm = step.changed.contains(RowKind::Alarms) || template_failure.is_some();
         let site = if is_delete { deleted_from.as_ref() } else { self.select(hooked.twin()) }?;
-        let Selection { rules, series, sinks, behaviour } = &self.selection;
-        let is_unselected = rules.is_empty() && series.is_empty() && sinks.is_empty() && behaviour.is_none();
+        let Selection { rules, series, sinks, behaviour, messages } = &self.selection;
+        let is_unselected =
+            rules.is_empty() && series.is_empty() && sinks.is_empty() && behaviour.is_none() && messages.is_none();
         if !has_alarm && cause.declared.is_none() && is_unselected && self.agenda.is_empty() {
             return None;
         }
@@ -110,7 +173,14 @@ impl TwinAutomation {
             turn.forget_twin(departure);
         } else {
             turn.hold_reverted(&reverted);
-            turn.follow_command(&cause);
+            let twin = turn.hooked.twin();
+            if outbox.is_some_and(|before| before != twin.outbox())
+                && !twin.is_direct()
+                && !turn.agenda.steps.is_empty()
+            {
+                turn.edit().withdraw_confirmation();
+            }
+            *unreadable = turn.follow_command(cause);
             if let Some(refusal) = &template_failure {
                 turn.open_refusal_alarm(templates::FAILED_ALARM, Members::new(), refusal);
             }
@@ -184,23 +254,29 @@ impl TwinAutomation {
             && self.select(twin).is_some()
             && !(self.selection.series.is_empty()
                 && self.selection.sinks.is_empty()
-                && self.selection.behaviour.is_none());
+                && self.selection.behaviour.is_none()
+                && self.selection.messages.is_none());
         let provenance = match command {
             TwinCommand::Report { report, .. } => report.provenance(),
             TwinCommand::Event { provenance, .. } | TwinCommand::Alarm { provenance, .. } => *provenance,
             _ => Provenance::default(),
         };
+        let mut history = None;
         let report = match command.bare() {
+            TwinCommand::Report { report, .. } if provenance.origin == ReportOrigin::History => {
+                history = Some(report.clone());
+                None
+            }
             TwinCommand::Report { report, .. } => {
-                Some(Report { age_ms: provenance.age_ms, ops: needs_paths.then(|| report.clone()) })
+                Some(Report { age_ms: provenance.age_ms, ops: needs_paths.then(|| report.clone()), past: None })
             }
             TwinCommand::State { body: StateBody::Report(ops), .. } => {
-                Some(Report { age_ms: 0, ops: needs_paths.then(|| PackedReport::from(&ops[..])) })
+                Some(Report { age_ms: 0, ops: needs_paths.then(|| PackedReport::from(&ops[..])), past: None })
             }
             TwinCommand::ChangeBoth { reported: Some(change), .. } => Some(Report::of_change(change)),
             TwinCommand::Will(change) => match &**change {
                 WillChange::Publish(_, WillMessage::Report(ops)) => {
-                    Some(Report { age_ms: 0, ops: Some((&ops[..]).into()) })
+                    Some(Report { age_ms: 0, ops: Some((&ops[..]).into()), past: None })
                 }
                 _ => None,
             },
@@ -210,7 +286,14 @@ impl TwinAutomation {
         // A polled device was heard until the declaration that ends the polling.
         let polling_end = declared.filter(|_| is_polled(twin)).map(|declared| declared.age_ms);
         let evidence_age_ms = twin.evidence_age_ms(command).or(polling_end);
-        Cause { report, provenance, evidence_age_ms, declared, is_large: command.is_large_event() }
+        let is_event = matches!(command, TwinCommand::Event { .. } | TwinCommand::UnnumberedEvent { .. });
+        // An application may publish for a thing that a gateway serves, which alone reports for it.
+        let is_mapped = is_event
+            && self.select(twin).is_some()
+            && self.selection.messages.is_some()
+            && (twin.is_direct() || twin.gateway().is_none());
+        let message = is_mapped.then(|| Message::of(command)).flatten().map(Box::new);
+        Cause { report, history, message, provenance, evidence_age_ms, declared, is_large: command.is_large_event() }
     }
 
     /// An error means that a device has created its twin without the templates' values.

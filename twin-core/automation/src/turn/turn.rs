@@ -10,12 +10,13 @@ use twin_core::numbers::WallTime;
 use twin_core::provenance::{Provenance, ReportOrigin};
 use twin_core::refusal::Refusal;
 use twin_core::report::PackedReport;
-use twin_core::twin::HookedTurn;
+use twin_core::twin::{HookedTurn, Twin};
 use twin_core::used_keys::KeyedChange;
 
 use super::availability::DeclaredTimes;
 use super::effects::{Effects, Environment};
 use super::held::held_values;
+use super::messages::Message;
 use crate::agenda::Agenda;
 use crate::alarm::Alarm;
 use crate::definitions::{Definitions, ItemKind, Selection};
@@ -29,6 +30,10 @@ use crate::time::SiteTime;
 /// The meaning of a command for automation.
 pub(super) struct Cause {
     pub(super) report: Option<Report>,
+    /// A late reading, which the twin has not applied.
+    pub(super) history: Option<PackedReport>,
+    /// A message for the template's map, or why it is unreadable.
+    pub(super) message: Option<Box<Result<Message, String>>>,
     /// The age and origin of the device's message.
     pub(super) provenance: Provenance,
     /// Set if the command shows that the device was alive: how long ago.
@@ -44,6 +49,8 @@ pub(super) struct Report {
     pub(super) age_ms: u64,
     /// The report's operations; `None`: they are not needed, or any property may be among them.
     pub(super) ops: Option<PackedReport>,
+    /// For a late reading, a copy of the twin with its values.
+    pub(super) past: Option<Box<Twin>>,
 }
 
 impl Report {
@@ -53,7 +60,7 @@ impl Report {
             ChangeKind::Merge(patch) if change.at.is_root() => Some((&ops_of_patch(patch.clone())[..]).into()),
             _ => None,
         };
-        Self { age_ms: 0, ops }
+        Self { age_ms: 0, ops, past: None }
     }
 }
 
@@ -122,8 +129,8 @@ impl<'t, 'h> Turn<'t, 'h> {
         self.deadline = Some(self.deadline.map_or(deadline, |earliest| earliest.min(deadline)));
     }
 
-    /// Does everything that follows from a command that had an effect.
-    pub(super) fn follow_command(&mut self, cause: &Cause) {
+    /// Does everything that follows from a command that had an effect. Returns why the command's message is unreadable.
+    pub(super) fn follow_command(&mut self, cause: Cause) -> Option<String> {
         let Provenance { age_ms, is_approximate, origin } = cause.provenance;
         self.is_approximate = is_approximate;
         for at in 0..self.hooked.step().events.len() {
@@ -148,19 +155,36 @@ impl<'t, 'h> Turn<'t, 'h> {
         if let Some(report) = cause.report.as_ref().filter(|_| origin != ReportOrigin::Retained) {
             self.record_readings(report);
         }
-        self.watch_availability(cause.declared, cause.evidence_age_ms);
+        if let Some(ops) = &cause.history {
+            self.take_history(ops);
+        }
+        let mut heard_age_ms = None;
+        if let Some(report) = cause.report.as_ref().filter(|_| self.selection.messages.is_some()) {
+            self.hear_report(report);
+            heard_age_ms = cause.evidence_age_ms;
+        }
         self.watch_silence(cause.evidence_age_ms);
+        let mut unreadable = None;
+        if let Some(message) = cause.message {
+            (heard_age_ms, unreadable) = self.take_device_message(*message);
+        }
+        let own = self.watch_device(heard_age_ms).then(DeclaredTimes::default);
+        self.watch_availability(cause.declared.or(own), cause.evidence_age_ms);
         if !cause.is_large {
             self.evaluate_rules(cause.report.as_ref().map(|report| report.age_ms));
+            self.follow_history();
         } else if !self.selection.rules.is_empty() || !self.agenda.rules.is_empty() {
             self.wake_at(self.now());
         }
         self.schedule();
+        unreadable
     }
 
     pub(super) fn handle_request(&mut self, request: TwinRequest) -> Result<TwinResponse, Refusal> {
         let response = match request {
             TwinRequest::Behaviour => return Ok(TwinResponse::Behaviour(self.behaviour_view())),
+            TwinRequest::Messages => return Ok(TwinResponse::Messages(self.messages_view())),
+            TwinRequest::Ingest(..) => unreachable!("a message is taken as a command"),
             TwinRequest::HeldValues => {
                 return Ok(TwinResponse::HeldValues(held_values(self.hooked.twin(), self.definitions, self.agenda)));
             }
@@ -198,6 +222,7 @@ impl<'t, 'h> Turn<'t, 'h> {
                 self.fire_reminders();
                 self.post_merged();
                 self.expire_invocations();
+                self.end_forgotten_lease();
                 self.hold_polled_values();
                 TwinResponse::Done
             }
@@ -217,9 +242,11 @@ impl<'t, 'h> Turn<'t, 'h> {
             }
         };
         self.drop_unselected_series();
-        self.watch_availability(None, None);
+        let own = self.watch_device(None).then(DeclaredTimes::default);
+        self.watch_availability(own, None);
         self.watch_silence(None);
         self.evaluate_rules(None);
+        self.follow_history();
         self.schedule();
         Ok(response)
     }

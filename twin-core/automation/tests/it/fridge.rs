@@ -224,7 +224,7 @@ impl Fridge {
             }
             for (number, point) in effects.points {
                 match point {
-                    Some(point) => self.points.add(number, point),
+                    Some(point) => self.points.add(number, point, now.get() / 1000),
                     None => self.points.remove(number),
                 }
             }
@@ -330,6 +330,28 @@ impl Fridge {
 
     pub(crate) fn set_zone(&mut self, change_s: i64, hours_before: i32, hours_after: i32) {
         self.cell.zone = Some((change_s, hours_before * 3600, hours_after * 3600));
+    }
+
+    pub(crate) fn enable_coverage(&mut self) {
+        let swept = self.set.revision;
+        self.set.enable_coverage(twin_automation::Coverage::Explicit);
+        self.sweep(swept);
+    }
+
+    /// The reported value at a JSON pointer, as text; `null` if there is none.
+    pub(crate) fn reported(&self, pointer: &str) -> String {
+        let value = self
+            .twin
+            .scalar(twin_core::section::SectionKind::Reported, &twin_core::path::Path::from_pointer(pointer).unwrap());
+        to_compact(&value.and_then(twin_core::view::Scalar::to_value).unwrap_or_default())
+    }
+
+    /// All points of a series with its current step, as seconds since the start, minimum and maximum.
+    pub(crate) fn series(&self, number: u64) -> Vec<(i64, f64, f64)> {
+        let mut all = self.points.clone();
+        let agenda: Agenda = rmp_serde::from_slice(&self.agenda).unwrap();
+        agenda.step_of(number).into_iter().for_each(|point| all.add(number, point, i64::MAX));
+        all.of(number).iter().map(|point| (point.start_s - EPOCH_S, point.min, point.max)).collect()
     }
 
     pub(crate) fn set_system_alarms(&mut self, is_on: bool) {

@@ -13,6 +13,8 @@ mod filters;
 mod fridge;
 mod health;
 mod held_values;
+mod late_readings;
+mod messages;
 mod readings;
 mod reconciling;
 mod reminders;

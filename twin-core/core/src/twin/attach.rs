@@ -7,8 +7,10 @@
 //! occasion to see one. So a stay of its present boot needs none where nobody else serves the device ([`ExistingTwin::is_free_for`]). What an
 //! earlier boot stamped may be weeks old: its stays take the device from no other gateway, whatever they saw.
 
+use super::direct::is_direct;
 use super::incarnation::ExistingTwin;
 use super::{CommandEffect, StepContext, Twin};
+use crate::availability::{AvailabilityState, DeviceAvailability};
 use crate::command::{CommandAnswer, LatestAttachment, MessageSender};
 use crate::event::TwinEventKind;
 use crate::ids::GatewayId;
@@ -91,7 +93,16 @@ impl ExistingTwin {
             self.hot.mark.as_ref().is_some_and(|mark| mark.gateway != sender.gateway && mark.attachment.get() > 0);
         let heard_at = self.heard_at();
         let is_restart = self.hot.mark.as_ref().is_some_and(|mark| mark.gateway == sender.gateway);
-        self.reset_availability(is_restart, &mut changed);
+        if !(is_restart && is_direct(&sender.gateway)) {
+            self.reset_availability(is_restart, &mut changed);
+        }
+        let mut events = Vec::new();
+        if is_direct(&sender.gateway) {
+            let online = DeviceAvailability::new(Some(AvailabilityState::Online), "", "");
+            let declared = self.declare_state(online, context.now);
+            declared.changed.iter().for_each(|kind| changed.insert(kind));
+            events = declared.events;
+        }
         let mut mark = match self.hot.mark.take() {
             Some(mark) if mark.gateway == sender.gateway => mark,
             other => {
@@ -110,10 +121,9 @@ impl ExistingTwin {
         self.hot.mark = Some(mark);
         self.hot.attachment = attachment;
         self.hot.attached = true;
-        let event = TwinEventKind::Attached { gateway: sender.gateway.clone(), attachment, before };
+        events.insert(0, TwinEventKind::Attached { gateway: sender.gateway.clone(), attachment, before });
         let reading_age_ms = self.reading_age_ms(heard_at, context.now).filter(|_| is_takeover);
-        Ok(CommandEffect { answer: self.attached(attachment, reading_age_ms), ..CommandEffect::done(changed) }
-            .event(event))
+        Ok(CommandEffect { answer: self.attached(attachment, reading_age_ms), events, ..CommandEffect::done(changed) })
     }
 
     /// The age of the latest reading, for the gateway of the current mark. `None`: there is none, or the clock has been set back.
@@ -173,7 +183,9 @@ impl ExistingTwin {
         }
         self.hot.attached = false;
         let mut changed = ChangedRows::from(RowKind::Hot);
-        self.reset_availability(false, &mut changed);
+        if !is_direct(&sender.gateway) {
+            self.reset_availability(false, &mut changed);
+        }
         Ok(CommandEffect::done(changed).event(TwinEventKind::Detached { gateway: sender.gateway.clone() }))
     }
 

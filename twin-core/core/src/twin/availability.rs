@@ -2,13 +2,14 @@
 //!
 //! The time last heard is in the row that each report writes anyway, and takes one byte while it equals the time of `reported`.
 
+use super::direct::is_direct;
 use super::incarnation::ExistingTwin;
 use super::{CommandEffect, Twin};
 use crate::availability::{Declaration, StoredAvailability};
 use crate::command::{CommandAnswer, StateBody, TwinCommand};
 use crate::event::TwinEventKind;
 use crate::ids::{GatewayId, MQTT_GATEWAY};
-use crate::numbers::WallTime;
+use crate::numbers::{OutboxId, WallTime};
 use crate::op::Op;
 use crate::path::Path;
 use crate::provenance::ReportOrigin;
@@ -22,6 +23,16 @@ impl Twin {
         self.life.as_deref()?.head.availability.as_deref()
     }
 
+    /// The time at which the device was last heard; zero: never.
+    pub fn heard_at(&self) -> WallTime {
+        self.life.as_deref().map(ExistingTwin::heard_at).unwrap_or_default()
+    }
+
+    /// The outbox of the latest attachment. Another one knows nothing of the values that this one has sent.
+    pub fn outbox(&self) -> Option<OutboxId> {
+        Some(self.life.as_deref()?.hot.mark.as_ref()?.outbox)
+    }
+
     /// The age in milliseconds of the command's evidence that the device is alive; `None`: the command is no evidence.
     pub fn evidence_age_ms(&self, command: &TwinCommand) -> Option<u64> {
         // A gateway also raises alarms and rejects values on behalf of a device that it cannot reach.
@@ -29,7 +40,7 @@ impl Twin {
         match command.bare() {
             TwinCommand::Report { report, .. } => {
                 let provenance = report.provenance();
-                (provenance.origin == ReportOrigin::Device).then_some(provenance.age_ms)
+                matches!(provenance.origin, ReportOrigin::Device | ReportOrigin::Redated).then_some(provenance.age_ms)
             }
             TwinCommand::Event { provenance, .. } => Some(provenance.age_ms),
             TwinCommand::Alarm { alarm: Some(_), provenance, .. } => is_reachable().then_some(provenance.age_ms),
@@ -108,7 +119,10 @@ impl ExistingTwin {
                 changed.insert(RowKind::Head);
             }
         }
-        if evidence_at.is_some() && self.head.availability.as_ref().is_some_and(|stored| stored.number == 0) {
+        // The cluster's own declarations are restored with the state behind them.
+        let is_outdated =
+            |stored: &StoredAvailability| stored.number == 0 && self.gateway().is_some_and(|own| !is_direct(own));
+        if evidence_at.is_some() && self.head.availability.as_deref().is_some_and(is_outdated) {
             self.reset_availability(false, changed);
         }
     }

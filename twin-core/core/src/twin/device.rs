@@ -62,6 +62,11 @@ impl ExistingTwin {
             StateMessageContent::Report(report) if report.provenance().origin == ReportOrigin::Retained => {
                 self.report(&report.filtered(|op| self.is_filled_by(op)), context)?
             }
+            // History changes no property. It is tried, so that an invalid one is refused rather than dropped.
+            StateMessageContent::Report(report) if report.provenance().origin == ReportOrigin::History => {
+                self.clone().report(&report, context)?;
+                CommandEffect::done(ChangedRows::NONE)
+            }
             StateMessageContent::Report(report) => self.report(&report, context)?,
             StateMessageContent::Other(StateBody::Report(ops)) => {
                 self.report(&PackedReport::from(&ops[..]), context)?

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::{CommandEffect, StepContext, StepResult, Twin, refused};
 use crate::alarm::Alarm;
+use crate::availability::DeviceAvailability;
 use crate::command::{ChangeKind, CommandAnswer, SectionChange, TwinCommand};
 use crate::event::TwinEventKind;
 use crate::fleet_change::FleetChangedProperty;
@@ -17,6 +18,7 @@ use crate::numbers::{AlarmNo, WallTime};
 use crate::once::OwnerTime;
 use crate::path::Path;
 use crate::refusal::Refusal;
+use crate::report::PackedReport;
 use crate::rows::{ChangedRows, RowKind};
 use crate::used_keys::KeyedChange;
 use crate::value::Value;
@@ -213,6 +215,32 @@ impl<'a> HookedTurn<'a> {
             *desired_version = desired.version();
         }
         Ok(())
+    }
+
+    /// Applies a report that the hook has made of a device's message.
+    ///
+    /// # Errors
+    /// The report breaks a document rule, or the twin does not exist. Nothing has changed then.
+    pub fn report(&mut self, report: &PackedReport) -> Result<(), Refusal> {
+        let effect = self.twin.life_mut()?.report(report, self.context);
+        self.add(self.twin.step_of(effect, self.context))
+    }
+
+    /// A copy of the twin with a report's values.
+    ///
+    /// # Errors
+    /// As for [`Self::report`].
+    pub fn twin_with(&self, report: &PackedReport) -> Result<Twin, Refusal> {
+        let mut twin = self.twin.clone();
+        twin.life_mut()?.report(report, self.context)?;
+        Ok(twin)
+    }
+
+    /// Replaces the device's availability by the cluster's own declaration. Returns whether that is a change.
+    pub fn declare(&mut self, declared: DeviceAvailability) -> bool {
+        let effect = self.twin.life_mut().map(|life| life.declare_own(declared, self.context.now));
+        let step = self.twin.step_of(effect, self.context);
+        !step.changed.is_empty() && self.add(step).is_ok()
     }
 
     /// Adds an alarm to the twin's latest, under the gateway name `source`, and publishes it. `None`: the twin does not exist.

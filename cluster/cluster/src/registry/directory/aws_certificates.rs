@@ -120,8 +120,15 @@ impl AwsClients<'_> {
     }
 
     /// The only existing thing that a certificate names; `None` if it names none or several, or covers its whole site.
-    pub(crate) fn only_thing(self, sha256: &[u8; 32]) -> Result<Option<TwinId>, Refusal> {
+    ///
+    /// A thing of the certificate that is `named` counts even among several.
+    pub(crate) fn only_thing(self, sha256: &[u8; 32], named: Option<&TwinId>) -> Result<Option<TwinId>, Refusal> {
         let Some(row) = self.aws_certificate(sha256)?.filter(|row| !row.all_things) else { return Ok(None) };
+        if let Some(thing) = row.things.iter().find(|own| Some(&own.thing) == named)
+            && self.is_alive(thing)?
+        {
+            return Ok(Some(thing.thing.clone()));
+        }
         let mut only = None;
         for thing in row.things {
             if self.is_alive(&thing)? && only.replace(thing.thing).is_some() {

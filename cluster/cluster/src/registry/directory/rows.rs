@@ -54,6 +54,8 @@ record! {
         pub highest_span: u64 = 0,
         /// The changes of many twins that have started and not ended. Every cell reads this when a twin is written.
         pub open_changes: OpenChanges = OpenChanges::NONE,
+        /// The cluster was created by a release that has the feature `coverage`, and no earlier one has written this row since.
+        pub is_born_with_coverage: bool = false,
     }
 }
 

@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 pub enum TokenScope {
     /// Nothing at a node. The boxes of the token's site accept edits with it.
     Edit,
+    /// Only post devices' messages to templates.
+    Report,
     /// Look at twins and sites.
     Read,
     /// Also change twins and call their devices.
@@ -18,12 +20,13 @@ pub enum TokenScope {
 
 impl TokenScope {
     /// All scopes, the least first.
-    pub const ALL: [Self; 4] = [Self::Edit, Self::Read, Self::Steer, Self::Operate];
+    pub const ALL: [Self; 5] = [Self::Edit, Self::Report, Self::Read, Self::Steer, Self::Operate];
 
     /// The scope's name in request and response bodies.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Edit => "edit",
+            Self::Report => "report",
             Self::Read => "read",
             Self::Steer => "steer",
             Self::Operate => "operate",

@@ -53,6 +53,11 @@ impl Availability {
         Self { declared: DeviceAvailability::new(Some(AvailabilityState::Offline), cause, reason), lease: None }
     }
 
+    /// The device reports to another twin from now on. Ends its offline alarm without a recovery; the site shows the new id.
+    pub fn renamed(to: &TwinId) -> Self {
+        Self { declared: DeviceAvailability::new(None, "", &format!("the device now reports as {to}")), lease: None }
+    }
+
     /// The declared state.
     pub fn state(&self) -> Option<AvailabilityState> {
         self.declared.state

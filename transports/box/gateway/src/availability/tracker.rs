@@ -47,7 +47,7 @@ impl Device {
             self.wanted_since = now;
         }
         // A reason that varies from poll to poll is no transition.
-        if (wanted.state, &wanted.cause) == (self.wanted.state, &self.wanted.cause) {
+        if wanted.state.is_some() && (wanted.state, &wanted.cause) == (self.wanted.state, &self.wanted.cause) {
             wanted.reason = std::mem::take(&mut self.wanted.reason);
         }
         self.wanted = wanted;

@@ -39,6 +39,8 @@ pub(crate) struct MessageAges {
     /// The earliest run in which the time of a loaded message was read.
     earliest_run: Option<Boot>,
     ignored_times: u64,
+    /// The node of the latest session knows late readings.
+    pub(crate) is_history_known: bool,
 }
 
 fn millis(duration: Duration) -> i64 {
@@ -190,6 +192,7 @@ impl MessageAges {
             measured_ms = detail.given.map_or(measured_ms, WallTime::get);
             provenance.is_approximate = detail.is_merged || (start.is_approximate && detail.given.is_none());
             provenance.origin = ReportOrigin::from_code(detail.origin);
+            provenance.is_approximate |= provenance.origin == ReportOrigin::Redated;
         }
         let age_ms = self.ms_since(measured_ms, now);
         Provenance { age_ms: if Duration::from_millis(age_ms) < AGE_SENT_MIN { 0 } else { age_ms }, ..provenance }

@@ -82,6 +82,12 @@ impl Gateway {
         self.shared.core.lock().ages.ignored_times()
     }
 
+    /// The time by the cluster's clock, by which the gateway dates its messages. Once a node has told its time, this follows the machine's
+    /// uptime, so a jump of the wall clock does not change it.
+    pub fn time(&self) -> twin_core::numbers::WallTime {
+        self.shared.core.lock().ages.time(self.shared.clock.monotonic())
+    }
+
     /// Sets whether every reading of a device matters, as for a rule or a series. In a nearly full outbox, the reports of monitored devices
     /// are merged last, and the device then gets the alarm [`MERGED_ALARM`](crate::MERGED_ALARM). The setting is not stored.
     pub fn set_monitored(&self, twin: &TwinId, is_monitored: bool) -> Result<(), ReportError> {

@@ -65,6 +65,7 @@ pub(crate) async fn run_session<F: Future<Output = FreshLink>>(
     };
     let is_current = shared.with(|core, now| {
         let is_current = core.connected(session, now);
+        core.ages.is_history_known = welcome.history;
         core.ages.read_clock(&*shared.clock, now);
         if let Some(time) = welcome.time.filter(|_| is_current) {
             core.ages.set_cluster_time(time, now);

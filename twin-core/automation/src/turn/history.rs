@@ -1,0 +1,175 @@
+//! Late readings: they fill series, reach sinks, and may raise an alarm.
+//!
+//! **Invariant:** a late reading changes no property, and neither ends nor moves a rule's own phase. A past warm spell still spoils goods, so
+//! late readings have a phase of their own, whose start opens an alarm that ends at once.
+
+use twin_core::numbers::WallTime;
+use twin_core::provenance::{Provenance, ReportOrigin};
+use twin_core::report::PackedReport;
+use twin_core::section::SectionKind;
+use twin_core::twin::{HookedTurn, Twin};
+use twin_core::value::Value;
+
+use super::turn::{Report, Turn};
+use crate::agenda::{Agenda, HistoryState};
+use crate::alarm::{Alarm, AlarmSource};
+use crate::definitions::{Definitions, Rule, Trigger};
+use crate::ending::Ending;
+use crate::fields::TwinFields;
+use crate::limits::{HISTORY_GAP_MS, HISTORY_QUIET_MS, LATE_READING_MS};
+use crate::phase::{PhaseStep, RulePhase};
+use crate::time::SiteTime;
+
+/// Makes history of a report that would end an alarm, and is no evidence that its cause is gone.
+///
+/// A new box, or one of an earlier release, knows no newest time, so a report from well before the alarm is history too. A redated report
+/// may be a resent one, and ends only an alarm that such reports have opened.
+pub(super) fn guard_alarms(
+    report: &mut PackedReport,
+    hooked: &HookedTurn<'_>,
+    definitions: &Definitions,
+    agenda: &Agenda,
+) {
+    let provenance = report.provenance();
+    let is_redated = provenance.origin == ReportOrigin::Redated;
+    if !is_redated && (provenance.origin != ReportOrigin::Device || provenance.age_ms <= LATE_READING_MS) {
+        return;
+    }
+    let measured_at = hooked.now().minus_ms(provenance.age_ms);
+    let is_guarded = |(alarm, rule): &(&Alarm, &Rule)| {
+        // A backlog is not older than the reading that started the rule. A box ends its store rules itself, and is overtaken by their firings.
+        let started_at = alarm.opened_at.minus_ms(for_ms(rule) + LATE_READING_MS);
+        let is_older = !rule.runs_in_store && measured_at < started_at.min(hooked.twin().heard_at());
+        if is_redated { !alarm.is_approximate } else { is_older }
+    };
+    let open = agenda.alarms.iter().filter(|alarm| alarm.is_open() && alarm.source == AlarmSource::Rule);
+    let rule_of = |alarm: &Alarm| definitions.rules.iter().find(|rule| rule.name.as_str() == alarm.name);
+    let mut guarded = open.filter_map(|alarm| Some((alarm, rule_of(alarm)?))).filter(is_guarded).peekable();
+    let Some(after) = guarded.peek().and_then(|_| hooked.twin_with(report).ok()) else { return };
+    let active = RulePhase::of_store(true, false);
+    let ends = |rule: &Rule, twin: &Twin| rule.conditions(TwinFields::Live(twin), &active).ends;
+    if guarded.any(|(_, rule)| ends(rule, &after) && !ends(rule, hooked.twin())) {
+        *report = report.clone().with_provenance(Provenance { origin: ReportOrigin::History, ..provenance });
+    }
+}
+
+const fn for_ms(rule: &Rule) -> u64 {
+    if let Trigger::Condition { for_ms, .. } = rule.trigger { for_ms } else { 0 }
+}
+
+/// A wall time on the scale of a phase.
+fn phase_time(at: WallTime) -> SiteTime {
+    SiteTime(at.get().max(0).cast_unsigned())
+}
+
+impl Turn<'_, '_> {
+    pub(super) fn take_history(&mut self, ops: &PackedReport) {
+        let Ok(past) = self.hooked.twin_with(ops) else { return };
+        self.find_past_spells(ops, &past);
+        let age_ms = ops.provenance().age_ms;
+        self.record_readings(&Report { age_ms, ops: Some(ops.clone()), past: Some(Box::new(past)) });
+    }
+
+    /// Steps the rules that read a report which their own phases do not see. `past` is the twin with the report.
+    pub(super) fn find_past_spells(&mut self, ops: &PackedReport, past: &Twin) {
+        let measured_at = self.hooked.now().minus_ms(ops.provenance().age_ms);
+        let is_read = |rule: &&Rule| {
+            let mut read = rule.reads().filter(|(kind, _)| *kind == SectionKind::Reported);
+            rule.severity.is_some() && read.any(|(_, path)| ops.paths().any(|written| written.covers(path)))
+        };
+        let has_coverage = self.definitions.has_coverage;
+        for rule in self.selected_rules().filter(|_| has_coverage).filter(is_read) {
+            self.step_history(rule, past, measured_at);
+        }
+    }
+
+    fn step_history(&mut self, rule: &Rule, past: &Twin, measured_at: WallTime) {
+        let stored = self.agenda.history.iter().position(|state| state.name == rule.name);
+        let continues = |state: &&HistoryState| state.revision == rule.revision && state.measured_at <= measured_at;
+        let before = stored.map(|at| &self.agenda.history[at]);
+        let mut phase = before.filter(continues).map(|state| state.phase).unwrap_or_default();
+        let mut conditions = rule.conditions(TwinFields::Live(past), &phase);
+        conditions.starts &= self.is_in_force(rule, measured_at);
+        if stored.is_none() && !conditions.starts {
+            return;
+        }
+        // After a long gap, the former late reading has not held until this one: current ones may lie between them.
+        let is_after_gap = before.is_some_and(|state| state.measured_at < measured_at.minus_ms(HISTORY_GAP_MS));
+        let step = PhaseStep { is_edited: is_after_gap, counts: false, is_approximate: false };
+        let transitions = phase.step(conditions, phase_time(measured_at), step);
+        let mut state = HistoryState {
+            name: rule.name.clone(),
+            revision: rule.revision,
+            phase,
+            measured_at,
+            kept_until: self.now().plus(HISTORY_QUIET_MS),
+            quiet_until: before.map(|state| state.quiet_until).unwrap_or_default(),
+            waiting: before.and_then(|state| state.waiting),
+        };
+        let start = transitions.into_iter().flatten().find(|transition| transition.is_active);
+        let started_at = start.map(|start| WallTime::new(start.due.0.cast_signed()));
+        if let Some(at) = started_at.filter(|at| !self.is_covered(rule, *at)) {
+            let is_counted = state.waiting.is_some_and(|(first, last, _)| at == first || at == last);
+            let (first, last, count) = state.waiting.unwrap_or((at, at, 0));
+            state.waiting = Some((first.min(at), last.max(at), count + u64::from(!is_counted)));
+        }
+        // The timer of `for` may have run out on the values before these, which then did not start the rule.
+        let details = conditions.starts.then(|| rule.details(TwinFields::Live(past)));
+        self.raise_past_alarm(rule, &mut state, details);
+        match stored {
+            Some(at) => self.edit().history[at] = state,
+            None => self.edit().history.push(state),
+        }
+    }
+
+    /// Is an alarm of the rule open, or was one open at a time, with its `for`?
+    fn is_covered(&self, rule: &Rule, at: WallTime) -> bool {
+        let is_own = |alarm: &&Alarm| alarm.source == AlarmSource::Rule && alarm.name == rule.name.as_str();
+        self.agenda.alarms.iter().filter(is_own).any(|alarm| {
+            alarm.cleared.as_ref().is_none_or(|end| (alarm.opened_at.minus_ms(for_ms(rule))..=end.at).contains(&at))
+        })
+    }
+
+    /// Opens and ends one alarm for the starts that wait, unless the rule has had one within the hour.
+    fn raise_past_alarm(&mut self, rule: &Rule, state: &mut HistoryState, details: Option<Value>) {
+        if state.waiting.is_none() || state.quiet_until > self.now() || !self.has_room_for_transition() {
+            return;
+        }
+        let name = rule.name.as_str();
+        if let Some(((first, last, count), severity)) = state.waiting.take().zip(rule.severity)
+            && self.open_alarm_at(AlarmSource::Rule, name).is_none()
+        {
+            let periods = || Value::Object([("periods".into(), count.cast_signed().into())].into());
+            self.effects.counts.transitions += 2;
+            self.open_alarm(
+                AlarmSource::Rule,
+                name,
+                severity,
+                details.filter(|_| count == 1).unwrap_or_else(periods),
+                first,
+            );
+            self.clear_alarm(AlarmSource::Rule, name, last, Ending::Past);
+            state.quiet_until = self.now().plus(HISTORY_QUIET_MS);
+            state.kept_until = state.quiet_until;
+        }
+    }
+
+    /// Raises the alarms that have waited, and forgets old phases.
+    pub(super) fn follow_history(&mut self) {
+        for at in (0..self.agenda.history.len()).rev() {
+            let mut state = self.agenda.history[at].clone();
+            let rule = self.selected_rules().find(|rule| rule.name == state.name);
+            if let Some(rule) = rule {
+                self.raise_past_alarm(rule, &mut state, None);
+            }
+            if rule.is_none() || state.waiting.is_none() && state.kept_until <= self.now() {
+                self.edit().history.remove(at);
+                continue;
+            }
+            self.wake_at(if state.waiting.is_some() { state.quiet_until } else { state.kept_until });
+            if state != self.agenda.history[at] {
+                self.edit().history[at] = state;
+            }
+        }
+    }
+}

@@ -1,0 +1,398 @@
+//! A template's `messages`, and the availability of devices without a gateway.
+
+use proptest::prelude::*;
+use twin_automation::{DefinitionKind, DefinitionSet, Ingested, TwinRequest, TwinResponse};
+use twin_core::availability::{AvailabilityState, CONNECTION_LOST, Declaration, DeviceAvailability};
+use twin_core::command::{MessageSender, TwinCommand};
+use twin_core::ids::GatewayId;
+use twin_core::json::JsonText;
+use twin_core::numbers::{Boot, Stay};
+use twin_core::payload::Payload;
+
+use crate::fridge::{EPOCH_S, Fridge, json, name, sender};
+
+const WARM: &str = r#"{"when": "properties.reported.temperature > 8", "alarm": {"severity": "critical"}}"#;
+const SERIES: &str = r#"{"path": "properties.reported.temperature", "step": "PT10M"}"#;
+const HOUR: u64 = 3600;
+
+type Reading = (i64, i64);
+
+/// A fridge without a gateway, whose map reads `t`, `b` and `at`, and has these further members.
+fn probe(members: &str) -> Fridge {
+    let mut fridge = Fridge::with_rule(WARM);
+    fridge.enable_coverage();
+    fridge.turn(TwinCommand::Detach { sender: sender() }).unwrap();
+    let map =
+        format!(r#"{{"messages": {{"reported": {{"temperature": "/t", "battery": "/b"}}, "time": "/at"{members}}}}}"#);
+    fridge.define(DefinitionKind::Template, "probe", &map);
+    fridge
+}
+
+fn post(fridge: &mut Fridge, body: &str) -> Ingested {
+    match fridge.ask(TwinRequest::Ingest(name("probe"), body.to_owned())).unwrap() {
+        TwinResponse::Ingested(outcome) => outcome,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn post_at(fridge: &mut Fridge, temperature: i64, at_s: i64) {
+    assert_eq!(post(fridge, &format!(r#"{{"t": {temperature}, "at": {}}}"#, EPOCH_S + at_s)), Ingested::Taken);
+}
+
+fn state(fridge: &Fridge) -> &'static str {
+    fridge.twin.availability().and_then(|stored| stored.declared.state).map_or("none", AvailabilityState::name)
+}
+
+fn unknown(fridge: &Fridge) -> Vec<String> {
+    fridge
+        .twin
+        .availability()
+        .iter()
+        .flat_map(|stored| &stored.declared.unknown)
+        .map(|value| value.path.to_string())
+        .collect()
+}
+
+/// A connection of the device to a node.
+fn connect(fridge: &mut Fridge, number: u64) -> MessageSender {
+    let gateway = GatewayId { name: "mqtt".parse().unwrap(), ..sender().gateway };
+    let sender = MessageSender { gateway, stay: Stay { boot: Boot::new(number), counter: 1 }, ..sender() };
+    let saw = fridge.twin.document().unwrap().attachment;
+    fridge.turn(TwinCommand::Attach { sender: sender.clone(), saw, may_create: false, is_new: true }).unwrap();
+    sender
+}
+
+fn disconnect(fridge: &mut Fridge, sender: MessageSender, is_lost: bool) {
+    let lost = is_lost.then(|| DeviceAvailability::new(Some(AvailabilityState::Offline), "", CONNECTION_LOST));
+    let attachment = fridge.twin.document().unwrap().attachment;
+    let declaration = Declaration {
+        attachment,
+        number: 1,
+        age_ms: 0,
+        lasted_ms: 0,
+        availability: lost.unwrap_or_else(DeviceAvailability::left),
+    };
+    fridge.turn(TwinCommand::Declare { gateway: sender.gateway.clone(), declaration: Box::new(declaration) }).unwrap();
+    fridge.turn(TwinCommand::Detach { sender }).unwrap();
+}
+
+fn telemetry(fridge: &mut Fridge, event: &str) {
+    let payload = Payload::Text(JsonText::parse(event.as_bytes(), "event").unwrap());
+    fridge
+        .turn(TwinCommand::UnnumberedEvent { site: sender().gateway.site, name: "telemetry".to_owned(), payload })
+        .unwrap();
+}
+
+#[test]
+fn a_message_is_published_and_reported_in_one_turn() {
+    let mut fridge = probe(r#", "valid": {"temperature": "-40..60"}"#);
+    let writes = fridge.writes;
+    assert_eq!(post(&mut fridge, r#"{"t": "14.5", "b": "90"}"#), Ingested::Taken);
+    assert_eq!((fridge.writes - writes, fridge.sent()), (1, vec!["0: event".to_owned(), "0: warm opened".to_owned()]));
+    assert_eq!([fridge.reported("/temperature"), fridge.reported("/battery")], ["14.5", r#""90""#]);
+}
+
+#[test]
+fn an_unreadable_message_is_published_and_counted_and_an_invalid_value_is_a_fault() {
+    let mut fridge = probe(r#", "valid": {"temperature": "-40..60"}"#);
+    assert!(matches!(post(&mut fridge, r#"{"joined": true}"#), Ingested::Unreadable(why) if why.contains("/t")));
+    let Ok(TwinResponse::Messages(view)) = fridge.ask(TwinRequest::Messages) else { panic!() };
+    assert_eq!((view.unreadable, fridge.sent(), state(&fridge)), (1, vec!["0: event".to_owned()], "none"));
+    for invalid in ["85", r#""ERR""#] {
+        post(&mut fridge, &format!(r#"{{"t": {invalid}}}"#));
+        assert_eq!((fridge.open_alarms(), unknown(&fridge)), (vec!["sensor-fault"], vec!["/temperature".to_owned()]));
+        post(&mut fridge, r#"{"t": 4}"#);
+        assert_eq!((fridge.open_alarms().len(), unknown(&fridge).len()), (0, 0));
+    }
+}
+
+#[test]
+fn a_twin_with_a_gateway_or_another_template_takes_no_posted_message() {
+    let mut fridge = probe("");
+    fridge.define(DefinitionKind::Template, "first", r#"{"messages": {"reported": {"x": "/x"}}}"#);
+    assert!(matches!(post(&mut fridge, r#"{"t": 4}"#), Ingested::Unknown(why) if why.contains("first")));
+    fridge.undefine(DefinitionKind::Template, "first");
+    connect(&mut fridge, 1);
+    assert!(matches!(post(&mut fridge, r#"{"t": 4}"#), Ingested::Unknown(why) if why.contains("gateway")));
+    assert_eq!(fridge.reported("/temperature"), "null");
+}
+
+#[test]
+fn mistakes_in_a_map_are_refused() {
+    for (members, expected) in [
+        (r#""reported": {}"#, "reported must"),
+        (r#""reported": {"t": "t"}"#, "JSON pointer"),
+        (r#""reported": {"t": "/t"}, "expect": {"temp": "1h"}"#, "`expect` names temp"),
+        (r#""reported": {"t": "/t"}, "twin": "{site}-{/id}""#, "{site} is no JSON pointer"),
+        (r#""reported": {"t": "/t"}, "time": "/at", "zone": "Europe/Berlin""#, "not supported"),
+        (r#""preset": "lora""#, "chirpstack or things-stack"),
+        (r#""topic": "a""#, "no member"),
+    ] {
+        let body = json(&format!(r#"{{"messages": {{{members}}}}}"#));
+        let refusal = DefinitionSet::first().put(DefinitionKind::Template, name("t"), body, None).unwrap_err();
+        assert!(refusal.to_string().contains(expected), "{members}: {refusal}");
+    }
+}
+
+#[test]
+fn a_number_that_stays_away_while_others_arrive_becomes_unknown() {
+    let mut fridge = probe(r#", "expect": "1h""#);
+    post(&mut fridge, r#"{"t": 14, "b": 90}"#);
+    for (minutes, expected) in [(30, "14"), (30, "14"), (30, "null")] {
+        fridge.wait(minutes * 60);
+        post(&mut fridge, r#"{"b": 89}"#);
+        assert_eq!(fridge.reported("/temperature"), expected);
+    }
+    assert_eq!(
+        (unknown(&fridge), fridge.open_alarms(), state(&fridge)),
+        (vec!["/temperature".to_owned()], vec!["warm"], "online")
+    );
+    post(&mut fridge, r#"{"t": "4"}"#);
+    assert_eq!((unknown(&fridge).len(), fridge.open_alarms().len()), (0, 0));
+}
+
+#[test]
+fn by_default_only_a_repeated_number_expires_and_none_never_does() {
+    for (members, readings, expected) in
+        [("", 1, "4"), ("", 2, "null"), (r#", "expect": {"temperature": "none"}"#, 2, "4")]
+    {
+        let mut fridge = probe(members);
+        for _ in 0..readings {
+            post(&mut fridge, r#"{"t": 4}"#);
+        }
+        for _ in 0..4 {
+            fridge.wait(12 * HOUR);
+            post(&mut fridge, r#"{"b": 90}"#);
+        }
+        assert_eq!(fridge.reported("/temperature"), expected, "{members} {readings}");
+    }
+}
+
+#[test]
+fn undated_messages_rarely_change_the_agenda() {
+    let mut fridge = probe("");
+    fridge.define(
+        DefinitionKind::Template,
+        "probe",
+        r#"{"messages": {"reported": {"temperature": "/t"}, "expect": "10h"}}"#,
+    );
+    let mut agendas = std::collections::BTreeSet::new();
+    for _ in 0..100 {
+        fridge.wait(60);
+        post(&mut fridge, r#"{"t": 4}"#);
+        agendas.insert(fridge.agenda.clone());
+    }
+    assert!(agendas.len() <= 6, "{}", agendas.len());
+}
+
+#[test]
+fn a_silent_probe_goes_offline_and_only_a_current_reading_brings_it_back() {
+    let mut fridge = probe(r#", "expect": "1h""#);
+    post_at(&mut fridge, 4, 0);
+    fridge.wait(HOUR);
+    assert_eq!(state(&fridge), "online");
+    fridge.wait(HOUR / 10 + 300);
+    assert_eq!((state(&fridge), fridge.open_alarms()), ("offline", vec!["device-offline"]));
+    post_at(&mut fridge, 4, -600);
+    post(&mut fridge, r#"{"level": "error"}"#);
+    assert_eq!((state(&fridge), fridge.open_alarms()), ("offline", vec!["device-offline"]));
+    post(&mut fridge, r#"{"t": 4}"#);
+    assert_eq!((state(&fridge), fridge.open_alarms().len()), ("online", 0));
+    fridge.undefine(DefinitionKind::Template, "probe");
+    assert_eq!((state(&fridge), fridge.wakes.len()), ("none", 0));
+}
+
+#[test]
+fn readings_of_a_clock_that_was_set_back_are_current_from_the_third() {
+    let mut fridge = probe("");
+    post_at(&mut fridge, 4, 0);
+    for (step, expected) in [(1, "4"), (2, "4"), (3, "14")] {
+        fridge.wait(600);
+        post_at(&mut fridge, 14, step * 600 - 3 * 86_400);
+        assert_eq!(fridge.reported("/temperature"), expected);
+    }
+    assert_eq!(fridge.open_alarms(), ["warm"]);
+}
+
+/// A list of temperatures at ten minutes, which ends at this time.
+fn list(fridge: &mut Fridge, temperatures: &[i64], end_s: i64) {
+    let item = |(t, back): (&i64, i64)| format!(r#"{{"t": {t}, "at": {}}}"#, EPOCH_S + end_s - back * 600);
+    let items: Vec<_> = temperatures.iter().rev().zip(0..).map(item).collect();
+    telemetry(fridge, &format!(r#"{{"body": {{"list": [{}]}}}}"#, items.join(",")));
+}
+
+#[test]
+fn a_clock_that_was_set_back_is_found_in_lists_too() {
+    let mut fridge = probe(r#", "each": "/list""#);
+    post_at(&mut fridge, 4, 0);
+    for (hour, expected) in [(1, "4"), (2, "4"), (3, "14")] {
+        fridge.wait(HOUR);
+        list(&mut fridge, &[14; 6], hour * 3600 - 3 * 86_400);
+        assert_eq!(fridge.reported("/temperature"), expected);
+    }
+}
+
+#[test]
+fn a_spell_in_a_list_is_found_beyond_the_turns_transitions() {
+    let mut fridge = probe(r#", "each": "/list""#);
+    fridge.wait(10 * HOUR);
+    list(&mut fridge, &[9, 4, 9, 4, 9, 4, 9, 4, 9, 4, 4, 15, 4], 10 * 3600);
+    fridge.wait(1);
+    let sent = fridge.sent();
+    assert_eq!(sent[sent.len() - 2..], ["35400: warm opened late", "35400: warm cleared late"], "{sent:?}");
+}
+
+#[test]
+fn a_value_that_no_message_has_carried_does_not_expire() {
+    let mut fridge = Fridge::with_rule(r#"{"when": "properties.reported.t > properties.reported.limit", "alarm": {}}"#);
+    fridge.enable_coverage();
+    fridge.report_aged(r#"{"limit": 8}"#, 0);
+    fridge.turn(TwinCommand::Detach { sender: sender() }).unwrap();
+    fridge.define(DefinitionKind::Template, "probe", r#"{"messages": {"reported": {"*": ""}, "expect": "1h"}}"#);
+    for _ in 0..4 {
+        post(&mut fridge, r#"{"t": 4}"#);
+        fridge.wait(HOUR / 2);
+    }
+    assert_eq!(fridge.reported("/limit"), "8");
+}
+
+#[test]
+fn a_value_that_an_edit_takes_out_of_the_map_expires() {
+    let mut fridge = probe(r#", "expect": "1h""#);
+    post(&mut fridge, r#"{"t": 4}"#);
+    fridge.define(
+        DefinitionKind::Template,
+        "probe",
+        r#"{"messages": {"reported": {"temprature": "/t"}, "expect": "1h"}}"#,
+    );
+    for _ in 0..4 {
+        fridge.wait(HOUR / 2);
+        post(&mut fridge, r#"{"t": 14}"#);
+    }
+    assert_eq!(unknown(&fridge), ["/temperature"]);
+}
+
+#[test]
+fn a_reading_with_an_unreadable_time_ends_only_an_alarm_of_its_kind() {
+    let zoneless = |t: u8| format!(r#"{{"t": {t}, "at": "2026-01-01T07:32:52"}}"#);
+    let mut fridge = probe("");
+    for (body, open) in [(zoneless(13), 1), (zoneless(3), 0), (r#"{"t": 13}"#.to_owned(), 1), (zoneless(3), 1)] {
+        post(&mut fridge, &body);
+        assert_eq!(fridge.open_alarms().len(), open, "{body}");
+    }
+}
+
+#[test]
+fn a_reading_from_a_clock_that_is_ahead_hides_no_later_one() {
+    let mut fridge = probe("");
+    post_at(&mut fridge, 4, 240);
+    fridge.wait(10);
+    post_at(&mut fridge, 14, 10);
+    assert_eq!(fridge.open_alarms(), ["warm"]);
+}
+
+#[test]
+fn telemetry_has_components_and_lists_and_a_will_is_no_reading() {
+    let mut fridge = probe(r#", "each": "/list""#);
+    let series = fridge.define(DefinitionKind::Series, "temperature", SERIES);
+    connect(&mut fridge, 1);
+    fridge.wait(HOUR);
+    let list = format!(r#"[{{"t": 6, "at": {}}}, {{"t": 5, "at": {EPOCH_S}}}, {{"t": 1}}]"#, EPOCH_S + 1800);
+    telemetry(&mut fridge, &format!(r#"{{"body": {{"list": {list}}}}}"#));
+    assert_eq!(fridge.series(series), [(0, 5.0, 5.0), (1800, 6.0, 6.0)], "an undated item of a list is refused");
+    telemetry(&mut fridge, r#"{"body": {"t": 21}, "system": {"sub": "thermostat1"}}"#);
+    telemetry(&mut fridge, r#"{"body": {"t": 0}, "properties": {"iothub-MessageType": "Will"}}"#);
+    assert_eq!([fridge.reported("/thermostat1/temperature"), fridge.reported("/temperature")], ["21", "6"]);
+}
+
+#[test]
+fn a_lost_direct_device_is_offline_and_has_an_alarm_only_with_coverage() {
+    let mut fridge = Fridge::with_rule(WARM);
+    let first = connect(&mut fridge, 1);
+    assert_eq!(state(&fridge), "online");
+    disconnect(&mut fridge, first, true);
+    fridge.wait(HOUR);
+    assert_eq!((state(&fridge), fridge.open_alarms().len()), ("offline", 0));
+    fridge.enable_coverage();
+    fridge.wait(300);
+    assert_eq!(fridge.open_alarms(), ["device-offline"]);
+    connect(&mut fridge, 2);
+    assert_eq!((state(&fridge), fridge.open_alarms().len()), ("online", 0));
+}
+
+#[test]
+fn a_direct_device_that_has_left_on_purpose_may_stay_away_for_a_day() {
+    let mut fridge = Fridge::with_rule(WARM);
+    fridge.enable_coverage();
+    for number in 1..=2 {
+        let sender = connect(&mut fridge, number);
+        disconnect(&mut fridge, sender, false);
+        fridge.wait(25 * HOUR);
+        assert_eq!((state(&fridge), fridge.open_alarms().len()), ("none", 0));
+    }
+    fridge.wait(3 * HOUR);
+    assert_eq!((state(&fridge), fridge.open_alarms()), ("offline", vec!["device-offline"]));
+}
+
+#[test]
+fn reconnecting_does_not_hide_that_a_device_sends_no_readings() {
+    let mut fridge = probe(r#", "expect": "1h""#);
+    for number in 1..=6 {
+        connect(&mut fridge, number);
+        fridge.wait(1200);
+    }
+    assert_eq!((state(&fridge), fridge.open_alarms()), ("offline", vec!["device-offline"]));
+}
+
+/// A day of readings, each with its time and temperature, and the order and delays in which they arrive, some twice.
+fn day() -> impl Strategy<Value = (Vec<Reading>, Vec<(usize, u64)>)> {
+    prop::collection::vec(2..14_i64, 96).prop_flat_map(|temperatures| {
+        let readings: Vec<_> = (0..).step_by(900).zip(temperatures).collect();
+        let arrival = (0..1800_u64, 0..8_u8, 0..86_400_u64);
+        let arrivals = prop::collection::vec(arrival, 96).prop_map(|delays| {
+            let mut arrivals = Vec::new();
+            for (index, (delay, fate, long_delay)) in delays.into_iter().enumerate() {
+                let measured = index as u64 * 900;
+                arrivals.push((index, measured + if fate == 0 { long_delay } else { delay }));
+                arrivals.extend((fate == 1).then_some((index, measured + long_delay)));
+            }
+            arrivals.sort_by_key(|(_, at)| *at);
+            arrivals
+        });
+        (Just(readings), arrivals)
+    })
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(24))]
+
+    #[test]
+    fn a_shuffled_day_gives_the_ordered_series_and_no_old_reading_ends_an_alarm((readings, arrivals) in day()) {
+        let mut ordered = probe("");
+        let series = ordered.define(DefinitionKind::Series, "temperature", SERIES);
+        for (at, temperature) in &readings {
+            post_at(&mut ordered, *temperature, *at);
+            ordered.wait(900);
+        }
+        let mut fridge = probe("");
+        fridge.define(DefinitionKind::Series, "temperature", SERIES);
+        let mut now = 0;
+        let mut newest = 0;
+        for (index, arrives) in arrivals {
+            fridge.wait(arrives - std::mem::replace(&mut now, arrives));
+            let was_open = fridge.open_alarms().contains(&"warm");
+            post_at(&mut fridge, readings[index].1, readings[index].0);
+            // Late readings that keep their pace are those of a clock that was set back, by definition.
+            prop_assume!(!fridge.items.drain(..).any(|item| item.is_approximate) && !is_redated(&fridge, series));
+            prop_assert!(index >= newest || !was_open || fridge.open_alarms().contains(&"warm"));
+            newest = newest.max(index);
+            prop_assert_eq!(fridge.reported("/temperature"), readings[newest].1.to_string());
+        }
+        prop_assert_eq!(fridge.series(series), ordered.series(series));
+    }
+}
+
+fn is_redated(fridge: &Fridge, series: u64) -> bool {
+    let agenda: twin_automation::Agenda = rmp_serde::from_slice(&fridge.agenda).unwrap();
+    agenda.step_of(series).is_some_and(|point| point.is_approximate)
+}
