@@ -4,24 +4,68 @@ use std::sync::Arc;
 
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep_until};
+use twin_core::availability::{AvailabilityState, CONNECTION_LOST, Declaration, DeviceAvailability};
 use twin_core::command::{MessageSender, TwinCommand};
 use twin_core::grain::ReplyHandle;
 use twin_core::ids::TwinId;
 use twin_core::refusal::Refusal;
+use twin_transports::frames::device::{CallOutcome, CallResult};
 use twin_transports::server::SessionBackend;
 
+use crate::commands::TwinCommandSender;
+use crate::ended::{DISABLED, DisconnectReason};
 use crate::limits::RETRY_FOR;
+use crate::site::SiteGateway;
 
-/// Detaches a device whose connection is gone. Refused where a newer connection has the device, and tried again while the node is busy: nobody
-/// else would say it. Does not block.
-pub(crate) fn detach<B: SessionBackend>(backend: Arc<B>, device: TwinId, sender: MessageSender) {
-    detach_until(backend, device, sender, Instant::now() + RETRY_FOR);
+/// A device's place in its site, until this is dropped.
+pub(crate) struct SiteDeviceGuard<B: SessionBackend> {
+    pub(crate) site: Arc<SiteGateway>,
+    pub(crate) asking: TwinCommandSender<B>,
 }
 
-fn detach_until<B: SessionBackend>(backend: Arc<B>, device: TwinId, sender: MessageSender, until: Instant) {
+impl<B: SessionBackend> SiteDeviceGuard<B> {
+    /// Declares the device offline, or withdraws its state if it has left on purpose.
+    ///
+    /// Nothing is declared if the node has closed the connection: the device gets time to return, and the health feature then finds it.
+    pub(crate) fn declare_end(&self, ended: &DisconnectReason) {
+        let TwinCommandSender { backend, device, link, sender } = &self.asking;
+        let availability = match ended {
+            DisconnectReason::Left => DeviceAvailability::left(),
+            DisconnectReason::Closed(why) if why == DISABLED => DeviceAvailability::left(),
+            DisconnectReason::Closed(_) if !ended.is_login_ended() => return,
+            _ => DeviceAvailability::new(Some(AvailabilityState::Offline), "", CONNECTION_LOST),
+        };
+        let Some(attachment) = link.attachment() else { return };
+        let declaration = Box::new(Declaration { attachment, number: 1, age_ms: 0, lasted_ms: 0, availability });
+        let command = TwinCommand::Declare { gateway: sender.gateway.clone(), declaration };
+        submit_until(backend.clone(), device.clone(), command, Instant::now() + RETRY_FOR);
+    }
+}
+
+impl<B: SessionBackend> Drop for SiteDeviceGuard<B> {
+    fn drop(&mut self) {
+        let TwinCommandSender { backend, device, link, sender } = &self.asking;
+        self.site.leave(device, link);
+        // Nothing waits here from now on, and what does was never sent.
+        link.end("the connection was closed");
+        while let Some(call) = link.next_call() {
+            let result = CallResult { twin: device.clone(), call: call.call, outcome: CallOutcome::NotHere };
+            backend.call_answered(&sender.gateway, result);
+        }
+        detach(backend.clone(), device.clone(), sender.clone());
+    }
+}
+
+/// Ends a stay, without waiting.
+fn detach<B: SessionBackend>(backend: Arc<B>, device: TwinId, sender: MessageSender) {
+    submit_until(backend, device, TwinCommand::Detach { sender }, Instant::now() + RETRY_FOR);
+}
+
+/// Submits a command without waiting, and retries it while the cell is busy.
+fn submit_until<B: SessionBackend>(backend: Arc<B>, device: TwinId, command: TwinCommand, until: Instant) {
     // Of the connection's task. There is none where the node has stopped.
     let runtime = Handle::try_current();
-    let (again, twin, command) = (backend.clone(), device.clone(), TwinCommand::Detach { sender: sender.clone() });
+    let retry = (backend.clone(), device.clone(), command.clone());
     let answered = ReplyHandle::once(move |answer| {
         // A node that lost the lead is not asked again: the next one knows which connections it has.
         let busy = answer.err().filter(|refusal| matches!(refusal, Refusal::Busy { .. }));
@@ -29,10 +73,11 @@ fn detach_until<B: SessionBackend>(backend: Arc<B>, device: TwinId, sender: Mess
         let (Some(next), Ok(runtime)) = (next.filter(|next| *next <= until), runtime) else { return };
         runtime.spawn(async move {
             sleep_until(next).await;
-            detach_until(again, device, sender, until);
+            let (backend, device, command) = retry;
+            submit_until(backend, device, command, until);
         });
     });
-    backend.submit(&twin, command, 0, answered);
+    backend.submit(&device, command, 0, answered);
 }
 
 #[cfg(test)]

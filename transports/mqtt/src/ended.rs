@@ -11,6 +11,9 @@ pub(crate) const REPLACED: &str = "the device opened a newer connection";
 /// Said of all connections then.
 pub(crate) const STOPPING: &str = "the node is shutting down";
 
+/// Why the connection of a device ends whose twin is gone.
+pub(crate) const DELETED: &str = "the device was deleted";
+
 /// Reason for closing a connection whose SAS token has expired.
 pub(crate) const TOKEN_ENDED: &str = "the device's token has expired";
 /// Reason for closing a connection whose key was derived from a master key that works no longer.

@@ -98,3 +98,6 @@ pub const ADMISSIONS_EVERY: Duration = Duration::from_secs(5);
 pub const ADMISSIONS_AT_ONCE: usize = 100;
 /// Interval at which the count of refused clients is logged.
 pub const TOLD_EVERY: Duration = Duration::from_secs(60);
+
+/// Pause before an AWS client that is no thing's device is checked again. Its certificate may have been registered anew.
+pub(crate) const ATTACH_AGAIN_AFTER: Duration = Duration::from_secs(30);

@@ -69,6 +69,11 @@ pub trait CredentialLookup: Send + Sync {
     fn only_thing(&self, _certificate: &[u8; 32]) -> Option<TwinId> {
         None
     }
+
+    /// The thing that a client is the device of: the one named like the client, if the certificate names it, or else its only one.
+    fn thing_of_client(&self, _certificate: &[u8; 32], _client_id: Option<&TwinId>) -> Option<TwinId> {
+        None
+    }
 }
 
 /// Key of a session of AWS's clients.

@@ -18,13 +18,12 @@ use twin_core::ids::TwinId;
 use twin_core::refusal::Refusal;
 use twin_core::view::{TwinView, ViewAudience};
 use twin_transports::auth::{CertificateKey, read_certificate};
-use twin_transports::frames::device::{CallOutcome, CallResult};
 use twin_transports::link::ByteStream;
 use twin_transports::server::SessionBackend;
 
 use crate::aws;
 use crate::commands::{TwinCommandSender, unexpected};
-use crate::disconnect::detach;
+use crate::disconnect::SiteDeviceGuard;
 use crate::ended::{DisconnectReason, REPLACED};
 use crate::frame::FrameError;
 use crate::kept_wills::RefusedWills;
@@ -34,7 +33,7 @@ use crate::login::{ConnectRefusal, DeviceLogin, LoginContext, login};
 use crate::options::{DeviceRouting, MqttIncident, MqttOptions, ServeHttp, TlsClient};
 use crate::packet::{ClientPacket, ConnackFailure, ConnectPacket};
 use crate::session::DeviceSession;
-use crate::site::{SiteGateway, SiteGateways};
+use crate::site::SiteGateways;
 use crate::slots::{ClientSlots, RejectionReason};
 use crate::tls_failure::TlsFailure;
 use crate::unauthenticated::PreLoginSlot;
@@ -79,26 +78,6 @@ enum AuthenticatedClient {
     Device(DeviceLogin),
     /// A client of AWS's shadows.
     Client(aws::AwsClient),
-}
-
-/// The device's place in its site, until this is dropped.
-struct SiteDeviceGuard<B: SessionBackend> {
-    site: Arc<SiteGateway>,
-    asking: TwinCommandSender<B>,
-}
-
-impl<B: SessionBackend> Drop for SiteDeviceGuard<B> {
-    fn drop(&mut self) {
-        let TwinCommandSender { backend, device, link, sender } = &self.asking;
-        self.site.leave(device, link);
-        // Nothing waits here from now on, and what does was never sent.
-        link.end("the connection was closed");
-        while let Some(call) = link.next_call() {
-            let result = CallResult { twin: device.clone(), call: call.call, outcome: CallOutcome::NotHere };
-            backend.call_answered(&sender.gateway, result);
-        }
-        detach(backend.clone(), device.clone(), sender.clone());
-    }
 }
 
 impl<B: SessionBackend> MqttServerState<B> {
@@ -210,10 +189,12 @@ impl<B: SessionBackend> MqttServerState<B> {
         let had_will = self.options.nodes.will(&session.login.device).is_some();
         if let Err(ended) = session.begin(had_will).await {
             session.forget_will().await;
+            entered.declare_end(&ended);
             return tracing::info!(%device, %peer, reason = %ended, "MQTT device disconnected during session setup");
         }
         tracing::info!(%device, %peer, resumed = session.is_resumed, "MQTT device connected");
         let ended = session.run().await;
+        entered.declare_end(&ended);
         tracing::info!(%device, %peer, reason = %ended, "MQTT device disconnected");
     }
 

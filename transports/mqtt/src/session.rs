@@ -114,7 +114,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         // A device that reconnects at once ends this session before its DISCONNECT is read, and so does a failed write.
         let was_cut_short =
             matches!(ended, DisconnectReason::Closed(_) | DisconnectReason::Lost | DisconnectReason::NotTaken(_));
-        if was_cut_short && self.login.will.is_some() && self.wire.has_unread_disconnect().await {
+        if was_cut_short && self.wire.has_unread_disconnect().await {
             self.login.will = None;
             ended = DisconnectReason::Left;
         }

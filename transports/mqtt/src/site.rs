@@ -23,6 +23,7 @@ use twin_transports::frames::device::Call;
 use twin_transports::link::LinkRoute;
 use twin_transports::server::{CallPayloadLimits, Downlink, SessionBackend, VerifiedHello};
 
+use crate::ended::DELETED;
 use crate::limits::{CERTIFICATE_CLIENTS_MAX, UPDATES_BYTES_MAX};
 use crate::link::DeviceMailbox;
 
@@ -134,7 +135,7 @@ impl SiteGateway {
         self.links.lock().iter().map(|(device, link)| (device.clone(), link.clone())).collect()
     }
 
-    fn link(&self, device: &TwinId) -> Option<Arc<DeviceMailbox>> {
+    pub(crate) fn link(&self, device: &TwinId) -> Option<Arc<DeviceMailbox>> {
         self.links.lock().get(device).cloned()
     }
 }
@@ -160,7 +161,7 @@ impl Downlink for SiteGateway {
 
     fn deleted(&self, twin: &TwinId) {
         if let Some(link) = self.link(twin) {
-            link.end("the device was deleted");
+            link.end(DELETED);
         }
     }
 

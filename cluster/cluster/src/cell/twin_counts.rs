@@ -9,7 +9,7 @@ use twin_consensus::refusals::owner_changed;
 use twin_core::alarm::Severity;
 use twin_core::availability::StoredAvailability;
 use twin_core::ids::{GatewayId, SiteId, TwinId};
-use twin_core::numbers::WallTime;
+use twin_core::numbers::{AttachmentNo, WallTime};
 use twin_core::refusal::Refusal;
 use twin_core::rows::{HomeRow, RowKind, decode};
 use twin_core::view::{StoredTwin, UnappliedDesired};
@@ -19,8 +19,8 @@ use twin_storage::families::{Family, twin_alarms, twin_head};
 use super::handle::CellHandle;
 use crate::cell::grains::load_many;
 use crate::limits::{
-    ALARM_SHOWN_FOR, COUNT_PAUSE_TIMES, DAMAGED_TWINS_MAX, LATE_AFTER, LOAD_TWINS_MAX, OFFLINE_CAUSES_MAX,
-    QUESTION_PAGE_TWINS,
+    ALARM_SHOWN_FOR, COUNT_PAUSE_TIMES, DAMAGED_TWINS_MAX, LATE_AFTER, LOAD_TWINS_MAX, LOST_DEVICES_MAX,
+    OFFLINE_CAUSES_MAX, QUESTION_PAGE_TWINS,
 };
 use crate::refusals::unreadable;
 use crate::run_blocking;
@@ -48,8 +48,14 @@ pub struct SiteCounts {
     pub latest_alarm: Option<SiteAlarm>,
     /// Twins whose device last connected over MQTT.
     pub mqtt: u64,
+    /// Those of them whose device has left on purpose, and is not overdue.
+    pub mqtt_left: u64,
     /// Twins whose device is connected over MQTT now.
     pub mqtt_connected: u64,
+    /// The first of them that have lost their connection, whether or not their twins say so yet.
+    pub mqtt_lost: Vec<(TwinId, AttachmentNo, StoredAvailability)>,
+    /// The twins whose devices report under another id now.
+    pub renamed: Option<FaultCount>,
     /// The devices that are declared offline, by their shared cause. The empty cause has those with a fault of their own, and those
     /// beyond [`OFFLINE_CAUSES_MAX`].
     pub offline: BTreeMap<String, FaultCount>,
@@ -210,16 +216,27 @@ fn count_twin(cell: &CellHandle, counts: &mut CountsBySite, rows: &SameKeyRows, 
     let site_counts = counts.entry(site.clone()).or_default();
     site_counts.add_twin(rows, unapplied, now)?;
     let availability = twin.availability().map_err(|error| broken(&error))?;
-    if let Some(availability) = availability.filter(|stored| stored.declared.has_fault()) {
-        site_counts.add_fault(twin_head::decode(&rows.key).map_err(|error| broken(&error))?, availability);
+    let id = || twin_head::decode(&rows.key).map_err(|error| broken(&error));
+    match &availability {
+        Some(stored) if stored.declared.has_fault() => site_counts.add_fault(id()?, stored.clone()),
+        Some(stored) if stored.declared.is_renamed() => {
+            site_counts.renamed = Some(FaultCount::add(site_counts.renamed.take(), id()?, stored.clone()));
+        }
+        _ => {}
     }
     if let Some((mqtt, _)) = &cell.node.options.mqtt_gateway
         && twin.last_gateway().map_err(|error| broken(&error))?.is_some_and(|(_, name)| name == mqtt.as_str())
     {
-        let id = twin_head::decode(&rows.key).map_err(|error| broken(&error))?;
-        let gateway = GatewayId { site, name: mqtt.clone() };
+        let is_connected = cell.is_connected_through(&GatewayId { site, name: mqtt.clone() }, &id()?);
         site_counts.mqtt += 1;
-        site_counts.mqtt_connected += u64::from(cell.is_connected_through(&gateway, &id));
+        site_counts.mqtt_left += u64::from(availability.as_ref().is_some_and(|stored| stored.declared.has_left()));
+        site_counts.mqtt_connected += u64::from(is_connected);
+        let Some(stored) = availability.filter(|stored| stored.declared.state.is_some()) else { return Ok(()) };
+        let is_lost = !is_connected && (!stored.declared.is_offline() || stored.declared.is_lost());
+        if is_lost && site_counts.mqtt_lost.len() < LOST_DEVICES_MAX {
+            let attachment = twin.view().and_then(|view| view.attachment()).map_err(|error| broken(&error))?;
+            site_counts.mqtt_lost.push((id()?, attachment, stored));
+        }
     }
     Ok(())
 }

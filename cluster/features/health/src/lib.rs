@@ -10,6 +10,7 @@
 //! retained values count as heard, marks of approximate times are lost, and a site's `systemAlarms` returns to `on`.
 
 mod counts;
+mod direct;
 mod facts;
 mod feature;
 mod heartbeat;

@@ -37,3 +37,12 @@ pub(crate) const HEARTBEAT_POLL: Duration = Duration::from_secs(1);
 
 /// Age of an undelivered step that stops the heartbeat, in milliseconds. Its fallback has had ten minutes by then.
 pub(crate) const UNDELIVERED_MS_MAX: u64 = 15 * 60_000;
+
+/// Time after a failover in which directly connected devices may reconnect: the same as for their wills.
+pub(crate) const DIRECT_GRACE: Duration = Duration::from_secs(300);
+
+/// Least pause between two checks of those devices: well within the five minutes before their alarms.
+pub(crate) const DIRECT_INTERVAL: Duration = Duration::from_secs(60);
+
+/// That pause as a multiple of a check's duration, so that checks take 2 % of a core at most.
+pub(crate) const DIRECT_PAUSE_TIMES: u32 = 50;

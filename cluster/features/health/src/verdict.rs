@@ -2,7 +2,7 @@
 
 use twin_cluster::{FaultCount, GatewayView, SiteCounts};
 use twin_core::alarm::Severity;
-use twin_core::ids::{GatewayId, TwinId};
+use twin_core::ids::{GatewayId, MQTT_GATEWAY, TwinId};
 use twin_core::numbers::WallTime;
 
 use crate::facts::{OpenAlarms, SiteFacts};
@@ -31,13 +31,15 @@ pub enum ProblemKind {
     PartlyOffline,
     /// Gateways serve devices that are not registered.
     RefusedDevices,
+    /// Devices report under another id, and have left their twins behind.
+    RenamedDevices,
     /// Messages have been waiting in gateways for long.
     Backlog,
 }
 
 impl ProblemKind {
     /// All kinds, the worst first.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Offline,
         Self::Alarms,
         Self::DevicesOffline,
@@ -48,6 +50,7 @@ impl ProblemKind {
         Self::Late,
         Self::PartlyOffline,
         Self::RefusedDevices,
+        Self::RenamedDevices,
         Self::Backlog,
     ];
 
@@ -64,6 +67,7 @@ impl ProblemKind {
             Self::Late => "late",
             Self::PartlyOffline => "partly-offline",
             Self::RefusedDevices => "refused-devices",
+            Self::RenamedDevices => "renamed-devices",
             Self::Backlog => "backlog",
         }
     }
@@ -104,6 +108,7 @@ pub(crate) fn problems(facts: SiteFacts<'_>, now: WallTime) -> Vec<Problem> {
     if let Some(counts) = facts.counts {
         found.extend(counts.offline.iter().map(|(cause, offline)| offline_devices(cause, offline)));
         found.extend(counts.sensor_faults.as_ref().map(sensor_faults));
+        found.extend(counts.renamed.as_ref().map(renamed_devices));
         found.extend(damaged_twins(counts));
         found.extend(unapplied(gateways, counts));
     }
@@ -125,26 +130,32 @@ pub(crate) fn problems(facts: SiteFacts<'_>, now: WallTime) -> Vec<Problem> {
 }
 
 fn connections(gateways: &[GatewayView], counts: Option<&SiteCounts>) -> Vec<Problem> {
+    // The node's own gateway has no session until a device connects. A device that has left on purpose is no sign of an outage.
+    let is_idle = |gateway: &GatewayView| {
+        gateway.name.as_str() == MQTT_GATEWAY && counts.is_some_and(|counts| counts.mqtt_left > 0)
+    };
+    let gateways: Vec<_> = gateways.iter().filter(|gateway| !is_idle(gateway)).collect();
     let all = gateways.len() as u64;
     let offline = || gateways.iter().filter(|gateway| !gateway.connected);
     let count = offline().count() as u64;
     let last_seen = offline().filter_map(|gateway| gateway.last_seen);
     // The node itself is the gateway of MQTT devices, and stays connected without them.
-    let mqtt_outage = counts.filter(|counts| counts.mqtt > 0 && counts.mqtt_connected == 0).map(|counts| {
-        let message = match counts.mqtt {
-            1 => "The only MQTT device is offline.".to_owned(),
-            devices => format!("All {} MQTT devices are offline.", number(devices)),
-        };
-        match all {
-            0 | 1 => Problem::new(ProblemKind::Offline, counts.mqtt, message, CHECK_LINE),
-            _ => Problem::new(
-                ProblemKind::PartlyOffline,
-                counts.mqtt,
-                message,
-                "Check their power and network connection.",
-            ),
-        }
-    });
+    let mqtt_outage =
+        counts.filter(|counts| counts.mqtt > 0 && counts.mqtt_connected + counts.mqtt_left == 0).map(|counts| {
+            let message = match counts.mqtt {
+                1 => "The only MQTT device is offline.".to_owned(),
+                devices => format!("All {} MQTT devices are offline.", number(devices)),
+            };
+            match all {
+                0 | 1 => Problem::new(ProblemKind::Offline, counts.mqtt, message, CHECK_LINE),
+                _ => Problem::new(
+                    ProblemKind::PartlyOffline,
+                    counts.mqtt,
+                    message,
+                    "Check their power and network connection.",
+                ),
+            }
+        });
     if count == 0 || all == 1 && mqtt_outage.is_some() {
         return mqtt_outage.into_iter().collect();
     }
@@ -212,6 +223,16 @@ fn sensor_faults(FaultCount { devices, twin, availability }: &FaultCount) -> Pro
     let message = format!("{} a sensor fault, {including}{twin}: {fault}", devices_with(*devices, "has", "have"));
     let remedy = "Check the probe and its cable. Rules keep their state until the value returns.";
     Problem { twin: Some(twin.clone()), ..Problem::new(ProblemKind::SensorFaults, *devices, message, remedy) }
+}
+
+fn renamed_devices(FaultCount { devices, twin, availability }: &FaultCount) -> Problem {
+    let including = if *devices > 1 { "including " } else { "" };
+    let subject = devices_with(*devices, "was", "were");
+    let message = format!("{subject} renamed, {including}{twin}: {}.", availability.declared.reason);
+    let remedy =
+        "Carry the old twin’s tags and readings over with `twinctl device replace OLD NEW`, or delete the old twin.";
+    let problem = Problem::new(ProblemKind::RenamedDevices, *devices, message, remedy);
+    Problem { since: Some(availability.since), twin: Some(twin.clone()), ..problem }
 }
 
 fn damaged_twins(counts: &SiteCounts) -> Option<Problem> {

@@ -16,6 +16,7 @@ use crate::limits::{SITES_PAGE, WATCH_INTERVAL, WATCH_PAUSE_TIMES};
 const OFFLINE_ALARM: &str = "gateway-offline";
 const BOX_ALARM: &str = "box-fault";
 const HEARTBEAT_JOB: &str = "heartbeat";
+const DIRECT_JOB: &str = "direct devices";
 
 /// Runs until the leadership ends.
 pub(crate) async fn run(health: Health) {
@@ -37,13 +38,16 @@ impl Driver for Watch {
     const KIND: &'static str = "health";
 
     async fn pending(&self) -> Result<Vec<Self::Job>, Refusal> {
-        Ok(if self.health.cell.id() == FIRST_CELL { vec!["watch", HEARTBEAT_JOB] } else { vec!["watch"] })
+        let heartbeat = (self.health.cell.id() == FIRST_CELL).then_some(HEARTBEAT_JOB);
+        Ok(["watch", DIRECT_JOB].into_iter().chain(heartbeat).collect())
     }
 
     async fn drive(&self, job: &Self::Job) {
         let cell = &self.health.cell;
         if *job == HEARTBEAT_JOB {
             return crate::heartbeat::run(cell).await;
+        } else if *job == DIRECT_JOB {
+            return crate::direct::run(cell).await;
         }
         let mut took = Duration::ZERO;
         while cell.pause(WATCH_INTERVAL.max(took * WATCH_PAUSE_TIMES).min(WATCH_INTERVAL * 6)).await {

@@ -164,7 +164,11 @@ impl CredentialLookup for RegisteredCredentials {
     }
 
     fn only_thing(&self, certificate: &[u8; 32]) -> Option<TwinId> {
-        self.0.only_thing(certificate).ok().flatten()
+        self.0.only_thing(certificate, None).ok().flatten()
+    }
+
+    fn thing_of_client(&self, certificate: &[u8; 32], client_id: Option<&TwinId>) -> Option<TwinId> {
+        self.0.only_thing(certificate, client_id).ok().flatten()
     }
 }
 

@@ -6,9 +6,11 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use twin_core::ids::TwinId;
 use twin_gateway::{Availability, Path, UnknownValue};
+use twin_node::NodeOptions;
 use twin_testkit::blocking::wait_for;
 
 use crate::gateway::Store;
+use crate::wills::Device;
 use crate::world::{AheadClock, World};
 
 const LEASE: Duration = Duration::from_secs(3600);
@@ -152,4 +154,51 @@ async fn a_faulty_box_and_an_offline_gateway_have_alarms_without_a_rule() {
         |page| page["items"] == json!([]),
     );
     store.world.node.shutdown().await;
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn a_renamed_device_is_a_problem_with_a_remedy_and_not_offline() {
+    let (store, _) = store_with_clock().await;
+    store.gateway.declare(&id("old"), Availability::offline("no response")).unwrap();
+    store.gateway.declare(&id("old"), Availability::renamed(&id("new"))).unwrap();
+    store.until("twins/old", |twin| twin["availability"]["reason"] == "the device now reports as new");
+    let summary = store.until("sites:summary?site=store", |summary| summary["countedAt"].is_string());
+    let problems = &summary["sites"][0]["problems"];
+    assert_eq!(members(problems, "kind"), ["renamed-devices"]);
+    assert!(members(problems, "remedy")[0].contains("device replace"), "{problems}");
+    store.world.node.shutdown().await;
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn direct_devices_that_stay_away_after_a_restart_share_one_alarm() {
+    const PASS: Duration = Duration::from_secs(61);
+    let clock = Arc::new(AheadClock::default());
+    let with_mqtt = |options| NodeOptions { clock: clock.clone(), mqtt: Some(([127, 0, 0, 1], 0).into()), ..options };
+    let world = World::start_with(with_mqtt).await;
+    let [first, second, sleeper] = ["first", "second", "sleeper"].map(|id| {
+        let registered = world.client().post("sites/default/mqtt-devices", json!({ "id": id })).expect(200).json();
+        Device::online(&world.node, id, registered["key"].as_str().unwrap())
+    });
+    let state =
+        |world: &World, id: &str| world.client().get(&format!("twins/{id}")).json()["availability"]["state"].take();
+    sleeper.leave();
+    wait_for("the DISCONNECT", || state(&world, "sleeper"), Value::is_null);
+    let world = world.restart_with(with_mqtt).await;
+    drop((first, second));
+    world.client().send("POST", "coverage/enable", &[], None).expect(200);
+
+    tokio::time::sleep(PASS).await;
+    assert_eq!(state(&world, "first"), "online", "it has time to return");
+    clock.advance(Duration::from_secs(300));
+    tokio::time::sleep(PASS).await;
+    assert_eq!(json!(["first", "second", "sleeper"].map(|id| state(&world, id))), json!(["offline", "offline", null]));
+    clock.advance(Duration::from_secs(300));
+    let alarms = || members(&world.client().get("alarms").json()["items"], "name");
+    wait_for("the site's alarm", alarms, |names| *names == ["site-network-offline"]);
+    // It left before coverage was enabled.
+    clock.advance(Duration::from_secs(28 * 3600));
+    // The scheduler does not notice a jump of the clock, but a turn does.
+    world.client().patch("twins/sleeper", json!({"tags": {"floor": 1}})).expect(200);
+    assert_eq!(state(&world, "sleeper"), "offline");
+    world.node.shutdown().await;
 }

@@ -28,10 +28,10 @@ fn text(text: &str) -> Vec<u8> {
 }
 
 /// A device that says that it is online, and whose will is that it is not.
-struct Device(StreamOwned<ClientConnection, TcpStream>);
+pub(crate) struct Device(StreamOwned<ClientConnection, TcpStream>);
 
 impl Device {
-    fn online(node: &Node, id: &str, key: &str) -> Self {
+    pub(crate) fn online(node: &Node, id: &str, key: &str) -> Self {
         let topic = text(&format!("twins/{id}/reported"));
         let will = [topic.clone(), text(r#"{"online":false}"#)].concat();
         let connect = [text("MQTT"), vec![4, 0xC6, 0, KEEP_ALIVE_S], text(id), will, text(id), text(key)].concat();
@@ -57,7 +57,7 @@ impl Device {
         answer
     }
 
-    fn leave(mut self) {
+    pub(crate) fn leave(mut self) {
         self.0.write_all(&[0xE0, 0]).unwrap();
         self.0.flush().unwrap();
     }
@@ -106,6 +106,8 @@ async fn the_will_of_a_device_that_never_comes_back_after_a_power_cut_is_publish
     // Some looks.
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!(online("gone"), true, "its network may not be back yet");
+    let state = |id: &str| client.get(&format!("twins/{id}")).expect(200).json()["availability"]["state"].take();
+    assert_eq!(state("gone"), "online");
     clock.advance(Duration::from_secs(20));
     until("the will is published", || online("gone") == false).await;
     assert!(!has_will(&after, "gone") && has_will(&after, "back"));

@@ -132,7 +132,7 @@ fn events_that_had_their_ack_when_the_node_was_killed_are_told_to_those_who_come
         let mut heard = Vec::new();
         while heard.len() < numbers.len() {
             let (kind, data) = observer.next();
-            assert!(matches!(&*kind, "event" | "attached" | "detached" | "gateway"), "{kind}: {data}");
+            assert!(matches!(&*kind, "event" | "attached" | "detached" | "gateway" | "availability"), "{kind}: {data}");
             heard.extend(data["payload"].as_u64());
         }
         assert_eq!(heard, numbers);

@@ -114,6 +114,11 @@ impl<B: SessionBackend> MqttServerState<B> {
         };
         let (site, link) = (entered.site.clone(), entered.link.clone());
         let mut session = AwsClientSession::new(wire, self, client, site, link);
+        if let Err(ended) = session.attach(true).await {
+            self.count(ConnackFailure::Unavailable);
+            tracing::info!(client = %id, %peer, reason = %ended, "failed to attach the thing of an AWS client");
+            return session.wire.deny(ConnackFailure::Unavailable).await;
+        }
         let resumed = match session.begin().await {
             Ok(resumed) => resumed,
             Err(ended) => {

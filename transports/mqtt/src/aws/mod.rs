@@ -7,6 +7,7 @@
 //! what was sent last. So changes of gateways, REST and Azure's devices are heard as well, nothing waits in a queue, and a client that comes
 //! again after a break is sent what still differs, whether it subscribes again or goes on with its session (`kept.rs`).
 
+mod attachment;
 mod body;
 mod client;
 mod custom_topics;

@@ -21,6 +21,7 @@ use super::persistent_session::SessionPersistence;
 use super::thing::{ChangedThings, SubscribedThing};
 use super::topic;
 use crate::commands::{TwinCommandSender, unexpected};
+use crate::disconnect::SiteDeviceGuard;
 use crate::ended::DisconnectReason;
 use crate::link::DeviceMailbox;
 use crate::options::{ClaimedIdentity, CredentialLookup, DeviceRouting};
@@ -30,17 +31,21 @@ use crate::site::SiteGateway;
 use crate::wire::PacketStream;
 
 /// A signed-in client.
-pub(crate) struct AwsClientSession<S, B> {
+pub(crate) struct AwsClientSession<S, B: SessionBackend> {
     pub(super) wire: PacketStream<S>,
     pub(super) backend: Arc<B>,
-    certificates: Arc<dyn CredentialLookup>,
+    pub(super) certificates: Arc<dyn CredentialLookup>,
     nodes: Arc<dyn DeviceRouting>,
     pub(super) clock: Arc<dyn Clock>,
     /// Memory budget for what clients heard last, in bytes and shared by all of them.
     pub(super) room: Arc<Semaphore>,
     pub(super) client: AwsClient,
-    site: Arc<SiteGateway>,
-    link: Arc<DeviceMailbox>,
+    pub(super) site: Arc<SiteGateway>,
+    pub(super) link: Arc<DeviceMailbox>,
+    /// The thing that the client is the device of.
+    pub(super) attachment: Option<SiteDeviceGuard<B>>,
+    /// The earliest time for the next attempt to attach.
+    pub(super) attach_at: Instant,
     heard: Instant,
     /// The things that the client subscribes to.
     pub(super) things: HashMap<TwinId, SubscribedThing>,
@@ -75,6 +80,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             client,
             site,
             link,
+            attachment: None,
+            attach_at: Instant::now(),
             heard: Instant::now(),
             things: HashMap::new(),
             filters: 0,
@@ -93,6 +100,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         };
         if matches!(ended, DisconnectReason::Forbidden(_) | DisconnectReason::QoS2) {
             self.refused(&ended.to_string());
+        }
+        if let Some(attachment) = self.attachment.take() {
+            // A failed write ends the session before its DISCONNECT is read.
+            let has_left = matches!(ended, DisconnectReason::Lost) && self.wire.has_unread_disconnect().await;
+            attachment.declare_end(if has_left { &DisconnectReason::Left } else { &ended });
         }
         self.leave().await;
         self.wire.end(&ended).await;
@@ -115,6 +127,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         }
         if let Some(packet) = self.wire.take()? {
             self.heard = Instant::now();
+            self.attach(false).await?;
             return self.handle(packet).await;
         }
         let silence_max = self.client.silence_max;
@@ -345,6 +358,8 @@ mod tests {
             },
             site,
             link,
+            attachment: None,
+            attach_at: Instant::now(),
             heard: Instant::now(),
             things: HashMap::new(),
             filters: 0,

@@ -415,7 +415,7 @@ impl GatewaySessions {
 
     /// Has the gateway a session in which it serves this device, to which it is attached?
     pub(crate) fn serves(&self, gateway: &GatewayId, twin: &TwinId) -> bool {
-        self.table.read().open.get(gateway).is_some_and(|session| session.downlink.serves(twin))
+        self.table.read().open.get(gateway).is_some_and(|session| session.downlink.has_attached(twin))
     }
 
     /// Takes the deletions that the gateway's session has collected. `None`: they were too many, or there is no session.

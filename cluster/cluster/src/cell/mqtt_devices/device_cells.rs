@@ -91,10 +91,12 @@ impl DeviceCells {
     }
 
     /// The only thing that a client's certificate names; `None` if it names none or several, or covers its whole site.
-    pub fn only_thing(&self, sha256: &[u8; 32]) -> Result<Option<TwinId>, Refusal> {
+    ///
+    /// A thing of the certificate that is `named` counts even among several.
+    pub fn only_thing(&self, sha256: &[u8; 32], named: Option<&TwinId>) -> Result<Option<TwinId>, Refusal> {
         let site = self.own.registry().registered_site_of_certificate(sha256)?;
         let part = site.and_then(|site| self.of_site(&site));
-        part.as_ref().unwrap_or(&self.own).directory.aws_clients().only_thing(sha256)
+        part.as_ref().unwrap_or(&self.own).directory.aws_clients().only_thing(sha256, named)
     }
 
     /// The will that is kept of a device, as committed and applied here.

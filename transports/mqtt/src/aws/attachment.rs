@@ -1,0 +1,67 @@
+//! Attaches the thing that a client is the device of, so that the twin shows its connection and its loss.
+//!
+//! A client is a thing's device if its certificate names only that thing, or names it among others and the client id is the thing's name.
+//! The attachment is apart from the connection: several clients may share a certificate, and none of them ends another. The newest holds the
+//! attachment, and an older one takes it back with its next packet once it is free.
+
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::Instant;
+use twin_core::ids::TwinId;
+use twin_transports::server::SessionBackend;
+
+use super::session::AwsClientSession;
+use crate::commands::TwinCommandSender;
+use crate::disconnect::SiteDeviceGuard;
+use crate::ended::{DELETED, DisconnectReason, REPLACED};
+use crate::limits::ATTACH_AGAIN_AFTER;
+
+impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B> {
+    /// Attaches the client's thing if that is due. `is_new`: the client has just connected, and takes the thing from an older one.
+    pub(super) async fn attach(&mut self, is_new: bool) -> Result<(), DisconnectReason> {
+        let is_free = |why: String| why == REPLACED || why == DELETED;
+        self.attachment.take_if(|guard| guard.asking.link.why_ended().is_some_and(is_free));
+        if self.attachment.is_some() || Instant::now() < self.attach_at {
+            return Ok(());
+        }
+        let own = self.client.key.id.parse().ok();
+        let Some(thing) = self.certificates.thing_of_client(&self.client.key.certificate, own.as_ref()) else {
+            self.attach_at = Instant::now() + ATTACH_AGAIN_AFTER;
+            return Ok(());
+        };
+        // A device's own connection is never displaced.
+        if self.site.link(&thing).is_some_and(|other| !is_new || other.admission().is_some()) {
+            return Ok(());
+        }
+        if !self.is_unserved(&thing).await? {
+            self.attach_at = Instant::now() + ATTACH_AGAIN_AFTER;
+            return Ok(());
+        }
+        let (link, before) = self.site.enter(&thing, self.link.peer).map_err(DisconnectReason::NotTaken)?;
+        if let Some(before) = before {
+            before.end(REPLACED);
+        }
+        let sender = self.site.sender(&link);
+        let asking = TwinCommandSender { backend: self.backend.clone(), device: thing, link, sender };
+        let guard = SiteDeviceGuard { site: self.site.clone(), asking };
+        match guard.asking.attach().await {
+            Ok(()) => self.attachment = Some(guard),
+            Err(DisconnectReason::NotTaken(refusal)) if refusal.retry_after().is_some() => {
+                return Err(DisconnectReason::NotTaken(refusal));
+            }
+            // A newer client has the thing, or its twin is gone.
+            Err(_) => {}
+        }
+        Ok(())
+    }
+
+    /// Has the thing a twin that no gateway serves? With a gateway, the client is an application.
+    async fn is_unserved(&mut self, thing: &TwinId) -> Result<bool, DisconnectReason> {
+        let office = match self.asking(thing).view().await {
+            Ok(view) => view.office().ok().flatten(),
+            Err(DisconnectReason::NotTaken(refusal)) if refusal.retry_after().is_none() => None,
+            Err(ended) => return Err(ended),
+        };
+        let own = self.site.gateway();
+        Ok(office.is_some_and(|office| office.site == own.site && office.gateway.is_none_or(|gateway| gateway == *own)))
+    }
+}
