@@ -7,6 +7,7 @@ use twin_cluster::feature::Features;
 use twin_content::Contents;
 use twin_content_delivery::ContentDelivery;
 use twin_health::Health;
+use twin_ingest::Ingest;
 use twin_notification::Notification;
 use twin_people::People;
 
@@ -20,6 +21,7 @@ pub(crate) fn features() -> Features {
         .with::<Contents>()
         .with::<ContentDelivery>()
         .with::<Health>()
+        .with::<Ingest>()
         .with::<People>()
         .with::<Notification>()
 }

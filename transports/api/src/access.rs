@@ -15,6 +15,8 @@ pub enum Scope {
     Operate,
     /// For a handheld: edit twins on the boxes of the token's `site`. Nodes refuse such a token.
     Edit,
+    /// Only post devices' messages to templates.
+    Report,
 }
 
 /// A token's metadata, without its secret.

@@ -43,7 +43,7 @@ impl Role {
     pub(crate) fn parse(name: &DefinitionName, body: &Value, sites: &[(SiteId, SiteProfile)]) -> Result<Self, Refusal> {
         let body = Body::new(body, Path::root(), "a role", &["scope", "sites", "members", "claims"])?;
         let scope = body.read("scope", "read, steer or operate", |scope| {
-            TokenScope::from_text(scope.as_str()?).filter(|scope| *scope != TokenScope::Edit)
+            TokenScope::from_text(scope.as_str()?).filter(|scope| *scope >= TokenScope::Read)
         })?;
         let scope = scope.ok_or_else(|| body.missing("scope"))?;
         let members = members(&body)?;

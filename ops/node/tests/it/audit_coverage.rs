@@ -15,8 +15,8 @@ const READS: [&str; 7] =
     ["testConfig", "batchGetTwins", "previewChange", "previewList", "testRule", "query", "inviteToConsole"];
 /// Operations that only a console token may use; `console.rs` checks their audit lines.
 const SESSIONS: [&str; 2] = ["signInToConsole", "signOutOfConsole"];
-/// The operation that carries a tunnel's bytes. Only the opening of the tunnel is audited.
-const TUNNEL_BYTES: &str = "useTunnel";
+/// Operations that carry a tunnel's bytes or devices' messages. Only the opening of a tunnel is audited, and no report is.
+const DEVICE_DATA: [&str; 2] = ["useTunnel", "postMessages"];
 /// The SHA-256 of the default body, `{}` and a line feed.
 const EMPTY_OBJECT_SHA256: &str = "ca3d163bab055381827226140568f3bef7eaac187cebd76878e0b63e9e442356";
 
@@ -54,7 +54,7 @@ async fn every_mutating_operation_of_the_description_is_in_the_audit_log_whateve
         for (path, item) in description["paths"].as_object().unwrap() {
             let Some(operation) = item.get(method) else { continue };
             let id = operation["operationId"].as_str().unwrap();
-            if READS.contains(&id) || SESSIONS.contains(&id) || id == TUNNEL_BYTES {
+            if READS.contains(&id) || SESSIONS.contains(&id) || DEVICE_DATA.contains(&id) {
                 continue;
             }
             let name = if path.starts_with("/api/v1/content/") { EMPTY_OBJECT_SHA256 } else { "x" };

@@ -53,8 +53,9 @@ fn text(response: &Response) -> String {
 }
 
 /// Operations that take the token of a site, beside those of a twin's sections. A new one is refused until it is limited to the site.
-const LIMITED: [&str; 46] = [
+const LIMITED: [&str; 47] = [
     "getTwinDescription",
+    "getTwinMapping",
     "listDeviceKinds",
     "listUnknownDevices",
     "listMutes",
@@ -137,7 +138,9 @@ pub(super) fn walk_operations(admin: &Client, callers: &[&Client]) {
                 until(send, |answer| ![429, 502, 503, 504].contains(&answer.status))
             };
             for client in callers.iter().filter(|_| !["signInToConsole", "signOutOfConsole"].contains(&id)) {
-                if !LIMITED.contains(&id) && operation["tags"][0] != "sections" {
+                if id == "postMessages" {
+                    assert_eq!(ask(client, "").problem(403), "insufficient-scope");
+                } else if !LIMITED.contains(&id) && operation["tags"][0] != "sections" {
                     let own = if path.contains("/twins/{id}") { "ours" } else { "kassel" };
                     assert_eq!(ask(client, own).problem(403), "outside-site", "{id}");
                 } else if id == "putTwin" {

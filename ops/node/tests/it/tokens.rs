@@ -276,7 +276,11 @@ fn expected(operation: &str) -> &'static str {
         "listPolicies",
         "getPolicy",
         "getSignIn",
+        "enableCoverage",
     ];
+    if operation == "postMessages" {
+        return "report";
+    }
     let edited = operation.strip_prefix("put").or_else(|| operation.strip_prefix("delete"));
     if operate.contains(&operation)
         || matches!(
@@ -328,11 +332,12 @@ async fn every_operation_refuses_a_lesser_scope_and_names_the_one_it_needs() {
     let world = World::start().await;
     let admin = world.client();
     let clients: BTreeMap<&str, Client> =
-        ["read", "steer", "operate"].into_iter().map(|scope| (scope, made(&admin, scope, scope))).collect();
+        ["report", "read", "steer", "operate"].into_iter().map(|scope| (scope, made(&admin, scope, scope))).collect();
     let lesser = |scope: &str| match scope {
-        "read" => vec![],
-        "steer" => vec!["read"],
-        _ => vec!["read", "steer"],
+        "report" => vec!["read", "steer"],
+        "read" => vec!["report"],
+        "steer" => vec!["report", "read"],
+        _ => vec!["report", "read", "steer"],
     };
     let description = admin.get("/openapi.json").expect(200).json();
     let mut walked = BTreeMap::new();

@@ -7,6 +7,8 @@ use twin_cluster::tokens::TokenScope;
 pub(crate) enum Scope {
     /// No token. The route's path is absolute; all others are below [`API`](super::API).
     Public,
+    /// A token of scope `report` or `operate`, also as the password of Basic authentication. No other scope may write `reported`.
+    Report,
     Read,
     Steer,
     Operate,
@@ -17,6 +19,7 @@ impl Scope {
     pub(crate) fn of_token(self) -> Option<TokenScope> {
         match self {
             Self::Public => None,
+            Self::Report => Some(TokenScope::Report),
             Self::Read => Some(TokenScope::Read),
             Self::Steer => Some(TokenScope::Steer),
             Self::Operate => Some(TokenScope::Operate),

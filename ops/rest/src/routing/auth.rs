@@ -4,6 +4,8 @@ use actix_web::HttpRequest;
 use actix_web::dev::ServiceRequest;
 use actix_web::http::header::HeaderMap;
 use actix_web::http::{StatusCode, header};
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
 use twin_cluster::tokens::TokenRejection;
 use twin_people::SessionError;
 
@@ -74,6 +76,18 @@ async fn look_for(rest: &RestState, token: &str) -> Result<Result<Caller, Reject
 pub(crate) fn admitted(rest: &RestState, request: &HttpRequest) -> Result<Caller, HttpProblem> {
     Caller::identify(&rest.cluster.cell, shown(request.headers())?)
         .map_err(|_| refused("the token has just expired or been revoked"))
+}
+
+/// Turns the password of Basic authentication into a bearer token, for senders that offer nothing else. The user name is ignored.
+pub(super) fn take_basic_password(headers: &mut HeaderMap) {
+    let bearer = || {
+        let (scheme, encoded) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+        let decoded = BASE64_STANDARD.decode(encoded.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
+        header::HeaderValue::from_str(&format!("Bearer {}", str::from_utf8(&decoded).ok()?.split_once(':')?.1)).ok()
+    };
+    if let Some(bearer) = bearer().filter(|_| headers.get_all(header::AUTHORIZATION).count() == 1) {
+        headers.insert(header::AUTHORIZATION, bearer);
+    }
 }
 
 fn refused(detail: &str) -> HttpProblem {

@@ -12,7 +12,7 @@ use actix_web::web::Data;
 use actix_web::{Error, HttpResponse};
 use futures_util::future::LocalBoxFuture;
 
-use super::auth::admit;
+use super::auth::{admit, take_basic_password};
 use super::console_session;
 use super::forward::{ActiveNode, forward, forward_to_named};
 use super::guard::guard;
@@ -109,6 +109,9 @@ async fn answer(
     mut request: ServiceRequest,
 ) -> ServiceResponse {
     let route = path.map(|path| path.route_or_first(request.method()));
+    if route.is_some_and(|route| route.scope == Scope::Report) {
+        take_basic_password(request.headers_mut());
+    }
     let is_of_node = |route: &Route| matches!(route.cell, CellOf::ThisNode | CellOf::NamedNode);
     // With several cells, each has its own active node.
     let of_its_cell;

@@ -50,7 +50,8 @@ pub(crate) async fn guard(
     request: ServiceRequest,
 ) -> ServiceResponse {
     let scope = route.scope.of_token().unwrap_or(TokenScope::Operate);
-    if caller.scope() < scope {
+    let is_between = scope == TokenScope::Report && matches!(caller.scope(), TokenScope::Read | TokenScope::Steer);
+    if caller.scope() < scope || is_between {
         let from = source(&request);
         let asked = format!("{} {}", request.method(), request.path());
         rest.watch.seen(SecurityEventKind::ScopeRefused, caller.name().to_owned(), |record| {
@@ -61,7 +62,7 @@ pub(crate) async fn guard(
         return request.error_response(HttpProblem::scope(&caller, scope));
     }
     let kind = match (scope, request.method()) {
-        (_, &Method::GET | &Method::HEAD) | (TokenScope::Read, _) => None,
+        (_, &Method::GET | &Method::HEAD) | (TokenScope::Read | TokenScope::Report, _) => None,
         (TokenScope::Edit | TokenScope::Steer, _) => Some(Kind::Steering),
         (TokenScope::Operate, _) => Some(Kind::Changes),
     };

@@ -56,6 +56,8 @@ pub(crate) enum TokenScope {
     Operate,
     /// For handheld terminals: edit twins locally on the gateways of --site, even offline. Not valid for the cluster's API.
     Edit,
+    /// For a LoRaWAN server or a vendor's cloud: only post devices' messages to templates.
+    Report,
 }
 
 impl TokenScope {
@@ -66,6 +68,7 @@ impl TokenScope {
             Self::Steer => "steer",
             Self::Operate => "operate",
             Self::Edit => "edit",
+            Self::Report => "report",
         }
     }
 }

@@ -16,6 +16,7 @@ use super::content::ContentCommand;
 use super::device::DeviceCommand;
 use super::gateway::GatewayCommand;
 use super::people::{MuteCommand, PersonCommand, SignInCommand};
+use super::readings::{CoverageCommand, MessagesCommand};
 use super::site::SiteCommand;
 use super::token::TokenCommand;
 use super::twin::TwinCommand;
@@ -98,6 +99,14 @@ pub(crate) enum Command {
     /// Manage notification policies, which say who is told of alarms, and who next.
     #[command(subcommand)]
     Policy(DefinitionCommand),
+    /// Show the devices' messages that a template or a twin could not take.
+    #[command(subcommand)]
+    Messages(MessagesCommand),
+    /// Show or enable coverage: the expiry of values, and the alarms of late readings and directly connected devices.
+    Coverage {
+        #[command(subcommand)]
+        command: Option<CoverageCommand>,
+    },
     /// Hold back the notifications of a twin or a site.
     #[command(subcommand)]
     Mute(MuteCommand),

@@ -28,6 +28,7 @@ mod node;
 mod partial;
 mod query;
 mod raw_items;
+mod readings;
 mod remote;
 mod removal;
 mod site;
@@ -91,6 +92,8 @@ pub(crate) fn run(cli: Cli) -> Result<(), CommandError> {
         Command::Series(command) => automation::series(&client, output, command),
         Command::Sink(command) => automation::sink(&client, output, command),
         Command::Policy(command) => automation::policy(&client, output, command),
+        Command::Messages(command) => readings::messages(&client, output, &command),
+        Command::Coverage { command } => readings::coverage(&client, output, command.as_ref()),
         Command::Mute(command) => automation::mute(&client, output, command),
         Command::Role(command) => automation::role(&client, output, command),
         Command::SignIn(command) => automation::sign_in(&client, output, command),

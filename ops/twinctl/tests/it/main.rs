@@ -16,6 +16,7 @@ mod live_node;
 mod nodes;
 mod object_store;
 mod pipes;
+mod readings;
 mod requests;
 mod server;
 mod sites;

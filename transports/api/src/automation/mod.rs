@@ -5,6 +5,7 @@ mod behaviours;
 mod config;
 mod definitions;
 mod edits;
+mod readings;
 mod reminders;
 mod templates;
 
@@ -13,5 +14,6 @@ pub use behaviours::*;
 pub use config::*;
 pub use definitions::*;
 pub use edits::*;
+pub use readings::*;
 pub use reminders::*;
 pub use templates::*;

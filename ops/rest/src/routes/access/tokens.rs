@@ -185,15 +185,20 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     let given =
         members(body.value, &["name", "scope", "expiresInSeconds", "azureSite", "site", "sites"], "a new token")?;
     let name = parse_token(text(&given, "name", "the name of the new token")?).map_err(|p| p.at("/name"))?;
-    let scope = text(&given, "scope", "\"read\", \"steer\", \"operate\" or \"edit\"")?;
+    let scope = text(&given, "scope", "\"read\", \"steer\", \"operate\", \"edit\" or \"report\"")?;
     let scope = TokenScope::from_text(scope).ok_or_else(|| {
-        HttpProblem::rule("not-a-scope", "/scope", "scope must be \"read\", \"steer\", \"operate\" or \"edit\"")
+        HttpProblem::rule(
+            "not-a-scope",
+            "/scope",
+            "scope must be \"read\", \"steer\", \"operate\", \"edit\" or \"report\"",
+        )
     })?;
     let lives_for = life(given.get("expiresInSeconds"))?;
     let ends = lives_for.map_or_else(|| "never ends".to_owned(), |life| format!("ends in {} s", life.as_secs()));
     let (policy_site, site) = (site_in(&given, "azureSite")?, site_in(&given, "site")?);
     if site.is_some() && (scope == TokenScope::Operate || policy_site.is_some()) {
-        let detail = "a token limited to a site must have scope \"read\", \"steer\" or \"edit\", and no azureSite";
+        let detail =
+            "a token limited to a site must have scope \"read\", \"steer\", \"edit\" or \"report\", and no azureSite";
         return Err(HttpProblem::rule("token-of-site", "/site", detail));
     }
     if site.is_none() && scope == TokenScope::Edit {
@@ -204,7 +209,9 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
         ));
     }
     let group = group_in(&given)?;
-    if group.is_some() && (scope == TokenScope::Operate || policy_site.is_some() || site.is_some()) {
+    if group.is_some()
+        && (matches!(scope, TokenScope::Operate | TokenScope::Report) || policy_site.is_some() || site.is_some())
+    {
         let detail = "a token with `sites` must have scope \"read\" or \"steer\", and neither site nor azureSite";
         return Err(HttpProblem::rule("token-of-site", "/sites", detail));
     }
@@ -224,6 +231,9 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
         if registry.cell_of_site(site)?.is_some() {
             registry.require_feature(ClusterFeature::STORE_EDITS).await?;
         }
+    }
+    if scope == TokenScope::Report {
+        rest.cluster.registry()?.require_feature(ClusterFeature::MESSAGES).await?;
     }
     let mut reach = SiteReach::All;
     if let Some(group) = &group {

@@ -97,6 +97,10 @@ pub(super) struct TemplateInput {
     /// Registers a matching device at its first report, while its site has fewer twins than this that match `id`.
     #[schema(nullable = false, minimum = 1, maximum = 20_000)]
     admit: Option<u32>,
+    /// Turns the devices' telemetry, and messages by HTTP, into reported values: `reported`, `except`, `values`, `invalid`, `valid`, `time`,
+    /// `zone`, `each`, `expect`, `twin` and `preset`.
+    #[schema(nullable = false, value_type = Option<Object>)]
+    messages: Option<()>,
     /// The heading under which the console lists the devices.
     #[schema(nullable = false, max_length = 64)]
     title: Option<String>,

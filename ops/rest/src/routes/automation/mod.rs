@@ -8,6 +8,7 @@ pub(crate) mod definitions;
 mod description;
 pub(crate) mod edits;
 mod mutes;
+mod readings;
 pub(crate) mod reminders;
 mod report;
 mod report_csv;
@@ -27,6 +28,7 @@ pub(crate) fn routes() -> Vec<Route> {
         definitions::routes(),
         edits::routes(),
         mutes::routes(),
+        readings::routes(),
         reminders::routes(),
         report::routes(),
         rule_test::routes(),

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use twin_automation::store::{EditPolicy, EditRecord, PolicyChange};
 use twin_automation::{
-    AlarmAction, AlarmSelector, BehaviourView, Call, Definitions, HeldValue, NewReminder, ReminderView, SeriesRange,
-    SeriesView,
+    AlarmAction, AlarmSelector, BehaviourView, Call, Definitions, HeldValue, MessagesView, NewReminder, ReminderView,
+    SeriesRange, SeriesView,
 };
 use twin_automation_engine::{
     AlarmPage, AlarmQuery, Automation, AutomationSettings, Called, Calls, ListedAlarm, Report, ReportRequest,
@@ -16,6 +16,7 @@ use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
 use twin_core::used_keys::KeyedChange;
 use twin_core::value::Value;
+use twin_ingest::{Ingest, IngestError, Tally};
 use twin_notification::Notification;
 
 use super::ClusterAccess;
@@ -166,5 +167,15 @@ impl AutomationAccess<'_> {
         range: SeriesRange,
     ) -> Result<Vec<SeriesView>, Refusal> {
         self.automation.series(twin, self.access.limit_of(twin).await?.as_ref(), name, range).await
+    }
+
+    /// Takes messages by a template. A token for one site reaches only that site's twins; none of this scope has a group.
+    pub(crate) async fn ingest(&self, template: &DefinitionName, body: &[u8]) -> Result<Tally, IngestError> {
+        let limit = self.access.limit(None).map_err(IngestError::Undecided)?;
+        self.access.cell.feature::<Ingest>().take(template, limit.as_ref(), body).await
+    }
+
+    pub(crate) async fn mapping(&self, twin: &TwinId) -> Result<MessagesView, Refusal> {
+        self.access.cell.feature::<Ingest>().of_twin(twin, self.access.limit_of(twin).await?.as_ref()).await
     }
 }

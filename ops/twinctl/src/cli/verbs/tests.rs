@@ -1,7 +1,7 @@
 use super::*;
 
 /// The verbs that a noun lacks on purpose.
-const OMITTED: [(&str, &[&str]); 12] = [
+const OMITTED: [(&str, &[&str]); 14] = [
     // Only twins and rules open alarms, and a cleared alarm is kept.
     ("alarm", &["get", "put", "delete"]),
     // Protocols rather than nouns.
@@ -13,6 +13,10 @@ const OMITTED: [(&str, &[&str]); 12] = [
     ("change", &["put", "delete"]),
     // A folder is applied as a whole.
     ("config", &["list", "get", "put", "delete"]),
+    // A switch that is turned on once.
+    ("coverage", &["list", "get", "put", "delete"]),
+    // Devices send them, and only problems are kept.
+    ("messages", &["list", "get", "put", "delete"]),
     // These are commands of `twin`.
     ("device", &["list", "get", "delete"]),
     // A twin or a site has one at most, which `list` shows.

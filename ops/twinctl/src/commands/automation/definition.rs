@@ -249,7 +249,7 @@ impl Collection {
                 }
                 if self.kind == DefinitionKind::Template {
                     message = format!(
-                        "{message}; existing twins get its values only by `twinctl change start ID --template {name}`"
+                        "{message}; existing twins get its `tags` and `desired` only by `twinctl change start ID --template {name}`"
                     );
                 }
                 if self.kind == DefinitionKind::Sink && omits_alarms(&definition) {

@@ -1,5 +1,6 @@
 //! Sign-in that does not work, roles that give nothing, and alarms of which nobody would be told.
 
+use twin_api::automation::Coverage;
 use twin_client::{ApiPath, Definition, DefinitionKind};
 
 use super::finding::{DoctorFindings, FindingSeverity};
@@ -55,6 +56,18 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client) -> Result<(),
                 )?;
             }
         }
+    }
+    let has_rule = || {
+        let rules = read::<DefinitionList>(client, DefinitionKind::Rule.path());
+        rules.is_some_and(|rules| !rules.items.is_empty())
+    };
+    if read::<Coverage>(client, ApiPath::new("coverage")).is_some_and(|coverage| !coverage.enabled) && has_rule() {
+        findings.add(
+            FindingSeverity::Warning,
+            "coverage",
+            "is off: values do not expire, and late readings and directly connected devices raise no alarms",
+            "run `twinctl coverage enable` once all nodes are upgraded",
+        )?;
     }
     Ok(())
 }

@@ -10,6 +10,7 @@ mod lead;
 mod lives;
 mod many_gateways;
 mod members;
+mod messages;
 mod moved_lead;
 mod moved_site;
 mod nearest_cell;

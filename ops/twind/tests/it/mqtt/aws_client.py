@@ -8,7 +8,7 @@ import json
 import sys
 import threading
 
-from awscrt import auth, mqtt_request_response
+from awscrt import auth, mqtt, mqtt_request_response
 from awsiot import (
     ModeledClass,
     ServiceStreamOptions,
@@ -51,6 +51,10 @@ def get(thing):
 
 def delete(thing):
     return client.delete_shadow(iotshadow.DeleteShadowRequest(thing_name=thing)).result(TIMEOUT_S)
+
+
+def publish(topic: str, body: str) -> None:
+    connection.publish(topic, body, mqtt.QoS.AT_LEAST_ONCE)[0].result(TIMEOUT_S)
 
 
 def listen(thing):
@@ -125,6 +129,7 @@ def connect_signed():
 verbs = {
     "connect": connect,
     "connect_signed": connect_signed,
+    "publish": publish,
     "get": get,
     "update": update,
     "delete": delete,

@@ -20,6 +20,7 @@ mod node_sdk;
 mod one_twin;
 mod plain;
 mod quic;
+mod readings;
 mod sdk;
 pub mod standby;
 mod unauthenticated;

@@ -1,0 +1,121 @@
+//! The handle to the feature, and the work of a cell's leader.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use twin_automation::{Definitions, Ingested, MessagesView, TwinRequest, TwinResponse};
+use twin_cluster::FIRST_CELL;
+use twin_cluster::feature::{Feature, FeatureContext, async_trait};
+use twin_consensus::refusals::owner_changed;
+use twin_core::ids::{DefinitionName, SiteId, TwinId};
+use twin_core::refusal::Refusal;
+use twin_storage::ClusterFeature;
+
+use crate::problems::{LatestProblems, MessageProblem};
+
+/// Messages by HTTP. Cheap to clone.
+#[derive(Clone)]
+pub struct Ingest {
+    pub(crate) cell: FeatureContext,
+    pub(crate) state: Arc<State>,
+}
+
+/// The memory of the feature in one cell.
+#[derive(Default)]
+pub struct State {
+    /// The definitions in this node's copy of the registry, parsed.
+    pub(crate) definitions: Mutex<Arc<Definitions>>,
+    problems: Mutex<LatestProblems>,
+}
+
+/// A request to a cell's leader.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Request {
+    /// Takes each twin's messages in order. With a site, the twins of others do not exist.
+    Take(DefinitionName, Option<SiteId>, Vec<(TwinId, Vec<String>)>),
+    /// To the first cell: adds to a template's latest problems, and reads them.
+    Problems(DefinitionName, Vec<MessageProblem>),
+}
+
+/// The response to a [`Request`].
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Response {
+    /// For each twin, the outcomes of its first messages. The others are undecided.
+    Outcomes(Vec<Vec<Ingested>>),
+    Problems(Vec<MessageProblem>),
+}
+
+impl Ingest {
+    /// The latest messages that were posted to a template and not taken, newest first. They are forgotten at a failover.
+    pub async fn problems(&self, template: &DefinitionName) -> Result<Vec<MessageProblem>, Refusal> {
+        match self.cell.ask::<Self>(FIRST_CELL, Request::Problems(template.clone(), Vec::new())).await? {
+            Response::Problems(problems) => Ok(problems),
+            Response::Outcomes(_) => Err(owner_changed()),
+        }
+    }
+
+    /// Reads the state of a twin's messages, on the leader of its cell. With a `limit`, twins of other sites do not exist.
+    pub async fn of_twin(&self, twin: &TwinId, limit: Option<&SiteId>) -> Result<MessagesView, Refusal> {
+        match TwinResponse::decode(&self.cell.call(twin, TwinRequest::Messages.command(), 0, limit).await?)? {
+            TwinResponse::Messages(view) => Ok(view),
+            _ => Err(owner_changed()),
+        }
+    }
+
+    /// Stops at the first message whose outcome is not decided.
+    async fn take_in_order(
+        &self,
+        template: &DefinitionName,
+        limit: Option<&SiteId>,
+        (twin, messages): (TwinId, Vec<String>),
+    ) -> Vec<Ingested> {
+        let mut outcomes = Vec::new();
+        for message in messages {
+            let bytes = message.len();
+            let answer =
+                self.cell.call(&twin, TwinRequest::Ingest(template.clone(), message).command(), bytes, limit).await;
+            outcomes.push(match answer.and_then(|answer| TwinResponse::decode(&answer)) {
+                Ok(TwinResponse::Ingested(outcome)) => outcome,
+                Err(Refusal::NotFound { .. } | Refusal::OtherSite { .. }) => {
+                    Ingested::Unknown(Ingested::NO_TWIN.to_owned())
+                }
+                Err(refusal @ (Refusal::Invalid { .. } | Refusal::Rule(_) | Refusal::TooLarge { .. })) => {
+                    Ingested::Unreadable(refusal.to_string())
+                }
+                _ => break,
+            });
+        }
+        outcomes
+    }
+}
+
+#[async_trait]
+impl Feature for Ingest {
+    const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::MESSAGES;
+    const REQUEST_NAME: &'static str = "ingest";
+    type State = State;
+    type Request = Request;
+    type Response = Response;
+
+    fn new(cell: FeatureContext, state: Arc<State>) -> Self {
+        Self { cell, state }
+    }
+
+    async fn answer(self, request: Request) -> Result<Response, Refusal> {
+        match request {
+            Request::Take(template, limit, twins) => {
+                let taken = twins.into_iter().map(|twin| self.take_in_order(&template, limit.as_ref(), twin));
+                Ok(Response::Outcomes(join_all(taken.collect::<Vec<_>>()).await))
+            }
+            Request::Problems(template, problems) => {
+                let mut latest = self.state.problems.lock();
+                if !problems.is_empty() {
+                    latest.add(template.clone(), problems);
+                }
+                Ok(Response::Problems(latest.of(&template)))
+            }
+        }
+    }
+}

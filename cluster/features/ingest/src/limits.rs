@@ -1,0 +1,14 @@
+//! The bounds of the feature, with their reasons.
+
+use std::time::Duration;
+
+/// Time for which a request waits for a leader. The Things Stack gives up after 10 s.
+pub const HOLD: Duration = Duration::from_secs(8);
+/// Pause before the messages without an outcome are tried again.
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// Longest wait to hand problems to the first cell, whose failure must not delay the messages of others.
+pub(crate) const NOTE_TIMEOUT: Duration = Duration::from_millis(500);
+/// Problems that are remembered for one template, and listed in one response.
+pub const PROBLEMS_MAX: usize = 20;
+/// Bytes of a problem's reason.
+pub(crate) const REASON_BYTES_MAX: usize = 200;

@@ -1,0 +1,45 @@
+//! The latest messages of each template that were not taken.
+
+use std::collections::HashMap;
+
+use serde::{Deserialize, Serialize};
+use twin_automation::limits::TEMPLATES_MAX;
+use twin_core::ids::{DefinitionName, TwinId};
+use twin_core::numbers::WallTime;
+
+use crate::limits::PROBLEMS_MAX;
+
+/// A message that was not taken, or not whole.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MessageProblem {
+    /// When it arrived.
+    pub at: WallTime,
+    /// The id that it names, if any.
+    pub twin: Option<TwinId>,
+    /// The reason, for people.
+    pub reason: String,
+}
+
+/// By template, newest first, and one for each id.
+#[derive(Debug, Default)]
+pub(crate) struct LatestProblems(HashMap<DefinitionName, Vec<MessageProblem>>);
+
+impl LatestProblems {
+    pub(crate) fn add(&mut self, template: DefinitionName, problems: Vec<MessageProblem>) {
+        // Deleted templates would pile up.
+        if self.0.len() >= 2 * TEMPLATES_MAX && !self.0.contains_key(&template) {
+            self.0.clear();
+        }
+        let latest = self.0.entry(template).or_default();
+        for problem in problems {
+            latest.retain(|other| other.twin != problem.twin);
+            latest.insert(0, problem);
+            latest.truncate(PROBLEMS_MAX);
+        }
+    }
+
+    pub(crate) fn of(&self, template: &DefinitionName) -> Vec<MessageProblem> {
+        self.0.get(template).cloned().unwrap_or_default()
+    }
+}

@@ -1,0 +1,165 @@
+//! Splits a request's body into messages, and takes them to their cells.
+//!
+//! **Invariant:** a message that names no twin, or that the map cannot read, never fails the request, because senders disable a failing hook.
+//! A message without a decided outcome always does.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use twin_automation::limits::MESSAGE_BYTES_MAX;
+use twin_automation::{Definitions, Ingested, MessageMap};
+use twin_automation_engine::Automation;
+use twin_cluster::FIRST_CELL;
+use twin_core::availability::clipped;
+use twin_core::ids::{DefinitionName, SiteId, TwinId};
+use twin_core::numbers::{CellId, WallTime};
+use twin_core::refusal::Refusal;
+
+use crate::feature::{Ingest, Request, Response};
+use crate::limits::{HOLD, NOTE_TIMEOUT, PROBLEMS_MAX, REASON_BYTES_MAX, RETRY_PAUSE};
+use crate::problems::MessageProblem;
+
+/// The outcomes of a request's messages.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Tally {
+    /// Messages whose values their twins have.
+    pub taken: u64,
+    /// Messages for no twin that the template feeds.
+    pub unknown: u64,
+    /// Messages that the map could not read, or not whole.
+    pub unreadable: u64,
+    /// The first of those that were not taken.
+    pub problems: Vec<MessageProblem>,
+}
+
+impl Tally {
+    fn add(&mut self, twin: Option<&TwinId>, outcome: Ingested, at: WallTime) {
+        let (count, reason) = match outcome {
+            Ingested::Taken => (&mut self.taken, None),
+            Ingested::Unknown(reason) => (&mut self.unknown, Some(reason)),
+            Ingested::Unreadable(reason) => (&mut self.unreadable, Some(reason)),
+        };
+        *count += 1;
+        if let Some(reason) = reason.filter(|_| self.problems.len() < PROBLEMS_MAX) {
+            self.problems.push(MessageProblem { at, twin: twin.cloned(), reason: clipped(&reason, REASON_BYTES_MAX) });
+        }
+    }
+}
+
+/// Why a request fails.
+#[derive(Debug)]
+pub enum IngestError {
+    /// There is no such template, or its `messages` have no `twin`.
+    NoMap,
+    /// The body has too many messages. None was taken.
+    TooMany(String),
+    /// Some messages have no outcome. Others may have been taken, and a retry repeats only their events.
+    Undecided(Refusal),
+}
+
+/// The messages without an outcome, by twin and oldest first.
+type Pending = BTreeMap<TwinId, Vec<String>>;
+
+impl Ingest {
+    /// Takes the messages in a request's body. With a `limit`, twins of other sites do not exist.
+    pub async fn take(
+        &self,
+        template: &DefinitionName,
+        limit: Option<&SiteId>,
+        body: &[u8],
+    ) -> Result<Tally, IngestError> {
+        let until = Instant::now() + HOLD;
+        let mut definitions = self.definitions().map_err(IngestError::Undecided)?;
+        if definitions.message_map(template).is_none() {
+            // This node's copy of the registry may lag.
+            self.cell.confirm_registry().await.map_err(IngestError::Undecided)?;
+            definitions = self.definitions().map_err(IngestError::Undecided)?;
+        }
+        let map = definitions.message_map(template).filter(|map| map.names_twins()).ok_or(IngestError::NoMap)?;
+        let mut tally = Tally::default();
+        let mut pending = split(map, body, &mut tally, self.cell.clock().wall())?;
+        let deliver = async {
+            self.deliver(template, limit, &mut pending, &mut tally).await;
+            while !pending.is_empty() {
+                sleep_until(Instant::now() + RETRY_PAUSE).await;
+                self.deliver(template, limit, &mut pending, &mut tally).await;
+            }
+        };
+        if timeout_at(until, deliver).await.is_err() {
+            let message = format!("some messages found no leader for {} s; send the request again", HOLD.as_secs());
+            return Err(IngestError::Undecided(Refusal::Unavailable { message, retry_after_ms: 1000 }));
+        }
+        if !tally.problems.is_empty() {
+            let note = Request::Problems(template.clone(), tally.problems.clone());
+            drop(timeout(NOTE_TIMEOUT, self.cell.ask::<Self>(FIRST_CELL, note)).await);
+        }
+        Ok(tally)
+    }
+
+    /// Asks each cell once, and removes the messages that have an outcome.
+    async fn deliver(
+        &self,
+        template: &DefinitionName,
+        limit: Option<&SiteId>,
+        pending: &mut Pending,
+        tally: &mut Tally,
+    ) {
+        let mut by_cell: BTreeMap<CellId, Vec<(TwinId, Vec<String>)>> = BTreeMap::new();
+        for (twin, messages) in &*pending {
+            if let Ok(cell) = self.cell.cell_of_twin(twin) {
+                by_cell.entry(cell).or_default().push((twin.clone(), messages.clone()));
+            }
+        }
+        let ask = |(cell, twins): (CellId, Vec<(TwinId, Vec<String>)>)| async move {
+            let ids: Vec<TwinId> = twins.iter().map(|(twin, _)| twin.clone()).collect();
+            match self.cell.ask::<Self>(cell, Request::Take(template.clone(), limit.cloned(), twins)).await {
+                Ok(Response::Outcomes(outcomes)) => ids.into_iter().zip(outcomes).collect(),
+                _ => Vec::new(),
+            }
+        };
+        for (twin, outcomes) in join_all(by_cell.into_iter().map(ask).collect::<Vec<_>>()).await.into_iter().flatten() {
+            let Some(messages) = pending.get_mut(&twin) else { continue };
+            messages.drain(..outcomes.len().min(messages.len()));
+            for outcome in outcomes {
+                tally.add(Some(&twin), outcome, self.cell.clock().wall());
+            }
+        }
+        pending.retain(|_, messages| !messages.is_empty());
+    }
+
+    /// The definitions in this node's copy of the registry, which answers during a failover too.
+    fn definitions(&self) -> Result<Arc<Definitions>, Refusal> {
+        let automation = self.cell.feature::<Automation>();
+        let mut cached = self.state.definitions.lock();
+        if cached.revision != automation.stored_revision()? {
+            *cached = Arc::new(Definitions::compile(&automation.stored_definitions()?)?);
+        }
+        Ok(Arc::clone(&cached))
+    }
+}
+
+fn split(map: &MessageMap, body: &[u8], tally: &mut Tally, now: WallTime) -> Result<Pending, IngestError> {
+    let mut pending = Pending::new();
+    let Some(whole) = str::from_utf8(body).ok().and_then(twin_mapping::parse_json) else {
+        tally.add(None, Ingested::Unreadable("the request's body is not JSON".to_owned()), now);
+        return Ok(pending);
+    };
+    for item in map.values.items(&whole).map_err(IngestError::TooMany)? {
+        let named = |item: &serde_json::Value| Ok((map.twin_of(item, &whole)?, item.to_string()));
+        match item.and_then(named) {
+            Ok((twin, text)) if text.len() > MESSAGE_BYTES_MAX => {
+                tally.add(
+                    Some(&twin),
+                    Ingested::Unreadable(format!("the message has more than {MESSAGE_BYTES_MAX} bytes")),
+                    now,
+                );
+            }
+            Ok((twin, text)) => pending.entry(twin).or_default().push(text),
+            Err(reason) => tally.add(None, Ingested::Unreadable(reason), now),
+        }
+    }
+    Ok(pending)
+}
