@@ -1,17 +1,14 @@
 //! Joins the gateway SDK with the local twins: reports go to both, and desired changes are stored before anybody hears of them.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use serde::Deserialize as _;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
+use tokio::time::{Instant, MissedTickBehavior, interval};
 use twin_automation::store::DeviceAnswer;
-use twin_gateway::{
-    Gateway, Observation, Path, Refusal, Report, ReportError, ReportOrigin, SiteId, SourcePosition, TwinId, TwinLink,
-};
+use twin_core::recovery::LINEAGE_SPAN;
+use twin_gateway::{Gateway, Path, ReportError, ReportOrigin, SiteId, TwinId, TwinLink};
 
 use crate::availability::serve_again;
 use crate::behaviour_code::CodeCache;
@@ -19,11 +16,12 @@ use crate::behaviours::Behaviours;
 use crate::contents::Contents;
 use crate::edits::{self, EditSignals};
 use crate::health::{Health, shortened};
-use crate::limits::{SAVE_REPORTED_EVERY, SAVE_TWINS_MAX, TICK, UNREGISTERED_REPORT_BYTES_MAX};
+use crate::limits::{SAVE_REPORTED_EVERY, SAVE_TWINS_MAX, TICK};
+use crate::reporting::QueuedReports;
 use crate::subscriptions::Subscriptions;
 use crate::twin_file::TwinFile;
 use crate::twin_reader::TwinReader;
-use crate::twins::{LocalTwins, Object, ReportPatch, twin_value};
+use crate::twins::{LocalTwins, twin_value};
 use crate::unregistered::{self, Unregistered};
 use crate::watchdog::Watchdog;
 
@@ -48,9 +46,10 @@ pub(crate) struct Agent {
     pub(crate) signals: EditSignals,
     /// Held while twins are saved, so that an older state never overwrites a newer one.
     saving: tokio::sync::Mutex<()>,
-    /// The drivers' reports that wait for the outbox or for their twin's registration, merged for each twin and origin.
-    queued: Mutex<HashMap<(TwinId, ReportOrigin), ReportPatch>>,
-    has_queued: Notify,
+    /// Shared while reports are between the outbox and the cache, and exclusive while the cache is reported again.
+    pub(crate) reporting: tokio::sync::RwLock<()>,
+    pub(crate) queued: Mutex<QueuedReports>,
+    pub(crate) has_queued: Notify,
 }
 
 impl Agent {
@@ -92,6 +91,7 @@ impl Agent {
             watchdog: Watchdog::default(),
             signals: EditSignals::new(),
             saving,
+            reporting: <_>::default(),
             queued,
             has_queued,
         }))
@@ -121,128 +121,10 @@ impl Agent {
         twins.by_id.remove(id);
         twins.unsaved.insert(id.clone());
         twins.unsaved_reports.remove(id);
-        for origin in [ReportOrigin::Device, ReportOrigin::Retained, ReportOrigin::Notice] {
+        for origin in [ReportOrigin::Device, ReportOrigin::Redated, ReportOrigin::Retained, ReportOrigin::Notice] {
             self.queued.lock().remove(&(id.clone(), origin));
         }
         true
-    }
-
-    /// Reports all or none. They are durable on return.
-    pub(crate) async fn report(
-        &self,
-        reports: Vec<(TwinId, Object)>,
-        source: Option<SourcePosition>,
-    ) -> Result<(), ReportError> {
-        let patches = reports.into_iter().map(|(id, values)| (id, ReportPatch::live(values))).collect();
-        self.report_patches(patches, source).await
-    }
-
-    /// Like [`Self::report`], with the origin and the time of each patch.
-    pub(crate) async fn report_patches(
-        &self,
-        reports: Vec<(TwinId, ReportPatch)>,
-        source: Option<SourcePosition>,
-    ) -> Result<(), ReportError> {
-        let report = |(id, patch): &(TwinId, ReportPatch)| {
-            let values = twin_gateway::Value::deserialize(&patch.values)
-                .map_err(|error| Refusal::Invalid { message: error.to_string() })?;
-            let report = Report { source: source.clone(), ..Report::new(id.clone(), values) };
-            Ok(Observation::new(report).with_origin(patch.origin).with_time(patch.measured_at))
-        };
-        let _writing = self.watchdog.begin("writing to the outbox");
-        let taken =
-            self.gateway.report_observations(reports.iter().map(report).collect::<Result<_, ReportError>>()?).await;
-        let mut twins = self.twins.lock();
-        // A full outbox stops no rule.
-        if taken.as_ref().err().is_none_or(ReportError::is_full) {
-            edits::hear(self, &mut twins, &reports, taken.is_ok());
-        }
-        taken?;
-        for (id, patch) in reports {
-            if patch.origin != ReportOrigin::Retained && id != self.own_id {
-                self.behaviours.post_report(&twins, &id, &patch.values);
-            }
-            serve_again(self, &mut twins, &id);
-            twins.note_report(&id, patch);
-        }
-        Ok(())
-    }
-
-    /// Sends a device's event, which is durable on return.
-    pub(crate) async fn event(&self, id: &TwinId, name: &str, payload: &Value) -> Result<(), ReportError> {
-        let _writing = self.watchdog.begin("writing to the outbox");
-        self.gateway.event(id, name, payload).await?;
-        let is_posted = self.behaviours.post_event(&self.twins.lock(), id, name, payload);
-        if !is_posted {
-            self.health.unreadable(
-                id.as_str(),
-                "an event was not passed to the device's behaviour (user script), because its input queue is full",
-            );
-        }
-        Ok(())
-    }
-
-    /// Reports for a driver. A report that can never be taken is counted as unreadable, and holds up no other.
-    ///
-    /// # Errors
-    /// The outbox cannot take reports at present. Some may have been taken, which a retry repeats without harm.
-    pub(crate) async fn report_from_driver(&self, mut reports: Vec<(TwinId, ReportPatch)>) -> Result<(), ReportError> {
-        reports.retain(|(id, patch)| {
-            if self.unregistered.ignores(id) {
-                self.health.unreadable(id.as_str(), unregistered::TOO_MANY);
-                return false;
-            }
-            let waits = self.awaits_registration(id);
-            if waits {
-                self.queue_until_registered(id, patch);
-            }
-            !waits
-        });
-        // What waits for a twin is older than this.
-        for (id, patch) in &mut reports {
-            if let Some(mut older) = self.queued.lock().remove(&(id.clone(), patch.origin)) {
-                older.merge(std::mem::take(patch));
-                *patch = older;
-            }
-        }
-        match self.report_patches(reports.clone(), None).await {
-            Err(error) if is_permanent(&error) => {}
-            result => return result,
-        }
-        for (id, patch) in reports {
-            match self.report_patches(vec![(id.clone(), patch)], None).await {
-                Err(error) if is_permanent(&error) => self.health.unreadable(id.as_str(), &error.to_string()),
-                result => result?,
-            }
-        }
-        Ok(())
-    }
-
-    /// Has the node answered the device's last attach with "not registered"? The link is pending during each retry.
-    fn awaits_registration(&self, id: &TwinId) -> bool {
-        matches!(self.gateway.refusal(id), Some(Refusal::NotFound { .. }))
-            && matches!(self.gateway.link(id), TwinLink::NotRegistered | TwinLink::Pending)
-    }
-
-    /// Keeps the latest values of an unregistered device, which would soon use up its budget in the outbox.
-    fn queue_until_registered(&self, id: &TwinId, patch: &ReportPatch) {
-        let mut queued = self.queued.lock();
-        let key = (id.clone(), patch.origin);
-        let merged = queued.entry(key.clone()).or_default();
-        merged.merge(patch.clone());
-        if serde_json::to_vec(&merged.values).is_ok_and(|json| json.len() > UNREGISTERED_REPORT_BYTES_MAX) {
-            queued.remove(&key);
-            self.health.unreadable(
-                id.as_str(),
-                "the device is not registered, and its values are too large to keep until it is",
-            );
-        }
-    }
-
-    /// Reports soon, without waiting. Until then, later values of the twin replace earlier ones.
-    pub(crate) fn report_soon(&self, id: &TwinId, patch: ReportPatch) {
-        self.queued.lock().entry((id.clone(), patch.origin)).or_default().merge(patch);
-        self.has_queued.notify_one();
     }
 
     /// Rejects a desired property for a driver, without waiting. Locks the twins.
@@ -337,6 +219,8 @@ impl Agent {
                 self.contents.cache.follow(&change.twin, &change.desired);
                 let (twin, version) = (twins.served(&change.twin), change.version.get());
                 if (twin.version, &twin.desired, twin.is_withheld) != (version, &desired, false) {
+                    let is_restored = twin.version > 0 && twin.version / LINEAGE_SPAN != version / LINEAGE_SPAN;
+                    twin.vouching.lacks_values |= is_restored;
                     (twin.version, twin.desired, twin.is_withheld) = (version, desired, false);
                     // A label that was given to another product may have other tags too.
                     twin.is_assigned = false;
@@ -353,29 +237,6 @@ impl Agent {
         }
     }
 
-    /// Moves the drivers' queued reports to the outbox. Never returns.
-    pub(crate) async fn flush_queued(self: Arc<Self>) {
-        loop {
-            tokio::select! {
-                () = self.has_queued.notified() => {}
-                () = sleep_until(Instant::now() + TICK) => {}
-            }
-            let is_ready = |(id, _): &(TwinId, ReportOrigin), _: &mut ReportPatch| !self.awaits_registration(id);
-            let reports: Vec<_> = self.queued.lock().extract_if(is_ready).map(|((id, _), patch)| (id, patch)).collect();
-            if !reports.is_empty() && self.report_from_driver(reports.clone()).await.is_err() {
-                for (id, mut older) in reports {
-                    let mut queued = self.queued.lock();
-                    let key = (id, older.origin);
-                    if let Some(newer) = queued.remove(&key) {
-                        older.merge(newer);
-                    }
-                    queued.insert(key, older);
-                }
-                sleep_until(Instant::now() + TICK).await;
-            }
-        }
-    }
-
     /// Withholds `desired` of devices that this box has lost, and saves twins. Never returns.
     pub(crate) async fn maintain(self: Arc<Self>) {
         let (mut ticks, mut reports_saved_at) = (interval(TICK), Instant::now());
@@ -383,6 +244,7 @@ impl Agent {
         loop {
             ticks.tick().await;
             unregistered::review(&self);
+            crate::tracking::listen(&self);
             self.review_links().iter().for_each(|id| self.subscriptions.notify(id));
             let with_reports = reports_saved_at.elapsed() >= SAVE_REPORTED_EVERY;
             if self.save(with_reports).await.is_ok() && with_reports {
@@ -423,10 +285,4 @@ impl Agent {
         twins.unsaved.extend(changed.iter().cloned());
         changed
     }
-}
-
-/// Would the same message be refused again, however long it waits?
-pub(crate) fn is_permanent(error: &ReportError) -> bool {
-    use twin_gateway::AppendError::{TooLarge, TooManyTwins};
-    matches!(error, ReportError::Invalid(_) | ReportError::Append(TooLarge { .. } | TooManyTwins { .. }))
 }

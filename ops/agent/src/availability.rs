@@ -91,16 +91,20 @@ fn remember(twin: &mut LocalTwin, availability: &Availability, unsettles: bool) 
 
 /// The declaration with which a device starts: offline if it was, and otherwise no evidence until its driver or program has some.
 pub(crate) fn stored(twin: &LocalTwin) -> Availability {
-    match &twin.offline {
-        Some((cause, reason)) => Availability::offline_behind(cause, reason),
-        None => twin.lease.map(Availability::awaiting_poll).unwrap_or_default(),
+    if let Some((cause, reason)) = &twin.offline {
+        return Availability::offline_behind(cause, reason);
     }
+    let renamed = twin.renamed_to.as_ref().map(Availability::renamed);
+    renamed.or(twin.lease.map(Availability::awaiting_poll)).unwrap_or_default()
 }
 
 /// Declares the devices that were offline or polled when the agent stopped.
 pub(crate) fn resume(agent: &Agent) -> Result<(), ReportError> {
     let twins = agent.twins.lock();
-    let mut declared = twins.by_id.iter().filter(|(_, twin)| twin.offline.is_some() || twin.lease.is_some());
+    let mut declared = twins
+        .by_id
+        .iter()
+        .filter(|(_, twin)| twin.offline.is_some() || twin.lease.is_some() || twin.renamed_to.is_some());
     declared.try_for_each(|(id, twin)| if twin.is_deleted() { Ok(()) } else { agent.gateway.declare(id, stored(twin)) })
 }
 

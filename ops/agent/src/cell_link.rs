@@ -43,6 +43,9 @@ async fn watch_definitions(agent: &Agent) {
     loop {
         match ask(agent, BoxRequest::Watch(known.clone())).await {
             Ok(BoxResponse::Watch(revisions)) if revisions == known || sync(agent, Vec::new()).await.is_ok() => {
+                if revisions != known {
+                    crate::monitored::ask_again(agent);
+                }
                 known = revisions;
             }
             // The box is offline, or the node is of an earlier release. The sync at an interval remains.

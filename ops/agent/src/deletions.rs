@@ -64,6 +64,14 @@ impl SessionPolls {
             let mut twins = agent.twins.lock();
             for (id, presence) in found {
                 self.unchecked.remove(&id);
+                // The MQTT driver then takes the messages that have waited for the twin.
+                if matches!(presence, TwinPresence::Present { .. })
+                    && twins.awaited.remove(&id).is_some()
+                    && agent.gateway.attach(&id).is_ok()
+                {
+                    twins.served(&id);
+                    continue;
+                }
                 take_presence(agent, &mut twins, &id, presence);
             }
         }
@@ -75,6 +83,11 @@ impl SessionPolls {
         let (mut twins, before) = (agent.twins.lock(), self.creations.replace(creations));
         if before != Some(creations) {
             agent.unregistered.retry_ignored();
+        }
+        for (id, is_asked) in &mut twins.awaited {
+            if !std::mem::replace(is_asked, true) || before != Some(creations) {
+                self.unchecked.insert(id.clone());
+            }
         }
         let has_gap = had_gap || deleted.is_none();
         for id in deleted.into_iter().flatten().filter(|id| *id != agent.own_id) {

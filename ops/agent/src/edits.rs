@@ -7,14 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Notify;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use twin_automation::SiteTime;
 use twin_automation::limits::TERMS_SAVE_MS;
 use twin_automation::store::{DeviceAnswer, StoreSite};
 use twin_gateway::{Clock as _, Gateway, ReportError, ReportOrigin, SystemClock, TwinId, Version};
 
 use crate::agent::Agent;
-use crate::limits::RULES_TICK;
+use crate::limits::{RULES_TICK, TICK};
 use crate::twins::{LocalTwin, LocalTwins, ReportPatch, twin_value};
 
 /// Wakes the tasks that edits pass through.
@@ -114,7 +114,7 @@ pub(crate) async fn send_answer(
     }
 }
 
-/// Sends answers in order, without waiting.
+/// Sends answers in order, without waiting. They wait for room in a full outbox.
 pub(crate) fn send_soon(gateway: &Gateway, id: &TwinId, answers: Vec<(DeviceAnswer, Version)>) {
     if answers.is_empty() {
         return;
@@ -122,8 +122,12 @@ pub(crate) fn send_soon(gateway: &Gateway, id: &TwinId, answers: Vec<(DeviceAnsw
     let (gateway, id) = (gateway.clone(), id.clone());
     tokio::spawn(async move {
         for (answer, version) in answers {
-            if let Err(error) = send_answer(&gateway, &id, answer, version).await {
-                tracing::warn!(twin = %id, %error, "failed to queue a device's confirmation or rejection of desired properties");
+            while let Err(error) = send_answer(&gateway, &id, answer.clone(), version).await {
+                if !error.is_full() {
+                    tracing::warn!(twin = %id, %error, "failed to queue a device's confirmation or rejection of desired properties");
+                    break;
+                }
+                sleep_until(Instant::now() + TICK).await;
             }
         }
     });
@@ -134,9 +138,23 @@ pub(crate) fn send_soon(gateway: &Gateway, id: &TwinId, answers: Vec<(DeviceAnsw
 /// Reports that the outbox has not taken will be repeated. Only their last values count, at the next tick, so that a repeat fires no rule again.
 pub(crate) fn hear(agent: &Agent, twins: &mut LocalTwins, reports: &[(TwinId, ReportPatch)], are_taken: bool) {
     let LocalTwins { by_id, site, unsaved, .. } = twins;
-    for (id, patch) in reports.iter().filter(|(_, patch)| patch.origin != ReportOrigin::Retained) {
+    for (id, patch) in
+        reports.iter().filter(|(_, patch)| !matches!(patch.origin, ReportOrigin::Retained | ReportOrigin::History))
+    {
         let Some(twin) = by_id.get_mut(id).filter(|twin| twin.store.rules().next().is_some()) else { continue };
-        twin.store.hear(site, &twin_value(&patch.values));
+        let values = twin_value(&patch.values);
+        // Readings that may be old end only a rule that they have started.
+        let is_doubtful = twin.doubts(patch);
+        twin.has_doubtful_start =
+            is_doubtful && (twin.has_doubtful_start || twin.store.rules().all(|(_, is_active)| !is_active));
+        let ids = (id.as_str(), agent.site.as_str());
+        if is_doubtful
+            && !twin.has_doubtful_start
+            && twin.store.would_end(site, ids, &twin_value(&twin.desired), &values)
+        {
+            continue;
+        }
+        twin.store.hear(site, &values);
         if are_taken && step_rules(agent, site, id, twin) {
             unsaved.insert(id.clone());
             agent.signals.to_save.notify_one();

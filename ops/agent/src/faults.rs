@@ -11,19 +11,28 @@ use twin_gateway::{Path, UnknownValue};
 
 use crate::health::shortened;
 use crate::limits::{SENSOR_FAULT_AFTER, SHORT_FAULTS, SHORT_FAULTS_GAP, SHORT_FAULTS_HOLD};
-use crate::twins::Object;
+use crate::twins::{Object, lookup};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Fault {
     reason: String,
     /// A property that was never valid, such as an unfitted probe, raises no alarm here.
     was_valid: bool,
+    /// The value has only stayed away for too long, which raises no alarm here either.
+    #[serde(default)]
+    is_expired: bool,
     /// When the fault began, in this run of the agent.
     #[serde(skip)]
     since: Option<Instant>,
     /// Set while the property is valid again, but fails too often to be trusted.
     #[serde(skip)]
     valid_since: Option<Instant>,
+}
+
+impl Fault {
+    const fn is_alarming(&self) -> bool {
+        self.was_valid && !self.is_expired
+    }
 }
 
 /// A device's faults.
@@ -60,15 +69,33 @@ impl Faults {
         let pointer = path.to_string();
         let known = self.by_pointer.get(&pointer);
         let was_valid = had_value || known.is_some_and(|fault| fault.was_valid);
-        if known.is_some_and(|fault| fault.valid_since.is_none()) {
+        if known.is_some_and(|fault| fault.valid_since.is_none() && !fault.is_expired) {
             return;
         }
-        self.is_declared &= known.is_some();
+        self.is_declared &= known.is_some_and(|fault| !fault.is_expired);
         // Properties that fail together, such as those of one sensor, are one fault.
-        let is_ongoing = self.by_pointer.values().any(|fault| fault.was_valid && fault.valid_since.is_none());
+        let is_ongoing = self.by_pointer.values().any(|fault| fault.is_alarming() && fault.valid_since.is_none());
         self.recent = Some((self.recent_faults(now) + u32::from(was_valid && !is_ongoing), now));
+        self.by_pointer.insert(
+            pointer,
+            Fault { reason: shortened(reason), was_valid, is_expired: false, since: Some(now), valid_since: None },
+        );
+    }
+
+    /// Notes that a property's value has stayed away for too long. A fault that is not over yet stays one.
+    pub(crate) fn expired(&mut self, path: &Path, reason: &str) {
+        let new =
+            Fault { reason: shortened(reason), was_valid: true, is_expired: true, since: None, valid_since: None };
+        self.by_pointer.entry(path.to_string()).or_insert(new).valid_since = None;
+        self.is_declared = false;
+    }
+
+    /// Forgets the expired properties that nothing reads any more.
+    pub(crate) fn retain_expired(&mut self, read: &[Path]) {
+        let before = self.by_pointer.len();
         self.by_pointer
-            .insert(pointer, Fault { reason: shortened(reason), was_valid, since: Some(now), valid_since: None });
+            .retain(|pointer, fault| !fault.is_expired || read.iter().any(|path| path.to_string() == *pointer));
+        self.is_declared &= self.by_pointer.len() == before;
     }
 
     /// Ends the faults of the properties that a device's report sets.
@@ -94,7 +121,7 @@ impl Faults {
     pub(crate) fn step(&mut self, now: Instant) -> Option<Value> {
         self.expire(now);
         let is_repeated = self.recent_faults(now) >= SHORT_FAULTS;
-        let mut faults = self.by_pointer.iter_mut().filter(|(_, fault)| fault.was_valid);
+        let mut faults = self.by_pointer.iter_mut().filter(|(_, fault)| fault.is_alarming());
         if self.is_raised {
             return faults.next().is_none().then_some(Value::Null);
         }
@@ -108,7 +135,7 @@ impl Faults {
     pub(crate) fn unknown(&self) -> Vec<UnknownValue> {
         let unknown = self.by_pointer.iter().filter_map(|(pointer, fault)| {
             let path = Path::from_pointer(pointer).ok().filter(is_declarable)?;
-            Some(UnknownValue::new(path, &fault.reason, fault.was_valid))
+            Some(UnknownValue::new(path, &fault.reason, fault.was_valid).with_expiry(fault.is_expired))
         });
         unknown.take(UNKNOWN_VALUES_MAX).collect()
     }
@@ -124,12 +151,6 @@ impl Faults {
             .retain(|_, fault| fault.valid_since.is_none_or(|since| is_repeated && now < since + SHORT_FAULTS_HOLD));
         self.is_declared &= self.by_pointer.len() == before;
     }
-}
-
-/// The value at a path, unless it is missing or null.
-pub(crate) fn lookup<'a>(object: &'a Object, path: &Path) -> Option<&'a Value> {
-    let (first, below) = path.keys().split_first()?;
-    below.iter().try_fold(object.get(&**first)?, |value, key| value.get(&**key)).filter(|value| !value.is_null())
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 //! The library exists for the program and for the simulation, and is not a stable interface.
 //!
 //! - `agent` joins the SDK with the local copies of the served twins (`twins`, stored by `twin_file`, read by `twin_reader`);
+//! - `reporting` takes reports to the outbox; `tracking` knows which are late and which values have expired, and `vouching` repeats polled ones;
 //! - `api` serves local programs, and `modbus` and `mqtt` are the drivers. All three learn of desired changes through `subscriptions`;
 //! - `availability` declares which devices are offline or have `faults`, and `settled` says which desired values need no write;
 //! - `edits` shows edits and runs store rules, and `cell_link` has the cell judge them; `monitored` asks it whose readings matter;
@@ -37,15 +38,18 @@ mod own_twin;
 mod pending_edits;
 mod program;
 mod remote;
+mod reporting;
 mod service;
 mod settled;
 mod subscriptions;
+mod tracking;
 mod trial;
 mod tunnels;
 mod twin_file;
 mod twin_reader;
 mod twins;
 mod unregistered;
+mod vouching;
 mod watchdog;
 
 pub use maps::check_maps;

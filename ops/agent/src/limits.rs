@@ -164,10 +164,6 @@ pub(crate) const MQTT_KEEP_ALIVE_S: u16 = 60;
 pub(crate) const MQTT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time that a device has to carry out a command, before a report of another value counts as a failure.
 pub(crate) const MQTT_COMMAND_GRACE: Duration = Duration::from_secs(2);
-/// Default time within which an MQTT device must be heard: battery sensors report at least once a day.
-pub(crate) const MQTT_EXPECT: &str = "25h";
-/// Longest such time, in hours: a year.
-pub(crate) const MQTT_EXPECT_HOURS_MAX: u64 = 365 * 24;
 /// Time for which the broker or a bridge must be down before its devices are offline. A restart takes less.
 pub(crate) const MQTT_OUTAGE_AFTER: Duration = Duration::from_secs(5);
 /// Time after connecting in which the broker's retained and queued messages arrive.
@@ -184,14 +180,10 @@ pub(crate) const MQTT_BRIDGE_START_MAX: Duration = Duration::from_secs(60);
 pub(crate) const MQTT_BRIDGE_REFRESH: Duration = Duration::from_secs(10);
 /// Bridges whose state is kept. A store has one for each radio.
 pub(crate) const MQTT_BRIDGES_MAX: usize = 64;
-/// Availability notices that wait for their device's first values.
-pub(crate) const MQTT_EARLY_NOTICES_MAX: usize = 1024;
+/// Notices and retained messages that wait until their device has a twin: a new box gets a store's all at once.
+pub(crate) const MQTT_WAITING_MAX: usize = 4096;
 /// Levels of a name at the beginning of a topic. Each takes a subscription.
 pub(crate) const MQTT_NAME_LEVELS_MAX: usize = 4;
-/// Unknown values, and topics with their own time, that are kept for one device.
-pub(crate) const MQTT_DEVICE_ENTRIES_MAX: usize = 64;
-/// Largest difference between a payload's time and the box's clock that is put down to inexact clocks.
-pub(crate) const MQTT_CLOCK_SKEW: Duration = Duration::from_secs(300);
 /// Larger maps are not repeated in the box's `reported`, where the self-test needs the rest of the 32 KiB.
 pub(crate) const REPORTED_MAPS_BYTES_MAX: usize = 20 << 10;
 /// Most members of the reported maps, which leaves room within a section's 1,024 members.
@@ -214,3 +206,9 @@ pub(crate) const INSTALLED_BYTES_MAX: u64 = 4 << 30;
 pub(crate) const OUTPUT_END_CHARS: usize = 140;
 /// Interval at which the agent asks again for topic filters that the broker has refused.
 pub(crate) const MQTT_RESUBSCRIBE: Duration = Duration::from_secs(30);
+
+/// Devices that have sent only events, and for which the node's answer is awaited. A further event brings back one that is left out.
+pub(crate) const EVENT_SENDERS_MAX: usize = 1024;
+
+/// Pause before a content is fetched again after a disk error.
+pub(crate) const INSTALL_RETRY: Duration = Duration::from_secs(30);

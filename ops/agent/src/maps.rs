@@ -41,6 +41,7 @@ impl Maps {
     pub(crate) fn parse(desired: &Object, site: &str) -> Result<Self, String> {
         let maps = Self::parse_stored(desired, site)?;
         modbus::check_twins(&maps.buses)?;
+        maps.rules.iter().try_for_each(Rule::check_patterns)?;
         Ok(maps)
     }
 
@@ -104,16 +105,5 @@ pub(crate) fn member<T: DeserializeOwned>(place: &str, value: Value) -> Result<T
 
 /// Parses a duration such as `500ms`, `5s`, `1m`, `2h` or `PT5M`, of at most a day.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    duration_up_to(text, 24)
-}
-
-/// Like [`duration`], with another limit.
-pub(crate) fn duration_up_to(text: &str, hours_max: u64) -> Result<Duration, String> {
-    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
-    let unit_ms = [("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000)].into_iter().find(|(name, _)| *name == unit);
-    let ms = number.parse::<u32>().ok().zip(unit_ms).map(|(number, (_, unit_ms))| u64::from(number) * unit_ms);
-    ms.or_else(|| twin_core::duration_text::parse(text))
-        .filter(|ms| (1..=hours_max * 3_600_000).contains(ms))
-        .map(Duration::from_millis)
-        .ok_or_else(|| format!("{text:?} is not a duration from 1ms to {hours_max}h"))
+    twin_mapping::duration_up_to(text, 24)
 }

@@ -1,60 +1,117 @@
-//! Asks the cell which devices a rule or a series reads, a page at a time, so that a full outbox merges their reports last.
+//! Asks the cell which values of each device a rule or a series reads, a page at a time.
+//!
+//! Those values expire, are repeated for polled devices, and are merged last in a full outbox. The box asks when a device gains a property and
+//! when definitions change. Nothing tells it of changed tags, so it also asks at an interval.
 
 use std::sync::Arc;
 
 use anyhow::bail;
 use tokio::time::{Instant, sleep_until};
 use twin_automation::limits::SYNC_TWINS_MAX;
-use twin_automation::store::{BoxRequest, BoxResponse};
+use twin_automation::store::{BoxRequest, BoxResponse, MonitoredValues};
 use twin_backoff::Backoff;
-use twin_gateway::TwinId;
+use twin_core::refusal::Refusal;
+use twin_gateway::{GetError, TwinId, TwinLink};
 
 use crate::agent::Agent;
 use crate::cell_link::ask;
 use crate::limits::{MONITORED_PAGE_EVERY, MONITORED_PASS_EVERY_MAX};
+use crate::twins::{LocalTwin, lookup};
+
+/// Has the cell asked again about all twins.
+pub(crate) fn ask_again(agent: &Agent) {
+    agent.twins.lock().by_id.values_mut().for_each(|twin| twin.is_monitoring_known = false);
+}
 
 /// Never returns.
 pub(crate) async fn run(agent: Arc<Agent>) {
     let mut between_passes = MONITORED_PAGE_EVERY;
-    let mut cursor = None;
+    let mut pass_at = Instant::now();
     loop {
-        let pause = if cursor.is_some() { MONITORED_PAGE_EVERY } else { between_passes };
-        sleep_until(Instant::now() + pause).await;
-        let page = page_after(&agent, cursor.as_ref());
-        if !agent.gateway.status().connected || (page.is_empty() && cursor.is_none()) {
-            continue;
-        }
-        // An earlier node does not know the request. The next pass asks again.
-        let followed = follow(&agent, &page).await;
-        let followed =
-            followed.inspect_err(|error| tracing::debug!(%error, "failed to ask the node which twins are monitored"));
-        cursor = followed.ok().and(page.get(SYNC_TWINS_MAX - 1).cloned());
-        if cursor.is_none() {
-            between_passes = Backoff::new(MONITORED_PAGE_EVERY, MONITORED_PASS_EVERY_MAX).after(between_passes);
+        sleep_until(Instant::now() + MONITORED_PAGE_EVERY).await;
+        let page = take_page(&agent);
+        if page.is_empty() {
+            if Instant::now() >= pass_at {
+                ask_again(&agent);
+                between_passes = Backoff::new(MONITORED_PAGE_EVERY, MONITORED_PASS_EVERY_MAX).after(between_passes);
+                pass_at = Instant::now() + between_passes;
+            }
+        } else if let Err(error) = follow(&agent, &page).await {
+            tracing::debug!(%error, "failed to ask the node which values are monitored");
+            let mut twins = agent.twins.lock();
+            for id in page.iter().filter(|_| !is_unsupported(&error)) {
+                if let Some(twin) = twins.by_id.get_mut(id) {
+                    twin.is_monitoring_known = false;
+                }
+            }
         }
     }
 }
 
-fn page_after(agent: &Agent, cursor: Option<&TwinId>) -> Vec<TwinId> {
-    let twins = agent.twins.lock();
-    let mut ids: Vec<&TwinId> = twins.by_id.keys().filter(|id| Some(*id) > cursor && **id != agent.own_id).collect();
-    ids.sort_unstable();
-    ids.into_iter().take(SYNC_TWINS_MAX).cloned().collect()
+/// The next twins to ask for, those first that are known to be monitored. One that changes meanwhile is asked for again.
+fn take_page(agent: &Agent) -> Vec<TwinId> {
+    let mut twins = agent.twins.lock();
+    let mut due: Vec<_> =
+        twins.by_id.iter_mut().filter(|(id, twin)| !twin.is_monitoring_known && **id != agent.own_id).collect();
+    due.sort_unstable_by_key(|(id, twin)| (!twin.is_monitored, (*id).clone()));
+    let attached = due.into_iter().filter(|(id, _)| matches!(agent.gateway.link(id), TwinLink::Attached(_)));
+    let mut page = Vec::new();
+    for (id, twin) in attached.take(SYNC_TWINS_MAX) {
+        twin.is_monitoring_known = true;
+        page.push(id.clone());
+    }
+    page
+}
+
+/// Does the node's release lack the request?
+fn is_unsupported(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(GetError::Refused(Refusal::Invalid { .. })))
 }
 
 async fn follow(agent: &Agent, page: &[TwinId]) -> anyhow::Result<()> {
-    let BoxResponse::Monitored(answers) = ask(agent, BoxRequest::Monitored(page.to_vec())).await? else {
-        bail!("unexpected response from the node to a request for monitored twins");
+    let response = match ask(agent, BoxRequest::MonitoredValues(page.to_vec())).await {
+        Err(error) if is_unsupported(&error) => ask(agent, BoxRequest::Monitored(page.to_vec())).await?,
+        response => response?,
     };
     let mut twins = agent.twins.lock();
-    for (id, answer) in page.iter().zip(answers) {
-        if let Some((twin, is_monitored)) = twins.by_id.get_mut(id).zip(answer)
-            && twin.is_monitored != is_monitored
-        {
-            agent.gateway.set_monitored(id, is_monitored)?;
-            twin.is_monitored = is_monitored;
-            twins.unsaved.insert(id.clone());
+    for (at, id) in page.iter().enumerate() {
+        let Some(twin) = twins.by_id.get_mut(id) else { continue };
+        let (is_monitored, values) = match &response {
+            BoxResponse::MonitoredValues(distinct, indexes) => {
+                let Some(values) = indexes.get(at).and_then(|index| distinct.get((*index)?)) else { continue };
+                let values = own_values(twin, values);
+                (!values.paths.is_empty(), values)
+            }
+            BoxResponse::Monitored(answers) => match answers.get(at) {
+                Some(Some(is_monitored)) => (*is_monitored, MonitoredValues::default()),
+                _ => continue,
+            },
+            _ => bail!("unexpected response from the node to a request for monitored values"),
+        };
+        let before = twin.tracking.as_ref().map(|tracking| tracking.monitored.clone()).unwrap_or_default();
+        if twin.is_monitored == is_monitored && before == values {
+            continue;
         }
+        agent.gateway.set_monitored(id, is_monitored)?;
+        twin.is_monitored = is_monitored;
+        if let Some(faults) = &mut twin.faults {
+            faults.retain_expired(&values.paths);
+        }
+        twin.track().monitored = values;
+        twins.unsaved.insert(id.clone());
     }
     Ok(())
+}
+
+/// Those of the values that the device has: a definition without `where` also selects every shelf label.
+fn own_values(twin: &LocalTwin, values: &MonitoredValues) -> MonitoredValues {
+    let is_own = |path: &&_| {
+        lookup(&twin.reported, path).is_some() || twin.faults.as_ref().is_some_and(|faults| faults.has(path))
+    };
+    let paths: Vec<_> = values.paths.iter().filter(is_own).cloned().collect();
+    if paths.is_empty() {
+        MonitoredValues::default()
+    } else {
+        MonitoredValues { paths, step_ms: values.step_ms, expire: values.expire }
+    }
 }

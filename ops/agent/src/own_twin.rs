@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval};
+use twin_automation::store::DeviceAnswer;
 use twin_gateway::Version;
 
 use crate::agent::Agent;
@@ -63,26 +64,20 @@ impl Drivers {
             let id = &agent.own_id;
             let version = Version::new(version);
             let applied = self.apply(maps, Maps::parse).await;
-            let answered = match &applied {
+            let answer = match &applied {
                 Ok(is_new) => {
                     if *is_new && let Err(error) = tokio::task::block_in_place(|| agent.file.save_maps(&self.maps)) {
                         tracing::error!(%error, "failed to store the Modbus and MQTT configuration (maps)");
                     }
                     // An acknowledgement would also cover a file that is not installed yet.
-                    if self.report_maps().await && has_installed {
-                        Ok(())
-                    } else {
-                        agent.gateway.ack_desired(id, version).await.map(drop)
-                    }
+                    (!(self.report_maps().await && has_installed)).then_some(DeviceAnswer::Applied)
                 }
-                Err(error) => agent
-                    .gateway
-                    .reject_desired(id, &twin_gateway::Path::root(), version, &shortened(error))
-                    .await
-                    .map(drop),
+                Err(error) => Some(DeviceAnswer::Rejected(twin_gateway::Path::root(), shortened(error))),
             };
-            if let Err(error) = answered {
-                tracing::warn!(%error, "failed to queue the report of whether the new Modbus and MQTT configuration (maps) was applied");
+            if let Some(answer) = answer
+                && crate::edits::send_answer(&agent.gateway, id, answer.clone(), version).await.is_err()
+            {
+                crate::edits::send_soon(&agent.gateway, id, vec![(answer, version)]);
             }
             agent.health.set("maps", applied.map(drop));
         }

@@ -121,6 +121,7 @@ pub(crate) async fn run(
     tasks.spawn(behaviours::run(Arc::clone(&agent), runner));
     tasks.spawn(cell_link::run(Arc::clone(&agent)));
     tasks.spawn(crate::monitored::run(Arc::clone(&agent)));
+    tasks.spawn(crate::vouching::run(Arc::clone(&agent)));
     tasks.spawn(deletions::run(Arc::clone(&agent)));
     let mut served = serde_json::Value::Null;
     if let Some(address) = handhelds.filter(|address| !address.is_empty()) {

@@ -9,28 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use twin_gateway::{MethodAnswer, MethodCall, TwinId};
 
-/// Twin ids in which `*` stands for any text.
-#[derive(Clone, Debug, Default, serde::Deserialize)]
-pub(crate) struct TwinPatterns(pub(crate) Vec<String>);
-
-impl TwinPatterns {
-    pub(crate) fn all() -> Self {
-        Self(vec!["*".to_owned()])
-    }
-
-    pub(crate) fn matches(&self, id: &TwinId) -> bool {
-        self.matches_text(id.as_str())
-    }
-
-    pub(crate) fn matches_text(&self, text: &str) -> bool {
-        self.0.iter().any(|pattern| {
-            let Some((first, rest)) = pattern.split_once('*') else { return pattern == text };
-            let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
-            let inner = text.strip_prefix(first).and_then(|rest| rest.strip_suffix(last));
-            middle.split('*').try_fold(inner, |rest, part| Some(Some(rest?.split_once(part)?.1))).flatten().is_some()
-        })
-    }
-}
+pub(crate) use twin_mapping::Patterns as TwinPatterns;
 
 /// The next thing that a subscriber must handle.
 pub(crate) enum Notice {

@@ -82,8 +82,10 @@ async fn try_topics(broker: &Broker, rules: &[Rule], listen: Duration) -> anyhow
                         for problem in reading.problems() {
                             is_well = failed(&message.topic, &problem);
                         }
-                        if !reading.reported.is_empty() {
-                            println!("{} {}", reading.twin, Value::from(reading.reported));
+                        for sample in reading.earlier.into_iter().chain([reading.sample]) {
+                            if !sample.values.is_empty() {
+                                println!("{} {}", reading.twin, Value::from(sample.values));
+                            }
                         }
                         reading
                             .events

@@ -4,69 +4,21 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use serde_json::Value;
 use tokio::time::Instant;
 use twin_automation::store::{StoreSite, StoreTwin};
-use twin_gateway::{Path, ReportOrigin, TwinId, WallTime};
+use twin_gateway::{ReportOrigin, TwinId, WallTime};
+pub(crate) use twin_mapping::{Object, ReportPatch, is_same, lookup, merge};
 
-use crate::faults::{Faults, lookup};
+use crate::faults::Faults;
 use crate::limits::REPORTED_BYTES_MAX;
 use crate::pending_edits::PendingEdits;
 use crate::settled::Settled;
-
-/// A JSON object.
-pub(crate) type Object = Map<String, Value>;
+use crate::tracking::Tracking;
+use crate::vouching::Vouching;
 
 /// The values of a topic's placeholders.
 pub(crate) type Placeholders = BTreeMap<String, String>;
-
-/// A merge patch of `reported`.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct ReportPatch {
-    pub(crate) values: Object,
-    pub(crate) origin: ReportOrigin,
-    /// The properties that `values` removes because the device gives no valid value, each with the reason.
-    pub(crate) unknown: Vec<(Path, String)>,
-    /// When the values were measured; `None`: just now.
-    pub(crate) measured_at: Option<WallTime>,
-}
-
-impl ReportPatch {
-    /// Values that a device has just sent.
-    pub(crate) fn live(values: Object) -> Self {
-        Self { values, ..Self::default() }
-    }
-
-    /// Removes a property for which the device gives no valid value.
-    pub(crate) fn set_unknown(&mut self, path: Path, reason: String) {
-        let Some((last, parents)) = path.keys().split_last() else { return };
-        let removal = Object::from_iter([(last.to_string(), Value::Null)]);
-        let removal = parents.iter().rfold(removal, |inner, key| Object::from_iter([(key.to_string(), inner.into())]));
-        compose(&mut self.values, removal);
-        self.unknown.retain(|(other, _)| *other != path);
-        self.unknown.push((path, reason));
-    }
-
-    /// Merges a later patch of the same origin into this one.
-    pub(crate) fn merge(&mut self, later: Self) {
-        self.unknown.retain(|(path, _)| {
-            lookup(&later.values, path).is_none() && later.unknown.iter().all(|(other, _)| other != path)
-        });
-        self.unknown.extend(later.unknown);
-        compose(&mut self.values, later.values);
-        (self.origin, self.measured_at) = (later.origin, later.measured_at);
-    }
-}
-
-/// Joins two merge patches. Unlike [`merge`], keeps their nulls.
-fn compose(earlier: &mut Object, later: Object) {
-    for (key, value) in later {
-        match (earlier.get_mut(&key), value) {
-            (Some(Value::Object(earlier)), Value::Object(later)) => compose(earlier, later),
-            (_, value) => drop(earlier.insert(key, value)),
-        }
-    }
-}
 
 /// The local copy of a twin.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -111,6 +63,25 @@ pub(crate) struct LocalTwin {
     /// Boxed, as most devices have none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) faults: Option<Box<Faults>>,
+    /// Set once the device has dated a reading, or has values that are monitored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) tracking: Option<Box<Tracking>>,
+    /// When a reading last arrived that was not old, by the cluster's clock; zero: never.
+    pub(crate) live_at: WallTime,
+    /// When the first old reading arrived, while no other has. One that is dated later is no replay: its source's clock is merely behind.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) first_old_at: Option<WallTime>,
+    /// The twin under which the device reports since its bridge has renamed it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) renamed_to: Option<TwinId>,
+    #[serde(skip)]
+    pub(crate) vouching: Vouching,
+    /// The cell need not be asked which values are monitored.
+    #[serde(skip)]
+    pub(crate) is_monitoring_known: bool,
+    /// The store rules were idle when the present run of doubtful readings began.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_doubtful_start: bool,
     /// `desired` with the edits on top; `None`: there are none.
     #[serde(skip)]
     shown: Option<Object>,
@@ -154,6 +125,7 @@ impl LocalTwin {
     pub(crate) fn resume(&mut self, has_drivers: bool) {
         self.store.resume();
         self.mark_reported_stale();
+        self.vouching.has_old_values = !self.reported.is_empty();
         let is_settled = has_drivers && self.store.queue.pending() == 0;
         self.settled
             .resume(self.desired.iter().filter(|(property, _)| is_settled && self.reported.contains_key(*property)));
@@ -168,6 +140,12 @@ impl LocalTwin {
     pub(crate) fn live_reported(&self) -> Object {
         let live = self.reported.iter().filter(|(key, _)| !self.stale_members.contains(*key));
         live.map(|(key, value)| (key.clone(), value.clone())).collect()
+    }
+
+    /// May a current report be an old one? Its source's clock was set back, or it is old and no newer time is known.
+    pub(crate) fn doubts(&self, patch: &ReportPatch) -> bool {
+        let is_old = |at| self.live_at == WallTime::default() && self.first_old_at.is_none_or(|first| at < first);
+        patch.origin == ReportOrigin::Redated || patch.measured_at.is_some_and(is_old)
     }
 
     /// Numbers what [`Self::current_desired`] returns.
@@ -200,6 +178,8 @@ pub(crate) struct LocalTwins {
     pub(crate) unsaved_reports: HashSet<TwinId>,
     /// **Invariant:** the counts are current for all twins but those in `unsaved`.
     pub(crate) pending: PendingEdits,
+    /// Unknown devices of which only notices or retained messages have come, each with whether the cell was asked for its twin.
+    pub(crate) awaited: HashMap<TwinId, bool>,
     /// The site's terms and definitions, which are saved with the twins that refer to them.
     pub(crate) site: StoreSite,
     pub(crate) is_site_unsaved: bool,
@@ -265,17 +245,29 @@ impl LocalTwins {
     /// Merges a report into the cache.
     pub(crate) fn note_report(&mut self, id: &TwinId, patch: ReportPatch) {
         let twin = self.served(id);
-        twin.is_heard |= patch.origin == ReportOrigin::Device;
-        if patch.origin == ReportOrigin::Device && (twin.faults.is_some() || !patch.unknown.is_empty()) {
+        if patch.origin == ReportOrigin::History {
+            return;
+        }
+        let is_stale = patch.origin == ReportOrigin::Retained || twin.doubts(&patch);
+        twin.vouching.has_old_values |= patch.origin == ReportOrigin::Retained;
+        twin.is_heard |= patch.is_current();
+        if patch.is_current() {
+            twin.renamed_to = None;
+        }
+        if patch.is_current() && (twin.faults.is_some() || !patch.unknown.is_empty()) {
             let faults = twin.faults.get_or_insert_default();
             let now = Instant::now();
             faults.valid(&patch.values, now);
             for (path, reason) in &patch.unknown {
-                faults.invalid(path, reason, lookup(&twin.reported, path).is_some(), now);
+                if patch.expired.contains(path) {
+                    faults.expired(path, reason);
+                } else {
+                    faults.invalid(path, reason, lookup(&twin.reported, path).is_some(), now);
+                }
             }
         }
         for (key, value) in &patch.values {
-            if patch.origin == ReportOrigin::Retained && !value.is_null() {
+            if is_stale && !value.is_null() {
                 twin.stale_members.insert(key.clone());
             } else if twin.stale_members.contains(key) && twin.reported.get(key).is_none_or(|old| replaces(value, old))
             {
@@ -283,15 +275,16 @@ impl LocalTwins {
             }
         }
         // The node refuses a section that is too large, but says so only later.
-        if merge(&mut twin.reported, patch.values)
-            && serde_json::to_vec(&twin.reported).is_ok_and(|json| json.len() > REPORTED_BYTES_MAX)
-        {
+        let has_grown = merge(&mut twin.reported, patch.values);
+        twin.is_monitoring_known &= !has_grown;
+        if has_grown && serde_json::to_vec(&twin.reported).is_ok_and(|json| json.len() > REPORTED_BYTES_MAX) {
             twin.reported.clear();
             twin.stale_members.clear();
         }
         if twin.stale_members.is_empty() {
             // A B-tree keeps its root node when its last member is removed.
             twin.stale_members = BTreeSet::new();
+            twin.vouching.has_old_values = false;
         }
         if !self.unsaved_reports.contains(id) {
             self.unsaved_reports.insert(id.clone());
@@ -304,42 +297,10 @@ pub(crate) fn twin_value(object: &Object) -> twin_gateway::Value {
     twin_gateway::Value::deserialize(object).unwrap_or_default()
 }
 
-/// Applies an RFC 7396 merge patch. Returns whether it added a member.
-pub(crate) fn merge(target: &mut Object, patch: Object) -> bool {
-    let mut has_grown = false;
-    for (key, value) in patch {
-        match (target.get_mut(&key), value) {
-            (_, Value::Null) => drop(target.remove(&key)),
-            (Some(Value::Object(inner)), Value::Object(patch)) => has_grown |= merge(inner, patch),
-            (old, Value::Object(patch)) => {
-                has_grown |= old.is_none() || !patch.is_empty();
-                let mut inner = Object::new();
-                merge(&mut inner, patch);
-                target.insert(key, inner.into());
-            }
-            (Some(old), value) => *old = value,
-            (None, value) => has_grown |= target.insert(key, value).is_none(),
-        }
-    }
-    has_grown
-}
-
 /// Does a merge patch leave nothing of the old value?
 fn replaces(patch: &Value, old: &Value) -> bool {
     let (Value::Object(patch), Value::Object(old)) = (patch, old) else { return true };
     old.iter().all(|(key, old)| patch.get(key).is_some_and(|patch| replaces(patch, old)))
-}
-
-/// Compares values as twins do: `4` equals `4.0`.
-pub(crate) fn is_same(one: &Value, other: &Value) -> bool {
-    match (one, other) {
-        (Value::Number(one), Value::Number(other)) => one.as_f64() == other.as_f64(),
-        (Value::Object(one), Value::Object(other)) => {
-            one.len() == other.len()
-                && one.iter().all(|(key, value)| other.get(key).is_some_and(|other| is_same(value, other)))
-        }
-        _ => one == other,
-    }
 }
 
 #[cfg(test)]
@@ -390,5 +351,17 @@ mod tests {
         assert_eq!((twins.by_id[&id].reported.len(), twins.by_id[&id].is_heard), (1, false));
         twins.note_report(&id, ReportPatch::live(values("temperature")));
         assert!(twins.by_id[&id].is_heard);
+    }
+
+    #[test]
+    fn a_source_whose_clock_is_behind_is_doubted_only_until_it_passes_its_first_arrival() {
+        let dated = |ms| ReportPatch { measured_at: Some(WallTime::new(ms)), ..ReportPatch::live(<_>::default()) };
+        let twin =
+            LocalTwin { first_old_at: Some(WallTime::new(5000)), has_doubtful_start: true, ..LocalTwin::default() };
+        let twin: LocalTwin = serde_json::from_value(serde_json::to_value(&twin).unwrap()).unwrap();
+        assert_eq!(
+            [twin.doubts(&dated(4999)), twin.doubts(&dated(5000)), twin.has_doubtful_start],
+            [true, false, true]
+        );
     }
 }

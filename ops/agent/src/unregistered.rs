@@ -8,10 +8,10 @@ use std::hash::{BuildHasher as _, RandomState};
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use twin_gateway::{TwinId, TwinLink};
+use twin_gateway::{Refusal, TwinId, TwinLink};
 
 use crate::agent::Agent;
-use crate::limits::{IGNORED_FOR, IGNORED_MAX, UNREGISTERED_MAX};
+use crate::limits::{EVENT_SENDERS_MAX, IGNORED_FOR, IGNORED_MAX, UNREGISTERED_MAX};
 
 /// The reason that `unreadable` gives for an ignored device.
 pub(crate) const TOO_MANY: &str = "the device is not registered in this site, and the box already follows too many such devices: \
@@ -30,6 +30,8 @@ struct RefusedDevices {
     hasher: RandomState,
     /// When the ignored devices are tried again.
     retry_at: Option<Instant>,
+    /// Devices that are not served, and whose events may find no twin.
+    event_senders: HashSet<TwinId>,
 }
 
 impl Unregistered {
@@ -37,6 +39,14 @@ impl Unregistered {
     pub(crate) fn ignores(&self, id: &TwinId) -> bool {
         let devices = self.0.lock();
         !devices.ignored.is_empty() && devices.ignored.contains(&devices.hasher.hash_one(id))
+    }
+
+    /// Notes an event of a device that is not served. An event attaches nothing, so it would take no device from another box.
+    pub(crate) fn note_event(&self, id: &TwinId) {
+        let senders = &mut self.0.lock().event_senders;
+        if senders.len() < EVENT_SENDERS_MAX {
+            senders.insert(id.clone());
+        }
     }
 
     pub(crate) fn stop_ignoring(&self, id: &TwinId) {
@@ -74,8 +84,27 @@ impl Unregistered {
     }
 }
 
+/// Attaches the devices whose events have found no twin, which creates it where a first report would.
+fn attach_event_senders(agent: &Agent) {
+    let mut senders = std::mem::take(&mut agent.unregistered.0.lock().event_senders);
+    if senders.is_empty() {
+        return;
+    }
+    let has_backlog = agent.gateway.status().backlog_messages > 0;
+    senders.retain(|id| {
+        let is_served = agent.gateway.link(id) != TwinLink::NotServed;
+        let has_no_twin = matches!(agent.gateway.refusal(id), Some(Refusal::NotFound { .. }));
+        if has_no_twin && !is_served && !agent.unregistered.ignores(id) && agent.gateway.attach(id).is_ok() {
+            agent.twins.lock().served(id);
+        }
+        has_backlog && !is_served && !has_no_twin
+    });
+    agent.unregistered.0.lock().event_senders.extend(senders);
+}
+
 /// Releases the refused devices that exceed the budget. Locks the twins.
 pub(crate) fn review(agent: &Agent) {
+    attach_event_senders(agent);
     let now = Instant::now();
     let mut refused = Vec::new();
     for (id, twin) in &agent.twins.lock().by_id {

@@ -10,22 +10,22 @@ use serde_json::{Value, json};
 use twin_core::availability::is_declarable;
 use twin_core::limits::{AVAILABILITY_CAUSE_BYTES_MAX, AVAILABILITY_REASON_BYTES_MAX, UNKNOWN_VALUES_MAX};
 use twin_gateway::{Availability, AvailabilityState, Path, TwinId, TwinLink};
+use twin_mapping::Expectation;
 
 use super::problem::{Problem, Response, empty};
 use super::routes::{not_served, read};
 use crate::agent::Agent;
 use crate::availability::{declare, stored};
-use crate::faults::{Faults, lookup};
+use crate::faults::Faults;
 use crate::limits::LEASE_SECONDS_MAX;
 use crate::twin_reader::TwinReader;
-use crate::twins::{LocalTwin, Object, ReportPatch};
+use crate::twins::{LocalTwin, Object, ReportPatch, lookup};
 
 #[derive(Deserialize)]
 #[serde(tag = "state", rename_all = "camelCase", rename_all_fields = "camelCase", deny_unknown_fields)]
 enum AvailabilityBody {
     Polled { lease_seconds: u64 },
-    // A unit variant would accept unknown members.
-    Online {},
+    Online { expect: Option<Value> },
     Offline { reason: String, cause: Option<String> },
 }
 
@@ -45,7 +45,7 @@ impl AvailabilityBody {
             Self::Polled { lease_seconds } => {
                 Err(Problem::bad_request(format!("leaseSeconds must be 1 to {LEASE_SECONDS_MAX}, not {lease_seconds}")))
             }
-            Self::Online {} => Ok(Availability::online()),
+            Self::Online { .. } => Ok(Availability::online()),
             Self::Offline { reason, cause } => {
                 check_text("reason", &reason, AVAILABILITY_REASON_BYTES_MAX)?;
                 cause.as_deref().map(|cause| check_text("cause", cause, AVAILABILITY_CAUSE_BYTES_MAX)).transpose()?;
@@ -97,12 +97,23 @@ fn check_text(name: &str, text: &str, bytes_max: usize) -> Result<(), Problem> {
 
 /// `PUT /v1/twins/{id}/availability`, or without a body its `DELETE`.
 pub(super) async fn set(agent: &Arc<Agent>, id: &TwinId, body: Option<Incoming>) -> Result<Response, Problem> {
-    let availability = match body {
-        Some(body) => read::<AvailabilityBody>(body).await?.check()?,
-        None => Availability::default(),
+    let body = match body {
+        Some(body) => Some(read::<AvailabilityBody>(body).await?),
+        None => None,
     };
+    let expect = match &body {
+        Some(AvailabilityBody::Online { expect: Some(expect) }) => {
+            Some(Expectation::parse(Some(expect.clone())).map_err(Problem::bad_request)?)
+        }
+        _ => None,
+    };
+    let availability = body.map(AvailabilityBody::check).transpose()?.unwrap_or_default();
     let is_withdrawal = availability.state().is_none();
-    declare(agent, id, availability)?;
+    // Only a report ends a silence.
+    if !set_expectation(agent, id, expect.as_ref()) {
+        declare(agent, id, availability)?;
+        set_expectation(agent, id, expect.as_ref());
+    }
     // A program cannot withdraw what a driver knows. The Modbus driver repeats its declarations anyway.
     if is_withdrawal && let Some(device) = agent.twins.lock().by_id.get_mut(id).and_then(|twin| twin.mqtt.as_mut()) {
         device.declare_again();
@@ -111,6 +122,20 @@ pub(super) async fn set(agent: &Arc<Agent>, id: &TwinId, body: Option<Incoming>)
         return Err(not_served(id));
     }
     saved(agent, StatusCode::NO_CONTENT).await
+}
+
+/// Keeps the `expect` of a device that is served. Returns whether the device has been silent for longer.
+fn set_expectation(agent: &Agent, id: &TwinId, expect: Option<&Expectation>) -> bool {
+    let mut twins = agent.twins.lock();
+    let Some(twin) = twins.by_id.get_mut(id).filter(|twin| expect.is_some() || twin.tracking.is_some()) else {
+        return false;
+    };
+    let has_changed = twin.track().expect.as_ref() != expect;
+    let is_silent = twin.track().set_expectation(expect.cloned());
+    if has_changed {
+        twins.unsaved.insert(id.clone());
+    }
+    is_silent
 }
 
 /// `POST /v1/twins/{id}/unknown`.

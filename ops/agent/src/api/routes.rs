@@ -204,6 +204,8 @@ impl Api {
         let patterns = query
             .get("twins")
             .map_or_else(TwinPatterns::all, |twins| TwinPatterns(twins.split(',').map(str::to_owned).collect()));
+        patterns.check_ids("twins").map_err(Problem::bad_request)?;
+        let patterns = patterns.in_site(self.reader.own_id.as_str().rsplit('@').next().unwrap_or_default());
         if patterns.0.len() > PATTERNS_MAX || patterns.0.iter().any(String::is_empty) {
             return Err(Problem::bad_request(format!(
                 "query parameter \"twins\" must have 1 to {PATTERNS_MAX} patterns, separated by commas"

@@ -13,8 +13,11 @@ use super::attempts::{Attempt, INTERRUPTED, StateFile};
 use super::settings::Installer;
 use super::{command, launcher, root};
 use crate::agent::Agent;
+use crate::limits::INSTALL_RETRY;
 use crate::subscriptions::{Notice, TwinPatterns};
 use crate::twins::Object;
+use tokio::time::{Instant, sleep_until};
+use twin_gateway_content::ContentError;
 
 /// The state that all installers share.
 pub(crate) struct Installs {
@@ -35,7 +38,7 @@ impl Installs {
     pub(crate) async fn run(self: Arc<Self>, installer: Installer) {
         let own_id = &self.agent.own_id;
         let twins = installer.twins.clone().unwrap_or_else(|| TwinPatterns(vec![own_id.to_string()]));
-        let subscriber = self.agent.reader.subscribe(twins, false);
+        let subscriber = self.agent.reader.subscribe(twins.in_site(self.agent.site.as_str()), false);
         loop {
             let Notice::Desired(id) = subscriber.next().await else { continue };
             let Some((mut desired, _)) =
@@ -118,7 +121,13 @@ impl Installs {
     /// Waits for a content, and returns it with its verified version.
     async fn fetch(&self, installer: &Installer, id: ContentId) -> Result<(ContentFile, String), String> {
         let verified = async {
-            let file = self.agent.contents.cache.get(id).await?;
+            // A failing disk says nothing about the content, so it rejects no value.
+            let file = loop {
+                match self.agent.contents.cache.get(id).await {
+                    Err(ContentError::Disk(_)) => sleep_until(Instant::now() + INSTALL_RETRY).await,
+                    file => break file?,
+                }
+            };
             let comment = file.verify(&installer.key.parse()?).await?;
             anyhow::Ok((file, comment))
         };

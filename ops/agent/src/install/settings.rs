@@ -74,6 +74,7 @@ impl Installer {
         )
         .map_err(twin_gateway::Refusal::from)?;
         self.timeout.as_deref().map(duration).transpose().map_err(|error| anyhow!("timeout: {error}"))?;
+        self.twins.iter().try_for_each(|twins| twins.check_ids("twins")).map_err(|error| anyhow!(error))?;
         if self.is_agent {
             ensure!(
                 self.command.is_empty() && self.twins.is_none() && self.socket.is_none(),

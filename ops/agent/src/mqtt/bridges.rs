@@ -5,10 +5,10 @@ use std::collections::HashMap;
 use serde_json::Value;
 use tokio::time::Instant;
 use twin_core::limits::AVAILABILITY_CAUSE_BYTES_MAX;
+use twin_mapping::is_online;
 use twin_mqtt_client::Message;
 
-use super::payload::is_online;
-use super::template::TopicPattern;
+use super::topic::TopicPattern;
 use crate::limits::{MQTT_BRIDGES_MAX, MQTT_OUTAGE_AFTER};
 
 /// A map's `bridge`.

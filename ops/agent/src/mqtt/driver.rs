@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use futures_util::future::join_all;
 use serde_json::Value;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep_until};
-use twin_gateway::{Availability, Clock as _, SystemClock, TwinId, TwinLink};
+use twin_gateway::{Availability, TwinId, TwinLink};
 use twin_mqtt_client::{Client, Message};
 
 use super::broker::Broker;
@@ -17,9 +17,10 @@ use super::intake::{Arrival, Intake};
 use super::roster::{self, Review};
 use super::rule::Rule;
 use super::subscriptions::Subscriptions;
-use crate::agent::{Agent, is_permanent};
+use crate::agent::Agent;
 use crate::availability::declare;
 use crate::limits::{MQTT_CATCH_UP, MQTT_OUTAGE_AFTER, TICK};
+use crate::reporting::is_permanent;
 use crate::subscriptions::{Notice, TwinPatterns};
 use crate::twins::ReportPatch;
 
@@ -37,6 +38,7 @@ pub(crate) fn follow_rules(agent: &Agent, rules: &[Rule]) -> Vec<TwinId> {
             agent.twins.lock().served(&twin).topics.entry(rule.topic.as_str().to_owned()).or_default();
         }
     }
+    agent.twins.lock().awaited.clear();
     let left = roster::follow(rules, &mut agent.twins.lock());
     for id in &left {
         if let Err(error) = declare(agent, id, Availability::default()) {
@@ -153,6 +155,7 @@ impl Session<'_, '_> {
                         let reason = format!("the broker refused a command: {}", refusal.code);
                         self.agent.health.unreadable(&format!("mqtt topic {}", refusal.topic), &reason);
                     }
+                    self.take(&[], false).await?;
                     for twin in self.driver.review(None).retries {
                         self.send_commands(&twin, &BTreeSet::new())?;
                     }
@@ -162,7 +165,7 @@ impl Session<'_, '_> {
     }
 
     async fn take(&mut self, messages: &[Message], is_early: bool) -> anyhow::Result<()> {
-        let arrival = Arrival { at: Instant::now(), wall: SystemClock::new().wall(), is_early };
+        let arrival = Arrival { at: Instant::now(), wall: self.agent.gateway.time(), is_early };
         let mut batch = self.driver.intake.read(&mut self.agent.twins.lock(), messages, arrival);
         for (topic, reason) in &batch.unreadable {
             self.agent.health.unreadable(&format!("mqtt topic {topic}"), reason);
@@ -171,7 +174,14 @@ impl Session<'_, '_> {
             () = Self::store(self.agent, std::mem::take(&mut batch.reports), std::mem::take(&mut batch.events)) => {}
             never = self.connection.keep_alive() => match never {},
         }
+        let renamed = std::mem::take(&mut batch.renamed);
         let heard = batch.commit(&mut self.agent.twins.lock());
+        for (id, to) in renamed {
+            let is_renamed = roster::rename(&mut self.agent.twins.lock(), &id, &to);
+            if is_renamed && let Err(error) = declare(self.agent, &id, Availability::renamed(&to)) {
+                self.agent.health.unreadable(id.as_str(), &error.to_string());
+            }
+        }
         self.connection.acknowledge(messages)?;
         for (twin, news) in heard {
             self.send_commands(&twin, &news)?;

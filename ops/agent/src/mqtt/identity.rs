@@ -49,9 +49,9 @@ fn may_be_other_device(rule: &Rule, own: &Placeholders, other: &Rule, held: &Pla
     }
     let is_in_both = |name: &String| {
         let is_wildcard = name == "*" || name == "{property}";
-        other.reported.contains_key(name) && (!is_wildcard || rule.topic.prefix() != other.topic.prefix())
+        other.values.reported.contains_key(name) && (!is_wildcard || rule.topic.prefix() != other.topic.prefix())
     };
-    rule.reported.keys().any(is_in_both) || !rule.roots.iter().any(|root| other.roots.contains(root))
+    rule.values.reported.keys().any(is_in_both) || !rule.roots.iter().any(|root| other.roots.contains(root))
 }
 
 fn differs(name: &str, own: &Placeholders, held: &Placeholders) -> bool {

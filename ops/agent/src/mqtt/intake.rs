@@ -8,22 +8,20 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::time::Instant;
 use twin_gateway::{Path, ReportOrigin, TwinId, WallTime};
+use twin_mapping::limits::CLOCK_SKEW;
+use twin_mapping::{NO_FIELDS, Sample, is_unchanged, plausible};
 use twin_mqtt_client::Message;
 
 use super::bridges::Bridges;
-use super::evidence::{is_unchanged, missing};
 use super::filters::check_matched;
 use super::identity::find_clash;
 use super::presence::Delivery;
 use super::roster::settings;
 use super::rule::{ONLINE, Reading, Rule};
-use crate::limits::{
-    MQTT_BRIDGE_START, MQTT_BRIDGE_START_MAX, MQTT_CLOCK_SKEW, MQTT_DEVICE_ENTRIES_MAX, MQTT_EARLY_NOTICES_MAX,
-};
-use crate::twins::{LocalTwin, LocalTwins, Object, ReportPatch};
-
-/// The beginning of 2020. An earlier time is from a clock that was never set.
-const PLAUSIBLE_FROM: WallTime = WallTime::new(1_577_836_800_000);
+use super::waiting::{ReadMessage, Waiting};
+use crate::limits::{MQTT_BRIDGE_START, MQTT_BRIDGE_START_MAX};
+use crate::tracking::is_live;
+use crate::twins::{LocalTwin, LocalTwins, Object, ReportPatch, lookup};
 
 /// When messages have arrived.
 #[derive(Clone, Copy)]
@@ -39,6 +37,10 @@ pub(super) struct Arrival {
 pub(super) struct Batch {
     pub(super) reports: Vec<(TwinId, ReportPatch)>,
     pub(super) events: Vec<(TwinId, String, Value)>,
+    /// Twins, each with the one that its device reports to from now on.
+    pub(super) renamed: Vec<(TwinId, TwinId)>,
+    /// The devices that have spoken for themselves, and so get a twin.
+    heard: BTreeSet<TwinId>,
     /// Topics, each with the reason.
     pub(super) unreadable: Vec<(String, String)>,
     /// The properties that each device has just reported.
@@ -63,6 +65,9 @@ impl Batch {
             if (is_urgent || self.urgent.contains(&id)) && !twin.is_withheld {
                 twins.unsaved.insert(id.clone());
             }
+            if let Some(tracking) = draft.tracking {
+                twin.track().freshness = tracking.freshness;
+            }
             twin.topics = draft.topics;
             twin.mqtt = Some(device);
             let news = self.news.remove(&id).unwrap_or_default();
@@ -76,6 +81,9 @@ impl Batch {
             let mut draft = Box::<LocalTwin>::default();
             if let Some(twin) = twins.by_id.get(id) {
                 draft.valid_from = twin.valid_from;
+                draft.live_at = twin.live_at;
+                draft.lease = twin.lease;
+                draft.tracking.clone_from(&twin.tracking);
                 draft.reported.clone_from(&twin.reported);
                 draft.faults.clone_from(&twin.faults);
                 draft.topics.clone_from(&twin.topics);
@@ -125,17 +133,22 @@ pub(super) struct Intake<'a> {
     /// The twins of Modbus units, whose availability that driver declares.
     pub(super) polled: BTreeSet<TwinId>,
     own_id: TwinId,
-    /// The notices of tentative rules, by map and twin, that wait for the device's first values.
-    waiting: HashMap<(&'a str, TwinId), (&'a Rule, Reading)>,
+    waiting: Waiting<'a>,
 }
 
 impl<'a> Intake<'a> {
     pub(super) fn new(rules: &'a [Rule], bridges: Bridges, polled: BTreeSet<TwinId>, own_id: TwinId) -> Self {
-        Self { rules, bridges, polled, own_id, waiting: HashMap::new() }
+        Self { rules, bridges, polled, own_id, waiting: Waiting::default() }
     }
 
+    /// Reads messages; without any, those that have waited for a twin that exists now.
     pub(super) fn read(&mut self, twins: &mut LocalTwins, messages: &[Message], arrival: Arrival) -> Batch {
         let mut batch = Batch::default();
+        if messages.is_empty() {
+            for id in self.waiting.twins().filter(|id| has_twin(twins, id)).cloned().collect::<Vec<_>>() {
+                self.take_waiting(twins, &mut batch, &id, false, arrival);
+            }
+        }
         let rules = self.rules;
         for message in messages {
             let mut errors = Vec::new();
@@ -145,6 +158,9 @@ impl<'a> Intake<'a> {
             errors.extend(check_matched(rules, message).err().map(str::to_owned));
             // Several rules may read one notice, and a second birth would count as a restart.
             let mut noticed = Vec::new();
+            let mut is_read = false;
+            let live = if arrival.is_early { Delivery::Early } else { Delivery::Live };
+            let delivery = if message.is_retained { Delivery::Retained } else { live };
             for rule in rules {
                 match rule.read(message) {
                     None => {}
@@ -153,14 +169,36 @@ impl<'a> Intake<'a> {
                     Some(Ok(reading)) if reading.notice.is_some() && noticed.contains(&reading.twin) => {}
                     Some(Ok(reading)) => {
                         noticed.extend(reading.notice.map(|_| reading.twin.clone()));
-                        errors.extend(self.take(twins, &mut batch, message, rule, reading, arrival));
+                        is_read = true;
+                        let read = ReadMessage { topic: message.topic.clone(), rule, reading, delivery };
+                        errors.extend(self.take(twins, &mut batch, read, arrival));
                     }
                 }
             }
+            // Several maps may share a topic, each for its own kind of message.
+            errors.retain(|error| !(is_read && error.starts_with(NO_FIELDS)));
             errors.dedup();
             batch.unreadable.extend(errors.into_iter().map(|error| (message.topic.clone(), error)));
         }
         batch
+    }
+
+    /// Takes the messages that have waited for a twin. If its device `is_heard` now, they are older than that.
+    fn take_waiting(
+        &mut self,
+        twins: &mut LocalTwins,
+        batch: &mut Batch,
+        id: &TwinId,
+        is_heard: bool,
+        arrival: Arrival,
+    ) {
+        twins.awaited.remove(id);
+        for message in self.waiting.take(id) {
+            let topic = message.topic.clone();
+            let delivery = if is_heard || message.rule.is_tentative { Delivery::Retained } else { message.delivery };
+            let errors = self.take(twins, batch, ReadMessage { delivery, ..message }, arrival);
+            batch.unreadable.extend(errors.into_iter().map(|error| (topic.clone(), error)));
+        }
     }
 
     /// Takes one reading, and returns why parts of it are unreadable.
@@ -168,21 +206,24 @@ impl<'a> Intake<'a> {
         &mut self,
         twins: &mut LocalTwins,
         batch: &mut Batch,
-        message: &Message,
-        rule: &'a Rule,
-        reading: Reading,
+        message: ReadMessage<'a>,
         arrival: Arrival,
     ) -> Vec<String> {
-        let id = reading.twin.clone();
+        let id = message.reading.twin.clone();
+        let rule = message.rule;
+        let is_retained = message.delivery == Delivery::Retained;
+        let is_own_word = !is_retained && message.reading.notice.is_none();
+        let lacks_twin = !is_own_word && !has_twin(twins, &id) && !batch.heard.contains(&id);
         let draft = batch.draft(twins, &id);
         let is_known = || self.rules.iter().any(|other| other.map == rule.map && other.binding(&id, draft).is_some());
-        if rule.is_tentative && !is_known() {
-            let key = (rule.map.as_str(), id);
-            if self.waiting.len() < MQTT_EARLY_NOTICES_MAX || self.waiting.contains_key(&key) {
-                self.waiting.insert(key, (rule, reading));
+        if rule.restart.is_none() && (lacks_twin || rule.is_tentative && !is_known()) {
+            let kept = self.waiting.add(message);
+            if kept.is_ok() && !rule.is_tentative && !twins.by_id.contains_key(&id) {
+                twins.awaited.entry(id).or_default();
             }
-            return Vec::new();
+            return Vec::from_iter(kept.err().filter(|_| !rule.is_tentative));
         }
+        let ReadMessage { reading, delivery, .. } = message;
         let mut errors = Vec::new();
         match find_clash(self.rules, rule, &reading, draft) {
             None => {}
@@ -200,30 +241,30 @@ impl<'a> Intake<'a> {
             ));
         }
         if rule.restart.is_some() {
-            if !message.is_retained {
-                batch.note_return(twins, &id, arrival.at);
+            match reading.renamed_to {
+                _ if is_retained => {}
+                Some(to) => batch.renamed.push((id, to)),
+                None => batch.note_return(twins, &id, arrival.at),
             }
             return errors;
         }
         self.bind(batch, rule, &reading);
-        if let Some((rule, notice)) = self.waiting.remove(&(rule.map.as_str(), id.clone())) {
-            self.bind(batch, rule, &notice);
-            take_notice(twins, batch, notice, Delivery::Retained, arrival.at);
+        if is_own_word {
+            batch.heard.insert(id.clone());
         }
+        self.take_waiting(twins, batch, &id, is_own_word, arrival);
         if reading.notice.is_some() {
-            let delivery = if arrival.is_early { Delivery::Early } else { Delivery::Live };
-            take_notice(
-                twins,
-                batch,
-                reading,
-                if message.is_retained { Delivery::Retained } else { delivery },
-                arrival.at,
-            );
-        } else if message.is_retained {
+            take_notice(twins, batch, reading, delivery, arrival.at);
+        } else if is_retained {
             errors.extend(reading.problems());
-            batch.fill(&id, reading.reported);
+            batch.fill(&id, reading.sample.values);
         } else {
-            errors.extend(self.take_values(twins, batch, &message.topic, rule, reading, arrival));
+            let has_events = !reading.events.is_empty();
+            batch.events.extend(reading.events.into_iter().map(|(name, payload)| (id.clone(), name, payload)));
+            errors.extend(reading.errors);
+            for sample in reading.earlier.into_iter().chain([reading.sample]) {
+                errors.extend(self.take_values(twins, batch, (&id, rule), (sample, has_events), arrival));
+            }
         }
         errors
     }
@@ -246,60 +287,95 @@ impl<'a> Intake<'a> {
         }
     }
 
-    /// Takes a message that is neither retained nor a notice.
+    /// Takes a reading of a message that is neither retained nor a notice.
     fn take_values(
         &mut self,
         twins: &mut LocalTwins,
         batch: &mut Batch,
-        topic: &str,
-        rule: &Rule,
-        Reading { twin: id, reported, events, gaps, time, .. }: Reading,
+        (id, rule): (&TwinId, &Rule),
+        (sample, has_events): (Sample, bool),
         Arrival { at: now, wall, .. }: Arrival,
     ) -> Vec<String> {
-        let draft = batch.drafts.served(&id);
+        let draft = batch.drafts.served(id);
+        let own_time = plausible(sample.measured_at(), wall);
+        if own_time.is_some() {
+            draft.track();
+        }
         let device = draft.mqtt.get_or_insert_default();
         let previous_at = device.message_at.replace(now);
         let started_at = device.presence.settings.bridge.as_ref().and_then(|(_, bridge)| {
             self.bridges.hear(bridge, now);
             self.bridges.started_at(bridge)
         });
-        let measured_at = time.clone().and_then(Result::ok);
-        let is_plausible = |time: &WallTime| (PLAUSIBLE_FROM..=wall.plus(MQTT_CLOCK_SKEW)).contains(time);
-        let own_time = measured_at.filter(is_plausible);
-        let latest = device.times.get(topic).copied().filter(is_plausible);
-        let has_events = !events.is_empty();
-        batch.events.extend(events.into_iter().map(|(name, payload)| (id.clone(), name, payload)));
-        if own_time.zip(latest).is_some_and(|(own, latest)| own < latest) {
-            batch.fill(&id, reported);
-            return vec!["the payload's time is before that of an earlier message, so it replaces no value".to_owned()];
-        }
-        let (patch, mut errors) = device.unknown.report(rule, reported, gaps, &draft.reported);
-        errors.extend(time.and_then(Result::err));
-        let may_be_cached = match own_time {
-            Some(_) => own_time == latest,
+        let may_be_cached = match own_time.zip(draft.tracking.as_ref()) {
+            Some((own_time, tracking)) => tracking.freshness.has_reading(own_time),
             None => started_at.is_some_and(|at| {
                 let is_first = previous_at.is_none_or(|previous_at| previous_at < at);
                 now < at + if is_first { MQTT_BRIDGE_START_MAX } else { MQTT_BRIDGE_START }
             }),
         };
-        if !has_events && (patch.values.is_empty() || may_be_cached && is_unchanged(&patch.values, &draft.reported)) {
-            return errors;
+        // A bridge's cached state refreshes no value.
+        let before = draft.tracking.clone().filter(|_| may_be_cached && own_time.is_none());
+        let times = draft.tracking.as_deref_mut().map(|tracking| {
+            let arrival = tracking.arrival(wall);
+            (&mut tracking.freshness, arrival)
+        });
+        let (mut patches, errors) = device.unknown.weigh(&rule.values, sample, &draft.reported, times);
+        let is_news = |patch: &ReportPatch| {
+            has_events || !(patch.values.is_empty() || may_be_cached && is_unchanged(&patch.values, &draft.reported))
+        };
+        if patches.last().is_some_and(|patch| patch.is_current() && !is_news(patch)) {
+            patches.pop();
+            draft.tracking = before.or(draft.tracking.take());
         }
-        if let Some(own_time) = own_time {
-            if device.times.len() >= MQTT_DEVICE_ENTRIES_MAX && latest.is_none() {
-                device.times.pop_first();
+
+        if let Some(patch) = patches.last_mut().filter(|patch| patch.is_current()) {
+            let covering: Vec<&Rule> = self.rules.iter().filter(|rule| rule.binding(id, draft).is_some()).collect();
+            let reporting = |path: &Path| {
+                let maps = covering.iter().map(|rule| &rule.values).filter(|map| map.reports(&path.keys()[0]));
+                maps.filter_map(|map| map.expect.of(path.keys())).min()
+            };
+            draft.expire(patch, reporting);
+            if is_live(patch, wall) {
+                draft.live_at = wall;
             }
-            device.times.insert(topic.to_owned(), own_time);
+            let own_time = own_time.filter(|_| patch.origin == ReportOrigin::Device);
+            let age = Duration::from_millis(own_time.map_or(0, |time| (wall.get() - time.get()).max(0) as u64));
+            let ends_will = own_time.is_none() || !may_be_cached && age <= CLOCK_SKEW;
+            let device = draft.mqtt.get_or_insert_default();
+            device.unknown.note_expired(patch);
+            if device.presence.hear(age, ends_will) {
+                batch.note_return(twins, id, now);
+            }
         }
-        let age = Duration::from_millis(own_time.map_or(0, |time| (wall.get() - time.get()).max(0) as u64));
-        let ends_will = own_time.is_none() || own_time != latest && age <= MQTT_CLOCK_SKEW;
-        if device.presence.hear(age, ends_will) {
-            batch.note_return(twins, &id, now);
+        for patch in patches {
+            if patch.is_current() {
+                batch.news.entry(id.clone()).or_default().extend(patch.values.keys().cloned());
+            }
+            batch.report(id, patch);
         }
-        batch.news.entry(id.clone()).or_default().extend(patch.values.keys().cloned());
-        batch.report(&id, ReportPatch { measured_at, ..patch });
         errors
     }
+}
+
+/// Does the box serve a twin for the device?
+fn has_twin(twins: &LocalTwins, id: &TwinId) -> bool {
+    twins.by_id.get(id).is_some_and(|twin| !twin.is_deleted() && twin.renamed_to.is_none())
+}
+
+/// The values that a twin lacks, and that are not known to be faulty. Nodes of earlier releases take any report for a fresh one.
+fn missing(parent: &Path, mut values: Object, twin: &LocalTwin) -> Object {
+    values.retain(|key, value| {
+        let path = parent.child(key);
+        let cached = lookup(&twin.reported, &path);
+        if twin.faults.as_ref().is_some_and(|faults| faults.has(&path)) {
+            return false;
+        }
+        let Value::Object(members) = value else { return cached.is_none() };
+        *members = missing(&path, std::mem::take(members), twin);
+        !members.is_empty() && cached.is_none_or(Value::is_object)
+    });
+    values
 }
 
 fn take_notice(twins: &mut LocalTwins, batch: &mut Batch, mut reading: Reading, delivery: Delivery, now: Instant) {
@@ -307,14 +383,14 @@ fn take_notice(twins: &mut LocalTwins, batch: &mut Batch, mut reading: Reading, 
     let is_online = reading.notice == Some(true);
     let draft = batch.drafts.served(id);
     let has_returned = draft.mqtt.get_or_insert_default().presence.take_notice(is_online, delivery);
-    let is_known = delivery == Delivery::Retained && draft.reported.get(ONLINE) == reading.reported.get(ONLINE);
+    let is_known = delivery == Delivery::Retained && draft.reported.get(ONLINE) == reading.sample.values.get(ONLINE);
     if has_returned == Some(true) {
         batch.note_return(twins, id, now);
     }
     if has_returned.is_some() && !is_known {
-        let notice = reading.reported.remove_entry(ONLINE).into_iter().collect();
+        let notice = reading.sample.values.remove_entry(ONLINE).into_iter().collect();
         batch.report(id, ReportPatch { origin: ReportOrigin::Notice, ..ReportPatch::live(notice) });
     }
     // A will's other values were fixed when the device connected.
-    batch.fill(id, reading.reported);
+    batch.fill(id, reading.sample.values);
 }

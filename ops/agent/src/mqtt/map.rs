@@ -6,12 +6,11 @@ use mqtt_proto::TopicFilter;
 use serde::Deserialize;
 use serde_json::Value;
 use twin_gateway::TwinId;
+use twin_mapping::{NetworkServer, Template, ValueMap, check_pointer, check_property};
 
 use super::bridges::Bridge;
-use super::presence::Expectation;
 use super::rule::Rule;
-use super::template::{Template, TopicPattern};
-use super::validity::Validity;
+use super::topic::TopicPattern;
 use crate::maps::member;
 use crate::subscriptions::TwinPatterns;
 use crate::twins::Object;
@@ -38,25 +37,17 @@ struct MapBody {
     #[serde(default)]
     watch: Vec<String>,
     #[serde(default)]
-    reported: BTreeMap<String, String>,
-    #[serde(default)]
-    except: Vec<String>,
-    #[serde(default)]
     events: BTreeMap<String, String>,
     #[serde(default)]
     commands: BTreeMap<String, String>,
     #[serde(default)]
-    values: BTreeMap<String, Value>,
-    #[serde(default)]
     text: bool,
     #[serde(default)]
     read_only: bool,
-    invalid: Option<Value>,
-    valid: Option<Value>,
-    time: Option<String>,
     restart: Option<Object>,
     bridge: Option<BridgeBody>,
-    expect: Option<String>,
+    #[serde(default)]
+    renamed: BTreeMap<String, String>,
     sleeps: Option<Selection>,
     enforce: Option<Selection>,
 }
@@ -88,17 +79,25 @@ pub(crate) fn parse_map(name: &str, body: Value, site: &str) -> Result<Vec<Rule>
     let place = format!("mqtt.{name}");
     let placed = |error: String| format!("{place}: {error}");
     let mut body: Object = member(&place, body)?;
-    let preset = body.remove("preset");
+    let mut preset = body.remove("preset");
+    // Such a preset is one map, whose members are defaults.
+    if let Some(server) = preset.as_ref().and_then(NetworkServer::named) {
+        server.fill(&mut body);
+        body.entry("topic").or_insert_with(|| server.topic.into());
+        body.entry("twin").or_insert_with(|| server.twin_in_site.into());
+        preset = None;
+    }
     let bodies = match &preset {
         None => vec![body],
         Some(preset) => expand(preset, &body).map_err(placed)?,
     };
     let mut rules = Vec::new();
     let mut writable = Vec::new();
-    for (index, body) in bodies.into_iter().enumerate() {
+    for (index, mut body) in bodies.into_iter().enumerate() {
+        let values = ValueMap::take(&mut body).map_err(placed)?;
         let body: MapBody = member(&place, body.into())?;
         writable.extend(body.commands.keys().cloned());
-        rules.push(rule(name, index, body, site).map_err(placed)?);
+        rules.push(rule(name, index, (body, values), site).map_err(placed)?);
     }
     check_named_properties(&rules, &writable).map_err(placed)?;
     let roots: Vec<String> = rules.iter().map(|rule| rule.topic.root().to_owned()).collect();
@@ -112,7 +111,8 @@ pub(crate) fn parse_map(name: &str, body: Value, site: &str) -> Result<Vec<Rule>
 fn expand(preset: &Value, body: &Object) -> Result<Vec<Object>, String> {
     let mut presets: BTreeMap<String, Vec<Object>> =
         serde_json::from_str(include_str!("presets.json")).map_err(|error| error.to_string())?;
-    let names = presets.keys().cloned().collect::<Vec<_>>().join(", ");
+    let names = presets.keys().map(String::as_str).chain(NetworkServer::ALL.map(|server| server.preset));
+    let names = names.collect::<Vec<_>>().join(", ");
     let mut maps = preset
         .as_str()
         .and_then(|name| presets.remove(name))
@@ -130,7 +130,7 @@ fn expand(preset: &Value, body: &Object) -> Result<Vec<Object>, String> {
     Ok(maps)
 }
 
-fn rule(map: &str, index: usize, body: MapBody, site: &str) -> Result<Rule, String> {
+fn rule(map: &str, index: usize, (body, values): (MapBody, ValueMap), site: &str) -> Result<Rule, String> {
     let topic = TopicPattern::parse(&body.topic, site)?;
     let twin = Template::parse(&body.twin, site)?;
     let is_defined = |name: &str| topic.has(name) || body.identity.contains_key(name);
@@ -139,17 +139,20 @@ fn rule(map: &str, index: usize, body: MapBody, site: &str) -> Result<Rule, Stri
         return Err(unknown(name));
     } else if let Some(name) = body.identity.keys().find(|name| topic.has(name)) {
         return Err(format!("{{{name}}} is defined by both the topic and `identity`"));
-    } else if body.reported.is_empty() && body.events.is_empty() && body.restart.is_none() {
+    } else if values.reported.is_empty() && body.events.is_empty() && body.restart.is_none() {
         return Err("the MQTT map must define `reported`, `events` or `restart`".to_owned());
-    } else if body.restart.is_some() && !(body.reported.is_empty() && body.events.is_empty()) {
+    } else if body.restart.is_some() && !(values.reported.is_empty() && body.events.is_empty()) {
         return Err("a map with `restart` takes neither `reported` nor `events`: write a second map".to_owned());
-    } else if body.tentative && !body.reported.keys().eq(["online"]) {
+    } else if !body.renamed.is_empty() && (body.restart.is_none() || !body.renamed.keys().all(|name| is_defined(name)))
+    {
+        return Err("`renamed` is for a map with `restart`, and gives the new values of its placeholders".to_owned());
+    } else if body.tentative && !values.reported.keys().eq(["online"]) {
         return Err("`tentative` is for a map that reports only `online`".to_owned());
     } else if let Some(filter) = body.watch.iter().find(|filter| TopicFilter::try_from(filter.as_str()).is_err()) {
         return Err(format!("watch: {filter:?} is not a topic filter"));
     }
     TwinId::new(&twin.render(|_| Some("x".to_owned())).unwrap_or_default()).map_err(|error| error.to_string())?;
-    for (name, pointer) in body.reported.iter().chain(&body.events).chain(&body.identity) {
+    for (name, pointer) in values.reported.iter().chain(&body.events).chain(&body.identity).chain(&body.renamed) {
         if name != "{property}" {
             check_property(name)?;
         } else if !topic.has("property") {
@@ -157,7 +160,6 @@ fn rule(map: &str, index: usize, body: MapBody, site: &str) -> Result<Rule, Stri
         }
         check_pointer(name, pointer)?;
     }
-    body.time.iter().try_for_each(|pointer| check_pointer("time", pointer))?;
     body.restart.iter().flat_map(Object::keys).try_for_each(|pointer| check_pointer("restart", pointer))?;
     let mut commands = BTreeMap::new();
     for (property, text) in body.commands.iter().filter(|_| !body.read_only) {
@@ -166,7 +168,7 @@ fn rule(map: &str, index: usize, body: MapBody, site: &str) -> Result<Rule, Stri
             return Err(unknown(name));
         } else if text.is_empty() || text.contains(['+', '#', '\0']) {
             return Err(format!("command topic {text:?} is empty or has a wildcard"));
-        } else if property != "*" && !body.reported.contains_key(property) && !body.reported.contains_key("*") {
+        } else if property != "*" && !values.reported.contains_key(property) && !values.reported.contains_key("*") {
             return Err(format!(
                 "{property} has a command, but is missing from `reported`: add it there, so that the device can confirm a new value"
             ));
@@ -184,24 +186,20 @@ fn rule(map: &str, index: usize, body: MapBody, site: &str) -> Result<Rule, Stri
         roots: Vec::new(),
         topic,
         twin,
-        only: body.only,
+        only: body.only.map(|only| only.in_site(site)),
         identity: body.identity,
         is_shared: body.shared,
         is_tentative: body.tentative,
-        ignore: body.ignore,
-        watch: body.watch,
-        reported: body.reported,
-        except: body.except,
+        ignore: body.ignore.in_site(site),
+        watch: body.watch.iter().map(|filter| filter.replace("{site}", site)).collect(),
         events: body.events,
         commands,
-        values: body.values,
+        values,
         takes_text: body.text,
-        validity: Validity::parse(body.invalid, body.valid)?,
-        time: body.time,
+        renamed: body.renamed,
         restart: body.restart,
         bridge,
-        expect: body.expect.as_deref().map(Expectation::parse).transpose()?,
-        sleeps: patterns(body.sleeps),
+        sleeps: patterns(body.sleeps).in_site(site),
         enforce: patterns(body.enforce),
     })
 }
@@ -210,36 +208,11 @@ fn rule(map: &str, index: usize, body: MapBody, site: &str) -> Result<Rule, Stri
 fn check_named_properties(rules: &[Rule], writable: &[String]) -> Result<(), String> {
     // All rules of a map have the same options.
     let Some(first) = rules.first() else { return Ok(()) };
-    let is_reported = |name: &str| name.contains('*') || rules.iter().any(|rule| rule.reports(name));
-    let is_reported = |path: &&str| is_reported(path) || path.split('/').next().is_some_and(is_reported);
-    if let Some(path) = first.validity.properties().find(|path| !is_reported(path)) {
-        return Err(format!("`invalid` or `valid` names {path}, which the map does not report"));
-    }
+    first.values.check_named(|name| rules.iter().any(|rule| rule.values.reports(name)))?;
     let is_writable =
         |name: &&String| writable.iter().any(|other| other == *name || other == "*" || name.contains('*'));
     match first.enforce.0.iter().find(|name| !is_writable(name)) {
         Some(name) => Err(format!("`enforce` needs a command for {name}")),
         None => Ok(()),
     }
-}
-
-fn check_pointer(name: &str, pointer: &str) -> Result<(), String> {
-    if !pointer.is_empty() && !pointer.starts_with('/') {
-        return Err(format!(
-            "{name}: {pointer:?} is not a JSON pointer such as \"/{pointer}\", or \"\" for the whole payload"
-        ));
-    }
-    Ok(())
-}
-
-/// Can a character be part of a property's name?
-pub(super) fn is_name_char(c: char) -> bool {
-    !(c.is_control() || matches!(c, '.' | '$' | ' '))
-}
-
-pub(crate) fn check_property(name: &str) -> Result<(), String> {
-    if name.is_empty() || !name.chars().all(is_name_char) {
-        return Err(format!("{name:?} is not a property name: '.', '$' and spaces are not allowed"));
-    }
-    Ok(())
 }

@@ -1,7 +1,7 @@
 //! The MQTT driver: a client of the store's broker, which turns messages into reports and desired values into commands.
 //!
-//! `map` parses maps and the `presets.json` into rules, with the placeholders of `template`. A `rule` reads one message, with `payload` and
-//! `validity`. `intake` weighs these readings: `identity` keeps devices apart, and `evidence` tells news from cached and unknown values.
+//! `map` parses maps and the `presets.json` into rules, each for one `topic` pattern. A `rule` reads one message, with `twin-mapping`.
+//! `intake` weighs these readings: `identity` keeps devices apart, and second-hand readings are `waiting` until their device has a twin.
 //! `roster` follows each device's `presence` and the `bridges`, and `commands` decides what to send. None of them does I/O: `driver` runs
 //! them over a connection to the `broker`, which subscribes to the `filters`; `subscriptions` follows its verdicts.
 
@@ -9,26 +9,25 @@ mod bridges;
 mod broker;
 mod commands;
 mod driver;
-mod evidence;
 mod filters;
 mod identity;
 mod intake;
 mod map;
-mod payload;
 mod presence;
 mod roster;
 mod rule;
 mod subscriptions;
-mod template;
 #[cfg(test)]
 mod tests;
 mod tls;
-mod validity;
+mod topic;
+mod waiting;
 
 pub(crate) use broker::Broker;
 pub(crate) use driver::{drive, follow_rules};
 pub(crate) use filters::check_matched;
-pub(crate) use map::{check_property, parse_map};
+pub(crate) use map::parse_map;
 pub(crate) use roster::Device;
 pub(crate) use rule::Rule;
 pub(crate) use subscriptions::Subscriptions;
+pub(crate) use twin_mapping::check_property;

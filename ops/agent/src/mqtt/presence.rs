@@ -6,38 +6,17 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use twin_gateway::Availability;
+use twin_mapping::Within;
 
-use crate::limits::{MQTT_EXPECT, MQTT_EXPECT_HOURS_MAX, MQTT_RECONNECT, MQTT_WILL_HOLD};
-use crate::maps::duration_up_to;
+use crate::limits::{MQTT_RECONNECT, MQTT_WILL_HOLD};
 
 /// The cause that devices share while the broker is down.
 pub(super) const BROKER: &str = "MQTT broker";
 
-/// A map's `expect`: the time within which a device must be heard.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Expectation {
-    within: Duration,
-    text: String,
-}
-
-impl Expectation {
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
-        let within = if text == "none" { Ok(Duration::MAX) } else { duration_up_to(text, MQTT_EXPECT_HOURS_MAX) };
-        let within = within.map_err(|error| format!("expect: {error}, or \"none\""))?;
-        Ok(Self { within, text: text.to_owned() })
-    }
-}
-
-impl Default for Expectation {
-    fn default() -> Self {
-        Self::parse(MQTT_EXPECT).expect("the default is a duration")
-    }
-}
-
 /// What the maps say about a device.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Settings {
-    pub(super) expect: Expectation,
+    pub(super) expect: Within,
     pub(super) sleeps: bool,
     /// The name and the topic of its bridge.
     pub(super) bridge: Option<(String, String)>,
@@ -114,7 +93,7 @@ impl Presence {
 
     /// Lets time pass. Returns whether that is worth saving.
     pub(super) fn listen(&mut self, time: Duration) -> bool {
-        let is_counting = self.settings.expect.within != Duration::MAX && !self.is_silent();
+        let is_counting = self.settings.expect.ms().is_some() && !self.is_silent();
         self.quiet = self.quiet.saturating_add(time);
         self.reconnecting = self.reconnecting.saturating_sub(time);
         self.will = self.will.map(|left| left.saturating_sub(time));
@@ -124,7 +103,7 @@ impl Presence {
     /// Must this state be saved at once, if the file has `before`? An outdated silence would make a device offline after a crash.
     pub(super) fn needs_saving(&self, before: &Self) -> bool {
         (self.is_heard, self.notice, self.will.is_some()) != (before.is_heard, before.notice, before.will.is_some())
-            || self.quiet < before.quiet && before.quiet > self.settings.expect.within / 2
+            || self.quiet < before.quiet && before.quiet > self.within() / 2
     }
 
     /// The availability to declare. `outage` is that of the broker or the bridge.
@@ -136,7 +115,7 @@ impl Presence {
                 None => "the device has disconnected from the MQTT broker, which has published its will",
             })
         } else if self.is_silent() {
-            Availability::offline(&format!("no message from the device within {}", self.settings.expect.text))
+            Availability::offline(&self.settings.expect.offline_reason())
         } else if let Some(outage) = outage {
             outage.clone()
         } else if has_will && !self.reconnecting.is_zero() {
@@ -163,6 +142,10 @@ impl Presence {
     }
 
     fn is_silent(&self) -> bool {
-        self.quiet > self.settings.expect.within
+        self.quiet > self.within()
+    }
+
+    fn within(&self) -> Duration {
+        self.settings.expect.ms().map_or(Duration::MAX, Duration::from_millis)
     }
 }

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
-use twin_gateway::{Availability, TwinId, WallTime};
+use twin_gateway::{Availability, TwinId};
+use twin_mapping::UnknownValues;
 
 use super::bridges::Bridges;
 use super::commands::{CommandStep, Commands, Facts, Freshness};
-use super::evidence::UnknownValues;
 use super::presence::{BROKER, Presence, Settings};
 use super::rule::Rule;
 use crate::limits::{MQTT_BRIDGE_REFRESH, MQTT_BRIDGE_START, TICK};
@@ -21,8 +21,6 @@ pub(crate) struct Device {
     pub(super) presence: Presence,
     pub(super) commands: Commands,
     pub(super) unknown: UnknownValues,
-    /// The latest time that each topic's payload gave.
-    pub(super) times: BTreeMap<String, WallTime>,
     /// When the latest message with values came, even with cached ones.
     #[serde(skip)]
     pub(super) message_at: Option<Instant>,
@@ -69,7 +67,7 @@ pub(super) fn settings(rules: &[Rule], id: &TwinId, twin: &LocalTwin) -> Option<
         Some((bridge.name.clone(), bridge.topic.render(placeholders)?))
     });
     (!covering.is_empty()).then(|| Settings {
-        expect: covering.iter().filter_map(|(rule, _)| rule.expect.as_ref()).min().cloned().unwrap_or_default(),
+        expect: covering.iter().filter_map(|(rule, _)| rule.values.expect.of_device()).min().unwrap_or_default(),
         sleeps: covering.iter().any(|(rule, _)| rule.sleeps.matches(id)),
         bridge,
     })
@@ -88,7 +86,7 @@ pub(super) fn follow(rules: &[Rule], twins: &mut LocalTwins) -> Vec<TwinId> {
         }
         let covering: Vec<&Rule> = rules.iter().filter(|rule| rule.binding(id, twin).is_some()).collect();
         if let Some(device) = &mut twin.mqtt {
-            let unread = device.unknown.retain(|path| covering.iter().any(|rule| rule.reports(&path.keys()[0])));
+            let unread = device.unknown.retain(|path| covering.iter().any(|rule| rule.values.reports(&path.keys()[0])));
             if let Some(faults) = &mut twin.faults {
                 faults.retain(|path| !unread.contains(path));
             }
@@ -103,6 +101,23 @@ pub(super) fn follow(rules: &[Rule], twins: &mut LocalTwins) -> Vec<TwinId> {
         }
     }
     left
+}
+
+/// Forgets the device of a twin, because it reports under another id now. Returns whether the twin had one.
+pub(super) fn rename(twins: &mut LocalTwins, id: &TwinId, to: &TwinId) -> bool {
+    let Some(twin) = twins.by_id.get_mut(id).filter(|twin| twin.mqtt.is_some()) else { return false };
+    twin.topics.clear();
+    // Two names may give one id.
+    if id == to {
+        return false;
+    }
+    twin.mqtt = None;
+    twin.renamed_to = Some(to.clone());
+    if let Some(faults) = &mut twin.faults {
+        faults.retain(|_| false);
+    }
+    twins.unsaved.insert(id.clone());
+    true
 }
 
 /// The bridges that were down when the driver stopped.

@@ -3,15 +3,12 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
-use twin_gateway::{Path, TwinId, WallTime};
+use twin_gateway::TwinId;
+use twin_mapping::{Sample, Template, ValueMap, id_part, is_online, parse_json};
 use twin_mqtt_client::Message;
 
 use super::bridges::Bridge;
-use super::map::is_name_char;
-use super::payload::{is_online, parse_json, parse_time};
-use super::presence::Expectation;
-use super::template::{Template, TopicPattern};
-use super::validity::{Gap, GapKind, Validity};
+use super::topic::TopicPattern;
 use crate::subscriptions::TwinPatterns;
 use crate::twins::{LocalTwin, Object, Placeholders, is_same};
 
@@ -41,25 +38,19 @@ pub(crate) struct Rule {
     pub(super) ignore: TwinPatterns,
     /// Filters under which a message that no rule reads is counted.
     pub(super) watch: Vec<String>,
-    /// JSON pointers into the payload, by property. `*` takes all members of an object, and `{property}` a level of the topic.
-    pub(super) reported: BTreeMap<String, String>,
-    /// Members that `*` leaves out.
-    pub(super) except: Vec<String>,
+    /// Reads the reported values.
+    pub(super) values: ValueMap,
     /// JSON pointers, by the name of the event.
     pub(super) events: BTreeMap<String, String>,
     /// Topics by property. `*` stands for all that the device has reported.
     pub(super) commands: BTreeMap<String, Template>,
-    /// The values that words in payloads stand for.
-    pub(super) values: BTreeMap<String, Value>,
     /// Is a payload that is not JSON a string, rather than unreadable?
     pub(super) takes_text: bool,
-    pub(super) validity: Validity,
-    /// A JSON pointer to the time of the measurement.
-    pub(super) time: Option<String>,
     /// A message with these values, by JSON pointer, announces a restart.
     pub(super) restart: Option<Object>,
     pub(super) bridge: Option<Bridge>,
-    pub(super) expect: Option<Expectation>,
+    /// JSON pointers to new values of placeholders: the message announces a rename rather than a restart.
+    pub(super) renamed: BTreeMap<String, String>,
     /// The twins whose wills do not count.
     pub(super) sleeps: TwinPatterns,
     /// The properties that are written whenever they differ.
@@ -70,23 +61,25 @@ pub(crate) struct Rule {
 #[derive(Debug)]
 pub(crate) struct Reading {
     pub(crate) twin: TwinId,
-    pub(crate) reported: Object,
+    /// The values; of a list, the newest.
+    pub(crate) sample: Sample,
+    /// The other readings of a list, oldest first.
+    pub(crate) earlier: Vec<Sample>,
+    /// Why readings of a list are unreadable.
+    pub(super) errors: Vec<String>,
     pub(crate) events: Vec<(String, Value)>,
     /// The placeholders that name the device.
     pub(super) placeholders: Placeholders,
-    /// The properties for which the message has no valid value.
-    pub(super) gaps: Vec<Gap>,
-    /// The payload's own time, or why it is unreadable.
-    pub(super) time: Option<Result<WallTime, String>>,
     /// The message is an availability notice, which says whether the device is online.
     pub(super) notice: Option<bool>,
+    /// The message announces that the device reports to this twin from now on.
+    pub(super) renamed_to: Option<TwinId>,
 }
 
 impl Reading {
     /// The invalid and unreadable parts of the message.
     pub(crate) fn problems(&self) -> impl Iterator<Item = String> {
-        let gaps = self.gaps.iter().filter(|gap| gap.kind != GapKind::Null);
-        gaps.map(|gap| format!("{}: {}", gap.path, gap.reason)).chain(self.time.clone().and_then(Result::err))
+        self.earlier.iter().chain([&self.sample]).flat_map(Sample::problems).chain(self.errors.iter().cloned())
     }
 }
 
@@ -107,11 +100,10 @@ impl Rule {
         (self.admits(id) && self.twin_of(placeholders).is_ok_and(|other| other == *id)).then_some(placeholders)
     }
 
-    /// Can the rule report this property?
-    pub(super) fn reports(&self, property: &str) -> bool {
-        self.reported.contains_key(property)
-            || self.reported.contains_key("{property}")
-            || self.reported.contains_key("*") && self.except.iter().all(|other| other != property)
+    /// Refuses patterns of twin ids that have a placeholder, and so match nothing.
+    pub(crate) fn check_patterns(&self) -> Result<(), String> {
+        self.only.iter().try_for_each(|only| only.check_ids(&format!("mqtt.{}: only", self.map)))?;
+        self.sleeps.check_ids(&format!("mqtt.{}: sleeps", self.map))
     }
 
     /// The placeholders in a topic; `None`: it is not for this rule.
@@ -140,20 +132,30 @@ impl Rule {
         }
         let in_twin = self.twin.placeholders().filter(|name| name.starts_with('/')).map(|name| (name, name));
         for (name, pointer) in in_twin.chain(self.identity.iter().map(|(name, pointer)| (&**name, &**pointer))) {
-            match member(pointer) {
-                Some(Value::String(text)) => placeholders.insert(name.to_owned(), text.clone()),
-                Some(Value::Number(number)) => placeholders.insert(name.to_owned(), number.to_string()),
-                _ => None,
-            };
+            placeholders.extend(member(pointer).and_then(id_part).map(|value| (name.to_owned(), value)));
         }
         let twin = match self.twin_of(&placeholders) {
             Ok(twin) if !self.admits(&twin) => return None,
             Ok(twin) => twin,
             Err(error) => return (!self.is_tentative).then(|| payload.and(Err(error))),
         };
-        let reported = Object::new();
-        let mut reading =
-            Reading { twin, reported, events: Vec::new(), placeholders, gaps: Vec::new(), time: None, notice: None };
+        let mut reading = Reading {
+            twin,
+            sample: Sample::default(),
+            earlier: Vec::new(),
+            errors: Vec::new(),
+            events: Vec::new(),
+            placeholders,
+            notice: None,
+            renamed_to: None,
+        };
+        if !self.renamed.is_empty() {
+            let mut new = reading.placeholders.clone();
+            for (name, pointer) in &self.renamed {
+                new.insert(name.clone(), member(pointer).and_then(id_part).unwrap_or_default());
+            }
+            return Some(self.twin_of(&new).map(|to| Reading { renamed_to: Some(to), ..reading }));
+        }
         let extracted = match payload {
             _ if self.restart.is_some() => return Some(Ok(reading)),
             Ok(payload) => self.extract(&mut reading, &payload, message.is_retained),
@@ -164,7 +166,7 @@ impl Rule {
         } else if self.twin.placeholders().all(|name| name != "property") {
             reading.placeholders.remove("property");
         }
-        let is_empty = reading.reported.is_empty() && reading.events.is_empty() && reading.gaps.is_empty();
+        let is_empty = reading.sample.is_empty() && reading.earlier.is_empty() && reading.events.is_empty();
         (extracted.is_err() || !is_empty).then(|| extracted.map(|()| reading))
     }
 
@@ -181,7 +183,7 @@ impl Rule {
         let topic = topic
             .render(|name| if name == "property" { Some(property.to_owned()) } else { placeholders.get(name).cloned() })
             .ok()?;
-        let word = self.values.iter().find(|(_, meaning)| is_same(meaning, value)).map(|(word, _)| word.as_str());
+        let word = self.values.word(value);
         Some((topic, word.or(value.as_str()).map_or_else(|| value.to_string(), str::to_owned)))
     }
 
@@ -190,17 +192,14 @@ impl Rule {
     }
 
     fn twin_of(&self, placeholders: &Placeholders) -> Result<TwinId, String> {
-        let twin =
-            self.twin.render(|name| placeholders.get(name).filter(|text| !text.is_empty()).map(|text| id_part(text)));
-        let twin = twin.map_err(|name| format!("the message has no value for {{{name}}}"))?;
-        TwinId::new(&twin).map_err(|error| error.to_string())
+        self.twin.twin_id(|name| placeholders.get(name).cloned())
     }
 
     fn parse(&self, text: &str) -> Result<Value, String> {
-        if self.values.contains_key(text) {
+        if self.values.meaning(text).is_some() {
             return Ok(text.into());
         }
-        let is_notice = || self.reported.keys().eq([ONLINE]) && is_online(&text.into()).is_some();
+        let is_notice = || self.values.reported.keys().eq([ONLINE]) && is_online(&text.into()).is_some();
         parse_json(text).or_else(|| (self.takes_text || is_notice()).then(|| text.into())).ok_or_else(|| {
             format!(
                 "the payload {:?} is neither JSON nor one of the values listed in the MQTT map",
@@ -210,45 +209,40 @@ impl Rule {
     }
 
     fn extract(&self, reading: &mut Reading, payload: &Value, is_retained: bool) -> Result<(), String> {
-        // Zigbee2MQTT 1 sends the bare word by default, and Zigbee2MQTT 2 an object.
-        let is_bare_notice = self.reported.keys().eq([ONLINE]) && payload.is_string();
-        let mut found = Vec::new();
-        for (name, pointer) in &self.reported {
-            match (name.as_str(), if is_bare_notice { Some(payload) } else { payload.pointer(pointer) }) {
-                ("*", Some(Value::Object(members))) => {
-                    let kept = members.iter().filter(|(key, _)| !self.except.contains(key));
-                    found.extend(kept.map(|(key, value)| (property_name(key), value)));
-                }
-                ("*", Some(_)) => return Err("the payload is not a JSON object".to_owned()),
-                (_, None) if !(payload.is_object() || payload.is_array()) => {
-                    return Err("the payload is not a JSON object".to_owned());
-                }
-                (_, value) => found.extend(value.map(|value| (name_of(name, &reading.placeholders), value))),
-            }
-        }
-        let pointers = || self.reported.values().chain(self.events.values());
-        if self.preset.is_none() && !is_bare_notice && pointers().all(|pointer| payload.pointer(pointer).is_none()) {
-            return Err(format!(
-                "the payload has none of the mapped fields: {}",
-                pointers().cloned().collect::<Vec<_>>().join(", ")
-            ));
-        }
-        for (name, value) in found {
-            let value = self.convert(&Path::from_keys([name.as_str()]), value, &mut reading.gaps);
-            reading.reported.extend(value.map(|value| (name, value)));
-        }
+        let property = reading.placeholders.get("property").map(String::as_str);
         // A retained message is not news, and Zigbee2MQTT clears its action with an empty string.
         let event = |(name, pointer): (&String, &String)| {
             let value = payload.pointer(pointer).filter(|value| !value.is_null() && *value != "")?;
-            Some((name_of(name, &reading.placeholders), value.clone()))
+            Some((ValueMap::name_of(name, property), value.clone()))
         };
         reading.events = self.events.iter().filter(|_| !is_retained).filter_map(event).collect();
-        let time = self.time.as_ref().and_then(|pointer| payload.pointer(pointer));
-        reading.time = time.filter(|time| !time.is_null()).map(parse_time);
-        if self.reported.contains_key(ONLINE) {
+        // Zigbee2MQTT 1 sends the bare word by default, and Zigbee2MQTT 2 an object.
+        let is_bare_notice = self.values.reported.keys().eq([ONLINE]) && payload.is_string();
+        let read = |item: &Value| {
+            if is_bare_notice {
+                return Ok(self.values.sample_of(vec![(ONLINE.to_owned(), item)]));
+            }
+            let sample = self.values.read(item, property)?;
+            if self.preset.is_none() {
+                self.values.check_fields(item, self.events.values())?;
+            }
+            Ok(sample)
+        };
+        for item in self.values.items(payload)? {
+            match item.and_then(read) {
+                Ok(sample) => reading.earlier.push(sample),
+                Err(error) => reading.errors.push(error),
+            }
+        }
+        match reading.earlier.pop() {
+            Some(newest) => reading.sample = newest,
+            None => reading.errors.pop().map_or(Ok(()), Err)?,
+        }
+        if self.values.reported.contains_key(ONLINE) {
             // A device that adds `online: true` to its values speaks for itself.
-            let is_alone = reading.reported.len() == 1 && reading.events.is_empty() && reading.gaps.is_empty();
-            reading.notice = reading.reported.get(ONLINE).and_then(is_online).filter(|online| is_alone || !online);
+            let Sample { values, gaps, .. } = &reading.sample;
+            let is_alone = values.len() == 1 && reading.events.is_empty() && gaps.is_empty();
+            reading.notice = values.get(ONLINE).and_then(is_online).filter(|online| is_alone || !online);
             if reading.notice.is_none() && self.preset.is_some() {
                 return Err("the payload says neither online nor offline".to_owned());
             }
@@ -258,48 +252,8 @@ impl Rule {
 
     /// Notes a gap for each property that an unreadable payload would have given whole.
     fn extract_unreadable(&self, reading: &mut Reading, error: String) -> Result<(), String> {
-        for (name, _) in self.reported.iter().filter(|(name, pointer)| pointer.is_empty() && *name != "*") {
-            let path = Path::from_keys([name_of(name, &reading.placeholders)]);
-            if name != ONLINE && self.validity.has_defaults(&path) {
-                reading.gaps.push(Gap { path, reason: error.clone(), kind: GapKind::Unreadable });
-            }
-        }
-        if reading.gaps.is_empty() { Err(error) } else { Ok(()) }
+        reading.sample.gaps = self.values.unreadable(&error, reading.placeholders.get("property").map(String::as_str));
+        reading.sample.gaps.retain(|gap| *gap.path.keys()[0] != *ONLINE);
+        if reading.sample.gaps.is_empty() { Err(error) } else { Ok(()) }
     }
-
-    /// Converts a value for a twin; `None`: it is not valid.
-    fn convert(&self, path: &Path, value: &Value, gaps: &mut Vec<Gap>) -> Option<Value> {
-        if let Some(gap) = self.validity.check(path, value) {
-            gaps.push(gap);
-            return None;
-        }
-        match value {
-            Value::Null => None,
-            Value::String(word) => Some(self.values.get(word).unwrap_or(value).clone()),
-            Value::Object(members) => {
-                let convert = |(key, value): (&String, &Value)| {
-                    let name = property_name(key);
-                    self.convert(&path.child(&name), value, gaps).map(|value| (name, value))
-                };
-                Some(members.iter().filter_map(convert).collect())
-            }
-            other => Some(other.clone()),
-        }
-    }
-}
-
-/// Resolves a name in `reported` or `events`.
-fn name_of(name: &str, placeholders: &Placeholders) -> String {
-    if name == "{property}" { property_name(&placeholders["property"]) } else { name.to_owned() }
-}
-
-fn property_name(text: &str) -> String {
-    text.replace(|c| !is_name_char(c), "_")
-}
-
-/// Makes a device's name fit for a twin id. Other letters are percent-encoded, so that names which differ in them stay apart.
-fn id_part(name: &str) -> String {
-    const ENCODED: &percent_encoding::AsciiSet =
-        &percent_encoding::NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b':');
-    percent_encoding::utf8_percent_encode(&name.replace(' ', "_"), ENCODED).to_string()
 }

@@ -70,11 +70,16 @@ fn three_boxes_boot_from_one_invitation_and_a_warm_fridge_sends_its_e_mail() {
     chain.run("gateway invite --count 4 --out invite.json");
     let _boxes = [1, 2, 3].map(boot);
     let mut publish = Command::new("mosquitto_pub");
-    publish.args(["-h", "127.0.0.1", "-p", &port, "-r", "-t", "zigbee2mqtt/door-1", "-m", r#"{"contact": true}"#]);
-    assert!(publish.status().unwrap().success());
+    publish.args(["-h", "127.0.0.1", "-p", &port, "-t", "zigbee2mqtt/door-1", "-m", r#"{"contact": true}"#]);
     for store in 1..=3 {
         chain.until_shown(&format!("--json twin get store-{store}-fridge-1"), r#""temperature":4"#);
-        chain.until_shown(&format!("--json twin get store-{store}-door-1"), r#""kind":"door""#);
+        // Only a live message creates the twin, and the box may not have subscribed yet.
+        let door = || {
+            assert!(publish.status().unwrap().success());
+            let shown = chain.twinctl(&format!("--json twin get store-{store}-door-1")).output().unwrap();
+            String::from_utf8(shown.stdout).unwrap()
+        };
+        wait_for("the door's twin", door, |shown| shown.contains(r#""kind":"door""#));
     }
     fridge.mbpoll("-t 4 -r 0 135");
     let told = || {

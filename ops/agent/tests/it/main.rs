@@ -14,6 +14,7 @@ mod modbus_health;
 mod mqtt;
 mod mqtt_availability;
 mod offline;
+mod readings;
 mod store;
 mod times;
 mod trial;

@@ -108,7 +108,9 @@ fn a_broker_with_tls_is_used_only_if_its_certificate_is_from_the_given_ca() {
     store.desire(BOX, json!({"mqtt": {"zigbee": {"preset": "zigbee2mqtt", "readOnly": true}}}));
     let failures = || store.ask("GET /v1/status", "").1["selfTest"]["failures"].to_string();
     wait_for("the refused certificate", failures, |failures| failures.contains("invalid peer certificate"));
-    assert!(store.client().twin("s1-door").unwrap().is_none());
+    // A retained message creates no twin.
+    store.rest().put("twins/s1-door", json!({"site": "s1"})).expect(201);
+    assert!(store.until_reported("s1-door", |_| true)["contact"].is_null());
 
     write("ca.pem", &own.cert.pem());
     store.restart_agent();

@@ -1,7 +1,9 @@
 //! The real process.
 #![allow(missing_docs, unreachable_pub, clippy::disallowed_methods, reason = "tests")]
 
+mod agent;
 mod agent_flags;
+mod agent_restored;
 mod automation;
 mod backup_trial;
 mod batch;

@@ -1,57 +1,18 @@
-//! The first released agent with this build's node, and this build's agent with that release's node. Each is then upgraded with a backlog.
+//! Released agents with this build's node, and this build's agent with released nodes. Each is then upgraded with a backlog.
 
-use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use serde_json::{Value, json};
-use twin_node_harness::Process;
-use twin_node_harness::http::{Request, Response};
 use twin_testkit::blocking::wait_for;
 use twin_testkit::ports::free_local;
 
+use crate::agent::{Agent, until_fridge};
 use crate::process::{Twind, program, released_programs};
 use crate::simulator::built;
 
-const RELEASE: &str = "d63ce038";
+const RELEASES: [&str; 2] = ["d63ce038", "c448f35e"];
 const BACKLOG: u64 = 20;
-
-/// An agent's process, which is killed when this is dropped.
-struct Agent<'a> {
-    _process: Process,
-    folder: &'a Path,
-}
-
-impl<'a> Agent<'a> {
-    fn start(program: &Path, folder: &'a Path, node: &str) -> Self {
-        let mut command = Command::new(program);
-        command.args(["--credentials", "box.json", "--state-dir", "state", "--content-listen", "", "--nodes", node]);
-        let mut process = Process::start(command.current_dir(folder).stderr(Stdio::null()));
-        let ready = process.line();
-        assert!(ready.contains("ready"), "{ready}");
-        Self { _process: process, folder }
-    }
-
-    /// Sends a request to the local API, and returns the whole response, which must be a success.
-    fn ask(&self, request: &str, body: &str) -> Response {
-        let stream = UnixStream::connect(self.folder.join("state/agent.sock")).unwrap();
-        let response = Request::http_1_0(request).body(body).send(stream).unwrap();
-        assert!((200..300).contains(&response.status), "{request}: {response:?}");
-        response
-    }
-
-    fn report(&self, temperature: u64) {
-        self.ask("PATCH /v1/twins/fridge/reported", &json!({ "temperature": temperature }).to_string());
-    }
-
-    fn until_desired(&self, text: &str) {
-        wait_for(text, || self.ask("GET /v1/twins/fridge", ""), |twin| twin.text().contains(text));
-    }
-}
-
-fn until_fridge(node: &Twind, accept: impl Fn(&Value) -> bool) -> Value {
-    wait_for("the fridge's twin", || node.request("GET", "twins/fridge", None).1, accept)
-}
 
 /// Runs a store rule on these two programs, and then upgrades both during an outage. `meanwhile` runs before the outage.
 fn work_together_and_upgrade(twind: &Path, twin_agent: &Path, meanwhile: impl Fn(&Agent<'_>)) {
@@ -95,15 +56,20 @@ fn work_together_and_upgrade(twind: &Path, twin_agent: &Path, meanwhile: impl Fn
 
 #[test]
 fn a_released_agent_works_with_this_node_and_keeps_its_twins_and_outbox_in_an_upgrade() {
-    let Some(released) = released_programs(RELEASE) else { return };
-    work_together_and_upgrade(program(), &released.join("twin-agent"), |_| {});
+    for released in RELEASES.into_iter().filter_map(released_programs) {
+        work_together_and_upgrade(program(), &released.join("twin-agent"), |_| {});
+    }
 }
 
 #[test]
-fn this_agent_works_with_a_released_node_although_it_declares_availability() {
-    let Some(released) = released_programs(RELEASE) else { return };
+fn this_agent_works_with_a_released_node_although_it_declares_availability_and_has_history() {
     let declare = |agent: &Agent<'_>| {
         agent.ask("PUT /v1/twins/fridge/availability", r#"{"state": "online"}"#);
+        // Such a node would take history for a current value.
+        agent.ask("PATCH /v1/twins/fridge/reported?at=2026-01-01T00:00:00Z", r#"{"temperature": 4}"#);
+        wait_for("the dead letter", || agent.ask("GET /v1/status", "").json(), |status| status["deadLetters"] == 1);
     };
-    work_together_and_upgrade(&released.join("twind"), &built("twin-agent"), declare);
+    for released in RELEASES.into_iter().filter_map(released_programs) {
+        work_together_and_upgrade(&released.join("twind"), &built("twin-agent"), declare);
+    }
 }

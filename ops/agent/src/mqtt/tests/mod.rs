@@ -2,6 +2,7 @@
 
 mod availability;
 mod names;
+mod readings;
 mod rules;
 mod values;
 mod world;

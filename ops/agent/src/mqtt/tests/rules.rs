@@ -1,6 +1,7 @@
 //! Maps, and what their rules read.
 
 use serde_json::{Value, json};
+use twin_mapping::Sample;
 use twin_mqtt_client::Message;
 
 use crate::mqtt::parse_map;
@@ -17,10 +18,12 @@ fn read(map: &Value, topic: &str, payload: &str) -> String {
     let rules = parse_map("m", map.clone(), "s1").unwrap();
     let shown = rules.iter().filter_map(|rule| rule.read(&message)).map(|reading| match reading {
         Ok(reading) if reading.problems().next().is_some() => "unreadable".to_owned(),
-        Ok(Reading { twin, reported, events, .. }) if events.is_empty() => {
+        Ok(Reading { twin, sample: Sample { values: reported, .. }, events, .. }) if events.is_empty() => {
             format!("{twin} {}", Value::from(reported))
         }
-        Ok(Reading { twin, reported, events, .. }) => format!("{twin} {} {}", Value::from(reported), json!(events)),
+        Ok(Reading { twin, sample: Sample { values: reported, .. }, events, .. }) => {
+            format!("{twin} {} {}", Value::from(reported), json!(events))
+        }
         Err(_) => "unreadable".to_owned(),
     });
     shown.collect::<Vec<_>>().join("; ")

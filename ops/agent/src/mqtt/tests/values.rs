@@ -75,10 +75,10 @@ fn a_repeated_or_earlier_time_is_no_evidence_and_an_implausible_one_blocks_nothi
     world.publish("zigbee2mqtt/d/availability", "offline");
     world.restart();
     assert_eq!(publish(&mut world, 14, 0), ("offline".into(), 14, 3));
-    assert_eq!(publish(&mut world, 3, -10), ("offline".into(), 14, 3));
-    assert_eq!(publish(&mut world, 15, 86_400), ("online".into(), 15, 4));
+    assert_eq!(publish(&mut world, 3, -10), ("offline".into(), 14, 4), "it is sent as history");
+    assert_eq!(publish(&mut world, 15, 86_400), ("online".into(), 15, 5));
     world.publish(BRIDGE, "online");
-    assert_eq!(publish(&mut world, 15, 5), ("online".into(), 15, 5));
+    assert_eq!(publish(&mut world, 15, 5), ("online".into(), 15, 6));
 }
 
 #[test]

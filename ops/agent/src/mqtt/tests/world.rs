@@ -12,6 +12,7 @@ use crate::limits::TICK;
 use crate::maps::Maps;
 use crate::mqtt::intake::{Arrival, Intake};
 use crate::mqtt::{Rule, roster};
+use crate::tracking::is_live;
 use crate::twins::{LocalTwin, LocalTwins, Object, ReportPatch};
 
 /// The wall clock at the start, in seconds: 2027-01-15T08:00:00Z.
@@ -25,6 +26,8 @@ pub(super) struct World {
     broker_error: Option<&'static str>,
     declared: BTreeMap<TwinId, Availability>,
     pub(super) reports: Vec<ReportPatch>,
+    /// The site has a twin for each device that the box asks for.
+    pub(super) is_registered: bool,
     pub(super) events: usize,
     pub(super) unreadable: Vec<String>,
     writes: Vec<String>,
@@ -58,6 +61,7 @@ impl World {
             broker_error: None,
             declared: BTreeMap::new(),
             reports: Vec::new(),
+            is_registered: true,
             events: 0,
             unreadable: Vec::new(),
             writes: Vec::new(),
@@ -109,13 +113,28 @@ impl World {
         let wall = WallTime::new(START_S * 1000).plus(self.now - self.started);
         let mut batch = self.intake.read(&mut self.twins, messages, Arrival { at: self.now, wall, is_early: false });
         for (id, patch) in std::mem::take(&mut batch.reports) {
+            if is_live(&patch, wall) {
+                self.twins.served(&id).live_at = wall;
+            }
             self.twins.note_report(&id, patch.clone());
             self.reports.push(patch);
         }
         self.events += batch.events.len();
         self.unreadable.extend(batch.unreadable.iter().map(|(topic, reason)| format!("{topic}: {reason}")));
+        let renamed = std::mem::take(&mut batch.renamed);
         for (id, news) in batch.commit(&mut self.twins) {
             self.write(&id, &news);
+        }
+        for (id, to) in renamed {
+            if roster::rename(&mut self.twins, &id, &to) {
+                self.declare(id, Availability::renamed(&to));
+            }
+        }
+        if self.is_registered && !self.twins.awaited.is_empty() {
+            for id in std::mem::take(&mut self.twins.awaited).into_keys() {
+                self.twins.served(&id);
+            }
+            self.receive(&[]);
         }
     }
 

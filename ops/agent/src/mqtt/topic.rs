@@ -1,4 +1,4 @@
-//! Texts with placeholders, such as `doors/{name}/state` and `{site}-{/id}`.
+//! Topics with placeholders, such as `doors/{name}/state`.
 
 use crate::limits::MQTT_NAME_LEVELS_MAX;
 use crate::twins::Placeholders;
@@ -12,44 +12,6 @@ enum Part {
 impl Part {
     fn placeholder(&self) -> Option<&str> {
         if let Self::Placeholder(name) = self { Some(name) } else { None }
-    }
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Template(Vec<Part>);
-
-impl Template {
-    /// Parses a text, and fills in `{site}`.
-    pub(super) fn parse(text: &str, site: &str) -> Result<Self, String> {
-        let (text, mut parts) = (text.replace("{site}", site), Vec::new());
-        let mut pieces = text.split('{');
-        parts.extend(pieces.next().map(|text| Part::Text(text.to_owned())));
-        for piece in pieces {
-            let (name, rest) = piece
-                .split_once('}')
-                .filter(|(name, _)| !name.is_empty())
-                .ok_or_else(|| format!("{text:?} has an empty or unclosed placeholder"))?;
-            parts.extend([Part::Placeholder(name.to_owned()), Part::Text(rest.to_owned())]);
-        }
-        Ok(Self(parts))
-    }
-
-    pub(super) fn placeholders(&self) -> impl Iterator<Item = &str> {
-        self.0.iter().filter_map(Part::placeholder)
-    }
-
-    /// The text before the first placeholder.
-    pub(super) fn prefix(&self) -> &str {
-        if let Some(Part::Text(text)) = self.0.first() { text } else { "" }
-    }
-
-    /// Fills in the placeholders. The error is the name of one that has no value.
-    pub(super) fn render(&self, value_of: impl Fn(&str) -> Option<String>) -> Result<String, &str> {
-        let parts = self.0.iter().map(|part| match part {
-            Part::Text(text) => Ok(text.clone()),
-            Part::Placeholder(name) => value_of(name).ok_or(name.as_str()),
-        });
-        parts.collect()
     }
 }
 

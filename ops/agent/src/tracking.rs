@@ -1,0 +1,154 @@
+//! The times of devices' values: sorts late readings out of reports, and removes the numbers that have stayed away.
+//!
+//! Time counts only while the box can hear a device, so a restart or a broker's outage expires nothing.
+
+use std::collections::{HashMap, HashSet};
+
+use serde::{Deserialize, Serialize};
+use twin_automation::store::MonitoredValues;
+use twin_gateway::{Availability, Path, ReportOrigin, TwinId, WallTime};
+use twin_mapping::limits::CLOCK_SKEW;
+use twin_mapping::{Arrival, Expectation, Freshness, Sample, Within, plausible};
+
+use crate::agent::Agent;
+use crate::availability::declare;
+use crate::limits::TICK;
+use crate::twins::{LocalTwin, LocalTwins, ReportPatch};
+
+/// The times of one device.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Tracking {
+    pub(crate) freshness: Freshness,
+    /// The time for which the box has been able to hear the device.
+    listened_ms: u64,
+    /// Those of the device's values that a rule or a series reads.
+    pub(crate) monitored: MonitoredValues,
+    /// The `expect` that a program has given with the device's availability.
+    pub(crate) expect: Option<Expectation>,
+    /// The `listened_ms` of the program's latest current report.
+    heard_ms: u64,
+    is_silent: bool,
+}
+
+impl Tracking {
+    pub(crate) const fn arrival(&self, wall: WallTime) -> Arrival {
+        Arrival { wall, listened_ms: self.listened_ms }
+    }
+
+    /// Takes a program's `expect`. Returns whether the device has been silent for longer.
+    pub(crate) fn set_expectation(&mut self, expect: Option<Expectation>) -> bool {
+        if self.expect.is_none() {
+            self.heard_ms = self.listened_ms;
+        }
+        self.expect = expect;
+        self.is_silent &= self.silence().is_some();
+        self.is_silent
+    }
+
+    /// The time that the device's silence has exceeded.
+    fn silence(&self) -> Option<Within> {
+        let within = self.expect.as_ref()?.of_device()?;
+        (self.listened_ms - self.heard_ms > within.ms()?).then_some(within)
+    }
+}
+
+impl LocalTwin {
+    /// Begins to track the device's times, unless it has. The values in its cache count as undated ones.
+    pub(crate) fn track(&mut self) -> &mut Tracking {
+        self.tracking.get_or_insert_with(|| {
+            let freshness = Freshness::of_values(self.reported.clone(), Arrival { wall: self.live_at, listened_ms: 0 });
+            Box::new(Tracking { freshness, ..Tracking::default() })
+        })
+    }
+
+    /// Makes a current report remove the monitored numbers that have stayed away for longer than `within` gives. A poll confirms them all.
+    pub(crate) fn expire<'a>(&mut self, patch: &mut ReportPatch, within: impl Fn(&Path) -> Option<&'a Within>) {
+        let Some(Tracking { freshness, monitored, listened_ms, .. }) = self.tracking.as_deref_mut() else { return };
+        for path in monitored.paths.iter().filter(|_| monitored.expire && self.lease.is_none()) {
+            freshness.expire(patch, (path, within(path)), &self.reported, (*listened_ms, 0));
+        }
+    }
+
+    /// Splits a program's or the Modbus driver's report into history and current values.
+    fn judge(&mut self, patch: ReportPatch, now: WallTime) -> Vec<ReportPatch> {
+        let ReportPatch { values, mut unknown, mut expired, measured_at, .. } = patch;
+        self.track();
+        let Some(tracking) = self.tracking.as_deref_mut() else { return Vec::new() };
+        let sample = Sample { values, gaps: Vec::new(), time: measured_at.map(Ok) };
+        let parts = tracking.freshness.split(sample, &self.reported, tracking.arrival(now));
+        let patch_of = |(origin, part): (ReportOrigin, Sample)| ReportPatch {
+            origin,
+            measured_at: measured_at.filter(|_| origin != ReportOrigin::Redated),
+            is_judged: true,
+            ..ReportPatch::live(part.values)
+        };
+        let mut patches: Vec<_> = parts.into_iter().map(patch_of).collect();
+        if let Some(current) = patches.last_mut().filter(|patch| patch.is_current()) {
+            current.unknown.append(&mut unknown);
+            current.expired.append(&mut expired);
+            tracking.heard_ms = tracking.listened_ms;
+            let expect = tracking.expect.clone().unwrap_or_default();
+            self.expire(current, |path| expect.of(path.keys()));
+        }
+        patches
+    }
+}
+
+/// Is a report the device's word about the present?
+pub(crate) fn is_live(patch: &ReportPatch, now: WallTime) -> bool {
+    patch.origin == ReportOrigin::Device
+        && plausible(patch.measured_at, now).is_none_or(|at| now <= at.plus(CLOCK_SKEW))
+}
+
+/// Judges the reports that no driver has. Also returns the times of the devices that have no local twin until the outbox takes their reports.
+///
+/// The times advance at once, so that concurrent requests see each other. If the outbox refuses, a retry finds its newest reading current.
+pub(crate) fn judge(
+    twins: &mut LocalTwins,
+    reports: Vec<(TwinId, ReportPatch)>,
+    now: WallTime,
+) -> (Vec<(TwinId, ReportPatch)>, HashMap<TwinId, LocalTwin>) {
+    let dated: HashSet<TwinId> =
+        reports.iter().filter(|(_, patch)| patch.measured_at.is_some()).map(|(id, _)| id.clone()).collect();
+    let mut new: HashMap<TwinId, LocalTwin> = HashMap::new();
+    let mut judged = Vec::with_capacity(reports.len());
+    for (id, patch) in reports {
+        let known = twins.by_id.get_mut(&id);
+        let is_tracked = dated.contains(&id) || known.as_ref().is_some_and(|twin| twin.tracking.is_some());
+        if patch.is_judged || patch.origin != ReportOrigin::Device || !is_tracked {
+            judged.push((id, patch));
+            continue;
+        }
+        let twin = known.map_or_else(|| new.entry(id.clone()).or_default(), Box::as_mut);
+        judged.extend(twin.judge(patch, now).into_iter().map(|patch| (id.clone(), patch)));
+    }
+    (judged, new)
+}
+
+/// Lets one [`TICK`] pass for the devices that can be heard, and follows the silence of those for which a program has given `expect`.
+pub(crate) fn listen(agent: &Agent) {
+    let mut changes = Vec::new();
+    let mut twins = agent.twins.lock();
+    let LocalTwins { by_id, unsaved_reports, .. } = &mut *twins;
+    for (id, twin) in by_id {
+        let is_unreachable = twin.offline.as_ref().is_some_and(|(cause, _)| !cause.is_empty());
+        let Some(tracking) = twin.tracking.as_deref_mut().filter(|_| !is_unreachable) else { continue };
+        tracking.listened_ms += TICK.as_millis() as u64;
+        // The silence counts across restarts.
+        if tracking.expect.is_some() && !tracking.is_silent && !unsaved_reports.contains(id) {
+            unsaved_reports.insert(id.clone());
+        }
+        let silence = tracking.silence();
+        if std::mem::replace(&mut tracking.is_silent, silence.is_some()) != silence.is_some() {
+            let offline = silence.map(|within| Availability::offline(&within.offline_reason()));
+            changes.push((id.clone(), offline.unwrap_or_else(Availability::online)));
+        }
+    }
+    drop(twins);
+    for (id, availability) in changes {
+        if let Err(error) = declare(agent, &id, availability) {
+            agent.health.unreadable(id.as_str(), &error.to_string());
+        }
+    }
+}

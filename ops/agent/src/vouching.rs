@@ -1,0 +1,102 @@
+//! Repeats the values of polled devices, which report only changes, where the cluster cannot know them.
+//!
+//! **Invariant:** a lease vouches only for values that the twin has received. So they are sent again after a restore and to a twin that was
+//! created again, and once in each step of a series while the box is offline.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, MissedTickBehavior, interval};
+use twin_core::numbers::AttachmentNo;
+use twin_gateway::{AvailabilityState, TwinId, TwinLink};
+
+use crate::agent::Agent;
+use crate::limits::TICK;
+use crate::twins::{LocalTwin, ReportPatch, lookup};
+
+/// What the box knows of a twin's copy in the cluster.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Vouching {
+    /// The twin may lack values that the box has sent.
+    pub(crate) lacks_values: bool,
+    /// The stale members of the cache are from the file or from retained messages, so the device may have sent newer ones.
+    pub(crate) has_old_values: bool,
+    /// The latest attachment of the polled device.
+    attachment: Option<AttachmentNo>,
+    /// When the values are repeated next, in an outage.
+    repeat_at: Option<Instant>,
+}
+
+/// Never returns.
+pub(crate) async fn run(agent: Arc<Agent>) {
+    let mut ticks = interval(TICK);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        let now = ticks.tick().await;
+        let due = due_twins(&agent, now);
+        if due.is_empty() {
+            continue;
+        }
+        // The cache lacks the reports that are under way, and its values must not follow them.
+        let _alone = agent.reporting.write().await;
+        let (repeated, reports): (Vec<_>, Vec<_>) = {
+            let twins = agent.twins.lock();
+            let report = |id: TwinId| Some((id.clone(), (id.clone(), confirmed(twins.by_id.get(&id)?))));
+            due.into_iter().filter(|id| !agent.has_queued_values(id)).filter_map(report).unzip()
+        };
+        let reports = reports.into_iter().filter(|(_, patch): &(_, ReportPatch)| !patch.values.is_empty()).collect();
+        // A full outbox is tried again at the next tick.
+        if agent.store_reports(reports, None).await.is_ok() {
+            let mut twins = agent.twins.lock();
+            for id in repeated {
+                let Some(twin) = twins.by_id.get_mut(&id) else { continue };
+                twin.vouching.lacks_values = false;
+                twin.vouching.repeat_at = step(twin).map(|step| now + step.saturating_sub(step / 10));
+            }
+        }
+    }
+}
+
+fn due_twins(agent: &Agent, now: Instant) -> Vec<TwinId> {
+    let is_offline = agent.gateway.session().is_none();
+    let mut due = Vec::new();
+    for (id, twin) in agent.twins.lock().by_id.iter_mut().filter(|(_, twin)| twin.lease.is_some()) {
+        let attachment = if let TwinLink::Attached(number) = agent.gateway.link(id) { Some(number) } else { None };
+        // A restore raises the number, and a new twin has another.
+        if let Some(number) = attachment {
+            twin.vouching.lacks_values |=
+                twin.vouching.attachment.replace(number).is_some_and(|before| before != number);
+        }
+        let is_step_due =
+            step(twin).is_some() && !twin.is_withheld && twin.vouching.repeat_at.is_none_or(|at| at <= now);
+        let is_due = attachment.is_some() && twin.vouching.lacks_values || is_offline && is_step_due;
+        if is_due && agent.gateway.availability(id).state() == Some(AvailabilityState::Polled) {
+            due.push(id.clone());
+        }
+    }
+    due
+}
+
+fn step(twin: &LocalTwin) -> Option<Duration> {
+    twin.tracking.as_ref()?.monitored.step_ms.map(Duration::from_millis)
+}
+
+/// The values that a poll confirms. If the twin lacks them, a monitored one that the box cannot confirm becomes unknown.
+fn confirmed(twin: &LocalTwin) -> ReportPatch {
+    let mut patch =
+        ReportPatch::live(if twin.vouching.has_old_values { twin.live_reported() } else { twin.reported.clone() });
+    let Some(monitored) = twin.tracking.as_ref().map(|tracking| &tracking.monitored) else { return patch };
+    if !twin.vouching.lacks_values {
+        patch.values.retain(|key, _| monitored.paths.iter().any(|path| *path.keys()[0] == **key));
+        return patch;
+    }
+    for path in monitored.paths.iter().filter(|path| monitored.expire && lookup(&twin.reported, path).is_some()) {
+        if lookup(&patch.values, path).is_none() {
+            patch.set_expired(
+                path.clone(),
+                "the twin may have lost the value, and it was not reported since the box started".to_owned(),
+            );
+        }
+    }
+    patch
+}

@@ -1,0 +1,134 @@
+//! Late readings, expiry and polled values of a program's devices, between an agent and a node.
+
+use serde_json::{Value, json};
+use twin_core::clock::{Clock as _, SystemClock};
+use twin_core::time_text::{parse_time, rfc3339};
+use twin_testkit::blocking::wait_for;
+
+use crate::store::Store;
+
+/// A store whose fridges have a kept series with steps of ten seconds, and a rule that runs in the store.
+fn watched_store() -> Store {
+    let store = Store::start(&[]);
+    let series = json!({"path": "properties.reported.temperature", "step": "10s", "keep": "1d"});
+    assert_eq!(store.rest().put("series/temperature", series).status, 201);
+    let rule = json!({"when": "properties.reported.temperature > 8", "alarm": {}, "run": "store"});
+    assert_eq!(store.rest().put("rules/warm", rule).status, 201);
+    store
+}
+
+fn report(store: &Store, values: &Value, age_s: Option<u64>) {
+    let at = age_s.map(|age_s| format!("?at={}", rfc3339(SystemClock::new().wall().minus_ms(age_s * 1000))));
+    let request = format!("PATCH /v1/twins/fridge/reported{}", at.unwrap_or_default());
+    assert_eq!(store.ask(&request, &values.to_string()).0, 202);
+}
+
+fn poll(store: &Store) {
+    store.ask("PUT /v1/twins/fridge/availability", r#"{"state": "polled", "leaseSeconds": 600}"#);
+}
+
+fn open_alarms(store: &Store) -> usize {
+    store.rest().get("alarms?state=open").json()["items"].as_array().unwrap().len()
+}
+
+fn points(store: &Store) -> Vec<Value> {
+    let from = rfc3339(SystemClock::new().wall().minus_ms(1_800_000));
+    store.rest().get(&format!("twins/fridge/series/temperature?from={from}")).json()["points"]
+        .as_array()
+        .unwrap()
+        .clone()
+}
+
+#[test]
+fn an_old_reading_fills_the_series_and_ends_no_store_rule() {
+    let store = watched_store();
+    report(&store, &json!({"temperature": 14}), None);
+    wait_for("the alarm", || open_alarms(&store), |open| *open == 1);
+    report(&store, &json!({"temperature": 4}), Some(1200));
+    wait_for("the old point", || points(&store), |points| points.iter().any(|point| point[1] == 4.0));
+    assert_eq!(store.ask("GET /v1/twins/fridge", "").1["reported"]["temperature"], 14);
+    report(&store, &json!({"marker": 1}), None);
+    assert_eq!(store.until_reported("fridge", |reported| reported["marker"] == 1)["temperature"], 14);
+    assert_eq!((open_alarms(&store), &store.ask("GET /v1/status", "").1["pendingEdits"]), (1, &json!(0)));
+}
+
+#[test]
+fn a_programs_expect_expires_a_number_and_then_the_device() {
+    let store = watched_store();
+    let expect = |expect: &str| {
+        store.ask("PUT /v1/twins/fridge/availability", &json!({"state": "online", "expect": expect}).to_string()).0
+    };
+    assert_eq!((expect("soon"), expect("2s")), (400, 204));
+    report(&store, &json!({"temperature": 4}), None);
+    let availability = || store.rest().get("twins/fridge").json()["availability"].take();
+    let with_battery = || {
+        report(&store, &json!({"battery": 90}), None);
+        availability()
+    };
+    wait_for("the expiry", with_battery, |availability| availability["unknown"]["/temperature"].is_string());
+    store.until_reported("fridge", |reported| reported["temperature"].is_null() && reported["battery"] == 90);
+    let while_declared = || (expect("2s"), availability());
+    wait_for("the silence", while_declared, |(_, availability)| availability["state"] == "offline");
+    report(&store, &json!({"temperature": 5}), None);
+    wait_for("the return", availability, |availability| availability["unknown"].is_null());
+}
+
+#[test]
+fn a_twin_that_is_registered_again_gets_the_polled_value() {
+    let store = watched_store();
+    report(&store, &json!({"temperature": 13}), None);
+    poll(&store);
+    wait_for("the alarm", || open_alarms(&store), |open| *open == 1);
+    wait_for("a second step", || points(&store), |points| points.len() > 1);
+    assert_eq!(store.rest().delete("twins/fridge").status, 204);
+    wait_for("the deletion", || store.ask("GET /v1/twins", "").1, |all| all["twins"]["fridge"] == "not-served");
+    assert_eq!(store.rest().put("twins/fridge", json!({"site": "s1"})).status, 201);
+    let polled = || {
+        poll(&store);
+        store.rest().get("twins/fridge").json()["properties"]["reported"]["temperature"].take()
+    };
+    wait_for("the value", polled, |temperature| *temperature == 13);
+}
+
+#[test]
+fn a_steady_polled_value_is_recorded_in_an_outage() {
+    let mut store = watched_store();
+    report(&store, &json!({"temperature": 4}), None);
+    poll(&store);
+    store.until_reported("fridge", |reported| reported["temperature"] == 4);
+    wait_for("a second step", || points(&store), |points| points.len() > 1);
+    store.stop_node();
+    let stopped = SystemClock::new().wall();
+    wait_for("two steps", || SystemClock::new().wall(), |now| now.minus_ms(21_000) > stopped);
+    let started = SystemClock::new().wall();
+    store.start_node();
+    let is_in_outage = |point: &Value| {
+        let step = parse_time(point[0].as_str().unwrap()).unwrap();
+        stopped < step && step < started.minus_ms(10_000)
+    };
+    wait_for("a point in the outage", || points(&store), |points| points.iter().any(is_in_outage));
+}
+
+#[test]
+fn a_box_without_its_state_does_not_serve_its_former_devices() {
+    let mut store = Store::start(&[]);
+    poll(&store);
+    let connection =
+        |store: &Store, id: &str| store.rest().get(&format!("twins/{id}")).json()["connectionState"].take();
+    wait_for("the attach", || connection(&store, "fridge"), |state| *state == "Connected");
+    store.terminate_agent();
+    std::fs::remove_dir_all(store.socket().parent().unwrap()).unwrap();
+    store.restart_agent();
+    assert_eq!(store.ask("PUT /v1/twins/other", "").0, 204);
+    wait_for("the new session", || connection(&store, "other"), |state| *state == "Connected");
+    assert_eq!(connection(&store, "fridge"), "Disconnected");
+}
+
+#[test]
+fn a_first_event_creates_its_twin_under_open_enrolment() {
+    let store = Store::start(&[]);
+    assert_eq!(store.ask("POST /v1/twins/button/events/pressed", "{}").0, 202);
+    wait_for("the twin", || store.rest().get("twins/button").status, |status| *status == 200);
+    let status = wait_for("the event", || store.ask("GET /v1/status", "").1, |status| status["backlog"] == 0);
+    assert_eq!(status["deadLetters"], 0);
+}
