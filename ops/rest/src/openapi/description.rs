@@ -24,8 +24,8 @@ use crate::routes::twins::events;
     info(
         title = "Twinmesh admin REST API",
         description = "Read and update device twins. Every route under /api/v1 requires an admin token with one of these scopes: `read`, \
-                       `steer` (update twins and call devices; includes `read`) or `operate` (administration; includes both). Errors are \
-                       RFC 9457 problem details with a stable `code`."
+                       `steer` (update twins and call devices; includes `read`) or `operate` (administration; includes both). A token of \
+                       scope `report` only posts devices' messages. Errors are RFC 9457 problem details with a stable `code`."
     ),
     components(schemas(ProblemBody<'_>, events::EventBody<'_>, events::GatewayBody<'_>, document::ConvergenceBody, SectionInput, ValueInput)),
 )]
