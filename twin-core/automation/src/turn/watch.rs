@@ -71,7 +71,7 @@ impl Turn<'_, '_> {
         match due.filter(|_| !declared.is_offline()) {
             Some(due) if due > self.now() => self.wake_at(due),
             Some(_) => {
-                declared = with_state(declared, Some(AvailabilityState::Offline), &(within.offline_reason() + hint))
+                declared = with_state(declared, Some(AvailabilityState::Offline), &(within.offline_reason() + hint));
             }
             None => {}
         }
