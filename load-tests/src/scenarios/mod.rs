@@ -174,6 +174,6 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         run: people::run,
     },
     Scenario { name: "P2", about: "twinctl config apply of the example chain with 500 stores", run: chain_folder::run },
-    Scenario { name: "V1", about: "update rate (W1) of the two builds given with --twinds", run: two_builds::run },
+    Scenario { name: "V1", about: "W1 and U1 of the two builds given with --twinds", run: two_builds::run },
     Scenario { name: "B1", about: "protocol bytes sent per reported number", run: frame_bytes::run },
 ];

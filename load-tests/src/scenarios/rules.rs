@@ -39,11 +39,7 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
         NodeWithFleet::on(bench, spec, GATEWAYS, bench.plan.hot_per_gateway, &documents)
     };
     let (plain, ruled) = (stage()?, stage()?);
-    for (name, condition) in RULES {
-        ruled
-            .rest
-            .put(&format!("rules/{name}"), &json!({"when": format!("properties.reported.{condition}"), "alarm": {}}))?;
-    }
+    put_rules(&ruled)?;
     let (mut without, mut with) = (Vec::new(), Vec::new());
     for repeat in 0..bench.plan.repeats {
         bench.doing(format!("updates without rules and with four, repeat {}", repeat + 1));
@@ -60,6 +56,15 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
     alarms(bench, &ruled, &receiver)?;
     readings(bench, &ruled, &receiver, READINGS_PER_S.min(with[0].updates_per_s() / 2.0))?;
     ruled.end(bench)
+}
+
+/// Adds four rules that read each report, and never start.
+pub(super) fn put_rules(stage: &NodeWithFleet) -> anyhow::Result<()> {
+    for (name, condition) in RULES {
+        let rule = json!({"when": format!("properties.reported.{condition}"), "alarm": {}});
+        stage.rest.put(&format!("rules/{name}"), &rule)?;
+    }
+    Ok(())
 }
 
 fn alarms(bench: &mut BenchmarkContext, stage: &NodeWithFleet, receiver: &Receiver) -> anyhow::Result<()> {

@@ -1,5 +1,6 @@
-//! V1: W1's closed loop on two builds of `twind` in turn, while the other is idle.
+//! V1: W1's closed loop on two builds of `twind` in turn, while the other is idle: without definitions, and then with U1's rules.
 
+use super::rules::put_rules;
 use crate::bench::BenchmarkContext;
 use crate::document::ReportDocuments;
 use crate::fleet::ReportStyle;
@@ -18,31 +19,40 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
         return Ok(());
     };
     let documents = ReportDocuments::prepare(DOCUMENT_BYTES)?;
-    let mut sides = Vec::new();
+    let mut stages = Vec::new();
     for twind in twinds {
         let mut spec = bench.node()?;
         spec.twind = Some(twind);
-        sides.push((NodeWithFleet::on(bench, spec, GATEWAYS, bench.plan.hot_per_gateway, &documents)?, Vec::new()));
+        stages.push(NodeWithFleet::on(bench, spec, GATEWAYS, bench.plan.hot_per_gateway, &documents)?);
     }
-    for repeat in 0..2 * bench.plan.repeats {
-        bench.doing(format!("updates of both builds, repeat {}", repeat + 1));
-        for (stage, slices) in &mut sides {
-            slices.push(write_slice(bench, stage, BATCH, ReportStyle::Documents, bench.plan.write_slice)?);
-        }
-    }
-    let per =
-        |at: usize, figure: fn(&WriteLoadMeasurement) -> f64| sides[at].1.iter().map(figure).collect::<Vec<f64>>();
-    let [before, after] = [0, 1].map(|at| per(at, WriteLoadMeasurement::updates_per_s));
-    let [cpu_before, cpu_after] = [0, 1].map(|at| per(at, WriteLoadMeasurement::node_us));
-    bench.figures.extend([
-        MeasuredFigure::new("V1", "durable updates, after / before", "x", ratios(&after, &before))
-            .target(FigureTarget::AtLeast(LEFT_MIN)),
-        MeasuredFigure::new("V1", "durable updates, before", "/s", before),
-        MeasuredFigure::new("V1", "CPU of the node, after", "us/update", cpu_after).share_of("before", &cpu_before),
-    ]);
-    for (stage, _) in sides {
+    compare(bench, &stages, "")?;
+    stages.iter().try_for_each(put_rules)?;
+    compare(bench, &stages, " with four rules")?;
+    for stage in stages {
         stage.fleet.check()?;
         bench.runtime.block_on(stage.fleet.shutdown());
     }
+    Ok(())
+}
+
+/// Alternates the load between the two builds. `condition` is a part of the figures' names.
+fn compare(bench: &mut BenchmarkContext, stages: &[NodeWithFleet], condition: &str) -> anyhow::Result<()> {
+    let mut slices = [Vec::new(), Vec::new()];
+    for repeat in 0..2 * bench.plan.repeats {
+        bench.doing(format!("updates of both builds{condition}, repeat {}", repeat + 1));
+        for (stage, slices) in stages.iter().zip(&mut slices) {
+            slices.push(write_slice(bench, stage, BATCH, ReportStyle::Documents, bench.plan.write_slice)?);
+        }
+    }
+    let per = |at: usize, figure: fn(&WriteLoadMeasurement) -> f64| slices[at].iter().map(figure).collect::<Vec<f64>>();
+    let [before, after] = [0, 1].map(|at| per(at, WriteLoadMeasurement::updates_per_s));
+    let [cpu_before, cpu_after] = [0, 1].map(|at| per(at, WriteLoadMeasurement::node_us));
+    bench.figures.extend([
+        MeasuredFigure::new("V1", format!("durable updates{condition}, after / before"), "x", ratios(&after, &before))
+            .target(FigureTarget::AtLeast(LEFT_MIN)),
+        MeasuredFigure::new("V1", format!("durable updates{condition}, before"), "/s", before),
+        MeasuredFigure::new("V1", format!("CPU of the node{condition}, after"), "us/update", cpu_after)
+            .share_of("before", &cpu_before),
+    ]);
     Ok(())
 }
