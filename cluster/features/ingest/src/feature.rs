@@ -6,6 +6,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use twin_automation::{Definitions, Ingested, MessagesView, TwinRequest, TwinResponse};
+use twin_automation_engine::Automation;
 use twin_cluster::FIRST_CELL;
 use twin_cluster::feature::{Feature, FeatureContext, async_trait};
 use twin_consensus::refusals::owner_changed;
@@ -33,8 +34,9 @@ pub struct State {
 /// A request to a cell's leader.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Request {
-    /// Takes each twin's messages in order. With a site, the twins of others do not exist.
-    Take(DefinitionName, Option<SiteId>, Vec<(TwinId, Vec<String>)>),
+    /// Takes each twin's messages in order. With a site, the twins of others do not exist. The number is the revision of the definitions in
+    /// which the template was found.
+    Take((DefinitionName, u64), Option<SiteId>, Vec<(TwinId, Vec<String>)>),
     /// To the first cell: adds to a template's latest problems, and reads them.
     Problems(DefinitionName, Vec<MessageProblem>),
 }
@@ -105,7 +107,11 @@ impl Feature for Ingest {
 
     async fn answer(self, request: Request) -> Result<Response, Refusal> {
         match request {
-            Request::Take(template, limit, twins) => {
+            Request::Take((template, revision), limit, twins) => {
+                // Under older definitions the messages could count as unknown. The sender retries until this cell has caught up.
+                if self.cell.feature::<Automation>().definitions_in_use()?.0.revision < revision {
+                    return Err(owner_changed());
+                }
                 let taken = twins.into_iter().map(|twin| self.take_in_order(&template, limit.as_ref(), twin));
                 Ok(Response::Outcomes(join_all(taken.collect::<Vec<_>>()).await))
             }

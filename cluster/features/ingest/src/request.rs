@@ -73,7 +73,7 @@ impl Ingest {
     ) -> Result<Tally, IngestError> {
         let until = Instant::now() + HOLD;
         let mut definitions = self.definitions().map_err(IngestError::Undecided)?;
-        if definitions.message_map(template).is_none() {
+        if !definitions.message_map(template).is_some_and(MessageMap::names_twins) {
             // This node's copy of the registry may lag.
             self.cell.confirm_registry().await.map_err(IngestError::Undecided)?;
             definitions = self.definitions().map_err(IngestError::Undecided)?;
@@ -81,11 +81,12 @@ impl Ingest {
         let map = definitions.message_map(template).filter(|map| map.names_twins()).ok_or(IngestError::NoMap)?;
         let mut tally = Tally::default();
         let mut pending = split(map, body, &mut tally, self.cell.clock().wall())?;
+        let found = (template.clone(), definitions.revision);
         let deliver = async {
-            self.deliver(template, limit, &mut pending, &mut tally).await;
+            self.deliver(&found, limit, &mut pending, &mut tally).await;
             while !pending.is_empty() {
                 sleep_until(Instant::now() + RETRY_PAUSE).await;
-                self.deliver(template, limit, &mut pending, &mut tally).await;
+                self.deliver(&found, limit, &mut pending, &mut tally).await;
             }
         };
         if timeout_at(until, deliver).await.is_err() {
@@ -102,14 +103,19 @@ impl Ingest {
     /// Asks each cell once, and removes the messages that have an outcome.
     async fn deliver(
         &self,
-        template: &DefinitionName,
+        template: &(DefinitionName, u64),
         limit: Option<&SiteId>,
         pending: &mut Pending,
         tally: &mut Tally,
     ) {
         let mut by_cell: BTreeMap<CellId, Vec<(TwinId, Vec<String>)>> = BTreeMap::new();
         for (twin, messages) in &*pending {
-            if let Ok(cell) = self.cell.cell_of_twin(twin) {
+            // Only a site's own cell can decide that the site lacks a twin.
+            let cell = match limit {
+                Some(site) => self.cell.cell_of_site(site).map(|cell| cell.unwrap_or(FIRST_CELL)),
+                None => self.cell.cell_of_twin(twin),
+            };
+            if let Ok(cell) = cell {
                 by_cell.entry(cell).or_default().push((twin.clone(), messages.clone()));
             }
         }

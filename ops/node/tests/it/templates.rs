@@ -9,6 +9,7 @@ use crate::cells::{add_gateway, answered, put, three_with};
 use crate::gateway::Store;
 use crate::http::Client;
 use crate::looks::until;
+use crate::site_tokens::token_of;
 use crate::world::World;
 
 fn fridges() -> Value {
@@ -168,4 +169,24 @@ async fn a_replacement_overwrites_the_templates_values_and_a_move_gets_none() {
     let refused = admin.post("twins/store-fridge-2/replace", json!({"by": "store-fridge-1"}));
     assert_eq!(refused.problem(409), "device-in-use");
     store.world.node.shutdown().await;
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn an_unknown_id_fails_no_request_of_a_report_token_whose_site_is_in_a_further_cell() {
+    let folder = tempfile::tempdir().unwrap();
+    let (nodes, clients) = three_with(folder.path(), |_| {}).await;
+    let admin = &clients[0];
+    answered(|| admin.post("cells", json!({"name": "second", "near": "n2"})), &[201, 400]);
+    for (site, cell) in [("store", "second"), ("other", "first")] {
+        put(admin, &format!("sites/{site}"), &json!({"place": {"cell": cell}}));
+        put(admin, &format!("twins/in-{site}"), &json!({"site": site}));
+    }
+    put(admin, "templates/probe", &json!({"messages": {"twin": "{/id}", "each": "", "reported": {"t": "/t"}}}));
+    let sender = token_of(admin, "store", "report");
+    let messages = json!(["in-store", "in-other", "nowhere"].map(|id| json!({"id": id, "t": 4})));
+    let tally = answered(|| sender.post("templates/probe/messages", messages.clone()), &[200]);
+    assert_eq!(json!([tally["taken"], tally["unknown"]]), json!([1, 2]), "{tally}");
+    for node in nodes {
+        node.shutdown().await;
+    }
 }
