@@ -35,6 +35,11 @@ pub trait CellHook: TurnHook + Any {
         None
     }
 
+    /// Takes the hook's settings from this node's copy of the registry, without waiting for its next poll.
+    fn follow_registry(&self) -> Result<(), Refusal> {
+        Ok(())
+    }
+
     /// Called before the rows of a site from another cell are installed, when this node's copy of the registry knows of the move.
     fn site_arriving(&self, _site: &SiteId) -> Result<(), Refusal> {
         Ok(())

@@ -288,6 +288,10 @@ impl CellHook for Runtime {
         Some(AdmissionTerms { pattern, twins_max, rival_sites })
     }
 
+    fn follow_registry(&self) -> Result<(), Refusal> {
+        self.refresh()
+    }
+
     fn site_arriving(&self, site: &SiteId) -> Result<(), Refusal> {
         // The site may have been here before. Its clock has paused since, and deadlines were set by it elsewhere.
         self.clocks.write().remove(site);

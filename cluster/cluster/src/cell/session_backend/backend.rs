@@ -23,7 +23,7 @@ use twin_transports::server::{
     VerifiedHello, WatchGuard,
 };
 
-use super::new_devices::undecided;
+use super::new_devices::{Admitted, undecided};
 use crate::FIRST_CELL;
 use crate::cell::events::SecurityEvent;
 use crate::cell::gateways::GatewayRow;
@@ -113,25 +113,8 @@ impl GatewayBackend {
 
     /// Repeats an attach with the right to create the twin, if a hook admits the device. Otherwise lists the device as unknown.
     async fn admit(self, twin: TwinId, gateway: GatewayId, attach: TwinCommand, reply: ReplyHandle) {
-        let site = &gateway.site;
-        let terms = self.cell.store.hooks().iter().find_map(|hook| hook.admission(&twin, site));
-        // The hooks end with the leadership.
-        let enrolment = match self.cell.store.lead().and_then(|_| self.enrolment(site)) {
-            Ok(enrolment) => enrolment,
-            Err(refusal) => return reply.send(Err(refusal)),
-        };
-        let admitted = match terms {
-            _ if enrolment == EnrolmentPolicy::List => Err("the id is not on the site's list"),
-            None => Err("no template admits the id"),
-            Some(terms) => {
-                let admitting =
-                    tokio::time::timeout(ADMISSION_TIMEOUT, Box::pin(self.cell.admit_device(&twin, site, terms)));
-                match admitting.await {
-                    Ok(Ok(decided)) => decided,
-                    _ => return reply.send(Err(undecided(&twin))),
-                }
-            }
-        };
+        let deciding = tokio::time::timeout(ADMISSION_TIMEOUT, Box::pin(self.decide_admission(&twin, &gateway.site)));
+        let Ok(Ok(admitted)) = deciding.await else { return reply.send(Err(undecided(&twin))) };
         match admitted {
             Ok(()) => self.submit_as(&twin, SubmittedCommand { command: attach, bytes: 0, reply, urgent: false }, true),
             Err(reason) => {
@@ -139,6 +122,26 @@ impl GatewayBackend {
                 let refusal = Refusal::NotFound { twin: twin.to_string() };
                 self.refuse_device(twin, gateway, refusal, reply);
             }
+        }
+    }
+
+    async fn decide_admission(&self, twin: &TwinId, site: &SiteId) -> Result<Admitted, Refusal> {
+        if self.enrolment(site)? == EnrolmentPolicy::List {
+            return Ok(Err("the id is not on the site's list"));
+        }
+        let find_terms = || self.cell.store.hooks().iter().find_map(|hook| hook.admission(twin, site));
+        let mut terms = find_terms();
+        // A further cell may have missed a new template.
+        if terms.is_none() && self.cell.id != FIRST_CELL {
+            self.cell.registry().wait_until_current().await?;
+            self.cell.store.hooks().iter().try_for_each(|hook| hook.follow_registry())?;
+            terms = find_terms();
+        }
+        // The hooks end with the leadership.
+        self.cell.store.lead()?;
+        match terms {
+            Some(terms) => self.cell.admit_device(twin, site, terms).await,
+            None => Ok(Err("no template admits the id")),
         }
     }
 

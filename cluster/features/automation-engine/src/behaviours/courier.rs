@@ -158,9 +158,15 @@ impl Automation {
                 self.post_message(Some(&site), message, None).await
             }
         };
+        let revision = self.leader()?.runtime.definitions().revision;
         let answers = join_all(messages.into_iter().map(take)).await;
+        // A further cell may have missed a new behaviour.
+        let may_lag = self.cell.id() != FIRST_CELL
+            && answers.iter().any(|answer| matches!(answer, Ok(TwinResponse::NotFound)))
+            && (self.refresh().await.is_err() || self.stored_revision() != Ok(revision));
         let receipt = |answer: Result<TwinResponse, Refusal>| match answer {
             Ok(TwinResponse::Done) => Receipt::Accepted,
+            Ok(TwinResponse::NotFound) if may_lag => Receipt::Retry,
             Ok(_) | Err(Refusal::NotFound { .. }) => Receipt::Undeliverable,
             Err(_) => Receipt::Retry,
         };
