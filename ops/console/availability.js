@@ -9,9 +9,12 @@ export function offlineReason({ availability }) {
   return [availability.cause && `${availability.cause} is down`, availability.reason].filter(Boolean).join(': ');
 }
 
+/** A device whose messages arrive by HTTP has no connection, and its availability says so. @param {Twin} twin */
+export const isOnline = ({ connectionState, availability }) => connectionState === 'Connected' || availability?.state === 'online' && !!availability.reason;
+
 /** Online or offline, with the reason unless the gateway has declared one. @param {Twin} twin */
-export const connectionText = ({ connectionState, availability }) => connectionState === 'Connected' ? 'Online'
-  : availability?.state === 'offline' ? 'Offline' : 'Offline (no connected gateway serves it)';
+export const connectionText = twin => isOnline(twin) ? 'Online'
+  : twin.availability?.state === 'offline' ? 'Offline' : 'Offline (no connected gateway serves it)';
 
 /** @param {Twin} twin */
 export const offlineNotice = twin => twin.availability?.state === 'offline' && h('div', { class: 'reason' }, mark('dead'),

@@ -1,5 +1,5 @@
 // A list of devices, with columns that the user chooses, sorting, fields for desired values, and a CSV download.
-import { ageOfValues, offlineReason, unknownValue } from './availability.js';
+import { ageOfValues, isOnline, offlineReason, unknownValue } from './availability.js';
 import { columnChooser, shownColumns, titleOf, valueOf } from './columns.js';
 import { downloadCsv } from './csv.js';
 import { loadRows, sortOf } from './device-pages.js';
@@ -65,7 +65,7 @@ function cell(twin, column, reload) {
   const value = valueOf(twin, column), [section, ...keys] = column.split('.');
   if (column === 'deviceId') return link(to('device', twin.deviceId), twin.deviceId);
   if (column === 'site') return storeLink(twin.site);
-  if (column === 'connectionState') return twin.connectionState === 'Connected' ? 'online' : ['offline', offlineReason(twin) && h('small', offlineReason(twin))];
+  if (column === 'connectionState') return isOnline(twin) ? 'online' : ['offline', offlineReason(twin) && h('small', offlineReason(twin))];
   if (column === 'lastActivityTime') return twin.lastActivityTime ? when(twin.lastActivityTime) : 'never';
   if (section === 'desired' && may('steer', twin.site) && isEditable(value)) return valueField(twin.deviceId, keys, value, reload);
   if (value === undefined) return section === 'reported' && unknownValue(twin, `/${keys.join('/')}`) || h('span', { class: 'soft' }, '–');

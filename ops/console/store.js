@@ -1,4 +1,5 @@
 // A store: its problems, its devices by kind and as a list, gateways and uplink.
+import { isOnline } from './availability.js';
 import { boxesSection, loadBoxes } from './boxes.js';
 import { deviceList } from './device-list.js';
 import { loadPage } from './device-pages.js';
@@ -28,7 +29,7 @@ const filters = new Map([
   ['unapplied', { says: 'are out of sync', fits: twin => convergence(twin).some(({ state }) => waits(state)) }],
   ['late', { says: 'have been out of sync for more than 15 minutes', fits: (twin, now) => convergence(twin).some(({ state, pointer }) => waits(state) && now - setAt(twin, pointer) > LATE_AFTER_MS) }],
   ['rejected', { says: 'rejected a value', fits: twin => convergence(twin).some(({ state }) => state === 'rejected') }],
-  ['offline', { says: 'are offline', fits: ({ availability }) => availability?.state === 'offline' }],
+  ['offline', { says: 'are offline', fits: twin => twin.availability?.state === 'offline' || !isOnline(twin) && !!twin.lastActivityTime }],
   ['faulty', { says: 'have a sensor fault', fits: ({ availability }) => availability?.state !== 'offline' && !!availability?.unknown }],
 ]);
 const waits = (/** @type {string} */ state) => state === 'pending' || state === 'delivered';

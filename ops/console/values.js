@@ -1,5 +1,5 @@
 // A device's values as people read them, with the titles and units that its templates give them.
-import { unknownValue } from './availability.js';
+import { isOnline, unknownValue } from './availability.js';
 import { valueOf } from './columns.js';
 import { age, h, mark } from './parts.js';
 import { plain } from './progress.js';
@@ -23,15 +23,15 @@ export function shownValue(twin, name, description) {
   const outside = typeof value === 'number' && (value > max ? 'too high' : value < min && 'too low');
   return [
     unknownValue(twin, `/${name.replaceAll('.', '/')}`) ?? (value === undefined ? h('span', { class: 'soft' }, '–')
-      : h('span', { class: outside ? 'outside' : twin.connectionState === 'Connected' ? null : 'soft' }, formatted(value, description))),
+      : h('span', { class: outside ? 'outside' : isOnline(twin) ? null : 'soft' }, formatted(value, description))),
     outside && h('small', outside),
     wanted !== undefined && JSON.stringify(wanted) !== JSON.stringify(value) && h('small', 'should be ', formatted(wanted, description)),
   ];
 }
 
 /** How old a device's values are. @param {Twin} twin @param {number} now */
-export const freshness = ({ connectionState, lastActivityTime }, now) => h('span', { class: 'state' }, connectionState !== 'Connected' && mark('dead'),
-  h('span', connectionState !== 'Connected' && 'offline, ', lastActivityTime ? age(lastActivityTime, now) : 'never heard'));
+export const freshness = (twin, now) => h('span', { class: 'state' }, !isOnline(twin) && mark('dead'),
+  h('span', !isOnline(twin) && 'offline, ', twin.lastActivityTime ? age(twin.lastActivityTime, now) : 'never heard'));
 
 /** The tiles with which a device's page begins. @param {Twin} twin @param {Record<string, Description>} described */
 export function valueTiles(twin, described) {

@@ -19,6 +19,9 @@ pub const FEATURE_NAME: &str = "health";
 /// The reason why a directly connected device is offline after it has lost its connection.
 pub const CONNECTION_LOST: &str = "the device's connection has ended without a DISCONNECT";
 
+/// The reason why a device is online although its twin is disconnected. No other online device has a reason.
+pub const WITHOUT_CONNECTION: &str = "the device's messages arrive without a connection of its own";
+
 /// The reason why a directly connected device has no state after its connection.
 const LEFT: &str = "the device has disconnected on purpose, or was locked out";
 
@@ -81,7 +84,7 @@ record! {
     pub struct DeviceAvailability {
         /// The state; `None`: the gateway declares none.
         pub state: Option<AvailabilityState>,
-        /// Why the device is offline; without a state, its new name.
+        /// Why the device is offline, or [`WITHOUT_CONNECTION`]; without a state, its new name.
         pub reason: String,
         /// The failed part that the device shares with others, such as `Modbus bus cold`. Empty if the fault is the device's own.
         pub cause: String,

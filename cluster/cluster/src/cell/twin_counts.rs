@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep_until};
 use twin_consensus::refusals::owner_changed;
 use twin_core::alarm::Severity;
-use twin_core::availability::StoredAvailability;
+use twin_core::availability::{StoredAvailability, WITHOUT_CONNECTION};
 use twin_core::ids::{GatewayId, SiteId, TwinId};
 use twin_core::numbers::{AttachmentNo, WallTime};
 use twin_core::refusal::Refusal;
@@ -59,7 +59,9 @@ pub struct SiteCounts {
     /// The devices that are declared offline, by their shared cause. The empty cause has those with a fault of their own, and those
     /// beyond [`OFFLINE_CAUSES_MAX`].
     pub offline: BTreeMap<String, FaultCount>,
-    /// The other devices that have unknown values.
+    /// The devices that are not declared offline, have been heard, and have lost their connection or their gateway's.
+    pub disconnected: u64,
+    /// The devices that are not declared offline, and have unknown values.
     pub sensor_faults: Option<FaultCount>,
     /// The twins with a missing or unreadable row, up to [`DAMAGED_TWINS_MAX`].
     pub damaged: BTreeSet<TwinId>,
@@ -223,6 +225,15 @@ fn count_twin(cell: &CellHandle, counts: &mut CountsBySite, rows: &SameKeyRows, 
             site_counts.renamed = Some(FaultCount::add(site_counts.renamed.take(), id()?, stored.clone()));
         }
         _ => {}
+    }
+    let is_declared =
+        |stored: &StoredAvailability| stored.declared.is_offline() || stored.declared.reason == WITHOUT_CONNECTION;
+    if !availability.as_ref().is_some_and(is_declared) && twin.heard_at().map_err(|error| broken(&error))?.is_some() {
+        let name = twin.gateway().map_err(|error| broken(&error))?.and_then(|(_, name)| name.parse().ok());
+        let id = id()?;
+        let is_connected =
+            name.is_some_and(|name| cell.is_connected_through(&GatewayId { site: site.clone(), name }, &id));
+        site_counts.disconnected += u64::from(!is_connected);
     }
     if let Some((mqtt, _)) = &cell.node.options.mqtt_gateway
         && twin.last_gateway().map_err(|error| broken(&error))?.is_some_and(|(_, name)| name == mqtt.as_str())

@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use twin_core::availability::WITHOUT_CONNECTION;
 use twin_core::ids::TwinId;
 use twin_gateway::{Availability, Path, UnknownValue};
 use twin_node::NodeOptions;
 use twin_testkit::blocking::wait_for;
 
+use crate::automation::report;
 use crate::gateway::Store;
 use crate::wills::Device;
 use crate::world::{AheadClock, World};
@@ -201,4 +203,23 @@ async fn direct_devices_that_stay_away_after_a_restart_share_one_alarm() {
     world.client().patch("twins/sleeper", json!({"tags": {"floor": 1}})).expect(200);
     assert_eq!(state(&world, "sleeper"), "offline");
     world.node.shutdown().await;
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn devices_behind_an_offline_gateway_count_as_offline_and_one_that_posts_messages_does_not() {
+    let (store, _) = store_with_clock().await;
+    store.client.put("templates/probe", json!({"messages": {"twin": "{/id}", "reported": {"t": "/t"}}})).expect(201);
+    for twin in ["twins/probe", "twins/not-installed"] {
+        store.client.put(twin, json!({"site": "store"})).expect(201);
+    }
+    store.client.post("templates/probe/messages", json!({"id": "probe", "t": 4})).expect(200);
+    assert_eq!(store.client.get("twins/probe").json()["availability"]["reason"], WITHOUT_CONNECTION);
+    for fridge in ["fridge-1", "fridge-2"] {
+        report(&store.gateway, fridge, 4.0).await;
+    }
+    store.gateway.shutdown().await;
+    store.until("sites/store", |site| site["gateways"][0]["connected"] == false);
+    let summary = store.until("sites:summary?site=store", |summary| summary["countedAt"].is_string());
+    assert_eq!(summary["sites"][0]["twins"]["offline"], 2);
+    store.world.node.shutdown().await;
 }

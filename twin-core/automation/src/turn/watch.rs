@@ -3,7 +3,7 @@
 //! That is the `expect` of a template's `messages`, or the default for a directly connected device that has left on purpose. A lost connection
 //! is declared by its session.
 
-use twin_core::availability::{AvailabilityState, DeviceAvailability};
+use twin_core::availability::{AvailabilityState, DeviceAvailability, WITHOUT_CONNECTION};
 use twin_core::section::SectionKind;
 use twin_mapping::Within;
 
@@ -66,7 +66,8 @@ impl Turn<'_, '_> {
         let hint = if watch.unreadable > 0 { " that could be read; see `twinctl messages twin`" } else { "" };
         self.store_watch(watch);
         if heard_at.is_some() && (is_silent || !is_direct) {
-            declared = with_state(declared, Some(AvailabilityState::Online), "");
+            let reason = if is_direct { "" } else { WITHOUT_CONNECTION };
+            declared = with_state(declared, Some(AvailabilityState::Online), reason);
         }
         match due.filter(|_| !declared.is_offline()) {
             Some(due) if due > self.now() => self.wake_at(due),

@@ -142,9 +142,9 @@ pub(crate) struct TwinCountsBody {
     alarms: u64,
     /// The newest of these alarms.
     latest_alarm: Option<SiteAlarmBody>,
-    /// Twins whose gateway has declared the device offline.
+    /// Twins whose device is declared offline, or has been heard and is disconnected now.
     offline: u64,
-    /// The other twins that have a reported property without a valid value.
+    /// Twins that are not declared offline, and have a reported property without a valid value.
     sensor_faults: u64,
     /// Twins whose device last connected over MQTT.
     mqtt: u64,
@@ -185,7 +185,7 @@ impl From<&SiteCounts> for TwinCountsBody {
             rejected_device_id: counts.rejected_by.as_ref().map(ToString::to_string),
             alarms: counts.alarms,
             latest_alarm: counts.latest_alarm.as_ref().map(alarm),
-            offline: counts.offline.values().map(|offline| offline.devices).sum(),
+            offline: counts.offline.values().map(|offline| offline.devices).sum::<u64>() + counts.disconnected,
             sensor_faults: counts.sensor_faults.as_ref().map_or(0, |faults| faults.devices),
             mqtt: counts.mqtt,
             mqtt_connected: counts.mqtt_connected,
