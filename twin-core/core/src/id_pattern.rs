@@ -49,6 +49,12 @@ impl IdPattern {
 
     /// The other sites for which the id matches too, and whose own id is no shorter: `store-1-2` for `store-1-2-fridge` in `store-1`.
     pub fn rival_sites(&self, id: &TwinId, site: &SiteId) -> Vec<SiteId> {
+        let is_rival = |other: &SiteId| other != site && other.as_str().len() >= site.as_str().len();
+        self.sites_of(id).into_iter().filter(is_rival).collect()
+    }
+
+    /// The sites for which the id matches a pattern with `{site}`, whether or not they exist.
+    pub fn sites_of(&self, id: &TwinId) -> Vec<SiteId> {
         let Some((before, after)) = self.0.split_once(SITE) else { return Vec::new() };
         let id = id.as_str();
         // One side of `{site}` has no `*`, which fixes one end of the site's id.
@@ -56,11 +62,8 @@ impl IdPattern {
             let start = if before.contains('*') { id.len().checked_sub(after.len() + length)? } else { before.len() };
             id.get(start..start + length)
         };
-        let rivals = (site.as_str().len()..=id.len()).filter_map(candidate);
-        rivals
-            .filter(|rival| *rival != site.as_str() && self.matches(id, rival))
-            .filter_map(|rival| rival.parse().ok())
-            .collect()
+        let sites = (1..=id.len()).filter_map(candidate).filter(|site| self.matches(id, site));
+        sites.filter_map(|site| site.parse().ok()).collect()
     }
 
     /// A query condition that holds for the matching ids of one site.

@@ -83,10 +83,16 @@ async fn ask(
     if results.len() == count { Ok(results) } else { Err(owner_changed()) }
 }
 
-/// Refuses a command of a site's token that would create a twin whose id is on another site's list, and not on its own.
+/// Refuses a command of a site's token that would create a twin whose id a list or a template gives to another site, unless it is on its own list.
 pub(crate) async fn check_lists(local: &CellHandle, twin: &TwinId, site: &SiteId) -> Result<(), Refusal> {
     if local.directory.home(twin)?.is_some() || local.sites().is_listed(site, twin)? {
         return Ok(());
+    }
+    let rivals: Vec<SiteId> = local.store.hooks().iter().flat_map(|hook| hook.rival_sites(twin, site)).collect();
+    for rival in &rivals {
+        if local.registry().cell_of_site(rival)?.is_some() {
+            return Err(Refusal::OtherSite { site: site.clone() });
+        }
     }
     let cells = local.registry().cell_ids()?;
     let listed = try_join_all(cells.into_iter().map(|cell| is_listed_in(local, cell, twin, site))).await?;

@@ -35,6 +35,11 @@ pub trait CellHook: TurnHook + Any {
         None
     }
 
+    /// The other sites to which the hook gives an id, if they exist.
+    fn rival_sites(&self, _twin: &TwinId, _site: &SiteId) -> Vec<SiteId> {
+        Vec::new()
+    }
+
     /// Takes the hook's settings from this node's copy of the registry, without waiting for its next poll.
     fn follow_registry(&self) -> Result<(), Refusal> {
         Ok(())

@@ -288,6 +288,10 @@ impl CellHook for Runtime {
         Some(AdmissionTerms { pattern, twins_max, rival_sites })
     }
 
+    fn rival_sites(&self, twin: &TwinId, site: &SiteId) -> Vec<SiteId> {
+        self.definitions().rival_sites(twin, site)
+    }
+
     fn follow_registry(&self) -> Result<(), Refusal> {
         self.refresh()
     }

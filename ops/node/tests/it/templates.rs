@@ -190,3 +190,24 @@ async fn an_unknown_id_fails_no_request_of_a_report_token_whose_site_is_in_a_fur
         node.shutdown().await;
     }
 }
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn a_sites_token_takes_no_id_that_a_template_gives_to_another_site() {
+    let world = World::start().await;
+    let admin = world.client();
+    admin.put("templates/fridge", fridges()).expect(201);
+    for site in ["s-1", "s-12", "s-123"] {
+        admin.put(&format!("sites/{site}"), json!({})).expect(201);
+    }
+    let manager = token_of(&admin, "s-12", "steer");
+    manager.put("twins/s-12-fridge-1", json!({})).expect(201);
+    manager.put("twins/spare-fridge-1", json!({})).expect(201);
+    for id in ["s-1-fridge-1", "s-123-fridge-1"] {
+        manager.put(&format!("twins/{id}"), json!({})).expect(409);
+        assert!((400..500).contains(&manager.post("twins/s-12-fridge-1/replace", json!({"by": id})).status));
+        admin.get(&format!("twins/{id}")).expect(404);
+    }
+    admin.put("twins/s-1-fridge-1", json!({"site": "s-12"})).expect(201);
+    manager.put("twins/s-1-fridge-1", json!({})).expect(200);
+    world.node.shutdown().await;
+}

@@ -257,12 +257,20 @@ impl Definitions {
         let admitting = || self.templates.iter().filter(|template| template.admit.is_some());
         let twin = admitting().next().map(|_| draft(id, site, &Members::new()))?;
         let template = admitting().find(|template| template.selects(&twin))?;
-        let patterns = self.templates.iter().filter_map(|template| template.pattern.as_ref());
         Some(Admission {
             pattern: template.pattern.clone()?,
             twins_max: template.admit?,
-            rival_sites: patterns.flat_map(|pattern| pattern.rival_sites(id, site)).collect(),
+            rival_sites: self.rival_sites(id, site),
         })
+    }
+
+    /// The other sites to which a template gives an id, if they exist. If one also gives it to `site`, only those whose own id is no shorter.
+    pub fn rival_sites(&self, id: &TwinId, site: &SiteId) -> Vec<SiteId> {
+        let patterns = || self.templates.iter().filter_map(|template| template.pattern.as_ref());
+        let is_own = patterns().any(|pattern| pattern.has_site() && pattern.matches(id.as_str(), site.as_str()));
+        patterns()
+            .flat_map(|pattern| if is_own { pattern.rival_sites(id, site) } else { pattern.sites_of(id) })
+            .collect()
     }
 
     /// The templates with a title that may select twins of a site.
