@@ -8,7 +8,7 @@ const LISTED_MAX = 50;
 /** The row of a store without trouble. @type {import('./types.d.ts').Trouble} */
 const FINE = { kind: 'fine', size: 0, says: 'No problems.', todo: '' };
 /** The troubles whose message names a cause, which is always shown. */
-const WITH_CAUSE = new Set(['dead', 'probe', 'box']);
+const WITH_CAUSE = new Set(['blind', 'dead', 'probe', 'box']);
 /** With store-2 before store-10. */
 const byName = new Intl.Collator('en', { numeric: true });
 

@@ -9,6 +9,7 @@ import { link, to } from './parts.js';
 export const kinds = {
   cut: { problem: 'offline', name: 'offline' },
   alarm: { problem: 'alarms', name: 'with alarms' },
+  blind: { problem: 'unwatched', name: 'with unwatched devices' },
   dead: { problem: 'devices-offline', name: 'with offline devices', only: 'offline' },
   probe: { problem: 'sensor-faults', name: 'with sensor faults', only: 'faulty' },
   box: { problem: 'box-faults', name: 'with a faulty box' },

@@ -52,6 +52,22 @@ impl<'a> TwinFields<'a> {
         self.text_tag("replaces")?.parse().ok()
     }
 
+    pub(crate) fn site(self) -> Option<SiteId> {
+        match self {
+            Self::Live(twin) => twin.site().cloned(),
+            Self::Stored(_, rows) => rows.site().ok()?.parse().ok(),
+            Self::Site(site) | Self::Local(LocalFields { site, .. }) => site.parse().ok(),
+        }
+    }
+
+    pub(crate) fn tags(self) -> Option<Value> {
+        match self {
+            Self::Live(twin) => Some(twin.tags()?.to_value()),
+            Self::Stored(_, rows) => rows.value(SectionKind::Tags, &Path::root()).ok()?,
+            Self::Site(_) | Self::Local(_) => None,
+        }
+    }
+
     fn text_tag(self, name: &str) -> Option<&'a str> {
         match self.section(SectionKind::Tags, &Path::root().child(name))? {
             Scalar::Text(text) if !text.is_empty() => Some(text),

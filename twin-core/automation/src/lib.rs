@@ -10,6 +10,7 @@ mod alarm;
 mod behaviour;
 mod block;
 mod body;
+mod coverage;
 mod definitions;
 mod ending;
 mod evaluator;
@@ -33,6 +34,7 @@ pub use behaviour::{
 };
 pub use block::{BlockLayout, SeriesBlock};
 pub use body::{Body, beyond, invalid};
+pub use coverage::{CoverageFacts, CoveragePair, DeviceLink, Lapse, LapseCause, coverage};
 pub use definitions::{
     Admission, Behaviour, Coverage, DefinitionKind, DefinitionSet, Definitions, DeviceKind, FILTER_CODE_PREFIX,
     InitialValues, MessageMap, Rule, Sink, SinkFormat, SinkOAuth, SinkTarget, SinkTls, StoredDefinition,

@@ -284,3 +284,6 @@ pub(crate) const BLOCK_BYTES: usize = 7 * 1024;
 
 /// The state of a device's messages: the times of its properties, and its unknown values.
 const WATCH_BYTES: usize = 2 * DEVICE_ENTRIES_MAX * (POINTER_BYTES_MAX + 95) + UNKNOWN_VALUES_MAX * 210 + 400;
+
+/// Silence after which a device without availability and without a `silentFor` rule is not watched: a daily report, and an hour to spare.
+pub const UNHEARD_MS_MAX: u64 = 25 * 3_600_000;

@@ -23,13 +23,10 @@ use crate::limits::{
     OFFLINE_CAUSES_MAX, QUESTION_PAGE_TWINS,
 };
 use crate::refusals::unreadable;
-use crate::run_blocking;
 
 /// The twins of a site in a few numbers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SiteCounts {
-    /// The site's [incarnation](crate::SiteView::incarnation) when counting began.
-    pub site_incarnation: u64,
     /// Number of twins.
     pub twins: u64,
     /// Twins that lack a desired value which their device did not refuse.
@@ -161,16 +158,10 @@ impl CellHandle {
     /// # Errors
     /// [`Refusal::Unavailable`] where rows cannot be read.
     pub async fn count_twins(&self) -> Result<BTreeMap<SiteId, SiteCounts>, Refusal> {
-        let (directory, cell) = (self.directory.clone(), self.id);
-        let sites = run_blocking(move || directory.sites_in(cell)).await?;
         let counts = self.count_pages(count_twins, BTreeMap::new()).await?;
         let counts = self.count_pages(find_twins_without_home, counts).await?;
         let counts = self.count_pages(find_twins_without_head, counts).await?;
-        let mut counts = self.count_pages(count_alarms, counts).await?;
-        for (site, of_site) in &mut counts {
-            of_site.site_incarnation = sites.get(site).map_or(0, |row| row.incarnation);
-        }
-        Ok(counts)
+        self.count_pages(count_alarms, counts).await
     }
 
     async fn count_pages(&self, count: CountPage, mut counts: CountsBySite) -> Result<CountsBySite, Refusal> {

@@ -100,8 +100,11 @@ impl Automation {
             self.cell.require(ClusterFeature::VERSION_COMPARISON).await?;
         }
         // An earlier release cannot read the member `run`, whatever its value.
-        if tried.definition.body.as_object().is_some_and(|members| members.contains_key("run")) {
+        if tried.definition.has_member("run") {
             self.cell.require(ClusterFeature::STORE_EDITS).await?;
+        }
+        if tried.definition.has_member("required") {
+            self.cell.require(ClusterFeature::COVERAGE).await?;
         }
         if tried.definition.uses_blocks() {
             self.cell.require(ClusterFeature::RECORD).await?;

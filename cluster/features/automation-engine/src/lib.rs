@@ -50,7 +50,7 @@ pub use editing::{Draft, PutOutcome};
 pub use feature::Automation;
 pub use gateway_alarms::GatewayFinding;
 pub use keys::{each as each_row, sites_with, twin_of_alarm};
-pub use preview::RulePreview;
+pub use preview::{RulePreview, has_agent};
 pub use queues::QueueProgress;
 pub use report::{DeviceReport, Gap, GapCause, Report, ReportRequest};
 pub use settings::{AutomationCounters, AutomationSettings};

@@ -146,7 +146,7 @@ fn scan(Leader { cell, runtime }: &Leader, rule: &Rule) -> Result<RulePreview, R
 }
 
 /// Is the twin's latest gateway an agent? An agent reports its version in its box's twin. Blocks.
-fn has_agent(reader: &GroupReader, twin: StoredTwin<'_>) -> Result<bool, Refusal> {
+pub fn has_agent(reader: &GroupReader, twin: StoredTwin<'_>) -> Result<bool, Refusal> {
     let gateway = twin.last_gateway().map_err(broken)?;
     let Some(id) = gateway.and_then(|(site, name)| TwinId::new(&format!("{name}@{site}")).ok()) else {
         return Ok(false);

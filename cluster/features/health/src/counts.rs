@@ -5,12 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
+use twin_automation_engine::Automation;
 use twin_cluster::feature::Devices;
 use twin_cluster::{SiteCounts, SiteView};
+use twin_consensus::refusals::owner_changed;
 use twin_core::ids::SiteId;
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 
+use crate::audit::SiteLapses;
 use crate::feature::Health;
 use crate::limits::{COUNT_INTERVAL, COUNT_WAIT, COUNTS_KEPT_FOR, SCRAPE_PAUSE_TIMES, SITES_PAGE};
 use crate::verdict::ProblemKind;
@@ -20,14 +23,24 @@ use crate::verdict::ProblemKind;
 pub struct CellCounts {
     /// When counting ended.
     pub at: WallTime,
-    by_site: BTreeMap<SiteId, SiteCounts>,
-    none: SiteCounts,
+    by_site: BTreeMap<SiteId, CountedSite>,
+}
+
+/// The twins of a site, counted and audited.
+#[derive(Debug)]
+pub struct CountedSite {
+    /// The counts.
+    pub twins: SiteCounts,
+    /// The twins that are not watched.
+    pub lapses: SiteLapses,
+    /// The site's incarnation and epoch when counting began.
+    placement: (u64, u64),
 }
 
 impl CellCounts {
-    /// The counts of a site; zero for a site that is newer than they are.
-    pub fn of(&self, site: &SiteView) -> &SiteCounts {
-        self.by_site.get(&site.id).filter(|counts| counts.site_incarnation == site.incarnation).unwrap_or(&self.none)
+    /// The counts of a site; `None`: it was created, or has moved here, since counting began.
+    pub fn of(&self, site: &SiteView) -> Option<&CountedSite> {
+        self.by_site.get(&site.id).filter(|counted| counted.placement == (site.incarnation, site.epoch))
     }
 }
 
@@ -40,6 +53,8 @@ pub struct LatestCounts {
     counts: Option<Arc<CellCounts>>,
     totals: Option<ProblemTotals>,
     is_counting: bool,
+    /// The revision of the definitions when counting began. An edit makes the next count due.
+    revision: Option<u64>,
     /// When counting ended by the monotonic clock, and how long it took.
     ended: Option<(Duration, Duration)>,
 }
@@ -49,6 +64,19 @@ impl Health {
     pub async fn counts(&self) -> Option<Arc<CellCounts>> {
         self.count_after(|_| COUNT_INTERVAL).await;
         self.latest.borrow().counts.clone()
+    }
+
+    /// Like [`Self::counts`], without the pause after the last count: for a reader who has found a site that it lacks.
+    pub async fn recount(&self) -> Option<Arc<CellCounts>> {
+        self.count_after(|_| Duration::ZERO).await;
+        self.latest.borrow().counts.clone()
+    }
+
+    /// Drops the counts of an earlier leadership.
+    pub(crate) fn forget_counts(&self) {
+        self.latest.send_modify(|latest| {
+            *latest = LatestCounts { is_counting: latest.is_counting, ..LatestCounts::default() }
+        });
     }
 
     /// Renews [`Self::problem_totals`] if they are due, and waits briefly for that.
@@ -66,9 +94,10 @@ impl Health {
     /// Begins a count, unless one is running, or the pause after the last one is not over. Waits briefly for its end.
     async fn count_after(&self, pause: impl FnOnce(Duration) -> Duration) {
         let begun = self.cell.clock().monotonic();
+        let revision = self.cell.feature::<Automation>().definitions_in_use().ok().map(|(used, _)| used.revision);
         let is_due = self.latest.send_if_modified(|latest| {
             let age = latest.ended.map(|(at, took)| (begun.saturating_sub(at), took));
-            if latest.is_counting || age.is_some_and(|(age, took)| age < pause(took)) {
+            if latest.is_counting || latest.revision == revision && age.is_some_and(|(age, took)| age < pause(took)) {
                 return false;
             }
             latest.counts.take_if(|_| age.is_some_and(|(age, took)| age > COUNTS_KEPT_FOR + took * SCRAPE_PAUSE_TIMES));
@@ -76,18 +105,16 @@ impl Health {
             true
         });
         if is_due {
-            drop(self.cell.spawn(self.clone().count(begun)));
+            drop(self.cell.spawn(self.clone().count(begun, revision)));
         }
         let mut latest = self.latest.subscribe();
         let counted = async { latest.wait_for(|latest| !latest.is_counting).await.is_ok() };
         drop(tokio::time::timeout(COUNT_WAIT, counted).await);
     }
 
-    async fn count(self, begun: Duration) {
-        let counts = match Devices(&self.cell).count_twins().await {
-            Ok(by_site) => {
-                Some(Arc::new(CellCounts { at: self.cell.clock().wall(), by_site, none: SiteCounts::default() }))
-            }
+    async fn count(self, begun: Duration, revision: Option<u64>) {
+        let counts = match self.count_sites().await {
+            Ok(by_site) => Some(Arc::new(CellCounts { at: self.cell.clock().wall(), by_site })),
             Err(refusal) => {
                 tracing::warn!(%refusal, "failed to count twins for the site summary");
                 None
@@ -99,7 +126,25 @@ impl Health {
         };
         let now = self.cell.clock().monotonic();
         let ended = Some((now, now.saturating_sub(begun)));
-        self.latest.send_replace(LatestCounts { counts, totals, is_counting: false, ended });
+        self.latest.send_replace(LatestCounts { counts, totals, is_counting: false, revision, ended });
+    }
+
+    async fn count_sites(&self) -> Result<BTreeMap<SiteId, CountedSite>, Refusal> {
+        let epoch = self.cell.lead()?.epoch;
+        // Read first: a site that arrives later is counted only in part.
+        let sites = self.own_sites().await?;
+        let placements: Vec<_> = sites.values().map(|site| (site.id.clone(), (site.incarnation, site.epoch))).collect();
+        let mut lapses = self.audit(sites).await?;
+        let mut counts = Devices(&self.cell).count_twins().await?;
+        if self.cell.lead()?.epoch != epoch {
+            return Err(owner_changed());
+        }
+        let counted = placements.into_iter().map(|(site, placement)| {
+            let twins = counts.remove(&site).unwrap_or_default();
+            let lapses = lapses.remove(&site).unwrap_or_default();
+            (site, CountedSite { twins, lapses, placement })
+        });
+        Ok(counted.collect())
     }
 
     async fn total_problems(&self, counts: &CellCounts) -> Result<ProblemTotals, Refusal> {

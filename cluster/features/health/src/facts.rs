@@ -16,6 +16,7 @@ use twin_core::value::Value;
 use twin_core::view::StoredTwin;
 use twin_storage::families::Family;
 
+use crate::audit::SiteLapses;
 use crate::counts::CellCounts;
 use crate::feature::Health;
 use crate::limits::ALARMS_TIMEOUT;
@@ -28,6 +29,8 @@ pub(crate) struct SiteFacts<'a> {
     pub(crate) site: &'a SiteView,
     /// The counts of its twins; `None`: they have not been counted yet.
     pub(crate) counts: Option<&'a SiteCounts>,
+    /// The twins that are not watched; `None`: they have not been audited yet.
+    pub(crate) lapses: Option<&'a SiteLapses>,
     /// The boxes whose self-test fails by a fault of their own, each with the first failure.
     pub(crate) box_faults: &'a [(GatewayName, String)],
     /// The open alarms, if there are any.
@@ -53,10 +56,11 @@ impl Health {
     ) -> Result<Vec<Vec<Problem>>, Refusal> {
         let now = self.cell.clock().wall();
         let assess = |(site, box_faults): (&SiteView, Vec<_>)| {
-            let counts = counts.map(|counts| counts.of(site));
+            let (counts, lapses) =
+                counts.and_then(|counts| counts.of(site)).map(|own| (&own.twins, &own.lapses)).unzip();
             let counted = counts.filter(|_| alarms.is_none()).and_then(|counts| counted_alarms(&site.id, counts));
             let alarms = alarms.and_then(|alarms| alarms.get(&site.id)).or(counted.as_ref());
-            problems(SiteFacts { site, counts, box_faults: &box_faults, alarms }, now)
+            problems(SiteFacts { site, counts, lapses, box_faults: &box_faults, alarms }, now)
         };
         Ok(sites.iter().zip(self.box_faults(sites).await?).map(assess).collect())
     }

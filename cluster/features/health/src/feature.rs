@@ -55,6 +55,7 @@ impl Feature for Health {
     }
 
     async fn lead(self, _: LeaderHandle) {
+        self.forget_counts();
         watch::run(self).await;
     }
 

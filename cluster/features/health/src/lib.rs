@@ -2,6 +2,7 @@
 //!
 //! - `feature` passes gateways' declarations of availability to the twins, whose turns raise the alarms of devices;
 //! - `watch` raises the alarms of offline gateways and faulty boxes;
+//! - `audit` finds the twins that no alarm rule watches, by the `evidence` in their rows;
 //! - `counts` and `facts` gather what a cell knows about a site, and `verdict` turns that into the site's problems.
 //!
 //! **Invariant:** healthy needs evidence. Missing or stale information clears no alarm.
@@ -9,8 +10,10 @@
 //! Under a leader of a release without this feature, offline devices show as `Connected`, and system alarms neither open nor clear. Notices and
 //! retained values count as heard, marks of approximate times are lost, and a site's `systemAlarms` returns to `on`.
 
+mod audit;
 mod counts;
 mod direct;
+mod evidence;
 mod facts;
 mod feature;
 mod heartbeat;
@@ -18,7 +21,9 @@ mod limits;
 mod verdict;
 mod watch;
 
-pub use counts::{CellCounts, ProblemTotals};
+pub use audit::{CoveragePage, LapseCount, SiteLapses};
+pub use counts::{CellCounts, CountedSite, ProblemTotals};
+pub use evidence::TwinCoverage;
 pub use facts::OpenAlarms;
 pub use feature::Health;
 pub use verdict::{Problem, ProblemKind};

@@ -46,3 +46,6 @@ pub(crate) const DIRECT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// That pause as a multiple of a check's duration, so that checks take 2 % of a core at most.
 pub(crate) const DIRECT_PAUSE_TIMES: u32 = 50;
+
+/// Twins that an audit reads at once, and that one page of a site's coverage judges: a few milliseconds of work.
+pub(crate) const AUDIT_PAGE: usize = 512;

@@ -1,10 +1,12 @@
 //! The one verdict on a site's health, which every screen, command and metric shows. No I/O.
 
+use twin_automation::LapseCause;
 use twin_cluster::{FaultCount, GatewayView, SiteCounts};
 use twin_core::alarm::Severity;
 use twin_core::ids::{GatewayId, MQTT_GATEWAY, TwinId};
 use twin_core::numbers::WallTime;
 
+use crate::audit::LapseCount;
 use crate::facts::{OpenAlarms, SiteFacts};
 use crate::limits::BACKLOG_AGE_MS;
 
@@ -15,6 +17,8 @@ pub enum ProblemKind {
     Offline,
     /// Alarms are open.
     Alarms,
+    /// Devices would open no alarm, or one that reaches nobody.
+    Unwatched,
     /// Gateways have declared devices offline.
     DevicesOffline,
     /// Devices give no valid value for a property.
@@ -39,9 +43,10 @@ pub enum ProblemKind {
 
 impl ProblemKind {
     /// All kinds, the worst first.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::Offline,
         Self::Alarms,
+        Self::Unwatched,
         Self::DevicesOffline,
         Self::SensorFaults,
         Self::BoxFaults,
@@ -59,6 +64,7 @@ impl ProblemKind {
         match self {
             Self::Offline => "offline",
             Self::Alarms => "alarms",
+            Self::Unwatched => "unwatched",
             Self::DevicesOffline => "devices-offline",
             Self::SensorFaults => "sensor-faults",
             Self::BoxFaults => "box-faults",
@@ -125,6 +131,11 @@ pub(crate) fn problems(facts: SiteFacts<'_>, now: WallTime) -> Vec<Problem> {
         });
     }
     found.extend(outboxes(gateways, now));
+    for (cause, count) in facts.lapses.into_iter().flatten() {
+        if !found.iter().any(|problem| explains(problem.kind, *cause)) {
+            found.push(unwatched(*cause, count));
+        }
+    }
     found.sort_by_key(|problem| problem.kind);
     found
 }
@@ -223,6 +234,41 @@ fn sensor_faults(FaultCount { devices, twin, availability }: &FaultCount) -> Pro
     let message = format!("{} a sensor fault, {including}{twin}: {fault}", devices_with(*devices, "has", "have"));
     let remedy = "Check the probe and its cable. Rules keep their state until the value returns.";
     Problem { twin: Some(twin.clone()), ..Problem::new(ProblemKind::SensorFaults, *devices, message, remedy) }
+}
+
+/// Does a problem already tell of the lapses of a cause?
+const fn explains(kind: ProblemKind, cause: LapseCause) -> bool {
+    matches!(
+        (kind, cause),
+        (ProblemKind::Offline | ProblemKind::DevicesOffline, LapseCause::Offline)
+            | (ProblemKind::SensorFaults, LapseCause::Unknown)
+    )
+}
+
+fn unwatched(cause: LapseCause, LapseCount { twins, example: (twin, name, reason) }: &LapseCount) -> Problem {
+    let (verb, kind) = if cause == LapseCause::Unrecorded { ("recorded", "series") } else { ("watched", "rule") };
+    let including = if *twins > 1 { "including " } else { "" };
+    let message =
+        format!("{} not {verb}, {including}{twin} by {kind} {name}: {reason}", devices_with(*twins, "is", "are"));
+    let remedy = match cause {
+        LapseCause::Pending => {
+            "Check that the device is installed, and that its map and the rule name the same property."
+        }
+        LapseCause::Offline | LapseCause::Silent => "Check the power and the connection of the device and its gateway.",
+        LapseCause::Unserved => "Add the device to a box’s maps, or delete its twin if it is gone for good.",
+        LapseCause::Unknown => "Check the device’s sensor.",
+        LapseCause::Unreadable => {
+            "Give the twin the missing value, or correct its type. A map’s `valid` turns text into numbers."
+        }
+        LapseCause::Untagged => {
+            "Correct the twin’s tags, or roll the template out with `twinctl change start ID --template NAME`."
+        }
+        LapseCause::Unrouted => "Check the policies and their roles, and resume paused sinks.",
+        LapseCause::Unrecorded => {
+            "Narrow the `where` of the twin’s other series, or have the map turn the value into a number."
+        }
+    };
+    Problem { twin: Some(twin.clone()), ..Problem::new(ProblemKind::Unwatched, *twins, message, remedy) }
 }
 
 fn renamed_devices(FaultCount { devices, twin, availability }: &FaultCount) -> Problem {

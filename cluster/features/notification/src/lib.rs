@@ -16,6 +16,8 @@ mod mailer;
 mod message;
 mod mutes;
 mod policy;
+mod reach;
 
 pub use feature::Notification;
 pub use mutes::{Mute, NewMute};
+pub use reach::AlarmReach;

@@ -143,8 +143,13 @@ impl Policy {
 
     /// Does the policy cover an alarm of a twin or a site?
     pub(crate) fn selects(&self, alarm: &Alarm, owner: TwinFields<'_>) -> bool {
-        self.severities.as_ref().is_none_or(|severities| severities.contains(&alarm.severity))
-            && self.names.as_ref().is_none_or(|names| names.contains(&alarm.name))
+        self.takes(&alarm.name, alarm.severity, owner)
+    }
+
+    /// Like [`Self::selects`], for an alarm that need not exist.
+    pub(crate) fn takes(&self, name: &str, severity: Severity, owner: TwinFields<'_>) -> bool {
+        self.severities.as_ref().is_none_or(|severities| severities.contains(&severity))
+            && self.names.as_ref().is_none_or(|names| names.iter().any(|own| own == name))
             && self.selector.selects(owner)
     }
 

@@ -53,7 +53,8 @@ fn text(response: &Response) -> String {
 }
 
 /// Operations that take the token of a site, beside those of a twin's sections. A new one is refused until it is limited to the site.
-const LIMITED: [&str; 47] = [
+const LIMITED: [&str; 48] = [
+    "listSiteCoverage",
     "getTwinDescription",
     "getTwinMapping",
     "listDeviceKinds",

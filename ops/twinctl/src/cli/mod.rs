@@ -34,7 +34,7 @@ pub(crate) use content::{ContentCommand, ContentPutArgs};
 pub(crate) use device::{DeviceArgs, DeviceCommand, DeviceSwapCommand, DeviceVerb};
 pub(crate) use gateway::{AcceptArgs, GatewayCertificate, GatewayCommand};
 pub(crate) use people::{MuteCommand, MuteOwner, PersonCommand, SignInCommand};
-pub(crate) use readings::{CoverageCommand, MessagesCommand};
+pub(crate) use readings::{CoverageArgs, CoverageCommand, MessagesCommand};
 pub(crate) use site::{
     ContentRate, EditPolicyArgs, EnrolmentMode, GatewayConflictPolicy, ReportArgs, SiteCommand, SiteMoveArgs,
     UplinkMode,

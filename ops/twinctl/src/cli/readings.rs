@@ -1,6 +1,6 @@
 //! The arguments of `messages` and `coverage`.
 
-use clap::Subcommand;
+use clap::{Args, Subcommand};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MessagesCommand {
@@ -14,6 +14,19 @@ pub(crate) enum MessagesCommand {
         /// The twin's id.
         id: String,
     },
+}
+
+#[derive(Args, Debug)]
+#[command(args_conflicts_with_subcommands = true)]
+pub(crate) struct CoverageArgs {
+    #[command(subcommand)]
+    pub(crate) command: Option<CoverageCommand>,
+    /// Only this site.
+    #[arg(long)]
+    pub(crate) site: Option<String>,
+    /// Also list the twins that are watched.
+    #[arg(long)]
+    pub(crate) all: bool,
 }
 
 #[derive(Debug, Subcommand)]

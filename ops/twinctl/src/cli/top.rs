@@ -16,7 +16,7 @@ use super::content::ContentCommand;
 use super::device::DeviceCommand;
 use super::gateway::GatewayCommand;
 use super::people::{MuteCommand, PersonCommand, SignInCommand};
-use super::readings::{CoverageCommand, MessagesCommand};
+use super::readings::{CoverageArgs, MessagesCommand};
 use super::site::SiteCommand;
 use super::token::TokenCommand;
 use super::twin::TwinCommand;
@@ -102,11 +102,8 @@ pub(crate) enum Command {
     /// Show the devices' messages that a template or a twin could not take.
     #[command(subcommand)]
     Messages(MessagesCommand),
-    /// Show or enable coverage: the expiry of values, and the alarms of late readings and directly connected devices.
-    Coverage {
-        #[command(subcommand)]
-        command: Option<CoverageCommand>,
-    },
+    /// List the twins that would not alarm right now, with the reasons, or enable coverage.
+    Coverage(CoverageArgs),
     /// Hold back the notifications of a twin or a site.
     #[command(subcommand)]
     Mute(MuteCommand),

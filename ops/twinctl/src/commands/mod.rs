@@ -16,6 +16,7 @@ mod config;
 mod console;
 mod content;
 mod content_backup;
+mod coverage;
 mod credentials_file;
 mod devices;
 pub(crate) mod doctor;
@@ -93,7 +94,7 @@ pub(crate) fn run(cli: Cli) -> Result<(), CommandError> {
         Command::Sink(command) => automation::sink(&client, output, command),
         Command::Policy(command) => automation::policy(&client, output, command),
         Command::Messages(command) => readings::messages(&client, output, &command),
-        Command::Coverage { command } => readings::coverage(&client, output, command.as_ref()),
+        Command::Coverage(arguments) => coverage::run(&client, output, &arguments),
         Command::Mute(command) => automation::mute(&client, output, command),
         Command::Role(command) => automation::role(&client, output, command),
         Command::SignIn(command) => automation::sign_in(&client, output, command),

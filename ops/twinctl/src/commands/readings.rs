@@ -1,9 +1,9 @@
-//! `twinctl messages` and `twinctl coverage`.
+//! `twinctl messages`.
 
-use twin_api::automation::{Coverage, MessageProblems, TwinMapping};
-use twin_client::{ApiPath, Method, Request};
+use twin_api::automation::{MessageProblems, TwinMapping};
+use twin_client::ApiPath;
 
-use crate::cli::{CoverageCommand, MessagesCommand};
+use crate::cli::MessagesCommand;
 use crate::client::Client;
 use crate::failure::CommandError;
 use crate::output::{self, ResultPrinter};
@@ -36,26 +36,5 @@ pub(crate) fn messages(client: &Client, output: ResultPrinter, command: &Message
     problems.iter().try_for_each(|problem| {
         let id = problem.device_id.as_deref().unwrap_or("-");
         output::line(&format!("{}  {id}  {}", problem.at, printable(&problem.reason)))
-    })
-}
-
-pub(crate) fn coverage(
-    client: &Client,
-    output: ResultPrinter,
-    command: Option<&CoverageCommand>,
-) -> Result<(), CommandError> {
-    let response = match command {
-        Some(CoverageCommand::Enable) => {
-            client.ask(Request::new(Method::POST, ApiPath::new("coverage").segment("enable")?))?
-        }
-        None => client.get(ApiPath::new("coverage"))?,
-    };
-    if output.json {
-        return output.document(&response.body);
-    }
-    output::line(if response.read::<Coverage>()?.enabled {
-        "coverage is on: values expire, and late readings and directly connected devices raise alarms"
-    } else {
-        "coverage is off: values do not expire, and late readings and directly connected devices raise no alarms; run `twinctl coverage enable`"
     })
 }

@@ -3,6 +3,7 @@
 mod alarms;
 mod behaviours;
 mod config;
+mod coverage;
 mod definitions;
 mod edits;
 mod readings;
@@ -12,6 +13,7 @@ mod templates;
 pub use alarms::*;
 pub use behaviours::*;
 pub use config::*;
+pub use coverage::*;
 pub use definitions::*;
 pub use edits::*;
 pub use readings::*;

@@ -1,4 +1,4 @@
-//! Devices' messages, and the switch of coverage.
+//! Devices' messages.
 
 use serde::{Deserialize, Serialize};
 
@@ -55,16 +55,4 @@ pub struct TwinMapping {
     pub unreadable: u64,
     /// The latest of them.
     pub last_problem: Option<MessageProblem>,
-}
-
-/// Whether values expire, and late readings and directly connected devices raise alarms.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-#[serde(rename_all = "camelCase")]
-#[cfg_attr(not(feature = "openapi"), non_exhaustive)]
-pub struct Coverage {
-    /// Whether coverage is on.
-    pub enabled: bool,
-    /// Whether an operator has turned it on, rather than the first alarm rule of a new cluster.
-    pub explicit: bool,
 }

@@ -142,7 +142,7 @@ pub enum UplinkMode {
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct SiteProblem {
-    /// `offline`, `alarms`, `devices-offline`, `sensor-faults`, `box-faults`, `damaged-twins`, `rejected`, `late`, `partly-offline`,
+    /// `offline`, `alarms`, `unwatched`, `devices-offline`, `sensor-faults`, `box-faults`, `damaged-twins`, `rejected`, `late`, `partly-offline`,
     /// `refused-devices`, `renamed-devices` or `backlog`. Later releases may add kinds.
     pub kind: String,
     /// Number of affected gateways, devices, alarms or messages.

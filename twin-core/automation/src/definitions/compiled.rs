@@ -238,7 +238,7 @@ impl Definitions {
             return Selection::default();
         }
         let behaviour = self.behaviour_of(twin);
-        let messages = self.messages_of(twin);
+        let messages = self.messages_of(twin.id(), TwinFields::Live(twin));
         let twin = TwinFields::Live(twin);
         Selection {
             behaviour,

@@ -15,7 +15,9 @@ pub(super) fn split(stored: &StoredDefinition) -> Result<Option<(Selector, Store
     let Some(members) = stored.body.as_object() else { return Ok(None) };
     let mut sent = members.clone();
     match stored.kind {
-        DefinitionKind::Rule if stored.runs_in_store() => sent.retain(|name, _| &**name != "where"),
+        DefinitionKind::Rule if stored.runs_in_store() => {
+            sent.retain(|name, _| !matches!(&**name, "where" | "required"))
+        }
         DefinitionKind::Behaviour if stored.runs_in_store() => {
             sent.retain(|name, _| !matches!(&**name, "where" | "previous"));
         }

@@ -18,8 +18,8 @@ use crate::body::{Body, beyond};
 use crate::fields::{Condition, Selector, TwinFields};
 use crate::limits::{DURATION_MS_MAX, RULE_PATCHES_BYTES_MAX, RULE_PROPERTIES_MAX, SILENCE_MS_MIN};
 
-const MEMBERS: [&str; 10] =
-    ["where", "when", "for", "until", "silentFor", "during", "desired", "otherwise", "alarm", "run"];
+const MEMBERS: [&str; 11] =
+    ["where", "when", "for", "until", "silentFor", "during", "desired", "otherwise", "alarm", "run", "required"];
 const SECTIONS: [SectionKind; 3] = [SectionKind::Tags, SectionKind::Desired, SectionKind::Reported];
 
 /// Sets `desired` and opens an alarm while a condition holds for a twin.
@@ -38,6 +38,8 @@ pub struct Rule {
     pub(crate) until: Option<String>,
     pub(crate) properties: Vec<RuleProperty>,
     pub(crate) severity: Option<Severity>,
+    /// `true`: every selected twin must have the values that `when` reads. `false`: coverage leaves the rule out.
+    pub(crate) required: Option<bool>,
 }
 
 /// The conditions that start and end a rule.
@@ -61,6 +63,15 @@ impl Rule {
         self.severity.is_some()
     }
 
+    /// Does coverage check the rule? One that reads only tags or desired values needs no device.
+    pub fn is_audited(&self) -> bool {
+        let reads_device = match &self.trigger {
+            Trigger::Condition { when, .. } => when.paths().any(|(kind, _)| kind == SectionKind::Reported),
+            Trigger::Silence { .. } => true,
+        };
+        self.has_alarm() && self.required != Some(false) && reads_device
+    }
+
     pub(super) fn parse(stored: &StoredDefinition) -> Result<Self, Refusal> {
         let body = Body::new(&stored.body, Path::root(), "a rule", &MEMBERS)?;
         let (selector, trigger) = (Selector::parse(&body)?, trigger(&body)?);
@@ -81,6 +92,10 @@ impl Rule {
             trigger,
             properties,
             severity,
+            required: body.read("required", "true or false, and needs `alarm`", |value| match value {
+                Value::Bool(is_required) => severity.and(Some(*is_required)),
+                _ => None,
+            })?,
         };
         if runs_in_store && matches!(rule.trigger, Trigger::Silence { .. }) {
             return Err(body.invalid(

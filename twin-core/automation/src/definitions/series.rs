@@ -73,7 +73,8 @@ impl StoredDefinition {
         Ok(())
     }
 
-    fn has_member(&self, name: &str) -> bool {
+    /// Has the body this member?
+    pub fn has_member(&self, name: &str) -> bool {
         self.body.as_object().is_some_and(|members| members.contains_key(name))
     }
 }

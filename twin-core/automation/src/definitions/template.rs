@@ -121,8 +121,12 @@ impl Template {
     }
 
     fn selects(&self, twin: &Twin) -> bool {
-        twin.site().is_some_and(|site| id_pattern::selects(self.pattern.as_ref(), twin.id(), site))
-            && self.selector.selects(TwinFields::Live(twin))
+        self.selects_fields(twin.id(), TwinFields::Live(twin))
+    }
+
+    fn selects_fields(&self, id: &TwinId, twin: TwinFields<'_>) -> bool {
+        twin.site().is_some_and(|site| id_pattern::selects(self.pattern.as_ref(), id, &site))
+            && self.selector.selects(twin)
     }
 }
 
@@ -248,8 +252,28 @@ impl Definitions {
     }
 
     /// The index of the first template with `messages` that selects a twin.
-    pub(super) fn messages_of(&self, twin: &Twin) -> Option<usize> {
-        self.templates.iter().position(|template| template.messages.is_some() && template.selects(twin))
+    pub(crate) fn messages_of(&self, id: &TwinId, twin: TwinFields<'_>) -> Option<usize> {
+        self.templates.iter().position(|template| template.messages.is_some() && template.selects_fields(id, twin))
+    }
+
+    /// A twin whose templates' tags have replaced its own, for conditions to read; `None`: they do not differ.
+    pub(crate) fn with_template_tags(&self, id: &TwinId, twin: TwinFields<'_>) -> Option<Twin> {
+        let mut tags = Members::new();
+        for template in
+            self.templates.iter().filter(|template| !template.tags.is_empty() && template.selects_fields(id, twin))
+        {
+            InitialValues::fill(&mut tags, &template.tags);
+        }
+        if tags.is_empty() {
+            return None;
+        }
+        let Value::Object(own) = twin.tags()? else { return None };
+        InitialValues::fill(&mut tags, &own);
+        let site = twin.site().filter(|_| tags != own)?;
+        // Further templates may select the twin by these tags.
+        let further = self.initial_values(id, &site, &tags).tags;
+        InitialValues::fill(&mut tags, &further);
+        Some(draft(id, &site, &tags))
     }
 
     /// The terms of the first template that admits this device.

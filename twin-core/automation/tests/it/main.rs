@@ -4,6 +4,7 @@ mod alarm_contents;
 mod backlog;
 mod behaviours;
 mod calls;
+mod coverage;
 mod definitions;
 mod differential;
 mod edit_model;

@@ -47,6 +47,9 @@ pub(super) struct RuleInput {
     otherwise: Option<()>,
     #[schema(nullable = false, inline)]
     alarm: Option<RuleAlarm>,
+    /// With `alarm`. `true`: a selected twin that lacks a value of `when` is unwatched. `false`: coverage leaves the rule out.
+    #[schema(nullable = false)]
+    required: Option<bool>,
     /// `store`: the rule runs on the box that serves a twin, also while the store is offline. `cluster` by default.
     #[schema(nullable = false, pattern = "^(cluster|store)$")]
     run: Option<String>,

@@ -4,6 +4,7 @@ pub(crate) mod alarms;
 pub(crate) mod behaviours;
 mod calls;
 mod config_test;
+mod coverage;
 pub(crate) mod definitions;
 mod description;
 pub(crate) mod edits;
@@ -25,6 +26,7 @@ pub(crate) fn routes() -> Vec<Route> {
     let named = [
         behaviours::routes(),
         calls::routes(),
+        coverage::routes(),
         definitions::routes(),
         edits::routes(),
         mutes::routes(),

@@ -1,15 +1,14 @@
-//! Devices' messages by HTTP, and the switch of coverage.
+//! Devices' messages by HTTP.
 
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use twin_api::automation as api;
-use twin_automation::Coverage;
 use twin_core::time_text::rfc3339;
 use twin_ingest::{Ingest, IngestError, MessageProblem};
 
 use crate::RestState;
-use crate::request::body::{bodiless, read_bytes};
+use crate::request::body::read_bytes;
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
@@ -44,24 +43,6 @@ routes! {
         openapi(
             tag = "automation", operation_id = "getTwinMapping", summary = "Reads which template reads a twin's messages, and how many it could not read",
             responses((status = 200, description = "The state of the twin's messages", body = api::TwinMapping), (status = 404, description = "Twin not found")),
-        )
-    }
-
-    GET "/coverage" => coverage {
-        scope: Read, cell: First, site_tokens: Refused, idempotency: Ignored,
-        openapi(
-            tag = "automation", operation_id = "getCoverage", summary = "Reads whether coverage is on",
-            responses((status = 200, description = "The state of coverage", body = api::Coverage)),
-        )
-    }
-
-    POST "/coverage/enable" => enable_coverage {
-        scope: Operate, cell: First, site_tokens: Refused,
-        idempotency: Refused("enabling coverage (the request is safe to retry)"),
-        openapi(
-            tag = "automation", operation_id = "enableCoverage", summary = "Lets values expire, and late readings and directly connected devices raise alarms",
-            description = "Coverage cannot be turned off, and nodes of earlier releases cannot join afterwards.",
-            responses((status = 200, description = "Coverage is on", body = api::Coverage), (status = 409, description = "A node is too old")),
         )
     }
 }
@@ -104,26 +85,6 @@ async fn mapping(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResp
         last_problem: view.last_error.map(problem),
     };
     json(StatusCode::OK, &body)
-}
-
-async fn coverage(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
-    let coverage = rest.cluster.automation().of_all_sites()?.definitions().await?.coverage;
-    json(
-        StatusCode::OK,
-        &api::Coverage { enabled: coverage != Coverage::Off, explicit: coverage == Coverage::Explicit },
-    )
-}
-
-async fn enable_coverage(
-    request: HttpRequest,
-    payload: Payload,
-    rest: Data<RestState>,
-) -> Result<HttpResponse, HttpProblem> {
-    QueryParameters::read(&request, &[])?;
-    bodiless(payload, "enabling coverage").await?;
-    rest.cluster.automation().of_all_sites()?.enable_coverage().await?;
-    json(StatusCode::OK, &api::Coverage { enabled: true, explicit: true })
 }
 
 fn problem_body(problem: MessageProblem) -> api::MessageProblem {

@@ -1,5 +1,6 @@
 //! `/api/v1/sites:summary`: each site in a few numbers.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use actix_web::web::Data;
@@ -7,8 +8,8 @@ use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
 use twin_api::MissingCell;
 use twin_api::sites as api;
-use twin_cluster::{GatewayView, SiteAlarm, SiteCounts, SiteView};
-use twin_health::{CellCounts, Problem};
+use twin_cluster::{GatewayView, SiteAlarm, SiteView};
+use twin_health::{CellCounts, CountedSite, Problem};
 use utoipa::ToSchema;
 
 use crate::RestState;
@@ -82,7 +83,7 @@ pub(crate) struct SiteSummaryBody {
     oldest_message_ms: u64,
     /// The site's twin counts; null while they are being computed.
     #[schema(required)]
-    twins: Option<TwinCountsBody>,
+    pub(crate) twins: Option<TwinCountsBody>,
     /// The site's problems, the worst first. A site is healthy if it has none and `twins` is not null.
     problems: Vec<api::SiteProblem>,
     /// With `gatewayTitle`: the matching gateways.
@@ -150,6 +151,10 @@ pub(crate) struct TwinCountsBody {
     mqtt: u64,
     /// Twins whose device is connected over MQTT now.
     mqtt_connected: u64,
+    /// Twins that are not watched, by the cause of the lapse. Absent if there are none.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(required = false)]
+    unwatched: BTreeMap<String, u64>,
 }
 
 /// An alarm of a site's device.
@@ -167,8 +172,8 @@ pub(crate) struct SiteAlarmBody {
     at: Option<String>,
 }
 
-impl From<&SiteCounts> for TwinCountsBody {
-    fn from(counts: &SiteCounts) -> Self {
+impl From<&CountedSite> for TwinCountsBody {
+    fn from(CountedSite { twins: counts, lapses, .. }: &CountedSite) -> Self {
         let alarm = |alarm: &SiteAlarm| SiteAlarmBody {
             device_id: alarm.twin.to_string(),
             name: alarm.name.clone(),
@@ -189,6 +194,7 @@ impl From<&SiteCounts> for TwinCountsBody {
             sensor_faults: counts.sensor_faults.as_ref().map_or(0, |faults| faults.devices),
             mqtt: counts.mqtt,
             mqtt_connected: counts.mqtt_connected,
+            unwatched: lapses.iter().map(|(cause, count)| (cause.name().to_owned(), count.twins)).collect(),
         }
     }
 }
@@ -213,7 +219,7 @@ impl SiteSummaryBody {
             // What a gateway claims is up to it.
             backlog_messages: statuses().fold(0, |sum, status| sum.saturating_add(status.backlog_messages)),
             oldest_message_ms: statuses().filter_map(|status| status.health.oldest_message_ms).max().unwrap_or(0),
-            twins: counts.map(|counts| counts.of(site).into()),
+            twins: counts.and_then(|counts| counts.of(site)).map(Into::into),
             problems: problems.into_iter().map(problem_body).collect(),
             gateways_found: Vec::new(),
             titled: site.gateways.iter().filter(|gateway| !gateway.title.is_empty()).map(titled).collect(),

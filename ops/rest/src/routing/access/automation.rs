@@ -16,6 +16,7 @@ use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
 use twin_core::used_keys::KeyedChange;
 use twin_core::value::Value;
+use twin_health::{CoveragePage, Health};
 use twin_ingest::{Ingest, IngestError, Tally};
 use twin_notification::Notification;
 
@@ -92,6 +93,10 @@ impl AutomationAccess<'_> {
 
     pub(crate) fn unknown_devices(&self, site: &SiteId) -> Result<Vec<UnknownDevice>, Refusal> {
         self.access.check(site).map(|()| self.access.cell.unknown_devices(site))
+    }
+
+    pub(crate) async fn site_coverage(&self, site: &SiteId, after: Option<TwinId>) -> Result<CoveragePage, Refusal> {
+        self.access.cell.feature::<Health>().site_coverage(self.access.site(site).await?, after).await
     }
 
     pub(crate) fn report_series(&self) -> Result<Vec<DefinitionName>, Refusal> {

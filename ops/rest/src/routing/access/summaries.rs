@@ -86,8 +86,7 @@ pub(crate) async fn summarize(
 ) -> Result<HttpResponse, HttpProblem> {
     let only = rest.cluster.limit(only)?;
     let health = rest.cluster.cell.feature::<Health>();
-    let counts = health.counts().await;
-    let counts = counts.as_deref();
+    let mut counts = health.counts().await;
     let matching = |sites: &[SiteSummaryBody], sought: &str| -> Vec<_> {
         let folded = sought.to_lowercase();
         sites.iter().filter_map(|site| site.with_gateways_found(&folded)).take(SITES_FOUND_MAX).collect()
@@ -95,13 +94,24 @@ pub(crate) async fn summarize(
     let body = if let Some(only) = only {
         // Only the counts of twins are shared: a store's page shows its gateways and alarms as they are now.
         let site = [rest.cluster.site(&only).await?];
+        if counts.as_ref().is_some_and(|counts| counts.of(&site[0]).is_none()) {
+            counts = health.recount().await;
+        }
+        let counts = counts.as_deref();
         let problems = health.assess(&site, counts, health.open_alarms(Some(only)).await.as_ref()).await?;
         let one = vec![SiteSummaryBody::new(&site[0], counts, problems.concat())];
         render_summary(rest.clock.wall(), counts, &sought.map(|sought| matching(&one, sought)).unwrap_or(one))?
     } else {
         let summary = rest.summaries.of(rest.cell.unwrap_or(FIRST_CELL));
         let mut latest = summary.0.lock().await;
-        latest.renew(rest, counts).await?;
+        latest.renew(rest, counts.as_deref()).await?;
+        if counts.is_some() && latest.sites.iter().any(|site| site.twins.is_none()) {
+            drop(latest);
+            counts = health.recount().await;
+            latest = summary.0.lock().await;
+            latest.renew(rest, counts.as_deref()).await?;
+        }
+        let counts = counts.as_deref();
         let is_own = |site: &&SiteSummaryBody| SiteId::new(&site.id).is_ok_and(|id| rest.cluster.reach().contains(&id));
         let own: Option<Vec<_>> = rest.cluster.group().map(|_| latest.sites.iter().filter(is_own).cloned().collect());
         match (sought, own) {

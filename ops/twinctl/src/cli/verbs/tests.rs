@@ -13,7 +13,7 @@ const OMITTED: [(&str, &[&str]); 14] = [
     ("change", &["put", "delete"]),
     // A folder is applied as a whole.
     ("config", &["list", "get", "put", "delete"]),
-    // A switch that is turned on once.
+    // The bare command lists, and the switch is turned on once.
     ("coverage", &["list", "get", "put", "delete"]),
     // Devices send them, and only problems are kept.
     ("messages", &["list", "get", "put", "delete"]),

@@ -1,0 +1,150 @@
+//! Reads the facts that coverage needs from a twin's stored rows and the gateways' sessions. No twin is loaded.
+
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use twin_automation::{Agenda, CoverageFacts, CoveragePair, Definitions, DeviceLink, SiteLookup, TwinFields, coverage};
+use twin_automation_engine::{Automation, has_agent};
+use twin_cluster::SiteView;
+use twin_cluster::feature::FeatureContext;
+use twin_cluster::rows::decode;
+use twin_core::alarm::Severity;
+use twin_core::availability::DeviceAvailability;
+use twin_core::ids::{GatewayId, MQTT_GATEWAY, SiteId, TwinId};
+use twin_core::numbers::WallTime;
+use twin_core::refusal::Refusal;
+use twin_core::site::SiteProfile;
+use twin_core::view::StoredTwin;
+use twin_notification::AlarmReach;
+use twin_people::People;
+use twin_storage::SameKeyRows;
+use twin_storage::families::{Family, RowType, twin_head};
+
+/// The rows of a twin that [`Auditor::judge`] takes.
+pub(crate) const TWIN_ROWS: [Family; 3] = [Family::TwinHead, Family::TwinHot, Family::TwinDesired];
+
+/// Some of a cell's sites, by id.
+pub(crate) type Sites = BTreeMap<SiteId, SiteView>;
+
+/// Judges twins under one set of definitions.
+pub(crate) struct Auditor {
+    pub(crate) cell: FeatureContext,
+    pub(crate) definitions: Arc<Definitions>,
+    pub(crate) reach: AlarmReach,
+    /// An alarm that reaches nobody is a lapse.
+    pub(crate) needs_routes: bool,
+    pub(crate) sites: Sites,
+    /// Devices count as reachable while their gateways exist, so that an outage hides no effect of an edit.
+    pub(crate) ignores_outages: bool,
+}
+
+/// The pairs of one twin.
+#[derive(Clone, Debug)]
+pub struct TwinCoverage {
+    /// The twin's site.
+    pub site: SiteId,
+    /// The twin's id.
+    pub twin: TwinId,
+    /// The alarm rules and series that apply to it.
+    pub pairs: Vec<CoveragePair>,
+}
+
+/// Keeps sites' profiles in memory, since a condition on `site.tags` needs them for every twin.
+pub(crate) fn lookup_in(profiles: &[(SiteId, SiteProfile)]) -> SiteLookup {
+    let profiles: BTreeMap<SiteId, SiteProfile> = profiles.iter().cloned().collect();
+    SiteLookup(Arc::new(move |site| profiles.get(site).cloned().unwrap_or_default()))
+}
+
+impl Auditor {
+    /// Takes the definitions that the cell uses. Blocks.
+    pub(crate) fn current(cell: FeatureContext, sites: Sites) -> Result<Self, Refusal> {
+        let (definitions, lookup) = cell.feature::<Automation>().definitions_in_use()?;
+        let reach = AlarmReach::new(definitions.clone(), &lookup, People::of(&cell).address_book()?)?;
+        Ok(Self { cell, definitions, needs_routes: reach.is_in_use(), reach, sites, ignores_outages: false })
+    }
+
+    /// `None`: the twin is in none of the sites, or its rows are damaged, which is a problem of its own. Blocks.
+    pub(crate) fn judge(&self, rows: &SameKeyRows) -> Option<TwinCoverage> {
+        let id = twin_head::decode(&rows.key).ok()?;
+        let stored = StoredTwin { head: rows.value(0), hot: rows.value(1), desired: rows.value(2) };
+        let site = self.sites.get(stored.site().ok()?)?;
+        let mut declared = stored.availability().ok()?.map(|stored| stored.declared).unwrap_or_default();
+        declared.state.take_if(|_| self.ignores_outages);
+        let heard_at = stored.heard_at().ok()?;
+        let facts = Evidence { auditor: self, site, id: &id, stored, declared, heard_at, agenda: OnceCell::new() };
+        let pairs = coverage(&self.definitions, &id, facts.fields(), &facts);
+        Some(TwinCoverage { site: site.id.clone(), twin: id.clone(), pairs })
+    }
+
+    /// Reads a twin's agenda; `None`: it is unreadable. Blocks.
+    pub(crate) fn agenda(&self, twin: &TwinId) -> Option<Agenda> {
+        match self.cell.reader().get(Family::Automation, &RowType::AGENDA.twin_key(twin)).ok()? {
+            Some(row) => decode(RowType::AGENDA.name, &row).ok(),
+            None => Some(Agenda::default()),
+        }
+    }
+}
+
+/// A fact that cannot be read counts against the twin.
+struct Evidence<'a> {
+    auditor: &'a Auditor,
+    site: &'a SiteView,
+    id: &'a TwinId,
+    stored: StoredTwin<'a>,
+    declared: DeviceAvailability,
+    heard_at: Option<WallTime>,
+    agenda: OnceCell<Option<Agenda>>,
+}
+
+impl Evidence<'_> {
+    fn fields(&self) -> TwinFields<'_> {
+        TwinFields::Stored(self.id.as_str(), self.stored)
+    }
+}
+
+impl CoverageFacts for Evidence<'_> {
+    fn availability(&self) -> &DeviceAvailability {
+        &self.declared
+    }
+
+    fn unheard_ms(&self) -> Option<u64> {
+        let ms = self.auditor.cell.clock().wall().get().saturating_sub(self.heard_at?.get());
+        Some(if self.auditor.ignores_outages { 0 } else { ms.max(0).cast_unsigned() })
+    }
+
+    fn link(&self) -> DeviceLink {
+        let Auditor { cell, ignores_outages, .. } = self.auditor;
+        let find = |name: &str| self.site.gateways.iter().find(|gateway| gateway.name.as_str() == name);
+        let Ok(Some((_, name))) = self.stored.last_gateway() else {
+            // An AWS client for several things reports without attaching any.
+            return if find(MQTT_GATEWAY).is_some() { DeviceLink::Served } else { DeviceLink::Detached };
+        };
+        let is_direct = name == MQTT_GATEWAY;
+        if !is_direct && !matches!(self.stored.gateway(), Ok(Some(_))) {
+            return DeviceLink::Detached;
+        }
+        let Some(gateway) = find(name) else { return DeviceLink::Abandoned };
+        let gateway = GatewayId { site: self.site.id.clone(), name: gateway.name.clone() };
+        if *ignores_outages || self.declared.has_left() || cell.is_connected_through(&gateway, self.id) {
+            DeviceLink::Served
+        } else if is_direct || !cell.gateway_connection(&gateway).0 {
+            DeviceLink::Offline
+        } else {
+            DeviceLink::Abandoned
+        }
+    }
+
+    fn has_agent(&self) -> bool {
+        has_agent(self.auditor.cell.reader(), self.stored).unwrap_or(false)
+    }
+
+    fn has_step(&self, series: u64) -> bool {
+        let agenda = || self.agenda.get_or_init(|| self.auditor.agenda(self.id)).as_ref();
+        self.heard_at.is_some() && agenda().is_none_or(|agenda| agenda.step_of(series).is_some())
+    }
+
+    fn route_fault(&self, alarm: &str, severity: Severity) -> Option<&'static str> {
+        self.auditor.reach.fault(alarm, severity, &self.site.id, self.fields()).filter(|_| self.auditor.needs_routes)
+    }
+}

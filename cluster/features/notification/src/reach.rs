@@ -1,0 +1,71 @@
+//! Tells beforehand whether an alarm would reach a person.
+
+use std::sync::Arc;
+
+use twin_automation::{Definitions, Sink, SiteLookup, TwinFields};
+use twin_core::alarm::Severity;
+use twin_core::ids::SiteId;
+use twin_core::refusal::Refusal;
+use twin_people::AddressBook;
+
+use crate::policy::{Policy, Target, step_sink};
+
+/// The policies, sinks and addresses of one moment, or of a draft.
+pub struct AlarmReach {
+    definitions: Arc<Definitions>,
+    policies: Vec<Policy>,
+    book: Arc<AddressBook>,
+}
+
+impl AlarmReach {
+    /// Parses the policies.
+    pub fn new(definitions: Arc<Definitions>, sites: &SiteLookup, book: Arc<AddressBook>) -> Result<Self, Refusal> {
+        let policies =
+            definitions.policies.iter().map(|stored| Policy::of_stored(stored, sites)).collect::<Result<_, _>>()?;
+        Ok(Self { definitions, policies, book })
+    }
+
+    /// Is there a policy, or a sink for alarms? Without either, people read alarms in the console.
+    pub fn is_in_use(&self) -> bool {
+        !self.policies.is_empty() || self.definitions.sinks.iter().any(Sink::sends_alarms)
+    }
+
+    /// The reason why a twin's alarm would reach nobody.
+    pub fn fault(&self, alarm: &str, severity: Severity, site: &SiteId, twin: TwinFields<'_>) -> Option<&'static str> {
+        let sinks = self.definitions.sinks.iter().filter(|sink| sink.sends_alarms() && sink.selects(twin));
+        let policies = self.policies.iter().filter(|policy| policy.takes(alarm, severity, twin));
+        let targets = policies.flat_map(|policy| {
+            let first_ms = policy.steps.iter().map(|step| step.after_ms).min();
+            let first = policy.steps.iter().filter(move |step| Some(step.after_ms) == first_ms);
+            first.map(|step| &step.to).chain([&policy.fallback])
+        });
+        let mut routes = sinks.map(is_active).chain(targets.map(|target| self.reaches(target, site))).peekable();
+        if routes.peek().is_none() {
+            return Some("no policy or sink takes the alarm");
+        }
+        (!routes.any(|is_open| is_open))
+            .then_some("the alarm's sinks are paused or missing, or its roles have nobody in the site")
+    }
+
+    /// The steps that reach nobody in some sites, each with its policy's name.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut all = Vec::new();
+        for (policy, stored) in self.policies.iter().zip(&self.definitions.policies) {
+            let warnings = policy.warnings(&self.definitions, &self.book);
+            all.extend(warnings.iter().map(|warning| format!("policy {}: {warning}", stored.name)));
+        }
+        all
+    }
+
+    fn reaches(&self, target: &Target, site: &SiteId) -> bool {
+        match target {
+            Target::Sink(name) => step_sink(&self.definitions, name).is_some_and(is_active),
+            Target::Role(role) if !self.book.is_staffed(role, site) => false,
+            Target::Role(_) | Target::Address(_) => self.definitions.mail_sink().is_some_and(is_active),
+        }
+    }
+}
+
+const fn is_active(sink: &Sink) -> bool {
+    sink.paused.is_none()
+}

@@ -1,0 +1,85 @@
+//! The switch of coverage, and the twins of a site that are watched.
+
+use actix_web::http::StatusCode;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use twin_api::automation as api;
+use twin_automation::Coverage;
+use twin_core::ids::TwinId;
+use twin_health::TwinCoverage;
+
+use crate::RestState;
+use crate::request::body::bodiless;
+use crate::request::document::json;
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::request::segments::site_id;
+use crate::route::routes;
+
+routes! {
+    GET "/coverage" => coverage {
+        scope: Read, cell: First, site_tokens: Refused, idempotency: Ignored,
+        openapi(
+            tag = "automation", operation_id = "getCoverage", summary = "Reads whether coverage is on",
+            responses((status = 200, description = "The state of coverage", body = api::Coverage)),
+        )
+    }
+
+    POST "/coverage/enable" => enable_coverage {
+        scope: Operate, cell: First, site_tokens: Refused,
+        idempotency: Refused("enabling coverage (the request is safe to retry)"),
+        openapi(
+            tag = "automation", operation_id = "enableCoverage", summary = "Lets values expire, and late readings and directly connected devices raise alarms",
+            description = "Coverage cannot be turned off, and nodes of earlier releases cannot join afterwards.",
+            responses((status = 200, description = "Coverage is on", body = api::Coverage), (status = 409, description = "A node is too old")),
+        )
+    }
+
+    GET "/sites/{id}/coverage" => of_site {
+        scope: Read, cell: Site, site_tokens: SiteInPath, idempotency: Ignored,
+        openapi(
+            tag = "sites", operation_id = "listSiteCoverage", summary = "Lists the alarm rules and series of a site's twins, and whether each works now",
+            description = "A page covers up to 512 twins, and may be empty although others follow.",
+            params(("cursor" = Option<String>, Query, description = "The `next` of the previous page")),
+            responses((status = 200, description = "A page of pairs", body = api::CoveragePairs), (status = 404, description = "Site not found")),
+        )
+    }
+}
+
+async fn coverage(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let coverage = rest.cluster.automation().of_all_sites()?.definitions().await?.coverage;
+    json(
+        StatusCode::OK,
+        &api::Coverage { enabled: coverage != Coverage::Off, explicit: coverage == Coverage::Explicit },
+    )
+}
+
+async fn enable_coverage(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    bodiless(payload, "enabling coverage").await?;
+    rest.cluster.automation().of_all_sites()?.enable_coverage().await?;
+    json(StatusCode::OK, &api::Coverage { enabled: true, explicit: true })
+}
+
+async fn of_site(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let after = QueryParameters::read(&request, &["cursor"])?.get("cursor").map(TwinId::new).transpose();
+    let after = after.map_err(|_| HttpProblem::bad_request("bad-cursor", "the cursor is not the `next` of a page"))?;
+    let page = rest.cluster.automation().site_coverage(&site_id(&request)?, after).await?;
+    let items = page.twins.into_iter().flat_map(|TwinCoverage { site, twin, pairs }| {
+        pairs.into_iter().map(move |pair| api::CoveragePair {
+            site: site.to_string(),
+            device_id: twin.to_string(),
+            kind: if pair.severity.is_some() { "rule" } else { "series" }.to_owned(),
+            name: pair.name.to_string(),
+            severity: pair.severity.map(|severity| severity.name().to_owned()),
+            cause: pair.cause().map(|cause| cause.name().to_owned()),
+            reason: pair.lapse.map(|lapse| lapse.reason),
+        })
+    });
+    json(StatusCode::OK, &api::CoveragePairs { items: items.collect(), next: page.next.map(|twin| twin.to_string()) })
+}

@@ -1,0 +1,90 @@
+//! `twinctl coverage`.
+
+use indicatif::ProgressBar;
+use serde_json::json;
+use twin_api::automation::{Coverage, CoveragePair, CoveragePairs};
+use twin_api::sites::Sites;
+use twin_client::{ApiPath, Method, Request};
+
+use super::change::counted;
+use super::site_list::page_path;
+use crate::cli::{CoverageArgs, CoverageCommand};
+use crate::client::Client;
+use crate::failure::CommandError;
+use crate::output::{self, ResultPrinter};
+use crate::table::TextTable;
+
+const ON: &str = "coverage is on: values expire, and late readings and directly connected devices raise alarms";
+const OFF: &str = "coverage is off: values do not expire, and late readings and directly connected devices raise no alarms; run `twinctl coverage enable`";
+
+pub(crate) fn run(client: &Client, output: ResultPrinter, arguments: &CoverageArgs) -> Result<(), CommandError> {
+    if let Some(CoverageCommand::Enable) = arguments.command {
+        let response = client.ask(Request::new(Method::POST, ApiPath::new("coverage").segment("enable")?))?;
+        return if output.json { output.document(&response.body) } else { output::line(ON) };
+    }
+    // A site's token may not read the switch.
+    if !output.json
+        && let Ok(response) = client.get(ApiPath::new("coverage"))
+    {
+        output::line(if response.read::<Coverage>()?.enabled { ON } else { OFF })?;
+    }
+    let sites = arguments.site.clone().map_or_else(|| all_sites(client), |site| Ok(vec![site]))?;
+    let progress = ProgressBar::new(sites.len() as u64);
+    let mut shown = Vec::new();
+    let mut judged = 0;
+    let mut watched = 0;
+    for site in progress.wrap_iter(sites.iter()) {
+        let pairs = pairs_of(client, site)?;
+        for of_twin in pairs.chunk_by(|one, other| one.device_id == other.device_id) {
+            let mut rules = of_twin.iter().filter(|pair| pair.kind == "rule").peekable();
+            if rules.peek().is_some() {
+                judged += 1;
+                watched += u64::from(rules.all(|pair| pair.cause.is_none()));
+            }
+        }
+        shown.extend(pairs.into_iter().filter(|pair| arguments.all || pair.cause.is_some()));
+    }
+    progress.finish_and_clear();
+    if output.json {
+        return shown.iter().try_for_each(|pair| output::line(&json!(pair).to_string()));
+    } else if !shown.is_empty() {
+        output::text(&table(shown))?;
+    }
+    output::line(&format!("watched: {watched} of {} with an alarm rule", counted(judged, "twin")))
+}
+
+fn table(pairs: Vec<CoveragePair>) -> String {
+    let mut table = TextTable::new(&["SITE", "TWIN", "DEFINITION", "STATE", "REASON"]);
+    for CoveragePair { site, device_id, kind, name, cause, reason, .. } in pairs {
+        let state = cause.unwrap_or_else(|| if kind == "rule" { "watched" } else { "recorded" }.to_owned());
+        table.row([site, device_id, format!("{kind} {name}"), state, reason.unwrap_or_default()]);
+    }
+    table.render()
+}
+
+fn all_sites(client: &Client) -> Result<Vec<String>, CommandError> {
+    let mut sites = Vec::new();
+    let mut cursor = None;
+    loop {
+        let page: Sites = client.get(page_path(cursor.as_deref()))?.read()?;
+        sites.extend(page.sites.into_iter().map(|site| site.id));
+        cursor = page.next;
+        if cursor.is_none() {
+            return Ok(sites);
+        }
+    }
+}
+
+fn pairs_of(client: &Client, site: &str) -> Result<Vec<CoveragePair>, CommandError> {
+    let mut pairs = Vec::new();
+    let mut cursor: Option<String> = None;
+    loop {
+        let path = ApiPath::new("sites").segment(site)?.segment("coverage")?.query_if("cursor", cursor.as_deref());
+        let page: CoveragePairs = client.get(path)?.read()?;
+        pairs.extend(page.items);
+        cursor = page.next;
+        if cursor.is_none() {
+            return Ok(pairs);
+        }
+    }
+}

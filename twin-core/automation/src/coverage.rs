@@ -1,0 +1,302 @@
+//! Decides whether a twin is watched: whether each alarm rule that should judge it would open its alarm, and tell a person.
+//!
+//! **Invariant:** a pair is watched only if every link of the chain has evidence. An absent value alone is no lapse, so a rule about batteries
+//! says nothing of the devices that have none.
+
+use serde::{Deserialize, Serialize};
+use twin_core::alarm::Severity;
+use twin_core::availability::{DeviceAvailability, UnknownValue};
+use twin_core::ids::{DefinitionName, TwinId};
+use twin_core::path::Path;
+use twin_core::section::SectionKind;
+use twin_core::view::Scalar;
+
+use crate::definitions::{Definitions, Rule, Trigger};
+use crate::fields::{Condition, TwinFields, dotted, section_name};
+use crate::limits::{TWIN_SERIES_MAX, UNHEARD_MS_MAX};
+
+/// The evidence that a pair lacks, in the order in which it is checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum LapseCause {
+    /// The device was never heard, or never gave a required value.
+    Pending,
+    /// The device, its bus or its gateway is offline.
+    Offline,
+    /// No gateway serves the device, or for a store rule no agent.
+    Unserved,
+    /// The device declares no availability, and has not been heard for too long.
+    Silent,
+    /// The value is faulty, expired, or required and removed.
+    Unknown,
+    /// The value exists, but the rule's condition is unknown.
+    Unreadable,
+    /// The rule would select the twin with its template's tags, and no other rule judges the value.
+    Untagged,
+    /// The alarm would reach nobody.
+    Unrouted,
+    /// A series does not record the value.
+    Unrecorded,
+}
+
+impl LapseCause {
+    /// The name in the API.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Pending => "pending",
+            Self::Offline => "offline",
+            Self::Unserved => "unserved",
+            Self::Silent => "silent",
+            Self::Unknown => "unknown",
+            Self::Unreadable => "unreadable",
+            Self::Untagged => "untagged",
+            Self::Unrouted => "unrouted",
+            Self::Unrecorded => "unrecorded",
+        }
+    }
+
+    fn because(self, reason: impl Into<String>) -> Lapse {
+        Lapse { cause: self, reason: reason.into() }
+    }
+}
+
+/// The reason why a pair is not watched.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lapse {
+    /// The first link without evidence.
+    pub cause: LapseCause,
+    /// The details, for people.
+    pub reason: String,
+}
+
+/// An alarm rule or a series that applies to a twin.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CoveragePair {
+    /// The name of the rule or series.
+    pub name: DefinitionName,
+    /// The alarm's severity; `None` for a series.
+    pub severity: Option<Severity>,
+    /// The reported values that it reads, of those that the twin has or should have. The root stands for the device's silence.
+    pub values: Vec<Path>,
+    /// `None`: the pair is watched.
+    pub lapse: Option<Lapse>,
+}
+
+impl CoveragePair {
+    /// The cause of the lapse.
+    pub fn cause(&self) -> Option<LapseCause> {
+        self.lapse.as_ref().map(|lapse| lapse.cause)
+    }
+}
+
+/// The way by which a device's reports arrive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DeviceLink {
+    /// The device is connected, or needs no lasting connection.
+    Served,
+    /// The device's gateway or its own connection is down.
+    Offline,
+    /// No gateway has attached the device, so only a template's `messages` can feed it.
+    Detached,
+    /// The device's gateway was removed, or no longer serves it.
+    Abandoned,
+}
+
+/// The facts about a twin that are not in its fields. Each is asked for only if it matters.
+pub trait CoverageFacts {
+    /// The declared availability.
+    fn availability(&self) -> &DeviceAvailability;
+    /// The milliseconds since the device was heard; `None`: it never was.
+    fn unheard_ms(&self) -> Option<u64>;
+    /// The state of the device's link.
+    fn link(&self) -> DeviceLink;
+    /// Is the device's gateway an agent, which runs store rules?
+    fn has_agent(&self) -> bool;
+    /// Has the series with this number a current step for the twin?
+    fn has_step(&self, series: u64) -> bool;
+    /// The reason why an alarm of the twin would reach nobody.
+    fn route_fault(&self, alarm: &str, severity: Severity) -> Option<&'static str>;
+}
+
+/// Judges the alarm rules and the series that apply to a twin.
+pub fn coverage(
+    definitions: &Definitions,
+    id: &TwinId,
+    twin: TwinFields<'_>,
+    facts: &dyn CoverageFacts,
+) -> Vec<CoveragePair> {
+    if id.is_move_placeholder() {
+        return Vec::new();
+    }
+    let subject = Subject { definitions, id, twin, facts };
+    let rules = definitions.rules.iter().filter(|rule| rule.is_audited());
+    let (selecting, others): (Vec<&Rule>, Vec<&Rule>) = rules.partition(|rule| rule.selects(twin));
+    let mut pairs: Vec<_> = selecting.into_iter().filter_map(|rule| subject.rule_pair(rule)).collect();
+    pairs.extend(subject.untagged_pairs(others, &pairs));
+    pairs.extend(subject.series_pairs());
+    pairs
+}
+
+struct Subject<'a> {
+    definitions: &'a Definitions,
+    id: &'a TwinId,
+    twin: TwinFields<'a>,
+    facts: &'a dyn CoverageFacts,
+}
+
+impl Subject<'_> {
+    fn value(&self, path: &Path) -> Option<Scalar<'_>> {
+        self.twin.section(SectionKind::Reported, path)
+    }
+
+    fn unknown(&self, path: &Path) -> Option<&UnknownValue> {
+        self.facts.availability().unknown.iter().find(|value| value.path.covers(path))
+    }
+
+    fn measures(&self, path: &Path) -> bool {
+        self.value(path).is_some() || self.unknown(path).is_some()
+    }
+
+    fn was_recorded(&self, path: &Path) -> bool {
+        let mut series = self.definitions.series.iter();
+        series.any(|series| {
+            series.path == *path && series.selector.selects(self.twin) && self.facts.has_step(series.number)
+        })
+    }
+
+    fn is_required(&self, rule: &Rule, path: &Path) -> bool {
+        let mut series = self.definitions.series.iter().filter(|series| series.path == *path);
+        rule.required == Some(true)
+            || series.any(|series| series.selector.is_some() && series.selector.selects(self.twin))
+            || self.was_recorded(path)
+    }
+
+    /// `None`: the rule does not apply.
+    fn rule_pair(&self, rule: &Rule) -> Option<CoveragePair> {
+        let values = values_of(rule, |path| self.measures(path) || self.is_required(rule, path));
+        if values.is_empty() {
+            return None;
+        }
+        let is_absent = |path: &&Path| !path.is_root() && !self.measures(path);
+        let lapse = if self.facts.unheard_ms().is_none() {
+            Some(LapseCause::Pending.because("the device has never been heard"))
+        } else if let Some(path) = values.iter().filter(is_absent).find(|path| !self.was_recorded(path)) {
+            Some(LapseCause::Pending.because(format!("the device has not reported {}", dotted(path))))
+        } else {
+            self.device_lapse(rule).or_else(|| self.value_lapse(rule, &values)).or_else(|| self.route_lapse(rule))
+        };
+        Some(CoveragePair { name: rule.name.clone(), severity: rule.severity, values, lapse })
+    }
+
+    fn device_lapse(&self, rule: &Rule) -> Option<Lapse> {
+        let declared = self.facts.availability();
+        let is_fed = || self.definitions.messages_of(self.id, self.twin).is_some();
+        Some(match self.facts.link() {
+            _ if declared.is_offline() => {
+                LapseCause::Offline.because(format!("the device is offline: {}", declared.reason))
+            }
+            DeviceLink::Detached if !is_fed() => {
+                LapseCause::Unserved.because("no gateway serves the device, and no template reads its messages")
+            }
+            DeviceLink::Abandoned => LapseCause::Unserved.because("no gateway serves the device"),
+            DeviceLink::Offline => LapseCause::Offline.because("the device or its gateway is disconnected"),
+            _ if rule.runs_in_store && !self.facts.has_agent() => {
+                LapseCause::Unserved.because("the rule runs in the store, and no agent serves the device")
+            }
+            // A template's `expect` decides for a device that has left on purpose.
+            _ if declared.state.is_none() && self.is_silent() && !(declared.has_left() && is_fed()) => {
+                LapseCause::Silent.because("the device declares no availability, and has not been heard for too long")
+            }
+            _ => return None,
+        })
+    }
+
+    fn is_silent(&self) -> bool {
+        let limits = self.definitions.rules.iter().filter_map(|rule| match rule.trigger {
+            Trigger::Silence { for_ms } if rule.has_alarm() && rule.selects(self.twin) => Some(for_ms),
+            _ => None,
+        });
+        self.facts.unheard_ms() > Some(limits.min().unwrap_or(UNHEARD_MS_MAX))
+    }
+
+    fn value_lapse(&self, rule: &Rule, values: &[Path]) -> Option<Lapse> {
+        let Trigger::Condition { when, .. } = &rule.trigger else { return None };
+        if let Some(path) = values.iter().find(|path| self.unknown(path).is_some() || self.value(path).is_none()) {
+            let why = self.unknown(path).map_or("the value was removed", |value| &value.reason);
+            return Some(LapseCause::Unknown.because(format!("{} is unknown: {why}", dotted(path))));
+        }
+        when.truth(self.twin).is_none().then(|| LapseCause::Unreadable.because(self.why_unreadable(when)))
+    }
+
+    /// Names the first missing operand, or else the types of all.
+    fn why_unreadable(&self, when: &Condition) -> String {
+        let describe = |(kind, path): (SectionKind, &Path)| {
+            format!("{}.{} is {}", section_name(kind), dotted(path), type_name(self.twin.section(kind, path)))
+        };
+        match when.paths().find(|(kind, path)| self.twin.section(*kind, path).is_none()) {
+            Some(missing) => describe(missing),
+            None => when.paths().map(describe).collect::<Vec<_>>().join(", "),
+        }
+    }
+
+    fn route_lapse(&self, rule: &Rule) -> Option<Lapse> {
+        let severity = rule.severity.filter(|severity| *severity > Severity::Warning)?;
+        Some(LapseCause::Unrouted.because(self.facts.route_fault(rule.name.as_str(), severity)?))
+    }
+
+    /// The pairs of those `others` that only the twin's tags keep from judging a value which no pair in `judged` has.
+    fn untagged_pairs(&self, others: Vec<&Rule>, judged: &[CoveragePair]) -> Vec<CoveragePair> {
+        let mut retagged = None;
+        let pair = |rule: &Rule| {
+            let mut values = values_of(rule, |path| self.measures(path));
+            values.retain(|path| !judged.iter().any(|pair| pair.values.contains(path)));
+            if values.is_empty() {
+                return None;
+            }
+            let twin =
+                retagged.get_or_insert_with(|| self.definitions.with_template_tags(self.id, self.twin)).as_ref()?;
+            rule.selects(TwinFields::Live(twin)).then(|| {
+                let lapse =
+                    LapseCause::Untagged.because("the twin lacks the tags that its template gives to new twins");
+                CoveragePair { name: rule.name.clone(), severity: rule.severity, values, lapse: Some(lapse) }
+            })
+        };
+        others.into_iter().filter_map(pair).collect()
+    }
+
+    fn series_pairs(&self) -> Vec<CoveragePair> {
+        let selected = self.definitions.series.iter().filter(|series| series.selector.selects(self.twin));
+        let pairs = selected.enumerate().filter(|(_, series)| self.measures(&series.path)).map(|(at, series)| {
+            let reason = match self.value(&series.path) {
+                _ if at >= TWIN_SERIES_MAX => {
+                    Some(format!("a twin keeps only the first {TWIN_SERIES_MAX} series by name"))
+                }
+                value @ Some(Scalar::Text(_) | Scalar::Other) => {
+                    Some(format!("{} is {}", dotted(&series.path), type_name(value)))
+                }
+                _ => None,
+            };
+            let lapse = reason.map(|reason| LapseCause::Unrecorded.because(reason));
+            CoveragePair { name: series.name.clone(), severity: None, values: vec![series.path.clone()], lapse }
+        });
+        pairs.collect()
+    }
+}
+
+/// Those reported values in a rule's `when` that count, or the root for a rule about silence.
+fn values_of(rule: &Rule, counts: impl Fn(&Path) -> bool) -> Vec<Path> {
+    let Trigger::Condition { when, .. } = &rule.trigger else { return vec![Path::root()] };
+    when.paths()
+        .filter(|(kind, path)| *kind == SectionKind::Reported && counts(path))
+        .map(|(_, path)| path.clone())
+        .collect()
+}
+
+const fn type_name(value: Option<Scalar<'_>>) -> &'static str {
+    match value {
+        None => "missing",
+        Some(Scalar::Integer(_) | Scalar::Float(_)) => "a number",
+        Some(Scalar::Bool(_)) => "a boolean",
+        Some(Scalar::Text(_) | Scalar::Time(_)) => "text",
+        Some(Scalar::Other) => "an object or an array",
+    }
+}

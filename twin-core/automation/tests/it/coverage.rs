@@ -1,0 +1,174 @@
+//! Each cause of a lapse, and the pairs that do not count.
+
+use twin_automation::{
+    Agenda, CoverageFacts, CoveragePair, DefinitionKind, Definitions, DeviceLink, LapseCause, TwinFields, coverage,
+};
+use twin_core::alarm::Severity;
+use twin_core::availability::{AvailabilityState, DeviceAvailability, UnknownValue};
+use twin_core::path::Path;
+
+use crate::fridge::Fridge;
+
+const HOUR_MS: u64 = 3_600_000;
+const SERIES: &str = r#"{"path": "properties.reported.temperature"}"#;
+
+struct Case {
+    fridge: Fridge,
+    availability: DeviceAvailability,
+    unheard_ms: Option<u64>,
+    link: DeviceLink,
+    route_fault: Option<&'static str>,
+}
+
+impl CoverageFacts for Case {
+    fn availability(&self) -> &DeviceAvailability {
+        &self.availability
+    }
+
+    fn unheard_ms(&self) -> Option<u64> {
+        self.unheard_ms
+    }
+
+    fn link(&self) -> DeviceLink {
+        self.link
+    }
+
+    fn has_agent(&self) -> bool {
+        false
+    }
+
+    fn has_step(&self, series: u64) -> bool {
+        rmp_serde::from_slice::<Agenda>(&self.fridge.agenda).unwrap().step_of(series).is_some()
+    }
+
+    fn route_fault(&self, _: &str, _: Severity) -> Option<&'static str> {
+        self.route_fault
+    }
+}
+
+impl Case {
+    /// A fridge that has reported a patch, under a critical rule with this limit and these further members.
+    fn new(reported: &str, limit: &str, members: &str) -> Self {
+        let mut fridge = Fridge::with_rule(&format!(
+            r#"{{"where": "tags.kind = 'fridge'", "when": "properties.reported.temperature > {limit}", "alarm": {{"severity": "critical"}}{members}}}"#
+        ));
+        fridge.report_aged(reported, 0);
+        Self {
+            fridge,
+            availability: DeviceAvailability::default(),
+            unheard_ms: Some(0),
+            link: DeviceLink::Served,
+            route_fault: None,
+        }
+    }
+
+    fn cold() -> Self {
+        Self::new(r#"{"temperature": 4}"#, "8", "")
+    }
+
+    fn pairs(&self) -> Vec<CoveragePair> {
+        let twin = &self.fridge.twin;
+        coverage(&Definitions::compile(&self.fridge.set).unwrap(), twin.id(), TwinFields::Live(twin), self)
+    }
+
+    fn causes(&self) -> Vec<&'static str> {
+        self.pairs().iter().map(|pair| pair.cause().map_or("watched", LapseCause::name)).collect()
+    }
+}
+
+#[test]
+fn the_first_link_without_evidence_is_the_cause() {
+    let mut case = Case::cold();
+    assert_eq!(case.causes(), ["watched"]);
+    case.route_fault = Some("no policy");
+    assert_eq!(case.causes(), ["unrouted"]);
+    case.fridge.report_aged(r#"{"temperature": "14.5"}"#, 0);
+    assert_eq!(case.causes(), ["unreadable"]);
+    case.availability.unknown.push(UnknownValue::new(Path::from_keys(["temperature"]), "broken", true));
+    assert_eq!(case.causes(), ["unknown"]);
+    case.unheard_ms = Some(26 * HOUR_MS);
+    assert_eq!(case.causes(), ["silent"]);
+    case.link = DeviceLink::Abandoned;
+    assert_eq!(case.causes(), ["unserved"]);
+    case.availability.state = Some(AvailabilityState::Offline);
+    assert_eq!(case.causes(), ["offline"]);
+    case.unheard_ms = None;
+    assert_eq!(case.causes(), ["pending"]);
+}
+
+#[test]
+fn an_absent_value_is_a_lapse_only_if_it_is_required() {
+    let battery = r#"{"battery": 90}"#;
+    assert_eq!(Case::new(battery, "8", r#", "required": true"#).causes(), ["pending"]);
+    assert_eq!(Case::new(r#"{"temperature": "x"}"#, "8", r#", "required": false"#).pairs(), []);
+
+    let mut case = Case::new(battery, "8", "");
+    case.fridge.define(DefinitionKind::Series, "temperature", SERIES);
+    assert_eq!(case.pairs(), []);
+    case.fridge.report(4);
+    case.fridge.report_aged(r#"{"temperature": null}"#, 0);
+    assert_eq!(case.causes(), ["unknown"]);
+
+    let mut case = Case::new(battery, "8", "");
+    case.fridge.define(
+        DefinitionKind::Series,
+        "temperature",
+        &SERIES.replace('{', r#"{"where": "tags.kind = 'fridge'", "#),
+    );
+    assert_eq!(case.causes(), ["pending"]);
+}
+
+#[test]
+fn a_missing_limit_is_named() {
+    let mut case = Case::new(r#"{"temperature": 4}"#, "tags.limit", "");
+    assert_eq!(case.pairs()[0].lapse.as_ref().unwrap().reason, "tags.limit is missing");
+    case.fridge.patch(r#"{"limit": 8}"#, "{}").unwrap();
+    assert_eq!(case.causes(), ["watched"]);
+}
+
+#[test]
+fn a_retagged_twin_is_a_lapse_unless_another_rule_judges_its_value() {
+    let mut case = Case::cold();
+    case.fridge.patch(r#"{"kind": "freezer"}"#, "{}").unwrap();
+    assert_eq!(case.pairs(), []);
+    case.fridge.define(DefinitionKind::Template, "fridge", r#"{"id": "fridge-*", "tags": {"kind": "fridge"}}"#);
+    assert_eq!(case.causes(), ["untagged"]);
+    case.fridge.define(
+        DefinitionKind::Rule,
+        "thaw",
+        r#"{"when": "properties.reported.temperature > -15", "alarm": {}}"#,
+    );
+    // A warning needs no route.
+    case.route_fault = Some("no policy");
+    assert_eq!(case.causes(), ["watched"]);
+}
+
+#[test]
+fn a_declaration_or_a_rule_about_silence_decides_how_long_a_device_may_be_unheard() {
+    let mut case = Case { unheard_ms: Some(2 * HOUR_MS), ..Case::cold() };
+    assert_eq!(case.causes(), ["watched"]);
+    case.fridge.define(DefinitionKind::Rule, "quiet", r#"{"silentFor": "1h", "alarm": {}}"#);
+    assert_eq!(case.causes(), ["silent", "silent"]);
+    case.availability.state = Some(AvailabilityState::Polled);
+    assert_eq!(case.causes(), ["watched", "watched"]);
+}
+
+#[test]
+fn messages_need_no_gateway_and_a_store_rule_needs_an_agent() {
+    let mut case = Case { link: DeviceLink::Detached, ..Case::cold() };
+    assert_eq!(case.causes(), ["unserved"]);
+    case.fridge.define(DefinitionKind::Template, "probe", r#"{"messages": {"reported": {"temperature": "/t"}}}"#);
+    assert_eq!(case.causes(), ["watched"]);
+    assert_eq!(Case::new(r#"{"temperature": 4}"#, "8", r#", "run": "store""#).causes(), ["unserved"]);
+}
+
+#[test]
+fn a_fifth_series_is_unrecorded() {
+    let mut case = Case::cold();
+    case.fridge.define(DefinitionKind::Series, "temperature", SERIES);
+    for name in ["a", "b", "c", "d"] {
+        assert_eq!(case.causes(), ["watched", "watched"]);
+        case.fridge.define(DefinitionKind::Series, name, &SERIES.replace("temperature", name));
+    }
+    assert_eq!(case.causes(), ["watched", "unrecorded"]);
+}
