@@ -9,7 +9,7 @@ use twin_core::recovery::CounterRaise;
 use twin_core::value::Value;
 use twin_mapping::{Freshness, UnknownValues};
 
-use crate::alarm::Alarm;
+use crate::alarm::{Alarm, AlarmSource};
 use crate::behaviour::{CauseKind, MethodOutcome};
 use crate::evaluator::Limits;
 use crate::phase::RulePhase;
@@ -281,6 +281,13 @@ impl Agenda {
     /// The times at which the twin's kept calls expire, latest first.
     pub fn kept_calls_until(&self) -> impl Iterator<Item = SiteTime> {
         self.kept_calls.iter().rev().map(|step| step.until)
+    }
+
+    /// Is the alarm of a rule open?
+    pub fn has_open_alarm(&self, rule: &DefinitionName) -> bool {
+        self.alarms
+            .iter()
+            .any(|alarm| alarm.is_open() && alarm.source == AlarmSource::Rule && alarm.name == rule.as_str())
     }
 
     /// The current step of a series.

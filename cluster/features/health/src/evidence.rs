@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use twin_automation::{Agenda, CoverageFacts, CoveragePair, Definitions, DeviceLink, SiteLookup, TwinFields, coverage};
+use twin_automation::{Agenda, CoverageFacts, CoveragePair, Definitions, DeviceLink, TwinFields, coverage};
 use twin_automation_engine::{Automation, has_agent};
 use twin_cluster::SiteView;
 use twin_cluster::feature::FeatureContext;
@@ -14,7 +14,6 @@ use twin_core::availability::DeviceAvailability;
 use twin_core::ids::{GatewayId, MQTT_GATEWAY, SiteId, TwinId};
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
-use twin_core::site::SiteProfile;
 use twin_core::view::StoredTwin;
 use twin_notification::AlarmReach;
 use twin_people::People;
@@ -48,12 +47,6 @@ pub struct TwinCoverage {
     pub twin: TwinId,
     /// The alarm rules and series that apply to it.
     pub pairs: Vec<CoveragePair>,
-}
-
-/// Keeps sites' profiles in memory, since a condition on `site.tags` needs them for every twin.
-pub(crate) fn lookup_in(profiles: &[(SiteId, SiteProfile)]) -> SiteLookup {
-    let profiles: BTreeMap<SiteId, SiteProfile> = profiles.iter().cloned().collect();
-    SiteLookup(Arc::new(move |site| profiles.get(site).cloned().unwrap_or_default()))
 }
 
 impl Auditor {

@@ -1,6 +1,7 @@
 //! The handle to the health feature, and the gateways' declarations.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -18,6 +19,7 @@ use twin_transports::server::SubmittedMessage;
 
 use crate::counts::SharedCounts;
 use crate::limits::ACTIVATION_TIMEOUT;
+use crate::preview::{CoverageDraft, Effects};
 use crate::watch;
 
 /// The health of one cell's sites. Cheap to clone.
@@ -45,10 +47,11 @@ impl Feature for Health {
     /// The feature has no rows: its alarms are automation's.
     const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::AUTOMATION;
     const REQUEST_NAME: &'static str = FEATURE_NAME;
+    const REQUEST_TIMEOUT: Duration = Automation::REQUEST_TIMEOUT;
 
     type State = SharedCounts;
-    type Request = ();
-    type Response = ();
+    type Request = CoverageDraft;
+    type Response = Effects;
 
     fn new(cell: FeatureContext, latest: Arc<SharedCounts>) -> Self {
         Self { cell, latest }
@@ -59,8 +62,8 @@ impl Feature for Health {
         watch::run(self).await;
     }
 
-    async fn answer(self, (): ()) -> Result<(), Refusal> {
-        Ok(())
+    async fn answer(self, draft: CoverageDraft) -> Result<Effects, Refusal> {
+        self.own_preview(draft).await
     }
 
     async fn answer_gateway(self, gateway: GatewayId, body: Bytes) -> Result<Bytes, Refusal> {

@@ -2,7 +2,7 @@
 //!
 //! - `feature` passes gateways' declarations of availability to the twins, whose turns raise the alarms of devices;
 //! - `watch` raises the alarms of offline gateways and faulty boxes;
-//! - `audit` finds the twins that no alarm rule watches, by the `evidence` in their rows;
+//! - `audit` finds the twins that no alarm rule watches, by the `evidence` in their rows, and `preview` those that an edit would add;
 //! - `counts` and `facts` gather what a cell knows about a site, and `verdict` turns that into the site's problems.
 //!
 //! **Invariant:** healthy needs evidence. Missing or stale information clears no alarm.
@@ -18,6 +18,7 @@ mod facts;
 mod feature;
 mod heartbeat;
 mod limits;
+mod preview;
 mod verdict;
 mod watch;
 
@@ -26,4 +27,5 @@ pub use counts::{CellCounts, CountedSite, ProblemTotals};
 pub use evidence::TwinCoverage;
 pub use facts::OpenAlarms;
 pub use feature::Health;
+pub use preview::{CoverageDraft, CoveragePreview};
 pub use verdict::{Problem, ProblemKind};

@@ -3,9 +3,10 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use twin_automation::DefinitionSet;
 use twin_core::ids::{DefinitionName, SiteId};
 use twin_core::refusal::Refusal;
-use twin_core::site::SiteReach;
+use twin_core::site::{SiteProfile, SiteReach};
 
 use crate::directory::Directory;
 use crate::feature::People;
@@ -41,6 +42,11 @@ impl Members {
 }
 
 impl AddressBook {
+    /// The addresses that would follow from other roles and sites. Blocks.
+    pub fn of_draft(people: &People, set: &DefinitionSet, sites: Vec<(SiteId, SiteProfile)>) -> Result<Self, Refusal> {
+        Self::read(people, Arc::new(Directory::new(set, sites)?))
+    }
+
     /// Blocks.
     pub(crate) fn read(people: &People, directory: Arc<Directory>) -> Result<Self, Refusal> {
         let mut members: Vec<Members> = directory.roles.iter().map(|_| Members::default()).collect();

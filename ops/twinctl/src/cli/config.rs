@@ -43,6 +43,8 @@ pub(crate) enum Discard {
     Queues,
     /// The key of a box, which disconnects it.
     Keys,
+    /// The alarm rule or the series that watches a value. Needed only after `twinctl coverage enable`.
+    Coverage,
 }
 
 impl Discard {
@@ -53,6 +55,7 @@ impl Discard {
             Self::State => "state",
             Self::Queues => "queues",
             Self::Keys => "keys",
+            Self::Coverage => "coverage",
         }
     }
 }

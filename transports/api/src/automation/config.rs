@@ -13,6 +13,12 @@ pub struct ConfigTest {
     pub definitions: Vec<TestedItem>,
     /// The sites.
     pub sites: Vec<TestedItem>,
+    /// With `effects`: the twins that would lose a rule or a series, the rules that would judge none, and the steps that would reach nobody.
+    #[serde(default)]
+    pub warnings: Vec<String>,
+    /// With `effects`: whether a value would keep no watched rule of its severity or no series, or some twins could not be checked.
+    #[serde(default)]
+    pub loses_coverage: bool,
 }
 
 /// The effect that storing an item would have.
@@ -31,4 +37,7 @@ pub struct TestedItem {
     pub after: Value,
     /// Whether a stored URL, token or key would change.
     pub changes_secrets: bool,
+    /// The secret members that the item lacks, and whose stored values would stay in use.
+    #[serde(default)]
+    pub kept_secrets: Vec<String>,
 }

@@ -29,7 +29,8 @@ pub struct Rule {
     pub name: DefinitionName,
     /// The rule runs on the box that serves a twin, and never in the cluster.
     pub runs_in_store: bool,
-    pub(crate) revision: u64,
+    /// The revision of the last edit.
+    pub revision: u64,
     pub(super) selector: Selector,
     pub(crate) during: Option<Schedule>,
     pub(crate) trigger: Trigger,

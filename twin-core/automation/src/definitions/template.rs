@@ -178,10 +178,14 @@ fn check_description(value: &Value, at: Path) -> Result<(), Refusal> {
 
 /// A twin with these tags, for conditions to read. It does not exist if the tags break a document rule.
 pub(crate) fn draft(id: &TwinId, site: &SiteId, tags: &Members) -> Twin {
+    draft_with(id, site, tags, None)
+}
+
+fn draft_with(id: &TwinId, site: &SiteId, tags: &Members, desired: Option<Value>) -> Twin {
     let put = TwinCommand::PutBriefly {
         site: Some(site.clone()),
         tags: Some(Value::Object(tags.clone())),
-        desired: None,
+        desired,
         precondition: Precondition::None,
         credentials: None,
     };
@@ -244,6 +248,12 @@ impl Definitions {
             }
         }
         values
+    }
+
+    /// Checks a new twin that has only these values against the filters.
+    pub fn check_initial_values(&self, id: &TwinId, site: &SiteId, values: &InitialValues) -> Result<(), Refusal> {
+        let twin = draft_with(id, site, &values.tags, Some(Value::Object(values.desired.clone())));
+        self.check_filters(&Twin::absent(id.clone()), &twin)
     }
 
     /// The `messages` of the template with this name.

@@ -6,9 +6,10 @@ use actix_web::{HttpRequest, HttpResponse};
 use twin_api::automation::{ConfigTest, TestedItem};
 use twin_automation::{Body, DefinitionKind, DefinitionSet, StoredDefinition, beyond, invalid};
 use twin_automation_engine::ProfileChange;
-use twin_core::ids::{DefinitionName, GatewayId};
+use twin_core::ids::{DefinitionName, GatewayId, SiteId};
 use twin_core::path::Path;
 use twin_core::value::Value;
+use twin_health::{CoverageDraft, CoveragePreview, Health};
 use twin_people::SignIn;
 use twin_transports::frames::fleet::check_serial;
 
@@ -38,7 +39,7 @@ routes! {
 async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let given = read_json(&request, payload, AcceptedContentType::Json).await?.value;
-    let body = Body::new(&given, Path::root(), "a configuration", &["definitions", "sites", "prune"])?;
+    let body = Body::new(&given, Path::root(), "a configuration", &["definitions", "sites", "prune", "effects"])?;
     let objects = |member| {
         let read = body.read(member, "an array of objects", |value| match value {
             Value::Array(items) if items.iter().all(|item| item.as_object().is_some()) => Some(&items[..]),
@@ -63,17 +64,25 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     let sites = objects("sites")?.iter().map(|site| test_site(site).unwrap_or_else(refused)).collect();
 
     let mut draft = rest.cluster.automation().of_all_sites()?.definitions().await?;
+    let effects = body.get("effects").map(|effects| coverage_draft(effects, body.path("effects"))).transpose()?;
+    let is_listed = |stored: &StoredDefinition| {
+        let is_named = |name: &str| stored.kind == DefinitionKind::SignIn || name == stored.name.as_str();
+        items.iter().any(|(kind, name, _)| *kind == stored.kind && is_named(name))
+    };
     let mut definitions = Vec::new();
     for (kind, name, body) in &items {
         if *kind == DefinitionKind::Policy && prunes == Some(true) {
-            let is_listed = |stored: &StoredDefinition| {
-                items.iter().any(|(kind, name, _)| *kind == stored.kind && *name == stored.name.as_str())
-            };
             draft.all.retain(|stored| {
                 !matches!(stored.kind, DefinitionKind::Role | DefinitionKind::Sink) || is_listed(stored)
             });
         }
-        definitions.push(match test_definition(&rest, &mut draft, *kind, name, body).await {
+        let is_described = body.as_object().is_some_and(|members| members.contains_key("sha256"));
+        let tested = if *kind == DefinitionKind::Behaviour && is_described && effects.is_some() {
+            add_tested_behaviour(&mut draft, name, body)
+        } else {
+            test_definition(&rest, &mut draft, *kind, name, body).await
+        };
+        definitions.push(match tested {
             Err(problem) if problem.status().is_client_error() && problem.status() != StatusCode::TOO_MANY_REQUESTS => {
                 refused(problem)
             }
@@ -82,7 +91,58 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
         // Each test compiles all definitions.
         tokio::task::yield_now().await;
     }
-    json(StatusCode::OK, &ConfigTest { definitions, sites })
+    let mut preview = CoveragePreview::default();
+    if let Some(effects) = effects.filter(|_| definitions.iter().all(|tested| tested.problem.is_none())) {
+        draft.all.retain(|stored| prunes != Some(true) || is_listed(stored));
+        let health = rest.cluster.cell()?.feature::<Health>();
+        preview = health.preview(CoverageDraft { definitions: draft, ..effects }).await?;
+    }
+    json(
+        StatusCode::OK,
+        &ConfigTest { definitions, sites, warnings: preview.warnings, loses_coverage: preview.is_loss },
+    )
+}
+
+/// Reads the member `effects` into a draft without definitions.
+fn coverage_draft(effects: &Value, at: Path) -> Result<CoverageDraft, HttpProblem> {
+    let body = Body::new(effects, at, "effects", &["siteTags", "removedGateways"])?;
+    let site_tags = body.read("siteTags", "an object with the tags of each site", |sites| {
+        sites
+            .as_object()?
+            .iter()
+            .map(|(site, tags)| Some((SiteId::new(site).ok()?, tags.as_object()?.clone())))
+            .collect()
+    })?;
+    let gateway = |text: &str| {
+        let (site, name) = text.split_once('/').unwrap_or((text, ""));
+        Ok(GatewayId { site: parse_site(site)?, name: parse_gateway(name)? })
+    };
+    let removed = body.texts("removedGateways")?.into_iter().flatten().map(gateway);
+    Ok(CoverageDraft {
+        definitions: DefinitionSet::default(),
+        site_tags: site_tags.unwrap_or_default(),
+        removed_gateways: removed.collect::<Result<_, HttpProblem>>()?,
+    })
+}
+
+/// Counts a behaviour against the limits of the whole set. Its code, which may fill a request, was tested before.
+fn add_tested_behaviour(draft: &mut DefinitionSet, name: &str, body: &Value) -> Result<TestedItem, HttpProblem> {
+    draft.put_behaviour(&DefinitionName::new(name).map_err(|error| invalid("", error.to_string()))?, body.clone())?;
+    Ok(TestedItem::default())
+}
+
+/// The secret members that a definition has only from its stored predecessor.
+fn kept_secrets(given: &Value, after: &StoredDefinition) -> Vec<String> {
+    let Some(target) = &after.target else { return Vec::new() };
+    let is_sink = after.kind == DefinitionKind::Sink;
+    let token = if is_sink && !after.has_member("tokenUrl") { "token" } else { "clientSecret" };
+    let stored = [("url", is_sink), (token, target.token.is_some()), ("clientKey", target.client_key.is_some())];
+    let is_given = |member: &str| given.as_object().is_some_and(|members| members.contains_key(member));
+    stored
+        .into_iter()
+        .filter(|(member, is_stored)| *is_stored && !is_given(member))
+        .map(|(member, _)| member.to_owned())
+        .collect()
 }
 
 fn definition(item: &Value, at: Path) -> Result<(DefinitionKind, &str, &Value), HttpProblem> {
@@ -122,6 +182,7 @@ async fn test_definition(
         |stored: &StoredDefinition| stored.target.clone().map(|target| (target.url, target.token, target.client_key));
     Ok(TestedItem {
         changes_secrets: before.as_ref().is_some_and(|before| secrets(before) != secrets(&after)),
+        kept_secrets: kept_secrets(body, &after),
         before: before.map(|before| json_value(&before.body)).unwrap_or_default(),
         after: json_value(&after.body),
         ..TestedItem::default()

@@ -124,6 +124,21 @@ pub(super) struct ConfigInput {
     /// Test policies as if the roles and sinks that the request lacks were deleted.
     #[schema(nullable = false)]
     prune: Option<bool>,
+    #[schema(nullable = false, inline)]
+    effects: Option<ConfigEffects>,
+}
+
+/// Also audits the twins' coverage under the definitions, if all are valid. `prune` then deletes all that the request lacks, and a behaviour may
+/// be given as the `after` of its own test.
+#[derive(ToSchema)]
+#[schema(rename_all = "camelCase")]
+struct ConfigEffects {
+    /// The tags of the sites that are new or whose tags change, by site.
+    #[schema(nullable = false, value_type = Option<Object>)]
+    site_tags: Option<()>,
+    /// The gateways that would be removed, each as `SITE/NAME`.
+    #[schema(nullable = false)]
+    removed_gateways: Option<Vec<String>>,
 }
 
 #[derive(ToSchema)]

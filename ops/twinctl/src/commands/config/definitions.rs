@@ -5,8 +5,8 @@ use twin_api::automation::{ConfigTest, TestedItem};
 use twin_client::{ApiPath, Method, Request};
 use twin_core::duration_text;
 
-use super::folder::Problems;
-use super::steps::{Action, Step, differences, test};
+use super::folder::{Place, Problems};
+use super::steps::{Action, Plan, Step, differences, test};
 use super::toml_file::{FolderDefinition, KINDS, Kind};
 use crate::cli::Discard;
 use crate::client::Client;
@@ -16,31 +16,55 @@ fn path((_, collection): Kind, name: &str) -> Result<ApiPath, CommandError> {
     Ok(if name.is_empty() { ApiPath::new(collection) } else { ApiPath::new(collection).segment(name)? })
 }
 
-/// The steps that create and change definitions.
-pub(super) fn puts(
+/// Adds the steps that create and change definitions to a plan. Returns each definition with its item for a test of the whole folder.
+pub(super) fn puts<'a>(
     client: &Client,
-    all: &[FolderDefinition],
+    all: &'a [FolderDefinition],
     prunes: bool,
+    plan: &mut Plan,
     problems: &mut Problems,
-) -> Result<Vec<Step>, CommandError> {
+) -> Result<Vec<(&'a FolderDefinition, Value)>, CommandError> {
     // The code of one behaviour may fill a request.
-    let (behaviours, others): (Vec<_>, Vec<_>) = all.iter().partition(|definition| definition.kind.0 == "behaviour");
-    let mut steps = Vec::new();
+    let is_behaviour = |one: &&FolderDefinition| one.kind.0 == "behaviour";
+    let (behaviours, others): (Vec<_>, Vec<_>) = all.iter().partition(is_behaviour);
+    let item = |one: &FolderDefinition, body: &Value| json!({"kind": one.kind.1, "name": one.name, "definition": body});
+    let mut items = Vec::new();
     for group in std::iter::once(&others[..]).chain(behaviours.chunks(1)) {
-        let item = |one: &&FolderDefinition| json!({"kind": one.kind.1, "name": one.name, "definition": one.body});
-        let tested: ConfigTest =
-            test(client, json!({"definitions": group.iter().map(item).collect::<Value>(), "prune": prunes}))?;
+        let definitions: Value = group.iter().map(|one| item(one, &one.body)).collect();
+        let tested: ConfigTest = test(client, json!({"definitions": definitions, "prune": prunes}))?;
         for (definition, tested) in group.iter().zip(tested.definitions) {
-            match &tested.problem {
-                Some(why) => problems.push((
-                    definition.place(tested.pointer.as_deref().unwrap_or("")),
-                    format!("{}: {why}", definition.title()),
-                )),
-                None => steps.extend(put(definition, tested)?),
+            if let Some(problem) = problem_of(definition, &tested) {
+                problems.push(problem);
+                continue;
             }
+            let title = definition.title();
+            items.push((
+                *definition,
+                item(definition, if is_behaviour(definition) { &tested.after } else { &definition.body }),
+            ));
+            plan.warnings.extend(short_keep(&definition.body).map(|warning| format!("{title}: {warning}")));
+            let kept = tested.kept_secrets.iter();
+            plan.kept.extend(kept.map(|member| {
+                format!("{title} keeps its stored {member}; to remove that, delete {title} and apply again")
+            }));
+            plan.steps.extend(put(definition, tested)?);
         }
     }
-    Ok(steps)
+    Ok(items)
+}
+
+pub(super) fn problem_of(definition: &FolderDefinition, tested: &TestedItem) -> Option<(Place, String)> {
+    let why = tested.problem.as_ref()?;
+    Some((definition.place(tested.pointer.as_deref().unwrap_or("")), format!("{}: {why}", definition.title())))
+}
+
+/// Warns of a series' `keep` in minutes, which people write for months.
+fn short_keep(series: &Value) -> Option<String> {
+    let minutes: u32 = series["keep"].as_str()?.strip_suffix('m')?.parse().ok()?;
+    Some(format!(
+        "keep = \"{minutes}m\" is {minutes} minutes; for as many months, write \"{}d\"",
+        u64::from(minutes) * 31
+    ))
 }
 
 fn put(definition: &FolderDefinition, tested: TestedItem) -> Result<Option<Step>, CommandError> {

@@ -12,10 +12,10 @@ pub(super) fn check(definitions: &[FolderDefinition], problems: &mut Problems) {
     };
     let mut all = Map::new();
     for template in definitions.iter().filter(is_for_boxes) {
-        fill(&mut all, &maps_of(template));
+        fill(&mut all, &maps_in(&template.body["desired"]));
     }
     for template in definitions.iter().filter(is_for_boxes) {
-        let mut maps = maps_of(template);
+        let mut maps = maps_in(&template.body["desired"]);
         if twin_agent::check_maps(&maps).is_ok() {
             continue;
         }
@@ -27,8 +27,8 @@ pub(super) fn check(definitions: &[FolderDefinition], problems: &mut Problems) {
     }
 }
 
-fn maps_of(template: &FolderDefinition) -> Map<String, Value> {
-    let member = |name: &str| Some((name.to_owned(), template.body["desired"].get(name)?.clone()));
+pub(super) fn maps_in(desired: &Value) -> Map<String, Value> {
+    let member = |name: &str| Some((name.to_owned(), desired.get(name)?.clone()));
     ["modbus", "mqtt"].into_iter().filter_map(member).collect()
 }
 

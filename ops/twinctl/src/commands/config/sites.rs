@@ -1,6 +1,6 @@
 //! The steps for a folder's sites and boxes.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use serde_json::{Map, Value, json};
 use twin_api::fleet::AcceptedBoxes;
@@ -9,9 +9,10 @@ use twin_client::{ApiPath, Method, Request};
 
 use super::folder::{Folder, Problems};
 use super::site_table::SiteRow;
-use super::steps::{Action, Step, differences, test};
+use super::steps::{Action, Plan, Step, differences, test};
 use crate::cli::Discard;
 use crate::client::Client;
+use crate::commands::change::counted;
 use crate::commands::site_list::page_path;
 use crate::failure::CommandError;
 use crate::limits::CONFIG_SITES_PER_TEST;
@@ -24,11 +25,13 @@ pub(super) struct Chain {
     sites: HashMap<String, Site>,
     /// The gateway of each accepted serial number.
     serials: BTreeMap<String, GatewayKey>,
+    /// The tags of the sites that the steps create or retag.
+    new_tags: BTreeMap<String, Value>,
 }
 
 impl Chain {
     pub(super) fn read(client: &Client) -> Result<Self, CommandError> {
-        let mut chain = Self { sites: HashMap::new(), serials: BTreeMap::new() };
+        let mut chain = Self { sites: HashMap::new(), serials: BTreeMap::new(), new_tags: BTreeMap::new() };
         let mut cursor = None;
         loop {
             let page: Sites = client.get(page_path(cursor.as_deref()))?.read()?;
@@ -53,13 +56,57 @@ impl Chain {
         self.sites.get(site).is_some_and(|site| site.gateways.iter().any(|gateway| gateway.name == *name))
     }
 
-    /// The steps that create and change sites.
+    /// Would a box be accepted for the first time?
+    pub(super) fn is_new_box(&self, serial: &str, gateway: &GatewayKey) -> bool {
+        !self.serials.contains_key(serial) && !self.has_gateway(gateway)
+    }
+
+    /// The tags of all sites after the steps.
+    pub(super) fn future_tags(&self) -> HashMap<String, Value> {
+        self.sites.iter().map(|(id, site)| (id.clone(), json!(site.tags))).chain(self.new_tags.clone()).collect()
+    }
+
+    /// The member `effects` of a test.
+    pub(super) fn effects(&self, folder: &Folder, prunes: bool) -> Value {
+        let removed = self.unlisted_boxes(folder).into_iter().filter(|_| prunes);
+        let removed: Vec<_> = removed.map(|(_, (site, name))| format!("{site}/{name}")).collect();
+        json!({"siteTags": self.new_tags, "removedGateways": removed})
+    }
+
+    /// Names the sites that the folder's tables lack, and the settings for which they have no column.
+    fn kept(&self, wanted: &BTreeMap<&str, Map<String, Value>>) -> Vec<String> {
+        let mut kept: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
+        for (id, site) in self.sites.iter().filter(|(id, _)| !wanted.is_empty() && *id != "default") {
+            let Some(settings) = wanted.get(id.as_str()) else {
+                kept.entry("the folder lacks".to_owned()).or_default().insert(id);
+                continue;
+            };
+            let stored = [
+                ("title", site.title.is_some()),
+                ("timeZone", site.time_zone.is_some()),
+                ("tags", !site.tags.is_empty()),
+            ];
+            for (name, _) in stored.into_iter().filter(|(name, is_set)| *is_set && !settings.contains_key(*name)) {
+                kept.entry(format!("the folder lacks the {name} of")).or_default().insert(id);
+            }
+        }
+        let line = |(what, sites): (String, BTreeSet<&str>)| {
+            Some(format!(
+                "{what} {}, such as {}, which the cluster keeps",
+                counted(sites.len() as u64, "site"),
+                sites.first()?
+            ))
+        };
+        kept.into_iter().filter_map(line).collect()
+    }
+
+    /// Begins a plan with the steps that create and change sites.
     pub(super) fn site_steps(
-        &self,
+        &mut self,
         client: &Client,
         rows: &[SiteRow],
         problems: &mut Problems,
-    ) -> Result<Vec<Step>, CommandError> {
+    ) -> Result<Plan, CommandError> {
         let mut wanted: BTreeMap<&str, Map<String, Value>> = BTreeMap::new();
         for rows in rows.chunks(CONFIG_SITES_PER_TEST) {
             let tested = test(client, json!({"sites": rows.iter().map(test_item).collect::<Value>()}))?;
@@ -71,6 +118,7 @@ impl Chain {
                 problems.extend(problem.map(|why| (row.place.clone(), why)));
             }
         }
+        let notes = self.kept(&wanted);
         let mut steps = Vec::new();
         for (id, settings) in wanted {
             let after = Value::Object(without_empty_tags(settings));
@@ -82,12 +130,16 @@ impl Chain {
                     .for_each(|before| before.retain(|name, _| after.get(name).is_some()));
                 (Action::Update, differences(&before, &after))
             });
+            let tags = self.sites.get(id).map(|site| json!(site.tags));
+            if tags.is_none() || after.get("tags").is_some_and(|new| Some(new) != tags.as_ref()) {
+                self.new_tags.insert(id.to_owned(), after.get("tags").cloned().unwrap_or_else(|| json!({})));
+            }
             if action == Action::Create || !details.is_empty() {
                 let request = Request::new(Method::PUT, ApiPath::new("sites").segment(id)?).json(after);
                 steps.push(Step { action, subject: format!("site {id}"), details, discards: None, request });
             }
         }
-        Ok(steps)
+        Ok(Plan { steps, notes, ..Plan::default() })
     }
 
     /// The steps that accept boxes.
@@ -124,25 +176,26 @@ impl Chain {
         steps
     }
 
-    /// The steps that remove the gateways of accepted boxes which the folder lacks. Their twins stay.
-    pub(super) fn box_deletions(&self, folder: &Folder) -> Result<Vec<Step>, CommandError> {
+    /// The accepted boxes which the folder lacks, by serial number.
+    fn unlisted_boxes(&self, folder: &Folder) -> Vec<(&String, &GatewayKey)> {
         let listed: HashSet<_> =
             folder.rows.iter().filter_map(|row| Some((&row.site, &row.listed_box.as_ref()?.1))).collect();
+        let accepted = self.serials.iter().filter(|(_, gateway)| folder.lists_boxes && self.has_gateway(gateway));
+        accepted.filter(|(_, (site, name))| !listed.contains(&(site, name))).collect()
+    }
+
+    /// The steps that remove the gateways of these boxes. Their twins stay.
+    pub(super) fn box_deletions(&self, folder: &Folder) -> Result<Vec<Step>, CommandError> {
         let mut steps = Vec::new();
-        for (serial, gateway) in
-            self.serials.iter().filter(|(_, gateway)| folder.lists_boxes && self.has_gateway(gateway))
-        {
-            let (site, name) = gateway;
-            if !listed.contains(&(site, name)) {
-                let path = ApiPath::new("sites").segment(site)?.segment("gateways")?.segment(name)?;
-                steps.push(Step {
-                    action: Action::Delete,
-                    subject: format!("box {serial} as gateway {site}/{name}"),
-                    details: Vec::new(),
-                    discards: Some(Discard::Keys),
-                    request: Request::new(Method::DELETE, path),
-                });
-            }
+        for (serial, (site, name)) in self.unlisted_boxes(folder) {
+            let path = ApiPath::new("sites").segment(site)?.segment("gateways")?.segment(name)?;
+            steps.push(Step {
+                action: Action::Delete,
+                subject: format!("box {serial} as gateway {site}/{name}"),
+                details: Vec::new(),
+                discards: Some(Discard::Keys),
+                request: Request::new(Method::DELETE, path),
+            });
         }
         Ok(steps)
     }

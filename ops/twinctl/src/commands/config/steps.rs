@@ -6,9 +6,9 @@ use twin_api::automation::ConfigTest;
 use twin_client::limits::QUESTION_TIMEOUT;
 use twin_client::{ApiPath, Method, Request};
 
-use super::definitions;
 use super::folder::{Folder, Problems};
 use super::sites::Chain;
+use super::{definitions, effects, new_twins};
 use crate::cli::{ConfigApplyArgs, Discard};
 use crate::client::Client;
 use crate::commands::change::{confirm, counted};
@@ -32,6 +32,19 @@ pub(super) struct Step {
     pub(super) details: Vec<String>,
     pub(super) discards: Option<Discard>,
     pub(super) request: Request,
+}
+
+/// The steps, and what people should know before they agree to them.
+#[derive(Default)]
+pub(super) struct Plan {
+    pub(super) steps: Vec<Step>,
+    pub(super) warnings: Vec<String>,
+    /// The definitions, boxes and sites that stay although the folder lacks them.
+    pub(super) notes: Vec<String>,
+    /// The secrets that stay in use although the folder's definitions lack them.
+    pub(super) kept: Vec<String>,
+    /// The steps need `--discard coverage`.
+    pub(super) discards_coverage: bool,
 }
 
 /// Has the node test a part of the folder.
@@ -69,24 +82,33 @@ pub(in crate::commands) fn apply(
     output: ResultPrinter,
     arguments: &ConfigApplyArgs,
 ) -> Result<(), CommandError> {
-    let steps = plan(client, arguments)?;
+    let Plan { steps, warnings, notes, kept, discards_coverage } = plan(client, arguments)?;
     steps.iter().try_for_each(|step| step.show(output))?;
+    for note in notes.iter().chain(&kept) {
+        eprintln!("note: {}", printable(note));
+    }
+    for warning in &warnings {
+        eprintln!("warning: {}", printable(warning));
+    }
     let size = counted(steps.len() as u64, "change");
     let tell = |text: &str| if output.json { Ok(()) } else { output::line(text) };
     if steps.is_empty() {
-        return tell("the cluster matches the folder");
+        return tell(if kept.is_empty() { "the cluster matches the folder" } else { "no changes to apply" });
     }
     let mut lacking: Vec<&str> = steps
         .iter()
         .filter_map(|step| step.discards)
+        .chain(discards_coverage.then_some(Discard::Coverage))
         .filter(|what| !arguments.discard.contains(what))
         .map(Discard::word)
         .collect();
     lacking.sort_unstable();
     lacking.dedup();
     if !lacking.is_empty() {
+        let why =
+            if lacking == [Discard::Coverage.word()] { "twins could go unwatched" } else { "data would be discarded" };
         return Err(CommandError::NotApplied(format!(
-            "nothing was changed, because data would be discarded: to allow that, add --discard {}",
+            "nothing was changed, because {why}: to allow that, add --discard {}",
             lacking.join(",")
         )));
     }
@@ -101,7 +123,7 @@ pub(in crate::commands) fn apply(
             progress.finish_and_clear();
             eprintln!("stopped at {}, after {done} of {size}; run the command again to continue", printable(&subject));
         })?;
-        progress.suspend(|| tell_of_response(output, &subject, &response.read().unwrap_or_default()))?;
+        progress.suspend(|| tell_of_response(output, &subject, &response.read().unwrap_or_default(), &warnings))?;
         progress.inc(1);
     }
     progress.finish_and_clear();
@@ -109,19 +131,24 @@ pub(in crate::commands) fn apply(
 }
 
 /// Templates come before boxes, so that a new box's twin gets its maps.
-fn plan(client: &Client, arguments: &ConfigApplyArgs) -> Result<Vec<Step>, CommandError> {
+fn plan(client: &Client, arguments: &ConfigApplyArgs) -> Result<Plan, CommandError> {
     let mut problems = Problems::new();
     let folder = Folder::read(&arguments.folder, &mut problems)?;
     super::maps::check(&folder.definitions, &mut problems);
-    let chain = Chain::read(client)?;
-    let mut steps = chain.site_steps(client, &folder.rows, &mut problems)?;
-    steps.extend(definitions::puts(client, &folder.definitions, arguments.prune, &mut problems)?);
+    let mut chain = Chain::read(client)?;
+    let mut plan = chain.site_steps(client, &folder.rows, &mut problems)?;
+    let items = definitions::puts(client, &folder.definitions, arguments.prune, &mut plan, &mut problems)?;
     let mut deletions = definitions::deletions(client, &folder.definitions)?;
     deletions.extend(chain.box_deletions(&folder)?);
     if arguments.prune {
-        steps.append(&mut deletions);
+        plan.steps.append(&mut deletions);
     }
-    steps.extend(chain.box_steps(&folder.rows, &mut problems));
+    plan.steps.extend(chain.box_steps(&folder.rows, &mut problems));
+    if problems.is_empty() && !plan.steps.is_empty() {
+        plan.warnings.extend(new_twins::check(client, &folder, &chain, arguments.prune, &mut problems)?);
+        let request = (chain.effects(&folder, arguments.prune), arguments.prune);
+        effects::preview(client, &items, request, &mut plan, &mut problems)?;
+    }
     if !problems.is_empty() {
         problems.sort();
         for (place, why) in &problems {
@@ -132,16 +159,23 @@ fn plan(client: &Client, arguments: &ConfigApplyArgs) -> Result<Vec<Step>, Comma
             counted(problems.len() as u64, "problem")
         )));
     }
-    for step in deletions {
-        eprintln!("note: {} is not in the folder; --prune deletes it", printable(&step.subject));
-    }
-    Ok(steps)
+    plan.notes
+        .extend(deletions.iter().map(|step| format!("{} is not in the folder; --prune deletes it", step.subject)));
+    Ok(plan)
 }
 
-fn tell_of_response(output: ResultPrinter, subject: &str, response: &Value) -> Result<(), CommandError> {
+fn tell_of_response(
+    output: ResultPrinter,
+    subject: &str,
+    response: &Value,
+    shown: &[String],
+) -> Result<(), CommandError> {
     let warnings = response["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned);
     for warning in warnings.chain(response["paused"].as_str().map(|why| format!("paused, because {why}"))) {
-        eprintln!("{}", printable(&format!("warning: {subject}: {warning}")));
+        let warning = format!("{subject}: {warning}");
+        if !shown.contains(&warning) {
+            eprintln!("warning: {}", printable(&warning));
+        }
     }
     match response["secret"].as_str() {
         Some(secret) if output.json => output::line(&json!({"subject": subject, "secret": secret}).to_string()),

@@ -1,0 +1,249 @@
+//! Shows how a draft of the configuration would change coverage, by one audit under both the current definitions and the draft.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use twin_automation::{CoveragePair, DefinitionSet, Definitions, LapseCause, Rule, SiteLookup, TwinFields};
+use twin_cluster::feature::FeatureContext;
+use twin_cluster::rows::unreadable;
+use twin_cluster::run_blocking;
+use twin_core::ids::{DefinitionName, GatewayId, SiteId, TwinId};
+use twin_core::refusal::Refusal;
+use twin_core::site::SiteProfile;
+use twin_core::value::Members;
+use twin_core::view::StoredTwin;
+use twin_notification::AlarmReach;
+use twin_people::{AddressBook, People};
+
+use crate::evidence::{Auditor, Sites, TWIN_ROWS};
+use crate::feature::Health;
+use crate::limits::AUDIT_PAGE;
+
+/// A configuration that is not stored.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct CoverageDraft {
+    /// All definitions.
+    pub definitions: DefinitionSet,
+    /// The tags of the sites that are new, or whose tags change.
+    pub site_tags: BTreeMap<SiteId, Members>,
+    /// The gateways that would be removed.
+    pub removed_gateways: Vec<GatewayId>,
+}
+
+/// The effects of a draft on coverage.
+#[derive(Debug, Default)]
+pub struct CoveragePreview {
+    /// A line for each effect.
+    pub warnings: Vec<String>,
+    /// A value would keep no watched rule of its former severity, or no series; or a cell has not ruled that out.
+    pub is_loss: bool,
+}
+
+/// The effects in one cell, or their sum.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Effects {
+    by_kind: BTreeMap<EffectKind, Affected>,
+    /// The draft's new and edited rules that apply to no twin; `None`: there are no devices yet.
+    idle_rules: Option<BTreeSet<DefinitionName>>,
+    /// The new warnings about policies, which are the same in all cells.
+    policies: BTreeSet<String>,
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct EffectKind {
+    is_series: bool,
+    name: DefinitionName,
+    /// `None`: the definition would not apply, or with a lower severity.
+    cause: Option<LapseCause>,
+    is_loss: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Affected {
+    twins: u64,
+    ending_alarms: u64,
+    /// The first twin, and its reason.
+    example: (TwinId, String),
+}
+
+impl Effects {
+    fn add(&mut self, kind: EffectKind, Affected { twins, ending_alarms, example }: Affected) {
+        let sum = self.by_kind.entry(kind).or_insert(Affected { twins: 0, ending_alarms: 0, example });
+        sum.twins += twins;
+        sum.ending_alarms += ending_alarms;
+    }
+
+    fn merge(&mut self, other: Self) {
+        other.by_kind.into_iter().for_each(|(kind, affected)| self.add(kind, affected));
+        self.idle_rules = self.idle_rules.take().into_iter().chain(other.idle_rules).reduce(|one, other| &one & &other);
+        self.policies.extend(other.policies);
+    }
+}
+
+impl Health {
+    /// Audits a draft in all cells.
+    pub async fn preview(&self, draft: CoverageDraft) -> Result<CoveragePreview, Refusal> {
+        let placement = self.cell.proven_placement().await?;
+        let asked = self.cell.cell_ids()?.into_iter().map(|cell| self.cell.ask::<Self>(cell, draft.clone()));
+        let mut warnings = Vec::new();
+        let mut sum = Effects::default();
+        for response in join_all(asked.collect::<Vec<_>>()).await {
+            match response {
+                Ok(effects) => sum.merge(effects),
+                Err(refusal) => warnings.push(format!("some twins were not checked for a loss of coverage: {refusal}")),
+            }
+        }
+        if placement.is_none() || self.cell.proven_placement().await? != placement {
+            warnings.push("some twins were not checked for a loss of coverage: a site is moving".to_owned());
+        }
+        let is_loss = !warnings.is_empty() || sum.by_kind.keys().any(|kind| kind.is_loss);
+        warnings.extend(sum.by_kind.iter().map(|(kind, affected)| describe(kind, affected)));
+        let idle = sum.idle_rules.into_iter().flatten();
+        warnings
+            .extend(idle.map(|rule| format!("rule {rule} would judge no twin: check its `where` and its properties")));
+        warnings.extend(sum.policies);
+        Ok(CoveragePreview { warnings, is_loss })
+    }
+
+    pub(crate) async fn own_preview(&self, draft: CoverageDraft) -> Result<Effects, Refusal> {
+        self.cell.confirm_committed().await?;
+        let _permit = self.cell.scan_permit().await?;
+        let sites = self.own_sites().await?;
+        let cell = self.cell.clone();
+        run_blocking(move || {
+            let current = Auditor { ignores_outages: true, ..Auditor::current(cell.clone(), sites.clone())? };
+            scan(&current, &draft_auditor(cell, sites, draft, current.needs_routes)?)
+        })
+        .await
+    }
+}
+
+/// Blocks.
+fn draft_auditor(
+    cell: FeatureContext,
+    mut sites: Sites,
+    draft: CoverageDraft,
+    had_routes: bool,
+) -> Result<Auditor, Refusal> {
+    for GatewayId { site, name } in &draft.removed_gateways {
+        if let Some(site) = sites.get_mut(site) {
+            site.gateways.retain(|gateway| gateway.name != *name);
+        }
+    }
+    let mut profiles: BTreeMap<SiteId, SiteProfile> = cell.site_profiles().all()?.into_iter().collect();
+    for (site, tags) in draft.site_tags {
+        profiles.entry(site).or_default().tags = tags;
+    }
+    let book = AddressBook::of_draft(&People::of(&cell), &draft.definitions, profiles.clone().into_iter().collect())?;
+    let lookup = SiteLookup(Arc::new(move |site| profiles.get(site).cloned().unwrap_or_default()));
+    let definitions = Arc::new(Definitions::compile(&draft.definitions)?.with_sites(&lookup));
+    let reach = AlarmReach::new(definitions.clone(), &lookup, Arc::new(book))?;
+    Ok(Auditor {
+        cell,
+        definitions,
+        needs_routes: had_routes || reach.is_in_use(),
+        reach,
+        sites,
+        ignores_outages: true,
+    })
+}
+
+/// Blocks.
+fn scan(current: &Auditor, draft: &Auditor) -> Result<Effects, Refusal> {
+    let policies = &BTreeSet::from_iter(draft.reach.warnings()) - &BTreeSet::from_iter(current.reach.warnings());
+    let mut effects = Effects { policies, ..Effects::default() };
+    if !current.definitions.has_monitoring() && !draft.definitions.has_monitoring() {
+        return Ok(effects);
+    }
+    let edited =
+        draft.definitions.rules.iter().filter(|rule| rule.is_audited() && rule.revision > current.definitions.revision);
+    let mut idle: BTreeSet<_> = edited.map(|rule| rule.name.clone()).collect();
+    let mut has_devices = false;
+    let mut from = None;
+    loop {
+        let page = current.cell.reader().join(&TWIN_ROWS, &[], from.as_deref(), AUDIT_PAGE);
+        let page = page.map_err(|error| unreadable("twins", error))?;
+        for rows in &page.rows {
+            let Some((before, after)) = current.judge(rows).zip(draft.judge(rows)) else { continue };
+            let twin = &before.twin;
+            has_devices = has_devices || !after.pairs.is_empty() || !twin.is_of_box_in(&before.site);
+            idle.retain(|rule| !after.pairs.iter().any(|pair| pair.severity.is_some() && pair.name == *rule));
+            for (kind, reason) in compare(&before.pairs, &after.pairs, current.needs_routes) {
+                let fields =
+                    TwinFields::Stored(twin.as_str(), StoredTwin { head: rows.value(0), ..StoredTwin::default() });
+                let keeps = |rule: &Rule| rule.name == kind.name && rule.has_alarm() && rule.selects(fields);
+                let ends_alarm = !kind.is_series
+                    && !draft.definitions.rules.iter().any(keeps)
+                    && current.agenda(twin).is_some_and(|agenda| agenda.has_open_alarm(&kind.name));
+                effects.add(
+                    kind,
+                    Affected { twins: 1, ending_alarms: ends_alarm.into(), example: (twin.clone(), reason) },
+                );
+            }
+        }
+        from = page.next;
+        if from.is_none() {
+            return Ok(Effects { idle_rules: has_devices.then_some(idle), ..effects });
+        }
+    }
+}
+
+/// The losses and the new lapses of one twin, each with its reason. A rename is neither.
+fn compare(before: &[CoveragePair], after: &[CoveragePair], had_routes: bool) -> Vec<(EffectKind, String)> {
+    // A broken sensor is no fault of the configuration, and a cluster's first policy takes no route away.
+    let works = |pair: &&CoveragePair| match pair.cause() {
+        None | Some(LapseCause::Unknown) => true,
+        Some(LapseCause::Unrouted) => !had_routes,
+        Some(_) => false,
+    };
+    let is_same_kind = |one: &CoveragePair, other: &CoveragePair| one.severity.is_some() == other.severity.is_some();
+    let is_same = |one: &CoveragePair, other: &CoveragePair| is_same_kind(one, other) && one.name == other.name;
+    let is_lost = |old: &&CoveragePair| {
+        let heirs = || after.iter().filter(works).filter(|new| is_same_kind(old, new) && new.severity >= old.severity);
+        old.values.iter().any(|value| !heirs().any(|new| new.values.contains(value)))
+    };
+    let lost: Vec<_> = before.iter().filter(works).filter(is_lost).collect();
+    let kind = |pair: &CoveragePair, cause, is_loss| EffectKind {
+        is_series: pair.severity.is_none(),
+        name: pair.name.clone(),
+        cause,
+        is_loss,
+    };
+    let mut effects = Vec::new();
+    for old in &lost {
+        let new = after.iter().find(|new| is_same(old, new));
+        let reason = match new {
+            Some(CoveragePair { lapse: Some(lapse), .. }) => &lapse.reason,
+            Some(new) if new.severity < old.severity => "its severity is lower",
+            Some(_) => "it reads other values",
+            None => "it is deleted, does not select the twin, or reads none of its values",
+        };
+        effects.push((kind(old, new.and_then(CoveragePair::cause), true), reason.to_owned()));
+    }
+    for new in after {
+        let Some(lapse) = &new.lapse else { continue };
+        let is_known = before.iter().any(|old| is_same(old, new) && old.cause() == new.cause());
+        if !is_known && !lost.iter().any(|old| is_same(old, new)) {
+            effects.push((kind(new, Some(lapse.cause), false), lapse.reason.clone()));
+        }
+    }
+    effects
+}
+
+fn describe(kind: &EffectKind, Affected { twins, ending_alarms, example: (twin, reason) }: &Affected) -> String {
+    let plural = |count: u64| if count == 1 { "" } else { "s" };
+    let effect = match (kind.is_loss, kind.is_series) {
+        (true, false) => "lose rule",
+        (true, true) => "lose series",
+        (false, false) => "not be watched by rule",
+        (false, true) => "not be recorded by series",
+    };
+    let cause = kind.cause.map(|cause| format!("{}: ", cause.name())).unwrap_or_default();
+    let line = format!("{twins} twin{} would {effect} {} ({cause}{reason}), such as {twin}", plural(*twins), kind.name);
+    match *ending_alarms {
+        0 => line,
+        alarms => format!("{line}; {alarms} open alarm{} would end", plural(alarms)),
+    }
+}
