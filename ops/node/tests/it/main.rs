@@ -30,6 +30,7 @@ mod changes;
 mod changes_in_cells;
 mod conditional;
 mod console;
+mod coverage;
 mod credentials;
 mod credit;
 mod damaged_twins;

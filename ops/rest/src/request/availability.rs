@@ -17,7 +17,7 @@ pub(crate) struct AvailabilityBody<'a> {
     /// When the state began.
     #[schema(format = DateTime)]
     since: String,
-    /// Why the device is offline.
+    /// Why the device is offline, has no state, or is online without a connection.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'a str>,
     /// The failed part that the device shares with others, such as a bus or a broker. Absent if the fault is the device's own.

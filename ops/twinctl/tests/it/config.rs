@@ -8,10 +8,10 @@ use twin_testkit::blocking::wait_for;
 
 use crate::live_node::LiveNode;
 
-const APPLY: &str = "config apply chain --yes";
+pub(crate) const APPLY: &str = "config apply chain --yes";
 
 /// A node that allows the example's mail server, beside a copy of the example. No test here sends an e-mail.
-fn with_example() -> LiveNode {
+pub(crate) fn with_example() -> LiveNode {
     let sink_hosts = vec!["127.0.0.1:2525".parse().unwrap()];
     let node =
         LiveNode::start_with(|options| NodeOptions { sink_hosts, runner: RunnerCommand::on_thread(), ..options });
@@ -22,11 +22,11 @@ fn with_example() -> LiveNode {
     node
 }
 
-fn write(node: &LiveNode, name: &str, text: &str) {
+pub(crate) fn write(node: &LiveNode, name: &str, text: &str) {
     fs::write(node.operator.path("chain").join(name), text).unwrap();
 }
 
-fn edit(node: &LiveNode, name: &str, old: &str, new: &str) {
+pub(crate) fn edit(node: &LiveNode, name: &str, old: &str, new: &str) {
     let text = fs::read_to_string(node.operator.path("chain").join(name)).unwrap();
     assert!(text.contains(old), "{old}");
     write(node, name, &text.replace(old, new));

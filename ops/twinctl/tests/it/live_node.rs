@@ -49,6 +49,11 @@ impl LiveNode {
         assert!(ran.code == code && ran.stderr.contains(message), "{words}: {ran:?}");
     }
 
+    /// Posts to a resource below `/api/v1/`.
+    pub(crate) fn post(&self, path: &str, body: Value) -> Value {
+        client_of(&self.node).post(path, body).expect(200).json()
+    }
+
     /// Reads a resource below `/api/v1/`.
     pub(crate) fn read(&self, path: &str) -> Value {
         client_of(&self.node).get(path).expect(200).json()

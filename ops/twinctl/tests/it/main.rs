@@ -6,6 +6,7 @@ mod behaviours;
 mod bulk;
 mod changes;
 mod config;
+mod config_effects;
 mod content;
 mod credentials;
 mod damaged;

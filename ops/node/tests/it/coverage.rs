@@ -1,0 +1,69 @@
+//! The audit of coverage, with a real gateway and across cells.
+
+use serde_json::{Value, json};
+
+use crate::automation::report;
+use crate::cells::{answered, put, three};
+use crate::gateway::Store;
+use crate::looks::until;
+
+fn warm() -> Value {
+    json!({"when": "properties.reported.temperature > 8", "alarm": {"severity": "critical"}, "required": true})
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn a_site_that_has_lost_its_gateway_is_unwatched_and_an_outage_hides_no_loss() {
+    let store = Store::open().await;
+    let until_cause =
+        |cause: Value| store.until("sites/store/coverage", |page| page["items"][0].get("cause") == Some(&cause));
+    store.client.put("rules/warm", warm()).expect(201);
+    report(&store.gateway, "fridge", 4.0).await;
+    until_cause(Value::Null);
+    store.gateway.shutdown().await;
+    until_cause(json!("offline"));
+    let draft = json!({"effects": {"removedGateways": ["store/g1"]}});
+    let preview = store.client.post("config:test", draft).expect(200).json();
+    assert_eq!(
+        preview["warnings"],
+        json!(["1 twin would lose rule warm (unserved: no gateway serves the device), such as fridge"])
+    );
+
+    store.client.delete("sites/store/gateways/g1").expect(204);
+    let site = store.until("sites:summary?site=store", |summary| summary["countedAt"].is_string())["sites"][0].take();
+    assert_eq!(json!([site["problems"][0]["kind"], site["twins"]["unwatched"]]), json!(["unwatched", {"unserved": 1}]));
+    store.world.node.shutdown().await;
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn a_moved_site_is_never_healthy_by_an_earlier_count_and_a_preview_sums_all_cells() {
+    let folder = tempfile::tempdir().unwrap();
+    let (nodes, clients) = three(folder.path()).await;
+    let admin = &clients[0];
+    answered(|| admin.post("cells", json!({"name": "second", "near": "n2"})), &[201, 400]);
+    for (site, cell) in [("moving", "first"), ("stays-1", "first"), ("stays-2", "second")] {
+        put(admin, &format!("sites/{site}"), &json!({"place": {"cell": cell}}));
+        put(admin, &format!("twins/in-{site}"), &json!({"site": site}));
+    }
+    let draft = json!({"definitions": [{"kind": "rules", "name": "warm", "definition": warm()}], "effects": {}});
+    let preview = until(
+        || answered(|| admin.post("config:test", draft.clone()), &[200]),
+        |preview| preview["losesCoverage"] == false,
+    );
+    assert!(
+        preview["warnings"][0].as_str().unwrap().starts_with("3 twins would not be watched by rule warm (pending"),
+        "{preview}"
+    );
+
+    put(admin, "rules/warm", &warm());
+    let summary = |site: &str| answered(|| admin.get(&format!("sites:summary?site={site}")), &[200])["sites"][0].take();
+    for (cell, neighbour) in [("second", "stays-2"), ("first", "stays-1")] {
+        until(|| summary(neighbour), |site| site["problems"][0]["kind"] == "unwatched");
+        put(admin, "sites/moving", &json!({"place": {"cell": cell}}));
+        until(|| answered(|| admin.get("sites/moving"), &[200]), |site| site["place"]["cell"] == cell);
+        let counted = until(|| summary("moving"), |site| site["twins"].is_object());
+        assert_eq!(counted["problems"][0]["kind"], "unwatched", "{counted}");
+    }
+    for node in nodes {
+        node.shutdown().await;
+    }
+}
