@@ -16,7 +16,7 @@ pub(super) fn split(stored: &StoredDefinition) -> Result<Option<(Selector, Store
     let mut sent = members.clone();
     match stored.kind {
         DefinitionKind::Rule if stored.runs_in_store() => {
-            sent.retain(|name, _| !matches!(&**name, "where" | "required"))
+            sent.retain(|name, _| !matches!(&**name, "where" | "required"));
         }
         DefinitionKind::Behaviour if stored.runs_in_store() => {
             sent.retain(|name, _| !matches!(&**name, "where" | "previous"));

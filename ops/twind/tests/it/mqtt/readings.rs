@@ -177,7 +177,7 @@ fn a_device_that_has_left_on_purpose_keeps_its_site_from_being_offline() {
     let summary = || node.twind.request("GET", "sites:summary", None).1;
     let summary = wait_for("the count", summary, |summary| summary["countedAt"].is_string());
     let problems = summary["sites"][0]["problems"].as_array().unwrap();
-    assert_eq!(Vec::from_iter(problems.iter().map(|problem| &problem["kind"])), ["devices-offline"]);
+    assert_eq!(problems.iter().map(|problem| &problem["kind"]).collect::<Vec<_>>(), ["devices-offline"]);
 }
 
 #[test]
