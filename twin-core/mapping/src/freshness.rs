@@ -55,7 +55,7 @@ record! {
     struct Property {
         /// The time of the newest reading, and not after its arrival.
         newest: WallTime,
-        /// That reading's own time, by which its repeats are known.
+        /// The own time of the newest dated reading, by which its repeats are known. A fast clock puts it after `newest`.
         measured_at: Option<WallTime>,
         /// The [`Arrival::listened_ms`] of the latest current reading.
         heard_ms: u64,
@@ -65,16 +65,31 @@ record! {
         late: Option<LateRun>,
         /// The run as it was before the latest message, which each reading of a list is compared with.
         late_before: Option<LateRun>,
+        /// A value without a usable time has replaced the one of `measured_at`.
+        is_superseded: bool = false,
     }
 }
 
 impl Property {
     /// Judges and notes a reading. `newest` also covers the properties above and below this one.
-    fn take(&mut self, own: Option<WallTime>, newest: WallTime, is_unchanged: bool, arrival: Arrival) -> ReportOrigin {
+    fn take(
+        &mut self,
+        (own, is_time_unreadable): (Option<WallTime>, bool),
+        newest: WallTime,
+        is_unchanged: bool,
+        arrival: Arrival,
+    ) -> ReportOrigin {
         let is_duplicate = own.is_some() && own == self.measured_at;
         let origin = match own {
             Some(own) if own < newest => self.follow_late(own, arrival.wall),
-            _ if is_duplicate && self.is_expired => ReportOrigin::History,
+            Some(own) if Some(own) < plausible(self.measured_at, arrival.wall) => {
+                // The source's clock was fast. A reading that is dated now may be an older one, or show that the clock was corrected.
+                let is_dated_now = (arrival.wall.minus_ms(ARRIVAL_PRECISION_MS)..=arrival.wall).contains(&own);
+                if is_dated_now { ReportOrigin::Redated } else { self.follow_late(own, arrival.wall) }
+            }
+            _ if is_duplicate && (self.is_expired || self.is_superseded) => ReportOrigin::History,
+            // A source whose times were never readable is simply undated.
+            None if is_time_unreadable && self.measured_at.is_some() => ReportOrigin::Redated,
             _ => ReportOrigin::Device,
         };
         if origin == ReportOrigin::History || is_duplicate && is_unchanged {
@@ -83,9 +98,10 @@ impl Property {
         if origin == ReportOrigin::Device {
             let time = own.map_or(arrival.wall.minus_ms(ARRIVAL_PRECISION_MS), |own| own.min(arrival.wall));
             self.newest = time.max(newest);
-            self.measured_at = own;
+            self.measured_at = own.or(self.measured_at);
             (self.late, self.late_before) = (None, None);
         }
+        self.is_superseded = own != self.measured_at;
         self.heard_ms = arrival.listened_ms;
         self.is_repeated |= is_unchanged;
         self.is_expired = false;
@@ -141,6 +157,7 @@ impl Freshness {
     /// Notes a reading, and splits it by origin. `cache` has the twin's values. The parts have no time; only history can be the sole one.
     pub fn split(&mut self, sample: Sample, cache: &Object, arrival: Arrival) -> Vec<(ReportOrigin, Sample)> {
         let own = plausible(sample.measured_at(), arrival.wall);
+        let time = (own, matches!(sample.time, Some(Err(_))));
         let is_empty = sample.is_empty();
         // Properties that share an entry are judged once.
         let mut judged = BTreeMap::new();
@@ -149,7 +166,7 @@ impl Freshness {
             *judged.entry(key.clone()).or_insert_with(|| {
                 let newest = self.newest(&key, arrival.wall);
                 let is_unchanged = value.zip(lookup(cache, path)).is_some_and(|(new, old)| is_same(new, old));
-                self.0.entry(key).or_default().take(own, newest, is_unchanged, arrival)
+                self.0.entry(key).or_default().take(time, newest, is_unchanged, arrival)
             })
         };
         let mut parts = [ReportOrigin::History, ReportOrigin::Redated, ReportOrigin::Device]
@@ -172,6 +189,7 @@ impl Freshness {
         for (_, property) in self.0.iter_mut().filter(|(other, _)| covers(&pointer, other)) {
             property.heard_ms = listened_ms;
             property.is_expired = false;
+            property.is_superseded = property.measured_at.is_some();
         }
     }
 

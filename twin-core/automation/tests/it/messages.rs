@@ -283,6 +283,35 @@ fn a_reading_with_an_unreadable_time_ends_only_an_alarm_of_its_kind() {
 }
 
 #[test]
+fn an_older_reading_of_a_fast_clock_ends_no_alarm_whenever_it_arrives() {
+    for wait_s in [0, 60, 600] {
+        let mut fridge = probe("");
+        post_at(&mut fridge, 14, 120);
+        fridge.wait(wait_s);
+        post_at(&mut fridge, 4, 60);
+        assert_eq!((fridge.open_alarms(), fridge.reported("/temperature").as_str()), (vec!["warm"], "14"), "{wait_s}");
+        post_at(&mut fridge, 4, 121);
+        assert!(fridge.open_alarms().is_empty());
+    }
+}
+
+#[test]
+fn a_repeat_of_the_newest_dated_reading_ends_no_alarm_of_later_ones() {
+    let mut set_back = probe("");
+    post_at(&mut set_back, 4, 0);
+    let mut undated = set_back.clone();
+    post(&mut undated, r#"{"t": 14}"#);
+    for step in 1..=3 {
+        set_back.wait(10);
+        post_at(&mut set_back, 14, step * 10 - 3600);
+    }
+    for mut fridge in [set_back, undated] {
+        post_at(&mut fridge, 4, 0);
+        assert_eq!((fridge.open_alarms(), fridge.reported("/temperature").as_str()), (vec!["warm"], "14"));
+    }
+}
+
+#[test]
 fn a_reading_from_a_clock_that_is_ahead_hides_no_later_one() {
     let mut fridge = probe("");
     post_at(&mut fridge, 4, 240);

@@ -29,6 +29,16 @@ fn lateness_is_decided_for_each_property() {
 }
 
 #[test]
+fn an_unreadable_time_is_doubted_once_the_source_has_had_a_readable_one() {
+    let mut world = World::new(json!({"preset": "chirpstack"}));
+    let without_zone = json!({"time": "2027-01-15T07:00:00", "object": {"temperature": 4}}).to_string();
+    world.publish(UPLINK, &without_zone);
+    uplink(&mut world, 0, &json!({"temperature": 14}));
+    world.publish(UPLINK, &without_zone);
+    assert_eq!(origins(&mut world), [ReportOrigin::Device, ReportOrigin::Device, ReportOrigin::Redated]);
+}
+
+#[test]
 fn a_list_of_stored_readings_is_history_and_its_topic_is_shared_without_noise() {
     let stored = json!({"preset": "chirpstack", "each": "/object/history", "time": "/at", "reported": {"temperature": "/t"}, "shared": true});
     let live = json!({"preset": "chirpstack", "reported": {"temperature": "/object/temperature"}, "shared": true});
