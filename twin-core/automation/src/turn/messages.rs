@@ -118,13 +118,24 @@ impl<'t> Turn<'t, '_> {
         (heard_age_ms, error)
     }
 
-    /// Notes the values that a device has reported itself, beside its messages.
-    pub(super) fn hear_report(&mut self, report: &Report) {
+    /// Notes the values that a device has reported itself, beside its messages. If it `is_heard` by that, others may expire.
+    pub(super) fn hear_report(&mut self, report: &Report, is_heard: bool) {
         let Some(map) = self.message_map().filter(|_| self.agenda.watch.is_some()) else { return };
         let mut watch = self.device_watch();
         let listened_ms = self.listened_ms(map);
         for path in report.ops.iter().flat_map(PackedReport::paths) {
             watch.freshness.hear(path, listened_ms);
+        }
+        // A gateway vouches for the values of its devices.
+        let twin = self.hooked.twin();
+        if is_heard && report.ops.is_some() && (twin.is_direct() || twin.gateway().is_none()) {
+            let mut patch = ReportPatch::live(Object::new());
+            self.expire_values(map, &mut patch, &mut watch, &self.reported_values());
+            if !patch.values.is_empty()
+                && let Err(error) = self.apply_patch(&patch)
+            {
+                watch.last_error = Some((self.hooked.now(), clipped(&error, AVAILABILITY_REASON_BYTES_MAX)));
+            }
         }
         self.store_watch(watch);
     }
@@ -141,11 +152,7 @@ impl<'t> Turn<'t, '_> {
         watch: &mut DeviceWatch,
         errors: &mut Vec<String>,
     ) -> Vec<ReportPatch> {
-        let twin = self.hooked.twin();
-        let cache = match twin.reported().map(|reported| serde_json::to_value(reported.to_value())) {
-            Some(Ok(serde_json::Value::Object(cache))) => cache,
-            _ => Object::new(),
-        };
+        let cache = self.reported_values();
         // Without `time` no reading is late, so no time of arrival is stored.
         let wall = if map.has_time() { self.hooked.now() } else { WallTime::default() };
         let arrival = Arrival { wall, listened_ms: self.listened_ms(map) };
@@ -154,20 +161,35 @@ impl<'t> Turn<'t, '_> {
         errors.extend(problems);
         // The reading may be an old one.
         patches.iter_mut().filter(|_| is_time_unreadable).for_each(|patch| patch.origin = ReportOrigin::Redated);
-        if let Some(patch) = patches.last_mut().filter(|_| self.definitions.has_coverage) {
-            let clock = (arrival.listened_ms, precision_ms(&map.expect.of_device().unwrap_or_default()));
-            for path in self.definitions.monitored_paths(TwinFields::Live(twin)) {
-                // The device may report other values itself, and only once. One that an edit has taken out of the map must not freeze.
-                if !map.reported.contains_key(&*path.keys()[0]) && !watch.freshness.has(path) {
-                    continue;
-                }
-                let keys =
-                    if map.reports(&path.keys()[0]) || !is_mapped(map, path) { path.keys() } else { &path.keys()[1..] };
-                watch.freshness.expire(patch, (path, map.expect.of(keys)), &cache, clock);
-            }
-            watch.unknown.note_expired(patch);
+        if let Some(patch) = patches.last_mut() {
+            self.expire_values(map, patch, watch, &cache);
         }
         patches
+    }
+
+    fn reported_values(&self) -> Object {
+        match self.hooked.twin().reported().map(|reported| serde_json::to_value(reported.to_value())) {
+            Some(Ok(serde_json::Value::Object(values))) => values,
+            _ => Object::new(),
+        }
+    }
+
+    /// Makes a current patch remove the monitored numbers that have stayed away.
+    fn expire_values(&self, map: &ValueMap, patch: &mut ReportPatch, watch: &mut DeviceWatch, cache: &Object) {
+        if !self.definitions.has_coverage {
+            return;
+        }
+        let clock = (self.listened_ms(map), precision_ms(&map.expect.of_device().unwrap_or_default()));
+        for path in self.definitions.monitored_paths(TwinFields::Live(self.hooked.twin())) {
+            // The device may report other values itself, and only once. One that an edit has taken out of the map must not freeze.
+            if !map.reported.contains_key(&*path.keys()[0]) && !watch.freshness.has(path) {
+                continue;
+            }
+            let keys =
+                if map.reports(&path.keys()[0]) || !is_mapped(map, path) { path.keys() } else { &path.keys()[1..] };
+            watch.freshness.expire(patch, (path, map.expect.of(keys)), cache, clock);
+        }
+        watch.unknown.note_expired(patch);
     }
 
     /// Applies a patch as a gateway's report. Returns its age if it is current.

@@ -160,7 +160,7 @@ impl<'t, 'h> Turn<'t, 'h> {
         }
         let mut heard_age_ms = None;
         if let Some(report) = cause.report.as_ref().filter(|_| self.selection.messages.is_some()) {
-            self.hear_report(report);
+            self.hear_report(report, cause.evidence_age_ms.is_some());
             heard_age_ms = cause.evidence_age_ms;
         }
         self.watch_silence(cause.evidence_age_ms);

@@ -6,7 +6,8 @@ use twin_core::availability::{AvailabilityState, CONNECTION_LOST, Declaration, D
 use twin_core::command::{MessageSender, TwinCommand};
 use twin_core::ids::GatewayId;
 use twin_core::json::JsonText;
-use twin_core::numbers::{Boot, Stay};
+use twin_core::merge::ops_of_patch;
+use twin_core::numbers::{Boot, Seq, Stay};
 use twin_core::payload::Payload;
 
 use crate::fridge::{EPOCH_S, Fridge, json, name, sender};
@@ -240,6 +241,21 @@ fn a_spell_in_a_list_is_found_beyond_the_turns_transitions() {
     fridge.wait(1);
     let sent = fridge.sent();
     assert_eq!(sent[sent.len() - 2..], ["35400: warm opened late", "35400: warm cleared late"], "{sent:?}");
+}
+
+#[test]
+fn a_number_expires_while_the_device_reports_only_other_properties_itself() {
+    let mut fridge = probe(r#", "expect": "1h""#);
+    let sender = connect(&mut fridge, 1);
+    telemetry(&mut fridge, r#"{"body": {"t": 4}}"#);
+    for number in 1..=3 {
+        assert!(unknown(&fridge).is_empty());
+        fridge.wait(HOUR / 2);
+        let report = (&ops_of_patch(json(r#"{"battery": 90}"#))[..]).into();
+        let seq = Seq::new(number);
+        fridge.turn(TwinCommand::Report { sender: sender.clone(), first: seq, last: seq, report }).unwrap();
+    }
+    assert_eq!((state(&fridge), unknown(&fridge)), ("online", vec!["/temperature".to_owned()]));
 }
 
 #[test]
