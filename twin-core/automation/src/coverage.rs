@@ -167,6 +167,7 @@ impl Subject<'_> {
         let mut series = self.definitions.series.iter().filter(|series| series.path == *path);
         rule.required == Some(true)
             || series.any(|series| series.selector.is_some() && series.selector.selects(self.twin))
+            || self.definitions.maps_property(self.id, self.twin, path)
             || self.was_recorded(path)
     }
 

@@ -266,6 +266,14 @@ impl Definitions {
         self.templates.iter().position(|template| template.messages.is_some() && template.selects_fields(id, twin))
     }
 
+    /// Does the twin's map of messages name a property, in a template for certain twins only?
+    pub(crate) fn maps_property(&self, id: &TwinId, twin: TwinFields<'_>, path: &Path) -> bool {
+        let (Some(at), [name]) = (self.messages_of(id, twin), path.keys()) else { return false };
+        let Template { pattern, selector, messages, .. } = &self.templates[at];
+        (pattern.is_some() || selector.is_some())
+            && messages.as_ref().is_some_and(|map| map.values.reported.contains_key(&**name))
+    }
+
     /// A twin whose templates' tags have replaced its own, for conditions to read; `None`: they do not differ.
     pub(crate) fn with_template_tags(&self, id: &TwinId, twin: TwinFields<'_>) -> Option<Twin> {
         let mut tags = Members::new();

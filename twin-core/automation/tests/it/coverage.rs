@@ -119,6 +119,16 @@ fn an_absent_value_is_a_lapse_only_if_it_is_required() {
 }
 
 #[test]
+fn a_value_that_a_template_maps_for_certain_twins_is_required() {
+    let mut case = Case::new("{}", "8", "");
+    let messages = r#""messages": {"reported": {"temperature": "/mistyped"}}"#;
+    case.fridge.define(DefinitionKind::Template, "probe", &format!("{{{messages}}}"));
+    assert_eq!(case.pairs(), []);
+    case.fridge.define(DefinitionKind::Template, "probe", &format!(r#"{{"id": "fridge-*", {messages}}}"#));
+    assert_eq!(case.causes(), ["pending"]);
+}
+
+#[test]
 fn a_missing_limit_is_named() {
     let mut case = Case::new(r#"{"temperature": 4}"#, "tags.limit", "");
     assert_eq!(case.pairs()[0].lapse.as_ref().unwrap().reason, "tags.limit is missing");
