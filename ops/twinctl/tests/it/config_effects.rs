@@ -93,7 +93,7 @@ fn a_sites_new_tags_are_previewed() {
 }
 
 #[test]
-fn a_dry_run_refuses_what_the_real_run_would() {
+fn a_dry_run_refuses_what_the_real_run_would_and_no_more() {
     let node = with_example();
     write(&node, "b.js", "function turn() {}");
     let behaviours: Vec<_> =
@@ -101,7 +101,19 @@ fn a_dry_run_refuses_what_the_real_run_would() {
     write(&node, "extra.toml", &behaviours.concat());
     node.fail(DRY_RUN, 1, "behaviour b26: there would be 17 definitions");
     write(&node, "extra.toml", "[filter.all]\ndesired.required = ['mode']\n");
-    node.fail(DRY_RUN, 1, "sites.csv:2: the templates of box SN-0001");
+    node.fail(APPLY, 0, "in 3 sites, such as store-1, a new box would get no maps");
+    assert_eq!(node.succeed(APPLY), "the cluster matches the folder\n");
+}
+
+#[test]
+fn edits_that_affect_only_future_devices_and_messages_are_named() {
+    let node = with_fridges();
+    edit(&node, "devices.toml", "kind = \"fridge\"", "kind = 'frige'");
+    node.fail(DRY_RUN, 0, "a new device {site}-fridge-* would no longer get rule very-warm");
+    edit(&node, "probes.toml", "{/id}", "{/ID}");
+    node.fail(DRY_RUN, 0, "posted to template probe would go to other twin ids");
+    edit(&node, "probes.toml", "template.probe", "template.lora");
+    node.fail(&format!("{DRY_RUN} --prune"), 0, "posted to template probe would be refused");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Tries the templates on the twins that each site would get: its boxes, and a device for each pattern.
+//! Tries the templates on what has yet to arrive: each site's boxes, a device for each pattern, and messages by HTTP.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,56 +7,97 @@ use serde::Deserialize as _;
 use serde_json::{Value, json};
 use twin_automation::{DefinitionKind, DefinitionSet, Definitions, SiteLookup};
 use twin_client::ApiPath;
-use twin_core::ids::{SiteId, TwinId};
+use twin_core::ids::{DefinitionName, SiteId, TwinId};
 use twin_core::site::SiteProfile;
 use twin_core::value::Members;
 
-use super::folder::{Folder, Problems};
+use super::folder::Folder;
 use super::sites::Chain;
-use super::toml_file::FolderDefinition;
 use crate::client::Client;
 use crate::commands::change::counted;
 use crate::failure::CommandError;
 
-/// Returns warnings. A box that the cluster would refuse to accept is a problem.
+/// The kinds that decide what a new twin gets, each with its collection.
+const KINDS: [(DefinitionKind, &str); 3] =
+    [(DefinitionKind::Template, "templates"), (DefinitionKind::Filter, "filters"), (DefinitionKind::Rule, "rules")];
+
+/// Definitions by kind and name.
+type Bodies = BTreeMap<(DefinitionKind, String), Value>;
+
+/// Returns the warnings. The cluster accepts all of these mistakes, so none is refused.
 pub(super) fn check(
     client: &Client,
     folder: &Folder,
     chain: &Chain,
     prunes: bool,
-    problems: &mut Problems,
 ) -> Result<Vec<String>, CommandError> {
+    let stored = stored_bodies(client)?;
+    let mut future = if prunes { Bodies::new() } else { stored.clone() };
+    for (kind, collection) in KINDS {
+        let own = folder.definitions.iter().filter(|one| one.kind.1 == collection);
+        future.extend(own.map(|one| ((kind, one.name.clone()), one.body.clone())));
+    }
+    let mut warnings = cut_off_senders(&stored, &future);
     // A definition of a later release is for the node to judge.
-    let Some(definitions) = compile(bodies(client, &folder.definitions, prunes)?, chain) else { return Ok(Vec::new()) };
+    if let Some((before, after)) = compile(stored, chain).zip(compile(future, chain)) {
+        warnings.extend(try_in_sites(folder, &before, &after));
+    }
+    Ok(warnings)
+}
+
+/// Names the templates whose messages by HTTP would be refused, or go to other ids.
+fn cut_off_senders(stored: &Bodies, future: &Bodies) -> Vec<String> {
+    let ids = |body: &Value| ["twin", "preset"].into_iter().find_map(|member| body["messages"].get(member).cloned());
+    let warning = |(key, body): (&(DefinitionKind, String), &Value)| {
+        let before = ids(body)?;
+        let effect = match future.get(key).and_then(ids) {
+            Some(after) if after == before => return None,
+            Some(_) => "would go to other twin ids",
+            None => "would be refused",
+        };
+        Some(format!("messages that are posted to template {} {effect}", key.1))
+    };
+    stored.iter().filter_map(warning).collect()
+}
+
+/// The alarm rules that would select a new twin.
+fn alarm_rules(definitions: &Definitions, id: &TwinId, site: &SiteId) -> Vec<DefinitionName> {
+    let tags = definitions.initial_values(id, site, &Members::new()).tags;
+    definitions.describe(id, site, &tags).rules.into_iter().map(|(name, _)| name).collect()
+}
+
+fn try_in_sites(folder: &Folder, before: &Definitions, after: &Definitions) -> Vec<String> {
     let templates = folder.definitions.iter().filter(|one| one.kind.0 == "template");
     let patterns: Vec<&str> =
         templates.filter_map(|one| one.body["id"].as_str()).filter(|id| !id.ends_with("@{site}")).collect();
     let mut sites_by_warning: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for row in &folder.rows {
         let Ok(site) = SiteId::new(&row.site) else { continue };
-        let create = |id: String| {
-            let id = TwinId::new(&id).ok()?;
-            let values = definitions.initial_values(&id, &site, &Members::new());
-            (!values.templates.is_empty())
-                .then(|| definitions.check_initial_values(&id, &site, &values).map(|()| values))
+        let create = |id: &TwinId| {
+            let values = after.initial_values(id, &site, &Members::new());
+            (!values.templates.is_empty()).then(|| after.check_initial_values(id, &site, &values).map(|()| values))
         };
         let mut warn = |warning| sites_by_warning.entry(warning).or_default().push(&row.site);
         for pattern in &patterns {
-            if let Some(Err(refusal)) = create(pattern.replace("{site}", &row.site).replace('*', "1")) {
+            let Ok(id) = TwinId::new(&pattern.replace("{site}", &row.site).replace('*', "1")) else { continue };
+            if let Some(Err(refusal)) = create(&id) {
                 warn(format!("a new device {pattern} would get no values from its templates: {refusal}"));
             }
-        }
-        let Some((serial, name)) = &row.listed_box else { continue };
-        match create(format!("{name}@{site}")) {
-            Some(Err(refusal)) if chain.is_new_box(serial, &(row.site.clone(), name.clone())) => {
-                problems.push((row.place.clone(), format!("the templates of box {serial}: {refusal}")));
+            let kept = alarm_rules(after, &id, &site);
+            let is_lost =
+                |name: &DefinitionName| !kept.contains(name) && after.rules.iter().any(|rule| rule.name == *name);
+            for rule in alarm_rules(before, &id, &site).into_iter().filter(is_lost) {
+                warn(format!("a new device {pattern} would no longer get rule {rule}"));
             }
+        }
+        match row.listed_box.as_ref().and_then(|(_, name)| create(&TwinId::new(&format!("{name}@{site}")).ok()?)) {
+            Some(Err(refusal)) => warn(format!("a new box would get no maps from its templates: {refusal}")),
             Some(Ok(values)) => {
                 if let Err(why) = twin_agent::check_maps(&super::maps::maps_in(&json!(values.desired))) {
                     warn(format!("a box would reject the maps of its templates: {why}"));
                 }
             }
-            _ => {}
+            None => {}
         }
     }
     let line = |(warning, mut sites): (String, Vec<&str>)| {
@@ -64,23 +105,18 @@ pub(super) fn check(
         sites.dedup();
         format!("in {}, such as {}, {warning}", counted(sites.len() as u64, "site"), sites[0])
     };
-    Ok(sites_by_warning.into_iter().map(line).collect())
+    sites_by_warning.into_iter().map(line).collect()
 }
 
-type Bodies = BTreeMap<(DefinitionKind, String), Value>;
-
-/// The templates and filters that the cluster would have.
-fn bodies(client: &Client, listed: &[FolderDefinition], prunes: bool) -> Result<Bodies, CommandError> {
+fn stored_bodies(client: &Client) -> Result<Bodies, CommandError> {
     let mut bodies = Bodies::new();
-    for (kind, collection) in [(DefinitionKind::Template, "templates"), (DefinitionKind::Filter, "filters")] {
-        let stored: Value = if prunes { Value::Null } else { client.get(ApiPath::new(collection))?.read()? };
+    for (kind, collection) in KINDS {
+        let stored: Value = client.get(ApiPath::new(collection))?.read()?;
         for item in stored["items"].as_array().into_iter().flatten() {
             let mut members = item.as_object().cloned().unwrap_or_default();
-            members.retain(|member, _| !["name", "revision", "cells"].contains(&member.as_str()));
+            members.retain(|member, _| !["name", "revision", "cells", "warnings"].contains(&member.as_str()));
             bodies.insert((kind, item["name"].as_str().unwrap_or_default().to_owned()), members.into());
         }
-        let own = listed.iter().filter(|one| one.kind.1 == collection);
-        bodies.extend(own.map(|one| ((kind, one.name.clone()), one.body.clone())));
     }
     Ok(bodies)
 }

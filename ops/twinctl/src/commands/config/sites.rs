@@ -56,11 +56,6 @@ impl Chain {
         self.sites.get(site).is_some_and(|site| site.gateways.iter().any(|gateway| gateway.name == *name))
     }
 
-    /// Would a box be accepted for the first time?
-    pub(super) fn is_new_box(&self, serial: &str, gateway: &GatewayKey) -> bool {
-        !self.serials.contains_key(serial) && !self.has_gateway(gateway)
-    }
-
     /// The tags of all sites after the steps.
     pub(super) fn future_tags(&self) -> HashMap<String, Value> {
         self.sites.iter().map(|(id, site)| (id.clone(), json!(site.tags))).chain(self.new_tags.clone()).collect()
