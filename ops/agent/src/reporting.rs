@@ -64,6 +64,9 @@ impl Agent {
         }
         for (id, patch) in reports.iter().filter(|(_, patch)| taken.is_ok() && patch.origin == ReportOrigin::Device) {
             let twin = twins.served(id);
+            if let Some(tracking) = &mut twin.tracking {
+                tracking.unmapped.retain(|key| patch.values.get(key).is_none_or(Value::is_null));
+            }
             if tracking::is_live(patch, now) {
                 (twin.live_at, twin.first_old_at) = (now, None);
             } else if twin.live_at == WallTime::default() {

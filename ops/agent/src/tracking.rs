@@ -2,7 +2,7 @@
 //!
 //! Time counts only while the box can hear a device, so a restart or a broker's outage expires nothing.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use serde::{Deserialize, Serialize};
 use twin_automation::store::MonitoredValues;
@@ -29,6 +29,9 @@ pub(crate) struct Tracking {
     /// The `listened_ms` of the program's latest current report.
     heard_ms: u64,
     is_silent: bool,
+    /// The properties that have left the Modbus maps, and have not been reported since.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) unmapped: BTreeSet<String>,
 }
 
 impl Tracking {

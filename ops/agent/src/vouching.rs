@@ -12,7 +12,7 @@ use twin_gateway::{AvailabilityState, TwinId, TwinLink};
 
 use crate::agent::Agent;
 use crate::limits::TICK;
-use crate::twins::{LocalTwin, ReportPatch, lookup};
+use crate::twins::{LocalTwin, Object, ReportPatch, lookup};
 
 /// What the box knows of a twin's copy in the cluster.
 #[derive(Clone, Debug, Default)]
@@ -33,6 +33,7 @@ pub(crate) async fn run(agent: Arc<Agent>) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let now = ticks.tick().await;
+        expire_unmapped(&agent);
         let due = due_twins(&agent, now);
         if due.is_empty() {
             continue;
@@ -75,6 +76,26 @@ fn due_twins(agent: &Agent, now: Instant) -> Vec<TwinId> {
         }
     }
     due
+}
+
+/// Makes the monitored values unknown that the maps have dropped, since their devices' leases would keep vouching for them.
+fn expire_unmapped(agent: &Agent) {
+    let mut patches = Vec::new();
+    for (id, twin) in agent.twins.lock().by_id.iter().filter(|(_, twin)| twin.lease.is_some()) {
+        let Some(tracking) = twin.tracking.as_ref().filter(|tracking| tracking.monitored.expire) else { continue };
+        for path in &tracking.monitored.paths {
+            if path.keys().first().is_some_and(|key| tracking.unmapped.contains(&**key))
+                && lookup(&twin.reported, path).is_some()
+            {
+                let mut patch = ReportPatch::live(Object::new());
+                patch.set_expired(path.clone(), "the property was taken out of the box's maps".to_owned());
+                patches.push((id.clone(), patch));
+            }
+        }
+    }
+    for (id, patch) in patches {
+        agent.report_soon(&id, patch);
+    }
 }
 
 fn step(twin: &LocalTwin) -> Option<Duration> {

@@ -72,9 +72,20 @@ impl ServedTwins {
             if let Some(faults) = agent.twins.lock().by_id.get_mut(&id).and_then(|twin| twin.faults.as_mut()) {
                 faults.retain(|path| !matches!(path.keys(), [key] if is_dropped(key)));
             }
+            for key in before.properties.iter().filter(|key| is_dropped(key)) {
+                let mut twins = agent.twins.lock();
+                if twins.by_id.get_mut(&id).is_some_and(|twin| twin.track().unmapped.insert(key.clone())) {
+                    twins.unsaved.insert(id.clone());
+                }
+            }
             if after.is_none() {
                 declare(agent, &id, Availability::default());
                 left.push(id);
+            }
+        }
+        for (id, ServedTwin { properties, .. }) in served.iter() {
+            if let Some(tracking) = agent.twins.lock().by_id.get_mut(id).and_then(|twin| twin.tracking.as_mut()) {
+                tracking.unmapped.retain(|key| !properties.contains(key));
             }
         }
         agent.health.expect_only("modbus ", units().map(check_name).collect());

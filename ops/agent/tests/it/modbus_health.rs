@@ -188,3 +188,16 @@ fn a_change_at_the_panel_stays_until_the_unit_itself_has_been_offline() {
     bridge.kill(NONE);
     store.until_reported("fridge", |reported| reported["setpoint"] == 4);
 }
+
+#[test]
+fn a_monitored_property_that_leaves_the_maps_of_a_polled_device_becomes_unknown() {
+    let Some((_server, bridge, store)) = start() else { return };
+    let rule = json!({"when": "properties.reported.temperature > 8", "alarm": {}});
+    store.client().put_definition(twin_client::DefinitionKind::Rule, "warm", &rule).unwrap();
+    store.desire(BOX, json!({"modbus": {"models": {"fridge": {"temperature": null, "temp": "holding 1 i16"}}}}));
+    until_availability(&store, "fridge", |availability| availability["unknown"]["/temperature"].is_string());
+    store.until_reported("fridge", |reported| reported["temp"] == 0 && reported["temperature"].is_null());
+    store.desire(BOX, bridge.maps());
+    store.until_reported("fridge", |reported| reported["temperature"] == 0);
+    until_availability(&store, "fridge", |availability| availability["unknown"].is_null());
+}
