@@ -1,4 +1,5 @@
 // The screens for rules (with filters, series, templates and behaviours) and for sinks, and the same for people's definitions.
+import { approve, effectsOf } from './coverage.js';
 import { definitionFields } from './definition-forms.js';
 import { Refusal, ask, get, may, path } from './node.js';
 import { confirm, count, enable, folded, h, link, many, say, section, setText, stacking, table, to, when } from './parts.js';
@@ -94,7 +95,8 @@ function listing(collection, all, address, reload) {
       .then(({ error }) => error ? `The test message was not delivered: ${error}` : 'The receiver accepted the test message.');
     return h('div', { class: 'buttons' }, collection === 'sinks' && button('Test', run('Test', name, test)),
       paused && button('Resume', run('Resume', name, () => ask('POST', path`/sinks/${name}/resume`).then(() => `Resumed sink ${name}.`))),
-      button('Delete', () => confirm(`Delete ${noun} ${name}?`, [address === '#/people' ? 'This takes effect at once.' : 'This also deletes its alarms, data points, state or queued items.'], 'Delete', remove)));
+      button('Delete', async () => confirm(`Delete ${noun} ${name}?`, [address === '#/people' ? 'This takes effect at once.' : 'This also deletes its alarms, data points, state or queued items.',
+        ...(await effectsOf({ effects: { removedDefinitions: [`${collection}/${name}`] } })).warnings], 'Delete', remove)));
   };
   const row = (/** @type {Definition} */ one) => [
     [may('operate') ? link(`${address}?kind=${collection}&name=${one.name}`, one.name) : one.name, one.endpoint && h('small', one.endpoint)],
@@ -149,11 +151,16 @@ function editor(collection, edited, reload) {
         wrong.textContent = `A ${noun} named ${name.value} already exists. Select it in the list to edit it.`;
         return;
       }
+      const draft = new Blob([`{"effects":{},"definitions":[{"kind":"${collection}","name":"${name.value}","definition":`, body, '}]}'], body);
+      result.textContent = 'Checking devices…';
+      const effects = await approve(draft);
+      result.textContent = '';
+      if (!effects) return;
       own = name.value;
       const { secret, readings, send, format, warnings = [] } = await ask('PUT', address, body);
       const omitsAlarms = readings?.length > 0 && !send && format !== 'influx';
       result.append(h('span', `Saved ${noun} ${name.value}.`, omitsAlarms && ' It sends no alarms, because it has readings: add "send": ["alarm"] for both.',
-        secret && [' Its signing secret is shown only once: ', h('code', secret)], warnings.map((/** @type {string} */ text) => [' ', h('mark', text)])));
+        secret && [' Its signing secret is shown only once: ', h('code', secret)], [...warnings, ...effects].map((/** @type {string} */ text) => [' ', h('mark', text)])));
       reload();
     } catch (refusal) {
       if (!(refusal instanceof Refusal)) throw refusal;

@@ -1,6 +1,7 @@
 // A list of devices, with columns that the user chooses, sorting, fields for desired values, and a CSV download.
 import { ageOfValues, isOnline, offlineReason, unknownValue } from './availability.js';
 import { columnChooser, shownColumns, titleOf, valueOf } from './columns.js';
+import { lapseMark } from './coverage.js';
 import { downloadCsv } from './csv.js';
 import { loadRows, sortOf } from './device-pages.js';
 import { Refusal, may } from './node.js';
@@ -18,7 +19,7 @@ const addressWith = query => `${location.hash.split('?')[0]}?${query}`;
  * @param {import('./types.d.ts').Visit<any>} visit @param {import('./types.d.ts').Selection} selection @param {import('./types.d.ts').TwinPage} page
  * @param {boolean} showsStore @param {string} empty What to say if there is no device.
  */
-export function deviceList({ query, again }, selection, page, showsStore, empty) {
+export function deviceList({ query, again, data }, selection, page, showsStore, empty) {
   const { twins, next } = page, chosen = shownColumns(twins), sort = sortOf(query);
   const columns = ['deviceId', ...showsStore ? ['site'] : [], ...chosen];
   const reload = () => {
@@ -55,7 +56,7 @@ export function deviceList({ query, again }, selection, page, showsStore, empty)
     twins.length ? [
       h('div', { class: 'tools' }, columnChooser(twins, reload), h('button', { onclick: download }, 'Download CSV')),
       stacking(table('Devices', [...columns.map(column => /** @type {[Child]} */ ([heading(column)])), ['Sync status']],
-        twins.map(twin => [...columns.map(column => cell(twin, column, reload)), syncStatus(twin)]))),
+        twins.map(twin => [...columns.map((column, at) => [cell(twin, column, reload), !at && lapseMark(data?.lapses ?? [], twin.deviceId)]), syncStatus(twin)]))),
     ] : h('p', { class: 'soft' }, next ? 'No match among the devices checked so far.' : query.get('after') ? 'No more devices.' : empty),
     h('p', { class: 'buttons' }, !!query.get('after') && link(pageAddress(''), 'First page'), next && link(pageAddress(next), 'Next page')));
 }

@@ -1,5 +1,6 @@
 // A store's devices by kind, with their values, and the devices that wait to be accepted.
 import { propertyOf, sparkline } from './chart.js';
+import { lapseMark } from './coverage.js';
 import { Refusal, ask, create, get, getOr, may, path } from './node.js';
 import { asked, h, link, mark, say, section, stacking, table, to } from './parts.js';
 import { freshness, shownValue } from './values.js';
@@ -37,14 +38,14 @@ async function loadSeries(twins) {
   return new Map(twins.length && (await load(twins[0]))[1].length ? await Promise.all(twins.map(load)) : []);
 }
 
-/** @param {DeviceKind[]} kinds @param {import('./types.d.ts').AlarmOccurrence[]} alarms @param {number} now */
-export const kindSections = (kinds, alarms, now) => kinds.filter(kind => kind.twins.length).map(({ title, condition, properties, twins, hasMore, series }) => {
+/** @param {DeviceKind[]} kinds @param {import('./types.d.ts').AlarmOccurrence[]} alarms @param {import('./coverage.js').Lapse[]} lapses @param {number} now */
+export const kindSections = (kinds, alarms, lapses, now) => kinds.filter(kind => kind.twins.length).map(({ title, condition, properties, twins, hasMore, series }) => {
   const listed = Object.entries(properties).filter(([, description]) => description.list);
   const row = (/** @type {Twin} */ twin) => {
     const { deviceId, tags } = twin, open = alarms.filter(alarm => alarm.deviceId === deviceId);
     const charted = series.get(deviceId)?.find(one => properties[propertyOf(one)]?.list);
     return [
-      [link(to('device', deviceId), typeof tags.title === 'string' && tags.title || deviceId), open.map(({ name }) => h('span', { class: 'state' }, mark('alarm'), name))],
+      [link(to('device', deviceId), typeof tags.title === 'string' && tags.title || deviceId), open.map(({ name }) => h('span', { class: 'state' }, mark('alarm'), name)), lapseMark(lapses, deviceId)],
       ...listed.map(([name, description]) => shownValue(twin, name, description)),
       ...series.size ? [charted && sparkline(charted, `${charted.name} of ${deviceId} in the last day`)] : [],
       freshness(twin, now),

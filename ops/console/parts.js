@@ -176,6 +176,7 @@ export function confirm(title, what, yes, act) {
   box.addEventListener('close', () => box.remove());
   document.body.append(box);
   box.showModal();
+  return box;
 }
 
 /**

@@ -34,7 +34,8 @@ export const report = {
     const download = () => get(`${address(id, series, query)}&format=csv`).then(text => saveCsv(`${id}-${series}-${first}-${last}.csv`, [text]), refusal => say(refusal.message));
     const mutes = (/** @type {(string | null)[]} */ ids) => report.mutes.filter(mute => ids.includes(mute.deviceId))
       .map(({ from, until, by, reason }) => ({ from, until, what: 'Notifications muted', done: [by, ': ', reason] }));
-    const ofStore = [...alarmEntries(report, first), ...mutes([null])];
+    const removals = (report.removals ?? []).map(({ deviceId, at, by, text }) => ({ from: at, what: [deviceId, ': ', text], done: by }));
+    const ofStore = [...alarmEntries(report, first), ...mutes([null]), ...removals];
     return [
       h('h1', 'Record of ', series, ' in ', link(to('store', id), report.title || id)),
       h('p', { class: 'lead' }, `${first} to ${local(report.until)}, time zone ${report.timeZone}, ${many(devices.length, 'device')}. `,

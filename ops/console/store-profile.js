@@ -1,4 +1,5 @@
 // A store's tags and time zone.
+import { approve } from './coverage.js';
 import { ask, may, path } from './node.js';
 import { dialog, facts, h, section } from './parts.js';
 
@@ -6,8 +7,10 @@ import { dialog, facts, h, section } from './parts.js';
 export function profileSection({ id, tags = {}, timeZone }, reload) {
   const onclick = () => {
     const zone = h('input', { value: timeZone, placeholder: 'Europe/Berlin' }), text = h('textarea', { rows: 5, spellcheck: 'false' }, JSON.stringify(tags, null, 2));
-    dialog('Time zone and tags', [['Time zone', zone], ['Tags (JSON)', text]], 'Save',
-      () => ask('PUT', path`/sites/${id}`, { timeZone: zone.value.trim() || null, tags: JSON.parse(text.value) }).then(reload));
+    dialog('Time zone and tags', [['Time zone', zone], ['Tags (JSON)', text]], 'Save', async () => {
+      const edited = JSON.parse(text.value);
+      if (await approve({ effects: { siteTags: { [id]: edited } } })) await ask('PUT', path`/sites/${id}`, { timeZone: zone.value.trim() || null, tags: edited }).then(reload);
+    });
   };
   return section('Time zone and tags', facts([['Time zone', timeZone ?? 'none (UTC)'], ...Object.entries(tags).map(([name, value]) => [name, String(value)])]),
     may('operate') && h('p', h('button', { onclick, 'aria-label': 'Edit time zone and tags' }, 'Edit')));

@@ -1,6 +1,7 @@
 // A store: its problems, its devices by kind and as a list, gateways and uplink.
 import { isOnline } from './availability.js';
 import { boxesSection, loadBoxes } from './boxes.js';
+import { lapseSection, loadLapses } from './coverage.js';
 import { deviceList } from './device-list.js';
 import { loadPage } from './device-pages.js';
 import { kindSections, loadKinds, unknownDevices } from './kinds.js';
@@ -58,7 +59,7 @@ const lacks = {
  * @type {import('./types.d.ts').Screen<{ site: import('./types.d.ts').Site, summary: import('./types.d.ts').SiteSummary, now: number, twins: TwinPage,
  *   boxes: import('./boxes.js').Box[], alarms: import('./types.d.ts').OpenAlarms, mutes: import('./types.d.ts').Mute[],
  *   edits: import('./overruled-edits.js').Edit[] | null, kinds: import('./types.d.ts').DeviceKind[], unknown: import('./types.d.ts').UnknownDevice[],
- *   transfers: import('./transfers.js').Transfers | null } | null>}
+ *   lapses: import('./coverage.js').Lapse[], transfers: import('./transfers.js').Transfers | null } | null>}
  */
 export const store = {
   // No event tells of backlogs, or that the devices were counted anew.
@@ -74,7 +75,7 @@ export const store = {
       // The node's clock says what is late, not the browser's.
       const now = Date.parse(at), kept = data?.twins, isFresh = filter && kept?.readAt && Date.now() - kept.readAt < (kept.requests ?? 0) * KEPT_MS;
       const boxes = filter ? [] : await loadBoxes(site, id), kinds = filter ? [] : await loadKinds(id, data?.kinds ?? []);
-      return { site, summary, now, alarms, boxes, edits, transfers, mutes, kinds, unknown, twins: isFresh ? kept : await loadPage(selection(id, filter, now), query) };
+      return { site, summary, now, alarms, boxes, edits, transfers, mutes, kinds, unknown, lapses: await loadLapses(summary), twins: isFresh ? kept : await loadPage(selection(id, filter, now), query) };
     } catch (refusal) {
       if (refusal instanceof Refusal && refusal.status === 404) return null;
       throw refusal;
@@ -120,15 +121,17 @@ export const store = {
       h('h1', name(summary), summary.title && [' ', h('small', id)], criticalHeadline(alarms.items, true)),
       found.length ? h('div', found.map(one => h('div', { class: 'reason' }, mark(one.kind), h('div', h('p', h('strong', told(one))),
         h('p', one.todo, one.device && [' ', link(to('device', one.device), `Open ${one.device}`)]), one.kind === 'silent' && offlineGateways(site)))))
-        : h('p', { class: 'lead' }, !site.gateways.length ? 'No gateways yet.' : counts ? 'No problems: all gateways are online, and no device is offline, faulty, or out of sync for more than 15 minutes.' : 'Checking devices…'),
+        : h('p', { class: 'lead' }, !site.gateways.length ? 'No gateways yet.' : counts ? 'No problems: all gateways are online, and no device is unwatched, offline, faulty, or out of sync for more than 15 minutes.' : 'Checking devices…'),
       h('div', muting(id, null, data.mutes, visit.again), unknownDevices(id, data.unknown, visit.again)),
-      h('div', kindSections(data.kinds, alarms.items, data.now)),
+      h('div', kindSections(data.kinds, alarms.items, data.lapses, data.now)),
       devices,
+      h('div', lapseSection(data.lapses)),
       h('div', { class: 'even' },
         section('Summary', !counts ? h('p', { class: 'soft' }, 'Counting devices…') : facts([
           ['Devices', counted(counts.total, asked(`site = '${id}'`))],
           ['Offline', counted(counts.offline ?? 0, devicesOf(id, 'offline'))],
           ['With a sensor fault', counted(counts.sensorFaults ?? 0, devicesOf(id, 'faulty'))],
+          ...Object.entries(counts.unwatched ?? {}).map(([cause, n]) => [`Unwatched (${cause})`, count(n)]),
           ['Out of sync', counted(counts.unapplied, devicesOf(id, 'unapplied'))],
           ['Out of sync for more than 15 minutes', counted(counts.late, devicesOf(id, 'late'))],
           ['Rejected a value', counted(counts.rejected, devicesOf(id, 'rejected'))],

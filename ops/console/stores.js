@@ -38,7 +38,7 @@ export const stores = {
       const all = found.get(site) ?? [], first = all.find(one => !kind || one.kind === kind);
       return first ? [{ site, first, others: all.filter(one => one !== first) }] : [];
     });
-    const why = query.get('why'), fine = sites.filter(site => !found.get(site)?.length);
+    const why = query.get('why'), fine = sites.filter(site => site.twins && !found.get(site)?.length);
     const shown = why === 'fine' ? fine.map(site => ({ site, first: FINE, others: [] }))
       : having(why).sort((a, b) => weight(b.first) - weight(a.first) || began(a.first.since) - began(b.first.since));
     const listed = query.has('all') ? shown : shown.slice(0, LISTED_MAX);
@@ -51,7 +51,7 @@ export const stores = {
       first.since ? when(first.since) : '–',
     ]);
     return [
-      h('h1', missing ? `Status unknown for ${many(unknown, 'store')}` : countedAt === null && !troubled.length ? 'Checking stores…' : sites.length === 1 ? `The store ${troubled.length ? 'needs attention' : 'is healthy'}` : troubled.length ? `${count(troubled.length)} of ${many(sites.length, 'store')} ${troubled.length === 1 ? 'needs' : 'need'} attention` : `All ${count(sites.length)} stores are healthy`),
+      h('h1', missing ? `Status unknown for ${many(unknown, 'store')}` : fine.length < sites.length && !troubled.length ? 'Checking stores…' : sites.length === 1 ? `The store ${troubled.length ? 'needs attention' : 'is healthy'}` : troubled.length ? `${count(troubled.length)} of ${many(sites.length, 'store')} ${troubled.length === 1 ? 'needs' : 'need'} attention` : `All ${count(sites.length)} stores are healthy`),
       h('p', { class: 'lead' }, countedAt === null ? 'Counting devices… ' : devices ? `${percent(complete, devices)} of ${many(devices, 'device')} in sync. ` : 'No devices yet. ', `Updated ${when(at)}.`),
       missing,
       h('ul', { class: 'legend' }, Object.entries(kinds).map(([kind, { name }]) => {
@@ -62,7 +62,7 @@ export const stores = {
         section(why ? kinds[why] ? `Stores ${kinds[why].name}` : 'Healthy stores' : 'Needs attention',
           why && h('p', link(to('stores'), 'Show all stores that need attention')),
           rows.length ? table(why === 'fine' ? 'Healthy stores' : 'Stores that need attention, most severe first', [['Store and status'], ['Since', 'n']], rows)
-            : h('p', why ? 'None.' : 'No problems. A store is listed here if it is offline, has an alarm, a backlog or a faulty box, or has a device that is offline, has a sensor fault, rejects a value or is out of sync for 15 minutes.'),
+            : h('p', why ? 'None.' : 'No problems. A store is listed here if it is offline, has an alarm, a backlog or a faulty box, or has a device that is unwatched or offline, has a sensor fault, rejects a value or is out of sync for 15 minutes.'),
           shown.length > listed.length && h('p', link(`#/stores?all${why ? `&why=${why}` : ''}`, `Show ${count(shown.length - listed.length)} more`))),
         section('All stores', squares(sites, found))),
       waitingBoxes(boxes, again),
@@ -91,7 +91,7 @@ function squares(sites, found) {
     next.focus();
   };
   return h('div', { class: 'squares', role: 'group', 'aria-label': 'All stores; use the arrow keys to move between them', onkeydown: step }, sites.map((site, at) => {
-    const { kind, says } = found.get(site)?.[0] ?? {}, text = `${name(site)}: ${says ?? 'healthy'}`;
+    const { kind, says } = found.get(site)?.[0] ?? {}, text = `${name(site)}: ${says ?? (site.twins ? 'healthy' : 'being checked')}`;
     return h('a', { href: to('store', site.id), title: text, 'aria-label': text, tabindex: at ? -1 : 0 }, kind && mark(kind));
   }));
 }

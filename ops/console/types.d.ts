@@ -7,7 +7,7 @@ export type Alarm = { deviceId: string; name: string; severity: string; at: stri
 export type TwinCounts = {
   total: number; unapplied: number; late: number; lateSince: string | null; lateDeviceId: string | null;
   rejected: number; rejectedDeviceId: string | null; alarms: number; latestAlarm: Alarm | null; mqtt?: number; mqttConnected?: number;
-  offline?: number; sensorFaults?: number;
+  offline?: number; sensorFaults?: number; unwatched?: Record<string, number>;
 };
 export type SiteProblem = { kind: string; count: number; since: string | null; deviceId: string | null; severity: string | null; message: string; remedy: string };
 export type SiteSummary = {
@@ -63,6 +63,7 @@ export type ReportDevice = {
 };
 export type Report = {
   title: string; series: string; timeZone: string; until: string; days: string[]; devices: ReportDevice[]; alarms: ReportAlarm[]; dropped: number; mutes: Mute[];
+  removals?: { deviceId: string; at: string; by: string; text: string }[];
 };
 /** The most severe first. */
 export type OpenAlarms = { items: AlarmOccurrence[]; isComplete: boolean };

@@ -89,9 +89,9 @@ impl ClusterFeature {
     ///
     /// Agendas gain the state of a device's messages.
     pub const MESSAGES: Self = Self::named("messages");
-    /// The expiry of values, the alarms of late readings, and those of directly connected devices.
+    /// The expiry of values, and the alarms of lapses, late readings and directly connected devices.
     ///
-    /// The definitions gain the switch, and agendas the phases of late readings.
+    /// The definitions gain the switch, agendas the phases of late readings, and alarms their audience.
     pub const COVERAGE: Self = Self::named("coverage");
     /// Behaviours that take calls, invoke methods, or are ES modules.
     ///

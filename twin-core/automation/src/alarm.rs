@@ -1,5 +1,7 @@
 //! Alarms with a lifecycle: open, acknowledged, cleared.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use twin_core::alarm::{Alarms, RecordedAlarm, Severity};
 use twin_core::json::compact_len;
@@ -94,6 +96,37 @@ record! {
 }
 
 record! {
+    /// The receivers of a lapse's alarm, besides those that select it themselves. Each is the number of its definition.
+    #[derive(Clone, Debug, Default, PartialEq, Eq)]
+    pub struct Audience {
+        /// The policies that would take the alarms of the unwatched twins.
+        pub policies: BTreeSet<u64>,
+        /// The sinks that would send them.
+        pub sinks: BTreeSet<u64>,
+        /// The policies whose fallbacks are told at once, because one of these alarms would reach nobody.
+        pub fallbacks: BTreeSet<u64>,
+        /// All the twins are muted.
+        pub is_muted: bool,
+    }
+}
+
+impl Audience {
+    /// Adds the receivers of another alarm.
+    pub fn add(&mut self, other: &Self) {
+        self.policies.extend(&other.policies);
+        self.sinks.extend(&other.sinks);
+        self.fallbacks.extend(&other.fallbacks);
+    }
+
+    /// Are all receivers of `other` among these?
+    pub fn includes(&self, other: &Self) -> bool {
+        self.policies.is_superset(&other.policies)
+            && self.sinks.is_superset(&other.sinks)
+            && self.fallbacks.is_superset(&other.fallbacks)
+    }
+}
+
+record! {
     /// An occurrence of an alarm, from its opening to its clearing.
     #[derive(Clone, Debug, PartialEq)]
     pub struct Alarm {
@@ -127,6 +160,8 @@ record! {
         pub notes: Vec<Note> = Vec::new(),
         /// Why the alarm ended; `None`: it is open, or an earlier release cleared it.
         pub ending: Option<Ending> = None,
+        /// Set for the alarm of a lapse.
+        pub audience: Option<Box<Audience>> = None,
     }
 }
 
@@ -150,6 +185,7 @@ impl Alarm {
             sinks: Vec::new(),
             notes: Vec::new(),
             ending: None,
+            audience: None,
         }
     }
 

@@ -14,6 +14,7 @@ use twin_core::view::Scalar;
 use crate::definitions::{Definitions, Rule, Trigger};
 use crate::fields::{Condition, TwinFields, dotted, section_name};
 use crate::limits::{TWIN_SERIES_MAX, UNHEARD_MS_MAX};
+use crate::turn::is_mapped;
 
 /// The evidence that a pair lacks, in the order in which it is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -28,7 +29,7 @@ pub enum LapseCause {
     Silent,
     /// The value is faulty, expired, or required and removed.
     Unknown,
-    /// The value exists, but the rule's condition is unknown.
+    /// The value exists, but the rule's condition is unknown, or its `until` contradicts it.
     Unreadable,
     /// The rule would select the twin with its template's tags, and no other rule judges the value.
     Untagged,
@@ -39,6 +40,19 @@ pub enum LapseCause {
 }
 
 impl LapseCause {
+    /// All causes, in their order.
+    pub const ALL: [Self; 9] = [
+        Self::Pending,
+        Self::Offline,
+        Self::Unserved,
+        Self::Silent,
+        Self::Unknown,
+        Self::Unreadable,
+        Self::Untagged,
+        Self::Unrouted,
+        Self::Unrecorded,
+    ];
+
     /// The name in the API.
     pub const fn name(self) -> &'static str {
         match self {
@@ -173,30 +187,44 @@ impl Subject<'_> {
 
     /// `None`: the rule does not apply.
     fn rule_pair(&self, rule: &Rule) -> Option<CoveragePair> {
-        let values = values_of(rule, |path| self.measures(path) || self.is_required(rule, path));
+        // Each value is looked up once, since that takes most of an audit's time.
+        let mut lacking = Vec::new();
+        let values = values_of(rule, |path| {
+            let is_valid = self.unknown(path).is_none() && self.value(path).is_some();
+            let is_lacking = !is_valid && (self.unknown(path).is_some() || self.is_required(rule, path));
+            lacking.extend(is_lacking.then(|| path.clone()));
+            is_valid || is_lacking
+        });
         if values.is_empty() {
             return None;
         }
-        let is_absent = |path: &&Path| !path.is_root() && !self.measures(path);
         let lapse = if self.facts.unheard_ms().is_none() {
             Some(LapseCause::Pending.because("the device has never been heard"))
-        } else if let Some(path) = values.iter().filter(is_absent).find(|path| !self.was_recorded(path)) {
+        } else if let Some(path) = lacking.iter().find(|path| self.unknown(path).is_none() && !self.was_recorded(path))
+        {
             Some(LapseCause::Pending.because(format!("the device has not reported {}", dotted(path))))
         } else {
-            self.device_lapse(rule).or_else(|| self.value_lapse(rule, &values)).or_else(|| self.route_lapse(rule))
+            self.device_lapse(rule, &values)
+                .or_else(|| self.value_lapse(rule, &values, lacking.first()))
+                .or_else(|| self.route_lapse(rule))
         };
         Some(CoveragePair { name: rule.name.clone(), severity: rule.severity, values, lapse })
     }
 
-    fn device_lapse(&self, rule: &Rule) -> Option<Lapse> {
+    fn device_lapse(&self, rule: &Rule, values: &[Path]) -> Option<Lapse> {
         let declared = self.facts.availability();
-        let is_fed = || self.definitions.messages_of(self.id, self.twin).is_some();
+        let map = || self.definitions.templates[self.definitions.messages_of(self.id, self.twin)?].messages.as_ref();
+        let is_fed = || map().is_some();
+        let is_unmapped = |path: &Path| !path.is_root() && map().is_some_and(|map| !is_mapped(&map.values, path));
         Some(match self.facts.link() {
             _ if declared.is_offline() => {
                 LapseCause::Offline.because(format!("the device is offline: {}", declared.reason))
             }
             DeviceLink::Detached if !is_fed() => {
                 LapseCause::Unserved.because("no gateway serves the device, and no template reads its messages")
+            }
+            DeviceLink::Detached if values.iter().any(is_unmapped) => {
+                LapseCause::Unserved.because("the template's `messages` lacks a property that the rule reads")
             }
             DeviceLink::Abandoned => LapseCause::Unserved.because("no gateway serves the device"),
             DeviceLink::Offline => LapseCause::Offline.because("the device or its gateway is disconnected"),
@@ -219,13 +247,25 @@ impl Subject<'_> {
         self.facts.unheard_ms() > Some(limits.min().unwrap_or(UNHEARD_MS_MAX))
     }
 
-    fn value_lapse(&self, rule: &Rule, values: &[Path]) -> Option<Lapse> {
-        let Trigger::Condition { when, .. } = &rule.trigger else { return None };
-        if let Some(path) = values.iter().find(|path| self.unknown(path).is_some() || self.value(path).is_none()) {
+    fn value_lapse(&self, rule: &Rule, values: &[Path], lacking: Option<&Path>) -> Option<Lapse> {
+        let Trigger::Condition { when, until, .. } = &rule.trigger else { return None };
+        if let Some(path) = lacking {
             let why = self.unknown(path).map_or("the value was removed", |value| &value.reason);
             return Some(LapseCause::Unknown.because(format!("{} is unknown: {why}", dotted(path))));
         }
-        when.truth(self.twin).is_none().then(|| LapseCause::Unreadable.because(self.why_unreadable(when)))
+        // An `until` that reads another value, such as a defrost's, holds the rule back on purpose.
+        let is_reversed = |until: &Condition| {
+            let mut read = until.paths().filter(|(kind, _)| *kind == SectionKind::Reported).peekable();
+            read.peek().is_some() && read.all(|(_, path)| values.contains(path)) && until.holds(self.twin)
+        };
+        let reason = match when.truth(self.twin) {
+            None => self.why_unreadable(when),
+            Some(true) if until.as_deref().is_some_and(is_reversed) => {
+                "`when` holds, but so does `until`, so the rule cannot start".to_owned()
+            }
+            Some(_) => return None,
+        };
+        Some(LapseCause::Unreadable.because(reason))
     }
 
     /// Names the first missing operand, or else the types of all.
@@ -284,7 +324,7 @@ impl Subject<'_> {
 }
 
 /// Those reported values in a rule's `when` that count, or the root for a rule about silence.
-fn values_of(rule: &Rule, counts: impl Fn(&Path) -> bool) -> Vec<Path> {
+fn values_of(rule: &Rule, mut counts: impl FnMut(&Path) -> bool) -> Vec<Path> {
     let Trigger::Condition { when, .. } = &rule.trigger else { return vec![Path::root()] };
     when.paths()
         .filter(|(kind, path)| *kind == SectionKind::Reported && counts(path))

@@ -27,7 +27,7 @@ mod time;
 mod turn;
 
 pub use agenda::Agenda;
-pub use alarm::{Alarm, AlarmAction, AlarmChange, AlarmSelector, AlarmSource, Stamp, open_device_alarms};
+pub use alarm::{Alarm, AlarmAction, AlarmChange, AlarmSelector, AlarmSource, Audience, Stamp, open_device_alarms};
 pub use behaviour::{
     Activation, BehaviourCause, BehaviourOutput, Call, CallCompletion, CallerKind, CauseKind, Completion, Invocation,
     KeptCall, MailItem, Message, MessageOrigin, MethodOutcome, OutputAlarm, OutputMessage, TwinSnapshot,
@@ -51,6 +51,6 @@ pub use request::{
 pub use series_read::SeriesRange;
 pub use time::SiteTime;
 pub use turn::{
-    Effects, Environment, GatewayConnection, HeldValue, MailBytes, OfflineGateway, OutageChange, TurnCounts,
-    TwinAutomation,
+    Effects, Environment, GatewayConnection, HeldValue, MailBytes, OFFLINE_ALARM, OfflineGateway, OutageChange,
+    SENSOR_ALARM, TurnCounts, TwinAutomation,
 };

@@ -11,7 +11,7 @@ use crate::fields::TwinFields;
 use crate::limits::TITLE_BYTES_MAX;
 
 record! {
-    /// A person's or a token's action on an alarm.
+    /// A person's or a token's action on an alarm or a twin.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Note {
         /// When.
@@ -58,7 +58,7 @@ pub enum RecordEntry {
     /// A cleared alarm.
     #[serde(rename = "a")]
     Alarm(Box<Alarm>),
-    /// The notes of an alarm, oldest first.
+    /// The notes of an alarm, oldest first. Under the number 0, which no alarm has, they tell of a twin's removal from alarm rules.
     #[serde(rename = "n")]
     Notes(Vec<Note>),
     /// The twin was deleted.

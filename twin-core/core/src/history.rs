@@ -57,7 +57,7 @@ crate::record! {
 pub struct AuthoredCommand {
     /// Author that the history names.
     pub author: Arc<Author>,
-    /// A command that may change `tags` or `desired`, with or without an idempotency key.
+    /// A deletion, or a command that may change `tags` or `desired`, with or without an idempotency key.
     pub command: TwinCommand,
 }
 

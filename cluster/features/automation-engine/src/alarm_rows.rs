@@ -55,7 +55,7 @@ impl Batch<'_> {
 
 /// Rows on their way into one entry. Only those of [open](Self::is_open) sites may be written.
 pub struct AlarmRows<'a, 'b> {
-    batch: &'a mut Batch<'b>,
+    pub(crate) batch: &'a mut Batch<'b>,
     leader: &'a Leader,
 }
 

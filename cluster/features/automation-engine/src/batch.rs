@@ -33,7 +33,7 @@ use crate::keys::{self, FAMILY};
 use crate::limits::NOTES_MAX;
 use crate::queues::{ItemClass, QueueRow, SinkQueues};
 use crate::runtime::Runtime;
-use crate::status::UndeliveredSteps;
+use crate::status::{AuditStatus, UndeliveredSteps};
 
 /// Upper bound of a small row with its key, such as a clock's or a queue's counters.
 const SMALL_ROW_BYTES: usize = 200;
@@ -58,6 +58,8 @@ pub(crate) struct Ledger {
     pub(crate) changed_alarms: Option<HashSet<SiteId>>,
     /// Notification's latest finding, with its [time](crate::AutomationSettings::delivery_time).
     pub(crate) undelivered: Option<(Vec<UndeliveredSteps>, Duration)>,
+    /// The result of the latest audit of coverage, and the monotonic time at which the next is overdue.
+    pub(crate) audit: Option<(AuditStatus, Duration)>,
     /// The growth of each site's record since it was last trimmed.
     pub(crate) recorded_bytes: HashMap<SiteId, u64>,
 }
@@ -87,6 +89,7 @@ pub(crate) struct TurnRows {
     ended: Vec<Alarm>,
     note: Option<Box<(Alarm, Note)>>,
     departure: Option<Box<Departure>>,
+    removal: Option<Box<Note>>,
     /// Encoded items, each with its class and its sinks.
     items: Vec<(Bytes, ItemClass, Vec<u64>)>,
     offline_gateways: Vec<OfflineGateway>,
@@ -113,6 +116,7 @@ impl TurnRows {
             ended,
             note,
             departure,
+            removal,
             points,
             items,
             offline_gateways,
@@ -145,6 +149,7 @@ impl TurnRows {
             ended,
             note,
             departure,
+            removal,
             items: items.collect(),
             offline_gateways,
             outages,
@@ -167,6 +172,7 @@ impl TurnRows {
             + items
             + alarms
             + notes
+            + self.removal.as_ref().map_or(0, |note| ALARM_ROW_BYTES + note.text.len())
             + series
             + edit
             + self.mail.bytes()
@@ -222,6 +228,7 @@ impl<'a> Batch<'a> {
             ended,
             note,
             departure,
+            removal,
             items,
             offline_gateways,
             outages,
@@ -249,6 +256,9 @@ impl<'a> Batch<'a> {
         }
         if let Some((alarm, note)) = note.map(|note| *note) {
             self.record_note(&site, Some(&twin), &alarm, note);
+        }
+        if let Some(removal) = removal {
+            self.record_removal(&site, &twin, *removal);
         }
         if let Some(departure) = departure {
             self.record_departure(&site, &twin, *departure);

@@ -54,8 +54,8 @@ pub(crate) fn details_naming<'a>(mut members: Members, key: &str, names: impl It
     Value::Object(members)
 }
 
-/// `Modbus bus cold` has the alarm `modbus-bus-cold-offline`.
-fn alarm_name(cause: &str) -> String {
+/// Names the alarm of a shared cause: `Modbus bus cold` has the alarm `modbus-bus-cold-offline`.
+pub fn outage_alarm_name(cause: &str) -> String {
     let words = cause.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty()).chain(["offline"]);
     words.map(str::to_ascii_lowercase).collect::<Vec<_>>().join("-")
 }
@@ -64,7 +64,7 @@ impl Batch<'_> {
     /// Applies a device's part in an outage.
     pub(crate) fn change_outage(&mut self, site: &SiteId, twin: &TwinId, cause: &str, change: OutageChange) {
         let mut row = self.site_alarms(site);
-        let mut name = alarm_name(cause);
+        let mut name = outage_alarm_name(cause);
         let is_known = row.outages.iter().any(|outage| outage.name == name);
         if !is_known && (row.outages.len() >= OUTAGES_MAX || !matches!(change, OutageChange::Joined { .. })) {
             OTHER_OUTAGES.clone_into(&mut name);

@@ -24,6 +24,9 @@ use crate::jobs::{Leader, pause};
 use crate::keys::{self, FAMILY};
 use crate::limits::{EXPIRY_INTERVAL, NOTES_MAX, PAGE, RECORD_BYTES_MAX, RECORD_KEEP_MS, RECORD_TRIM_BYTES};
 
+/// A twin's removal from alarm rules is a note under this number. No alarm has it, so earlier releases skip the entry.
+pub(crate) const REMOVAL_NUMBER: u64 = 0;
+
 record! {
     pub(crate) struct RecordRow {
         /// The site's time of the last change. A wrong wall clock erases nothing.
@@ -76,9 +79,16 @@ impl Batch<'_> {
         self.record(site, key, RecordEntry::Alarm(Box::new(Alarm { sinks: Vec::new(), ..alarm.clone() })));
     }
 
-    /// Adds a note, unless it repeats the last one, as a retry does. A full list keeps its first notes and the latest.
     pub(crate) fn record_note(&mut self, site: &SiteId, twin: Option<&TwinId>, alarm: &Alarm, note: Note) {
-        let key = notes_key(site, twin, alarm);
+        self.add_note(site, notes_key(site, twin, alarm), note);
+    }
+
+    pub(crate) fn record_removal(&mut self, site: &SiteId, twin: &TwinId, note: Note) {
+        self.add_note(site, keys::record(site, Some(twin), (note.at, REMOVAL_NUMBER), b'n'), note);
+    }
+
+    /// Adds a note, unless it repeats the last one, as a retry does. A full list keeps its first notes and the latest.
+    fn add_note(&mut self, site: &SiteId, key: Bytes, note: Note) {
         let mut notes = notes_in(self.get(&key));
         if note.text.is_empty() || notes.last().is_none_or(|last| last.by != note.by || last.text != note.text) {
             notes.truncate(NOTES_MAX - 1);

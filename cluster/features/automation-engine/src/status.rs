@@ -1,6 +1,7 @@
 //! How far each cell is with the definitions, and how its sinks are doing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde::ser::SerializeMap as _;
@@ -33,6 +34,26 @@ pub struct CellStatus {
     /// See [`Automation::undelivered`].
     #[serde(default)]
     pub undelivered: Option<Vec<UndeliveredSteps>>,
+    /// The latest audit of coverage; `None`: there is none yet, or the next is overdue.
+    #[serde(default)]
+    pub audit: Option<AuditStatus>,
+}
+
+record! {
+    /// The result of a cell's audit of coverage, apart from the lapses of its sites.
+    #[derive(Clone, Debug, Default, PartialEq, Eq)]
+    pub struct AuditStatus {
+        /// The revision of the definitions that were audited.
+        pub revision: u64,
+        /// The cell has twins other than those of boxes.
+        pub has_devices: bool,
+        /// The alarm rules that judge no twin.
+        pub idle_rules: BTreeSet<DefinitionName>,
+        /// The policies that would take no alarm of a rule or of the system.
+        pub idle_policies: BTreeSet<DefinitionName>,
+        /// Names the unacknowledged alarm of a lapse, if one has no route to a person.
+        pub unheard: Option<String>,
+    }
 }
 
 record! {
@@ -53,11 +74,12 @@ record! {
 /// Writes a map, like [`SinkStatus`].
 impl Serialize for CellStatus {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let mut map = serializer.serialize_map(Some(4))?;
+        let mut map = serializer.serialize_map(Some(5))?;
         map.serialize_entry("revision", &self.revision)?;
         map.serialize_entry("sites_to_sweep", &self.sites_to_sweep)?;
         map.serialize_entry("sinks", &self.sinks)?;
         map.serialize_entry("undelivered", &self.undelivered)?;
+        map.serialize_entry("audit", &self.audit)?;
         map.end()
     }
 }
@@ -169,6 +191,12 @@ impl Automation {
         (runtime.settings.delivery_time(self.cell.clock()) < at + FINDING_LIFE).then_some(steps)
     }
 
+    /// Sets the result of this cell's audit, which counts for the time of `life`.
+    pub fn set_audit(&self, status: AuditStatus, life: Duration) -> Result<(), Refusal> {
+        self.leader()?.runtime.ledger.lock().audit = Some((status, self.cell.clock().monotonic() + life));
+        Ok(())
+    }
+
     pub(crate) async fn own_status(&self) -> Result<CellStatus, Refusal> {
         let leader = self.leader()?;
         // A leader without a majority has no status.
@@ -183,7 +211,15 @@ impl Automation {
         for sink in &mut sinks {
             sink.drops = drops.remove(&sink.name);
         }
-        Ok(CellStatus { revision: leader.runtime.revision(), sites_to_sweep, sinks, undelivered: self.undelivered() })
+        let audit = leader.runtime.ledger.lock().audit.clone();
+        let audit = audit.filter(|(_, until)| self.cell.clock().monotonic() < *until).map(|(status, _)| status);
+        Ok(CellStatus {
+            revision: leader.runtime.revision(),
+            sites_to_sweep,
+            sinks,
+            undelivered: self.undelivered(),
+            audit,
+        })
     }
 }
 

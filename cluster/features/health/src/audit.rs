@@ -1,33 +1,87 @@
 //! Finds the twins that are not watched: counted for all of a cell's sites, or listed for one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use twin_automation::LapseCause;
-use twin_automation_engine::Automation;
+use twin_automation::CoveragePair;
+use twin_automation_engine::{AuditStatus, Automation};
+use twin_cluster::feature::FeatureContext;
 use twin_cluster::limits::COUNT_PAUSE_TIMES;
 use twin_cluster::rows::unreadable;
 use twin_cluster::{SiteView, run_blocking};
+use twin_consensus::LeaderEpoch;
 use twin_consensus::refusals::owner_changed;
-use twin_core::ids::{DefinitionName, SiteId, TwinId};
+use twin_core::ids::{MQTT_GATEWAY, SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_storage::families::{Family, site_twin, twin_head};
 
-use crate::evidence::{Auditor, Sites, TWIN_ROWS, TwinCoverage};
+use crate::evidence::{Auditor, Evidence, Sites, TWIN_ROWS, TwinCoverage};
 use crate::feature::Health;
-use crate::limits::{AUDIT_PAGE, SITES_PAGE};
+use crate::lapses::{LapseCount, SiteLapses};
+use crate::limits::{AUDIT_INTERVAL, AUDIT_PAGE, AUDIT_PAGE_WORK_MAX, AUDIT_PAUSE_TIMES, SITES_PAGE};
 
-/// A site's lapses by cause. A twin counts once for each of its causes.
-pub type SiteLapses = BTreeMap<LapseCause, LapseCount>;
+/// One pass over a cell's twins.
+#[derive(Debug)]
+pub(crate) struct CellAudit {
+    pub(crate) sites: BTreeMap<SiteId, AuditedSite>,
+    pub(crate) status: AuditStatus,
+    /// When the pass began, by the monotonic clock.
+    pub(crate) begun: Duration,
+    /// The least time from then to the next pass, unless definitions or sites change.
+    pub(crate) period: Duration,
+    epoch: LeaderEpoch,
+}
 
-/// The twins of a site that have one cause of a lapse.
-#[derive(Clone, Debug)]
-pub struct LapseCount {
-    /// Number of twins.
-    pub twins: u64,
-    /// The first of them, with its rule or series and the reason.
-    pub(crate) example: (TwinId, DefinitionName, String),
+/// A site's part of an audit.
+#[derive(Debug)]
+pub(crate) struct AuditedSite {
+    pub(crate) lapses: Arc<SiteLapses>,
+    /// The site's incarnation and epoch when the pass began.
+    pub(crate) placement: (u64, u64),
+    /// The site has had a connection or a message.
+    is_installed: bool,
+}
+
+impl AuditedSite {
+    fn new(site: &SiteView) -> Self {
+        let is_installed =
+            site.gateways.iter().any(|gateway| gateway.has_connected && gateway.name.as_str() != MQTT_GATEWAY);
+        Self { lapses: Arc::default(), placement: (site.incarnation, site.epoch), is_installed }
+    }
+
+    /// Has the site been neither moved nor created again since?
+    pub(crate) fn is_of(&self, site: &SiteView) -> bool {
+        self.placement == (site.incarnation, site.epoch)
+    }
+
+    pub(crate) fn may_alarm(&self) -> bool {
+        self.is_installed && self.lapses.values().any(|count| !count.unwatched.is_empty())
+    }
+}
+
+impl CellAudit {
+    fn add(&mut self, auditor: &Auditor, twin: &Evidence<'_>) {
+        let mut pairs = twin.pairs();
+        let AuditStatus { has_devices, idle_rules, idle_policies, .. } = &mut self.status;
+        *has_devices = *has_devices || !pairs.is_empty() || !twin.id.is_of_box_in(&twin.site.id);
+        for pair in pairs.iter().filter(|pair| pair.severity.is_some()) {
+            idle_rules.remove(&pair.name);
+        }
+        auditor.reach.retain_idle(idle_policies, twin.fields());
+        let Some(site) = self.sites.get_mut(&twin.site.id) else { return };
+        site.is_installed = site.is_installed || twin.shows_installation();
+        pairs.sort_by_key(CoveragePair::cause);
+        for of_cause in pairs.chunk_by(|one, other| one.cause() == other.cause()) {
+            let Some(lapse) = &of_cause[0].lapse else { continue };
+            let count = Arc::make_mut(&mut site.lapses).entry(lapse.cause).or_insert_with(|| {
+                let example = (twin.id.clone(), of_cause[0].name.clone(), lapse.reason.clone());
+                LapseCount { twins: 0, example, unwatched: Vec::new() }
+            });
+            count.add(&twin.id, twin.stake(lapse.cause, of_cause));
+        }
+    }
 }
 
 /// A page of a site's twins.
@@ -75,40 +129,69 @@ impl Health {
         }
     }
 
-    /// Counts the lapses of these sites, at the pace of the count of twins.
-    pub(crate) async fn audit(&self, sites: Sites) -> Result<BTreeMap<SiteId, SiteLapses>, Refusal> {
-        let mut found: BTreeMap<SiteId, SiteLapses> = BTreeMap::new();
-        if !self.cell.feature::<Automation>().definitions_in_use()?.0.has_monitoring() {
-            return Ok(found);
-        }
+    /// The latest audit. Makes a new one if that is cheap, its period is over, the definitions were edited, or it lacks one of these sites.
+    pub(crate) async fn recent_audit(&self, needed: &Sites) -> Result<Arc<CellAudit>, Refusal> {
+        let mut latest = self.state.audit.lock().await;
+        let epoch = self.cell.lead()?.epoch;
+        let revision = self.cell.feature::<Automation>().definitions_in_use()?.0.revision;
+        let is_recent = |audit: &Arc<CellAudit>| {
+            (audit.epoch, audit.status.revision) == (epoch, revision)
+                && audit.period > AUDIT_INTERVAL
+                && self.cell.clock().monotonic() < audit.begun + audit.period
+                && needed.values().all(|site| audit.sites.get(&site.id).is_some_and(|audited| audited.is_of(site)))
+        };
+        let audit = match latest.take().filter(is_recent) {
+            Some(audit) => audit,
+            None => Arc::new(self.audit(COUNT_PAUSE_TIMES).await?),
+        };
+        Ok(latest.insert(audit).clone())
+    }
+
+    /// Audits all sites, and pauses for so many times as long as it works.
+    pub(crate) async fn audit(&self, pause_times: u32) -> Result<CellAudit, Refusal> {
+        let epoch = self.cell.lead()?.epoch;
+        let begun = self.cell.clock().monotonic();
+        // Read first: a site that arrives later would be audited only in part.
+        let sites = self.own_sites().await?;
         let cell = self.cell.clone();
         let auditor = Arc::new(run_blocking(move || Auditor::current(cell, sites)).await?);
+        let definitions = &auditor.definitions;
+        let status = AuditStatus {
+            revision: definitions.revision,
+            idle_rules: definitions
+                .rules
+                .iter()
+                .filter(|rule| rule.is_audited())
+                .map(|rule| rule.name.clone())
+                .collect(),
+            idle_policies: definitions.policies.iter().map(|policy| policy.name.clone()).collect(),
+            ..AuditStatus::default()
+        };
+        let sites = auditor.sites.values().map(|site| (site.id.clone(), AuditedSite::new(site))).collect();
+        let work_since =
+            |cell: &FeatureContext, at| cell.clock().monotonic().saturating_sub(at).min(AUDIT_PAGE_WORK_MAX);
+        let mut audit =
+            CellAudit { sites, status, begun, period: work_since(&self.cell, begun) * AUDIT_PAUSE_TIMES, epoch };
         let mut after: Option<Bytes> = None;
-        loop {
+        let mut has_more = definitions.has_monitoring();
+        while has_more {
             let auditor = auditor.clone();
-            let took;
-            (found, after, took) = run_blocking(move || {
+            let work;
+            (audit, after, work) = run_blocking(move || {
                 let begun = auditor.cell.clock().monotonic();
                 let page = auditor.cell.reader().join(&TWIN_ROWS, &[], after.as_deref(), AUDIT_PAGE);
                 let page = page.map_err(|error| unreadable("twins", error))?;
-                page.rows.iter().filter_map(|rows| auditor.judge(rows)).for_each(|twin| count(&mut found, twin));
-                Ok((found, page.next, auditor.cell.clock().monotonic().saturating_sub(begun)))
+                page.rows.iter().filter_map(|rows| auditor.evidence(rows)).for_each(|twin| audit.add(&auditor, &twin));
+                drop(page.rows);
+                Ok::<_, Refusal>((audit, page.next, work_since(&auditor.cell, begun)))
             })
             .await?;
-            if after.is_none() {
-                return Ok(found);
-            } else if !self.cell.pause(took * COUNT_PAUSE_TIMES).await {
+            audit.period += work * AUDIT_PAUSE_TIMES;
+            has_more = after.is_some();
+            if has_more && pause_times > 0 && !self.cell.pause(work * pause_times).await {
                 return Err(owner_changed());
             }
         }
-    }
-}
-
-fn count(found: &mut BTreeMap<SiteId, SiteLapses>, TwinCoverage { site, twin, pairs }: TwinCoverage) {
-    let mut causes = BTreeSet::new();
-    for pair in pairs {
-        let Some(lapse) = pair.lapse.filter(|lapse| causes.insert(lapse.cause)) else { continue };
-        let entry = found.entry(site.clone()).or_default().entry(lapse.cause);
-        entry.or_insert_with(|| LapseCount { twins: 0, example: (twin.clone(), pair.name, lapse.reason) }).twins += 1;
+        if self.cell.lead()?.epoch == epoch { Ok(audit) } else { Err(owner_changed()) }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
+use twin_automation::LapseCause;
 use twin_automation_engine::Automation;
 use twin_cluster::feature::Devices;
 use twin_cluster::{SiteCounts, SiteView};
@@ -13,8 +13,8 @@ use twin_core::ids::SiteId;
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 
-use crate::audit::SiteLapses;
 use crate::feature::Health;
+use crate::lapses::SiteLapses;
 use crate::limits::{COUNT_INTERVAL, COUNT_WAIT, COUNTS_KEPT_FOR, SCRAPE_PAUSE_TIMES, SITES_PAGE};
 use crate::verdict::ProblemKind;
 
@@ -32,7 +32,7 @@ pub struct CountedSite {
     /// The counts.
     pub twins: SiteCounts,
     /// The twins that are not watched.
-    pub lapses: SiteLapses,
+    pub lapses: Arc<SiteLapses>,
     /// The site's incarnation and epoch when counting began.
     placement: (u64, u64),
 }
@@ -49,7 +49,7 @@ pub type ProblemTotals = BTreeMap<ProblemKind, (u64, u64)>;
 
 /// The latest counts of a cell on this node.
 #[derive(Debug, Default)]
-pub struct LatestCounts {
+pub(crate) struct LatestCounts {
     counts: Option<Arc<CellCounts>>,
     totals: Option<ProblemTotals>,
     is_counting: bool,
@@ -63,18 +63,18 @@ impl Health {
     /// The counts of the cell's twins, which begins a new count if they are due. `None`: there are no recent ones, and counting takes long.
     pub async fn counts(&self) -> Option<Arc<CellCounts>> {
         self.count_after(|_| COUNT_INTERVAL).await;
-        self.latest.borrow().counts.clone()
+        self.state.counts.borrow().counts.clone()
     }
 
     /// Like [`Self::counts`], without the pause after the last count: for a reader who has found a site that it lacks.
     pub async fn recount(&self) -> Option<Arc<CellCounts>> {
         self.count_after(|_| Duration::ZERO).await;
-        self.latest.borrow().counts.clone()
+        self.state.counts.borrow().counts.clone()
     }
 
     /// Drops the counts of an earlier leadership.
     pub(crate) fn forget_counts(&self) {
-        self.latest.send_modify(|latest| {
+        self.state.counts.send_modify(|latest| {
             *latest = LatestCounts { is_counting: latest.is_counting, ..LatestCounts::default() }
         });
     }
@@ -88,14 +88,20 @@ impl Health {
 
     /// The totals of the latest count, for metrics. `None`: there are none, or another node leads.
     pub fn problem_totals(&self) -> Option<ProblemTotals> {
-        self.latest.borrow().totals.clone().filter(|_| self.cell.is_leader())
+        self.state.counts.borrow().totals.clone().filter(|_| self.cell.is_leader())
+    }
+
+    /// The number of twins with a cause in the latest count; `None` as for [`Self::problem_totals`].
+    pub fn unwatched_total(&self, cause: LapseCause) -> Option<u64> {
+        let counts = self.state.counts.borrow().counts.clone().filter(|_| self.cell.is_leader())?;
+        Some(counts.by_site.values().filter_map(|site| site.lapses.get(&cause)).map(|count| count.twins).sum())
     }
 
     /// Begins a count, unless one is running, or the pause after the last one is not over. Waits briefly for its end.
     async fn count_after(&self, pause: impl FnOnce(Duration) -> Duration) {
         let begun = self.cell.clock().monotonic();
         let revision = self.cell.feature::<Automation>().definitions_in_use().ok().map(|(used, _)| used.revision);
-        let is_due = self.latest.send_if_modified(|latest| {
+        let is_due = self.state.counts.send_if_modified(|latest| {
             let age = latest.ended.map(|(at, took)| (begun.saturating_sub(at), took));
             if latest.is_counting || latest.revision == revision && age.is_some_and(|(age, took)| age < pause(took)) {
                 return false;
@@ -107,7 +113,7 @@ impl Health {
         if is_due {
             drop(self.cell.spawn(self.clone().count(begun, revision)));
         }
-        let mut latest = self.latest.subscribe();
+        let mut latest = self.state.counts.subscribe();
         let counted = async { latest.wait_for(|latest| !latest.is_counting).await.is_ok() };
         drop(tokio::time::timeout(COUNT_WAIT, counted).await);
     }
@@ -126,23 +132,19 @@ impl Health {
         };
         let now = self.cell.clock().monotonic();
         let ended = Some((now, now.saturating_sub(begun)));
-        self.latest.send_replace(LatestCounts { counts, totals, is_counting: false, revision, ended });
+        self.state.counts.send_replace(LatestCounts { counts, totals, is_counting: false, revision, ended });
     }
 
     async fn count_sites(&self) -> Result<BTreeMap<SiteId, CountedSite>, Refusal> {
         let epoch = self.cell.lead()?.epoch;
-        // Read first: a site that arrives later is counted only in part.
-        let sites = self.own_sites().await?;
-        let placements: Vec<_> = sites.values().map(|site| (site.id.clone(), (site.incarnation, site.epoch))).collect();
-        let mut lapses = self.audit(sites).await?;
+        let audit = self.recent_audit(&self.own_sites().await?).await?;
         let mut counts = Devices(&self.cell).count_twins().await?;
         if self.cell.lead()?.epoch != epoch {
             return Err(owner_changed());
         }
-        let counted = placements.into_iter().map(|(site, placement)| {
-            let twins = counts.remove(&site).unwrap_or_default();
-            let lapses = lapses.remove(&site).unwrap_or_default();
-            (site, CountedSite { twins, lapses, placement })
+        let counted = audit.sites.iter().map(|(site, audited)| {
+            let twins = counts.remove(site).unwrap_or_default();
+            (site.clone(), CountedSite { twins, lapses: audited.lapses.clone(), placement: audited.placement })
         });
         Ok(counted.collect())
     }
@@ -167,6 +169,3 @@ impl Health {
         }
     }
 }
-
-/// The state of the feature in one cell.
-pub(crate) type SharedCounts = watch::Sender<LatestCounts>;

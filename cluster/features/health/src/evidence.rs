@@ -4,8 +4,11 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use twin_automation::{Agenda, CoverageFacts, CoveragePair, Definitions, DeviceLink, TwinFields, coverage};
-use twin_automation_engine::{Automation, has_agent};
+use twin_automation::{
+    Agenda, CoverageFacts, CoveragePair, Definitions, DeviceLink, LapseCause, OFFLINE_ALARM, SENSOR_ALARM, TwinFields,
+    coverage,
+};
+use twin_automation_engine::{Automation, has_agent, outage_alarm_name};
 use twin_cluster::SiteView;
 use twin_cluster::feature::FeatureContext;
 use twin_cluster::rows::decode;
@@ -13,12 +16,16 @@ use twin_core::alarm::Severity;
 use twin_core::availability::DeviceAvailability;
 use twin_core::ids::{GatewayId, MQTT_GATEWAY, SiteId, TwinId};
 use twin_core::numbers::WallTime;
+use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::view::StoredTwin;
-use twin_notification::AlarmReach;
+use twin_notification::{AlarmReach, Notification};
 use twin_people::People;
 use twin_storage::SameKeyRows;
 use twin_storage::families::{Family, RowType, twin_head};
+
+use crate::lapses::{Stake, SystemAlarm};
+use crate::watch::GATEWAY_ALARM;
 
 /// The rows of a twin that [`Auditor::judge`] takes.
 pub(crate) const TWIN_ROWS: [Family; 3] = [Family::TwinHead, Family::TwinHot, Family::TwinDesired];
@@ -53,21 +60,34 @@ impl Auditor {
     /// Takes the definitions that the cell uses. Blocks.
     pub(crate) fn current(cell: FeatureContext, sites: Sites) -> Result<Self, Refusal> {
         let (definitions, lookup) = cell.feature::<Automation>().definitions_in_use()?;
-        let reach = AlarmReach::new(definitions.clone(), &lookup, People::of(&cell).address_book()?)?;
+        let mut reach = AlarmReach::new(definitions.clone(), &lookup, People::of(&cell).address_book()?)?;
+        reach.rejected = cell.feature::<Notification>().rejected_addresses();
         Ok(Self { cell, definitions, needs_routes: reach.is_in_use(), reach, sites, ignores_outages: false })
     }
 
     /// `None`: the twin is in none of the sites, or its rows are damaged, which is a problem of its own. Blocks.
     pub(crate) fn judge(&self, rows: &SameKeyRows) -> Option<TwinCoverage> {
+        self.evidence(rows).map(|twin| TwinCoverage { pairs: twin.pairs(), site: twin.site.id.clone(), twin: twin.id })
+    }
+
+    /// `None` as for [`Self::judge`].
+    pub(crate) fn evidence<'a>(&'a self, rows: &'a SameKeyRows) -> Option<Evidence<'a>> {
         let id = twin_head::decode(&rows.key).ok()?;
         let stored = StoredTwin { head: rows.value(0), hot: rows.value(1), desired: rows.value(2) };
         let site = self.sites.get(stored.site().ok()?)?;
         let mut declared = stored.availability().ok()?.map(|stored| stored.declared).unwrap_or_default();
         declared.state.take_if(|_| self.ignores_outages);
         let heard_at = stored.heard_at().ok()?;
-        let facts = Evidence { auditor: self, site, id: &id, stored, declared, heard_at, agenda: OnceCell::new() };
-        let pairs = coverage(&self.definitions, &id, facts.fields(), &facts);
-        Some(TwinCoverage { site: site.id.clone(), twin: id.clone(), pairs })
+        Some(Evidence {
+            auditor: self,
+            site,
+            id,
+            stored,
+            declared,
+            heard_at,
+            agenda: OnceCell::new(),
+            link: OnceCell::new(),
+        })
     }
 
     /// Reads a twin's agenda; `None`: it is unreadable. Blocks.
@@ -79,20 +99,113 @@ impl Auditor {
     }
 }
 
-/// A fact that cannot be read counts against the twin.
-struct Evidence<'a> {
+/// The facts about a twin. One that cannot be read counts against it.
+pub(crate) struct Evidence<'a> {
     auditor: &'a Auditor,
-    site: &'a SiteView,
-    id: &'a TwinId,
+    pub(crate) site: &'a SiteView,
+    pub(crate) id: TwinId,
     stored: StoredTwin<'a>,
     declared: DeviceAvailability,
     heard_at: Option<WallTime>,
     agenda: OnceCell<Option<Agenda>>,
+    link: OnceCell<DeviceLink>,
 }
 
 impl Evidence<'_> {
-    fn fields(&self) -> TwinFields<'_> {
+    pub(crate) fn fields(&self) -> TwinFields<'_> {
         TwinFields::Stored(self.id.as_str(), self.stored)
+    }
+
+    /// Blocks.
+    pub(crate) fn pairs(&self) -> Vec<CoveragePair> {
+        coverage(&self.auditor.definitions, &self.id, self.fields(), self)
+    }
+
+    /// Has the device been heard, or has it replaced another?
+    pub(crate) fn shows_installation(&self) -> bool {
+        self.heard_at.is_some() || self.fields().replaces().is_some()
+    }
+
+    /// The stake of the twin's pairs with one cause; `None`: they need no alarm.
+    pub(crate) fn stake(&self, cause: LapseCause, pairs: &[CoveragePair]) -> Option<Stake> {
+        let Auditor { definitions, reach, needs_routes, .. } = self.auditor;
+        let site = TwinFields::Site(self.site.id.as_str());
+        // Wrong tags may also have taken the twin out of its policies.
+        let retagged =
+            (cause == LapseCause::Untagged).then(|| definitions.with_template_tags(&self.id, self.fields())).flatten();
+        let owner = retagged.as_ref().map_or(self.fields(), TwinFields::Live);
+        // A `silentFor` rule opens its own alarm for a device that is not heard.
+        let is_blind = |pair: &&CoveragePair| cause > LapseCause::Silent || !pair.values.iter().any(Path::is_root);
+        let mut stakes = pairs.iter().filter(is_blind).filter_map(|CoveragePair { name, severity, lapse, .. }| {
+            let severity = (*severity)?;
+            let mut audience = reach.audience(name.as_str(), severity, owner);
+            let is_unrouted = *needs_routes
+                && severity > Severity::Warning
+                && reach.fault(name.as_str(), severity, &self.site.id, owner).is_some();
+            if is_unrouted {
+                audience.fallbacks = reach.fallbacks(&self.site.id);
+            }
+            let has_no_route = is_unrouted
+                && audience.fallbacks.is_empty()
+                && reach.fault("", severity, &self.site.id, site).is_some();
+            Some(Stake {
+                severity,
+                reason: lapse.as_ref()?.reason.clone(),
+                rules: [name.clone()].into(),
+                audience,
+                has_no_route,
+                system_alarm: None,
+            })
+        });
+        let mut stake = stakes.next()?;
+        stakes.for_each(|other| stake.add(&other));
+        stake.system_alarm = self.system_alarm(cause).filter(|_| !stake.has_no_route).map(|(name, is_of_twin)| {
+            let mut severities = vec![Severity::Major, Severity::Critical];
+            severities.retain(|severity| {
+                reach.audience(&name, *severity, if is_of_twin { owner } else { site }).includes(&stake.audience)
+            });
+            SystemAlarm { name, is_of_twin, severities }
+        });
+        Some(stake)
+    }
+
+    fn read_link(&self) -> DeviceLink {
+        let Auditor { cell, ignores_outages, .. } = self.auditor;
+        let find = |name: &str| self.site.gateways.iter().find(|gateway| gateway.name.as_str() == name);
+        let Ok(Some((_, name))) = self.stored.last_gateway() else {
+            // An AWS client for several things reports without attaching any.
+            return if find(MQTT_GATEWAY).is_some() { DeviceLink::Served } else { DeviceLink::Detached };
+        };
+        let is_direct = name == MQTT_GATEWAY;
+        if !is_direct && !matches!(self.stored.gateway(), Ok(Some(_))) {
+            return DeviceLink::Detached;
+        }
+        let Some(gateway) = find(name) else { return DeviceLink::Abandoned };
+        let gateway = GatewayId { site: self.site.id.clone(), name: gateway.name.clone() };
+        if *ignores_outages || self.declared.has_left() || cell.is_connected_through(&gateway, &self.id) {
+            DeviceLink::Served
+        } else if is_direct || !cell.gateway_connection(&gateway).0 {
+            DeviceLink::Offline
+        } else {
+            DeviceLink::Abandoned
+        }
+    }
+
+    /// The name of the system alarm about a cause, and whether that is the twin's own.
+    fn system_alarm(&self, cause: LapseCause) -> Option<(String, bool)> {
+        let DeviceAvailability { cause: part, unknown, .. } = &self.declared;
+        Some(match cause {
+            LapseCause::Offline if !self.declared.is_offline() => {
+                self.stored.last_gateway().ok()?.filter(|(_, name)| *name != MQTT_GATEWAY)?;
+                (GATEWAY_ALARM.to_owned(), false)
+            }
+            LapseCause::Offline if part.is_empty() => (OFFLINE_ALARM.to_owned(), true),
+            LapseCause::Offline => (outage_alarm_name(part), false),
+            LapseCause::Unknown if matches!(&unknown[..], [only] if !only.is_expired) => {
+                (SENSOR_ALARM.to_owned(), true)
+            }
+            _ => return None,
+        })
     }
 }
 
@@ -107,25 +220,7 @@ impl CoverageFacts for Evidence<'_> {
     }
 
     fn link(&self) -> DeviceLink {
-        let Auditor { cell, ignores_outages, .. } = self.auditor;
-        let find = |name: &str| self.site.gateways.iter().find(|gateway| gateway.name.as_str() == name);
-        let Ok(Some((_, name))) = self.stored.last_gateway() else {
-            // An AWS client for several things reports without attaching any.
-            return if find(MQTT_GATEWAY).is_some() { DeviceLink::Served } else { DeviceLink::Detached };
-        };
-        let is_direct = name == MQTT_GATEWAY;
-        if !is_direct && !matches!(self.stored.gateway(), Ok(Some(_))) {
-            return DeviceLink::Detached;
-        }
-        let Some(gateway) = find(name) else { return DeviceLink::Abandoned };
-        let gateway = GatewayId { site: self.site.id.clone(), name: gateway.name.clone() };
-        if *ignores_outages || self.declared.has_left() || cell.is_connected_through(&gateway, self.id) {
-            DeviceLink::Served
-        } else if is_direct || !cell.gateway_connection(&gateway).0 {
-            DeviceLink::Offline
-        } else {
-            DeviceLink::Abandoned
-        }
+        *self.link.get_or_init(|| self.read_link())
     }
 
     fn has_agent(&self) -> bool {
@@ -133,7 +228,7 @@ impl CoverageFacts for Evidence<'_> {
     }
 
     fn has_step(&self, series: u64) -> bool {
-        let agenda = || self.agenda.get_or_init(|| self.auditor.agenda(self.id)).as_ref();
+        let agenda = || self.agenda.get_or_init(|| self.auditor.agenda(&self.id)).as_ref();
         self.heard_at.is_some() && agenda().is_none_or(|agenda| agenda.step_of(series).is_some())
     }
 

@@ -16,9 +16,9 @@ use twin_core::value::Value;
 use twin_core::view::StoredTwin;
 use twin_storage::families::Family;
 
-use crate::audit::SiteLapses;
 use crate::counts::CellCounts;
 use crate::feature::Health;
+use crate::lapses::SiteLapses;
 use crate::limits::ALARMS_TIMEOUT;
 use crate::verdict::{Problem, problems};
 
@@ -57,7 +57,7 @@ impl Health {
         let now = self.cell.clock().wall();
         let assess = |(site, box_faults): (&SiteView, Vec<_>)| {
             let (counts, lapses) =
-                counts.and_then(|counts| counts.of(site)).map(|own| (&own.twins, &own.lapses)).unzip();
+                counts.and_then(|counts| counts.of(site)).map(|own| (&own.twins, &*own.lapses)).unzip();
             let counted = counts.filter(|_| alarms.is_none()).and_then(|counts| counted_alarms(&site.id, counts));
             let alarms = alarms.and_then(|alarms| alarms.get(&site.id)).or(counted.as_ref());
             problems(SiteFacts { site, counts, lapses, box_faults: &box_faults, alarms }, now)

@@ -17,7 +17,8 @@ use twin_core::refusal::Refusal;
 use twin_storage::ClusterFeature;
 use twin_transports::server::SubmittedMessage;
 
-use crate::counts::SharedCounts;
+use crate::audit::CellAudit;
+use crate::counts::LatestCounts;
 use crate::limits::ACTIVATION_TIMEOUT;
 use crate::preview::{CoverageDraft, Effects};
 use crate::watch;
@@ -26,7 +27,15 @@ use crate::watch;
 #[derive(Clone)]
 pub struct Health {
     pub(crate) cell: FeatureContext,
-    pub(crate) latest: Arc<SharedCounts>,
+    pub(crate) state: Arc<HealthState>,
+}
+
+/// The state of the feature in one cell.
+#[derive(Default)]
+pub struct HealthState {
+    pub(crate) counts: tokio::sync::watch::Sender<LatestCounts>,
+    /// The latest audit, which is locked while the next one runs.
+    pub(crate) audit: tokio::sync::Mutex<Option<Arc<CellAudit>>>,
 }
 
 impl Health {
@@ -44,17 +53,17 @@ impl Health {
 
 #[async_trait]
 impl Feature for Health {
-    /// The feature has no rows: its alarms are automation's.
+    /// The feature's alarms are automation's.
     const CLUSTER_FEATURE: ClusterFeature = ClusterFeature::AUTOMATION;
     const REQUEST_NAME: &'static str = FEATURE_NAME;
     const REQUEST_TIMEOUT: Duration = Automation::REQUEST_TIMEOUT;
 
-    type State = SharedCounts;
+    type State = HealthState;
     type Request = CoverageDraft;
     type Response = Effects;
 
-    fn new(cell: FeatureContext, latest: Arc<SharedCounts>) -> Self {
-        Self { cell, latest }
+    fn new(cell: FeatureContext, state: Arc<HealthState>) -> Self {
+        Self { cell, state }
     }
 
     async fn lead(self, _: LeaderHandle) {

@@ -1,6 +1,6 @@
 //! Requests the URL of each heartbeat sink once a minute, since no alarm can report its own broken route.
 //!
-//! **Invariant:** a beat needs evidence from every cell: it has a leader, and none of its steps has been undelivered for long.
+//! **Invariant:** a beat needs evidence from every cell: it has a leader, its audit is on time, and none of its steps has been undelivered for long.
 
 use std::time::Duration;
 
@@ -63,6 +63,12 @@ fn obstacle(cells: &[(String, Option<CellStatus>)]) -> Option<String> {
         let Some(undelivered) = &status.undelivered else {
             return Some(format!("cell {name} has not checked its notifications recently"));
         };
+        let Some(audit) = &status.audit else {
+            return Some(format!("cell {name} has not audited its coverage recently"));
+        };
+        if let Some(alarm) = &audit.unheard {
+            return Some(format!("{alarm} has no policy or sink that could tell anybody"));
+        }
         let overdue = undelivered.iter().find(|steps| steps.oldest_ms >= UNDELIVERED_MS_MAX)?;
         Some(format!("{} has reached nobody for {} minutes", overdue.oldest, overdue.oldest_ms / 60_000))
     })
@@ -70,7 +76,7 @@ fn obstacle(cells: &[(String, Option<CellStatus>)]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use twin_automation_engine::UndeliveredSteps;
+    use twin_automation_engine::{AuditStatus, UndeliveredSteps};
 
     use super::*;
 
@@ -85,6 +91,7 @@ mod tests {
             };
             let mut status = CellStatus::default();
             status.undelivered = ages_ms.map(|ages_ms| ages_ms.iter().map(steps).collect());
+            status.audit = Some(AuditStatus::default());
             Some(status)
         };
         let beside_a_healthy_cell =
@@ -95,6 +102,16 @@ mod tests {
             "step 1 has reached nobody for 15 minutes"
         );
         assert_eq!(beside_a_healthy_cell(cell(None)).unwrap(), "cell north has not checked its notifications recently");
+        let audited = |audit| {
+            let mut status = cell(Some(&[])).unwrap();
+            status.audit = audit;
+            beside_a_healthy_cell(Some(status)).unwrap()
+        };
+        assert_eq!(audited(None), "cell north has not audited its coverage recently");
+        assert!(
+            audited(Some(AuditStatus { unheard: Some("alarm".to_owned()), ..AuditStatus::default() }))
+                .starts_with("alarm has no policy")
+        );
         assert_eq!(beside_a_healthy_cell(None).unwrap(), "cell north has no leader that responds");
     }
 }

@@ -49,3 +49,33 @@ pub(crate) const DIRECT_PAUSE_TIMES: u32 = 50;
 
 /// Twins that an audit reads at once, and that one page of a site's coverage judges: a few milliseconds of work.
 pub(crate) const AUDIT_PAGE: usize = 512;
+
+/// Least pause between two audits without readers.
+pub(crate) const AUDIT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Pause before a leader's first audit, and between two in a simulation.
+pub(crate) const AUDIT_RETRY: Duration = Duration::from_secs(1);
+
+/// Audits begin at least so many times their work apart, so that they take 2 % of a core.
+pub(crate) const AUDIT_PAUSE_TIMES: u32 = 50;
+
+/// Most work that a page counts as. A longer time is a stalled disk or a paused machine, which must not postpone the next audit by hours.
+pub(crate) const AUDIT_PAGE_WORK_MAX: Duration = Duration::from_millis(100);
+
+/// Time beyond two periods after which an audit is overdue, and the heartbeat stops.
+pub(crate) const AUDIT_OVERDUE: Duration = Duration::from_secs(120);
+
+/// Twins of a site and cause that have timers of their own. The last timer is shared by all further twins.
+pub(crate) const LAPSE_TWINS_MAX: usize = 256;
+
+/// Least time between two notifications of further twins with one cause, in milliseconds.
+pub(crate) const LAPSE_RENEWAL_MS: u64 = 15 * 60_000;
+
+/// Time for which a lapse waits beyond its delay for a system alarm that is due together with it, in milliseconds: the longest pause of `watch`.
+pub(crate) const SYSTEM_ALARM_WAIT_MS: u64 = 60_000;
+
+/// Bytes of twin ids, and of rule names, in the details of a lapse's alarm. The longest id fits.
+pub(crate) const LAPSE_NAMES_BYTES_MAX: usize = 160;
+
+/// Sites whose lapses are written at the same time, so that their entries share a flush.
+pub(crate) const LAPSE_SITES_AT_ONCE: usize = 16;

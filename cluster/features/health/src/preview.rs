@@ -20,6 +20,7 @@ use twin_people::{AddressBook, People};
 use crate::evidence::{Auditor, Sites, TWIN_ROWS};
 use crate::feature::Health;
 use crate::limits::AUDIT_PAGE;
+use crate::openings::Openings;
 
 /// A configuration that is not stored.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -30,6 +31,8 @@ pub struct CoverageDraft {
     pub site_tags: BTreeMap<SiteId, Members>,
     /// The gateways that would be removed.
     pub removed_gateways: Vec<GatewayId>,
+    /// In place of all that, coverage would be turned on, so that the present lapses open their alarms.
+    pub enables_coverage: bool,
 }
 
 /// The effects of a draft on coverage.
@@ -49,6 +52,7 @@ pub struct Effects {
     idle_rules: Option<BTreeSet<DefinitionName>>,
     /// The new warnings about policies, which are the same in all cells.
     policies: BTreeSet<String>,
+    openings: Openings,
 }
 
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -79,6 +83,7 @@ impl Effects {
         other.by_kind.into_iter().for_each(|(kind, affected)| self.add(kind, affected));
         self.idle_rules = self.idle_rules.take().into_iter().chain(other.idle_rules).reduce(|one, other| &one & &other);
         self.policies.extend(other.policies);
+        self.openings.merge(other.openings);
     }
 }
 
@@ -104,16 +109,21 @@ impl Health {
         warnings
             .extend(idle.map(|rule| format!("rule {rule} would judge no twin: check its `where` and its properties")));
         warnings.extend(sum.policies);
+        warnings.extend(sum.openings.lines());
         Ok(CoveragePreview { warnings, is_loss })
     }
 
     pub(crate) async fn own_preview(&self, draft: CoverageDraft) -> Result<Effects, Refusal> {
         self.cell.confirm_committed().await?;
         let _permit = self.cell.scan_permit().await?;
+        if draft.enables_coverage {
+            return Ok(Effects { openings: self.openings().await?, ..Effects::default() });
+        }
         let sites = self.own_sites().await?;
         let cell = self.cell.clone();
         run_blocking(move || {
-            let current = Auditor { ignores_outages: true, ..Auditor::current(cell.clone(), sites.clone())? };
+            let mut current = Auditor { ignores_outages: true, ..Auditor::current(cell.clone(), sites.clone())? };
+            current.reach.rejected.clear();
             scan(&current, &draft_auditor(cell, sites, draft, current.needs_routes)?)
         })
         .await
@@ -165,8 +175,14 @@ fn scan(current: &Auditor, draft: &Auditor) -> Result<Effects, Refusal> {
     loop {
         let page = current.cell.reader().join(&TWIN_ROWS, &[], from.as_deref(), AUDIT_PAGE);
         let page = page.map_err(|error| unreadable("twins", error))?;
-        for rows in &page.rows {
-            let Some((before, after)) = current.judge(rows).zip(draft.judge(rows)) else { continue };
+        let judge = |auditor: &Auditor| page.rows.iter().map(|rows| auditor.judge(rows)).collect::<Vec<_>>();
+        // A person waits for the result, so the two halves of the work run side by side.
+        let (after, before) = std::thread::scope(|scope| {
+            let before = scope.spawn(|| judge(current));
+            (judge(draft), before.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+        });
+        for ((rows, before), after) in page.rows.iter().zip(before).zip(after) {
+            let Some((before, after)) = before.zip(after) else { continue };
             let twin = &before.twin;
             has_devices = has_devices || !after.pairs.is_empty() || !twin.is_of_box_in(&before.site);
             idle.retain(|rule| !after.pairs.iter().any(|pair| pair.severity.is_some() && pair.name == *rule));

@@ -6,8 +6,8 @@ use twin_core::alarm::Severity;
 use twin_core::ids::{GatewayId, MQTT_GATEWAY, TwinId};
 use twin_core::numbers::WallTime;
 
-use crate::audit::LapseCount;
 use crate::facts::{OpenAlarms, SiteFacts};
+use crate::lapses::LapseCount;
 use crate::limits::BACKLOG_AGE_MS;
 
 /// The kinds of problems, the worst first.
@@ -245,7 +245,7 @@ const fn explains(kind: ProblemKind, cause: LapseCause) -> bool {
     )
 }
 
-fn unwatched(cause: LapseCause, LapseCount { twins, example: (twin, name, reason) }: &LapseCount) -> Problem {
+fn unwatched(cause: LapseCause, LapseCount { twins, example: (twin, name, reason), .. }: &LapseCount) -> Problem {
     let (verb, kind) = if cause == LapseCause::Unrecorded { ("recorded", "series") } else { ("watched", "rule") };
     let including = if *twins > 1 { "including " } else { "" };
     let message =
@@ -258,7 +258,7 @@ fn unwatched(cause: LapseCause, LapseCount { twins, example: (twin, name, reason
         LapseCause::Unserved => "Add the device to a box’s maps, or delete its twin if it is gone for good.",
         LapseCause::Unknown => "Check the device’s sensor.",
         LapseCause::Unreadable => {
-            "Give the twin the missing value, or correct its type. A map’s `valid` turns text into numbers."
+            "Correct the rule, or give the twin the missing value in the right type. A map’s `valid` turns text into numbers."
         }
         LapseCause::Untagged => {
             "Correct the twin’s tags, or roll the template out with `twinctl change start ID --template NAME`."

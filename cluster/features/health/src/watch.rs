@@ -13,9 +13,10 @@ use twin_core::refusal::Refusal;
 use crate::feature::Health;
 use crate::limits::{SITES_PAGE, WATCH_INTERVAL, WATCH_PAUSE_TIMES};
 
-const OFFLINE_ALARM: &str = "gateway-offline";
+pub(crate) const GATEWAY_ALARM: &str = "gateway-offline";
 const BOX_ALARM: &str = "box-fault";
 const HEARTBEAT_JOB: &str = "heartbeat";
+const AUDIT_JOB: &str = "audit";
 const DIRECT_JOB: &str = "direct devices";
 
 /// Runs until the leadership ends.
@@ -39,7 +40,7 @@ impl Driver for Watch {
 
     async fn pending(&self) -> Result<Vec<Self::Job>, Refusal> {
         let heartbeat = (self.health.cell.id() == FIRST_CELL).then_some(HEARTBEAT_JOB);
-        Ok(["watch", DIRECT_JOB].into_iter().chain(heartbeat).collect())
+        Ok(["watch", DIRECT_JOB, AUDIT_JOB].into_iter().chain(heartbeat).collect())
     }
 
     async fn drive(&self, job: &Self::Job) {
@@ -48,6 +49,8 @@ impl Driver for Watch {
             return crate::heartbeat::run(cell).await;
         } else if *job == DIRECT_JOB {
             return crate::direct::run(cell).await;
+        } else if *job == AUDIT_JOB {
+            return crate::lapse_alarms::run(&self.health, self.begun).await;
         }
         let mut took = Duration::ZERO;
         while cell.pause(WATCH_INTERVAL.max(took * WATCH_PAUSE_TIMES).min(WATCH_INTERVAL * 6)).await {
@@ -69,7 +72,7 @@ impl Watch {
             let page = cell.sites().sites_of_copy(after, SITES_PAGE).await?;
             for (site, box_faults) in page.sites.iter().zip(self.health.box_faults(&page.sites).await?) {
                 let offline = offline_finding(&site.gateways, |gateway| self.offline_for(site, gateway));
-                let findings = [(OFFLINE_ALARM, offline), (BOX_ALARM, box_finding(&site.gateways, box_faults))];
+                let findings = [(GATEWAY_ALARM, offline), (BOX_ALARM, box_finding(&site.gateways, box_faults))];
                 let is_faulty = findings.iter().any(|(_, finding)| matches!(finding, GatewayFinding::Faulty { .. }));
                 if is_faulty && site.has_system_alarms && !std::mem::replace(&mut is_prepared, true) {
                     self.health.prepare_alarms().await;

@@ -158,6 +158,12 @@ impl Escalation {
         }
     }
 
+    /// Has the steps of an open alarm begin again, since people may have got an all-clear after the backup.
+    pub(crate) fn restored(mut self) -> Self {
+        self.ladders.retain(|_| self.ended_at.is_some());
+        self
+    }
+
     /// Is the row about this occurrence?
     pub(crate) fn is_of(&self, alarm: &Alarm) -> bool {
         self.alarm.number == alarm.number && self.alarm.opened_at == alarm.opened_at

@@ -1,6 +1,6 @@
 //! The handle to notification, its actors, and the editing of policies.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use twin_automation::{DefinitionKind, Definitions, StoredDefinition, invalid};
 use twin_automation_engine::Draft;
-use twin_automation_engine::{Automation, PutOutcome};
+use twin_automation_engine::{Automation, AutomationSettings, PutOutcome};
 use twin_cluster::feature::{Driver, Feature, FeatureContext, async_trait};
 use twin_cluster::rows::{RowError, decode, encode};
 use twin_cluster::{FeatureError, run_blocking};
@@ -21,6 +21,7 @@ use twin_people::People;
 use twin_storage::ClusterFeature;
 use twin_storage::families::RowType;
 
+use crate::escalation::Escalation;
 use crate::mail_queue::Owed;
 use crate::mutes::Mute;
 use crate::policy::Policy;
@@ -53,6 +54,14 @@ impl Notification {
             return Err(invalid(pointer, format!("{why}: create it first")).into());
         }
         self.automation.put(DefinitionKind::Policy, name, body, draft).await
+    }
+
+    /// The addresses that the mail server has rejected, and not accepted since. After a failover, only those of pending e-mails are known.
+    pub fn rejected_addresses(&self) -> BTreeSet<String> {
+        let known = self.cell.settings::<AutomationSettings>().mail_pace.rejected();
+        let outbox = self.outbox.lock();
+        let pending = outbox.values().flatten().filter(|(_, owed)| owed.is_rejected);
+        pending.map(|(address, _)| address.clone()).chain(known).collect()
     }
 
     /// Says where a policy reaches nobody.
@@ -89,6 +98,8 @@ impl Feature for Notification {
     fn restore_row(row_type: &RowType, value: Bytes, raise: CounterRaise) -> Result<Bytes, RowError> {
         Ok(if *row_type == RowType::MUTE {
             encode(&decode::<Mute>(row_type.name, &value)?.restored(raise))
+        } else if *row_type == RowType::ESCALATION {
+            encode(&decode::<Escalation>(row_type.name, &value)?.restored())
         } else {
             value
         })

@@ -43,7 +43,7 @@ pub(crate) async fn run(notification: &Notification) {
 struct Follower {
     /// The revision of the definitions that `policies` are of.
     revision: u64,
-    policies: Arc<Vec<Policy>>,
+    policies: Arc<Vec<Arc<Policy>>>,
     /// The sites with escalations.
     sites: BTreeMap<SiteId, Site>,
     /// The mail server refuses the login or the sender.
@@ -65,7 +65,7 @@ impl Follower {
     async fn tick(&mut self, notification: &Notification, now: Duration) -> Result<(), Refusal> {
         let (definitions, lookup) = notification.automation.definitions_in_use()?;
         if definitions.revision != self.revision {
-            let policies = definitions.policies.iter().map(|stored| Policy::of_stored(stored, &lookup));
+            let policies = definitions.policies.iter().map(|stored| Policy::of_stored(stored, &lookup).map(Arc::new));
             self.policies = Arc::new(policies.collect::<Result<_, _>>()?);
             self.revision = definitions.revision;
             self.review_at = Duration::ZERO;

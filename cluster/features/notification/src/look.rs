@@ -42,8 +42,8 @@ struct Subject {
     row: Option<Escalation>,
     ended: Option<Alarm>,
     open: Option<Alarm>,
-    /// The indexes of the policies that select the alarm.
-    policies: Vec<usize>,
+    /// The policies that apply to the alarm.
+    policies: Vec<Arc<Policy>>,
     is_muted: bool,
     has_change: bool,
     /// Read only for a change.
@@ -52,13 +52,19 @@ struct Subject {
     queued: BTreeMap<u64, u64>,
 }
 
+impl Subject {
+    fn policies(&self) -> Vec<&Policy> {
+        self.policies.iter().map(Arc::as_ref).collect()
+    }
+}
+
 /// The state that the looks of one tick share.
 #[derive(Clone)]
 pub(crate) struct Context {
     pub(crate) notification: Notification,
     pub(crate) definitions: Arc<Definitions>,
     pub(crate) book: Arc<AddressBook>,
-    pub(crate) policies: Arc<Vec<Policy>>,
+    pub(crate) policies: Arc<Vec<Arc<Policy>>>,
     pub(crate) is_mail_refused: bool,
     pub(crate) fallback_ms: u64,
 }
@@ -180,7 +186,7 @@ impl Look {
         let now = automation.site_time(site)?;
         let wall = cell.clock().wall();
         let deadlines = rows()
-            .filter_map(|(_, subject, row)| row.deadline(&self.policies_of(subject), self.context.fallback_ms))
+            .filter_map(|(_, subject, row)| row.deadline(&subject.policies(), self.context.fallback_ms))
             .map(|at| at.since(now));
         let mute_ends = mutes.iter().filter_map(|mute| u64::try_from(mute.until.get() - wall.get()).ok());
         let wait = deadlines.chain(mute_ends).min().map(Duration::from_millis);
@@ -267,9 +273,10 @@ impl Look {
                 continue;
             };
             let selecting =
-                |owner: TwinFields<'_>| (0..policies.len()).filter(|at| policies[*at].selects(alarm, owner)).collect();
+                |owner: TwinFields<'_>| policies.iter().filter_map(|policy| policy.applied_to(alarm, owner)).collect();
             subject.policies = with_owner(cell, site, subject.twin.as_ref(), selecting)?;
-            subject.is_muted = mutes.iter().any(|mute| mute.twin.is_none() || mute.twin == subject.twin);
+            subject.is_muted = mutes.iter().any(|mute| mute.twin.is_none() || mute.twin == subject.twin)
+                || alarm.audience.as_ref().is_some_and(|audience| audience.is_muted);
             let (row, output) = self.follow(subject, automation.site_time(site)?);
             subject.has_change = subject.ended.is_some() || row != subject.row || !output.messages.is_empty();
             if subject.has_change {
@@ -279,16 +286,12 @@ impl Look {
         Ok(())
     }
 
-    fn policies_of(&self, subject: &Subject) -> Vec<&Policy> {
-        subject.policies.iter().map(|at| &self.context.policies[*at]).collect()
-    }
-
     fn follow(&self, subject: &Subject, now: SiteTime) -> (Option<Escalation>, Output) {
         let facts = Facts {
             now,
             wall: self.context.notification.cell.clock().wall(),
             is_muted: subject.is_muted,
-            policies: &self.policies_of(subject),
+            policies: &subject.policies(),
             routes: &SubjectRoutes(self, subject),
             fallback_ms: self.context.fallback_ms,
         };

@@ -97,6 +97,14 @@ impl News {
         let shown = |value: &Value| value.as_str().map_or_else(|| to_compact(value), str::to_owned);
         match &self.alarm.details {
             Value::Null => Vec::new(),
+            Value::Object(members) if self.alarm.audience.is_some() => {
+                let shown = |name: &str| match members.get(name) {
+                    Some(Value::Array(items)) => items.iter().map(shown).collect::<Vec<_>>().join(", "),
+                    other => other.map(shown).unwrap_or_default(),
+                };
+                let [count, devices, rules, reason] = ["unwatched", "devices", "rules", "reason"].map(shown);
+                vec![format!("Devices not monitored by {rules}: {count} ({devices})"), format!("Reason: {reason}")]
+            }
             Value::Object(members) => {
                 members.iter().map(|(name, value)| format!("{name} then: {}", shown(value))).collect()
             }

@@ -133,7 +133,7 @@ fn recent_mutes(cell: &FeatureContext, site: &SiteId) -> Result<Vec<Mute>, Refus
 
 impl Notification {
     /// The mutes that are in force in an open site. Stores the end of those whose twins are gone.
-    pub(crate) async fn active_mutes(&self, site: &SiteId) -> Result<Vec<Mute>, Refusal> {
+    pub async fn active_mutes(&self, site: &SiteId) -> Result<Vec<Mute>, Refusal> {
         let cell = self.cell.clone();
         let own_site = site.clone();
         let now = cell.clock().wall();

@@ -1,5 +1,7 @@
 //! Parses a policy, and checks it against the roles and sinks.
 
+use std::sync::Arc;
+
 use twin_automation::{
     Alarm, Body, Definitions, Selector, Sink, SinkFormat, SiteLookup, StoredDefinition, TwinFields, beyond,
 };
@@ -14,7 +16,7 @@ use twin_sinks::mail_address;
 use crate::limits::{COUNT_DEFAULT, COUNT_MAX, DELAY_MS_MAX, EVERY_MS_MIN, SITES_NAMED_MAX, STEPS_MAX};
 
 /// Selects alarms, and says who is told when.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Policy {
     pub(crate) number: u64,
     pub(crate) revision: u64,
@@ -26,7 +28,7 @@ pub(crate) struct Policy {
     pub(crate) fallback: Target,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Step {
     pub(crate) to: Target,
     pub(crate) after_ms: u64,
@@ -141,16 +143,38 @@ impl Policy {
         Ok(policy)
     }
 
-    /// Does the policy cover an alarm of a twin or a site?
-    pub(crate) fn selects(&self, alarm: &Alarm, owner: TwinFields<'_>) -> bool {
-        self.takes(&alarm.name, alarm.severity, owner)
+    /// The policy as it applies to an alarm of a twin or a site; `None`: it does not. For a lapse without a route, the fallback is a first step.
+    pub(crate) fn applied_to(self: &Arc<Self>, alarm: &Alarm, owner: TwinFields<'_>) -> Option<Arc<Self>> {
+        let audience = alarm.audience.as_deref();
+        let is_selected = audience.is_some_and(|audience| audience.policies.contains(&self.number))
+            || self.takes(&alarm.name, alarm.severity, owner);
+        if audience.is_none_or(|audience| !audience.fallbacks.contains(&self.number)) {
+            return is_selected.then(|| self.clone());
+        }
+        // Another revision, so that the change counts as an edit, and the new step needs an acceptance.
+        let mut policy = Self { revision: !self.revision, ..Self::clone(self) };
+        policy.steps.retain(|_| is_selected);
+        if !policy.steps.iter().any(|step| step.after_ms == 0 && step.to == self.fallback) {
+            policy.steps.push(Step { to: self.fallback.clone(), after_ms: 0, every_ms: 0, repeats: 0 });
+        }
+        Some(Arc::new(policy))
     }
 
-    /// Like [`Self::selects`], for an alarm that need not exist.
+    /// Does the policy select an alarm, which need not exist?
     pub(crate) fn takes(&self, name: &str, severity: Severity, owner: TwinFields<'_>) -> bool {
         self.severities.as_ref().is_none_or(|severities| severities.contains(&severity))
             && self.names.as_ref().is_none_or(|names| names.iter().any(|own| own == name))
             && self.selector.selects(owner)
+    }
+
+    /// Could the policy take an alarm that needs no rule? Those of buses and bridges end in `-offline`.
+    pub(crate) fn takes_system_alarms(&self, twin: TwinFields<'_>) -> bool {
+        let Some(names) = &self.names else { return self.takes("", Severity::Major, twin) };
+        let is_of_system = |name: &String| {
+            name.starts_with("unwatched-")
+                || ["-offline", "-fault", "-failed", "-flapping", "-overruled"].iter().any(|end| name.ends_with(end))
+        };
+        names.iter().any(is_of_system) && self.selector.selects(twin)
     }
 
     /// The first target to which nothing can be sent, as its pointer and the reason.

@@ -1,10 +1,11 @@
 //! Tells beforehand whether an alarm would reach a person.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use twin_automation::{Definitions, Sink, SiteLookup, TwinFields};
+use twin_automation::{Audience, Definitions, Rule, Sink, SiteLookup, TwinFields};
 use twin_core::alarm::Severity;
-use twin_core::ids::SiteId;
+use twin_core::ids::{DefinitionName, SiteId};
 use twin_core::refusal::Refusal;
 use twin_people::AddressBook;
 
@@ -15,6 +16,8 @@ pub struct AlarmReach {
     definitions: Arc<Definitions>,
     policies: Vec<Policy>,
     book: Arc<AddressBook>,
+    /// The addresses that count as unreachable.
+    pub rejected: BTreeSet<String>,
 }
 
 impl AlarmReach {
@@ -22,7 +25,7 @@ impl AlarmReach {
     pub fn new(definitions: Arc<Definitions>, sites: &SiteLookup, book: Arc<AddressBook>) -> Result<Self, Refusal> {
         let policies =
             definitions.policies.iter().map(|stored| Policy::of_stored(stored, sites)).collect::<Result<_, _>>()?;
-        Ok(Self { definitions, policies, book })
+        Ok(Self { definitions, policies, book, rejected: BTreeSet::new() })
     }
 
     /// Is there a policy, or a sink for alarms? Without either, people read alarms in the console.
@@ -44,7 +47,40 @@ impl AlarmReach {
             return Some("no policy or sink takes the alarm");
         }
         (!routes.any(|is_open| is_open))
-            .then_some("the alarm's sinks are paused or missing, or its roles have nobody in the site")
+            .then_some("the alarm's sinks are paused or missing, or it has nobody in the site whose address works")
+    }
+
+    /// The policies and sinks that would get an alarm.
+    pub fn audience(&self, alarm: &str, severity: Severity, owner: TwinFields<'_>) -> Audience {
+        let sinks = self.definitions.sinks.iter().filter(|sink| sink.sends_alarms() && sink.selects(owner));
+        let policies = self.policies.iter().filter(|policy| policy.takes(alarm, severity, owner));
+        Audience {
+            policies: policies.map(|policy| policy.number).collect(),
+            sinks: sinks.map(|sink| sink.number).collect(),
+            ..Audience::default()
+        }
+    }
+
+    /// The policies whose fallbacks reach a person of a site. If none does, that is all, which then retry.
+    pub fn fallbacks(&self, site: &SiteId) -> BTreeSet<u64> {
+        let works = |policy: &Policy| self.reaches(&policy.fallback, site);
+        let none_works = !self.policies.iter().any(works);
+        self.policies.iter().filter(|policy| none_works || works(policy)).map(|policy| policy.number).collect()
+    }
+
+    /// Removes the policies from `idle` that would take an alarm of a rule or of the system about a twin.
+    pub fn retain_idle(&self, idle: &mut BTreeSet<DefinitionName>, twin: TwinFields<'_>) {
+        for (policy, stored) in self.policies.iter().zip(&self.definitions.policies) {
+            let takes = |rule: &Rule| {
+                rule.severity.is_some_and(|severity| policy.takes(rule.name.as_str(), severity, twin))
+                    && rule.selects(twin)
+            };
+            if idle.contains(&stored.name)
+                && (policy.takes_system_alarms(twin) || self.definitions.rules.iter().any(takes))
+            {
+                idle.remove(&stored.name);
+            }
+        }
     }
 
     /// The steps that reach nobody in some sites, each with its policy's name.
@@ -61,6 +97,12 @@ impl AlarmReach {
         match target {
             Target::Sink(name) => step_sink(&self.definitions, name).is_some_and(is_active),
             Target::Role(role) if !self.book.is_staffed(role, site) => false,
+            Target::Role(role)
+                if !self.rejected.is_empty() && self.book.addresses(role, site).is_subset(&self.rejected) =>
+            {
+                false
+            }
+            Target::Address(address) if self.rejected.contains(address) => false,
             Target::Role(_) | Target::Address(_) => self.definitions.mail_sink().is_some_and(is_active),
         }
     }

@@ -29,6 +29,7 @@ use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::twin_id;
 use crate::routes::twins::documents::document_of;
+use crate::routes::twins::history::author;
 use crate::routing::authentication::{self, DeviceAuthentication, in_both_places};
 use crate::routing::guard::{audit_detail, unaudited};
 
@@ -156,18 +157,27 @@ pub(super) async fn update_credentials(
 pub(super) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let (device, asked) = (twin_id(&request)?, precondition(&request)?);
-    deregister(&rest, &device, &asked).await?;
+    deregister(&rest, &request, &device, &asked).await?;
     Ok(HttpResponse::NoContent().finish())
 }
 
 /// Deletes a device with its twin, if the device's etag is as `asked`.
-pub(super) async fn deregister(rest: &RestState, device: &TwinId, asked: &Precondition) -> Result<(), HttpProblem> {
+pub(super) async fn deregister(
+    rest: &RestState,
+    request: &HttpRequest,
+    device: &TwinId,
+    asked: &Precondition,
+) -> Result<(), HttpProblem> {
     for _ in 0..DELETE_ATTEMPTS_MAX {
         let (document, _) = document_of(rest, device, TwinCommand::Read, 0).await?;
         must_match(rest, &document, asked)?;
         // Another life of the same id has other etags.
         let precondition = Precondition::AnyOf(vec![document.steering_etag.clone()]);
-        match rest.cluster.call(device, TwinCommand::Deregister { precondition }, REQUEST_BYTES).await {
+        match rest
+            .cluster
+            .call(device, TwinCommand::Deregister { precondition }.by(author(request)), REQUEST_BYTES)
+            .await
+        {
             // The twin has changed since it was read, which is nothing to the device.
             Err(Refusal::PreconditionFailed { .. }) => {}
             deleted => return deleted.map(drop).map_err(Into::into),

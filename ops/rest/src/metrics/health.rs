@@ -5,6 +5,7 @@ use std::fmt;
 use prometheus_client::encoding::EncodeMetric as _;
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
+use twin_automation::LapseCause;
 use twin_cluster::CellHandle;
 use twin_health::{Health, ProblemKind};
 
@@ -32,7 +33,14 @@ pub(super) fn write(out: &mut MetricWriter<'_>, cluster: &CellHandle) -> fmt::Re
         "twinmesh_site_problems",
         "Gateways, devices, alarms or messages that a problem of this kind affects",
         |(_, count)| *count,
-    )
+    )?;
+    let help = "Twins with a lapse of coverage, by its cause. There are no samples before the first count";
+    let mut family = out.0.encode_descriptor("twinmesh_unwatched_twins", help, None, MetricType::Gauge)?;
+    LapseCause::ALL.into_iter().filter(|_| !totals.is_empty()).try_for_each(|cause| {
+        let counts = cells.iter().filter_map(|(_, cell)| cell.feature::<Health>().unwatched_total(cause));
+        ConstGauge::new(counts.fold(0, i64::saturating_add_unsigned))
+            .encode(family.encode_family(&[("cause", cause.name())])?)
+    })
 }
 
 /// Counts the problems anew where that is due.

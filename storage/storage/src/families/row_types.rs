@@ -209,6 +209,8 @@ row_types! {
     MUTE = Self::automation("Mute", &[82], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::NOTIFICATION);
     /// The response to a call with an idempotency key.
     KEPT_CALL = Self::automation("KeptCall", &[18], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::CALLS);
+    /// The unwatched twins of a site, with the times of their lapses.
+    SITE_LAPSES = Self::automation("SiteLapses", &[96], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::COVERAGE);
     /// A person, with sessions and sign-in codes.
     PERSON = Self::new("Person", Family::Person, RowOwner::Registry).needing(ClusterFeature::PEOPLE);
 }

@@ -106,6 +106,13 @@ impl MailPace {
         self.0.lock().addresses.get(address).cloned()
     }
 
+    /// The addresses that the server has rejected, and not accepted since.
+    pub fn rejected(&self) -> Vec<String> {
+        let state = self.0.lock();
+        let rejected = state.addresses.iter().filter(|(_, failures)| failures.error.failure == MailFailure::Rejected);
+        rejected.map(|(address, _)| address.clone()).collect()
+    }
+
     /// The error that affects all addresses, or else a long wait for the server.
     pub fn server_error(&self, now: Duration) -> Option<String> {
         let state = self.0.lock();

@@ -31,14 +31,15 @@ pub struct Rule {
     pub runs_in_store: bool,
     /// The revision of the last edit.
     pub revision: u64,
-    pub(super) selector: Selector,
+    pub(crate) selector: Selector,
     pub(crate) during: Option<Schedule>,
     pub(crate) trigger: Trigger,
     /// The texts of `when` and `until`.
     pub(crate) when: Option<String>,
     pub(crate) until: Option<String>,
     pub(crate) properties: Vec<RuleProperty>,
-    pub(crate) severity: Option<Severity>,
+    /// The severity of the rule's alarm.
+    pub severity: Option<Severity>,
     /// `true`: every selected twin must have the values that `when` reads. `false`: coverage leaves the rule out.
     pub(crate) required: Option<bool>,
 }

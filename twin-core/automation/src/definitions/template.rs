@@ -275,7 +275,7 @@ impl Definitions {
     }
 
     /// A twin whose templates' tags have replaced its own, for conditions to read; `None`: they do not differ.
-    pub(crate) fn with_template_tags(&self, id: &TwinId, twin: TwinFields<'_>) -> Option<Twin> {
+    pub fn with_template_tags(&self, id: &TwinId, twin: TwinFields<'_>) -> Option<Twin> {
         let mut tags = Members::new();
         for template in
             self.templates.iter().filter(|template| !template.tags.is_empty() && template.selects_fields(id, twin))

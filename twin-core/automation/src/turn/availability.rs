@@ -21,8 +21,10 @@ use crate::fields::{TwinFields, dotted};
 use crate::limits::{BACKLOG_AGE_MS, OFFLINE_ALARM_MS};
 use crate::time::SiteTime;
 
-const OFFLINE_ALARM: &str = "device-offline";
-const SENSOR_ALARM: &str = "sensor-fault";
+/// The name of the alarm of a device that is offline by a fault of its own.
+pub const OFFLINE_ALARM: &str = "device-offline";
+/// The name of the alarm of a faulty value.
+pub const SENSOR_ALARM: &str = "sensor-fault";
 
 /// The times of a declaration: see [`Declaration`](twin_core::availability::Declaration).
 #[derive(Clone, Copy, Default)]

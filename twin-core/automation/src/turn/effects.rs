@@ -139,6 +139,8 @@ pub struct Effects {
     pub note: Option<Box<(Alarm, Note)>>,
     /// The twin's deletion, for the record.
     pub departure: Option<Box<Departure>>,
+    /// The alarm rules that the twin has left, for the record.
+    pub removal: Option<Box<Note>>,
     /// The turn's counts, for metrics.
     pub counts: TurnCounts,
 }
@@ -153,5 +155,6 @@ impl Effects {
             && self.offline_gateways.is_empty()
             && self.outages.is_empty()
             && self.note.is_none()
+            && self.removal.is_none()
     }
 }

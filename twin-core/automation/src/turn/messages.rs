@@ -81,7 +81,7 @@ impl Message {
 }
 
 /// Can the map report a property? It may be below a component's name.
-pub(super) fn is_mapped(map: &ValueMap, path: &Path) -> bool {
+pub(crate) fn is_mapped(map: &ValueMap, path: &Path) -> bool {
     path.keys().iter().take(2).any(|key| map.reports(key))
 }
 

@@ -17,6 +17,7 @@ mod mail;
 mod messages;
 mod readings;
 mod reminders;
+mod removals;
 mod rule_alarms;
 mod rules;
 mod state;
@@ -25,6 +26,8 @@ mod turn;
 mod watch;
 mod writes;
 
+pub use availability::{OFFLINE_ALARM, SENSOR_ALARM};
 pub use effects::{Effects, Environment, GatewayConnection, MailBytes, OfflineGateway, OutageChange, TurnCounts};
 pub use held::HeldValue;
+pub(crate) use messages::is_mapped;
 pub use state::TwinAutomation;

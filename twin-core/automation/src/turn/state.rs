@@ -23,6 +23,7 @@ use super::held::{held_values, record_released, revert_to_rules};
 use super::history::guard_alarms;
 use super::mail::mailbox_full;
 use super::messages::{Message, TELEMETRY};
+use super::removals::RulesBefore;
 use super::templates;
 use super::turn::{Cause, Report, Turn};
 use crate::agenda::Agenda;
@@ -136,6 +137,11 @@ impl TwinAutomation {
         let deleted_from = if is_delete { self.select(hooked.twin()).cloned() } else { None };
         let is_recorded = is_delete && self.definitions.keeps_record();
         let departure = is_recorded.then(|| Departure::of(TwinFields::Live(hooked.twin()), hooked.now()));
+        let may_remove = (is_delete || command.may_steer())
+            && self.definitions.keeps_record()
+            && self.select(hooked.twin()).is_some();
+        let rules_before =
+            may_remove.then(|| RulesBefore::of(&self.definitions, &self.selection, hooked.twin(), &command));
         let mut command = self.without_retained_rule_values(command);
         if let TwinCommand::Report { report, .. } = &mut command {
             guard_alarms(report, hooked, &self.definitions, &self.agenda);
@@ -164,11 +170,13 @@ impl TwinAutomation {
         let Selection { rules, series, sinks, behaviour, messages } = &self.selection;
         let is_unselected =
             rules.is_empty() && series.is_empty() && sinks.is_empty() && behaviour.is_none() && messages.is_none();
-        if !has_alarm && cause.declared.is_none() && is_unselected && self.agenda.is_empty() {
+        let removal = rules_before.and_then(|before| before.removal(&self.definitions, hooked));
+        if !has_alarm && removal.is_none() && cause.declared.is_none() && is_unselected && self.agenda.is_empty() {
             return None;
         }
         let site = site.clone();
         let mut turn = Turn::new(hooked, &self.definitions, &self.selection, &mut self.agenda, environment, site);
+        turn.effects.removal = removal.map(Box::new);
         if is_delete {
             turn.forget_twin(departure);
         } else {

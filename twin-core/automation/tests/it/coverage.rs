@@ -182,3 +182,19 @@ fn a_fifth_series_is_unrecorded() {
     }
     assert_eq!(case.causes(), ["watched", "unrecorded"]);
 }
+
+#[test]
+fn an_until_that_blocks_a_warm_fridge_is_a_lapse_unless_it_reads_another_value() {
+    let causes = |until: &str| {
+        Case::new(
+            r#"{"temperature": 12, "defrost": true}"#,
+            "8",
+            &format!(r#", "until": "properties.reported.{until}""#),
+        )
+        .causes()
+    };
+    assert_eq!(
+        ["temperature > 6", "temperature < 6", "defrost = true"].map(causes),
+        [["unreadable"], ["watched"], ["watched"]]
+    );
+}

@@ -19,7 +19,7 @@ use super::readings::{Gap, Period, Readings, cause};
 use crate::feature::Automation;
 use crate::keys::{self, FAMILY, broken};
 use crate::limits::{REPORT_DAYS_MAX, REPORT_ROWS_MAX};
-use crate::record::RecordRow;
+use crate::record::{REMOVAL_NUMBER, RecordRow};
 use crate::series::swaps;
 use crate::zone::SiteZone;
 
@@ -52,6 +52,8 @@ pub struct Report {
     pub devices: Vec<DeviceReport>,
     /// The alarms of the site itself, oldest first.
     pub alarms: Vec<Alarm>,
+    /// The retags and deletions that took twins out of alarm rules, oldest first.
+    pub removals: Vec<(TwinId, Note)>,
     /// The number of the site's own entries that the full record has dropped.
     pub dropped: u64,
 }
@@ -168,9 +170,10 @@ fn gather(
     site.read_alarms()?;
     let mut of_site = site.owners.remove(&None).unwrap_or_default();
     let alarms = of_site.take_alarms();
+    let removals = site.removals()?;
     let devices = site.into_devices(&alarms, now.minus_ms(layout.keep_ms))?;
     let days = days.iter().map(ToString::to_string).collect();
-    Ok(Some(Report { zone, days, time, devices, alarms, dropped: of_site.dropped }))
+    Ok(Some(Report { zone, days, time, devices, alarms, removals, dropped: of_site.dropped }))
 }
 
 struct SiteRows<'a> {
@@ -265,6 +268,18 @@ impl SiteRows<'_> {
             }
             Ok(())
         })
+    }
+
+    fn removals(&mut self) -> Result<Vec<(TwinId, Note)>, Refusal> {
+        let mut removals = Vec::new();
+        for (twin, own) in self.owners.iter().filter_map(|(twin, own)| Some((twin.as_ref()?, own))) {
+            let within = own.notes.iter().filter(|((at, number), _)| {
+                *number == REMOVAL_NUMBER && (self.time.start..=self.time.end).contains(at)
+            });
+            removals.extend(within.flat_map(|(_, notes)| notes).map(|note| (twin.clone(), note.clone())));
+        }
+        removals.sort_by_key(|(_, note)| note.at);
+        self.count(removals.len()).map(|()| removals)
     }
 
     fn add_alarm(&mut self, twin: Option<TwinId>, alarm: Alarm) {

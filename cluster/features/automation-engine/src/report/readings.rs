@@ -137,7 +137,9 @@ pub(super) fn cause(gap: &Range<WallTime>, of_device: &[Alarm], of_site: &[Alarm
     };
     if explain(of_device, |alarm| ["device-offline", "sensor-fault"].contains(&alarm.name.as_str())) {
         GapCause::Fault
-    } else if explain(of_site, |alarm| alarm.name.ends_with("-offline") || alarm.source == AlarmSource::Rule) {
+    } else if explain(of_site, |alarm| {
+        alarm.name.ends_with("-offline") && alarm.audience.is_none() || alarm.source == AlarmSource::Rule
+    }) {
         GapCause::Outage
     } else {
         GapCause::Unknown

@@ -229,3 +229,13 @@ fn an_edited_policy_reaches_only_new_recipients_and_an_empty_role_falls_back() {
     world.policy.revision = 1;
     world.until(30).told(&["20 office@chain.example open"]);
 }
+
+#[test]
+fn a_restored_alarm_is_sent_again_unless_it_was_acknowledged() {
+    let mut world = World::new();
+    world.raise().until(5).told(&["0 manager open"]);
+    world.row = world.row.take().map(Escalation::restored);
+    world.until(10).told(&["5 manager open"]).acknowledge().until(11);
+    world.row = world.row.take().map(Escalation::restored);
+    world.until(100).told(&[]);
+}

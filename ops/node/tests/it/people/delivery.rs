@@ -56,7 +56,7 @@ pub(super) fn await_error(admin: &Client, sink: &str, text: &str) {
 
 /// Waits for e-mails, and takes their recipients and subjects.
 #[track_caller]
-fn mails(mailbox: &Mailbox) -> Vec<String> {
+pub(super) fn mails(mailbox: &Mailbox) -> Vec<String> {
     until(|| mailbox.take(), |mails| !mails.is_empty())
         .iter()
         .map(|mail| format!("{} {}", mail.to, mail.subject))

@@ -1,6 +1,7 @@
 //! People who sign in by e-mail: their rights, their notifications, and the record of what they did.
 
 mod delivery;
+mod lapses;
 mod notification;
 mod postfix;
 mod record;

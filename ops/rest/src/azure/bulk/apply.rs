@@ -51,6 +51,6 @@ pub(super) async fn apply(request: &HttpRequest, rest: &RestState, item: BulkIte
             rest.cluster.call(&device, steer.by(author(request)), bytes).await?;
             Ok(())
         }
-        BulkOperation::Delete(precondition) => deregister(rest, &device, &precondition).await,
+        BulkOperation::Delete(precondition) => deregister(rest, request, &device, &precondition).await,
     }
 }

@@ -64,7 +64,11 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     let sites = objects("sites")?.iter().map(|site| test_site(site).unwrap_or_else(refused)).collect();
 
     let mut draft = rest.cluster.automation().of_all_sites()?.definitions().await?;
-    let effects = body.get("effects").map(|effects| coverage_draft(effects, body.path("effects"))).transpose()?;
+    let effects =
+        body.get("effects").map(|effects| coverage_draft(effects, body.path("effects"), &mut draft)).transpose()?;
+    if effects.as_ref().is_some_and(|effects| effects.enables_coverage) && (!items.is_empty() || prunes == Some(true)) {
+        return Err(body.invalid("effects", "enableCoverage cannot be tested together with definitions").into());
+    }
     let is_listed = |stored: &StoredDefinition| {
         let is_named = |name: &str| stored.kind == DefinitionKind::SignIn || name == stored.name.as_str();
         items.iter().any(|(kind, name, _)| *kind == stored.kind && is_named(name))
@@ -103,9 +107,24 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     )
 }
 
-/// Reads the member `effects` into a draft without definitions.
-fn coverage_draft(effects: &Value, at: Path) -> Result<CoverageDraft, HttpProblem> {
-    let body = Body::new(effects, at, "effects", &["siteTags", "removedGateways"])?;
+/// Reads the member `effects` into a draft without definitions, and removes those that it names from `definitions`.
+fn coverage_draft(effects: &Value, at: Path, definitions: &mut DefinitionSet) -> Result<CoverageDraft, HttpProblem> {
+    let body =
+        Body::new(effects, at, "effects", &["siteTags", "removedGateways", "removedDefinitions", "enableCoverage"])?;
+    let definition = |text: &str| {
+        let (collection, name) = text.split_once('/')?;
+        Some((COLLECTIONS.into_iter().find(|(own, _)| *own == collection)?.1, name.parse::<DefinitionName>().ok()?))
+    };
+    for text in body.texts("removedDefinitions")?.into_iter().flatten() {
+        let (kind, name) = definition(text).ok_or_else(|| {
+            body.invalid("removedDefinitions", "name each definition as COLLECTION/NAME, such as rules/warm")
+        })?;
+        definitions.all.retain(|stored| stored.kind != kind || stored.name != name);
+    }
+    let is_alone = effects.as_object().is_some_and(|members| members.len() == 1);
+    let enables = body.read("enableCoverage", "true, and the only member", |value| {
+        (*value == Value::Bool(true) && is_alone).then_some(())
+    })?;
     let site_tags = body.read("siteTags", "an object with the tags of each site", |sites| {
         sites
             .as_object()?
@@ -122,6 +141,7 @@ fn coverage_draft(effects: &Value, at: Path) -> Result<CoverageDraft, HttpProble
         definitions: DefinitionSet::default(),
         site_tags: site_tags.unwrap_or_default(),
         removed_gateways: removed.collect::<Result<_, HttpProblem>>()?,
+        enables_coverage: enables.is_some(),
     })
 }
 

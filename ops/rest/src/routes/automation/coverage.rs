@@ -29,7 +29,7 @@ routes! {
         scope: Operate, cell: First, site_tokens: Refused,
         idempotency: Refused("enabling coverage (the request is safe to retry)"),
         openapi(
-            tag = "automation", operation_id = "enableCoverage", summary = "Lets values expire, and late readings and directly connected devices raise alarms",
+            tag = "automation", operation_id = "enableCoverage", summary = "Lets values expire, and lapses, late readings and directly connected devices raise alarms",
             description = "Coverage cannot be turned off, and nodes of earlier releases cannot join afterwards.",
             responses((status = 200, description = "Coverage is on", body = api::Coverage), (status = 409, description = "A node is too old")),
         )

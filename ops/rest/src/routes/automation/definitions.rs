@@ -252,7 +252,7 @@ async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespons
     let mut items = Vec::new();
     for definition in &definitions {
         items.push(DefinitionBody {
-            warnings: warnings(&rest, definition).await?,
+            warnings: warnings(&rest, definition, &cells).await?,
             ..DefinitionBody::new(definition, &cells)
         });
     }
@@ -264,8 +264,9 @@ async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
     let automation = rest.cluster.automation().of_all_sites()?;
     let definitions = automation.definitions().await?;
     let definition = definitions.get(kind, &name).ok_or_else(|| not_found(kind, &name))?;
-    let warnings = warnings(&rest, definition).await?;
-    json(StatusCode::OK, &DefinitionBody { warnings, ..DefinitionBody::new(definition, &automation.status().await?) })
+    let cells = automation.status().await?;
+    let warnings = warnings(&rest, definition, &cells).await?;
+    json(StatusCode::OK, &DefinitionBody { warnings, ..DefinitionBody::new(definition, &cells) })
 }
 
 /// Checks a definition, and stores it or puts it into the draft.
@@ -291,7 +292,7 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
     let outcome = store(&rest, (kind, &name), body, None).await?;
     // The definition is stored, and its secret must reach the caller.
     let cells = automation.status().await.unwrap_or_default();
-    let warnings = warnings(&rest, &outcome.definition).await.unwrap_or_default();
+    let warnings = warnings(&rest, &outcome.definition, &[]).await.unwrap_or_default();
     let body = DefinitionBody {
         secret: outcome.new_secret.as_deref(),
         warnings,

@@ -139,6 +139,12 @@ struct ConfigEffects {
     /// The gateways that would be removed, each as `SITE/NAME`.
     #[schema(nullable = false)]
     removed_gateways: Option<Vec<String>>,
+    /// The definitions that would be deleted, each as `COLLECTION/NAME`.
+    #[schema(nullable = false)]
+    removed_definitions: Option<Vec<String>>,
+    /// If true, and the only change: lists the alarms that the present lapses would open once coverage is on.
+    #[schema(nullable = false)]
+    enable_coverage: Option<bool>,
 }
 
 #[derive(ToSchema)]

@@ -82,6 +82,21 @@ pub(super) struct ReportBody<'a> {
     pub(super) dropped: u64,
     /// The mutes in the period, oldest first.
     pub(super) mutes: Vec<api::Mute>,
+    /// The retags, deletions, replacements and moves that took devices out of alarm rules, oldest first.
+    pub(super) removals: Vec<RemovalBody<'a>>,
+}
+
+/// A device's removal from alarm rules.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ReportRemoval)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct RemovalBody<'a> {
+    pub(super) device_id: &'a str,
+    pub(super) at: String,
+    /// The person or token.
+    pub(super) by: &'a str,
+    /// The action and the rules.
+    pub(super) text: &'a str,
 }
 
 /// A device, together with those that it has replaced.
@@ -213,6 +228,12 @@ async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
     let mutes = automation.notification(&site.id)?.mutes(&site.id, report.time.start).await?;
     let mutes = mutes.into_iter().filter(|mute| mute.from <= report.time.end);
     let zone = &report.zone;
+    let removals = report.removals.iter().map(|(twin, note)| RemovalBody {
+        device_id: twin.as_str(),
+        at: zone.rfc3339(note.at),
+        by: &note.by,
+        text: &note.text,
+    });
     let body = ReportBody {
         site: site.id.as_str(),
         title: &site.title,
@@ -225,6 +246,7 @@ async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
         alarms: alarm_bodies(&report.alarms, zone),
         dropped: report.dropped,
         mutes: mutes.map(|mute| mute_body(mute, |at| zone.rfc3339(at))).collect(),
+        removals: removals.collect(),
     };
     if !is_csv {
         return counted_response(&rest, render(&body)?);

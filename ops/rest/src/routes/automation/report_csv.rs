@@ -82,6 +82,10 @@ pub(super) fn csv(report: &ReportBody<'_>) -> String {
             &Row { from: &mute.from, until: &mute.until, by: &mute.by, note: &mute.reason, ..Row::default() },
         );
     }
+    for removal in &report.removals {
+        table.device = [removal.device_id, ""];
+        table.add("removal", &Row { from: &removal.at, by: removal.by, note: removal.text, ..Row::default() });
+    }
     table.text
 }
 

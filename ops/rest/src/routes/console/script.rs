@@ -11,7 +11,7 @@ macro_rules! modules {
 }
 
 const MODULES: &[(&str, &str)] = &modules! {
-    "access" "alarms" "ask" "availability" "boxes" "change" "changes" "chart" "cluster" "columns" "csv"
+    "access" "alarms" "ask" "availability" "boxes" "change" "changes" "chart" "cluster" "columns" "coverage" "csv"
     "definition-forms" "definitions" "device" "device-list" "device-pages" "firmware" "first-steps" "frame" "kinds"
     "list-memory" "live" "mutes" "node" "open-alarms" "overruled-edits" "parts" "people" "preview" "price-check"
     "price-list" "progress" "report" "rules" "search" "series" "session" "sign-in" "store" "store-picture"

@@ -37,6 +37,7 @@ use crate::request::segments::{parse_site, twin_id};
 use crate::request::stale::{CONSISTENCY, StaleReadSource};
 use crate::response_memory::{answer_slot, counted_response};
 use crate::route::routes;
+use crate::routes::twins::history::author;
 use crate::routing::site_tokens::{site_of_put, without_other_site};
 
 routes! {
@@ -336,6 +337,6 @@ async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespo
     // It would have to be remembered by what it deletes, and its repeat could delete a later life.
     let twin = twin_id(&request)?;
     let precondition = precondition(&request)?;
-    rest.cluster.call(&twin, TwinCommand::Delete { precondition }, REQUEST_BYTES).await?;
+    rest.cluster.call(&twin, TwinCommand::Delete { precondition }.by(author(&request)), REQUEST_BYTES).await?;
     Ok(HttpResponse::NoContent().finish())
 }

@@ -81,3 +81,26 @@ fn the_first_page_of_alarms_has_a_critical_one_that_follows_many_warnings() {
     let first = browser.run("return document.querySelector('tbody tr').textContent");
     assert!(first.as_str().unwrap().contains("thawing"), "{first}");
 }
+
+#[test]
+fn an_edit_that_blinds_a_fridge_needs_a_confirmation_and_shows_in_its_store() {
+    let Some(browser) = Browser::start() else { return };
+    let fridge = WarmFridge::start();
+    let rule = |limit| json!({"when": format!("properties.reported.temperature > {limit}"), "alarm": {}});
+    let client = fridge.node.client();
+    let stored = client.put_definition(DefinitionKind::Rule, "warm", &rule("20")).unwrap();
+    let url = fridge.node.ready["http"].as_str().unwrap();
+    browser.open(&format!("{url}/#/rules?kind=rules&name=warm"));
+    browser.sign_in(&fridge.node.token);
+    browser.shows("Edit rule");
+    browser.run(&format!("document.getElementById('definition').value = {}", json!(rule("tags.limit").to_string())));
+    browser.press("Save");
+    browser.shows("1 twin would lose rule warm");
+    assert_eq!(client.definition(DefinitionKind::Rule, "warm").unwrap().unwrap().revision, stored.revision);
+    browser.press("Save anyway");
+    browser.shows("Saved rule warm");
+    browser.open(&format!("{url}/#/store/kassel"));
+    browser.shows("Unwatched devices");
+    assert_eq!(browser.run("return document.querySelector('.devices .state').textContent"), "unwatched");
+    browser.is_accessible();
+}

@@ -133,7 +133,11 @@ impl ClusterStore<'_> {
     }
 
     fn authored(&self, command: TwinCommand) -> TwinCommand {
-        if command.may_steer() { command.by(author(self.request)) } else { command }
+        if command.may_steer() || matches!(command, TwinCommand::Delete { .. }) {
+            command.by(author(self.request))
+        } else {
+            command
+        }
     }
 }
 

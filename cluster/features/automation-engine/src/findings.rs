@@ -1,7 +1,7 @@
-//! A site's system alarms about its gateways, which follow the findings of the health feature.
+//! A site's system alarms about its gateways and its unwatched twins, which follow the findings of the health feature.
 
 use twin_automation::limits::OFFLINE_ALARM_MS;
-use twin_automation::{Alarm, AlarmChange, AlarmSource, Environment as _, Stamp};
+use twin_automation::{Alarm, AlarmChange, AlarmSource, Ending, Environment as _, Stamp};
 use twin_core::alarm::Severity;
 use twin_core::availability::clipped;
 use twin_core::grain::TurnHook as _;
@@ -9,10 +9,12 @@ use twin_core::ids::{GatewayName, SiteId};
 use twin_core::refusal::Refusal;
 use twin_core::value::{Members, Value};
 
+use crate::alarm_rows::AlarmRows;
 use crate::batch::Batch;
 use crate::feature::Automation;
 use crate::limits::ALARM_REASON_BYTES_MAX;
 use crate::outages::details_naming;
+use crate::site_alarms::SiteAlarms;
 
 /// The evidence for one alarm about a site's gateways.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,7 +47,65 @@ impl Automation {
     }
 }
 
+impl AlarmRows<'_, '_> {
+    /// Opens the alarm of a lapse, or updates the open one. With `renews` or a higher severity, a new occurrence supersedes that one, so that
+    /// people are told again.
+    pub fn raise_lapse(&mut self, site: &SiteId, mut new: Alarm, renews: bool) {
+        let mut row = self.batch.site_alarms(site);
+        let may_open = self.batch.may_open(site, &row, &new.name);
+        new.sinks.extend(new.audience.iter().flat_map(|audience| &audience.sinks));
+        match row.open_at(AlarmSource::System, &new.name) {
+            None if may_open => self.batch.open_site_alarm(site, &mut row, new),
+            None => return,
+            Some(at) if may_open && (renews || new.severity > row.alarms[at].severity) => {
+                self.batch.clear_site_alarm(
+                    site,
+                    &mut row,
+                    at,
+                    Stamp { at: new.opened_at, by: None },
+                    Ending::Superseded,
+                );
+                self.batch.open_site_alarm(site, &mut row, new);
+            }
+            Some(at) => {
+                let open = &mut row.alarms[at];
+                if open.details == new.details && open.audience == new.audience {
+                    return;
+                }
+                open.details = new.details;
+                open.audience = new.audience;
+                if new.sinks.iter().all(|sink| open.sinks.contains(sink)) {
+                    self.batch.set_alarm(site, None, open, true);
+                } else {
+                    open.sinks.extend(new.sinks);
+                    self.batch.announce(site, AlarmChange::Repeated, open, new.opened_at);
+                }
+            }
+        }
+        self.batch.store_site_alarms(site, row);
+    }
+
+    /// Ends the alarm of a lapse, if it is open.
+    pub fn end_lapse(&mut self, site: &SiteId, name: &str, ending: Ending) {
+        let mut row = self.batch.site_alarms(site);
+        if let Some(at) = row.open_at(AlarmSource::System, name) {
+            let stamp = Stamp { at: self.batch.runtime.context.clock.wall(), by: None };
+            self.batch.clear_site_alarm(site, &mut row, at, stamp, ending);
+            self.batch.store_site_alarms(site, row);
+        }
+    }
+}
+
 impl Batch<'_> {
+    /// An alarm that was cleared by hand stays closed for five minutes.
+    fn may_open(&self, site: &SiteId, row: &SiteAlarms, name: &str) -> bool {
+        let now = self.runtime.context.clock.wall();
+        let is_recent = |stamp: &Stamp| stamp.by.is_some() && now.get().abs_diff(stamp.at.get()) < OFFLINE_ALARM_MS;
+        let is_dismissed =
+            row.alarms.iter().any(|alarm| alarm.name == name && alarm.cleared.as_ref().is_some_and(is_recent));
+        !is_dismissed && self.runtime.has_system_alarms(site)
+    }
+
     fn follow_finding(&mut self, site: &SiteId, name: &str, finding: &GatewayFinding) {
         let mut row = self.site_alarms(site);
         let now = self.runtime.context.clock.wall();
@@ -64,16 +124,13 @@ impl Batch<'_> {
                     Alarm::new(0, AlarmSource::System, name.to_owned(), Severity::Major, now).with_details(details);
                 let has_rule_alarm =
                     gateways.iter().all(|name| row.gateways.iter().any(|(_, covered)| covered == name));
-                let mut clearings =
-                    row.alarms.iter().filter(|alarm| alarm.name == name).filter_map(|alarm| alarm.cleared.as_ref());
-                let is_dismissed =
-                    clearings.any(|stamp| stamp.by.is_some() && stamp.at > now.minus_ms(OFFLINE_ALARM_MS));
+                let may_open = !has_rule_alarm && self.may_open(site, &row, name);
                 match open.map(|at| &mut row.alarms[at]) {
                     Some(alarm) if named(alarm) != named(&new) => {
                         (alarm.details, alarm.is_cut, alarm.count) = (new.details, new.is_cut, alarm.count + 1);
                         self.announce(site, AlarmChange::Repeated, alarm, now);
                     }
-                    None if !has_rule_alarm && !is_dismissed && self.runtime.has_system_alarms(site) => {
+                    None if may_open => {
                         self.open_site_alarm(site, &mut row, new);
                     }
                     _ => return,

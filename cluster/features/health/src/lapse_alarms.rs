@@ -1,0 +1,191 @@
+//! Repeats the audit, and keeps each site's timers and alarms in line with its lapses.
+//!
+//! **Invariant:** a cell vouches for an audit, which the heartbeat needs, only once the audit's alarms are committed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::stream::{self, StreamExt as _};
+use twin_automation::{Alarm, CoveragePair, Ending, LapseCause};
+use twin_automation_engine::{
+    AlarmRows, AuditStatus, Automation, AutomationSettings, each_row, sites_with, twin_of_alarm,
+};
+use twin_cluster::feature::FeatureContext;
+use twin_cluster::rows::{decode, encode, unreadable};
+use twin_cluster::{SiteView, run_blocking};
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::refusal::Refusal;
+use twin_notification::Notification;
+use twin_storage::families::{RowType, twin_head};
+
+use crate::audit::{AuditedSite, CellAudit};
+use crate::evidence::{Auditor, Sites, TWIN_ROWS};
+use crate::feature::Health;
+use crate::lapse_timers::{LapseFacts, Timer, Timers};
+use crate::lapses::alarm_name;
+use crate::limits::{AUDIT_INTERVAL, AUDIT_OVERDUE, AUDIT_RETRY, DIRECT_GRACE, LAPSE_SITES_AT_ONCE};
+
+const ROW: RowType = RowType::SITE_LAPSES;
+
+type SiteTimers = BTreeMap<LapseCause, Timers>;
+
+/// Runs until the leadership ends, which `begun` at this monotonic time.
+pub(crate) async fn run(health: &Health, begun: Duration) {
+    let speedup = health.cell.settings::<AutomationSettings>().delivery_speedup.unwrap_or(1);
+    let mut follower = Follower { health, speedup, settled_at: begun + DIRECT_GRACE / speedup, followed: None };
+    let mut pause = AUDIT_RETRY;
+    while health.cell.pause(pause).await {
+        pause = follower.interval();
+        if let Err(refusal) = follower.pass().await {
+            tracing::debug!(%refusal, "failed to audit coverage; retrying");
+        }
+    }
+}
+
+struct Follower<'a> {
+    health: &'a Health,
+    speedup: u32,
+    /// Before this monotonic time, gateways and devices may still be reconnecting.
+    settled_at: Duration,
+    followed: Option<Arc<CellAudit>>,
+}
+
+impl Follower<'_> {
+    fn interval(&self) -> Duration {
+        AUDIT_RETRY.max(AUDIT_INTERVAL / self.speedup)
+    }
+
+    async fn pass(&mut self) -> Result<(), Refusal> {
+        let audit = self.health.recent_audit(&Sites::new()).await?;
+        if self.followed.as_ref().is_some_and(|followed| Arc::ptr_eq(followed, &audit)) {
+            return Ok(());
+        }
+        let automation = self.health.cell.feature::<Automation>();
+        let unheard =
+            if automation.definitions_in_use()?.0.has_coverage { self.follow_sites(&audit).await? } else { None };
+        let life = 2 * (audit.period + self.interval()) + AUDIT_OVERDUE / self.speedup;
+        automation.set_audit(AuditStatus { unheard, ..audit.status.clone() }, life)?;
+        self.followed = Some(audit);
+        Ok(())
+    }
+
+    /// Returns an alarm that has no route. One site's failure holds up no other.
+    async fn follow_sites(&self, audit: &CellAudit) -> Result<Option<String>, Refusal> {
+        let cell = self.health.cell.clone();
+        let stored: BTreeSet<_> = run_blocking(move || sites_with(cell.reader(), &ROW)).await?.into_iter().collect();
+        let mut passes = Vec::new();
+        for (site, audited) in &audit.sites {
+            if stored.contains(site) || audited.may_alarm() {
+                passes.push(self.follow_site(site, audited, audit.begun >= self.settled_at));
+            }
+        }
+        let outcomes: Vec<_> = stream::iter(passes).buffer_unordered(LAPSE_SITES_AT_ONCE).collect().await;
+        outcomes.into_iter().try_fold(None, |first, outcome| Ok(first.or(outcome?)))
+    }
+
+    /// Skips a site that has moved since the audit began, or is moving. Its next audit follows it.
+    async fn follow_site(
+        &self,
+        site: &SiteId,
+        audited: &AuditedSite,
+        is_settled: bool,
+    ) -> Result<Option<String>, Refusal> {
+        let cell = &self.health.cell;
+        if cell.check_site_is_open(site).is_err() {
+            return Ok(None);
+        }
+        let automation = cell.feature::<Automation>();
+        let mutes = cell.feature::<Notification>().active_mutes(site).await?;
+        let own = (cell.clone(), site.clone());
+        let read = move || {
+            Ok::<_, Refusal>((
+                own.0.sites().site_of_copy(&own.1).ok(),
+                read_timers(&own.0, &own.1)?,
+                open_alarms(&own.0, &own.1)?,
+            ))
+        };
+        let (view, stored, alarms) = run_blocking(read).await?;
+        let Some(view) = view.filter(|view| audited.is_of(view)) else { return Ok(None) };
+        let facts = LapseFacts {
+            found: &audited.lapses,
+            now: automation.site_time(site)?,
+            wall: cell.clock().wall(),
+            speedup: self.speedup.into(),
+            is_settled,
+            muted: &mutes.iter().filter_map(|mute| mute.twin.clone()).collect(),
+            alarms: &alarms,
+        };
+        let mut timers = stored.clone();
+        let decisions = LapseCause::ALL.map(|cause| (cause, timers.entry(cause).or_default().step(cause, &facts)));
+        timers.retain(|_, timers| !timers.twins.is_empty());
+        let mut endings = Vec::new();
+        let mut unheard = None;
+        for (cause, decision) in &decisions {
+            let name = alarm_name(*cause);
+            if decision.has_no_route && mutes.iter().all(|mute| mute.twin.is_some()) {
+                unheard = Some(format!("alarm {name} in {site}"));
+            } else if decision.ends && facts.open_alarm(None, &name).is_some() {
+                let last = stored.get(cause).map(|timers| timers.twins.clone()).unwrap_or_default();
+                let cell = cell.clone();
+                let view = view.clone();
+                endings.push((name, run_blocking(move || ending(cell, view, &last)).await?));
+            }
+        }
+        let write = |rows: &mut AlarmRows<'_, '_>| {
+            if !rows.is_open(site) {
+                return;
+            }
+            if timers != stored {
+                rows.set(ROW.site_prefix(None, site), (!timers.is_empty()).then(|| encode(&timers)));
+            }
+            if timers != stored || decisions.iter().any(|(_, decision)| decision.is_waiting) {
+                rows.store_clock(site);
+            }
+            for (_, decision) in decisions {
+                if let Some(alarm) = decision.alarm {
+                    rows.raise_lapse(site, alarm, decision.renews);
+                }
+            }
+            for (name, ending) in endings {
+                rows.end_lapse(site, &name, ending);
+            }
+        };
+        automation.write_alarm_rows(write).await.map(|()| unheard)
+    }
+}
+
+/// The timers of a damaged row begin anew. Blocks.
+fn read_timers(cell: &FeatureContext, site: &SiteId) -> Result<SiteTimers, Refusal> {
+    let row =
+        cell.reader().get(ROW.family, &ROW.site_prefix(None, site)).map_err(|error| unreadable("lapses", error))?;
+    Ok(row.and_then(|row| decode(ROW.name, &row).ok()).unwrap_or_default())
+}
+
+/// Reads a site's open alarms, ordered by twin. Blocks.
+pub(crate) fn open_alarms(cell: &FeatureContext, site: &SiteId) -> Result<Vec<(Option<TwinId>, Alarm)>, Refusal> {
+    let row_type = RowType::OPEN_ALARM;
+    let mut alarms = Vec::new();
+    each_row(cell.reader(), (row_type.family, &row_type.site_prefix(None, site)), |key, value| {
+        alarms.extend(decode(row_type.name, value).ok().map(|alarm| (twin_of_alarm(key), alarm)));
+        Ok(())
+    })?;
+    Ok(alarms)
+}
+
+/// A lapse has recovered only if its `last` twins are watched by rules of their former severity. Blocks.
+fn ending(cell: FeatureContext, site: SiteView, last: &[Timer]) -> Result<Ending, Refusal> {
+    let keys: Vec<_> = last.iter().map(|timer| twin_head::key(&timer.twin)).collect();
+    let rows = cell.reader().join_keys(&TWIN_ROWS, &keys).map_err(|error| unreadable("twins", error))?;
+    let auditor = Auditor::current(cell, Sites::from([(site.id.clone(), site)]))?;
+    let other = rows.iter().zip(last).find_map(|(rows, timer)| {
+        let Some(mut twin) = auditor.judge(rows) else { return Some(Ending::DeviceGone) };
+        twin.pairs.retain(|pair| pair.severity >= Some(timer.severity));
+        if twin.pairs.is_empty() {
+            Some(Ending::Deselected)
+        } else {
+            twin.pairs.iter().find_map(CoveragePair::cause).map(|_| Ending::Superseded)
+        }
+    });
+    Ok(other.unwrap_or(Ending::Recovered))
+}

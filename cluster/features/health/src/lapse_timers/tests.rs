@@ -1,0 +1,167 @@
+use LapseCause::{Offline, Pending, Unknown, Unreadable};
+
+use super::*;
+use crate::lapses::{LapseCount, SystemAlarm};
+
+/// A site that is audited once a minute, and the alarm of one cause. Fridges are critical, and other twins warnings.
+struct Site {
+    cause: LapseCause,
+    timers: Timers,
+    minute: u64,
+    settled_from: u64,
+    muted: BTreeSet<TwinId>,
+    system_alarm: Option<SystemAlarm>,
+    others: Vec<Alarm>,
+    /// The latest findings, which stay if `keeps_findings`.
+    found: SiteLapses,
+    keeps_findings: bool,
+    open: Option<Alarm>,
+}
+
+impl Site {
+    fn new(cause: LapseCause) -> Self {
+        Self {
+            cause,
+            timers: Timers::default(),
+            minute: 0,
+            settled_from: 0,
+            muted: BTreeSet::new(),
+            system_alarm: None,
+            others: Vec::new(),
+            found: SiteLapses::new(),
+            keeps_findings: false,
+            open: None,
+        }
+    }
+
+    fn wall(&self) -> WallTime {
+        WallTime::new(self.minute.cast_signed() * 60_000)
+    }
+
+    /// Finds these twins with a cause for some minutes, and returns the notifications.
+    fn audit(&mut self, minutes: u64, cause: LapseCause, twins: &[&str]) -> Vec<String> {
+        let example = ("a".parse().unwrap(), "a".parse().unwrap(), String::new());
+        let mut count = LapseCount { twins: 0, example, unwatched: Vec::new() };
+        for twin in twins {
+            let severity = if twin.contains("fridge") { Severity::Critical } else { Severity::Warning };
+            count.add(
+                &twin.parse().unwrap(),
+                Some(Stake { severity, system_alarm: self.system_alarm.clone(), ..Stake::default() }),
+            );
+        }
+        self.found.retain(|_, _| self.keeps_findings);
+        self.found.insert(cause, count);
+        let mut log = Vec::new();
+        for _ in 0..minutes {
+            let facts = LapseFacts {
+                found: &self.found,
+                now: SiteTime::START.plus(self.minute * 60_000),
+                wall: self.wall(),
+                speedup: 1,
+                is_settled: self.minute >= self.settled_from,
+                muted: &self.muted,
+                alarms: &self.others.iter().chain(&self.open).map(|alarm| (None, alarm.clone())).collect::<Vec<_>>(),
+            };
+            let decision = self.timers.step(self.cause, &facts);
+            self.timers = rmp_serde::from_slice(&rmp_serde::to_vec(&self.timers).unwrap()).unwrap();
+            if let Some(alarm) = decision.alarm {
+                let Value::Array(devices) = &alarm.details.as_object().unwrap()["devices"] else { panic!() };
+                log.extend(
+                    decision
+                        .renews
+                        .then(|| format!("{}: {} {}", self.minute, alarm.severity, devices[0].as_str().unwrap())),
+                );
+                self.open = Some(alarm);
+            } else if decision.ends && self.open.take().is_some() {
+                log.push(format!("{}: ended", self.minute));
+            }
+            self.minute += 1;
+        }
+        log
+    }
+}
+
+const NOTHING: [&str; 0] = [];
+
+#[test]
+fn a_lapse_must_last_for_its_delay_and_two_audits() {
+    for (cause, minutes) in [(Pending, 1500), (Offline, 5), (Unknown, 5), (Unreadable, 1)] {
+        let mut site = Site::new(cause);
+        assert_eq!([site.audit(minutes, cause, &["fridge"]), site.audit(1, cause, &[])].concat(), NOTHING);
+        assert_eq!(site.audit(2000, cause, &["fridge"]), [format!("{}: critical fridge", 2 * minutes + 1)]);
+        assert_eq!(site.audit(1, cause, &[]), [format!("{}: ended", minutes + 2001)]);
+        assert_eq!(site.timers, Timers::default());
+    }
+}
+
+#[test]
+fn a_further_twin_tells_people_again_after_15_minutes_and_a_worse_one_at_once() {
+    let mut site = Site::new(Unreadable);
+    assert_eq!(site.audit(2, Unreadable, &["label"]), ["1: warning label"]);
+    assert_eq!(site.audit(2, Unreadable, &["fridge-1", "label"]), ["3: critical fridge-1"]);
+    assert_eq!(site.audit(60, Unreadable, &["fridge-1", "fridge-2", "label"]), ["18: critical fridge-2"]);
+    assert_eq!(site.audit(60, Unreadable, &["fridge-2"]), NOTHING);
+}
+
+#[test]
+fn an_outage_neither_resets_nor_ends_another_lapse() {
+    let mut site = Site::new(Unknown);
+    let log = [Unknown, Offline].repeat(4).into_iter().flat_map(|cause| site.audit(3, cause, &["fridge"]));
+    assert_eq!(log.collect::<Vec<_>>(), ["6: critical fridge"]);
+}
+
+#[test]
+fn connections_are_undecided_after_a_failover() {
+    let mut site = Site { settled_from: 9, ..Site::new(Offline) };
+    assert_eq!(site.audit(20, Offline, &["fridge"]), ["9: critical fridge"]);
+    site.settled_from = 25;
+    assert_eq!(site.audit(20, Offline, &["fridge"]), NOTHING);
+}
+
+#[test]
+fn only_an_open_system_alarm_that_was_news_replaces_the_alarm_of_a_lapse() {
+    let name = "gateway-offline".to_owned();
+    let expecting = || Site {
+        system_alarm: Some(SystemAlarm { name: name.clone(), is_of_twin: false, severities: vec![Severity::Major] }),
+        ..Site::new(Offline)
+    };
+    assert_eq!(expecting().audit(20, Offline, &["fridge"]), ["6: critical fridge"]);
+    let mut site = expecting();
+    site.audit(6, Offline, &["fridge-1"]);
+    site.others.push(Alarm::new(1, AlarmSource::System, name.clone(), Severity::Major, site.wall()));
+    assert_eq!(site.audit(14, Offline, &["fridge-1"]), NOTHING);
+    site.others[0].count = 2;
+    assert_eq!(site.audit(20, Offline, &["fridge-1", "fridge-2"]), ["26: critical fridge-2"]);
+}
+
+#[test]
+fn a_muted_twin_tells_nobody_until_its_mute_ends_and_silences_no_other() {
+    let is_muted = |site: &Site| site.open.as_ref().unwrap().audience.as_ref().unwrap().is_muted;
+    let mut site = Site { muted: ["fridge".parse().unwrap()].into(), ..Site::new(Unreadable) };
+    assert!(site.audit(10, Unreadable, &["fridge"]).is_empty() && is_muted(&site));
+    assert!(site.audit(10, Unreadable, &["fridge", "label"]) == ["11: warning label"] && !is_muted(&site));
+    site.muted.clear();
+    assert_eq!(site.audit(10, Unreadable, &["fridge", "label"]), ["20: critical fridge"]);
+}
+
+#[test]
+fn a_fridge_behind_thousands_of_labels_is_news_and_a_recovery_is_none() {
+    let labels: Vec<_> = (1000..4000).map(|number| format!("label-{number}")).collect();
+    let mut twins: Vec<&str> = labels.iter().map(String::as_str).collect();
+    let mut site = Site::new(Offline);
+    assert_eq!(site.audit(30, Offline, &twins), ["5: warning label-1000"]);
+    assert_eq!(site.audit(30, Offline, &twins[100..]), NOTHING);
+    twins.push("wine-fridge");
+    assert!(matches!(&site.audit(30, Offline, &twins[100..])[..], [only] if only.contains("critical")));
+    assert_eq!(site.timers.twins.len(), LAPSE_TWINS_MAX);
+}
+
+#[test]
+fn a_twin_behind_an_outage_stays_in_its_alarm() {
+    let mut site = Site { keeps_findings: true, ..Site::new(Unreadable) };
+    site.audit(2, Unreadable, &["fridge-1", "fridge-2"]);
+    let before = site.open.clone().unwrap().details;
+    site.audit(0, Offline, &["fridge-2"]);
+    site.audit(2, Unreadable, &["fridge-1"]);
+    assert_eq!(site.open.unwrap().details, before);
+}

@@ -1,0 +1,101 @@
+//! The unwatched twins that an audit has found in a site, and what each one's lapse puts at stake.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use twin_automation::{Audience, LapseCause};
+use twin_core::alarm::Severity;
+use twin_core::ids::{DefinitionName, TwinId};
+
+use crate::limits::LAPSE_TWINS_MAX;
+
+/// A site's lapses by cause. A twin counts once for each of its causes.
+pub type SiteLapses = BTreeMap<LapseCause, LapseCount>;
+
+/// The twins of a site that have one cause of a lapse.
+#[derive(Clone, Debug)]
+pub struct LapseCount {
+    /// Number of twins.
+    pub twins: u64,
+    /// The first of them, with its rule or series and the reason.
+    pub(crate) example: (TwinId, DefinitionName, String),
+    /// The twins whose lapse may open an alarm, ordered by id.
+    pub(crate) unwatched: Vec<Unwatched>,
+}
+
+/// A twin with a lapse.
+#[derive(Clone, Debug)]
+pub(crate) struct Unwatched {
+    pub(crate) twin: TwinId,
+    /// One, except for the last of [`LAPSE_TWINS_MAX`], which also stands for all later twins.
+    pub(crate) count: u64,
+    pub(crate) stake: Arc<Stake>,
+}
+
+/// The alarms that a lapse keeps from people.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Stake {
+    /// The worst rule's severity and reason.
+    pub(crate) severity: Severity,
+    pub(crate) reason: String,
+    pub(crate) rules: BTreeSet<DefinitionName>,
+    pub(crate) audience: Audience,
+    /// Not even a fallback exists to hear of the lapse.
+    pub(crate) has_no_route: bool,
+    pub(crate) system_alarm: Option<SystemAlarm>,
+}
+
+/// A system alarm that would tell a lapse's whole audience of its cause.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SystemAlarm {
+    pub(crate) name: String,
+    /// The alarm is the twin's own, not the site's.
+    pub(crate) is_of_twin: bool,
+    /// The severities with which the alarm reaches that audience.
+    pub(crate) severities: Vec<Severity>,
+}
+
+impl Stake {
+    /// Adds the stake of another pair or twin.
+    pub(crate) fn add(&mut self, other: &Self) {
+        if other.severity > self.severity {
+            self.severity = other.severity;
+            self.reason.clone_from(&other.reason);
+        }
+        self.rules.extend(other.rules.iter().cloned());
+        self.audience.add(&other.audience);
+        self.has_no_route |= other.has_no_route;
+        self.system_alarm.take_if(|own| own.is_of_twin || other.system_alarm.as_ref() != Some(own));
+    }
+}
+
+impl LapseCount {
+    /// Adds a twin whose id follows those so far.
+    pub(crate) fn add(&mut self, twin: &TwinId, stake: Option<Stake>) {
+        self.twins += 1;
+        let Some(stake) = stake else { return };
+        if let Some(last) = self.unwatched.get_mut(LAPSE_TWINS_MAX - 1) {
+            last.count += 1;
+            return Arc::make_mut(&mut last.stake).add(&stake);
+        }
+        // Neighbours mostly have equal stakes, which share their memory.
+        let shared = self.unwatched.last().map(|last| last.stake.clone()).filter(|last| **last == stake);
+        self.unwatched.push(Unwatched {
+            twin: twin.clone(),
+            count: 1,
+            stake: shared.unwrap_or_else(|| Arc::new(stake)),
+        });
+    }
+}
+
+/// Finds the item that stands for a twin, in a list that is ordered by id. `twins_of` gives an item's first twin and count.
+pub(crate) fn item_of<'a, T>(items: &'a [T], twin: &TwinId, twins_of: impl Fn(&T) -> (&TwinId, u64)) -> Option<&'a T> {
+    let item = items[..items.partition_point(|item| twins_of(item).0 <= twin)].last()?;
+    let (first, count) = twins_of(item);
+    (first == twin || count > 1).then_some(item)
+}
+
+/// The name of a cause's alarm.
+pub(crate) fn alarm_name(cause: LapseCause) -> String {
+    format!("unwatched-{}", cause.name())
+}

@@ -1,0 +1,241 @@
+//! The alarms of unwatched twins, whom they reach, and who is on record for them.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use twin_node::NodeOptions;
+use twin_wires::mailbox::Mailbox;
+use twin_wires::receiver::Receiver;
+
+use super::delivery::{MINUTE, await_error, mails, start};
+use super::{person, set_up};
+use crate::automation::report;
+use crate::automation::series::FastClock;
+use crate::cells::{answered, put};
+use crate::gateway::Store;
+use crate::http::Client;
+use crate::looks::until;
+
+fn put_rule(admin: &Client) {
+    let messages = json!({"twin": "{/id}", "reported": {"temperature": "/t"}, "expect": "none"});
+    put(
+        admin,
+        "templates/fridge",
+        &json!({"id": "fridge-*", "tags": {"kind": "fridge", "limit": 8}, "messages": messages}),
+    );
+    put(
+        admin,
+        "rules/thaw",
+        &json!({"where": "tags.kind = 'fridge'", "when": "properties.reported.temperature > tags.limit", "alarm": {"severity": "critical"}}),
+    );
+}
+
+/// The policy takes one rule's alarms, and none of the system.
+fn put_policy(admin: &Client, rule: &str) {
+    let steps = json!([{"to": {"role": "manager"}}]);
+    put(
+        admin,
+        "policies/cold",
+        &json!({"where": "tags.kind = 'fridge'", "alarms": [rule], "steps": steps, "fallback": {"address": "office@chain.example"}}),
+    );
+}
+
+fn install(admin: &Client, site: &str, fridge: &str) {
+    put(admin, &format!("sites/{site}"), &json!({}));
+    put(admin, &format!("twins/{fridge}"), &json!({ "site": site }));
+    assert_eq!(answered(|| admin.post("templates/fridge/messages", json!({"id": fridge, "t": 4})), &[200])["taken"], 1);
+}
+
+fn retag(client: &Client, fridge: &str, tags: Value) {
+    answered(|| client.json("PATCH", &format!("twins/{fridge}"), &[], json!({ "tags": tags })), &[200]);
+}
+
+/// Lets minutes pass between two audits.
+fn pass(clock: &FastClock, minutes: u32) {
+    let audit = || std::thread::sleep(Duration::from_secs(12));
+    audit();
+    clock.0.advance(minutes * MINUTE);
+    audit();
+}
+
+fn open_alarms(admin: &Client) -> Vec<String> {
+    let open = answered(|| admin.get("alarms"), &[200]);
+    open["items"].as_array().unwrap().iter().map(|alarm| alarm["name"].as_str().unwrap().to_owned()).collect()
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn a_retag_is_on_record_and_reaches_the_rules_policy_again_for_a_further_twin() {
+    let mailbox = Mailbox::start().unwrap();
+    let (world, admin, clock) = start(&[mailbox.addr]).await;
+    set_up(&admin, &mailbox);
+    put_rule(&admin);
+    put_policy(&admin, "thaw");
+    put(&admin, "series/t", &json!({"path": "properties.reported.temperature", "keep": "P30D"}));
+    for fridge in ["fridge-1", "fridge-2"] {
+        install(&admin, "kassel", fridge);
+    }
+    let manager = person(&admin, &mailbox, "kassel@chain.example");
+    retag(&manager, "fridge-1", json!({"title": "Dairy"}));
+    retag(&manager, "fridge-1", json!({"kind": "shelf"}));
+    assert_eq!(mails(&mailbox), ["kassel@chain.example Critical: unwatched-untagged in kassel"]);
+    answered(|| manager.post("sites/kassel/alarms/unwatched-untagged/acknowledge", json!({})), &[200]);
+    retag(&manager, "fridge-2", json!({"kind": "shelf"}));
+    pass(&clock, 10);
+    assert!(mailbox.take().is_empty());
+    clock.0.advance(5 * MINUTE);
+    let again = until(|| mailbox.take(), |mails| !mails.is_empty());
+    assert!(again[0].text.contains("Devices not monitored by thaw: 2 (fridge-2, fridge-1)"), "{again:?}");
+    let metrics = admin.send_bare("GET", "/metrics", &[("Authorization", &format!("Bearer {}", admin.token))], None);
+    assert!(metrics.text().contains(r#"twinmesh_unwatched_twins{cause="untagged"} 2"#));
+
+    for fridge in ["fridge-1", "fridge-2"] {
+        retag(&manager, fridge, json!({"kind": "fridge"}));
+    }
+    pass(&clock, 1);
+    assert_eq!(mails(&mailbox), ["kassel@chain.example Cleared: unwatched-untagged in kassel"]);
+    retag(&manager, "fridge-1", json!({"limit": null}));
+    pass(&clock, 1);
+    assert_eq!(mails(&mailbox), ["kassel@chain.example Critical: unwatched-unreadable in kassel"]);
+    answered(|| manager.delete("twins/fridge-1"), &[204]);
+    answered(|| manager.post("twins/fridge-2/replace", json!({"by": "spare"})), &[200]);
+    pass(&clock, 1);
+    assert_eq!(mails(&mailbox), ["kassel@chain.example Device gone: unwatched-unreadable in kassel"]);
+
+    let csv = admin.get("sites/kassel/reports/t?format=csv").expect(200);
+    let csv = csv.text();
+    let rows = csv
+        .lines()
+        .filter_map(|row| row.strip_prefix("removal,"))
+        .filter(|row| row.contains(",kassel@chain.example,") && row.contains("out of rule thaw"));
+    let rows: Vec<_> = rows.map(|row| (&row[..8], row.contains("a change of tags"))).collect();
+    assert_eq!(
+        rows,
+        [("fridge-1", true), ("fridge-2", true), ("fridge-1", true), ("fridge-1", false), ("fridge-2", false)],
+        "{csv}"
+    );
+    world.node.shutdown().await;
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn a_typo_in_a_policy_reaches_its_fallback_on_a_delay_that_survives_a_restart() {
+    let mailbox = Mailbox::start().unwrap();
+    let (world, admin, clock) = start(&[mailbox.addr]).await;
+    set_up(&admin, &mailbox);
+    put_rule(&admin);
+    put_policy(&admin, "thwa");
+    put(&admin, "rules/typo", &json!({"when": "properties.reported.temprature > 8", "alarm": {}}));
+    install(&admin, "kassel", "fridge-1");
+    pass(&clock, 3);
+    let warnings = |path| answered(|| admin.get(path), &[200])["warnings"].to_string();
+    assert!(warnings("policies/cold").contains("takes no alarm") && warnings("rules/typo").contains("judges no twin"));
+    assert_eq!(warnings("rules/thaw"), "null");
+
+    let sink_hosts = vec![mailbox.addr.to_string().parse().unwrap()];
+    let world = world.restart_with(|options| NodeOptions { clock: clock.clone(), sink_hosts, ..options }).await;
+    let admin = world.client();
+    assert!(open_alarms(&admin).is_empty());
+    pass(&clock, 2);
+    assert_eq!(open_alarms(&admin), ["unwatched-unrouted"]);
+    assert_eq!(mails(&mailbox), ["office@chain.example Critical: unwatched-unrouted in kassel"]);
+
+    // A policy for other devices takes the alarms of their site, but is no route for an untagged fridge.
+    let to = json!({"address": "baker@chain.example"});
+    put(
+        &admin,
+        "policies/ovens",
+        &json!({"where": "tags.kind = 'oven'", "alarms": ["thaw"], "steps": [{"to": to}], "fallback": to}),
+    );
+    retag(&admin, "fridge-1", json!({"kind": "shelf"}));
+    pass(&clock, 1);
+    until(
+        || mailbox.received(),
+        |mails| {
+            mails.iter().any(|mail| mail.to.starts_with("office") && mail.text.contains("Critical: unwatched-untagged"))
+        },
+    );
+    world.node.shutdown().await;
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn a_rejected_address_is_no_route_and_a_lapse_without_any_route_stops_the_heartbeat() {
+    let mailbox = Mailbox::start().unwrap();
+    let monitor = Receiver::start().unwrap();
+    let (world, admin, clock) = start(&[mailbox.addr, monitor.addr]).await;
+    set_up(&admin, &mailbox);
+    put_rule(&admin);
+    put_policy(&admin, "thaw");
+    install(&admin, "kassel", "fridge-1");
+    let cause = || answered(|| admin.get("sites/kassel/coverage"), &[200])["items"][0]["cause"].take();
+    mailbox.answer("RCPT", Some("550 no such user"));
+    assert!(cause().is_null());
+    retag(&admin, "fridge-1", json!({"limit": 2}));
+    until(cause, |cause| cause == "unrouted");
+    mailbox.answer("RCPT", None);
+    clock.0.advance(2 * MINUTE);
+    until(cause, Value::is_null);
+
+    let url = format!("http://{}/", monitor.addr);
+    put(&admin, "sinks/beat", &json!({"format": "heartbeat", "url": url}));
+    put(&admin, "sinks/desk", &json!({"format": "webhook", "url": url, "where": "site = 'kasel'"}));
+    admin.delete("policies/cold").expect(204);
+    pass(&clock, 5);
+    pass(&clock, 1);
+    await_error(&admin, "beat", "alarm unwatched-unrouted in kassel has no policy or sink");
+    world.node.shutdown().await;
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn a_dead_gateway_opens_a_lapse_only_for_policies_that_its_system_alarm_misses() {
+    let mailbox = Mailbox::start().unwrap();
+    let (world, admin, clock) = start(&[mailbox.addr]).await;
+    set_up(&admin, &mailbox);
+    put_rule(&admin);
+    super::delivery::put_policy(&admin, json!({"address": "desk@chain.example"}));
+    let store = Store::open_in(world);
+    report(&store.gateway, "fridge-1", 4.0).await;
+    store.gateway.shutdown().await;
+    pass(&clock, 5);
+    pass(&clock, 5);
+    assert_eq!(mails(&mailbox), ["desk@chain.example Major: gateway-offline in store"]);
+    assert_eq!(open_alarms(&admin), ["gateway-offline"]);
+    put_policy(&admin, "thaw");
+    until(
+        || mails(&mailbox),
+        |mails| mails.contains(&"store@chain.example Critical: unwatched-offline in store".to_owned()),
+    );
+    store.world.node.shutdown().await;
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn an_installing_site_a_mute_and_system_alarms_off_tell_nobody() {
+    let mailbox = Mailbox::start().unwrap();
+    let (world, admin, clock) = start(&[mailbox.addr]).await;
+    set_up(&admin, &mailbox);
+    put_rule(&admin);
+    put_policy(&admin, "thaw");
+    put(&admin, "sites/new", &json!({}));
+    put(&admin, "twins/fridge-new", &json!({"site": "new"}));
+    install(&admin, "quiet", "fridge-quiet");
+    put(&admin, "sites/quiet", &json!({"systemAlarms": "off"}));
+    install(&admin, "kassel", "fridge-1");
+    put(&admin, "twins/fridge-1/mute", &json!({"for": "P2D", "reason": "repair"}));
+    for fridge in ["fridge-1", "fridge-quiet"] {
+        retag(&admin, fridge, json!({"limit": null}));
+    }
+    assert_eq!(
+        admin.post("config:test", json!({"effects": {"enableCoverage": true}})).expect(200).json()["warnings"],
+        json!([
+            "1 site would get the critical alarm unwatched-unreadable for 1 twin, such as fridge-1 in kassel (tags.limit is missing)"
+        ])
+    );
+    pass(&clock, 26 * 60);
+    pass(&clock, 1);
+    assert_eq!(open_alarms(&admin), ["unwatched-unreadable"]);
+    assert!(mailbox.take().is_empty());
+    install(&admin, "new", "fridge-2");
+    pass(&clock, 24 * 60);
+    assert_eq!(mails(&mailbox), ["kassel@chain.example Critical: unwatched-unreadable in kassel"]);
+    pass(&clock, 60);
+    assert_eq!(mails(&mailbox), ["new@chain.example Critical: unwatched-pending in new"]);
+    world.node.shutdown().await;
+}
