@@ -31,6 +31,13 @@ pub(crate) struct CoverageArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CoverageCommand {
-    /// Turn coverage on. It stays on, and nodes of earlier releases cannot join afterwards.
-    Enable,
+    /// Show the alarms that present lapses would open, and turn coverage on. It stays on, and nodes of earlier releases cannot join afterwards.
+    Enable {
+        /// Only show the alarms.
+        #[arg(long)]
+        dry_run: bool,
+        /// Do not ask.
+        #[arg(long, conflicts_with = "dry_run")]
+        yes: bool,
+    },
 }

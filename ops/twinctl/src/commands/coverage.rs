@@ -7,6 +7,7 @@ use twin_api::sites::Sites;
 use twin_client::{ApiPath, Method, Request};
 
 use super::change::counted;
+use super::preview;
 use super::site_list::page_path;
 use crate::cli::{CoverageArgs, CoverageCommand};
 use crate::client::Client;
@@ -14,11 +15,22 @@ use crate::failure::CommandError;
 use crate::output::{self, ResultPrinter};
 use crate::table::TextTable;
 
-const ON: &str = "coverage is on: values expire, and late readings and directly connected devices raise alarms";
-const OFF: &str = "coverage is off: values do not expire, and late readings and directly connected devices raise no alarms; run `twinctl coverage enable`";
+const ON: &str = "coverage is on: values expire, and lapses, late readings and directly connected devices raise alarms";
+const OFF: &str = "coverage is off: values do not expire, and lapses, late readings and directly connected devices raise no alarms; run `twinctl coverage enable`";
 
 pub(crate) fn run(client: &Client, output: ResultPrinter, arguments: &CoverageArgs) -> Result<(), CommandError> {
-    if let Some(CoverageCommand::Enable) = arguments.command {
+    if let Some(CoverageCommand::Enable { dry_run, yes }) = arguments.command {
+        let warnings = preview::audit(client, json!({"effects": {"enableCoverage": true}}))?.warnings;
+        preview::warn(&warnings, !(warnings.is_empty() || dry_run || yes || output.json))?;
+        if dry_run {
+            let outcome =
+                if warnings.is_empty() { "no lapse would open an alarm" } else { "dry run: nothing was changed" };
+            return if output.json {
+                output::line(&json!({"warnings": warnings}).to_string())
+            } else {
+                output::line(outcome)
+            };
+        }
         let response = client.ask(Request::new(Method::POST, ApiPath::new("coverage").segment("enable")?))?;
         return if output.json { output.document(&response.body) } else { output::line(ON) };
     }

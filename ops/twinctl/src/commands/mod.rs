@@ -27,6 +27,7 @@ mod id_list;
 mod list_item;
 mod node;
 mod partial;
+mod preview;
 mod query;
 mod raw_items;
 mod readings;

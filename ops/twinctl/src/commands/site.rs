@@ -120,6 +120,7 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: SiteCommand) 
         } => {
             let ask = Request::new(Method::PUT, ApiPath::new("sites").segment(&id)?);
             let mut body = super::site_profile::body(&tags, time_zone)?;
+            super::site_profile::preview(client, output, &id, &body)?;
             if let Some(title) = title {
                 body["title"] = title.into();
             }

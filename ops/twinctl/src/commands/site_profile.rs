@@ -2,8 +2,11 @@
 
 use serde_json::{Map, Value, json};
 use twin_api::sites::Site;
+use twin_client::ApiPath;
 
+use crate::client::Client;
 use crate::failure::CommandError;
+use crate::output::ResultPrinter;
 use crate::table::printable;
 
 /// The members of a site's body for `--tag` and `--time-zone`.
@@ -25,6 +28,18 @@ pub(super) fn body(tags: &[String], time_zone: Option<String>) -> Result<Value, 
         body["timeZone"] = (!zone.is_empty()).then_some(zone).into();
     }
     Ok(body)
+}
+
+/// Shows the effects of a body's tags on coverage. A new site has no twins, so a script that creates many waits for no audit.
+pub(super) fn preview(client: &Client, output: ResultPrinter, id: &str, body: &Value) -> Result<(), CommandError> {
+    let Some(tags) = body.get("tags") else { return Ok(()) };
+    match client.get(ApiPath::new("sites").segment(id)?).and_then(|response| response.read::<Site>()) {
+        Ok(site) if json!(site.tags) != *tags => {
+            super::preview::check(client, output, json!({"effects": {"siteTags": {id: tags}}}), Vec::new())
+        }
+        Ok(_) | Err(CommandError::Refused(_)) => Ok(()),
+        Err(error) => Err(error),
+    }
 }
 
 /// Empty for a site that has neither.

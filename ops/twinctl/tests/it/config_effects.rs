@@ -49,6 +49,7 @@ fn each_loss_is_previewed_and_a_rename_is_none() {
             "[policy.alarms]\nalarms = ['warm', 'very-wram']",
             "very-warm (unrouted: no policy",
         ),
+        ("probes.toml", "reported.temperature", "reported.temp", "warm (unserved: the template's `messages` lacks"),
         ("probes.toml", "messages", "id = 'probe-*'\nmessages", "2 twins would lose rule warm (unserved"),
     ] {
         edit(&node, file, old, new);
@@ -143,4 +144,23 @@ fn suspicious_values_and_those_that_stay_are_named() {
         "{ran:?}"
     );
     assert_eq!(ran.stdout, "no changes to apply\n");
+}
+
+#[test]
+fn single_commands_warn_of_their_losses_and_go_on_without_a_terminal() {
+    let node = with_fridges();
+    node.succeed("coverage enable");
+    node.fail("rule delete very-warm", 0, "warning: 2 twins would lose rule very-warm (it is deleted");
+    let rule = |when: &str| {
+        json!({"name": "hot", "where": "site.tags.region = 'north'", "when": when, "alarm": {"severity": "critical"}})
+            .to_string()
+    };
+    write(&node, "hot.json", &rule("properties.reported.temperature > 12"));
+    write(&node, "blind.json", &rule("properties.reported.temperature > tags.limit"));
+    assert_eq!(node.run("rule put hot @chain/hot.json").stderr, "");
+    node.fail("rule put hot @chain/blind.json", 0, "1 twin would lose rule hot (unreadable: tags.limit is missing)");
+    node.succeed("rule put hot @chain/hot.json");
+    node.fail("site put store-1 --tag region=nord", 0, "1 twin would lose rule hot");
+    node.fail("template delete fridge", 0, "a new device {site}-fridge-* would no longer get rule warm");
+    node.fail("series delete temperature", 0, "2 twins would lose series temperature");
 }

@@ -1,6 +1,6 @@
 //! `twinctl rule`, `filter`, `series`, `sink`, `template`, `role` and `policy`.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use twin_client::limits::QUESTION_TIMEOUT;
 use twin_client::{ApiPath, Definition, DefinitionKind, Method, Request, RuleTest, Series, SinkTest};
 
@@ -8,8 +8,8 @@ use super::pem_files::with_pem_files;
 use super::{list, report};
 use crate::cli::{DefinitionCommand, PointsArgs, RuleCommand, SeriesCommand, SinkCommand};
 use crate::client::{Client, SuccessResponse};
-use crate::commands::body;
 use crate::commands::query::text_cell;
+use crate::commands::{body, config, preview};
 use crate::failure::CommandError;
 use crate::output::{self, ResultPrinter};
 use crate::table::{TextTable, printable};
@@ -21,6 +21,9 @@ struct Collection {
     /// The side effects of a deletion, for its message.
     on_delete: &'static str,
 }
+
+/// The members that `get` adds. A PUT ignores them, but a preview would not.
+const READ_ONLY: [&str; 6] = ["name", "revision", "cells", "endpoint", "paused", "warnings"];
 
 const RULE: Collection = Collection {
     kind: DefinitionKind::Rule,
@@ -91,7 +94,7 @@ fn rule_warning(client: &Client, name: &str, body: &str) -> Option<&'static str>
 /// Asks by the dry run of a rule with the same `where`.
 fn selects_no_twin(client: &Client, name: &str, policy: &Definition) -> bool {
     let Some(selector) = policy.body.get("where") else { return false };
-    let rule = serde_json::json!({"where": selector, "silentFor": "PT1H", "alarm": {}});
+    let rule = json!({"where": selector, "silentFor": "PT1H", "alarm": {}});
     test_rule(client, name, &rule.to_string())
         .and_then(|response| response.read::<RuleTest>())
         .is_ok_and(|test| test.matches == 0)
@@ -219,6 +222,32 @@ impl Collection {
         self.kind.path().segment(name)
     }
 
+    /// Shows the effects of a definition's new body on coverage; `None`: it is deleted.
+    fn preview(
+        &self,
+        client: &Client,
+        output: ResultPrinter,
+        name: &str,
+        body: Option<Value>,
+    ) -> Result<(), CommandError> {
+        let kind = match self.kind {
+            DefinitionKind::Filter => return Ok(()),
+            DefinitionKind::Series => "series".to_owned(),
+            DefinitionKind::Policy => "policies".to_owned(),
+            _ => format!("{}s", self.noun),
+        };
+        let draft = match &body {
+            Some(body) => json!({"definitions": [{"kind": kind, "name": name, "definition": body}], "effects": {}}),
+            None => json!({"effects": {"removedDefinitions": [format!("{kind}/{name}")]}}),
+        };
+        let losses = match (self.kind == DefinitionKind::Template).then(|| config::check_template(client, name, body)) {
+            // The audit that follows tells of a cell that is down.
+            None | Some(Err(CommandError::Refused(_))) => Vec::new(),
+            Some(checked) => checked?,
+        };
+        preview::check(client, output, draft, losses)
+    }
+
     fn run(&self, client: &Client, output: ResultPrinter, command: DefinitionCommand) -> Result<(), CommandError> {
         let noun = self.noun;
         match command {
@@ -236,7 +265,13 @@ impl Collection {
             ),
             DefinitionCommand::Get { name } => output.document(&client.get(self.path(&name)?)?.body),
             DefinitionCommand::Put { name, body } => {
-                let response = client.ask(Request::new(Method::PUT, self.path(&name)?).json(body::read(&body)?))?;
+                let path = self.path(&name)?;
+                let body = body::read(&body)?;
+                if let Ok(Value::Object(mut members)) = serde_json::from_str(&body) {
+                    members.retain(|member, _| !READ_ONLY.contains(&member.as_str()));
+                    self.preview(client, output, &name, Some(members.into()))?;
+                }
+                let response = client.ask(Request::new(Method::PUT, path).json(body))?;
                 let definition: Definition = response.read()?;
                 print_warnings(&definition);
                 let mut message =
@@ -261,7 +296,9 @@ impl Collection {
                 report(output, &response.body, &message)
             }
             DefinitionCommand::Delete { name } => {
-                client.ask(Request::new(Method::DELETE, self.path(&name)?))?;
+                let path = self.path(&name)?;
+                self.preview(client, output, &name, None)?;
+                client.ask(Request::new(Method::DELETE, path))?;
                 report(output, "", &format!("{noun} {name}: deleted{}", self.on_delete))
             }
         }

@@ -1,20 +1,16 @@
 //! Has the node test the folder as a whole, and audit the twins' coverage under it.
 
-use std::time::Duration;
-
-use indicatif::ProgressBar;
 use serde_json::{Value, json};
 use twin_api::automation::Coverage;
 use twin_client::ApiPath;
 
 use super::definitions::problem_of;
 use super::folder::Problems;
-use super::steps::{Plan, test};
+use super::steps::Plan;
 use super::toml_file::FolderDefinition;
 use crate::client::Client;
+use crate::commands::preview::audit;
 use crate::failure::CommandError;
-
-const SPINNER_TICK: Duration = Duration::from_millis(200);
 
 /// Adds the effects on existing twins to a plan. `items` are the definitions as the node has accepted each by itself, in the order of the steps.
 pub(super) fn preview(
@@ -29,12 +25,8 @@ pub(super) fn preview(
         Err(CommandError::Refused(problem)) if problem.status == 404 => return Ok(()),
         response => response?.read()?,
     };
-    let progress = ProgressBar::new_spinner().with_message("checking the effects on twins");
-    progress.enable_steady_tick(SPINNER_TICK);
     let definitions: Vec<&Value> = items.iter().map(|(_, item)| item).collect();
-    let tested = test(client, json!({"definitions": definitions, "prune": prunes, "effects": effects}));
-    progress.finish_and_clear();
-    match tested {
+    match audit(client, json!({"definitions": definitions, "prune": prunes, "effects": effects})) {
         Ok(tested) => {
             problems
                 .extend(items.iter().zip(&tested.definitions).filter_map(|((one, _), tested)| problem_of(one, tested)));

@@ -17,4 +17,5 @@ mod steps;
 mod toml_file;
 mod variables;
 
-pub(super) use steps::apply;
+pub(super) use new_twins::check_template;
+pub(super) use steps::{apply, test};

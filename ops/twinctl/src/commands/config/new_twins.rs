@@ -37,12 +37,49 @@ pub(super) fn check(
         let own = folder.definitions.iter().filter(|one| one.kind.1 == collection);
         future.extend(own.map(|one| ((kind, one.name.clone()), one.body.clone())));
     }
+    let templates = folder.definitions.iter().filter(|one| one.kind.0 == "template").map(|one| &one.body);
+    let sites =
+        folder.rows.iter().map(|row| (row.site.as_str(), row.listed_box.as_ref().map(|(_, name)| name.as_str())));
+    Ok(compare([stored, future], chain, &patterns(templates), &sites.collect::<Vec<_>>()))
+}
+
+/// Like [`check`], for one template's new body; `None`: it is deleted.
+pub(in crate::commands) fn check_template(
+    client: &Client,
+    name: &str,
+    body: Option<Value>,
+) -> Result<Vec<String>, CommandError> {
+    let stored = stored_bodies(client)?;
+    let mut future = stored.clone();
+    let key = (DefinitionKind::Template, name.to_owned());
+    let before = future.remove(&key);
+    let patterns = patterns(before.iter().chain(&body));
+    future.extend(body.clone().map(|body| (key, body)));
+    let chain = Chain::read(client)?;
+    let tags = chain.future_tags();
+    let sites: Vec<_> =
+        tags.keys().filter(|site| tags.len() == 1 || *site != "default").map(|site| (site.as_str(), None)).collect();
+    Ok(compare([stored, future], &chain, &patterns, &sites))
+}
+
+/// The templates' patterns for the ids of devices.
+fn patterns<'a>(templates: impl Iterator<Item = &'a Value>) -> Vec<&'a str> {
+    templates.filter_map(|body| body["id"].as_str()).filter(|id| !id.ends_with("@{site}")).collect()
+}
+
+/// `sites` are each with the name of a listed box.
+fn compare(
+    [stored, future]: [Bodies; 2],
+    chain: &Chain,
+    patterns: &[&str],
+    sites: &[(&str, Option<&str>)],
+) -> Vec<String> {
     let mut warnings = cut_off_senders(&stored, &future);
     // A definition of a later release is for the node to judge.
     if let Some((before, after)) = compile(stored, chain).zip(compile(future, chain)) {
-        warnings.extend(try_in_sites(folder, &before, &after));
+        warnings.extend(try_in_sites(patterns, sites, &before, &after));
     }
-    Ok(warnings)
+    warnings
 }
 
 /// Names the templates whose messages by HTTP would be refused, or go to other ids.
@@ -66,20 +103,22 @@ fn alarm_rules(definitions: &Definitions, id: &TwinId, site: &SiteId) -> Vec<Def
     definitions.describe(id, site, &tags).rules.into_iter().map(|(name, _)| name).collect()
 }
 
-fn try_in_sites(folder: &Folder, before: &Definitions, after: &Definitions) -> Vec<String> {
-    let templates = folder.definitions.iter().filter(|one| one.kind.0 == "template");
-    let patterns: Vec<&str> =
-        templates.filter_map(|one| one.body["id"].as_str()).filter(|id| !id.ends_with("@{site}")).collect();
+fn try_in_sites(
+    patterns: &[&str],
+    sites: &[(&str, Option<&str>)],
+    before: &Definitions,
+    after: &Definitions,
+) -> Vec<String> {
     let mut sites_by_warning: BTreeMap<String, Vec<&str>> = BTreeMap::new();
-    for row in &folder.rows {
-        let Ok(site) = SiteId::new(&row.site) else { continue };
+    for &(site_name, listed_box) in sites {
+        let Ok(site) = SiteId::new(site_name) else { continue };
         let create = |id: &TwinId| {
             let values = after.initial_values(id, &site, &Members::new());
             (!values.templates.is_empty()).then(|| after.check_initial_values(id, &site, &values).map(|()| values))
         };
-        let mut warn = |warning| sites_by_warning.entry(warning).or_default().push(&row.site);
-        for pattern in &patterns {
-            let Ok(id) = TwinId::new(&pattern.replace("{site}", &row.site).replace('*', "1")) else { continue };
+        let mut warn = |warning| sites_by_warning.entry(warning).or_default().push(site_name);
+        for pattern in patterns {
+            let Ok(id) = TwinId::new(&pattern.replace("{site}", site_name).replace('*', "1")) else { continue };
             if let Some(Err(refusal)) = create(&id) {
                 warn(format!("a new device {pattern} would get no values from its templates: {refusal}"));
             }
@@ -90,7 +129,7 @@ fn try_in_sites(folder: &Folder, before: &Definitions, after: &Definitions) -> V
                 warn(format!("a new device {pattern} would no longer get rule {rule}"));
             }
         }
-        match row.listed_box.as_ref().and_then(|(_, name)| create(&TwinId::new(&format!("{name}@{site}")).ok()?)) {
+        match listed_box.and_then(|name| create(&TwinId::new(&format!("{name}@{site}")).ok()?)) {
             Some(Err(refusal)) => warn(format!("a new box would get no maps from its templates: {refusal}")),
             Some(Ok(values)) => {
                 if let Err(why) = twin_agent::check_maps(&super::maps::maps_in(&json!(values.desired))) {

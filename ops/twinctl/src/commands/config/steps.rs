@@ -48,7 +48,7 @@ pub(super) struct Plan {
 }
 
 /// Has the node test a part of the folder.
-pub(super) fn test(client: &Client, body: Value) -> Result<ConfigTest, CommandError> {
+pub(in crate::commands) fn test(client: &Client, body: Value) -> Result<ConfigTest, CommandError> {
     client
         .ask(
             Request::new(Method::POST, ApiPath::new("config:test"))

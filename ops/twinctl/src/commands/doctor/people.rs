@@ -65,7 +65,7 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client) -> Result<(),
         findings.add(
             FindingSeverity::Warning,
             "coverage",
-            "is off: values do not expire, and late readings and directly connected devices raise no alarms",
+            "is off: values do not expire, and lapses, late readings and directly connected devices raise no alarms",
             "run `twinctl coverage enable` once all nodes are upgraded",
         )?;
     }
