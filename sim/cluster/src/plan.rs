@@ -68,6 +68,11 @@ impl Plan {
     /// Draws a world, and subsets of the workloads and faults. Leaving some out lets the others reach deeper states.
     pub fn random() -> Self {
         let nodes = pick(&[1, 3, 3, 3, 3, 5]);
+        // Coverage takes the mail server away from the counters' policy, and doubles a run's length.
+        let mut workloads = subset(0.7);
+        if workloads.len() > 1 && random_bool(0.5) {
+            workloads.retain(|workload| *workload != Workload::Coverage);
+        }
         Self {
             nodes,
             cells: random_range(1..=nodes.min(3)),
@@ -75,7 +80,7 @@ impl Plan {
             cpus: pick(&[1, 1, 2]),
             small_budgets: random_bool(0.3),
             shared_uplink: random_bool(0.3),
-            workloads: subset(0.7),
+            workloads,
             faults: subset(0.5),
             ..Self::default()
         }

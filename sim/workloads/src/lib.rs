@@ -17,6 +17,7 @@ pub mod alarms;
 pub mod calls;
 pub mod changes;
 pub mod counters;
+pub mod coverage;
 mod device;
 pub mod escalations;
 pub mod json;

@@ -24,6 +24,7 @@ pub struct Testbed {
     clients: Mutex<Vec<JoinHandle<()>>>,
     recovery_checks: Checks,
     final_checks: Checks,
+    phases: Checks,
     backup_checks: Mutex<Vec<Box<dyn Fn() -> RestoreCheck + Send>>>,
     restore_checks: Mutex<Vec<RestoreCheck>>,
 }
@@ -38,6 +39,7 @@ impl Testbed {
             clients: Mutex::default(),
             recovery_checks: Mutex::default(),
             final_checks: Mutex::default(),
+            phases: Mutex::default(),
             backup_checks: Mutex::default(),
             restore_checks: Mutex::default(),
         }))
@@ -69,6 +71,16 @@ impl Testbed {
     /// Adds a check that runs once the faults and the clients have ended.
     pub fn at_end(&self, check: impl FnOnce() + Send + 'static) {
         self.final_checks.lock().push(Box::new(check));
+    }
+
+    /// Adds a check that runs alone after the final checks, with a deadline of its own.
+    pub(crate) fn add_phase(&self, check: impl FnOnce() + Send + 'static) {
+        self.phases.lock().push(Box::new(check));
+    }
+
+    /// Takes the checks that follow the final ones, in their order.
+    pub fn take_phases(&self) -> Vec<Box<dyn FnOnce() + Send>> {
+        std::mem::take(&mut *self.phases.lock())
     }
 
     /// Adds a check of each restored backup. `prepare` runs just before the backup, to note what has been acknowledged.

@@ -10,7 +10,7 @@ use twin_workloads::mqtt::{self, Fleet};
 use twin_workloads::register::Register;
 use twin_workloads::store::{Store, StoreBox};
 use twin_workloads::{
-    Device, changes, counters, escalations, messages, pick, reporter, sensor, swaps, transfers, turns,
+    Device, changes, counters, coverage, escalations, messages, pick, reporter, sensor, swaps, transfers, turns,
 };
 
 use super::{backups, boxes, contents};
@@ -40,6 +40,8 @@ pub enum Workload {
     Changes,
     /// Contents are uploaded, and fetched by an agent.
     Contents,
+    /// Chillers get warm, under faulty probes, careless edits and a failing mail server.
+    Coverage,
     /// Backups are taken under load, restored, and checked by the other workloads.
     Backups,
 }
@@ -71,6 +73,16 @@ impl Workload {
             Self::Swaps => swaps::start(testbed),
             Self::Changes => changes::start(testbed),
             Self::Contents => contents::start(world),
+            Self::Coverage => {
+                let options = coverage::Options {
+                    routes: &world.routes,
+                    webhook: &world.webhook,
+                    agent: boxes::start_agent(world, &testbed.stores[0], "cold-room"),
+                    has_clock_jumps: world.plan.faults.contains(&Fault::ClockJump),
+                    is_alone: world.plan.workloads.iter().all(|other| matches!(other, Self::Coverage | Self::Backups)),
+                };
+                coverage::start(testbed, options);
+            }
             Self::Backups => backups::start(world),
         }
     }
@@ -93,7 +105,9 @@ fn start_counters(world: &'static World) {
     let all: &'static [&Device] = gateways.iter().flat_map(|(_, _, devices)| *devices).collect::<Vec<_>>().leak();
     alarms::start(testbed, "counter-", all, Rules { count: 6, scale: 4 }, &world.webhook);
     escalations::start(testbed, "counter-", all, &world.webhook);
-    escalations::delivery::start(testbed, &world.routes);
+    if !world.plan.workloads.contains(&Workload::Coverage) {
+        escalations::delivery::start(testbed, &world.routes);
+    }
     counters::start(testbed, "counter-", all);
     for (store, name, devices) in gateways {
         boxes::start_gateway(world, store, &name, devices);

@@ -135,6 +135,10 @@ impl World {
         self.await_health();
         self.testbed.end_load();
         self.testbed.run_final_checks();
+        for phase in self.testbed.take_phases() {
+            expect_progress();
+            phase();
+        }
         self.await_health();
         health::compare_replicas(self);
         health::ask_doctor(self, &self.token);

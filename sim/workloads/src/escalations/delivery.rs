@@ -31,9 +31,9 @@ const COMMANDS: [&str; 6] = ["MAIL", "RCPT TO:<manager-1", "RCPT TO:<manager", "
 
 /// The servers outside the cluster.
 pub struct Routes {
-    mailbox: Mailbox,
+    pub(crate) mailbox: Mailbox,
     chat: Receiver,
-    monitor: Receiver,
+    pub(crate) monitor: Receiver,
 }
 
 impl Routes {
@@ -56,7 +56,7 @@ impl Routes {
     }
 
     /// Breaks, edits or repairs one thing.
-    fn disturb(&self, office: &Office) {
+    pub(crate) fn disturb(&self, office: &Office) {
         let request = |method, path: &str, body| drop(office.attempt(method, path, body));
         match rand::random_range(0..10) {
             0 => self.mailbox.set_down(rand::random_bool(0.5)),
@@ -77,7 +77,7 @@ impl Routes {
         }
     }
 
-    fn repair(&self, office: &Office) {
+    pub(crate) fn repair(&self, office: &Office) {
         self.mailbox.set_down(false);
         for command in COMMANDS {
             self.mailbox.answer(command, None);
@@ -104,7 +104,12 @@ impl Routes {
         })
     }
 
-    fn is_beating(&self) -> bool {
+    /// Has the heartbeat stopped, although all cells have answered since `up_at`?
+    pub(crate) fn has_stopped(&self, up_at: Instant) -> bool {
+        up_at.elapsed() > SILENCE + RECOVERY && !self.is_beating()
+    }
+
+    pub(crate) fn is_beating(&self) -> bool {
         self.monitor.received().last().is_some_and(|beat| beat.at.elapsed() < SILENCE)
     }
 }
@@ -151,9 +156,7 @@ pub fn start(testbed: &'static Testbed, routes: &'static Routes) {
         let open = open["items"].as_array().expect("a list has items").iter().filter(|alarm| alarm["name"] == "mailed");
         let twins: Vec<String> = open.map(|alarm| text(&alarm["deviceId"]).to_owned()).collect();
         settle("each step is accepted, or its fallback is, or the heartbeat stops", || {
-            // A silence that the cluster's faults have caused must not count.
-            let has_stopped = up_at.elapsed() > SILENCE + RECOVERY && !routes.is_beating();
-            let undelivered = routes.undelivered(&twins).filter(|_| !has_stopped);
+            let undelivered = routes.undelivered(&twins).filter(|_| !routes.has_stopped(up_at));
             ensure!(undelivered.is_none(), "the heartbeat continues despite {undelivered:?}");
             Ok(())
         });

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use twin_client::{EventFilter, Notice};
-use twin_sim_cluster::{Plan, scenario};
+use twin_sim_cluster::{Plan, Workload, scenario};
 use twin_sim_kernel::{Disk, DiskState};
 
 #[twin_sim_kernel::test]
@@ -91,4 +91,17 @@ fn a_node_whose_disk_fails_at_any_moment_of_its_start_exits_and_starts_again() {
         }
         assert_eq!(world.office.get("twins/label-1/desired/price"), 19);
     });
+}
+
+#[twin_sim_kernel::test]
+fn warm_chillers_are_noticed_after_a_power_cut_and_after_a_restore() {
+    scenario(
+        Plan { nodes: 1, stores: 3, workloads: vec![Workload::Coverage, Workload::Backups], ..Plan::default() },
+        |world| {
+            sleep(Duration::from_secs(15));
+            world.node(0).cut_power();
+            world.node(0).restart();
+            sleep(Duration::from_secs(15));
+        },
+    );
 }
