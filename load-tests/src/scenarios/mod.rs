@@ -12,6 +12,7 @@ mod change_prices;
 mod cold_fleet;
 mod connections;
 mod consoles;
+mod coverage;
 mod encryption;
 mod fleet_size;
 mod frame_bytes;
@@ -42,9 +43,9 @@ pub(crate) struct Scenario {
 }
 
 /// These run only when asked for, by name or with `--full`: a quick run has its five minutes full without them.
-const FULL_ONLY: [&str; 22] = [
+const FULL_ONLY: [&str; 23] = [
     "P1", "P2", "W3", "G1", "G2", "F1", "D2", "L1", "E1", "K1", "O1", "O2", "Q1", "Q2", "S2", "S3", "U1", "U2", "U3",
-    "U4", "V1", "X1",
+    "U4", "U5", "V1", "X1",
 ];
 
 impl Scenario {
@@ -152,6 +153,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         about: "calls of behaviours: rate and latency, compared with Restate and workerd",
         run: calls::run,
     },
+    Scenario { name: "U5", about: "coverage: the idle cost of audits, and the time of a preview", run: coverage::run },
     Scenario {
         name: "X1",
         about: "transactions per second, on disjoint and on contended twins",

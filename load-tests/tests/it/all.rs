@@ -155,10 +155,13 @@ fn behaviours_commit_turns_in_both_languages() {
 #[test]
 #[ignore = "a benchmark scenario: `.ci/run long` runs it"]
 fn alarms_readings_and_reminders_reach_their_receiver() {
-    let (_, report, _) = tiny("U1,U2");
-    for (scenario, name) in
-        [("U1", "report to webhook, p99"), ("U1", "readings delivered"), ("U2", "from the due time to the last firing")]
-    {
+    let (_, report, _) = tiny("U1,U2,U5");
+    for (scenario, name) in [
+        ("U1", "report to webhook, p99"),
+        ("U1", "readings delivered"),
+        ("U2", "from the due time to the last firing"),
+        ("U5", "one audit without pauses"),
+    ] {
         assert!(median(&report, scenario, name) > 0.0, "{name} in {report}");
     }
 }

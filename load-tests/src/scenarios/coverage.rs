@@ -1,0 +1,76 @@
+//! U5: what the audit of coverage costs an idle node, and how long a preview takes beside Q1's query.
+//!
+//! Each twin has U1's four rules, and its gateway is offline, so the audit finds the most lapses that it can. The idle time is one period of the
+//! audit, which is 50 times its work.
+
+use std::time::{Duration, Instant};
+
+use http::Method;
+use serde_json::{Value, json};
+
+use super::query::QUESTION;
+use super::rules::put_rules;
+use crate::bench::BenchmarkContext;
+use crate::document::ReportDocuments;
+use crate::measure::CpuTimeMeter;
+use crate::output::{FigureTarget, MeasuredFigure};
+use crate::plan::DOCUMENT_BYTES;
+use crate::seeded::seed;
+use crate::stage::{NodeWithFleet, SITE};
+
+const IDLE_PERCENT_MAX: f64 = 3.0;
+const PREVIEW_S_MAX: f64 = 15.0;
+const PERIOD_TIMES: f64 = 50.0;
+
+pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
+    let documents = ReportDocuments::prepare(DOCUMENT_BYTES)?;
+    let twins = bench.plan.registered_large[1];
+    bench.doing(format!("registering {twins} twins"));
+    let mut spec = bench.node()?;
+    seed(&mut spec, SITE, (twins, true), &documents)?;
+    let stage = NodeWithFleet::on(bench, spec, 1, 1, &documents)?;
+    let rest = stage.rest.patient();
+    let seconds = |path: &str, body: &Value| {
+        let begun = Instant::now();
+        let (status, response) = rest.ask(Method::POST, &format!("/api/v1/{path}"), Some(body), None)?;
+        anyhow::ensure!(status == 200 && !response.to_string().contains("not checked"), "{status}: {response}");
+        Ok(begun.elapsed().as_secs_f64())
+    };
+    let without = idle_percent(bench, &stage, 2 * bench.plan.write_slice)?;
+
+    bench.doing("applying four rules to all twins");
+    put_rules(&stage)?;
+    while rest.ask(Method::GET, "/api/v1/rules/warm", None, None)?.1["cells"]["first"]["sitesToSweep"] != 0 {
+        std::thread::sleep(Duration::from_millis(200));
+    }
+    let rule = json!({"when": "properties.reported.temperature > tags.limit", "alarm": {}});
+    let draft = json!({"definitions": [{"kind": "rules", "name": "warm", "definition": rule}], "effects": {}});
+    let [mut previews, mut audits, mut queries] = [const { Vec::new() }; 3];
+    for repeat in 0..bench.plan.repeats {
+        bench.doing(format!("previews, repeat {}", repeat + 1));
+        previews.push(seconds("config:test", &draft)?);
+        audits.push(seconds("config:test", &json!({"effects": {"enableCoverage": true}}))?);
+        queries.push(seconds("query", &json!({ "query": QUESTION }))?);
+    }
+    let period = Duration::from_secs_f64(PERIOD_TIMES * audits[0]);
+    let with = idle_percent(bench, &stage, period + bench.plan.write_slice)?;
+    bench.figures.extend([
+        MeasuredFigure::new("U5", format!("preview of an edit that blinds {twins} twins"), "s", previews)
+            .share_of("a query", &queries)
+            .target(FigureTarget::AtMost(PREVIEW_S_MAX)),
+        MeasuredFigure::new("U5", "one audit without pauses", "s", audits),
+        MeasuredFigure::once("U5", "idle CPU without rules", "% of a core", without),
+        MeasuredFigure::once("U5", "idle CPU that audits add", "% of a core", with - without)
+            .target(FigureTarget::AtMost(IDLE_PERCENT_MAX)),
+    ]);
+    stage.end(bench)
+}
+
+fn idle_percent(bench: &mut BenchmarkContext, stage: &NodeWithFleet, lasting: Duration) -> anyhow::Result<f64> {
+    bench.doing(format!("an idle node for {} s", lasting.as_secs()));
+    let meter = CpuTimeMeter::begin(&[stage.node()?.pid()])?;
+    std::thread::sleep(lasting);
+    let used = meter.end()?;
+    bench.saw(&used);
+    Ok(100.0 * used.pids_s[0] / used.lasted_s)
+}
