@@ -30,6 +30,8 @@ pub(crate) enum Scene {
     DeadController,
     /// The first fridge's probe breaks after its first reading.
     BrokenProbe,
+    /// The gateway stops serving the first fridge, as after a mistake in its maps. Only coverage notices that.
+    Unserved,
 }
 
 /// A branch whose gateway has its devices attached.
@@ -67,7 +69,7 @@ impl Branch {
             if !is_valid {
                 let (path, reason) = (Path::from_keys(["price"]), "the price is negative or not a number");
                 self.gateway.reject_desired(&change.twin, &path, change.version, reason).await?;
-            } else if !change.ops.is_empty() {
+            } else if !change.ops.is_empty() && change.desired != Value::empty_object() {
                 self.gateway.report_value(&change.twin, change.desired).await?;
             }
         }
@@ -114,6 +116,7 @@ impl Branch {
                 let payload = json!({"property": "temperature", "reason": reason});
                 self.gateway.alarm(fridge, "sensor-fault", Severity::Major, &payload).await?;
             }
+            Scene::Unserved => self.gateway.detach(fridge),
             Scene::Healthy | Scene::Offline | Scene::DoorOpen => return Ok(None),
         }
         Ok(Some(fridge))

@@ -110,6 +110,7 @@ impl Chain {
         }
         let scene = match index {
             _ if index + 1 == self.stores => Scene::Offline,
+            1 => Scene::Unserved,
             2 => Scene::DoorOpen,
             6 => Scene::DeadController,
             8 => Scene::BrokenProbe,

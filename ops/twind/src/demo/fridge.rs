@@ -35,16 +35,24 @@ impl fmt::Display for FridgeState {
     }
 }
 
-/// Puts the rule and a series, unless an earlier run has. Blocks.
+/// Puts the rules and a series, unless an earlier run has. Blocks.
 pub(crate) fn define(rest: &Client) -> Result<(), twin_client::Error> {
     let (selector, temperature) = (format!("deviceId = '{FRIDGE}'"), "properties.reported.temperature");
     let rule = json!({
         "where": selector, "when": format!("{temperature} > 8"), "for": "PT2S", "until": format!("{temperature} < 5"),
         "desired": {"fan": true}, "otherwise": {"fan": false}, "alarm": {"severity": "critical"},
     });
+    let branches = json!({
+        "where": format!("tags.kind = 'fridge' AND site != '{SITE}'"), "when": format!("{temperature} > 8"), "for": "PT30M",
+        "alarm": {"severity": "major"},
+    });
     let series =
         json!({"where": "tags.kind = 'fridge'", "path": temperature, "step": "PT10S", "keep": "P7D", "decimals": 1});
-    for (kind, name, body) in [(DefinitionKind::Rule, "warm", rule), (DefinitionKind::Series, "temperature", series)] {
+    for (kind, name, body) in [
+        (DefinitionKind::Rule, "warm", rule),
+        (DefinitionKind::Rule, "warm-in-branch", branches),
+        (DefinitionKind::Series, "temperature", series),
+    ] {
         if rest.definition(kind, name)?.is_none() {
             rest.put_definition(kind, name, &body)?;
         }

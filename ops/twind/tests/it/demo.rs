@@ -129,6 +129,14 @@ fn the_chain_has_an_offline_store_an_alarm_and_a_late_rollout() {
         || get("alarms"),
         |alarms| alarms["items"][0]["deviceId"] == "store-03-fridge-1",
     );
+    let causes = || {
+        let pairs = ["demo", "store-02", "store-03"].map(|site| get(&format!("sites/{site}/coverage"))["items"].take());
+        let rules = pairs.iter().filter_map(Value::as_array).flatten().filter(|pair| pair["kind"] == "rule");
+        rules.map(|pair| pair["cause"].clone()).collect::<Value>()
+    };
+    wait_for("all fridges but one are watched", causes, |causes| {
+        *causes == json!([null, "unserved", null, null, null])
+    });
     wait_for(
         "the sink has delivered the alarm",
         || get("sinks/service-desk"),
