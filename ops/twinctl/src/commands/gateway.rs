@@ -71,12 +71,15 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: GatewayComman
         GatewayCommand::Delete { site, name, cascade } => {
             let path = ApiPath::new("sites").segment(&site)?.segment("gateways")?.segment(&name)?;
             let what = format!("gateway {}/{}", printable(&site), printable(&name));
-            preview::check(
-                client,
-                output,
-                json!({"effects": {"removedGateways": [format!("{site}/{name}")]}}),
-                Vec::new(),
-            )?;
+            // A script that revokes a stolen box waits for no audit.
+            if preview::is_attended() {
+                preview::check(
+                    client,
+                    output,
+                    json!({"effects": {"removedGateways": [format!("{site}/{name}")]}}),
+                    Vec::new(),
+                )?;
+            }
             removal::remove(client, path, cascade, &what)?;
             let done = if cascade { "revoked, and its twins deleted" } else { "revoked" };
             if output.json { Ok(()) } else { output::line(&format!("{what}: {done}")) }

@@ -50,5 +50,10 @@ pub(super) fn warn(warnings: &[String], asks: bool) -> Result<(), CommandError> 
     for warning in warnings {
         eprintln!("warning: {}", printable(warning));
     }
-    if asks && stdin().is_terminal() && stderr().is_terminal() { confirm("Continue?") } else { Ok(()) }
+    if asks && is_attended() { confirm("Continue?") } else { Ok(()) }
+}
+
+/// Is a person at a terminal?
+pub(super) fn is_attended() -> bool {
+    stdin().is_terminal() && stderr().is_terminal()
 }
