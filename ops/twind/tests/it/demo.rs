@@ -34,10 +34,11 @@ fn figure(stdout: &str, name: &str) -> f64 {
 
 #[test]
 fn the_demo_reports_steers_and_tells_how_to_look() {
-    // Again and longer where the machine does so much else that no price came back.
+    // Again and longer where the machine does so much else that no price or ack came back.
     let mut runs = ["6", "60"].into_iter().map(|seconds| demo(&["--seconds", seconds]));
-    let stdout = runs.find(|stdout| figure(stdout, "applied") >= 1.0).expect("a price is applied within a minute");
-    assert!(figure(&stdout, "acked") > 0.0, "{stdout}");
+    let stdout = runs
+        .find(|stdout| figure(stdout, "applied") >= 1.0 && figure(stdout, "acked") > 0.0)
+        .expect("a price is applied and a report acked within a minute");
     assert!(stdout.trim_end().ends_with(" refused=0"), "{stdout}");
     assert!(stdout.lines().last().unwrap().contains(" p50="));
     assert!(stdout.contains("auth | curl -s -H @- $api/twins/label-0001"), "{stdout}");
