@@ -11,8 +11,8 @@ const disks = {
 /** @type {import('./types.d.ts').Screen<import('./types.d.ts').Nodes & { cells: import('./types.d.ts').Cell[], trips: import('./types.d.ts').RoundTrip[] | null, backup: Awaited<ReturnType<typeof latestBackup>> }>} */
 export const cluster = {
   every: () => 3_000,
-  async load({ data }) {
-    const [nodes, { cells }, trips, backup] = await Promise.all([get('/nodes'), get('/cells'), loadRoundTrips(), latestBackup(data?.backup)]);
+  async load() {
+    const [nodes, { cells }, trips, backup] = await Promise.all([get('/nodes'), get('/cells'), loadRoundTrips(), latestBackup()]);
     return { ...nodes, cells, trips, backup };
   },
   draw({ data: { nodes, active, lossesSurvived, cells, trips, backup }, again }) {
@@ -119,24 +119,15 @@ function waysSection(nodes, trips) {
     h('p', { class: 'soft' }, 'Each write takes one round trip, from the cell’s leader to the nearest other voter.'));
 }
 
-/** Reading the logs of all nodes is too much for every few seconds. */
-const EVERY_MS = 60_000;
-const ENTRIES_MAX = 1_000;
+/** A day, and time for the next backup to finish. */
+const BACKUP_AGE_MS_MAX = 26 * 3_600_000;
 
-/** @typedef {{ at: string, who?: string, what: string, status?: number }} Entry */
-/** @typedef {{ readAt: number, latest?: Entry, since?: string, unreached?: string[] }} Backup `since`: older entries were not read. */
+/** A node of an earlier release does not tell. @returns {Promise<string | null>} */
+const latestBackup = () => get('/backup').then(body => body.lastBackupAt, refusal => refusal.status === 405 ? null : Promise.reject(refusal));
 
-/** @param {Backup} [known] @returns {Promise<Backup>} */
-async function latestBackup(known) {
-  if (known && Date.now() - known.readAt < EVERY_MS) return known;
-  /** @type {{ entries: Entry[], unreached?: string[] }} */
-  const { entries, unreached } = await get(`/audit?kind=changes&node=all&limit=${ENTRIES_MAX}`);
-  const latest = entries.find(entry => entry.what === 'POST /backup' && entry.status === 200);
-  return { readAt: Date.now(), latest, unreached, since: entries.length === ENTRIES_MAX ? entries.at(-1)?.at : undefined };
+/** @param {string | null} at */
+function backupSection(at) {
+  const age = at ? Date.now() - Date.parse(at) : Infinity;
+  const text = at ? `Latest backup: ${when(at)}, ${many(Math.max(0, Math.floor(age / 3_600_000)), 'hour')} old.` : 'No backup is known.';
+  return section('Backup', age > BACKUP_AGE_MS_MAX ? h('p', h('mark', text), ' Back up daily with ', h('code', 'twinctl backup DIR --keep 14')) : h('p', text));
 }
-
-/** @param {Backup} backup */
-const backupSection = ({ latest, since, unreached }) => section('Backup', latest
-  ? h('p', `Latest backup: started ${when(latest.at)} by ${latest.who}. Check the backup’s destination to confirm that it completed.`)
-  : [h('p', since ? `No backup in the audit log since ${when(since)}.` : 'No backup in the audit log.'), h('p', 'Back up the running cluster with ', h('code', 'twinctl backup DIR'))],
-  !!unreached?.length && h('p', { class: 'soft' }, `Could not read the audit log of ${unreached.join(', ')}.`));

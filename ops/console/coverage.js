@@ -28,12 +28,12 @@ export const lapseSection = lapses => lapses.length > 0 && section('Unwatched de
     lapses.slice(0, LISTED_MAX).map(({ deviceId, name, cause, reason }) => [link(to('device', deviceId), deviceId), name, cause, reason]))),
   lapses.length > LISTED_MAX && h('p', 'List the others with ', h('code', 'twinctl coverage')));
 
-/** The effects of a draft. The edit itself refuses an invalid one. @param {object} draft @returns {Promise<{ warnings: string[], losesCoverage?: boolean }>} */
+/** The effects of a draft. The edit itself refuses an invalid one. @param {object} draft @returns {Promise<{ warnings: string[], losesCoverage?: boolean, losesReadings?: boolean }>} */
 export const effectsOf = draft => ask('POST', '/config:test', draft, PREVIEW_TIMEOUT_MS).catch(({ status, message }) =>
   [400, 404].includes(status) ? { warnings: [] } : { warnings: [`The devices could not be checked: ${message}`], losesCoverage: true });
 
 /** Asks before a loss. @param {object} draft @returns {Promise<string[] | null>} The warnings; null: the person went back. */
 export async function approve(draft) {
-  const { warnings, losesCoverage } = await effectsOf(draft);
-  return losesCoverage ? new Promise(resolve => confirm('Leave devices unwatched?', warnings, 'Save anyway', () => resolve(warnings)).addEventListener('close', () => resolve(null))) : warnings;
+  const { warnings, losesCoverage, losesReadings } = await effectsOf(draft);
+  return losesCoverage || losesReadings ? new Promise(resolve => confirm(losesReadings ? 'Delete readings?' : 'Leave devices unwatched?', warnings, 'Save anyway', () => resolve(warnings)).addEventListener('close', () => resolve(null))) : warnings;
 }

@@ -108,6 +108,7 @@ const marks = {
   fine: [['quiet', 'M4 4h8v8H4z']],
   cut: [['red', box], ['on-red', 'M4.5 4.5l7 7m0-7l-7 7']],
   alarm: [['red-line', 'M2 2h12v12H2z'], ['red-line', 'M8 4.5v4.2m0 1.6v1.7']],
+  kept: [['red-line', 'M5.5 3v10M10.5 3v10']],
   blind: [['red-line', 'M2 2h12v12H2z'], ['red-line', 'M4.5 11.5l7-7']],
   dead: [['red-line', 'M2 2h12v12H2z'], ['red-line', 'M5.5 5.5l5 5m0-5l-5 5']],
   probe: [['red-line', 'M2 2h12v12H2z'], ['red-line', 'M4.5 8h2.3m2.4 0h2.3']],

@@ -8,7 +8,7 @@ import { h, link, many, notice, say, stacking, table, to } from './parts.js';
 /** @typedef {{ from: string, until?: string | null, what: Child, done?: Child }} Entry */
 
 /** @type {Record<string, string>} */
-const CAUSES = { outage: 'outage', fault: 'device or sensor fault', expiry: 'no longer kept', unknown: 'cause unknown' };
+const CAUSES = { outage: 'outage', fault: 'device or sensor fault', expiry: 'no longer kept', restore: 'lost in a restore', excluded: 'not in the series', unknown: 'cause unknown' };
 const dayName = new Intl.DateTimeFormat('en-GB', { day: 'numeric', month: 'short', timeZone: 'UTC' });
 const number = new Intl.NumberFormat('en', { maximumFractionDigits: 2 });
 
@@ -35,11 +35,12 @@ export const report = {
     const mutes = (/** @type {(string | null)[]} */ ids) => report.mutes.filter(mute => ids.includes(mute.deviceId))
       .map(({ from, until, by, reason }) => ({ from, until, what: 'Notifications muted', done: [by, ': ', reason] }));
     const removals = (report.removals ?? []).map(({ deviceId, at, by, text }) => ({ from: at, what: [deviceId, ': ', text], done: by }));
-    const ofStore = [...alarmEntries(report, first), ...mutes([null]), ...removals];
+    const restores = (report.restores ?? []).map(({ from, until }) => ({ from, until, what: 'A backup was restored: readings, alarms and notes may be missing' }));
+    const ofStore = [...restores, ...alarmEntries(report, first), ...mutes([null]), ...removals];
     return [
       h('h1', 'Record of ', series, ' in ', link(to('store', id), report.title || id)),
       h('p', { class: 'lead' }, `${first} to ${local(report.until)}, time zone ${report.timeZone}, ${many(devices.length, 'device')}. `,
-        'Each day shows its minimum and maximum. ! marks a day with an alarm, and * a gap in the readings.'),
+        'Each day shows its minimum and maximum. ! marks a day with an alarm, * a gap in the readings, and ≈ a value that may be from another day.'),
       h('form', { class: 'period', 'data-own': '', onsubmit },
         h('label', 'Series', h('select', { name: 'series' }, names.map(name => h('option', { selected: name === series }, name)))),
         h('label', 'From', h('input', { name: 'from', type: 'date', value: first })), h('label', 'To', h('input', { name: 'to', type: 'date', value: last })),
@@ -52,11 +53,12 @@ export const report = {
 };
 
 /** @param {Device} device @param {string[]} days */
-function calendar({ days: ranges, alarms, gaps }, days) {
+function calendar({ days: ranges, alarms, gaps, approximate, installedAt }, days) {
   const touches = (/** @type {string} */ day, /** @type {string} */ from, /** @type {string} */ until) => from.slice(0, 10) <= day && `${day}T00:00:00` < until.slice(0, 19);
   return h('ol', { class: 'days' }, days.map((day, at) => {
+    if (installedAt && day < installedAt.slice(0, 10) && !ranges[at]) return null;
     const hasAlarm = alarms.some(({ openedAt, cleared }) => touches(day, openedAt, cleared?.at ?? '9999')), hasGap = gaps.some(({ from, until }) => touches(day, from, until));
-    return h('li', { class: hasAlarm ? 'alarmed' : null }, h('small', dayName.format(new Date(day)), hasAlarm && ' !', hasGap && ' *'), ranges[at]?.map(value => number.format(value)).join(' to ') ?? 'none');
+    return h('li', { class: hasAlarm ? 'alarmed' : null }, h('small', dayName.format(new Date(day)), hasAlarm && ' !', hasGap && ' *', approximate?.includes(day) && ' ≈'), ranges[at]?.map(value => number.format(value)).join(' to ') ?? 'none');
   }));
 }
 
@@ -70,10 +72,12 @@ const alarmEntries = ({ alarms, dropped }, first) => [
 ];
 
 /** @param {Device} device @returns {Entry[]} */
-const otherEntries = ({ gaps, swaps, leftAt }) => [
+const otherEntries = ({ gaps, swaps, leftAt, installedAt, formerTitles = [] }) => [
+  ...installedAt ? [{ from: installedAt, what: 'Start of the record' }] : [],
+  ...formerTitles.map(({ title, until }) => ({ from: until, what: ['Renamed from ', title] })),
   ...gaps.map(({ from, until, cause }) => ({ from, until, what: `No readings: ${CAUSES[cause] ?? cause}` })),
   ...swaps.map(({ at, deviceId }) => ({ from: at, what: ['Replaced device ', deviceId] })),
-  ...leftAt ? [{ from: leftAt, what: 'Deleted, or moved to another store' }] : [],
+  ...leftAt ? [{ from: leftAt, what: 'Deleted, or moved to another place' }] : [],
 ];
 
 /** @param {Entry[]} list */

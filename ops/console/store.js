@@ -23,20 +23,21 @@ const KEPT_MS = 3_000;
 const LATE_AFTER_MS = 15 * 60_000;
 
 /** @typedef {import('./types.d.ts').Twin} Twin @typedef {import('./types.d.ts').TwinPage} TwinPage */
-/** @typedef {{ says: string, fits: (twin: Twin, now: number) => boolean }} Filter */
+/** @typedef {{ says: string, fits: (twin: Twin, now: number) => boolean, and?: string }} Filter */
 
 /** The lists behind the store's numbers: the devices that fit. @type {Map<string | null, Filter>} */
-const filters = new Map([
+const filters = new Map(/** @type {[string, Filter][]} */ ([
   ['unapplied', { says: 'are out of sync', fits: twin => convergence(twin).some(({ state }) => waits(state)) }],
   ['late', { says: 'have been out of sync for more than 15 minutes', fits: (twin, now) => convergence(twin).some(({ state, pointer }) => waits(state) && now - setAt(twin, pointer) > LATE_AFTER_MS) }],
   ['rejected', { says: 'rejected a value', fits: twin => convergence(twin).some(({ state }) => state === 'rejected') }],
+  ['held', { says: 'keep values that are newer than the restored backup', fits: () => true, and: ' AND held = true' }],
   ['offline', { says: 'are offline', fits: twin => twin.availability?.state === 'offline' || !isOnline(twin) && !!twin.lastActivityTime }],
   ['faulty', { says: 'have a sensor fault', fits: ({ availability }) => availability?.state !== 'offline' && !!availability?.unknown }],
-]);
+]));
 const waits = (/** @type {string} */ state) => state === 'pending' || state === 'delivered';
 
 /** @param {string} site @param {Filter | undefined} filter @param {number} now @returns {import('./types.d.ts').Selection} */
-const selection = (site, filter, now) => ({ site, condition: `site = '${site}'`, keep: filter && (twin => filter.fits(twin, now)) });
+const selection = (site, filter, now) => ({ site: filter?.and ? undefined : site, condition: `site = '${site}'${filter?.and ?? ''}`, keep: filter && (twin => filter.fits(twin, now)) });
 
 /** Why a gateway holds the uplink, as the REST names it. @type {Record<string, string>} */
 const reasons = {

@@ -13,6 +13,7 @@ export const kinds = {
   dead: { problem: 'devices-offline', name: 'with offline devices', only: 'offline' },
   probe: { problem: 'sensor-faults', name: 'with sensor faults', only: 'faulty' },
   box: { problem: 'box-faults', name: 'with a faulty box' },
+  kept: { problem: 'held', name: 'with held devices', only: 'held' },
   refused: { problem: 'rejected', name: 'with rejected values', only: 'rejected' },
   late: { problem: 'late', name: 'with late devices', only: 'late' },
   silent: { problem: 'partly-offline', name: 'partly offline' },

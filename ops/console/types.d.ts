@@ -60,9 +60,11 @@ type ReportAlarm = Pick<AlarmOccurrence, 'name' | 'severity' | 'openedAt' | 'ack
 export type ReportDevice = {
   deviceId: string; title: string | null; leftAt: string | null; swaps: { deviceId: string; at: string }[]; days: ([number, number] | null)[];
   gaps: { from: string; until: string; cause: string }[]; alarms: ReportAlarm[]; dropped: number;
+  installedAt?: string | null; approximate?: string[]; formerTitles?: { title: string; until: string }[];
 };
 export type Report = {
   title: string; series: string; timeZone: string; until: string; days: string[]; devices: ReportDevice[]; alarms: ReportAlarm[]; dropped: number; mutes: Mute[];
+  restores?: { from: string; until: string }[];
   removals?: { deviceId: string; at: string; by: string; text: string }[];
 };
 /** The most severe first. */

@@ -49,6 +49,7 @@ pub use registry::auto_placement::{
 };
 pub use registry::directory::aws_certificates::ThingAccess;
 pub use registry::directory::aws_sessions::AwsSession;
+pub use registry::directory::backups::{BackupHistory, Restore};
 pub use registry::directory::moves::PlacedBy;
 pub use registry::directory::{CellChangeError, FIRST_CELL_NAME};
 pub use registry::directory::{

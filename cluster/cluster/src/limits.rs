@@ -345,3 +345,6 @@ pub(crate) const ACCEPTED_BOXES_PAGE: usize = 1_000;
 
 /// Directly connected devices of one site that a count lists as lost: above the connections that a node takes by default.
 pub(crate) const LOST_DEVICES_MAX: usize = 20_000;
+
+/// Restores that reports can name: more than a cluster has while it keeps a reading.
+pub const RESTORES_KEPT: usize = 64;

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tokio::sync::Notify;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use twin_automation::store::DeviceAnswer;
-use twin_core::recovery::LINEAGE_SPAN;
+use twin_core::recovery::RESYNC_SPAN;
 use twin_gateway::{Gateway, Path, ReportError, ReportOrigin, SiteId, TwinId, TwinLink};
 
 use crate::availability::serve_again;
@@ -219,7 +219,7 @@ impl Agent {
                 self.contents.cache.follow(&change.twin, &change.desired);
                 let (twin, version) = (twins.served(&change.twin), change.version.get());
                 if (twin.version, &twin.desired, twin.is_withheld) != (version, &desired, false) {
-                    let is_restored = twin.version > 0 && twin.version / LINEAGE_SPAN != version / LINEAGE_SPAN;
+                    let is_restored = twin.version > 0 && twin.version.abs_diff(version) >= RESYNC_SPAN;
                     twin.vouching.lacks_values |= is_restored;
                     (twin.version, twin.desired, twin.is_withheld) = (version, desired, false);
                     // A label that was given to another product may have other tags too.

@@ -111,6 +111,7 @@ fn withhold(agent: &Agent, twins: &mut LocalTwins, id: &TwinId) {
     twin.valid_from = LocalTwin::DELETED;
     twins.unsaved.insert(id.clone());
     agent.gateway.detach(id);
+    agent.gateway.forget_desired(id);
 }
 
 fn take_presence(agent: &Agent, twins: &mut LocalTwins, id: &TwinId, presence: TwinPresence) {

@@ -25,6 +25,7 @@ mod deletions;
 mod edits;
 mod enrolment;
 mod faults;
+mod former_readings;
 mod health;
 mod install;
 mod limits;

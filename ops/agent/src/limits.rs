@@ -212,3 +212,6 @@ pub(crate) const EVENT_SENDERS_MAX: usize = 1024;
 
 /// Pause before a content is fetched again after a disk error.
 pub(crate) const INSTALL_RETRY: Duration = Duration::from_secs(30);
+
+/// Size of a request with a departed device's readings, which shares the control stream with prices.
+pub(crate) const FORMER_READINGS_BYTES_MAX: usize = 32 * 1024;

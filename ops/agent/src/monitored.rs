@@ -103,15 +103,16 @@ async fn follow(agent: &Agent, page: &[TwinId]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Those of the values that the device has: a definition without `where` also selects every shelf label.
+/// Those of the values that the device has, here or only in its twin: a definition without `where` also selects every shelf label.
 fn own_values(twin: &LocalTwin, values: &MonitoredValues) -> MonitoredValues {
     let is_own = |path: &&_| {
         lookup(&twin.reported, path).is_some() || twin.faults.as_ref().is_some_and(|faults| faults.has(path))
     };
-    let paths: Vec<_> = values.paths.iter().filter(is_own).cloned().collect();
+    let numbers: Vec<_> = values.numbers.iter().filter(|path| !is_own(path)).cloned().collect();
+    let paths: Vec<_> = values.paths.iter().filter(is_own).chain(&numbers).cloned().collect();
     if paths.is_empty() {
         MonitoredValues::default()
     } else {
-        MonitoredValues { paths, step_ms: values.step_ms, expire: values.expire }
+        MonitoredValues { paths, step_ms: values.step_ms, expire: values.expire, numbers }
     }
 }

@@ -82,6 +82,7 @@ pub(crate) async fn run(
     concat!("twin-agent/", env!("CARGO_PKG_VERSION")).clone_into(&mut options.agent);
     let content = ContentSettings::parse(&content, &options)?;
     let (file, twins) = TwinFile::open(&local.state_dir, &credentials)?;
+    let stored = twins.stored_desired();
     let (socket, state_dir) = (local.socket(), local.state_dir);
     let listener = api::listen(&socket).with_context(|| format!("cannot listen on {}", socket.display()))?;
     let (reader, started) = (TwinReader::new(own_id, twins), Arc::new(SetOnce::new()));
@@ -89,7 +90,7 @@ pub(crate) async fn run(
     tasks.spawn(api::serve(reader.clone(), Arc::clone(&started), listener));
 
     // Reads the whole backlog, while the runtime's workers already serve the twins.
-    let gateway = Gateway::open(options)?;
+    let gateway = Gateway::open_with_desired(options, stored)?;
     let contents = content.open(&gateway)?;
     let agent = Agent::new(gateway, contents, credentials.site.clone(), file, reader)?;
     availability::resume(&agent)?;
@@ -123,6 +124,7 @@ pub(crate) async fn run(
     tasks.spawn(crate::monitored::run(Arc::clone(&agent)));
     tasks.spawn(crate::vouching::run(Arc::clone(&agent)));
     tasks.spawn(deletions::run(Arc::clone(&agent)));
+    tasks.spawn(crate::former_readings::run(Arc::clone(&agent)));
     let mut served = serde_json::Value::Null;
     if let Some(address) = handhelds.filter(|address| !address.is_empty()) {
         let handhelds = api::Handhelds::bind(&address, &state_dir).await?;

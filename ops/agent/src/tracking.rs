@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use twin_automation::store::MonitoredValues;
 use twin_gateway::{Availability, Path, ReportOrigin, TwinId, WallTime};
 use twin_mapping::limits::CLOCK_SKEW;
-use twin_mapping::{Arrival, Expectation, Freshness, Sample, Within, plausible};
+use twin_mapping::{Arrival, Expectation, Freshness, Object, Sample, Within, insert, lookup, plausible};
 
 use crate::agent::Agent;
 use crate::availability::declare;
@@ -69,8 +69,14 @@ impl LocalTwin {
     pub(crate) fn expire<'a>(&mut self, patch: &mut ReportPatch, within: impl Fn(&Path) -> Option<&'a Within>) {
         let Some(Tracking { freshness, monitored, listened_ms, .. }) = self.tracking.as_deref_mut() else { return };
         for path in monitored.paths.iter().filter(|_| monitored.expire && self.lease.is_none()) {
-            freshness.expire(patch, (path, within(path)), &self.reported, (*listened_ms, 0));
+            let mut of_twin = Object::new();
+            if monitored.numbers.contains(path) {
+                insert(&mut of_twin, path, 0.into());
+            }
+            let cache = if of_twin.is_empty() { &self.reported } else { &of_twin };
+            freshness.expire(patch, (path, within(path)), cache, (*listened_ms, 0));
         }
+        monitored.numbers.retain(|path| lookup(&patch.values, path).is_none() && !patch.expired.contains(path));
     }
 
     /// Splits a program's or the Modbus driver's report into history and current values.

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::Instant;
 use twin_automation::store::{StoreSite, StoreTwin};
-use twin_gateway::{ReportOrigin, TwinId, WallTime};
+use twin_gateway::{ReportOrigin, TwinId, Version, WallTime};
 pub(crate) use twin_mapping::{Object, ReportPatch, is_same, lookup, merge};
 
 use crate::faults::Faults;
@@ -194,6 +194,12 @@ impl LocalTwins {
             self.unsaved.insert(id.clone());
             Box::default()
         })
+    }
+
+    /// The valid copies of `desired`, without edits.
+    pub(crate) fn stored_desired(&self) -> Vec<(TwinId, Version, twin_gateway::Value)> {
+        let valid = self.by_id.iter().filter(|(_, twin)| twin.current_desired().is_some() && !twin.is_unmapped);
+        valid.map(|(id, twin)| (id.clone(), Version::new(twin.version), twin_value(&twin.desired))).collect()
     }
 
     /// The number of edits without a verdict.

@@ -145,3 +145,12 @@ pub(crate) const TEMPLATE_TWINS_MAX: usize = 1_000_000;
 
 /// Time for which a call of a behaviour is retried. It covers a failover.
 pub(crate) const CALL_RETRY_TIME: Duration = Duration::from_secs(30);
+
+/// Releases that are under way at once, so that they share commits.
+pub(crate) const RELEASES_AT_ONCE: usize = 16;
+
+/// The age at which `doctor` warns of the latest backup: a day, and time for the next to finish.
+pub(crate) const BACKUP_AGE_S_MAX: i64 = 26 * 3600;
+
+/// The time after which a backup stops removing contents. Others wait for twice as long, and then take it for dead.
+pub(crate) const PRUNE_TIME_MAX: Duration = Duration::from_secs(150);

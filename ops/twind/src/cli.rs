@@ -102,6 +102,9 @@ pub(crate) struct RestoreArgs {
     /// [default: the backup's lineage + 1]
     #[arg(long, value_name = "N")]
     pub(crate) lineage: Option<u64>,
+    /// Let devices keep desired values that are newer than the backup's, such as prices, until `twinctl device release` (recommended)
+    #[arg(long)]
+    pub(crate) hold: bool,
     #[command(flatten)]
     pub(crate) state_key: StateKeyArgs,
 }

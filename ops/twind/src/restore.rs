@@ -18,6 +18,7 @@ pub(crate) fn run(args: &RestoreArgs) -> anyhow::Result<()> {
         from: args.from.clone(),
         data_dir: args.data_dir.clone(),
         lineage: args.lineage,
+        hold: args.hold,
         key: args.state_key.key()?,
         encrypt_state: args.state_key.encrypt_state,
     };
@@ -54,11 +55,6 @@ pub(crate) fn run(args: &RestoreArgs) -> anyhow::Result<()> {
             manifest.created_at,
             restored.lineage
         );
-        eprintln!(
-            "{} contains the restored node's new admin token, which replaces the initial token in the backup. Other tokens and gateways \
-             are as of the backup: repeat any revocations made since then",
-            args.data_dir.join(TOKEN_FILE).display()
-        );
     }
     if !manifest.keys {
         eprintln!(
@@ -67,5 +63,28 @@ pub(crate) fn run(args: &RestoreArgs) -> anyhow::Result<()> {
             args.data_dir.display()
         );
     }
+    eprintln!("{}", next_steps(args, &manifest.created_at));
+    if !restored.has_twins {
+        eprintln!(
+            "warning: the backup has no twins. If an empty cluster took it after the loss, restore an earlier file instead"
+        );
+    }
     Ok(())
+}
+
+fn next_steps(args: &RestoreArgs, taken_at: &str) -> String {
+    let prices = if args.hold {
+        "Devices keep their newer values until you then run `twinctl device release --all`"
+    } else {
+        "Devices return to the backup's values as soon as they connect; to prevent that, restore with --hold"
+    };
+    format!(
+        "Everything after {taken_at} is lost. Start the node, and then, with the new admin token in {}:
+  1. Resume the sinks (`twinctl sink list`, `twinctl sink resume NAME`). Until then nobody is notified of alarms.
+  2. Check the mutes, which are as of the backup.
+  3. Send the later price lists and settings again. {prices}.
+  4. Accept the boxes that enrolled later (`twinctl gateway accept`), and repeat later revocations, registrations, replacements and moves.
+  5. Run `twinctl doctor`.",
+        args.data_dir.join(TOKEN_FILE).display()
+    )
 }

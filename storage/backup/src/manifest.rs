@@ -21,6 +21,9 @@ pub struct BackupManifest {
     /// SHA-256 of the public key of the CA that the node's gateways trust, in hexadecimal; `None` in backups from earlier releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<String>,
+    /// The cluster's id; `None` in backups from earlier releases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<String>,
     /// The estimated number of rows.
     pub rows_estimate: u64,
     /// The estimated size in bytes.

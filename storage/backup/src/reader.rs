@@ -186,6 +186,7 @@ mod tests {
             lineage: 1,
             keys: true,
             ca: None,
+            cluster: None,
             rows_estimate: 3,
             bytes_estimate: 60,
             sealed: None,

@@ -251,7 +251,7 @@ record! {
     #[derive(Clone, Debug, PartialEq)]
     pub(crate) struct HeldProperty {
         pub(crate) path: Path,
-        /// The property's version after the write; `None`: the rule removed it. Another version means that somebody else has changed it.
+        /// The property's version after the write; `None`: the rule or a put removed it. Another version means that somebody else has changed it.
         pub(crate) version: Option<Version>,
         /// The value to write when the rule ends, which is needed even if the rule is removed. In a tuple, so that null differs from none.
         pub(crate) otherwise: Option<(Value,)>,

@@ -46,7 +46,7 @@ record! {
     /// The stored steps of a block. MessagePack stores the small differences in one byte each.
     #[derive(Clone, Debug, PartialEq)]
     pub struct SeriesBlock {
-        /// The twin's incarnation. A later twin of the same id does not see the block.
+        /// The incarnation of the twin that wrote last. Only release 0.2.0 reads it.
         pub incarnation: Incarnation,
         /// The site's time of the last change, in minutes.
         written_min: u64,
@@ -88,6 +88,11 @@ impl SeriesBlock {
             Ok(at) => points[at] = points[at].merged(point),
             Err(at) => points.insert(at, point),
         }
+        self.with_only(layout, &points, now)
+    }
+
+    /// The block with these points, which are in order.
+    pub fn with_only(&self, layout: &BlockLayout, points: &[Point], now: SiteTime) -> Self {
         let step = |point: &Point| point.start_s.div_euclid(layout.step_s).rem_euclid(BLOCK_STEPS) as u16;
         let mut block = Self::empty(self.incarnation);
         block.written_min = now.0.div_ceil(MINUTE_MS);
@@ -103,7 +108,7 @@ impl SeriesBlock {
         block.decimals = decimals;
         block.first = points.first().map_or(0, step);
         let mut before = 0;
-        for point in &points {
+        for point in points {
             let [min, max] = [point.min, point.max].map(|value| scaled(value, scale(decimals)).unwrap_or_default());
             block.minima.resize(usize::from(step(point) - block.first), None);
             block.minima.push(Some(min - before));

@@ -52,6 +52,10 @@ impl<'a> TwinFields<'a> {
         self.text_tag("replaces")?.parse().ok()
     }
 
+    pub(crate) fn predecessor(self) -> Option<crate::departure::Predecessor> {
+        Some((self.replaces()?, self.text_tag("replacesIncarnation").and_then(|text| text.parse().ok())))
+    }
+
     pub(crate) fn site(self) -> Option<SiteId> {
         match self {
             Self::Live(twin) => twin.site().cloned(),

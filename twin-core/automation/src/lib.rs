@@ -12,12 +12,14 @@ mod block;
 mod body;
 mod coverage;
 mod definitions;
+mod departure;
 mod ending;
 mod evaluator;
 mod fields;
 mod item;
 pub mod limits;
 mod phase;
+mod places;
 mod points;
 mod record;
 mod request;
@@ -37,20 +39,22 @@ pub use body::{Body, beyond, invalid};
 pub use coverage::{CoverageFacts, CoveragePair, DeviceLink, Lapse, LapseCause, coverage};
 pub use definitions::{
     Admission, Behaviour, Coverage, DefinitionKind, DefinitionSet, Definitions, DeviceKind, FILTER_CODE_PREFIX,
-    InitialValues, MessageMap, Rule, Sink, SinkFormat, SinkOAuth, SinkTarget, SinkTls, StoredDefinition,
-    TwinDescription,
+    InitialValues, MessageMap, PAUSED_BY_BACKUP, PAUSED_BY_RESTORE, Rule, Sink, SinkFormat, SinkOAuth, SinkTarget,
+    SinkTls, StoredDefinition, TwinDescription,
 };
+pub use departure::{Departure, FormerEffects, FormerReading, Predecessor};
 pub use ending::Ending;
 pub use fields::{LocalFields, Selector, SiteCondition, SiteLookup, TwinFields};
 pub use item::{Item, ItemContent, ItemOrigin};
+pub use places::{Place, Tenure, Timeline, places};
 pub use points::{Point, SeriesPoints};
-pub use record::{Departure, Note, RecordEntry};
+pub use record::{Note, RecordEntry};
 pub use request::{
     BehaviourView, HOOK_NAME, Ingested, MessagesView, NewReminder, ReminderView, SeriesView, TwinRequest, TwinResponse,
 };
 pub use series_read::SeriesRange;
 pub use time::SiteTime;
 pub use turn::{
-    Effects, Environment, GatewayConnection, HeldValue, MailBytes, OFFLINE_ALARM, OfflineGateway, OutageChange,
-    SENSOR_ALARM, TurnCounts, TwinAutomation,
+    Effects, Environment, GatewayConnection, HeldValue, LaterDepartures, MailBytes, OFFLINE_ALARM, OfflineGateway,
+    OutageChange, SENSOR_ALARM, TurnCounts, TwinAutomation,
 };

@@ -270,6 +270,9 @@ pub(crate) const HISTORY_QUIET_MS: u64 = 60 * MINUTE_MS;
 /// Longest time for which a late reading is taken to have held: two intervals of an hourly logger.
 pub(crate) const HISTORY_GAP_MS: u64 = 120 * MINUTE_MS;
 
+/// Reports of a departed twin in one request. They are judged under the lock of all batches.
+pub const FORMER_READINGS_MAX: usize = 64;
+
 /// Largest message that a template's map reads: as large as a twin's `reported`.
 pub const MESSAGE_BYTES_MAX: usize = 32 * 1024;
 

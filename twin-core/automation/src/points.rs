@@ -1,6 +1,8 @@
 //! The stored points of a twin's series.
 
+use twin_core::numbers::WallTime;
 use twin_core::record;
+use twin_core::view::Scalar;
 
 use crate::limits::SERIES_POINTS_MAX;
 
@@ -19,7 +21,24 @@ record! {
     }
 }
 
+/// A value for a chart; `true` is 1.
+pub(crate) fn number(value: Scalar<'_>) -> Option<f64> {
+    match value {
+        Scalar::Integer(value) => Some(value as f64),
+        Scalar::Float(value) => Some(value),
+        Scalar::Bool(value) => Some(u8::from(value).into()),
+        _ => None,
+    }
+}
+
 impl Point {
+    /// The point of one reading; `None`: the value is no number.
+    pub(crate) fn of(value: Scalar<'_>, at: WallTime, step_ms: u64, is_approximate: bool) -> Option<Self> {
+        let step_s = (step_ms / 1000).cast_signed();
+        let start_s = at.get().div_euclid(1000 * step_s) * step_s;
+        number(value).map(|value| Self { start_s, min: value, max: value, is_approximate })
+    }
+
     /// Widens the point to cover another of the same step.
     pub(crate) fn merged(self, other: Self) -> Self {
         let is_approximate = self.is_approximate || other.is_approximate;

@@ -1,14 +1,12 @@
 //! The entries of a site's record: what an inspector asks for besides the readings.
 
 use serde::{Deserialize, Serialize};
-use twin_core::ids::TwinId;
 use twin_core::numbers::WallTime;
 use twin_core::record;
 
 use crate::alarm::Alarm;
 use crate::definitions::Definitions;
-use crate::fields::TwinFields;
-use crate::limits::TITLE_BYTES_MAX;
+use crate::departure::Departure;
 
 record! {
     /// A person's or a token's action on an alarm or a twin.
@@ -30,28 +28,6 @@ impl Note {
     }
 }
 
-record! {
-    /// The deletion of a twin, also as a part of its replacement or move.
-    #[derive(Clone, Debug, PartialEq, Eq)]
-    pub struct Departure {
-        /// When.
-        pub at: WallTime,
-        /// The twin's title.
-        pub title: Option<String>,
-        /// The device that the twin had replaced.
-        pub replaces: Option<TwinId>,
-    }
-}
-
-impl Departure {
-    pub(crate) fn of(twin: TwinFields<'_>, at: WallTime) -> Self {
-        let clip = |title: &str| {
-            title.char_indices().take_while(|(at, _)| *at < TITLE_BYTES_MAX).map(|(_, character)| character).collect()
-        };
-        Self { at, title: twin.title().map(clip), replaces: twin.replaces() }
-    }
-}
-
 /// An entry about one twin, or about the site itself.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum RecordEntry {
@@ -61,9 +37,9 @@ pub enum RecordEntry {
     /// The notes of an alarm, oldest first. Under the number 0, which no alarm has, they tell of a twin's removal from alarm rules.
     #[serde(rename = "n")]
     Notes(Vec<Note>),
-    /// The twin was deleted.
+    /// The end of a twin's tenure.
     #[serde(rename = "d")]
-    Departure(Departure),
+    Departure(Box<Departure>),
     /// So many entries, up to this time, were dropped because the record was full.
     #[serde(rename = "x")]
     Dropped(u64, WallTime),

@@ -6,7 +6,7 @@ use twin_core::command::{CommandAnswer, HookRequest, HookRequestClass, TwinComma
 use twin_core::ids::TwinId;
 use twin_core::ids::{DefinitionName, GatewayName, IdempotencyKey, SiteId};
 use twin_core::json::compact_len;
-use twin_core::numbers::{Incarnation, WallTime};
+use twin_core::numbers::WallTime;
 use twin_core::once::RequestFingerprint;
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
@@ -188,8 +188,6 @@ pub struct SeriesView {
     pub blocks: Option<BlockLayout>,
     /// The twin's site, which owns the blocks.
     pub site: SiteId,
-    /// The twin's incarnation.
-    pub incarnation: Incarnation,
     /// The device that the twin has replaced, whose points the series continues.
     pub replaces: Option<TwinId>,
     /// The devices before the twin, latest first, each with the time of its replacement.

@@ -6,7 +6,6 @@ use twin_core::duration_text;
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 
-use crate::block::SeriesBlock;
 use crate::limits::{BLOCK_STEPS, SERIES_BLOCKS_MAX, SERIES_POINTS_MAX, SERIES_READ_POINTS_MAX};
 use crate::points::Point;
 use crate::request::SeriesView;
@@ -31,7 +30,7 @@ impl SeriesRange {
 
 impl SeriesView {
     /// Replaces the twin's current step by the points in `range`. `row` has the points that are stored outside blocks, and `read_block` reads
-    /// the blocks of a number: the twin's, and those of the devices that it has replaced.
+    /// the points of the twin's place in the blocks of a number.
     ///
     /// # Errors
     /// The range is empty or has too many points, or its step is no multiple of the series' own.
@@ -40,7 +39,7 @@ impl SeriesView {
         range: SeriesRange,
         row: &[Point],
         now: WallTime,
-        mut read_block: impl FnMut(u32) -> Result<Vec<SeriesBlock>, Refusal>,
+        mut read_block: impl FnMut(u32) -> Result<Vec<Point>, Refusal>,
     ) -> Result<(), Refusal> {
         let step_ms = self.step_of(range)?;
         let step_s = (step_ms / 1000).cast_signed();
@@ -67,9 +66,7 @@ impl SeriesView {
             let oldest = range.from.map_or(0, block_at).max(newest - kept.cast_signed());
             let enough = if is_latest { SERIES_POINTS_MAX } else { SERIES_READ_POINTS_MAX + 1 };
             for number in (oldest..=newest).rev().filter_map(|number| u32::try_from(number).ok()) {
-                let blocks = read_block(number)?;
-                let in_block = blocks.iter().flat_map(|block| block.points(&layout, number.into()));
-                if in_block.map(&mut add).last().is_some_and(|count| count >= enough) {
+                if read_block(number)?.into_iter().map(&mut add).last().is_some_and(|count| count >= enough) {
                     break;
                 }
             }
@@ -110,11 +107,9 @@ const fn invalid(message: String) -> Refusal {
 #[cfg(test)]
 mod tests {
     use twin_core::ids::{DefinitionName, SiteId};
-    use twin_core::numbers::Incarnation;
 
     use super::*;
     use crate::block::BlockLayout;
-    use crate::time::SiteTime;
 
     const LAYOUT: BlockLayout = BlockLayout { step_s: 300, keep_ms: 30 * 86_400_000, decimals: Some(1) };
     /// The step that is under way: the 100th of day 10.
@@ -124,7 +119,7 @@ mod tests {
         Point { start_s: step * 300, min: step as f64, max: step as f64, is_approximate: false }
     }
 
-    /// Reads a series that has each step of days 8 to 10 in blocks, day 8 from a replaced device, and step 5 in its row.
+    /// Reads a series that has each step of days 8 to 10 in blocks, and step 5 in its row.
     fn read(range: SeriesRange) -> Result<Vec<Point>, Refusal> {
         let mut view = SeriesView {
             name: DefinitionName::new("t").unwrap(),
@@ -134,17 +129,12 @@ mod tests {
             points: vec![point(CURRENT)],
             blocks: Some(LAYOUT),
             site: SiteId::default_site(),
-            incarnation: Incarnation::new(2),
             replaces: None,
             swaps: Vec::new(),
         };
         let read_block = |day: u32| {
             let steps = (i64::from(day) * BLOCK_STEPS..CURRENT).take(288);
-            let empty = SeriesBlock::empty(Incarnation::new(if day == 8 { 1 } else { 2 }));
-            Ok((day >= 8)
-                .then(|| steps.fold(empty, |block, step| block.with(&LAYOUT, point(step), SiteTime::START)))
-                .into_iter()
-                .collect())
+            Ok(steps.filter(|_| day >= 8).map(point).collect())
         };
         view.read(range, &[point(5)], WallTime::new(CURRENT * 300_000), read_block).map(|()| view.points)
     }

@@ -208,7 +208,11 @@ pub enum TwinCommand {
         may_create: bool,
         /// The stay was opened in the gateway's present boot. An older one never takes the device from another gateway.
         is_new: bool,
+        /// The gateway's copy of `desired`.
+        knows: KnownDesired,
     },
+    /// Ends a restore's hold on `desired`. Answers `Duplicate` if there is none.
+    Release,
     /// The gateway no longer serves the device.
     Detach {
         /// The gateway and stay that detach the device.
@@ -340,6 +344,21 @@ pub enum HookRequestClass {
     Write,
     /// A write that may use the share reserved for alarms.
     Urgent,
+}
+
+/// A gateway's copy of `desired`, when it attaches the device.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct KnownDesired {
+    /// The version; 0: there is no copy.
+    pub version: Version,
+    /// The latest restore holds devices. Needed only where the attach may create the twin.
+    pub may_be_held: bool,
+}
+
+impl From<Version> for KnownDesired {
+    fn from(version: Version) -> Self {
+        Self { version, may_be_held: false }
+    }
 }
 
 /// A note on a device that no section holds. At most [`NOTE_BYTES_MAX`](crate::limits::NOTE_BYTES_MAX) each.

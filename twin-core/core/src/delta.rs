@@ -10,14 +10,16 @@
 //! **Invariant:** for every V from the floor on, every property that stood at V and does not stand now is covered by a
 //! grave newer than V or by something newer than V that stands at or above it.
 
+mod restored;
+
 use serde::{Deserialize, Serialize};
 
+use self::restored::Restored;
 use crate::command::DesiredDelta;
 use crate::limits::{GRAVES_BYTES_MAX, GRAVES_MAX, OPS_MAX};
 use crate::numbers::{Version, WallTime};
 use crate::op::Op;
 use crate::path::Path;
-use crate::recovery::CounterRaise;
 use crate::refusal::Refusal;
 use crate::section::{Section, SectionTreeNode, SectionTreeObject, Versioned};
 
@@ -42,18 +44,20 @@ crate::record! {
         graves: Vec<Tombstone> = Vec::new(),
         /// The paths of removed objects, oldest first, each path once. Something else may stand there now.
         objects_gone: Vec<Tombstone> = Vec::new(),
+        /// Set by a restore.
+        restored: Option<Box<Restored>> = None,
     }
 }
 
 impl Desired {
     /// An empty section at its first version.
     pub fn new(version: Version, now: WallTime) -> Self {
-        Self { section: Section::new(version, now), floor: version, graves: Vec::new(), objects_gone: Vec::new() }
+        Self::with_first(Section::new(version, now))
     }
 
     /// A section whose first version already holds something.
     pub(crate) fn with_first(section: Section<Versioned>) -> Self {
-        Self { floor: section.version(), section, graves: Vec::new(), objects_gone: Vec::new() }
+        Self { floor: section.version(), section, graves: Vec::new(), objects_gone: Vec::new(), restored: None }
     }
 
     /// The versioned tree.
@@ -64,12 +68,6 @@ impl Desired {
     /// Versions below this one get a snapshot.
     pub fn floor(&self) -> Version {
         self.floor
-    }
-
-    /// Raises the section for a new lineage: versions of older ones are all below the floor.
-    pub(crate) fn recover(&mut self, raise: CounterRaise) {
-        self.section.raise(raise);
-        self.forget();
     }
 
     /// Forgets all earlier changes: all versions below this one get a snapshot.
@@ -156,6 +154,9 @@ impl Desired {
     /// How the section differs from what it was at `since`. A version that it never had, or that is too old, gets a
     /// snapshot; so does one that would take more operations than a list may have.
     pub fn delta(&self, since: Version) -> DesiredDelta {
+        if let Some(delta) = self.held_delta(since) {
+            return delta;
+        }
         let to = self.section.version();
         if since < self.floor || since > to {
             return self.snapshot(since);

@@ -73,6 +73,9 @@ pub const MARKS_MAX: usize = 16;
 pub const GRAVES_MAX: usize = 256;
 /// Bytes of the keys of those removed paths: long keys must not make the row of `desired` larger than the section.
 pub const GRAVES_BYTES_MAX: usize = 8 * 1024;
+
+/// Bytes of the paths that may be written while a restore holds a device: more than a thousand properties.
+pub const HELD_WRITES_BYTES_MAX: usize = 32 * 1024;
 /// Rejections kept per twin, oldest out first.
 pub const REJECTIONS_MAX: usize = 16;
 /// Bytes of the paths and reasons of those rejections; oldest out first as well.

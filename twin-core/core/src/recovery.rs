@@ -28,6 +28,9 @@ use crate::rows::{HeadRow, HomeRow, HotRow, RowError, RowKind, decode, encode};
 /// How far a lineage's numbers lie above those of the one before it: more than a twin counts in a life of years.
 pub const LINEAGE_SPAN: u64 = 1 << 32;
 
+/// How far `desired` continues above a version that an earlier restore of the same backup has given out. By the jump, a box notices the restore.
+pub const RESYNC_SPAN: u64 = 1 << 12;
+
 /// Most lineages that are passed at once. With a thousand of such recoveries all numbers still are whole numbers in JSON (2^53).
 pub const LINEAGES_PASSED_MAX: u64 = 1 << 10;
 
@@ -46,22 +49,38 @@ pub fn short_version(version: u64) -> u32 {
 
 /// The amount by which counters are raised: a whole number of [`LINEAGE_SPAN`]s, at least one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CounterRaise(u64);
+pub struct CounterRaise {
+    by: u64,
+    holds_desired: Option<bool>,
+}
 
 impl CounterRaise {
     /// Past this many lineages; `None` unless it is 1 to [`LINEAGES_PASSED_MAX`].
     pub fn past(lineages: u64) -> Option<Self> {
-        (1..=LINEAGES_PASSED_MAX).contains(&lineages).then_some(Self(lineages * LINEAGE_SPAN))
+        (1..=LINEAGES_PASSED_MAX)
+            .contains(&lineages)
+            .then_some(Self { by: lineages * LINEAGE_SPAN, holds_desired: None })
+    }
+
+    /// Sets whether devices keep a `desired` that is newer than the backup's.
+    #[must_use]
+    pub const fn holding_desired(self, holds_desired: bool) -> Self {
+        Self { holds_desired: Some(holds_desired), ..self }
+    }
+
+    /// Do devices keep a `desired` that is newer than the backup's? `None`: the rows are no backup, and their holds continue.
+    pub const fn holds_desired(self) -> Option<bool> {
+        self.holds_desired
     }
 
     /// The number that is added.
     pub fn get(self) -> u64 {
-        self.0
+        self.by
     }
 
     /// A counter, raised.
     pub fn number(self, counter: u64) -> u64 {
-        counter.saturating_add(self.0)
+        counter.saturating_add(self.by)
     }
 
     /// A counter of which 0 means "none".

@@ -168,6 +168,15 @@ impl Twin {
         self.life.as_deref().map_or(0, |life| life.hot.reported.touch())
     }
 
+    /// The twin with a report's values, for judging them without storing them.
+    ///
+    /// # Errors
+    /// The report breaks a document rule, or the twin does not exist.
+    pub fn with_report(mut self, report: &crate::report::PackedReport, context: StepContext) -> Result<Self, Refusal> {
+        self.life_mut()?.report(report, context)?;
+        Ok(self)
+    }
+
     /// Carries out one command.
     pub fn step(&mut self, command: TwinCommand, context: StepContext) -> StepResult {
         match command {
@@ -277,9 +286,10 @@ impl Twin {
             TwinCommand::ReadDelta { since } => {
                 Ok(CommandEffect::unchanged(CommandAnswer::Delta(self.life()?.desired.delta(since))))
             }
-            TwinCommand::Attach { sender, saw, may_create, is_new } => {
-                self.attach(&AttachAttempt { sender, saw, is_new }, may_create, context)
+            TwinCommand::Attach { sender, saw, may_create, is_new, knows } => {
+                self.attach(&AttachAttempt { sender, saw, is_new, knows }, may_create, context)
             }
+            TwinCommand::Release => Ok(self.life_mut()?.release()),
             TwinCommand::Detach { sender } => self.life_mut()?.detach(&sender),
             TwinCommand::State { sender, first, last, body } => {
                 self.life_mut()?.state(&sender, first, last, body.into(), context)

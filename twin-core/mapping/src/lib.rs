@@ -20,7 +20,7 @@ pub use evidence::UnknownValues;
 pub use expect::{Expectation, Within, duration_up_to};
 pub use freshness::{Arrival, Freshness, plausible};
 pub use lorawan::NetworkServer;
-pub use patch::{Object, ReportPatch, is_same, is_unchanged, lookup, merge};
+pub use patch::{Object, ReportPatch, insert, is_same, is_unchanged, lookup, merge};
 pub use patterns::Patterns;
 pub use payload::{is_online, parse_json};
 pub use template::{Template, id_part};

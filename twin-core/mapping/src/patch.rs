@@ -72,7 +72,7 @@ impl ReportPatch {
 }
 
 /// Puts a value, or a null, into a merge patch.
-pub(crate) fn insert(patch: &mut Object, path: &Path, value: Value) {
+pub fn insert(patch: &mut Object, path: &Path, value: Value) {
     let Some((last, parents)) = path.keys().split_last() else { return };
     let leaf = Object::from_iter([(last.to_string(), value)]);
     compose(patch, parents.iter().rfold(leaf, |inner, key| Object::from_iter([(key.to_string(), inner.into())])));

@@ -57,6 +57,8 @@ pub enum TwinField {
     ModelId,
     /// The back office's reason for enabling or disabling the device.
     StatusReason,
+    /// Whether a restore holds the device's desired values.
+    Held,
     /// The id and all tag values in lower case, one per line.
     SearchText,
     /// A field of [`QueriedCollection::Jobs`], apart from the device's id.
@@ -149,6 +151,7 @@ pub(crate) fn field(
         "id" => single(TwinField::DeviceId, "id"),
         "modelid" => single(TwinField::ModelId, "modelId"),
         "statusreason" => single(TwinField::StatusReason, "statusReason"),
+        "held" => single(TwinField::Held, "held"),
         "searchtext" => single(TwinField::SearchText, "searchText"),
         "site" => match below {
             [] => Ok((TwinField::Site, "site".to_owned())),

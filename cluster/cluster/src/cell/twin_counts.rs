@@ -39,6 +39,8 @@ pub struct SiteCounts {
     pub rejected: u64,
     /// A twin whose device refuses a value.
     pub rejected_by: Option<TwinId>,
+    /// The number of twins that a restore holds, and the first of them.
+    pub held: Option<(u64, TwinId)>,
     /// Twins with an alarm of the last [`ALARM_SHOWN_FOR`] that has not ended.
     pub alarms: u64,
     /// The newest of these alarms.
@@ -210,6 +212,9 @@ fn count_twin(cell: &CellHandle, counts: &mut CountsBySite, rows: &SameKeyRows, 
     site_counts.add_twin(rows, unapplied, now)?;
     let availability = twin.availability().map_err(|error| broken(&error))?;
     let id = || twin_head::decode(&rows.key).map_err(|error| broken(&error));
+    if twin.is_held().map_err(|error| broken(&error))? {
+        site_counts.held.get_or_insert((0, id()?)).0 += 1;
+    }
     match &availability {
         Some(stored) if stored.declared.has_fault() => site_counts.add_fault(id()?, stored.clone()),
         Some(stored) if stored.declared.is_renamed() => {

@@ -300,6 +300,11 @@ impl FeatureContext {
         Ok(self.cell.directory.cluster()?.is_born_with_coverage)
     }
 
+    /// See [`crate::RegistryHandle::backup_history`].
+    pub fn backup_history(&self) -> Result<crate::BackupHistory, Refusal> {
+        self.cell.registry().backup_history()
+    }
+
     /// See [`crate::RegistryHandle::has_further_cells`].
     pub fn has_further_cells(&self) -> bool {
         self.cell.registry().has_further_cells()

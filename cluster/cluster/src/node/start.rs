@@ -187,9 +187,11 @@ impl NodeHandle {
         let found = || directory.found(name, || new_cluster(&*options.random));
         once_there_is_room(budgets, found).await.map_err(StartError::Founding)?;
         let (me, life) = (self.membership.own_member(), leading_bytes(&random_bytes(&*options.random)));
-        once_there_is_room(budgets, || directory.node_table().settle(&me, &self.membership.own.features, life))
-            .await
-            .map_err(StartError::Founding)?;
+        once_there_is_room(budgets, || {
+            directory.node_table().settle(&me, &self.membership.own.features, life, clock.wall())
+        })
+        .await
+        .map_err(StartError::Founding)?;
         // The sender lives as long as this handle.
         let _ = self.first_cell().roles().wait_for(NodeRole::is_active).await;
         Ok(())
@@ -340,6 +342,7 @@ fn new_cluster(random: &dyn SecureRandom) -> ClusterRow {
         highest_span: 0,
         open_changes: OpenChanges::NONE,
         is_born_with_coverage: true,
+        backups: crate::BackupHistory::default(),
     }
 }
 

@@ -162,6 +162,7 @@ impl Witness {
                     saw: AttachmentNo::default(),
                     may_create: false,
                     is_new: true,
+                    knows: <_>::default(),
                 };
                 assert!(matches!(call(node, "steady", attach).await?, Ok(CommandAnswer::Attached { .. })), "{when}");
             }
@@ -214,8 +215,13 @@ async fn cut(call_number: u64, fate: PowerCutEffect, seed: u64) -> bool {
 
     // It goes on: what was not acknowledged is sent again, and each report has one effect.
     witness.made(&node, "steady", &when).await.expect("answered");
-    let attach =
-        TwinCommand::Attach { sender: sender("g"), saw: AttachmentNo::default(), may_create: false, is_new: true };
+    let attach = TwinCommand::Attach {
+        sender: sender("g"),
+        saw: AttachmentNo::default(),
+        may_create: false,
+        is_new: true,
+        knows: <_>::default(),
+    };
     assert!(call(&node, "steady", attach).await.expect("answered").is_ok(), "{when}");
     witness.report(&node, 1).await.unwrap_or_else(|| panic!("{when}: {witness:?}"));
     let read = document(call(&node, "steady", TwinCommand::Read).await.expect("answered"));

@@ -141,8 +141,13 @@ async fn the_twins_of_a_removed_gateway_go_after_a_restart_without_being_asked_f
     }
     for number in 0..300 {
         let sender = if number % 10 == 0 { &other } else { &gone };
-        let command =
-            TwinCommand::Attach { sender: sender.clone(), saw: AttachmentNo::new(0), may_create: true, is_new: true };
+        let command = TwinCommand::Attach {
+            sender: sender.clone(),
+            saw: AttachmentNo::new(0),
+            may_create: true,
+            is_new: true,
+            knows: <_>::default(),
+        };
         let (answer, answered) = tokio::sync::oneshot::channel();
         let reply = ReplyHandle::once(move |attached| answer.send(attached).unwrap());
         world.cluster.gateway_backend().submit_urgent(&twin(&format!("l-{number}")), command, 100, reply);
@@ -199,8 +204,13 @@ async fn an_attach_makes_no_twin_in_a_site_that_goes() {
     sender.gateway.site = store.clone();
     let attach = |id: &str| {
         let (told, answer) = tokio::sync::oneshot::channel();
-        let command =
-            TwinCommand::Attach { sender: sender.clone(), saw: AttachmentNo::new(0), may_create: true, is_new: true };
+        let command = TwinCommand::Attach {
+            sender: sender.clone(),
+            saw: AttachmentNo::new(0),
+            may_create: true,
+            is_new: true,
+            knows: <_>::default(),
+        };
         let reply = twin_core::grain::ReplyHandle::once(move |answer| told.send(answer).unwrap());
         twin_transports::server::SessionBackend::submit(
             &world.cluster.gateway_backend(),

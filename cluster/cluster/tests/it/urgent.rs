@@ -44,7 +44,13 @@ fn begin(
 }
 
 fn attach(sender: &MessageSender) -> TwinCommand {
-    TwinCommand::Attach { sender: sender.clone(), saw: AttachmentNo::new(0), may_create: false, is_new: true }
+    TwinCommand::Attach {
+        sender: sender.clone(),
+        saw: AttachmentNo::new(0),
+        may_create: false,
+        is_new: true,
+        knows: <_>::default(),
+    }
 }
 
 fn alarm(sender: &MessageSender) -> TwinCommand {

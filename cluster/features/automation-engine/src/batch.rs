@@ -17,7 +17,7 @@ use twin_automation::store::EditRecord;
 use twin_automation::{
     Agenda, Alarm, Effects, Environment as _, OfflineGateway, OutageChange, Point, SiteTime, TurnCounts,
 };
-use twin_automation::{Departure, Note};
+use twin_automation::{Departure, FormerReading, Note};
 use twin_cluster::rows::encode;
 use twin_consensus::CommitCallback;
 use twin_consensus::refusals::owner_changed;
@@ -89,6 +89,7 @@ pub(crate) struct TurnRows {
     ended: Vec<Alarm>,
     note: Option<Box<(Alarm, Note)>>,
     departure: Option<Box<Departure>>,
+    former_readings: Vec<FormerReading>,
     removal: Option<Box<Note>>,
     /// Encoded items, each with its class and its sinks.
     items: Vec<(Bytes, ItemClass, Vec<u64>)>,
@@ -116,6 +117,7 @@ impl TurnRows {
             ended,
             note,
             departure,
+            former_readings,
             removal,
             points,
             items,
@@ -149,6 +151,7 @@ impl TurnRows {
             ended,
             note,
             departure,
+            former_readings,
             removal,
             items: items.collect(),
             offline_gateways,
@@ -163,7 +166,7 @@ impl TurnRows {
     pub(crate) fn bytes(&self) -> usize {
         let rows: u64 = self.rows.iter().map(RowChange::size_bytes).sum();
         let items: usize = self.items.iter().map(|(item, _, sinks)| sinks.len() * (item.len() + SMALL_ROW_BYTES)).sum();
-        let series = if self.points.is_empty() { 0 } else { SERIES_ROW_BYTES };
+        let series = if self.points.is_empty() && self.former_readings.is_empty() { 0 } else { SERIES_ROW_BYTES };
         // Its record adds the values that the cluster had.
         let edit = if self.edit.is_some() { 3 * EDIT_BYTES_MAX } else { 0 };
         let alarms = (self.alarms.len() + 2 * self.ended.len()) * ALARM_ROW_BYTES;
@@ -174,6 +177,7 @@ impl TurnRows {
             + notes
             + self.removal.as_ref().map_or(0, |note| ALARM_ROW_BYTES + note.text.len())
             + series
+            + self.departure.as_ref().map_or(0, |departure| 2 * encode(departure).len())
             + edit
             + self.mail.bytes()
             + SMALL_ROW_BYTES * (1 + 16 * (self.offline_gateways.len() + self.outages.len()))
@@ -228,6 +232,7 @@ impl<'a> Batch<'a> {
             ended,
             note,
             departure,
+            former_readings,
             removal,
             items,
             offline_gateways,
@@ -261,7 +266,11 @@ impl<'a> Batch<'a> {
             self.record_removal(&site, &twin, *removal);
         }
         if let Some(departure) = departure {
-            self.record_departure(&site, &twin, *departure);
+            self.record_departure(&site, &twin, departure);
+        }
+        for reading in &former_readings {
+            // The twin has accepted the report.
+            drop(self.add_former_reading(&site, &twin, reading));
         }
         for (item, class, sinks) in items {
             for sink in sinks {

@@ -53,7 +53,8 @@ fn monitored_values(leader: &Leader, site: &SiteId, twins: &[TwinId]) -> Result<
     let mut indexes = Vec::new();
     for twin in twins {
         let head = leader.cell.reader().get(Family::TwinHead, twin.as_str().as_bytes()).map_err(broken)?;
-        let stored = StoredTwin { head: head.as_deref(), ..StoredTwin::default() };
+        let hot = leader.cell.reader().get(Family::TwinHot, twin.as_str().as_bytes()).map_err(broken)?;
+        let stored = StoredTwin { head: head.as_deref(), hot: hot.as_deref(), desired: None };
         indexes.push((stored.site() == Ok(site.as_str())).then(|| {
             let values = definitions.monitored_values(TwinFields::Stored(twin.as_str(), stored));
             distinct.iter().position(|known| *known == values).unwrap_or_else(|| {
@@ -124,6 +125,11 @@ impl Automation {
                 let revisions =
                     waited.map_or_else(|_| Ok(known.clone()), |found| found.map(|all| watched_revisions(&all)));
                 revisions.map(BoxResponse::Watch).map_err(|_| owner_changed())
+            }
+            (BoxRequest::FormerReadings(twin, reports), _) => {
+                crate::departures::take_from_box(&leader, (&gateway.site, &twin), reports)
+                    .await
+                    .map(BoxResponse::FormerReadings)
             }
             (BoxRequest::Presence(twins), _) => {
                 let found = join_all(twins.into_iter().map(|twin| self.presence(gateway, twin))).await;

@@ -70,7 +70,7 @@ pub(crate) fn block(site: &SiteId, series: u64, block: u32, twin: Option<&TwinId
 pub(crate) fn parse_block(key: &[u8]) -> Result<(u64, u32, TwinId), Refusal> {
     let parsed = after_site(key).split_first_chunk().and_then(|(series, rest)| {
         let (block, twin) = rest.split_first_chunk()?;
-        // The block of an earlier twin of the same id has a slash and its incarnation behind the id.
+        // Release 0.2.0 put a slash and the incarnation behind the id of an earlier twin.
         let twin = twin_id(twin.split(|byte| *byte == b'/').next()?)?;
         Some((u64::from_be_bytes(*series), u32::from_be_bytes(*block), twin))
     });

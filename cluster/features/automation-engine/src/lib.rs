@@ -16,6 +16,7 @@ mod alarm_rows;
 mod batch;
 mod behaviours;
 mod boxes;
+mod departures;
 mod editing;
 mod expiry;
 mod feature;

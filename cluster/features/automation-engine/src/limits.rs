@@ -176,7 +176,10 @@ pub const REPORT_DAYS_MAX: usize = 400;
 /// Most pairs of a device and a day in a report, and most gaps and alarms: 250 fridges for 400 days, in about 10 MB of JSON.
 pub const REPORT_ROWS_MAX: usize = 100_000;
 
-/// Replaced devices whose points a twin's series continues.
+/// Departures of one twin that are searched for the tenure of a late reading: more than anybody makes during an outage.
+pub const DEPARTURES_SEARCHED_MAX: usize = 64;
+
+/// Replaced devices whose points a twin's series continues. A report has no such limit.
 pub const SWAPS_MAX: usize = 8;
 /// Age up to which notification's finding of undelivered steps counts. It is renewed every few seconds.
 pub(crate) const FINDING_LIFE: Duration = Duration::from_secs(120);

@@ -8,7 +8,7 @@ use std::collections::{BinaryHeap, VecDeque};
 
 use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
-use twin_automation::{Alarm, Departure, Environment as _, Note, RecordEntry, SiteTime};
+use twin_automation::{Alarm, Environment as _, Note, RecordEntry, SiteTime};
 use twin_cluster::rows::encode;
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::{SiteId, TwinId};
@@ -58,17 +58,6 @@ pub(crate) fn with_notes(reader: &GroupReader, ListedAlarm { site, twin, alarm }
     ListedAlarm { site, twin, alarm }
 }
 
-/// The latest departure of a twin from a site. Blocks.
-pub(crate) fn departure(reader: &GroupReader, site: &SiteId, twin: &TwinId) -> Result<Option<Departure>, Refusal> {
-    let row = keys::read(reader, &departure_key(site, twin))?;
-    Ok(if let Some(RecordRow { entry: RecordEntry::Departure(departure), .. }) = row { Some(departure) } else { None })
-}
-
-/// The key is behind the twin's other entries, so a full record keeps it longest.
-fn departure_key(site: &SiteId, twin: &TwinId) -> Bytes {
-    keys::record(site, Some(twin), (WallTime::new(i64::MAX), 0), b'd')
-}
-
 impl Batch<'_> {
     pub(crate) fn with_notes(&self, site: &SiteId, twin: Option<&TwinId>, alarm: Alarm) -> Alarm {
         add_notes(alarm, |alarm| self.get(&notes_key(site, twin, alarm)))
@@ -97,11 +86,7 @@ impl Batch<'_> {
         }
     }
 
-    pub(crate) fn record_departure(&mut self, site: &SiteId, twin: &TwinId, departure: Departure) {
-        self.record(site, departure_key(site, twin), RecordEntry::Departure(departure));
-    }
-
-    fn record(&mut self, site: &SiteId, key: Bytes, entry: RecordEntry) {
+    pub(crate) fn record(&mut self, site: &SiteId, key: Bytes, entry: RecordEntry) {
         let value = encode(&RecordRow { written: self.runtime.site_time(site), entry });
         let grown = self.ledger.recorded_bytes.entry(site.clone()).or_default();
         *grown += (key.len() + value.len()) as u64;
@@ -150,13 +135,16 @@ pub(crate) async fn run(leader: &Leader) {
 async fn trim(leader: &Leader, site: &SiteId) -> Result<(), Refusal> {
     let Some(now) = leader.runtime.running_time(site).filter(|_| leader.is_open(site)) else { return Ok(()) };
     let prefix = keys::of_site(&RowType::RECORD, site);
+    // A departure says whose the points of a series are, so it outlasts them.
+    let points_ms = leader.runtime.definitions().block_layouts().map(|(_, layout)| layout.keep_ms).max().unwrap_or(0);
     let read = move |leader: &Leader| {
         let mut expired = Vec::new();
         let mut owners: Vec<OwnerRows> = Vec::new();
         let mut owner = None;
         keys::each(leader.cell.reader(), (FAMILY, &prefix), |key, value| {
             let row: RecordRow = keys::parse(value)?;
-            if now.since(row.written) > RECORD_KEEP_MS {
+            let extra_ms = if matches!(row.entry, RecordEntry::Departure(_)) { points_ms } else { 0 };
+            if now.since(row.written) > RECORD_KEEP_MS + extra_ms {
                 expired.push(Bytes::copy_from_slice(key));
             } else if !matches!(row.entry, RecordEntry::Dropped(..)) {
                 let twin = Some(keys::twin_of_alarm(key));

@@ -220,6 +220,10 @@ impl Environment for Runtime {
         Batch::new(self).mail_bytes(site)
     }
 
+    fn departures_after(&self, site: &SiteId, twin: &TwinId, at: WallTime) -> Option<twin_automation::LaterDepartures> {
+        Batch::new(self).departures_after(site, twin, at)
+    }
+
     fn filter_refused(&self) {
         count(&self.settings.counters.filter_refusals, 1);
     }

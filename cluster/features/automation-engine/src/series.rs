@@ -1,6 +1,9 @@
 //! Stores and reads the points of twins' series.
 
-use twin_automation::Environment as _;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use twin_automation::{BlockLayout, Departure, Environment as _, Place, Tenure, Timeline, places};
 use twin_automation::{Point, SeriesBlock, SeriesPoints, SeriesRange, SeriesView, TwinRequest, TwinResponse};
 use twin_cluster::rows::encode;
 use twin_consensus::refusals::owner_changed;
@@ -10,14 +13,13 @@ use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 use twin_storage::GroupReader;
 use twin_storage::families::RowType;
-use twin_storage::families::{Family, site_twin};
 
 use crate::batch::Batch;
+use crate::departures::timeline;
 use crate::feature::Automation;
 use crate::jobs::Leader;
 use crate::keys;
 use crate::limits::SWAPS_MAX;
-use crate::record::departure;
 
 impl Batch<'_> {
     /// Appends completed steps (`Some`) and removes series (`None`). Blocks stay until they expire.
@@ -33,29 +35,39 @@ impl Batch<'_> {
         let mut row: Option<SeriesPoints> = None;
         for (series, point) in changes {
             let layout = definitions.block_layouts().find(|(number, _)| *number == series).map(|(_, layout)| layout);
-            if let Some((layout, point)) = layout.zip(point)
-                && let Ok(number) = u32::try_from(layout.block_at(point.start_s))
-            {
-                let key = keys::block(site, series, number, Some(twin));
-                let mut block = self.get(&key).unwrap_or_else(|| SeriesBlock::empty(incarnation));
-                if block.incarnation != incarnation {
-                    // The points of an earlier twin of this id stay for the site's report.
-                    let former = [&key[..], format!("/{}", block.incarnation).as_bytes()].concat();
-                    self.set(former.into(), Some(encode(&block)));
-                    block = SeriesBlock::empty(incarnation);
-                }
-                self.set(key, Some(encode(&block.with(&layout, point, self.runtime.site_time(site)))));
+            if let Some((layout, point)) = layout.zip(point) {
+                self.add_to_block((site, twin), Some(incarnation), (series, &layout), point);
                 continue;
             }
             let row = row.get_or_insert_with(|| self.get(&row_key).unwrap_or_default());
-            match point {
-                Some(point) => row.add(series, point, self.runtime.context.clock.wall().get() / 1000),
-                None => row.remove(series),
+            if let Some(point) = point {
+                row.add(series, point, self.runtime.context.clock.wall().get() / 1000);
+                continue;
             }
+            // The points from before `keep` stay in the record too.
+            for (layout, point) in layout.iter().cycle().zip(row.of(series)) {
+                self.add_to_block((site, twin), Some(incarnation), (series, layout), *point);
+            }
+            row.remove(series);
         }
         if let Some(row) = row {
             self.set(row_key, (!row.is_empty()).then(|| encode(&row)));
         }
+    }
+
+    /// `incarnation` is that of the existing twin, if the point is its own.
+    pub(crate) fn add_to_block(
+        &mut self,
+        (site, twin): (&SiteId, &TwinId),
+        incarnation: Option<Incarnation>,
+        (series, layout): (u64, &BlockLayout),
+        point: Point,
+    ) {
+        let Ok(number) = u32::try_from(layout.block_at(point.start_s)) else { return };
+        let key = keys::block(site, series, number, Some(twin));
+        let mut block = self.get(&key).unwrap_or_else(|| SeriesBlock::empty(Incarnation::default()));
+        block.incarnation = incarnation.unwrap_or(block.incarnation);
+        self.set(key, Some(encode(&block.with(layout, point, self.runtime.site_time(site)))));
     }
 }
 
@@ -77,21 +89,14 @@ impl Automation {
         let read = move |Leader { cell, .. }: &Leader| {
             let row: SeriesPoints = keys::read(cell.reader(), &RowType::SERIES.twin_key(&id))?.unwrap_or_default();
             for series in &mut all {
-                let site = series.site.clone();
-                let number = series.number;
-                let incarnation = series.incarnation;
-                series.swaps = swaps(cell.reader(), &site, &id, series.replaces.clone())?;
-                let swaps = series.swaps.clone();
-                let read_block = |block| {
-                    let of =
-                        |twin| keys::read::<SeriesBlock>(cell.reader(), &keys::block(&site, number, block, Some(twin)));
-                    let mut blocks = Vec::from_iter(of(&id)?.filter(|block| block.incarnation == incarnation));
-                    for (former, _) in &swaps {
-                        blocks.extend(of(former)?);
-                    }
-                    Ok(blocks)
-                };
-                series.read(range, row.of(number), cell.clock().wall(), read_block)?;
+                let timelines = timelines(cell.reader(), &id, series)?;
+                let is_own = |place: &Place<'_>| *place.last().twin == id && place.last().time.end == Timeline::OPEN;
+                let Some(place) = places(&timelines, false).into_iter().find(is_own) else { continue };
+                series.swaps = place.swaps();
+                let view = series.clone();
+                let now = cell.clock().wall();
+                let read_block = |number| points_of(cell.reader(), (&place, &timelines), &view, number, now);
+                series.read(range, row.of(view.number), now, read_block)?;
             }
             Ok(all)
         };
@@ -102,21 +107,43 @@ impl Automation {
     }
 }
 
-/// The deleted devices that a twin has replaced in its site, latest first, each with the time of its replacement. Blocks.
-pub(crate) fn swaps(
-    reader: &GroupReader,
-    site: &SiteId,
-    twin: &TwinId,
-    mut replaces: Option<TwinId>,
-) -> Result<Vec<(TwinId, WallTime)>, Refusal> {
-    let mut swaps: Vec<(TwinId, WallTime)> = Vec::new();
-    while let Some(former) = replaces.filter(|former| former != twin && swaps.iter().all(|(seen, _)| seen != former))
-        && let Some(departure) = departure(reader, site, &former)?.filter(|_| swaps.len() < SWAPS_MAX)
-        // A device that is in use again keeps its own readings.
-        && reader.get(Family::SiteTwin, &site_twin::key(site, &former)).map_err(keys::broken)?.is_none()
-    {
-        swaps.push((former, departure.at));
-        replaces = departure.replaces;
+/// The timelines of an existing twin, and of the devices that it has replaced. Blocks.
+fn timelines(reader: &GroupReader, twin: &TwinId, series: &SeriesView) -> Result<BTreeMap<TwinId, Timeline>, Refusal> {
+    let mut timelines = BTreeMap::new();
+    let mut wanted = vec![twin.clone()];
+    while let Some(id) = wanted.pop().filter(|_| timelines.len() <= SWAPS_MAX) {
+        let Entry::Vacant(entry) = timelines.entry(id) else { continue };
+        let mut own = timeline(reader, &series.site, entry.key())?;
+        // A replaced device may be in use again, with points of its own.
+        let replaces = series.replaces.clone().filter(|_| entry.key() == twin);
+        own.0.push(Departure::open(replaces));
+        wanted.extend(own.0.iter().filter_map(|end| end.replaces.clone()));
+        entry.insert(own);
     }
-    Ok(swaps)
+    Ok(timelines)
+}
+
+/// The points of a place in the blocks with this number. Blocks.
+fn points_of(
+    reader: &GroupReader,
+    (place, timelines): (&Place<'_>, &BTreeMap<TwinId, Timeline>),
+    series: &SeriesView,
+    number: u32,
+    now: WallTime,
+) -> Result<Vec<Point>, Refusal> {
+    let Some(layout) = series.blocks else { return Ok(Vec::new()) };
+    let mut points = Vec::new();
+    for tenures in place.0.chunk_by(|one, next| one.twin == next.twin && one.index + 1 == next.index) {
+        let Tenure { twin, index, .. } = tenures[0];
+        let block: Option<SeriesBlock> =
+            keys::read(reader, &keys::block(&series.site, series.number, number, Some(twin)))?;
+        let is_own = |point: &Point| {
+            (index..index + tenures.len()).contains(&timelines[twin].index_of_step(point.start_s, layout.step_s))
+        };
+        points.extend(block.iter().flat_map(|block| block.points(&layout, number.into())).filter(is_own));
+        let last_steps =
+            tenures.iter().filter_map(|tenure| tenure.end.last_step(series.number, now.minus_ms(layout.keep_ms)));
+        points.extend(last_steps.filter(|point| layout.block_at(point.start_s) == i64::from(number)));
+    }
+    Ok(points)
 }

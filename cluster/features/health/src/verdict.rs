@@ -27,6 +27,8 @@ pub enum ProblemKind {
     BoxFaults,
     /// Twins have a missing or unreadable row.
     DamagedTwins,
+    /// Devices keep desired values that are newer than a restored backup.
+    Held,
     /// Devices have rejected a desired value.
     Rejected,
     /// Devices have lacked a desired value for long.
@@ -43,7 +45,7 @@ pub enum ProblemKind {
 
 impl ProblemKind {
     /// All kinds, the worst first.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::Offline,
         Self::Alarms,
         Self::Unwatched,
@@ -51,6 +53,7 @@ impl ProblemKind {
         Self::SensorFaults,
         Self::BoxFaults,
         Self::DamagedTwins,
+        Self::Held,
         Self::Rejected,
         Self::Late,
         Self::PartlyOffline,
@@ -69,6 +72,7 @@ impl ProblemKind {
             Self::SensorFaults => "sensor-faults",
             Self::BoxFaults => "box-faults",
             Self::DamagedTwins => "damaged-twins",
+            Self::Held => "held",
             Self::Rejected => "rejected",
             Self::Late => "late",
             Self::PartlyOffline => "partly-offline",
@@ -116,6 +120,7 @@ pub(crate) fn problems(facts: SiteFacts<'_>, now: WallTime) -> Vec<Problem> {
         found.extend(counts.sensor_faults.as_ref().map(sensor_faults));
         found.extend(counts.renamed.as_ref().map(renamed_devices));
         found.extend(damaged_twins(counts));
+        found.extend(counts.held.as_ref().map(held_devices));
         found.extend(unapplied(gateways, counts));
     }
     if let [(name, failure), others @ ..] = facts.box_faults {
@@ -279,6 +284,14 @@ fn renamed_devices(FaultCount { devices, twin, availability }: &FaultCount) -> P
         "Carry the old twin’s tags and readings over with `twinctl device replace OLD NEW`, or delete the old twin.";
     let problem = Problem::new(ProblemKind::RenamedDevices, *devices, message, remedy);
     Problem { since: Some(availability.since), twin: Some(twin.clone()), ..problem }
+}
+
+fn held_devices((devices, twin): &(u64, TwinId)) -> Problem {
+    let including = if *devices > 1 { "including " } else { "" };
+    let subject = devices_with(*devices, "keeps", "keep");
+    let message = format!("{subject} desired values that are newer than the restored backup, {including}{twin}.");
+    let remedy = "Send the current prices and settings again, then run `twinctl device release --all`.";
+    Problem { twin: Some(twin.clone()), ..Problem::new(ProblemKind::Held, *devices, message, remedy) }
 }
 
 fn damaged_twins(counts: &SiteCounts) -> Option<Problem> {

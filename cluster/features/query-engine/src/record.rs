@@ -234,6 +234,7 @@ impl FieldSource for TwinRecord<'_> {
                 self.readable(stored.heard_at())?.or(self.beside.is_azure_form.then_some(YEAR_ONE)).map(Scalar::Time)
             }
             TwinField::ModelId => self.beside.note(self.readable(stored.notes())?.0),
+            TwinField::Held => Some(Scalar::Bool(self.readable(stored.is_held())?)),
             TwinField::StatusReason => self.beside.note(self.readable(stored.notes())?.1),
             TwinField::Version => {
                 let versions = self.versions()?;

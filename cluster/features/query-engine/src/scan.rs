@@ -56,7 +56,7 @@ impl NeededRows {
                 | TwinField::LastActivityTime
                 | TwinField::Section(SectionKind::Reported, _) => (true, false),
                 TwinField::Section(SectionKind::Desired, _) => (false, true),
-                TwinField::Version | TwinField::Etag | TwinField::Convergence(_) => (true, true),
+                TwinField::Held | TwinField::Version | TwinField::Etag | TwinField::Convergence(_) => (true, true),
                 _ => (false, false),
             };
             needs = Self { hot: needs.hot || hot, desired: needs.desired || desired };

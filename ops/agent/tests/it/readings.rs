@@ -74,6 +74,21 @@ fn a_programs_expect_expires_a_number_and_then_the_device() {
 }
 
 #[test]
+fn a_number_that_the_box_has_never_seen_expires_too() {
+    let store = watched_store();
+    report(&store, &json!({"temperature": 4}), None);
+    store.until_reported("fridge", |reported| reported["temperature"] == 4);
+    assert_eq!(store.ask("DELETE /v1/twins/fridge", "").0, 204);
+    assert_eq!(store.ask("PUT /v1/twins/fridge/availability", r#"{"state": "online", "expect": "2s"}"#).0, 204);
+    let with_battery = || {
+        report(&store, &json!({"battery": 90}), None);
+        store.rest().get("twins/fridge").json()["availability"].take()
+    };
+    wait_for("the expiry", with_battery, |availability| availability["unknown"]["/temperature"].is_string());
+    store.until_reported("fridge", |reported| reported["temperature"].is_null());
+}
+
+#[test]
 fn a_twin_that_is_registered_again_gets_the_polled_value() {
     let store = watched_store();
     report(&store, &json!({"temperature": 13}), None);

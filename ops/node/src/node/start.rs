@@ -118,6 +118,7 @@ impl Node {
         let cluster =
             answering(STARTING, Arc::clone(&budgets), &socket.listener, socket.tls.clone(), groups).await?.first_cell();
         tell_of_recovery(&files.openings, &stats, clock.monotonic().saturating_sub(groups_started));
+        audit_restore(&cluster, &audit).await;
 
         // 5. The admin token, and the listeners of gateways, the REST and MQTT.
         let closing = CancellationToken::new();
@@ -218,5 +219,19 @@ async fn gather(watch: SecurityMonitor, stop: CancellationToken) {
             () = stop.cancelled() => return,
             _ = windows.tick() => watch.gather(),
         }
+    }
+}
+
+/// Begins the audit log of a restored cluster's node with the period that was lost.
+async fn audit_restore(cluster: &twin_cluster::CellHandle, audit: &AuditLog) {
+    let registry = cluster.registry();
+    let latest = registry.backup_history().ok().and_then(|mut history| history.restores.pop());
+    if let Some(restore) = latest.filter(|restore| restore.lineage == registry.lineage()) {
+        let [from, until] = [restore.backup_at, restore.at].map(twin_core::time_text::rfc3339);
+        let detail = format!(
+            "restored from a backup as lineage {}: the data from {from} until {until} is lost",
+            restore.lineage
+        );
+        audit.begin_with("restore", detail).await;
     }
 }

@@ -28,6 +28,7 @@ use self::contents::copy_contents;
 use self::directory::RestoreDirectory;
 use self::new_node::NodeRestorer;
 use crate::features::features;
+pub use crate::identity::RESTORE_MARK;
 use crate::identity::{self, IDENTITY_FILE};
 use crate::token::TokenError;
 
@@ -43,6 +44,8 @@ pub struct RestoreOptions {
     pub data_dir: PathBuf,
     /// The lineage of what is restored; `None`: that which follows the backup's. Must be above every one that gateways have met.
     pub lineage: Option<u64>,
+    /// Devices keep a `desired` that is newer than the backup's, until they are released.
+    pub hold: bool,
     /// Opens what is sealed in the backup, and seals the CA's key.
     pub key: Option<StateKey>,
     /// Seal all that is restored, which needs a key. What was sealed in the backup is sealed whatever stands here.
@@ -58,6 +61,8 @@ pub struct RestoreOutcome {
     pub lineage: u64,
     /// Rows that were read; some come twice.
     pub rows: u64,
+    /// The backup has a twin.
+    pub has_twins: bool,
     /// Twin values are sealed on the disk now.
     pub sealed: bool,
     /// The contents for which no intact file was found.
@@ -172,7 +177,8 @@ pub fn restore(
         reader.unseal(&key.derived(&salt, SEAL_PURPOSE));
     }
     let lineage = options.lineage.unwrap_or_else(|| LineageRecovery::next_lineage(manifest.lineage));
-    let recovery = LineageRecovery::new(manifest.lineage, lineage, features())?;
+    let backup_at = twin_core::time_text::parse_time(&manifest.created_at).unwrap_or_default();
+    let recovery = LineageRecovery::new(manifest.lineage, lineage, features())?.of_backup(backup_at, options.hold);
     let mut directory = RestoreDirectory::claim(&options.data_dir)?;
     // Never in clear because a flag was forgotten.
     let sealed = options.key.is_some() && (options.encrypt_state || manifest.sealed.is_some());
@@ -189,6 +195,7 @@ pub fn restore(
         progress(&manifest, rows);
     }
     let warnings = node.check_twins()?;
+    let has_twins = node.has_twins();
     // With the CA that was noted even where its files are left out: those of another node are not taken for them.
     let (id, identity) =
         identity::drawn(manifest.ca.as_deref()).map_err(|why| RestoreError::Incomplete(why.to_string()))?;
@@ -197,5 +204,5 @@ pub fn restore(
     directory.write(IDENTITY_FILE, 0o644, identity.as_bytes())?;
     directory.make_token()?;
     directory.keep()?;
-    Ok(RestoreOutcome { manifest, lineage, rows, sealed, missing_contents, warnings })
+    Ok(RestoreOutcome { manifest, lineage, rows, has_twins, sealed, missing_contents, warnings })
 }

@@ -166,6 +166,10 @@ impl<'a> NodeRestorer<'a> {
         Ok(BackupRow { family, key, value })
     }
 
+    pub(super) fn has_twins(&self) -> bool {
+        self.families.contains(&Family::Home)
+    }
+
     /// Removes incomplete twins once all rows are written. Returns warnings for the operator.
     pub(super) fn check_twins(&mut self) -> Result<Vec<String>, RestoreError> {
         whole_twins::check(&mut self.restorer, &self.families)

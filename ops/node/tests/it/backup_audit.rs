@@ -117,7 +117,14 @@ fn back_up(client: &Client, path: &Path, meanwhile: impl Fn()) {
 async fn check_restored(from: PathBuf) -> (u64, u64) {
     let folder = tempfile::tempdir().unwrap();
     let data_dir = folder.path().join("restored");
-    let options = RestoreOptions { from, data_dir: data_dir.clone(), lineage: None, key: None, encrypt_state: false };
+    let options = RestoreOptions {
+        from,
+        data_dir: data_dir.clone(),
+        lineage: None,
+        hold: false,
+        key: None,
+        encrypt_state: false,
+    };
     let warnings = tokio::task::block_in_place(|| restore(&options, |_, _| {})).unwrap().warnings;
     assert!(warnings.iter().all(|warning| warning.contains("is unfinished")), "{warnings:?}");
     let options = NodeOptions { runner: RunnerCommand::on_thread(), ..NodeOptions::local(data_dir) };

@@ -67,7 +67,14 @@ async fn a_list_covers_all_cells_at_any_node_and_is_reverted_from_a_backup() {
     for node in nodes {
         node.shutdown().await;
     }
-    let options = RestoreOptions { from, data_dir: data_dir.clone(), lineage: None, key: None, encrypt_state: false };
+    let options = RestoreOptions {
+        from,
+        data_dir: data_dir.clone(),
+        lineage: None,
+        hold: false,
+        key: None,
+        encrypt_state: false,
+    };
     tokio::task::spawn_blocking(move || restore(&options, |_, _| {}).unwrap()).await.unwrap();
     let alone = start_node(NodeOptions::local(data_dir)).await;
     let client = client_of(&alone);

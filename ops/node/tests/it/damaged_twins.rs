@@ -59,7 +59,14 @@ async fn half_a_twin_fails_no_query_shows_as_a_problem_and_is_restored_as_a_warn
     std::fs::write(&from, client.send("POST", "backup", &[], None).expect(200).body).unwrap();
     world.node.shutdown().await;
     let data_dir = folder.path().join("restored");
-    let options = RestoreOptions { from, data_dir: data_dir.clone(), lineage: None, key: None, encrypt_state: false };
+    let options = RestoreOptions {
+        from,
+        data_dir: data_dir.clone(),
+        lineage: None,
+        hold: false,
+        key: None,
+        encrypt_state: false,
+    };
     let mut warnings = restore(&options, |_, _| {}).unwrap().warnings;
     warnings.sort();
     let expected = damages

@@ -92,7 +92,7 @@ async fn a_history_is_exported_on_request_restored_and_gone_with_its_twin() {
     let folder = tempfile::tempdir().unwrap();
     let (from, data_dir) = (folder.path().join("a.twinbackup"), folder.path().join("data"));
     std::fs::write(&from, backup(&client)).unwrap();
-    let options = RestoreOptions { from, data_dir, lineage: None, key: None, encrypt_state: false };
+    let options = RestoreOptions { from, data_dir, lineage: None, hold: false, key: None, encrypt_state: false };
     tokio::task::spawn_blocking(move || restore(&options, |_, _| {}).unwrap()).await.unwrap();
     let node = start_in(folder.path()).await;
     let restored = client_of(&node);

@@ -15,7 +15,7 @@ use twin_node_harness::start_node;
 use crate::http::Client;
 
 pub struct World {
-    dir: TempDir,
+    pub dir: TempDir,
     pub node: Node,
 }
 

@@ -96,6 +96,17 @@ impl AuditLog {
         Ok(Self(Arc::new(AuditLogInner { dir, jobs, thread, counts, reading })))
     }
 
+    /// Writes a change, if the log has none yet.
+    pub async fn begin_with(&self, what: &str, detail: String) {
+        if self.read(vec![Kind::Changes], u64::MAX, 1).await.is_ok_and(|page| page.lines.is_empty()) {
+            // A failure is logged and counted.
+            drop(
+                self.write(Record { detail: Some(detail), status: Some(200), ..Record::new(Kind::Changes, what) })
+                    .await,
+            );
+        }
+    }
+
     /// Writes a line and says which number it has; a line of [`Kind::Changes`] is on the disk then.
     pub async fn write(&self, record: Record) -> Result<u64, AuditError> {
         let (sender, receiver) = oneshot::channel();

@@ -327,8 +327,13 @@ mod tests {
         let gateway = GatewayId { site, name: GatewayName::new("gw").unwrap() };
         let stay = Stay { boot: Boot::new(1), counter: 1 };
         let sender = MessageSender { gateway, outbox: OutboxId([1; 16]), stay };
-        let attach =
-            TwinCommand::Attach { sender: sender.clone(), saw: AttachmentNo::new(0), may_create: false, is_new: true };
+        let attach = TwinCommand::Attach {
+            sender: sender.clone(),
+            saw: AttachmentNo::new(0),
+            may_create: false,
+            is_new: true,
+            knows: <_>::default(),
+        };
         step(&mut twin, attach, 1_700_000_001_000);
         check(&twin, true);
         check(&twin, false);

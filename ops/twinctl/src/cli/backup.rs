@@ -22,6 +22,9 @@ pub(crate) struct BackupArgs {
     /// only after you copy `ca.pem` and `ca.key` into its data directory, or with `twind serve --new-ca`.
     #[arg(long)]
     pub(crate) without_keys: bool,
+    /// Afterwards, remove all but the latest N backups of this cluster and lineage, and the contents that no backup needs.
+    #[arg(long, value_name = "N")]
+    pub(crate) keep: Option<std::num::NonZeroUsize>,
 }
 
 /// `twinctl backup-fetch`

@@ -23,6 +23,15 @@ pub(crate) enum DeviceVerb {
     ///
     /// For a device that is already registered, prints its current connection string.
     Put(DeviceArgs),
+    /// Give devices that `twind restore --hold` has held all desired properties of their twins. Send the current prices first.
+    Release {
+        /// The devices' ids.
+        #[arg(required_unless_present = "all")]
+        ids: Vec<String>,
+        /// Release all devices that are held now. One whose gateway has not connected since the restore may be held later.
+        #[arg(long, conflicts_with = "ids")]
+        all: bool,
+    },
     #[command(flatten)]
     Swap(DeviceSwapCommand),
 }

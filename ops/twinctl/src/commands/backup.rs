@@ -13,7 +13,7 @@ use twin_backup::{BackupFrame, BackupManifest, BackupReadError, BackupReader, FI
 use twin_client::{ApiPath, Method, Request};
 use twin_small_file::open_regular;
 
-use super::content_backup;
+use super::{backup_retention, content_backup};
 use crate::cli::{BackupArgs, BackupFetchArgs};
 use crate::client::Client;
 use crate::failure::CommandError;
@@ -23,15 +23,17 @@ use crate::store::{BackupLocation, ObjectDownload, ObjectUpload, ObjectUploadPla
 /// Carries out `twinctl backup`.
 pub(crate) fn run(client: &Client, output: ResultPrinter, command: &BackupArgs) -> Result<(), CommandError> {
     let path = ApiPath::new("backup").query("keys", if command.without_keys { "false" } else { "true" });
+    // The backup may need a content that is deleted while it runs.
+    let contents = if command.keep.is_some() { content_backup::list(client)? } else { Vec::new() };
     // Before the node is asked: where nothing can be kept it need not begin.
-    match &command.target {
+    let taken = match &command.target {
         BackupLocation::Directory(directory) => {
             let mut file = PartialBackupFile::create(directory)?;
             let (url, body) = client.open_stream(Request::new(Method::POST, path), MEDIA_TYPE)?;
             let taken = receive(body, &mut file, |_| (), "backing up").map_err(|error| broken(error, &url))?;
             let kept = file.keep(&name_of(&taken.manifest))?;
             tell(output, &kept.to_string_lossy(), &taken)?;
-            content_backup::back_up(client, &command.target, &taken.manifest)
+            taken
         }
         BackupLocation::Store(location) => {
             let plan = Arc::new(OnceLock::new());
@@ -43,9 +45,12 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: &BackupArgs) 
             };
             let taken = receive(body, &mut upload, named, "backing up").map_err(|error| broken(error, &url))?;
             tell(output, &upload.finish()?.to_string(), &taken)?;
-            content_backup::back_up(client, &command.target, &taken.manifest)
+            taken
         }
-    }
+    };
+    let name = name_of(&taken.manifest);
+    content_backup::back_up(client, command, &name, &contents, &taken.manifest)?;
+    command.keep.map_or(Ok(()), |keep| backup_retention::prune(&command.target, (&name, &taken.manifest), keep))
 }
 
 /// Carries out `twinctl backup-fetch`.
@@ -206,7 +211,7 @@ impl<R: Read, S: BackupSink> Read for TeeReader<'_, R, S> {
 }
 
 /// `twinmesh-<node>-<time>.twinbackup`. Both come from the node, so only what is plain is taken.
-fn name_of(manifest: &BackupManifest) -> String {
+pub(super) fn name_of(manifest: &BackupManifest) -> String {
     let plain =
         |text: &str, most: usize| -> String { text.chars().filter(char::is_ascii_alphanumeric).take(most).collect() };
     // 2026-11-21T17:30:00.123Z
@@ -284,7 +289,7 @@ impl PartialBackupFile {
         let written = self.file.sync_all().and_then(|()| {
             // Another of the same node and second: an older backup is never replaced.
             if path.exists() {
-                return Err(io::ErrorKind::AlreadyExists.into());
+                return Err(io::Error::new(io::ErrorKind::AlreadyExists, format!("{name} already exists")));
             }
             std::fs::rename(&self.path, &path)?;
             File::open(&self.directory)?.sync_all()
@@ -318,6 +323,7 @@ mod tests {
             lineage: 1,
             keys: true,
             ca: None,
+            cluster: None,
             rows_estimate: 0,
             bytes_estimate: 0,
             sealed: None,

@@ -10,42 +10,51 @@ use twin_client::Request;
 use twin_core::content::{CHUNK_BYTES, ContentId};
 
 use super::backup::PartialBackupFile;
+use super::backup_retention::reserve;
 use super::content::{OCTET_STREAM, each_content, path_of, progress_bar};
+use crate::cli::BackupArgs;
 use crate::client::Client;
 use crate::failure::CommandError;
 use crate::store::{BackupLocation, ObjectDownload, ObjectStoreLocation, ObjectUpload, ObjectUploadPlan};
 
-const FOLDER: &str = "content";
+pub(super) const FOLDER: &str = "content";
 /// The first storage format with named features. A backup of an earlier one has no contents.
-const FIRST_FORMAT: u32 = 6;
+pub(super) const FIRST_FORMAT: u32 = 6;
+
+/// The cluster's contents with their sizes.
+pub(super) fn list(client: &Client) -> Result<Vec<(ContentId, u64)>, CommandError> {
+    let mut contents: Vec<(ContentId, u64)> = Vec::new();
+    let listed = each_content(client, true, |content| {
+        let id = content["sha256"].as_str().and_then(|text| text.parse::<ContentId>().ok());
+        contents.extend(id.map(|id| (id, content["sizeBytes"].as_u64().unwrap_or_default())));
+        Ok(())
+    });
+    match listed {
+        Err(CommandError::Refused(problem)) if problem.is("route-not-found") => Ok(contents),
+        listed => listed.map(|()| contents),
+    }
+}
 
 /// Copies the contents that the target lacks. Runs after the backup, so it sees every content that the backup has a row of.
 ///
 /// A content that cannot be copied does not stop the others, but fails the command.
-pub(super) fn back_up(client: &Client, target: &BackupLocation, manifest: &BackupManifest) -> Result<(), CommandError> {
+pub(super) fn back_up(
+    client: &Client,
+    command: &BackupArgs,
+    name: &str,
+    before: &[(ContentId, u64)],
+    manifest: &BackupManifest,
+) -> Result<(), CommandError> {
+    let target = &command.target;
     if manifest.storage_format < FIRST_FORMAT {
         return Ok(());
     }
-    let mut lacking: Vec<(ContentId, u64)> = Vec::new();
-    let listed = each_content(client, true, |content| {
-        let id = content["sha256"].as_str().and_then(|text| text.parse::<ContentId>().ok());
-        lacking.extend(id.map(|id| (id, content["sizeBytes"].as_u64().unwrap_or_default())));
-        Ok(())
-    });
-    match listed {
-        Err(CommandError::Refused(problem)) if problem.is("route-not-found") => return Ok(()),
-        listed => listed?,
-    }
+    let mut lacking = list(client)?;
     let has_contents = !lacking.is_empty();
-    match target {
-        BackupLocation::Store(_) if lacking.is_empty() => {}
-        BackupLocation::Store(location) => {
-            let present: BTreeSet<String> = location.child(FOLDER).list()?;
-            lacking.retain(|(id, _)| !present.contains(&id.to_string()));
-        }
-        BackupLocation::Directory(directory) => {
-            lacking.retain(|(id, _)| !directory.join(FOLDER).join(id.to_string()).exists());
-        }
+    if has_contents || command.keep.is_some() {
+        reserve(target, name, lacking.iter().chain(before).map(|(id, _)| *id))?;
+        let present = target.child(FOLDER).list()?;
+        lacking.retain(|(id, _)| !present.contains(&id.to_string()));
     }
     let bar = progress_bar("backing up content", lacking.iter().map(|(_, size_bytes)| size_bytes).sum());
     let mut outcome = Ok(());

@@ -5,6 +5,7 @@ mod automation;
 mod aws;
 mod azure;
 mod backup;
+mod backup_retention;
 mod body;
 mod box_list;
 mod bulk;
@@ -31,6 +32,7 @@ mod preview;
 mod query;
 mod raw_items;
 mod readings;
+mod release;
 mod remote;
 mod removal;
 mod site;
@@ -124,6 +126,7 @@ pub(crate) fn run(cli: Cli) -> Result<(), CommandError> {
 
 fn device(client: &Client, output: ResultPrinter, command: DeviceCommand) -> Result<(), CommandError> {
     match (command.verb, command.register) {
+        (Some(DeviceVerb::Release { ids, all }), _) => release::run(client, output, ids, all),
         (Some(DeviceVerb::Swap(command)), _) => swap::run(client, output, command),
         // Otherwise `twinctl device list` would register a device named "list".
         (None, Some(DeviceArgs { id, .. })) if is_verb(&id) => Err(CommandError::Usage(format!(

@@ -33,7 +33,7 @@ pub(super) fn check(
     losses: Vec<String>,
 ) -> Result<(), CommandError> {
     let (warnings, is_loss) = match audit(client, draft) {
-        Ok(tested) => (tested.warnings, tested.loses_coverage),
+        Ok(tested) => (tested.warnings, tested.loses_coverage || tested.loses_readings),
         // The node is of an earlier release, or the command itself is about to be refused.
         Err(CommandError::Refused(problem)) if problem.status < 500 && problem.status != 429 => (Vec::new(), false),
         Err(error @ CommandError::Refused(_)) => {

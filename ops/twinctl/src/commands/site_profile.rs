@@ -30,8 +30,13 @@ pub(super) fn body(tags: &[String], time_zone: Option<String>) -> Result<Value, 
     Ok(body)
 }
 
-/// Shows the effects of a body's tags on coverage. A new site has no twins, so a script that creates many waits for no audit.
+/// Shows the effects of a body's zone on reports, and of its tags on coverage. A new site has no twins, so a script that creates many waits for no audit.
 pub(super) fn preview(client: &Client, output: ResultPrinter, id: &str, body: &Value) -> Result<(), CommandError> {
+    if let Some(zone) = body["timeZone"].as_str()
+        && let Ok(tested) = super::config::test(client, json!({"sites": [{"site": id, "timeZone": zone}]}))
+    {
+        super::preview::warn(&tested.warnings, false)?;
+    }
     let Some(tags) = body.get("tags") else { return Ok(()) };
     match client.get(ApiPath::new("sites").segment(id)?).and_then(|response| response.read::<Site>()) {
         Ok(site) if json!(site.tags) != *tags => {

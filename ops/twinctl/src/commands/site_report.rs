@@ -16,3 +16,18 @@ pub(super) fn run(client: &Client, output: ResultPrinter, args: &ReportArgs) -> 
     let report = client.get(path.query_if("format", (!output.json).then_some("csv")))?.body;
     if output.json { output.document(&report) } else { output::text(&report) }
 }
+
+/// Says that a site's record goes with it, and asks a person at a terminal.
+pub(super) fn warn_of_deletion(client: &Client, output: ResultPrinter, site: &str) -> Result<(), CommandError> {
+    let reports: serde_json::Value = match client.get(ApiPath::new("sites").segment(site)?.segment("reports")?) {
+        // The site is missing or is being deleted, or the node has no reports.
+        Err(CommandError::Refused(problem)) if problem.status < 500 && problem.status != 429 => return Ok(()),
+        response => response?.read()?,
+    };
+    let Some(series) = reports["items"][0].as_str() else { return Ok(()) };
+    let warning = format!(
+        "this deletes the record of site {site} for good: all readings, alarms and notes, also those of devices that have left. \
+         `twinctl site report {site} {series} --from DAY` saves it"
+    );
+    super::preview::warn(&[warning], !output.json)
+}

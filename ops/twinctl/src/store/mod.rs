@@ -5,6 +5,7 @@
 //! crate's; only the HTTP below it is this program's own, so that its TLS is the one that the node is asked with.
 
 mod download;
+mod files;
 mod http;
 mod location;
 mod unfinished;

@@ -276,10 +276,13 @@ fn a_node_that_was_never_there_is_not_waited_for() {
 #[test]
 fn a_site_that_takes_long_to_go_is_asked_for_until_it_is_gone() {
     let deleting = answer("202 Accepted", "Content-Type: application/json\r\n", r#"{"id":"s","deleting":true}"#);
-    let server = Server::start([deleting.clone(), deleting, answer("204 No Content", "", "")]);
+    let reports = answer("200 OK", "Content-Type: application/json\r\n", r#"{"items":["t"]}"#);
+    let server = Server::start([reports, deleting.clone(), deleting, answer("204 No Content", "", "")]);
     let ran = Operator::new().run(&server.url(), &["site", "rm", "s", "--cascade"]);
     assert_eq!((ran.code, ran.stdout.as_str()), (0, "site s: deleted\n"), "{ran:?}");
     assert_eq!(ran.stderr.matches("being deleted").count(), 1);
+    assert!(ran.stderr.starts_with("warning: this deletes the record of site s"), "{ran:?}");
+    assert_eq!(server.asked().line, "GET /api/v1/sites/s/reports");
     assert_eq!(server.asked().line, "DELETE /api/v1/sites/s?cascade=true");
 
     let server = Server::start([answer("204 No Content", "", "")]);

@@ -34,8 +34,13 @@ fn back_up_through_s3(operator: &Operator, node: &Node, hash: &str) -> Option<Pa
     assert_eq!(fetched.code, 0, "{fetched:?}");
     // Objects are never replaced, so a second backup fails if it copies the content again. Its name needs another second.
     std::thread::sleep(std::time::Duration::from_secs(1));
-    let again = moto.run(operator, &back_up);
-    assert_eq!(again.code, 0, "{again:?}");
+    let unneeded = "7".repeat(64);
+    moto.ask("PUT", &format!("/backups/a/content/{unneeded}"));
+    let has = |name: &str| moto.ask("GET", "/backups?list-type=2").contains(name);
+    let names = [object.rsplit('/').next().unwrap(), &unneeded, hash];
+    assert_eq!(names.map(has), [true; 3]);
+    let again = moto.run(operator, &[&back_up[..], &["--keep", "1"]].concat());
+    assert_eq!((again.code, names.map(has)), (0, [false, false, true]), "{again:?}");
     Some(operator.path(fetched.stdout.split(' ').next().unwrap()))
 }
 
@@ -93,6 +98,7 @@ async fn a_sealed_content_is_uploaded_served_backed_up_once_restored_and_recover
     let copied = inode();
     succeed(&node, &["backup", "backups"]);
     assert_eq!(inode(), copied, "the second backup copies no file");
+    assert!(client.get("backup").json()["lastBackupAt"].is_string());
     let fetched = tokio::task::block_in_place(|| back_up_through_s3(&operator, &node, hash));
     node.shutdown().await;
 
@@ -102,7 +108,8 @@ async fn a_sealed_content_is_uploaded_served_backed_up_once_restored_and_recover
     };
     for (number, from) in [first].into_iter().chain(fetched).enumerate() {
         let data_dir = operator.path(&format!("restored-{number}"));
-        let options = RestoreOptions { from, data_dir, lineage: None, key: key.clone(), encrypt_state: false };
+        let options =
+            RestoreOptions { from, data_dir, lineage: None, hold: false, key: key.clone(), encrypt_state: false };
         let restored = tokio::task::block_in_place(|| restore(&options, |_, _| {})).unwrap();
         assert!(restored.missing_contents.is_empty());
         assert!(is_sealed(options.from.parent().unwrap()) && is_sealed(&options.data_dir));
@@ -113,6 +120,7 @@ async fn a_sealed_content_is_uploaded_served_backed_up_once_restored_and_recover
     assert!(is_sealed(&options.from) && is_sealed(&options.to));
 
     let node = start(&operator, sealed(operator.path("restored-0"))).await;
+    assert!(run(&operator, &node, &["doctor"]).stdout.contains("ok     backup       the latest is"));
     succeed(&node, &["content", "get", name.as_str(), "copy.html"]);
     assert!(fs::read_to_string(operator.path("copy.html")).unwrap().eq(&text));
     assert!(succeed(&node, &["content", "get", hash]).contains("trusted comment: b"));

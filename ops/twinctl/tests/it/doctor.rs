@@ -64,7 +64,8 @@ fn a_node_that_is_well_is_told_so() {
     }
     // The test has just started it.
     says(&ran, "warn", "uptime", &["-> if the restart was unexpected"]);
-    assert_eq!(ran.stdout.lines().filter(|line| !line.starts_with("ok")).count(), 1, "{}", ran.stdout);
+    says(&ran, "warn", "backup", &["no backup is known", "--keep"]);
+    assert_eq!(ran.stdout.lines().filter(|line| !line.starts_with("ok")).count(), 2, "{}", ran.stdout);
 
     let ran = patient.examined(&url, &["--json"]);
     let lines: Vec<Value> = ran.stdout.lines().map(|line| serde_json::from_str(line).unwrap()).collect();

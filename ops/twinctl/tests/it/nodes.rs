@@ -330,7 +330,8 @@ fn advice_names_flags_instead_of_query_parameters() {
         (&["site", "rm", "s"][..], not_empty, "--cascade"),
         (&["site", "ls"], "to leave out unavailable cells, use ?partial=true", "--partial"),
     ] {
-        let server = Server::start([problem("409 Conflict", "", &serde_json::json!({"detail": detail}).to_string())]);
+        let refusal = problem("409 Conflict", "", &serde_json::json!({"detail": detail}).to_string());
+        let server = Server::start([refusal.clone(), refusal]);
         let ran = Operator::new().run(&server.url(), command);
         assert!(ran.stderr.contains(flag) && !ran.stderr.contains("=true"), "{ran:?}");
     }

@@ -105,6 +105,7 @@ pub(crate) fn backup(at: &str, bytes: usize) -> Vec<u8> {
         lineage: 3,
         keys: false,
         ca: None,
+        cluster: None,
         rows_estimate: 0,
         bytes_estimate: bytes as u64,
         sealed: None,

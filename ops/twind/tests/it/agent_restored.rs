@@ -1,8 +1,10 @@
-//! A polled device, which reports only changes, after its twin was restored from an older backup.
+//! A box whose twins were restored from an older backup, or have left during an outage.
 
 use std::process::Stdio;
 
 use serde_json::{Value, json};
+use twin_core::clock::{Clock as _, SystemClock};
+use twin_core::time_text::rfc3339;
 use twin_testkit::blocking::wait_for;
 use twin_testkit::ports::free_local;
 
@@ -43,4 +45,97 @@ fn a_polled_value_is_sent_again_after_a_restore() {
     until_fridge(&node, is_polled_at(13));
     let alarms = node.request("GET", "alarms?twin=fridge", None).1;
     assert_eq!(alarms["items"][0]["name"], "warm", "{alarms}");
+}
+
+#[test]
+fn a_held_price_outlasts_another_write_and_the_boxs_restart_until_it_is_released() {
+    hold_and_release(true, r#""desired":{"fan":2,"price":199}"#);
+}
+
+#[test]
+fn a_device_that_the_backup_lacks_is_held_too() {
+    hold_and_release(false, r#""desired":{"fan":2}"#);
+}
+
+fn hold_and_release(is_in_backup: bool, released: &str) {
+    let folder = tempfile::tempdir().unwrap();
+    let quic = free_local().to_string();
+    let path = |name: &str| folder.path().join(name);
+    let start = |name| Twind::start_program(program(), &path(name), &quic, &[], Stdio::null());
+    let desire = |node: &Twind, desired: Value| {
+        assert_eq!(node.request("PATCH", "twins/fridge", Some(json!({ "desired": desired }))).0, 200);
+    };
+    let node = start("data");
+    node.request("PUT", "sites/store", Some(json!({"enrolment": "open"})));
+    if is_in_backup {
+        node.request("PUT", "twins/fridge", Some(json!({"site": "store", "desired": {"price": 199}})));
+    }
+    std::fs::write(path("box.json"), node.client().add_gateway("store", "box").unwrap()).unwrap();
+    back_up(&node, &path("backup"));
+    let agent = Agent::start(&built("twin-agent"), folder.path(), &quic);
+    agent.report(4);
+    until_fridge(&node, |twin| twin["site"] == "store");
+    desire(&node, json!({"price": 249}));
+    agent.until_desired("249");
+    node.kill();
+
+    restore(&path("backup"), &path("restored"), &["--hold"]).unwrap();
+    let node = start("restored");
+    assert_eq!(node.request("GET", "audit", None).1["entries"][0]["what"], "restore");
+    until_fridge(&node, |twin| twin["site"] == "store");
+    desire(&node, json!({"fan": 1}));
+    agent.until_desired(r#"{"fan":1,"price":249}"#);
+    drop(agent);
+    let agent = Agent::start(&built("twin-agent"), folder.path(), &quic);
+    desire(&node, json!({"fan": 2}));
+    agent.until_desired(r#"{"fan":2,"price":249}"#);
+    let summary = || node.request("GET", "sites:summary?site=store", None).1.to_string();
+    wait_for("the problem", summary, |summary| summary.contains("2 devices keep desired values"));
+    let held =
+        || node.request("POST", "query", Some(json!({"query": "SELECT deviceId FROM devices WHERE held = true"}))).1;
+    assert_eq!(
+        held()["items"],
+        json!([{"deviceId": "box@store"}, {"deviceId": "fridge"}]),
+        "the box came after the backup"
+    );
+    assert_eq!(node.request("POST", "twins/fridge/release", None).0, 204);
+    agent.until_desired(released);
+    assert_eq!(held()["items"], json!([{"deviceId": "box@store"}]));
+}
+
+#[test]
+fn a_warm_spell_that_waited_on_the_box_reaches_the_place_of_a_replaced_device() {
+    replace_during_an_outage("registered");
+}
+
+#[test]
+fn a_waiting_reading_is_no_value_of_the_twin_that_the_box_creates_again() {
+    replace_during_an_outage("open");
+}
+
+fn replace_during_an_outage(enrolment: &str) {
+    let folder = tempfile::tempdir().unwrap();
+    let quic = free_local().to_string();
+    let node = Twind::start_program(program(), &folder.path().join("data"), &quic, &[], Stdio::null());
+    let fridges = "tags.kind = 'fridge'";
+    for (route, body) in [
+        ("sites/store", json!({ "enrolment": enrolment })),
+        ("rules/warm", json!({"where": fridges, "when": "properties.reported.temperature > 8", "alarm": {}})),
+        ("series/t", json!({"where": fridges, "path": "properties.reported.temperature", "keep": "P30D"})),
+        ("twins/fridge", json!({"site": "store", "tags": {"kind": "fridge"}})),
+    ] {
+        assert_eq!(node.request("PUT", route, Some(body)).0, 201);
+    }
+    std::fs::write(folder.path().join("box.json"), node.client().add_gateway("store", "box").unwrap()).unwrap();
+    let measured_at = rfc3339(SystemClock::new().wall().minus_ms(60_000));
+    Agent::start(&built("twin-agent"), folder.path(), &free_local().to_string())
+        .ask(&format!("PATCH /v1/twins/fridge/reported?at={measured_at}"), r#"{"temperature": 14}"#);
+    assert_eq!(node.request("POST", "twins/fridge/replace", Some(json!({"by": "new"}))).0, 200);
+
+    let agent = Agent::start(&built("twin-agent"), folder.path(), &quic);
+    let read = || node.request("GET", "sites/store/reports/t", None).1["devices"][0].take();
+    let place = wait_for("the reading", read, |place| place["days"].to_string().contains("[14.0,14.0]"));
+    assert_eq!([&place["deviceId"], &place["alarms"][0]["ending"]], ["new", "past"]);
+    assert_eq!(node.request("GET", "twins/fridge", None).1["properties"]["reported"]["temperature"], Value::Null);
+    wait_for("its removal", || agent.ask("GET /v1/status", "").json(), |status| status["deadLetters"] == 0);
 }

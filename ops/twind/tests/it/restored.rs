@@ -36,7 +36,11 @@ pub fn try_back_up(node: &Twind, to: &Path) -> Result<Vec<u8>, String> {
 pub fn restore(from: &Path, to: &Path, more: &[&str]) -> Result<Value, String> {
     let output = twind(&["restore", "--from"]).arg(from).arg("--data-dir").arg(to).args(more).output().unwrap();
     if output.status.success() {
-        assert!(output.stderr.is_empty(), "quiet when not on a terminal: {}", String::from_utf8_lossy(&output.stderr));
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            said.starts_with("Everything after") && said.contains("Resume the sinks"),
+            "only the next steps: {said}"
+        );
         return Ok(serde_json::from_slice(&output.stdout).unwrap());
     }
     let said = String::from_utf8(output.stderr).unwrap();
@@ -138,7 +142,10 @@ impl Loaded {
 async fn insist(gateway: &Loaded, twin: &TwinId, n: u64) {
     for _ in 0..60 {
         let receipt = gateway.gateway.report(twin, &json!({ "n": n })).await.unwrap();
-        if let Ok(acked) = tokio::time::timeout(Duration::from_secs(1), receipt.acked()).await {
+        // Once the device is attached, hearing it again would only queue another report behind the load.
+        let is_attached = matches!(gateway.gateway.link(twin), twin_gateway::TwinLink::Attached(_));
+        let wait = if is_attached { TIMEOUT } else { Duration::from_secs(1) };
+        if let Ok(acked) = tokio::time::timeout(wait, receipt.acked()).await {
             return acked.unwrap();
         }
     }

@@ -1,15 +1,20 @@
 //! Backups under load. **A restored backup is whole**, and passes the checks that the other workloads have added. The last one is
 //! restored in the cluster's place, where **devices and boxes continue with it**.
 
+use std::thread::sleep;
+use std::time::Duration;
+
 use parking_lot::Mutex;
+use rand::random_range;
 use serde_json::Value;
 use twin_backup::BackupReader;
 use twin_client::{ApiPath, Method, Request};
-use twin_node::restore::{RestoreOptions, restore};
+use twin_node::restore::{RESTORE_MARK, RestoreOptions, restore};
 use twin_workloads::ledger::{check, event, note, retry};
 use twin_workloads::{Office, RestoreCheck};
 
-use crate::limits::BACKUPS_MAX;
+use crate::faults::Fault;
+use crate::limits::{BACKUPS_MAX, RETRY_PAUSE};
 use crate::run::expect_progress;
 use crate::world::{Node, World};
 
@@ -25,7 +30,7 @@ pub(super) fn start(world: &'static World) {
         let mut backups = BACKUPS.lock();
         backups.push((backup, checks));
         if backups.len() > BACKUPS_MAX {
-            drop(backups.swap_remove(rand::random_range(0..BACKUPS_MAX)));
+            drop(backups.swap_remove(random_range(0..BACKUPS_MAX)));
         }
     });
     world.testbed.at_end(|| {
@@ -36,7 +41,7 @@ pub(super) fn start(world: &'static World) {
         .collect();
         for (index, (backup, checks)) in earlier.into_iter().enumerate() {
             let name = format!("restored-{index}");
-            restore_as(&name, &backup);
+            restore_whole(&write_backup(&name, &backup));
             let node = Node::start(&name, &world.plan, &world.sink_hosts, None);
             check_restored(&node, checks);
             node.machine.stop();
@@ -54,11 +59,60 @@ pub(crate) fn restore_in_place(world: &World) {
     }
     let node = &world.nodes[0];
     node.wipe(None);
-    restore_as(node.machine.name(), &backup);
+    restore_with_power_cuts(node, &backup);
     node.machine.restart();
+    disturb(world);
     expect_progress();
     let office = check_restored(node, checks);
     world.testbed.run_restore_checks(&office);
+}
+
+/// Restores on the node's own host, whose power fails during the first attempt or right after it. A restore that has left no mark must be whole.
+fn restore_with_power_cuts(node: &Node, backup: &[u8]) {
+    let machine = node.machine;
+    let options = write_backup(machine.name(), backup);
+    let attempt = || {
+        let options = options.clone();
+        machine.host.spawn(move || restore_whole(&options))
+    };
+    attempt();
+    sleep(Duration::from_micros(1 << random_range(8..19)));
+    machine.host.cut_power();
+    let is_empty = std::fs::read_dir(machine.folder()).map_or(true, |mut entries| entries.next().is_none());
+    if is_empty || machine.folder().join(RESTORE_MARK).exists() {
+        event("restore interrupted");
+        drop(std::fs::remove_dir_all(machine.folder()));
+        let process = attempt();
+        while process.is_running() {
+            sleep(RETRY_PAUSE);
+        }
+        machine.host.cut_power();
+    }
+}
+
+/// Injects the plan's kills, power cuts and cuts while the restored node starts and the boxes return.
+fn disturb(world: &World) {
+    let machines = world.machines();
+    let pause = || sleep(Duration::from_millis(1 << random_range(0..12)));
+    for fault in world.plan.faults.iter().chain(&world.plan.faults) {
+        let machine = if rand::random() { world.node(0) } else { machines[random_range(0..machines.len())] };
+        if !matches!(fault, Fault::Kill | Fault::PowerCut | Fault::Cut) {
+            continue;
+        }
+        pause();
+        note(format_args!("{fault:?} of {} after the restore", machine.name()));
+        event("fault after a restore");
+        match fault {
+            Fault::Cut => {
+                world.with_cut(&[machine], &machines, pause);
+                continue;
+            }
+            Fault::PowerCut => machine.cut_power(),
+            _ => machine.kill(),
+        }
+        pause();
+        machine.restart();
+    }
 }
 
 fn check_restored(node: &Node, checks: Vec<RestoreCheck>) -> Office {
@@ -77,12 +131,15 @@ fn download(office: &Office) -> anyhow::Result<Vec<u8>> {
     Ok(backup)
 }
 
-fn restore_as(name: &str, backup: &[u8]) {
+fn write_backup(name: &str, backup: &[u8]) -> RestoreOptions {
     let data_dir = std::env::temp_dir().join(name);
     let from = data_dir.with_extension("twinbackup");
     std::fs::write(&from, backup).expect("cannot write the backup");
-    let options = RestoreOptions { from, data_dir, lineage: None, key: None, encrypt_state: false };
-    let warnings = restore(&options, |_, _| {}).expect("a complete backup can be restored").warnings;
+    RestoreOptions { from, data_dir, lineage: None, hold: false, key: None, encrypt_state: false }
+}
+
+fn restore_whole(options: &RestoreOptions) {
+    let warnings = restore(options, |_, _| {}).expect("a complete backup can be restored").warnings;
     let is_whole = warnings.iter().all(|warning| warning.contains("is unfinished"));
     check("every twin in a backup is whole", is_whole, || format!("{warnings:?}"));
 }

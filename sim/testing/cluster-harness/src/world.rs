@@ -92,8 +92,17 @@ impl World {
     /// Attaches a device, as a session does.
     pub async fn attach(&self, id: &str, sender: &MessageSender, saw: u64) -> Result<CommandAnswer, Refusal> {
         let sender = sender.clone();
-        self.submit(id, TwinCommand::Attach { sender, saw: AttachmentNo::new(saw), may_create: false, is_new: true })
-            .await
+        self.submit(
+            id,
+            TwinCommand::Attach {
+                sender,
+                saw: AttachmentNo::new(saw),
+                may_create: false,
+                is_new: true,
+                knows: <_>::default(),
+            },
+        )
+        .await
     }
 
     /// Submits a report, as a session does.

@@ -102,6 +102,7 @@ fn backup(rows: Vec<u8>) -> Vec<u8> {
         lineage: 1,
         keys: false,
         ca: None,
+        cluster: None,
         rows_estimate: 3,
         bytes_estimate: 60,
         sealed: None,

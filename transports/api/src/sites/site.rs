@@ -143,7 +143,7 @@ pub enum UplinkMode {
 #[serde(rename_all = "camelCase")]
 pub struct SiteProblem {
     /// `offline`, `alarms`, `unwatched`, `devices-offline`, `sensor-faults`, `box-faults`, `damaged-twins`, `rejected`, `late`, `partly-offline`,
-    /// `refused-devices`, `renamed-devices` or `backlog`. Later releases may add kinds.
+    /// `held`, `refused-devices`, `renamed-devices` or `backlog`. Later releases may add kinds.
     pub kind: String,
     /// Number of affected gateways, devices, alarms or messages.
     #[serde(default)]

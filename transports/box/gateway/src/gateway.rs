@@ -77,6 +77,15 @@ impl Gateway {
     /// Opens the outbox, durably increments its boot number, and starts connecting in the background. The node need not
     /// be reachable: messages wait in the outbox until it is. Must be called within a tokio runtime.
     pub fn open(options: Options) -> Result<Self, OpenError> {
+        Self::open_with_desired(options, Vec::new())
+    }
+
+    /// Like [`Gateway::open`], with the latest [`DesiredChange`](crate::DesiredChange)'s version and value that the application has stored for each
+    /// device. The node then sends only later changes, and `twind restore --hold` protects these values across the gateway's restarts.
+    pub fn open_with_desired(
+        options: Options,
+        stored: Vec<(TwinId, crate::Version, crate::Value)>,
+    ) -> Result<Self, OpenError> {
         if options.outbox_bytes_max < OUTBOX_BYTES_MIN {
             return Err(OpenError::Option {
                 name: "outbox_bytes_max",
@@ -114,6 +123,9 @@ impl Gateway {
             clock: Arc::clone(&options.clock),
             entropy: Arc::clone(&options.entropy),
         })?;
+        for (twin, version, desired) in stored {
+            gateway.shared.core.lock().resume_desired(&twin, version, desired);
+        }
         let connector = Connector::new(options, nodes, Arc::clone(&gateway.shared))?;
         *gateway.running.session.lock() = Some(tokio::spawn(connector.run()));
         tokio::spawn(crate::availability::run(Arc::clone(&gateway.shared)));

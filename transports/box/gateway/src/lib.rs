@@ -56,6 +56,7 @@ pub use crate::core::dead_letters::{DeadLetterPage, ListedDeadLetter, NotReplaye
 pub use crate::core::desired::DesiredChange;
 pub use crate::core::merging::MERGED_ALARM;
 pub use crate::core::refusals::LOST_EVENT;
+pub use crate::core::stranded::StrandedReport;
 pub use crate::dead_letters::{ReplayError, Replayed};
 pub use crate::draft::{Observation, Report, SourcePosition};
 pub use crate::error::{GetError, OpenError, ReportError};

@@ -101,6 +101,7 @@ impl<B: SessionBackend> ServerSession<B> {
                 saw: item.saw,
                 may_create: self.grant.enrolment_open,
                 is_new: item.stay.boot == self.boot,
+                knows: item.knows.into(),
             };
             let (bytes, reply) = (weight::command_bytes(), collector.reply(index));
             if attach.urgent {

@@ -48,8 +48,13 @@ fn attached(id: &TwinId) -> Twin {
         precondition: Precondition::None,
     };
     twin.step(put, context(0)).answer.unwrap();
-    let attach =
-        TwinCommand::Attach { sender: sender(), saw: AttachmentNo::default(), may_create: false, is_new: true };
+    let attach = TwinCommand::Attach {
+        sender: sender(),
+        saw: AttachmentNo::default(),
+        may_create: false,
+        is_new: true,
+        knows: <_>::default(),
+    };
     twin.step(attach, context(0)).answer.unwrap();
     twin
 }

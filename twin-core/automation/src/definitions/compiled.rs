@@ -5,6 +5,7 @@ use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::section::SectionKind;
 use twin_core::twin::Twin;
+use twin_core::view::Scalar;
 
 use super::filter::Filter;
 use super::series::Series;
@@ -121,6 +122,11 @@ impl Definitions {
         self.selected_series(twin).any(|series| series.number == number && is_expected(series))
     }
 
+    /// Is the series with this number one without `where`?
+    pub fn selects_all(&self, number: u64) -> bool {
+        self.series.iter().any(|series| series.number == number && !series.selector.is_some())
+    }
+
     /// Does a series with `keep` or `decimals` select the twin?
     pub fn has_kept_series(&self, twin: TwinFields<'_>) -> bool {
         self.selected_series(twin).any(|series| series.blocks.is_some())
@@ -181,7 +187,11 @@ impl Definitions {
         paths.sort_unstable();
         paths.dedup();
         let kept = self.selected_series(twin).filter(|series| series.blocks.is_some());
-        MonitoredValues { paths, step_ms: kept.map(|series| series.step_ms).min(), expire: self.has_coverage }
+        let is_number = |path: &&Path| {
+            matches!(twin.section(SectionKind::Reported, path), Some(Scalar::Integer(_) | Scalar::Float(_)))
+        };
+        let numbers = paths.iter().filter(is_number).cloned().collect();
+        MonitoredValues { paths, numbers, step_ms: kept.map(|series| series.step_ms).min(), expire: self.has_coverage }
     }
 
     /// The definitions that boxes get.

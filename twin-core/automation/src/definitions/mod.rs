@@ -26,6 +26,6 @@ pub(crate) use series::Series;
 pub(crate) use sink::ItemKind;
 pub use sink::{Sink, SinkFormat, SinkOAuth, SinkTarget, SinkTls};
 pub use stored::Coverage;
-pub use stored::{DefinitionKind, DefinitionSet, StoredDefinition};
+pub use stored::{DefinitionKind, DefinitionSet, PAUSED_BY_BACKUP, PAUSED_BY_RESTORE, StoredDefinition};
 pub(crate) use template::draft;
 pub use template::{Admission, DeviceKind, InitialValues, TwinDescription};

@@ -140,6 +140,12 @@ impl Rule {
         }
     }
 
+    /// Does a report carry a value that the rule reads?
+    pub(crate) fn reads_any(&self, report: &twin_core::report::PackedReport) -> bool {
+        let mut read = self.reads().filter(|(kind, _)| *kind == SectionKind::Reported);
+        read.any(|(_, path)| report.paths().any(|written| written.covers(path)))
+    }
+
     /// The desired properties that the rule writes.
     pub fn writes(&self) -> impl Iterator<Item = &Path> {
         self.properties.iter().map(|property| &property.path)

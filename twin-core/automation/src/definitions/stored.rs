@@ -18,6 +18,12 @@ use crate::limits::{
 };
 use crate::limits::{POLICIES_MAX, ROLES_MAX};
 
+/// The reason with which a restore pauses sinks.
+pub const PAUSED_BY_RESTORE: &str = "the cluster was restored or recovered";
+
+/// The reason with which a backup without keys pauses sinks.
+pub const PAUSED_BY_BACKUP: &str = "the sink's URL was not in the backup; PUT the sink again with its url";
+
 /// The kinds of definitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum DefinitionKind {
@@ -206,7 +212,7 @@ impl DefinitionSet {
         self.sweep_revision = self.revision;
         self.restored_revision = self.revision;
         for sink in self.all.iter_mut().filter(|definition| definition.kind == DefinitionKind::Sink) {
-            sink.paused.get_or_insert_with(|| "the cluster was restored or recovered".to_owned());
+            sink.paused.get_or_insert_with(|| PAUSED_BY_RESTORE.to_owned());
         }
         self
     }
@@ -215,8 +221,7 @@ impl DefinitionSet {
     pub fn without_secrets(mut self) -> Self {
         for definition in &mut self.all {
             if definition.target.take().is_some() {
-                definition.paused =
-                    Some("the sink's URL was not in the backup; PUT the sink again with its url".to_owned());
+                definition.paused = Some(PAUSED_BY_BACKUP.to_owned());
             }
         }
         self

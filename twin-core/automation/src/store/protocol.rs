@@ -14,7 +14,7 @@ use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 
 use super::{Edit, EditPolicy, Verdict};
-use crate::limits::{REQUEST_EDITS_MAX, SYNC_TWINS_MAX};
+use crate::limits::{FORMER_READINGS_MAX, REQUEST_EDITS_MAX, SYNC_TWINS_MAX};
 use crate::request::encode;
 
 /// The name of the node's feature that answers a [`BoxRequest`].
@@ -41,6 +41,8 @@ pub enum BoxRequest {
     Watch(Vec<u64>),
     /// Asks which values of these twins a rule or a series reads. An earlier node knows only [`Self::Monitored`].
     MonitoredValues(Vec<TwinId>),
+    /// Brings reports of a twin that has left the site, each with its time of measurement and whether that is an estimate.
+    FormerReadings(TwinId, Vec<(WallTime, bool, Vec<twin_core::op::Op>)>),
 }
 
 /// The response to a [`BoxRequest`].
@@ -64,6 +66,8 @@ pub enum BoxResponse {
     Watch(Vec<u64>),
     /// The distinct answers, and for each twin, in order, the index of its own; `None`: the site has no such twin.
     MonitoredValues(Vec<MonitoredValues>, Vec<Option<usize>>),
+    /// The time until which the record takes the twin's readings; `None`: it has no such twin.
+    FormerReadings(Option<WallTime>),
 }
 
 record! {
@@ -76,6 +80,8 @@ record! {
         pub step_ms: Option<u64>,
         /// Numbers expire: the cluster has the feature `coverage`.
         pub expire: bool,
+        /// The properties at which the twin has a number. A box keeps those that it has never seen, which expire too.
+        pub numbers: Vec<Path> = Vec::new(),
     }
 }
 
@@ -187,6 +193,7 @@ impl BoxRequest {
             Self::Sync(twins, _) | Self::Presence(twins) | Self::Monitored(twins) | Self::MonitoredValues(twins) => {
                 (twins.len(), SYNC_TWINS_MAX)
             }
+            Self::FormerReadings(_, reports) => (reports.len(), FORMER_READINGS_MAX),
             Self::Edits(edits) => (edits.len(), REQUEST_EDITS_MAX),
             Self::Code(..) | Self::ServedBy(_) | Self::Deletions | Self::Watch(_) => return Ok(request),
         };

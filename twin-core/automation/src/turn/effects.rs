@@ -4,12 +4,14 @@ use twin_core::alarm::Severity;
 use twin_core::ids::{DefinitionName, GatewayId, GatewayName, SiteId, TwinId};
 use twin_core::numbers::WallTime;
 
+use super::tenures::LaterDepartures;
 use crate::alarm::Alarm;
 use crate::behaviour::{KeptCall, MailItem, Message};
+use crate::departure::{Departure, FormerReading};
 use crate::ending::Ending;
 use crate::item::Item;
 use crate::points::Point;
-use crate::record::{Departure, Note};
+use crate::record::Note;
 use crate::store::EditRecord;
 use crate::time::SiteTime;
 
@@ -32,6 +34,11 @@ pub trait Environment {
 
     /// The size of a site's queues for behaviours.
     fn mail_bytes(&self, site: &SiteId) -> MailBytes;
+
+    /// Looks up the twin's departures in the site's record; `None`: there is none after this time.
+    fn departures_after(&self, _: &SiteId, _: &TwinId, _: WallTime) -> Option<LaterDepartures> {
+        None
+    }
 
     /// Counts a write that a filter refused.
     fn filter_refused(&self) {}
@@ -137,7 +144,9 @@ pub struct Effects {
     pub edit: Option<Box<EditRecord>>,
     /// A note for the record of this alarm.
     pub note: Option<Box<(Alarm, Note)>>,
-    /// The twin's deletion, for the record.
+    /// Readings of the twin's earlier tenures.
+    pub former_readings: Vec<FormerReading>,
+    /// The end of the twin's tenure.
     pub departure: Option<Box<Departure>>,
     /// The alarm rules that the twin has left, for the record.
     pub removal: Option<Box<Note>>,
@@ -156,5 +165,7 @@ impl Effects {
             && self.outages.is_empty()
             && self.note.is_none()
             && self.removal.is_none()
+            && self.departure.is_none()
+            && self.former_readings.is_empty()
     }
 }

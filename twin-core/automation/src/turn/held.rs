@@ -103,6 +103,17 @@ pub(super) fn revert_to_rules(
 }
 
 impl Turn<'_, '_> {
+    /// Lets rules keep the properties that a put has removed without naming them, since the device still has their values.
+    pub(super) fn hold_removed(&mut self, before: &[HeldValue]) {
+        for HeldValue { path, .. } in before {
+            let desired = self.hooked.twin().desired().map(twin_core::section::Section::to_value).unwrap_or_default();
+            if lookup(&desired, path) == Some(&Value::Null) {
+                let held = self.edit().rules.iter_mut().flat_map(|state| state.held.iter_mut().flatten());
+                held.filter(|held| held.path == *path).for_each(|held| held.version = None);
+            }
+        }
+    }
+
     /// Lets rules hold the properties again that the turn's revert has written.
     pub(super) fn hold_reverted(&mut self, reverted: &[RevertedProperty]) {
         self.adopt_store_rules();

@@ -6,7 +6,6 @@
 use twin_core::numbers::WallTime;
 use twin_core::provenance::{Provenance, ReportOrigin};
 use twin_core::report::PackedReport;
-use twin_core::section::SectionKind;
 use twin_core::twin::{HookedTurn, Twin};
 use twin_core::value::Value;
 
@@ -65,18 +64,17 @@ fn phase_time(at: WallTime) -> SiteTime {
 impl Turn<'_, '_> {
     pub(super) fn take_history(&mut self, ops: &PackedReport) {
         let Ok(past) = self.hooked.twin_with(ops) else { return };
-        self.find_past_spells(ops, &past);
         let age_ms = ops.provenance().age_ms;
+        if self.age_of_place_ms(age_ms).is_none() {
+            self.find_past_spells(ops, &past);
+        }
         self.record_readings(&Report { age_ms, ops: Some(ops.clone()), past: Some(Box::new(past)) });
     }
 
     /// Steps the rules that read a report which their own phases do not see. `past` is the twin with the report.
     pub(super) fn find_past_spells(&mut self, ops: &PackedReport, past: &Twin) {
         let measured_at = self.hooked.now().minus_ms(ops.provenance().age_ms);
-        let is_read = |rule: &&Rule| {
-            let mut read = rule.reads().filter(|(kind, _)| *kind == SectionKind::Reported);
-            rule.severity.is_some() && read.any(|(_, path)| ops.paths().any(|written| written.covers(path)))
-        };
+        let is_read = |rule: &&Rule| rule.severity.is_some() && rule.reads_any(ops);
         let has_coverage = self.definitions.has_coverage;
         for rule in self.selected_rules().filter(|_| has_coverage).filter(is_read) {
             self.step_history(rule, past, measured_at);

@@ -22,6 +22,7 @@ mod rule_alarms;
 mod rules;
 mod state;
 mod templates;
+mod tenures;
 mod turn;
 mod watch;
 mod writes;
@@ -31,3 +32,4 @@ pub use effects::{Effects, Environment, GatewayConnection, MailBytes, OfflineGat
 pub use held::HeldValue;
 pub(crate) use messages::is_mapped;
 pub use state::TwinAutomation;
+pub use tenures::LaterDepartures;

@@ -13,12 +13,13 @@ use super::availability::is_polled;
 use super::turn::{Report, Turn};
 use crate::definitions::Series;
 use crate::definitions::Sink;
+use crate::departure::Departure;
 use crate::fields::TwinFields;
 use crate::fields::{dotted, section_name};
 use crate::item::{Item, ItemContent};
 use crate::limits::GATEWAY_SETTLE_MS;
 use crate::limits::{READING_AHEAD_MAX, READING_BYTES_MAX, READING_TIME_MIN};
-use crate::points::Point;
+use crate::points::{Point, number};
 use crate::request::SeriesView;
 
 impl<'t> Turn<'t, '_> {
@@ -34,7 +35,6 @@ impl<'t> Turn<'t, '_> {
                 points: current.map(|(_, point)| *point).collect(),
                 blocks: series.blocks,
                 site: self.site.clone(),
-                incarnation: self.hooked.twin().incarnation().unwrap_or_default(),
                 replaces: TwinFields::Live(self.hooked.twin()).replaces(),
                 swaps: Vec::new(),
             }
@@ -42,12 +42,18 @@ impl<'t> Turn<'t, '_> {
         self.selection.series.iter().map(view).collect()
     }
 
-    /// Removes the points of series that were removed or no longer select the twin.
+    /// Ends the series that were removed or no longer select the twin. Only a kept one keeps its points.
     pub(super) fn drop_unselected_series(&mut self) {
         let (definitions, selection) = (self.definitions, self.selection);
         let is_selected = |number: u64| selection.series.iter().any(|at| definitions.series[*at].number == number);
         while let Some(at) = self.agenda.steps.iter().position(|(number, _)| !is_selected(*number)) {
-            let (number, _) = self.edit().steps.remove(at);
+            let (number, current) = self.edit().steps.remove(at);
+            if definitions.block_layouts().any(|(kept, _)| kept == number) {
+                let describe =
+                    || Box::new(Departure::of_live(self.hooked.twin(), self.agenda, definitions, self.hooked.now()));
+                self.effects.departure.get_or_insert_with(describe).series.push(number);
+                self.effects.points.push((number, Some(current)));
+            }
             self.agenda.unconfirmed.retain(|other| *other != number);
             self.effects.points.push((number, None));
         }
@@ -56,11 +62,11 @@ impl<'t> Turn<'t, '_> {
     pub(super) fn record_readings(&mut self, report: &Report) {
         let measured_at = self.hooked.now().minus_ms(report.age_ms);
         let (definitions, selection) = (self.definitions, self.selection);
+        let is_of_former_tenure = self.pass_to_former_tenure(report);
         for series in selection.series.iter().map(|at| &definitions.series[*at]) {
-            let Some(value) = self.reported(report, &series.path).and_then(number) else { continue };
-            let step_s = (series.step_ms / 1000).cast_signed();
-            let start_s = measured_at.get().div_euclid(1000 * step_s) * step_s;
-            let point = Point { start_s, min: value, max: value, is_approximate: self.is_approximate };
+            let value = self.reported(report, &series.path).filter(|_| !is_of_former_tenure || series.blocks.is_none());
+            let point = value.and_then(|value| Point::of(value, measured_at, series.step_ms, self.is_approximate));
+            let Some(point @ Point { start_s, .. }) = point else { continue };
             if report.past.is_none() && self.agenda.unconfirmed.contains(&series.number) {
                 self.edit().unconfirmed.retain(|number| *number != series.number);
             }
@@ -156,16 +162,6 @@ impl<'t> Turn<'t, '_> {
         let is_carried = report.ops.as_ref().is_none_or(|ops| ops.paths().any(|written| written.covers(path)));
         let twin = report.past.as_deref().unwrap_or(self.hooked.twin());
         is_carried.then(|| twin.scalar(SectionKind::Reported, path)).flatten()
-    }
-}
-
-/// A value for a chart; `true` is 1.
-fn number(value: Scalar<'_>) -> Option<f64> {
-    match value {
-        Scalar::Integer(value) => Some(value as f64),
-        Scalar::Float(value) => Some(value),
-        Scalar::Bool(value) => Some(u8::from(value).into()),
-        _ => None,
     }
 }
 

@@ -6,7 +6,7 @@ use twin_core::command::{CommandAnswer, StateBody, TwinCommand};
 use twin_core::fleet_change::FleetChangeAction;
 use twin_core::ids::{DefinitionName, SiteId};
 use twin_core::json::JsonText;
-use twin_core::numbers::Version;
+use twin_core::numbers::{Version, WallTime};
 use twin_core::payload::Payload;
 use twin_core::provenance::{Provenance, ReportOrigin};
 use twin_core::refusal::Refusal;
@@ -25,13 +25,12 @@ use super::mail::mailbox_full;
 use super::messages::{Message, TELEMETRY};
 use super::removals::RulesBefore;
 use super::templates;
+use super::tenures::{self, LaterDepartures};
 use super::turn::{Cause, Report, Turn};
 use crate::agenda::Agenda;
 use crate::behaviour::CauseKind;
 use crate::definitions::{Definitions, Rule, Selection};
-use crate::fields::TwinFields;
 use crate::limits::MAILBOX_REFUSE_BYTES;
-use crate::record::Departure;
 use crate::request::{Ingested, TwinRequest, TwinResponse};
 
 /// The automation of one active twin.
@@ -42,12 +41,14 @@ pub struct TwinAutomation {
     /// The version of the tags that `selection` was made for.
     selected_for: Option<Version>,
     agenda: Agenda,
+    /// The twin has no departure after this time, so a backlog costs one lookup.
+    in_tenure_at: Option<WallTime>,
 }
 
 impl TwinAutomation {
     /// Creates the state of a twin with its stored agenda.
     pub fn new(definitions: Arc<Definitions>, agenda: Agenda) -> Self {
-        Self { definitions, selection: Selection::default(), selected_for: None, agenda }
+        Self { definitions, selection: Selection::default(), selected_for: None, agenda, in_tenure_at: None }
     }
 
     /// The revision of the definitions that the twin uses.
@@ -135,15 +136,21 @@ impl TwinAutomation {
         }
         let is_delete = is_deletion(&command);
         let deleted_from = if is_delete { self.select(hooked.twin()).cloned() } else { None };
-        let is_recorded = is_delete && self.definitions.keeps_record();
-        let departure = is_recorded.then(|| Departure::of(TwinFields::Live(hooked.twin()), hooked.now()));
-        let may_remove = (is_delete || command.may_steer())
-            && self.definitions.keeps_record()
-            && self.select(hooked.twin()).is_some();
+        let is_recorded = self.definitions.keeps_record() && (is_delete || may_write_tags(&command));
+        let before = is_recorded.then(|| hooked.twin().clone());
+        let may_remove = is_recorded && self.select(hooked.twin()).is_some();
         let rules_before =
             may_remove.then(|| RulesBefore::of(&self.definitions, &self.selection, hooked.twin(), &command));
         let mut command = self.without_retained_rule_values(command);
+        let mut is_late = false;
         if let TwinCommand::Report { report, .. } = &mut command {
+            let provenance = report.provenance();
+            let later = self.later_departures(hooked, provenance.age_ms, environment);
+            is_late = later.is_some();
+            // A report for a twin that was deleted since is no value of the id's next twin.
+            if later.is_some_and(|later| later.has_deletion) && provenance.origin != ReportOrigin::Retained {
+                *report = report.clone().with_provenance(Provenance { origin: ReportOrigin::History, ..provenance });
+            }
             guard_alarms(report, hooked, &self.definitions, &self.agenda);
         }
         let cause = self.cause_of(&command, hooked.twin());
@@ -155,6 +162,10 @@ impl TwinAutomation {
             if let FleetChangeAction::Undo(changed) = &mut step.work {
                 reverted = revert_to_rules(changed, hooked.twin(), &self.definitions, &self.agenda);
             }
+        }
+        let is_put = is_put(&command);
+        if is_put {
+            held = held_values(hooked.twin(), &self.definitions, &self.agenda);
         }
         let template_failure = self.run_with_templates(hooked, command, environment).err();
         record_released(hooked.changed_properties_mut(), &held);
@@ -171,16 +182,28 @@ impl TwinAutomation {
         let is_unselected =
             rules.is_empty() && series.is_empty() && sinks.is_empty() && behaviour.is_none() && messages.is_none();
         let removal = rules_before.and_then(|before| before.removal(&self.definitions, hooked));
-        if !has_alarm && removal.is_none() && cause.declared.is_none() && is_unselected && self.agenda.is_empty() {
+        let departure = before.and_then(|before| {
+            tenures::departure((&before, hooked.twin()), &self.agenda, &self.definitions, environment, hooked.now())
+        });
+        self.in_tenure_at.take_if(|_| is_recorded);
+        let is_for_record = removal.is_some() || departure.is_some() || is_late;
+        if !has_alarm && !is_for_record && cause.declared.is_none() && is_unselected && self.agenda.is_empty() {
             return None;
         }
         let site = site.clone();
         let mut turn = Turn::new(hooked, &self.definitions, &self.selection, &mut self.agenda, environment, site);
+        turn.in_tenure_at = self.in_tenure_at;
         turn.effects.removal = removal.map(Box::new);
+        if let Some(departure) = departure {
+            turn.depart(departure);
+        }
         if is_delete {
-            turn.forget_twin(departure);
+            turn.forget_twin();
         } else {
             turn.hold_reverted(&reverted);
+            if is_put {
+                turn.hold_removed(&held);
+            }
             let twin = turn.hooked.twin();
             if outbox.is_some_and(|before| before != twin.outbox())
                 && !twin.is_direct()
@@ -193,7 +216,23 @@ impl TwinAutomation {
                 turn.open_refusal_alarm(templates::FAILED_ALARM, Members::new(), refusal);
             }
         }
+        self.in_tenure_at.take_if(|_| turn.effects.departure.is_some());
         turn.finish()
+    }
+
+    fn later_departures(
+        &mut self,
+        hooked: &HookedTurn<'_>,
+        age_ms: u64,
+        environment: &dyn Environment,
+    ) -> Option<LaterDepartures> {
+        let at = hooked.now().minus_ms(age_ms);
+        if age_ms == 0 || !self.definitions.keeps_record() || self.in_tenure_at.is_some_and(|known| known <= at) {
+            return None;
+        }
+        let later = environment.departures_after(hooked.twin().site()?, hooked.twin().id(), at);
+        self.in_tenure_at = later.is_none().then_some(at);
+        later
     }
 
     fn answer_request(
@@ -216,6 +255,7 @@ impl TwinAutomation {
                     Turn::new(hooked, &self.definitions, &self.selection, &mut self.agenda, environment, site);
                 let response = turn.handle_request(request);
                 turn.hooked.answer(response.map(|response| response.answer()));
+                self.in_tenure_at.take_if(|_| turn.effects.departure.is_some());
                 turn.finish()
             }
         }
@@ -276,7 +316,8 @@ impl TwinAutomation {
                 None
             }
             TwinCommand::Report { report, .. } => {
-                Some(Report { age_ms: provenance.age_ms, ops: needs_paths.then(|| report.clone()), past: None })
+                let ops = (needs_paths || provenance.age_ms > 0).then(|| report.clone());
+                Some(Report { age_ms: provenance.age_ms, ops, past: None })
             }
             TwinCommand::State { body: StateBody::Report(ops), .. } => {
                 Some(Report { age_ms: 0, ops: needs_paths.then(|| PackedReport::from(&ops[..])), past: None })
@@ -346,6 +387,23 @@ impl TwinAutomation {
 
 fn is_deletion(command: &TwinCommand) -> bool {
     matches!(command.bare(), TwinCommand::Delete { .. } | TwinCommand::Deregister { .. })
+}
+
+fn is_put(command: &TwinCommand) -> bool {
+    match command.bare() {
+        TwinCommand::Once(once) => is_put(&once.change),
+        command => matches!(command, TwinCommand::Put { .. } | TwinCommand::PutBriefly { .. }),
+    }
+}
+
+fn may_write_tags(command: &TwinCommand) -> bool {
+    match command.bare() {
+        TwinCommand::Steer { tags, .. } | TwinCommand::SteerBriefly { tags, .. } => tags.is_some(),
+        TwinCommand::FleetStep(step) => {
+            matches!(step.work, FleetChangeAction::Merge { tags: Some(_), .. } | FleetChangeAction::Undo(_))
+        }
+        command => command.may_steer(),
+    }
 }
 
 /// May the command change `tags` or `desired`? A revert is exempt: it must always be able to bring the old values back.

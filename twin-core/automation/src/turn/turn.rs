@@ -23,7 +23,7 @@ use crate::definitions::{Definitions, ItemKind, Selection};
 use crate::ending::Ending;
 use crate::item::{Item, ItemContent};
 use crate::limits::ITEM_PAYLOAD_BYTES_MAX;
-use crate::record::{Departure, Note};
+use crate::record::Note;
 use crate::request::{TwinRequest, TwinResponse};
 use crate::time::SiteTime;
 
@@ -77,6 +77,8 @@ pub(super) struct Turn<'t, 'h> {
     pub(super) reminders_from: SiteTime,
     /// The times of the turn's effects are estimates.
     pub(super) is_approximate: bool,
+    /// The twin has no departure after this time.
+    pub(super) in_tenure_at: Option<WallTime>,
     now: OnceCell<SiteTime>,
     /// The earliest deadline found so far.
     deadline: Option<SiteTime>,
@@ -102,6 +104,7 @@ impl<'t, 'h> Turn<'t, 'h> {
             effects,
             reminders_from,
             is_approximate: false,
+            in_tenure_at: None,
             now,
             deadline: None,
         }
@@ -171,7 +174,9 @@ impl<'t, 'h> Turn<'t, 'h> {
         let own = self.watch_device(heard_age_ms).then(DeclaredTimes::default);
         self.watch_availability(cause.declared.or(own), cause.evidence_age_ms);
         if !cause.is_large {
-            self.evaluate_rules(cause.report.as_ref().map(|report| report.age_ms));
+            // A value from another place counts here only since the twin's arrival.
+            let age_ms = |report: &Report| self.age_of_place_ms(report.age_ms).unwrap_or(report.age_ms);
+            self.evaluate_rules(cause.report.as_ref().map(age_ms));
             self.follow_history();
         } else if !self.selection.rules.is_empty() || !self.agenda.rules.is_empty() {
             self.wake_at(self.now());
@@ -252,17 +257,14 @@ impl<'t, 'h> Turn<'t, 'h> {
     }
 
     /// Clears the alarms of a deleted twin, and removes its rows. Its blocks of series and its record stay with the site.
-    pub(super) fn forget_twin(&mut self, departure: Option<Departure>) {
+    pub(super) fn forget_twin(&mut self) {
         if self.agenda.is_empty() {
             return;
         }
         self.leave_outage(self.hooked.now(), Ending::DeviceGone);
         let agenda = std::mem::take(self.edit());
         self.effects.wakes_removed.extend(agenda.wake_at);
-        self.effects.departure = departure.map(Box::new);
-        self.effects
-            .points
-            .extend(agenda.steps.iter().flat_map(|(number, point)| [(*number, Some(*point)), (*number, None)]));
+        self.effects.points.extend(agenda.steps.iter().map(|(number, _)| (*number, None)));
         self.forget_alarms(agenda.alarms);
     }
 

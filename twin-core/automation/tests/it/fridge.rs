@@ -143,7 +143,13 @@ impl Fridge {
         let (site, tags, desired) = (Some(sender().gateway.site), json(r#"{"kind": "fridge"}"#), json("{}"));
         fridge.turn(TwinCommand::Put { site, tags, desired, precondition: Precondition::None }).unwrap();
         fridge
-            .turn(TwinCommand::Attach { sender: sender(), saw: AttachmentNo::new(0), may_create: false, is_new: true })
+            .turn(TwinCommand::Attach {
+                sender: sender(),
+                saw: AttachmentNo::new(0),
+                may_create: false,
+                is_new: true,
+                knows: <_>::default(),
+            })
             .unwrap();
         fridge.define(DefinitionKind::Sink, "all", r#"{"format": "webhook", "send": ["alarm", "event", "reminder"]}"#);
         fridge
@@ -164,8 +170,14 @@ impl Fridge {
         let other =
             MessageSender { gateway: GatewayId { name: "g2".parse().unwrap(), ..sender().gateway }, ..sender() };
         self.turn(TwinCommand::Detach { sender: sender() }).unwrap();
-        self.turn(TwinCommand::Attach { sender: other, saw: AttachmentNo::new(1), may_create: false, is_new: true })
-            .unwrap();
+        self.turn(TwinCommand::Attach {
+            sender: other,
+            saw: AttachmentNo::new(1),
+            may_create: false,
+            is_new: true,
+            knows: <_>::default(),
+        })
+        .unwrap();
     }
 
     /// Puts a definition, and returns its number.

@@ -118,3 +118,12 @@ fn no_rule_selects_the_placeholder_of_a_move() {
         assert_eq!(fridge.open_alarms().len(), usize::from(is_selected), "{id}");
     }
 }
+
+#[test]
+fn a_rule_writes_its_otherwise_although_a_put_has_removed_its_value() {
+    let mut fridge = warm_fridge();
+    let tags = json(r#"{"kind": "fridge", "aisle": 3}"#);
+    fridge.turn(TwinCommand::Put { site: None, tags, desired: json("{}"), precondition: Precondition::None }).unwrap();
+    fridge.report(4);
+    assert_eq!(fridge.desired(), COLD);
+}

@@ -29,6 +29,11 @@ impl<S: PropertyMetadata> Section<S> {
         Ok(effective)
     }
 
+    /// Raises the version without changing a property.
+    pub(crate) fn skip_to(&mut self, version: crate::numbers::Version) {
+        self.version = version;
+    }
+
     /// Like [`Section::apply`], but setting a property to its current value counts as a change.
     pub fn apply_again(&mut self, ops: Vec<Op>, now: WallTime) -> Result<Option<Vec<Op>>, Refusal> {
         let set_leaves = ops.iter().flat_map(|op| match op {

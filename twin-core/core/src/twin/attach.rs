@@ -11,12 +11,12 @@ use super::direct::is_direct;
 use super::incarnation::ExistingTwin;
 use super::{CommandEffect, StepContext, Twin};
 use crate::availability::{AvailabilityState, DeviceAvailability};
-use crate::command::{CommandAnswer, LatestAttachment, MessageSender};
+use crate::command::{CommandAnswer, KnownDesired, LatestAttachment, MessageSender};
 use crate::event::TwinEventKind;
 use crate::ids::GatewayId;
 use crate::mark::{HighWaterMark, StayRelation};
 use crate::numbers::{AttachmentNo, Seq, WallTime};
-use crate::recovery::carried_over;
+use crate::recovery::{LINEAGE_SPAN, carried_over};
 use crate::refusal::Refusal;
 use crate::rows::{ChangedRows, RowKind};
 
@@ -27,6 +27,7 @@ pub(super) struct AttachAttempt {
     pub(super) saw: AttachmentNo,
     /// The stay was opened in the gateway's current boot.
     pub(super) is_new: bool,
+    pub(super) knows: KnownDesired,
 }
 
 impl Twin {
@@ -56,6 +57,13 @@ impl Twin {
             return Err(Refusal::NotFound { twin: self.id.to_string() });
         }
         let mut life = ExistingTwin::begin(sender.gateway.site.clone(), context.floor, context.now);
+        // The backup has lacked the twin, unless the copy is that of one which this lineage has deleted.
+        let floor = context.floor.get();
+        if attaching.knows.may_be_held
+            && !(floor - floor % LINEAGE_SPAN..=floor).contains(&attaching.knows.version.get())
+        {
+            life.desired.hold_all(false);
+        }
         let mut effect = life.attach(attaching, context)?;
         self.life = Some(Box::new(life));
         effect.changed = ChangedRows::BORN;
@@ -66,7 +74,20 @@ impl Twin {
 
 impl ExistingTwin {
     fn attach(&mut self, attaching: &AttachAttempt, context: StepContext) -> Result<CommandEffect, Refusal> {
-        let AttachAttempt { sender, saw, is_new } = attaching;
+        let is_first = self.mark_of(&attaching.sender).is_none();
+        let mut effect = self.attach_stay(attaching, context)?;
+        if let CommandAnswer::Attached { desired_version, lost_to: None, .. } = &mut effect.answer
+            && let Some(desired) = self.desired.after_attach(attaching.knows.version, is_first)
+        {
+            *desired_version = desired.section().version();
+            self.desired = desired.into();
+            effect.changed.insert(RowKind::Desired);
+        }
+        Ok(effect)
+    }
+
+    fn attach_stay(&mut self, attaching: &AttachAttempt, context: StepContext) -> Result<CommandEffect, Refusal> {
+        let AttachAttempt { sender, saw, is_new, .. } = attaching;
         if sender.gateway.site != self.head.site {
             return Err(Refusal::OtherSite { site: self.head.site.clone() });
         }
@@ -142,7 +163,7 @@ impl ExistingTwin {
 
     /// May the stay take the device from the present attachment?
     fn is_free_for(&self, attaching: &AttachAttempt, context: StepContext) -> bool {
-        let AttachAttempt { sender, saw, is_new } = attaching;
+        let AttachAttempt { sender, saw, is_new, .. } = attaching;
         let saw_last = *saw == self.hot.attachment;
         match &self.hot.mark {
             // Stays of one outbox come in their order. Another outbox of the gateway is the one before it: a gateway has one at a time.

@@ -209,6 +209,10 @@ impl<'a> HookedTurn<'a> {
         self.context.open_changes = (self.open_changes)();
         let step = self.checked_step(command, Some(check)).by(&author);
         self.add(step)?;
+        // A template's defaults are not newer than the values that a restore holds.
+        if let Some(life) = self.twin.life.as_deref_mut().filter(|life| life.desired.is_held()) {
+            life.desired.hold_all(true);
+        }
         if let (Ok(CommandAnswer::Attached { desired_version, .. }), Some(desired)) =
             (&mut self.step.answer, self.twin.desired())
         {
@@ -231,9 +235,7 @@ impl<'a> HookedTurn<'a> {
     /// # Errors
     /// As for [`Self::report`].
     pub fn twin_with(&self, report: &PackedReport) -> Result<Twin, Refusal> {
-        let mut twin = self.twin.clone();
-        twin.life_mut()?.report(report, self.context)?;
-        Ok(twin)
+        self.twin.clone().with_report(report, self.context)
     }
 
     /// Replaces the device's availability by the cluster's own declaration. Returns whether that is a change.

@@ -147,6 +147,17 @@ impl ExistingTwin {
             .then(|| Box::new(HistoryEntry { tags, desired, ..HistoryEntry::default() }))
     }
 
+    /// Ends a restore's hold. That is no write, so it supersedes no change of many twins.
+    pub(super) fn release(&mut self) -> CommandEffect {
+        if !self.desired.may_be_held() {
+            return CommandEffect::unchanged(CommandAnswer::Duplicate);
+        }
+        let effect = CommandEffect::done(RowKind::Desired);
+        let Some(ops) = self.desired.release() else { return effect };
+        let version = self.desired.section().version();
+        effect.event(TwinEventKind::Desired { version, ops, gateway: self.gateway().cloned() })
+    }
+
     /// Builds the answer to steering: the twin's versions and etag.
     pub(super) fn steered(&self, created: bool) -> CommandAnswer {
         CommandAnswer::Steered {
@@ -183,7 +194,14 @@ impl ExistingTwin {
             desired_paths = write.paths(&ops);
             let old = self.desired.section().clone();
             // The last that can be refused: from here on all is carried out.
-            let applied = if is_again { self.desired.apply_again(ops, now) } else { self.desired.apply(ops, now) };
+            let applied = if self.desired.may_be_held() {
+                effect.changed.insert(RowKind::Desired);
+                self.desired.apply_held(ops, is_again, now)
+            } else if is_again {
+                self.desired.apply_again(ops, now)
+            } else {
+                self.desired.apply(ops, now)
+            };
             if let Some(ops) = applied? {
                 // A replacement also removes properties that it does not name.
                 desired_paths.extend(write.paths(&ops));

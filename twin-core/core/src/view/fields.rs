@@ -140,6 +140,18 @@ impl<'a> StoredTwin<'a> {
         Ok((text(reader.text()?)?, text(reader.text()?)?))
     }
 
+    /// Does the device keep other desired values, which it received after a restored backup?
+    pub fn is_held(&self) -> Result<bool, ViewError> {
+        let (mut reader, 5..) = row(self.desired, RowKind::Desired, 1)? else { return Ok(false) };
+        skip(&mut reader, 4)?;
+        Ok(reader.next_item()? != MsgpackToken::Null && reader.bool()?)
+    }
+
+    /// When a section last changed, or else when the twin was created.
+    pub fn updated(&self, kind: SectionKind) -> Result<WallTime, ViewError> {
+        Ok(self.section(kind)?.updated)
+    }
+
     /// `$version` of a section.
     pub fn version(&self, kind: SectionKind) -> Result<Version, ViewError> {
         Ok(self.section(kind)?.version)

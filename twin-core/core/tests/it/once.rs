@@ -409,7 +409,13 @@ mod calls {
         let gateway = GatewayId { site: SiteId::default_site(), name };
         let stay = Stay { boot: Boot::new(1), counter: 1 };
         let sender = MessageSender { gateway, outbox: OutboxId([1; 16]), stay };
-        bench.plain(TwinCommand::Attach { sender, saw: AttachmentNo::default(), may_create: false, is_new: true });
+        bench.plain(TwinCommand::Attach {
+            sender,
+            saw: AttachmentNo::default(),
+            may_create: false,
+            is_new: true,
+            knows: <_>::default(),
+        });
         bench
     }
 

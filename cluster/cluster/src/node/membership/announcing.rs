@@ -82,7 +82,7 @@ impl Membership {
     ) -> Result<AnnouncementAnswer, String> {
         let to = match self.route.role() {
             NodeRole::Active => {
-                let settled = self.directory.node_table().settle(me, &self.own.features, [0; 16]).await;
+                let settled = self.directory.node_table().settle(me, &self.own.features, [0; 16], <_>::default()).await;
                 return settled.map(|()| AnnouncementAnswer::Well).map_err(|refusal| refusal.to_string());
             }
             NodeRole::Standby { active: Some(active) } if unanswered == 0 => Some(active.peer),

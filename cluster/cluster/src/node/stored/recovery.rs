@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use twin_core::history::{History, HistoryError};
 use twin_core::ids::SiteId;
-use twin_core::numbers::{CellId, Floor};
+use twin_core::numbers::{CellId, Floor, WallTime};
 use twin_core::recovery::{CounterRaise, LINEAGES_PASSED_MAX};
 use twin_core::rows::{RowError as TwinRowError, RowKind};
 use twin_storage::families::home_slot::{HOME_SLOTS, HomeSlot};
@@ -131,6 +131,8 @@ pub struct LineageRecovery {
     site_epoch_floor: u64,
     /// Nodes of the old cluster stay in the rows, to be asked whether it goes on.
     keeps_nodes: bool,
+    /// When the backup began; `None`: the rows come from a disk.
+    backup_at: Option<WallTime>,
 }
 
 impl LineageRecovery {
@@ -139,12 +141,29 @@ impl LineageRecovery {
         let refused = RecoveryError::Lineage { from, to };
         let raise = to.checked_sub(from).and_then(CounterRaise::past).ok_or(refused)?;
         let (hanging, sites, floors) = (BTreeSet::new(), BTreeSet::new(), vec![false; usize::from(HOME_SLOTS)]);
-        Ok(Self { from, to, raise, features, floors, hanging, sites, site_epoch_floor: 0, keeps_nodes: false })
+        Ok(Self {
+            from,
+            to,
+            raise,
+            features,
+            floors,
+            hanging,
+            sites,
+            site_epoch_floor: 0,
+            keeps_nodes: false,
+            backup_at: None,
+        })
     }
 
     /// The new cluster takes the old one's place: where that goes on, it must not start. A restored backup is a cluster of its own.
     pub fn in_place_of_the_old(self) -> Self {
         Self { keeps_nodes: true, ..self }
+    }
+
+    /// The rows are those of a backup that began at this time. With `holds`, devices keep a `desired` that is newer.
+    #[must_use]
+    pub fn of_backup(self, backup_at: WallTime, holds: bool) -> Self {
+        Self { backup_at: Some(backup_at), raise: self.raise.holding_desired(holds), ..self }
     }
 
     /// The lineage that follows one, if nothing speaks against it.
@@ -195,7 +214,10 @@ impl LineageRecovery {
             Family::Cluster => {
                 return Ok(match cluster::decode(key)? {
                     cluster::ClusterRowKind::Cluster => {
-                        let row: ClusterRow = decode("cluster", &value)?;
+                        let mut row: ClusterRow = decode("cluster", &value)?;
+                        if let Some(backup_at) = self.backup_at {
+                            row.backups.add_restore(backup_at, self.to, self.raise.holds_desired() == Some(true));
+                        }
                         self.site_epoch_floor = self.raise.number(row.site_epoch_floor);
                         // There is one cell, and no site is on its way.
                         let row = ClusterRow { last_cell: 0, highest_span: 0, sites_given: 0, sites_arrived: 0, ..row };

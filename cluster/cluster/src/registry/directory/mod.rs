@@ -2,6 +2,7 @@
 
 pub(crate) mod aws_certificates;
 pub(crate) mod aws_sessions;
+pub(crate) mod backups;
 mod cell_recovery;
 mod cell_removal;
 mod cells;

@@ -123,6 +123,7 @@ impl NodeTable<'_> {
         me: &ClusterMember,
         features: &[String],
         new_life: ClusterIncarnation,
+        now: twin_core::numbers::WallTime,
     ) -> Result<(), Refusal> {
         let writing = self.directory.writing().await?;
         let (mut cluster, lineage, nodes) = (self.directory.cluster()?, self.directory.cell()?.lineage, self.nodes()?);
@@ -131,6 +132,9 @@ impl NodeTable<'_> {
         if is_new_life {
             (cluster.life, cluster.life_lineage) = (new_life, lineage);
             cluster.invitations.clear();
+            if let Some(restore) = cluster.backups.restores.last_mut().filter(|restore| restore.lineage == lineage) {
+                restore.at = restore.at.max(now);
+            }
             changes.push(Directory::cluster_change(&cluster));
         }
         let own = nodes

@@ -9,6 +9,7 @@ use twin_core::record;
 use twin_core::used_keys::UsedIdempotencyKeys;
 use twin_storage::consensus::ReplicaId;
 
+use super::backups::BackupHistory;
 use super::sites::{ConflictPolicy, EnrolmentPolicy};
 use super::uplinks::UplinkRow;
 
@@ -56,6 +57,8 @@ record! {
         pub open_changes: OpenChanges = OpenChanges::NONE,
         /// The cluster was created by a release that has the feature `coverage`, and no earlier one has written this row since.
         pub is_born_with_coverage: bool = false,
+        /// The latest backup, and the restores.
+        pub backups: BackupHistory = BackupHistory::default(),
     }
 }
 

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use jiff::civil::Date;
-use twin_automation::limits::OFFLINE_ALARM_MS;
+use twin_automation::limits::BLOCK_STEPS;
 use twin_automation::{
-    Agenda, Alarm, BlockLayout, Definitions, Note, RecordEntry, SeriesBlock, SeriesPoints, TwinFields,
+    Agenda, Alarm, BlockLayout, Definitions, Departure, Note, Point, RecordEntry, SeriesBlock, SeriesPoints, Timeline,
+    TwinFields, places,
 };
 use twin_cluster::feature::FeatureContext;
 use twin_core::ids::{DefinitionName, SiteId, TwinId};
@@ -15,12 +16,12 @@ use twin_core::refusal::Refusal;
 use twin_core::view::StoredTwin;
 use twin_storage::families::{Family, RowType, site_twin};
 
-use super::readings::{Gap, Period, Readings, cause};
+use super::place::{DeviceReport, Entries, SiteFacts};
+use super::readings::{Period, Readings};
 use crate::feature::Automation;
 use crate::keys::{self, FAMILY, broken};
 use crate::limits::{REPORT_DAYS_MAX, REPORT_ROWS_MAX};
 use crate::record::{REMOVAL_NUMBER, RecordRow};
-use crate::series::swaps;
 use crate::zone::SiteZone;
 
 /// The report to make.
@@ -48,61 +49,16 @@ pub struct Report {
     pub days: Vec<String>,
     /// The time covered. It ends now at the latest.
     pub time: Range<WallTime>,
-    /// The devices, ordered by id.
+    /// The places, ordered by the id of their latest device. A device that has had several comes once for each, oldest first.
     pub devices: Vec<DeviceReport>,
     /// The alarms of the site itself, oldest first.
     pub alarms: Vec<Alarm>,
     /// The retags and deletions that took twins out of alarm rules, oldest first.
     pub removals: Vec<(TwinId, Note)>,
+    /// The periods that restores have lost, oldest first.
+    pub restores: Vec<Range<WallTime>>,
     /// The number of the site's own entries that the full record has dropped.
     pub dropped: u64,
-}
-
-/// A device in a report, together with those that it has replaced.
-#[derive(Debug)]
-#[non_exhaustive]
-pub struct DeviceReport {
-    /// The twin.
-    pub id: TwinId,
-    /// The twin's title.
-    pub title: Option<String>,
-    /// When the twin was deleted or moved to another site.
-    pub left_at: Option<WallTime>,
-    /// The replaced devices, latest first, each with the time of its replacement.
-    pub swaps: Vec<(TwinId, WallTime)>,
-    /// The minimum and maximum of each day.
-    pub days: Vec<Option<(f64, f64)>>,
-    /// The gaps, oldest first.
-    pub gaps: Vec<Gap>,
-    /// The alarms that were open in the period, oldest first. Their notes include actions without a text.
-    pub alarms: Vec<Alarm>,
-    /// The number of entries that the full record has dropped.
-    pub dropped: u64,
-}
-
-/// The rows of one twin id, or of the site itself.
-#[derive(Default)]
-struct Gathered {
-    is_present: bool,
-    is_expected: bool,
-    title: Option<String>,
-    replaces: Option<TwinId>,
-    left_at: Option<WallTime>,
-    readings: Readings,
-    alarms: BTreeMap<(WallTime, u64), Alarm>,
-    notes: BTreeMap<(WallTime, u64), Vec<Note>>,
-    dropped: u64,
-}
-
-impl Gathered {
-    fn take_alarms(&mut self) -> Vec<Alarm> {
-        let alarms = std::mem::take(&mut self.alarms).into_iter();
-        alarms.map(|(id, alarm)| Alarm { notes: self.notes.remove(&id).unwrap_or_default(), ..alarm }).collect()
-    }
-
-    fn has_readings(&self) -> bool {
-        self.readings.days.iter().any(Option::is_some)
-    }
 }
 
 impl Automation {
@@ -163,25 +119,64 @@ fn gather(
     let time = boundaries[0]..boundaries[days.len()].min(now);
     let step_ms = layout.step_s * 1000;
     let period = Period { boundaries, step_ms, gap_ms: request.gap_ms.cast_signed().max(step_ms) };
-    let mut site =
-        SiteRows { cell, site: &request.site, period: &period, time: &time, owners: BTreeMap::new(), rows: 0 };
-    site.read_twins(definitions, series, &layout)?;
-    site.read_blocks(series, &layout)?;
-    site.read_alarms()?;
-    let mut of_site = site.owners.remove(&None).unwrap_or_default();
-    let alarms = of_site.take_alarms();
+    let kept_from = now.minus_ms(layout.keep_ms);
+    let (timelines, entries, readings) = Default::default();
+    let mut site = SiteRows {
+        cell,
+        site: &request.site,
+        series,
+        layout,
+        period: &period,
+        time: &time,
+        timelines,
+        entries,
+        readings,
+        rows: 0,
+    };
+    // The current steps come first: one that is completed meanwhile is then in its block.
+    let present = site.read_twins(definitions)?;
+    site.read_record(kept_from)?;
+    for (twin, description, points) in present {
+        site.timelines.entry(twin.clone()).or_default().0.push(description);
+        site.add_points(&twin, points)?;
+    }
+    site.read_blocks()?;
+    let of_site = site.entries.remove(&None).unwrap_or_default();
+    let alarms: Vec<Alarm> = of_site.alarms().collect();
     let removals = site.removals()?;
-    let devices = site.into_devices(&alarms, now.minus_ms(layout.keep_ms))?;
+    let restores = cell.backup_history()?.restores.into_iter().map(|restore| restore.backup_at..restore.at);
+    let restores: Vec<_> = restores.filter(|lost| lost.start < time.end && time.start < lost.end).collect();
+    let facts = SiteFacts {
+        series,
+        selects_all: definitions.selects_all(series),
+        period: &period,
+        time: &time,
+        kept_from,
+        alarms: &alarms,
+        restores: &restores,
+        timelines: &site.timelines,
+        entries: &site.entries,
+    };
+    let all = places(&site.timelines, true);
+    let devices: Vec<_> = all.iter().filter_map(|place| DeviceReport::of(place, &mut site.readings, &facts)).collect();
+    site.count(
+        devices.iter().map(|device| device.alarms.len() + if device.days.is_empty() { days.len() } else { 0 }).sum(),
+    )?;
     let days = days.iter().map(ToString::to_string).collect();
-    Ok(Some(Report { zone, days, time, devices, alarms, removals, dropped: of_site.dropped }))
+    Ok(Some(Report { zone, days, time, devices, alarms, removals, restores, dropped: of_site.dropped }))
 }
 
 struct SiteRows<'a> {
     cell: &'a FeatureContext,
     site: &'a SiteId,
+    series: u64,
+    layout: BlockLayout,
     period: &'a Period,
     time: &'a Range<WallTime>,
-    owners: BTreeMap<Option<TwinId>, Gathered>,
+    timelines: BTreeMap<TwinId, Timeline>,
+    entries: BTreeMap<Option<TwinId>, Entries>,
+    /// By twin, and index in its timeline.
+    readings: BTreeMap<(TwinId, usize), Readings>,
     /// The days, runs of readings and alarms so far.
     rows: usize,
 }
@@ -197,55 +192,85 @@ impl SiteRows<'_> {
         Ok(())
     }
 
-    fn add_points(&mut self, twin: TwinId, points: Vec<twin_automation::Point>) -> Result<(), Refusal> {
-        let readings = &mut self.owners.entry(Some(twin)).or_default().readings;
-        let before = readings.days.len() + readings.runs();
-        readings.add(self.period, points);
-        let more = readings.days.len() + readings.runs() - before;
+    /// Gives each point to the tenure in which it was measured.
+    fn add_points(&mut self, twin: &TwinId, points: Vec<Point>) -> Result<(), Refusal> {
+        // A full record may have dropped the twin's departure.
+        let timeline = self.timelines.entry(twin.clone()).or_insert_with(|| Timeline(vec![Departure::open(None)]));
+        let index = |point: &Point| timeline.index_of_step(point.start_s, self.layout.step_s);
+        let mut more = 0;
+        for of_tenure in points.chunk_by(|one, next| timeline.0.len() == 1 || index(one) == index(next)) {
+            let readings = self.readings.entry((twin.clone(), index(&of_tenure[0]))).or_default();
+            let before = readings.days.len() + readings.runs();
+            readings.add(self.period, of_tenure.iter().copied());
+            more += readings.days.len() + readings.runs() - before;
+        }
         self.count(more)
     }
 
-    /// Reads the twins that are in the site now, with the points that are not in blocks. These come first: a step that is completed
-    /// meanwhile is then in its block.
-    fn read_twins(&mut self, definitions: &Definitions, series: u64, layout: &BlockLayout) -> Result<(), Refusal> {
+    /// Reads the twins that are in the site now, with the points that are not in blocks.
+    fn read_twins(&self, definitions: &Definitions) -> Result<Vec<(TwinId, Departure, Vec<Point>)>, Refusal> {
         let reader = self.cell.reader();
+        let mut present = Vec::new();
         keys::each(reader, (Family::SiteTwin, &site_twin::prefix(self.site)), |key, _| {
             let (_, twin) = site_twin::decode(key).map_err(broken)?;
             let read = |family| reader.get(family, twin.as_str().as_bytes()).map_err(broken);
             let head = read(Family::TwinHead)?;
             let hot = read(Family::TwinHot)?;
-            let fields = TwinFields::Stored(
-                twin.as_str(),
-                StoredTwin { head: head.as_deref(), hot: hot.as_deref(), desired: None },
-            );
+            let stored = StoredTwin { head: head.as_deref(), hot: hot.as_deref(), desired: None };
+            let mut description = Departure::of(TwinFields::Stored(twin.as_str(), stored), definitions, Timeline::OPEN);
             let agenda: Option<Agenda> = keys::read(reader, &RowType::AGENDA.twin_key(&twin))?;
-            let current = agenda.and_then(|agenda| agenda.step_of(series));
-            let is_expected = current.is_some() || definitions.expects_readings(series, fields);
-            let title = fields.title().map(str::to_owned);
-            let own =
-                Gathered { is_present: true, is_expected, title, replaces: fields.replaces(), ..Gathered::default() };
-            self.owners.insert(Some(twin.clone()), own);
-            if is_expected {
+            let mut points = Vec::new();
+            if let Some(current) = agenda.and_then(|agenda| agenda.step_of(self.series)) {
+                description.series.push(self.series);
                 let row: SeriesPoints = keys::read(reader, &RowType::SERIES.twin_key(&twin))?.unwrap_or_default();
-                let points = row.of(series).iter().copied().chain(current).map(|point| layout.rounded(point));
-                self.add_points(twin, points.collect())?;
+                points.extend(row.of(self.series).iter().chain([&current]).map(|point| self.layout.rounded(*point)));
             }
+            present.push((twin, description, points));
             Ok(())
+        })?;
+        Ok(present)
+    }
+
+    /// Reads the period's blocks. If a tenure has no reading at the period's start, the other blocks tell when it had its first.
+    fn read_blocks(&mut self) -> Result<(), Refusal> {
+        let [first, last] = [self.time.start, self.time.end].map(|at| self.layout.block_at(at.get() / 1000));
+        for number in first..=last {
+            let prefix = keys::block(self.site, self.series, u32::try_from(number).unwrap_or(0), None);
+            keys::each(self.cell.reader(), (FAMILY, &prefix), |key, value| {
+                self.add_points(
+                    &keys::parse_block(key)?.2,
+                    keys::parse::<SeriesBlock>(value)?.points(&self.layout, number),
+                )
+            })?;
+        }
+        if !self.timelines.keys().any(|twin| self.may_begin_at(twin, self.time.start)) {
+            return Ok(());
+        }
+        let prefix = keys::block(self.site, self.series, 0, None);
+        keys::each(self.cell.reader(), (FAMILY, &prefix[..prefix.len() - size_of::<u32>()]), |key, value| {
+            let (_, number, twin) = keys::parse_block(key)?;
+            let number = i64::from(number);
+            let start = WallTime::new(number * BLOCK_STEPS * self.period.step_ms).max(self.time.start);
+            if (first..=last).contains(&number) || !self.may_begin_at(&twin, start) {
+                return Ok(());
+            }
+            self.add_points(&twin, keys::parse::<SeriesBlock>(value)?.points(&self.layout, number))
         })
     }
 
-    fn read_blocks(&mut self, series: u64, layout: &BlockLayout) -> Result<(), Refusal> {
-        for number in layout.block_at(self.time.start.get() / 1000)..=layout.block_at(self.time.end.get() / 1000) {
-            let prefix = keys::block(self.site, series, u32::try_from(number).unwrap_or(0), None);
-            keys::each(self.cell.reader(), (FAMILY, &prefix), |key, value| {
-                self.add_points(keys::parse_block(key)?.2, keys::parse::<SeriesBlock>(value)?.points(layout, number))
-            })?;
-        }
-        Ok(())
+    /// Has the twin a tenure in the series without a known reading until this time?
+    fn may_begin_at(&self, twin: &TwinId, at: WallTime) -> bool {
+        let mut tenures = self.timelines.get(twin).into_iter().flat_map(|timeline| timeline.0.iter().enumerate());
+        tenures.any(|(index, end)| {
+            let first = || self.readings.get(&(twin.clone(), index)).and_then(|readings| readings.first);
+            !end.is_before_creation()
+                && (end.series.contains(&self.series) || end.incarnation.is_none())
+                && first().is_none_or(|first| first > at)
+        })
     }
 
     /// Reads open alarms first, so that one that clears meanwhile is not missed. The latest cleared ones may be older than the record.
-    fn read_alarms(&mut self) -> Result<(), Refusal> {
+    fn read_record(&mut self, kept_from: WallTime) -> Result<(), Refusal> {
         for row_type in [RowType::OPEN_ALARM, RowType::CLEARED_ALARM] {
             keys::each(self.cell.reader(), (FAMILY, &keys::of_site(&row_type, self.site)), |key, value| {
                 self.add_alarm(keys::twin_of_alarm(key), keys::parse(value)?);
@@ -254,17 +279,19 @@ impl SiteRows<'_> {
         }
         keys::each(self.cell.reader(), (FAMILY, &keys::of_site(&RowType::RECORD, self.site)), |key, value| {
             let twin = keys::twin_of_alarm(key);
-            let own = self.owners.entry(twin.clone()).or_default();
-            match keys::parse::<RecordRow>(value)?.entry {
-                RecordEntry::Alarm(alarm) => self.add_alarm(twin, *alarm),
-                RecordEntry::Notes(notes) => drop(own.notes.insert(keys::parse_record(key), notes)),
-                RecordEntry::Dropped(count, until) if until >= self.time.start => own.dropped = count,
-                RecordEntry::Departure(departure) if !own.is_present => {
-                    own.left_at = Some(departure.at);
-                    own.title = departure.title;
-                    own.replaces = departure.replaces;
+            let own = self.entries.entry(twin.clone()).or_default();
+            match (keys::parse::<RecordRow>(value)?.entry, twin) {
+                (RecordEntry::Alarm(alarm), twin) => self.add_alarm(twin, *alarm),
+                (RecordEntry::Notes(notes), _) => drop(own.notes.insert(keys::parse_record(key), notes)),
+                (RecordEntry::Dropped(count, until), _) if until >= self.time.start => own.dropped = count,
+                (RecordEntry::Departure(departure), Some(twin)) => {
+                    let timeline = &mut self.timelines.entry(twin.clone()).or_default().0;
+                    if let Some(point) = departure.last_step(self.series, kept_from) {
+                        self.readings.entry((twin, timeline.len())).or_default().add(self.period, [point]);
+                    }
+                    timeline.push(*departure);
                 }
-                RecordEntry::Dropped(..) | RecordEntry::Departure(_) => {}
+                (RecordEntry::Dropped(..) | RecordEntry::Departure(_), _) => {}
             }
             Ok(())
         })
@@ -272,7 +299,7 @@ impl SiteRows<'_> {
 
     fn removals(&mut self) -> Result<Vec<(TwinId, Note)>, Refusal> {
         let mut removals = Vec::new();
-        for (twin, own) in self.owners.iter().filter_map(|(twin, own)| Some((twin.as_ref()?, own))) {
+        for (twin, own) in self.entries.iter().filter_map(|(twin, own)| Some((twin.as_ref()?, own))) {
             let within = own.notes.iter().filter(|((at, number), _)| {
                 *number == REMOVAL_NUMBER && (self.time.start..=self.time.end).contains(at)
             });
@@ -284,38 +311,7 @@ impl SiteRows<'_> {
 
     fn add_alarm(&mut self, twin: Option<TwinId>, alarm: Alarm) {
         if alarm.opened_at <= self.time.end && alarm.cleared.as_ref().is_none_or(|stamp| stamp.at >= self.time.start) {
-            self.owners.entry(twin).or_default().alarms.insert((alarm.opened_at, alarm.number), alarm);
+            self.entries.entry(twin).or_default().alarms.insert((alarm.opened_at, alarm.number), alarm);
         }
-    }
-
-    /// Merges each replaced device into its successor, and finds the gaps. The latest successor goes first, and takes the whole chain.
-    fn into_devices(mut self, of_site: &[Alarm], kept_from: WallTime) -> Result<Vec<DeviceReport>, Refusal> {
-        let mut ids: Vec<_> =
-            self.owners.iter().filter_map(|(id, own)| Some((own.is_present, own.left_at, id.clone()?))).collect();
-        ids.sort();
-        let mut devices = Vec::new();
-        for (.., id) in ids.into_iter().rev() {
-            let Some(mut own) = self.owners.remove(&Some(id.clone())) else { continue };
-            let swaps = swaps(self.cell.reader(), self.site, &id, own.replaces.take())?;
-            let mut alarms = own.take_alarms();
-            for mut former in swaps.iter().filter_map(|(former, _)| self.owners.remove(&Some(former.clone()))) {
-                alarms.extend(former.take_alarms());
-                own.readings.merge(former.readings);
-                own.dropped += former.dropped;
-            }
-            if !own.is_expected && !own.has_readings() {
-                continue;
-            }
-            alarms.sort_by_key(|alarm| alarm.opened_at);
-            self.count(alarms.len())?;
-            let within = self.time.start..own.left_at.map_or(self.time.end, |at| at.min(self.time.end));
-            let grace_ms = OFFLINE_ALARM_MS.cast_signed();
-            let gaps =
-                own.readings.gaps(self.period, (within, kept_from), |gap| cause(gap, &alarms, of_site, grace_ms));
-            let Gathered { title, left_at, readings, dropped, .. } = own;
-            devices.push(DeviceReport { id, title, left_at, swaps, days: readings.days, gaps, alarms, dropped });
-        }
-        devices.sort_by(|a, b| a.id.cmp(&b.id));
-        Ok(devices)
     }
 }

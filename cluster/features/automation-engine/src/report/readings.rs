@@ -24,7 +24,11 @@ pub enum GapCause {
     Fault,
     /// The readings are older than the series' `keep`.
     Expiry,
-    /// No alarm explains the gap. The device may not have been installed yet.
+    /// The readings came after a backup that was restored.
+    Restore,
+    /// The series did not select the device.
+    Excluded,
+    /// No alarm explains the gap.
     Unknown,
 }
 
@@ -35,6 +39,8 @@ impl GapCause {
             Self::Outage => "outage",
             Self::Fault => "fault",
             Self::Expiry => "expiry",
+            Self::Restore => "restore",
+            Self::Excluded => "excluded",
             Self::Unknown => "unknown",
         }
     }
@@ -52,29 +58,47 @@ pub(super) struct Period {
 /// The readings of one device.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Readings {
-    /// The minimum and maximum of each day; empty before the first point.
+    /// The minimum and maximum of each day; empty without a point in the period.
     pub(super) days: Vec<Option<(f64, f64)>>,
+    /// The same, without the steps that span midnight or whose time is an estimate.
+    exact: Vec<Option<(f64, f64)>>,
+    /// The start of the earliest step, also outside the period.
+    pub(super) first: Option<WallTime>,
     /// The times with readings.
     covered: Vec<Range<i64>>,
+}
+
+fn widen(range: &mut Option<(f64, f64)>, by: Option<(f64, f64)>) {
+    *range = range.iter().copied().chain(by).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
 }
 
 impl Readings {
     /// Adds points, which are cheapest in order. A step that spans midnight counts for both days.
     pub(super) fn add(&mut self, period: &Period, points: impl IntoIterator<Item = Point>) {
         let days = period.boundaries.len() - 1;
-        self.days.resize(days, None);
         let mut day = 0;
         for point in points {
             let start = point.start_s.saturating_mul(1000);
             let end = start.saturating_add(period.step_ms);
+            self.first = self.first.into_iter().chain([WallTime::new(start)]).min();
+            if end <= period.boundaries[0].get() || period.boundaries[days].get() <= start {
+                continue;
+            }
+            self.days.resize(days, None);
+            self.exact.resize(days, None);
             if !(period.boundaries[day].get()..period.boundaries[day + 1].get()).contains(&start) {
                 day = period.boundaries.partition_point(|at| at.get() <= start).clamp(1, days) - 1;
             }
             let overlaps =
                 |day: &usize| period.boundaries[*day].get() < end && start < period.boundaries[day + 1].get();
             for day in (day..days).take_while(overlaps) {
-                let (min, max) = self.days[day].unwrap_or((point.min, point.max));
-                self.days[day] = Some((min.min(point.min), max.max(point.max)));
+                widen(&mut self.days[day], Some((point.min, point.max)));
+                if !point.is_approximate
+                    && period.boundaries[day].get() <= start
+                    && end <= period.boundaries[day + 1].get()
+                {
+                    widen(&mut self.exact[day], Some((point.min, point.max)));
+                }
             }
             match self.covered.last_mut() {
                 Some(last) if (last.start..=last.end + period.gap_ms).contains(&start) => last.end = last.end.max(end),
@@ -83,13 +107,19 @@ impl Readings {
         }
     }
 
-    /// Adds the readings of a device that this one has replaced.
-    pub(super) fn merge(&mut self, former: Self) {
-        self.days.resize(self.days.len().max(former.days.len()), None);
-        for (own, former) in self.days.iter_mut().zip(former.days) {
-            *own = own.iter().copied().chain(former).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
+    /// Adds the readings of another tenure of the same place.
+    pub(super) fn merge(&mut self, other: Self) {
+        for (own, others) in [(&mut self.days, other.days), (&mut self.exact, other.exact)] {
+            own.resize(own.len().max(others.len()), None);
+            own.iter_mut().zip(others).for_each(|(own, other)| widen(own, other));
         }
-        self.covered.extend(former.covered);
+        self.first = self.first.into_iter().chain(other.first).min();
+        self.covered.extend(other.covered);
+    }
+
+    /// The indexes of the days whose minimum or maximum may have been measured on another.
+    pub(super) fn approximate_days(&self) -> Vec<usize> {
+        (0..self.days.len()).filter(|day| self.days[*day] != self.exact[*day]).collect()
     }
 
     /// The number of separate times with readings, which bounds the number of gaps.
@@ -97,11 +127,13 @@ impl Readings {
         self.covered.len()
     }
 
-    /// The gaps within a time, in order. Readings before `kept_from` may have expired. `explain` finds the cause of a later gap.
+    /// The gaps within a time, in order. Readings before `kept_from` may have expired. A later gap is split at the times whose cause is `known`,
+    /// and `explain` finds the cause of the rest.
     pub(super) fn gaps(
         &mut self,
         period: &Period,
         (within, kept_from): (Range<WallTime>, WallTime),
+        known: &[(Range<WallTime>, GapCause)],
         explain: impl Fn(&Range<WallTime>) -> GapCause,
     ) -> Vec<Gap> {
         self.covered.sort_unstable_by_key(|run| run.start);
@@ -116,7 +148,14 @@ impl Readings {
                 gaps.extend(
                     (from < split).then(|| Gap { time: WallTime::new(from)..time.start, cause: GapCause::Expiry }),
                 );
-                gaps.extend((split < to).then(|| Gap { cause: explain(&time), time }));
+                let mut start = time.start;
+                while start < time.end {
+                    let inside = known.iter().find(|(own, _)| own.contains(&start));
+                    let next = known.iter().map(|(own, _)| own.start).filter(|at| start < *at).min();
+                    let part = start..inside.map(|(own, _)| own.end).or(next).map_or(time.end, |end| end.min(time.end));
+                    start = part.end;
+                    gaps.push(Gap { cause: inside.map_or_else(|| explain(&part), |(_, cause)| *cause), time: part });
+                }
             }
             from = from.max(run.end);
         }
@@ -165,6 +204,20 @@ mod tests {
     }
 
     #[test]
+    fn a_day_is_approximate_if_its_extreme_is_from_a_step_across_midnight() {
+        let period = Period { boundaries: [1, 25, 49, 73].map(hour).into(), step_ms: 2 * HOUR_MS, gap_ms: 2 * HOUR_MS };
+        let point = |at: i64| Point {
+            start_s: at * 3600,
+            min: 4.0,
+            max: if at == 24 { 15.0 } else { 4.0 },
+            is_approximate: false,
+        };
+        let mut readings = Readings::default();
+        readings.add(&period, (0..74).step_by(2).map(point));
+        assert_eq!(readings.approximate_days(), [0, 1]);
+    }
+
+    #[test]
     fn points_become_days_and_gaps_with_their_causes() {
         // The second day has 23 hours.
         let period = Period { boundaries: [0, 24, 47, 71].map(hour).into(), step_ms: HOUR_MS, gap_ms: HOUR_MS };
@@ -178,14 +231,24 @@ mod tests {
 
         let of_device = [alarm("sensor-fault", 50..60)];
         let of_site = [alarm("gateway-offline", 31..40), alarm("gateway-offline", 63..64), alarm("box-fault", 0..71)];
-        let gaps = readings.gaps(&period, (hour(0)..hour(71), hour(4)), |gap| cause(gap, &of_device, &of_site, 0));
+        let gaps =
+            readings.gaps(&period, (hour(0)..hour(71), hour(4)), &[(hour(6)..hour(12), GapCause::Restore)], |gap| {
+                cause(gap, &of_device, &of_site, 0)
+            });
         let found: Vec<_> = gaps
             .iter()
             .map(|gap| (gap.time.start.get() / HOUR_MS, gap.time.end.get() / HOUR_MS, gap.cause.name()))
             .collect();
         assert_eq!(
             found,
-            [(0, 4, "expiry"), (4, 10, "unknown"), (30, 40, "outage"), (50, 60, "fault"), (62, 71, "unknown")]
+            [
+                (0, 4, "expiry"),
+                (4, 6, "unknown"),
+                (6, 10, "restore"),
+                (30, 40, "outage"),
+                (50, 60, "fault"),
+                (62, 71, "unknown")
+            ]
         );
     }
 }

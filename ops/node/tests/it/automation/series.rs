@@ -108,7 +108,14 @@ async fn a_restored_twin_has_its_blocks_until_they_expire_by_the_restored_clock(
     let data_dir = folder.path().join("restored");
     std::fs::write(&from, store.client.send("POST", "backup", &[], None).expect(200).body).unwrap();
     store.world.node.shutdown().await;
-    let options = RestoreOptions { from, data_dir: data_dir.clone(), lineage: None, key: None, encrypt_state: false };
+    let options = RestoreOptions {
+        from,
+        data_dir: data_dir.clone(),
+        lineage: None,
+        hold: false,
+        key: None,
+        encrypt_state: false,
+    };
     tokio::task::spawn_blocking(move || restore(&options, |_, _| {}).unwrap()).await.unwrap();
 
     // The backup has lain on a shelf for longer than `keep`.

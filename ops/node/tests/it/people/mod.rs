@@ -5,6 +5,7 @@ mod lapses;
 mod notification;
 mod postfix;
 mod record;
+mod record_model;
 mod rights;
 
 use serde_json::{Value, json};

@@ -55,7 +55,8 @@ async fn a_report_has_local_days_gaps_alarms_and_notes_and_follows_a_replaced_de
     );
     let gaps: Vec<[&Value; 2]> =
         device["gaps"].as_array().unwrap().iter().map(|gap| [&gap["from"], &gap["cause"]]).collect();
-    assert_eq!(gaps, [["2027-01-15T00:00:00+09:00", "unknown"], ["2027-01-16T03:00:00+09:00", "outage"]]);
+    assert_eq!(gaps, [["2027-01-16T03:00:00+09:00", "outage"]]);
+    assert_eq!(device["installedAt"], "2027-01-15T17:00:00+09:00");
     let alarms = device["alarms"].as_array().unwrap();
     assert_eq!((alarms.len(), &alarms[9]["notes"][0]["text"]), (10, &json!("door closed")), "{report}");
     let series = answered(|| admin.get("twins/new/series/t?from=2027-01-01"), &[200]);
@@ -86,4 +87,61 @@ async fn a_report_has_local_days_gaps_alarms_and_notes_and_follows_a_replaced_de
     let report = admin.get("sites/store/reports/t").expect(200).json();
     assert_eq!([&report["devices"], &report["alarms"], &report["mutes"]], [&json!([]); 3]);
     store.world.node.shutdown().await;
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn a_past_day_stays_as_it_was_through_a_retag_a_rename_and_a_deletion() {
+    let clock = Arc::<FastClock>::default();
+    let store = Store::open_in(World::start_by(clock.clone()).await);
+    let admin = &store.client;
+    admin.put("rules/warm", warm_rule()).expect(201);
+    let mut series = json!({"where": "tags.kind = 'fridge'", "path": "properties.reported.temperature"});
+    admin.put("series/t", series.clone()).expect(201);
+    admin.put("twins/fridge", json!({"site": "store", "tags": {"kind": "fridge", "title": "Dairy"}})).expect(201);
+    for temperature in [2.0, 14.0] {
+        report(&store.gateway, "fridge", temperature).await;
+        clock.0.advance(HOUR);
+    }
+    series["keep"] = "P30D".into();
+    answered(|| admin.put("series/t", series.clone()), &[200]);
+    clock.0.advance(48 * HOUR);
+    let day = |day: &str| {
+        let report = answered(|| admin.get(&format!("sites/store/reports/t?from={day}&to={day}")), &[200]);
+        let device = &report["devices"][0];
+        json!([device["title"], device["days"], device["gaps"].as_array().map(Vec::len), device["alarms"][0]["name"]])
+    };
+    let past = || json!(["2027-01-14", "2027-01-15", "2027-01-16"].map(day));
+    let expected = json!([[null, null, null, null], ["Dairy", [[2.0, 14.0]], 2, "warm"], ["Dairy", [null], 1, "warm"]]);
+    assert_eq!(past(), expected);
+    for tags in [json!({"title": "Freezer"}), json!({"kind": "spare"})] {
+        answered(|| admin.patch("twins/fridge", json!({ "tags": tags })), &[200]);
+        assert_eq!(past(), expected, "{tags}");
+    }
+    answered(|| admin.delete("twins/fridge"), &[204]);
+    assert_eq!(past(), expected);
+    store.world.node.shutdown().await;
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn a_preview_names_lost_readings_and_steps_across_midnight() {
+    let world = World::start().await;
+    let admin = world.client();
+    let series = |keep| json!({"path": "properties.reported.temperature", "step": "PT1H", "keep": keep});
+    admin.put("series/t", series("P30D")).expect(201);
+    let edit = |keep| json!({"definitions": [{"kind": "series", "name": "t", "definition": series(keep)}]});
+    for (draft, is_loss, warning) in [
+        (edit("P60D"), false, "[]"),
+        (edit("P3D"), true, "its readings older than P3D"),
+        (json!({"effects": {"removedDefinitions": ["series/t"]}}), true, "all of its readings"),
+        (json!({"sites": [{"site": "s", "timeZone": "Europe/Berlin"}]}), false, "[]"),
+        (
+            json!({"sites": [{"site": "s", "timeZone": "Asia/Kolkata"}]}),
+            false,
+            "span midnight in time zone Asia/Kolkata",
+        ),
+    ] {
+        let tested = admin.post("config:test", draft).expect(200).json();
+        assert!(tested["losesReadings"] == is_loss && tested["warnings"].to_string().contains(warning), "{tested}");
+    }
+    world.node.shutdown().await;
 }

@@ -1,10 +1,12 @@
 //! `/api/v1/config:test`: the dry run behind `twinctl config apply`.
 
+use std::collections::BTreeSet;
+
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use twin_api::automation::{ConfigTest, TestedItem};
-use twin_automation::{Body, DefinitionKind, DefinitionSet, StoredDefinition, beyond, invalid};
+use twin_automation::{Body, DefinitionKind, DefinitionSet, Definitions, StoredDefinition, beyond, invalid};
 use twin_automation_engine::ProfileChange;
 use twin_core::ids::{DefinitionName, GatewayId, SiteId};
 use twin_core::path::Path;
@@ -14,6 +16,7 @@ use twin_people::SignIn;
 use twin_transports::frames::fleet::check_serial;
 
 use super::definitions::{COLLECTIONS, store};
+use super::warnings::{lost_readings, unfit_step};
 use crate::RestState;
 use crate::limits::CONFIG_DEFINITIONS_MAX;
 use crate::request::body::{AcceptedContentType, members, read_json};
@@ -64,6 +67,7 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     let sites = objects("sites")?.iter().map(|site| test_site(site).unwrap_or_else(refused)).collect();
 
     let mut draft = rest.cluster.automation().of_all_sites()?.definitions().await?;
+    let before = Definitions::compile(&draft)?;
     let effects =
         body.get("effects").map(|effects| coverage_draft(effects, body.path("effects"), &mut draft)).transpose()?;
     if effects.as_ref().is_some_and(|effects| effects.enables_coverage) && (!items.is_empty() || prunes == Some(true)) {
@@ -95,16 +99,30 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
         // Each test compiles all definitions.
         tokio::task::yield_now().await;
     }
+    draft.all.retain(|stored| prunes != Some(true) || is_listed(stored));
+    let after = Definitions::compile(&draft)?;
+    let mut warnings = lost_readings(&before, &after);
+    let loses_readings = !warnings.is_empty();
+    let directory = rest.cluster.people()?.directory()?;
+    let stored_zones: BTreeSet<&str> =
+        directory.sites().iter().map(|(_, profile)| profile.time_zone.as_deref().unwrap_or("UTC")).collect();
+    let new_zones: BTreeSet<&str> =
+        objects("sites")?.iter().filter_map(|site| site.as_object()?.get("timeZone")?.as_str()).collect();
+    warnings.extend(after.kept_series().filter_map(|series| {
+        let is_tested = draft.get(DefinitionKind::Series, series.0).is_some_and(is_listed);
+        unfit_step(
+            series,
+            new_zones.iter().chain(stored_zones.iter().filter(|_| is_tested)).copied(),
+            rest.clock.wall(),
+        )
+    }));
     let mut preview = CoveragePreview::default();
     if let Some(effects) = effects.filter(|_| definitions.iter().all(|tested| tested.problem.is_none())) {
-        draft.all.retain(|stored| prunes != Some(true) || is_listed(stored));
         let health = rest.cluster.cell()?.feature::<Health>();
         preview = health.preview(CoverageDraft { definitions: draft, ..effects }).await?;
     }
-    json(
-        StatusCode::OK,
-        &ConfigTest { definitions, sites, warnings: preview.warnings, loses_coverage: preview.is_loss },
-    )
+    warnings.extend(preview.warnings);
+    json(StatusCode::OK, &ConfigTest { definitions, sites, warnings, loses_readings, loses_coverage: preview.is_loss })
 }
 
 /// Reads the member `effects` into a draft without definitions, and removes those that it names from `definitions`.

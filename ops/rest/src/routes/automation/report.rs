@@ -7,8 +7,9 @@ use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
 use twin_api::automation as api;
 use twin_automation::Alarm;
-use twin_automation_engine::{DeviceReport, ReportRequest, SiteZone};
+use twin_automation_engine::{DeviceReport, GapCause, ReportRequest, SiteZone};
 use twin_core::duration_text;
+use twin_core::numbers::WallTime;
 use utoipa::ToSchema;
 
 use super::mutes::mute_body;
@@ -74,7 +75,7 @@ pub(super) struct ReportBody<'a> {
     gap: String,
     /// The local days.
     pub(super) days: &'a [String],
-    /// The devices, ordered by id.
+    /// The places, ordered by the id of their latest device. A device that has had several comes once for each, oldest first.
     pub(super) devices: Vec<DeviceBody<'a>>,
     /// The alarms of the site itself, oldest first.
     pub(super) alarms: Vec<AlarmBody<'a>>,
@@ -84,6 +85,16 @@ pub(super) struct ReportBody<'a> {
     pub(super) mutes: Vec<api::Mute>,
     /// The retags, deletions, replacements and moves that took devices out of alarm rules, oldest first.
     pub(super) removals: Vec<RemovalBody<'a>>,
+    /// The periods whose readings, alarms and notes were lost by restoring a backup, oldest first.
+    pub(super) restores: Vec<GapBody>,
+}
+
+/// A title that a place had.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ReportFormerTitle)]
+pub(super) struct FormerTitleBody<'a> {
+    pub(super) title: &'a str,
+    pub(super) until: String,
 }
 
 /// A device's removal from alarm rules.
@@ -105,8 +116,15 @@ pub(super) struct RemovalBody<'a> {
 #[serde(rename_all = "camelCase")]
 pub(super) struct DeviceBody<'a> {
     pub(super) device_id: &'a str,
+    /// The title at the period's end.
     pub(super) title: Option<&'a str>,
-    /// When the twin was deleted, or moved to another site.
+    /// The titles that were changed within the period, oldest first.
+    pub(super) former_titles: Vec<FormerTitleBody<'a>>,
+    /// When the place's record begins, if that is within the period.
+    pub(super) installed_at: Option<String>,
+    /// The days whose minimum or maximum may have been measured on another.
+    pub(super) approximate: Vec<&'a str>,
+    /// When the twin was deleted, or went to another site or place.
     pub(super) left_at: Option<String>,
     /// The replaced devices, latest first.
     pub(super) swaps: Vec<SwapBody<'a>>,
@@ -127,7 +145,7 @@ pub(super) struct DeviceBody<'a> {
 pub(super) struct GapBody {
     pub(super) from: String,
     pub(super) until: String,
-    /// `outage`, `fault`, `expiry` or `unknown`.
+    /// `outage`, `fault`, `expiry`, `restore`, `excluded` or `unknown`.
     pub(super) cause: &'static str,
 }
 
@@ -171,23 +189,27 @@ fn alarm_bodies<'a>(alarms: &'a [Alarm], zone: &SiteZone) -> Vec<AlarmBody<'a>> 
     alarms.iter().map(body).collect()
 }
 
-fn device_body<'a>(device: &'a DeviceReport, zone: &SiteZone, days: usize) -> DeviceBody<'a> {
-    let gaps = device.gaps.iter().map(|gap| GapBody {
-        from: zone.rfc3339(gap.time.start),
-        until: zone.rfc3339(gap.time.end),
-        cause: gap.cause.name(),
-    });
+fn gap_body(time: &std::ops::Range<WallTime>, cause: GapCause, zone: &SiteZone) -> GapBody {
+    GapBody { from: zone.rfc3339(time.start), until: zone.rfc3339(time.end), cause: cause.name() }
+}
+
+fn device_body<'a>(device: &'a DeviceReport, zone: &SiteZone, days: &'a [String]) -> DeviceBody<'a> {
+    let former_titles =
+        device.former_titles.iter().map(|(title, at)| FormerTitleBody { title, until: zone.rfc3339(*at) });
     DeviceBody {
         device_id: device.id.as_str(),
         title: device.title.as_deref(),
+        former_titles: former_titles.collect(),
+        installed_at: device.installed_at.map(|at| zone.rfc3339(at)),
+        approximate: device.approximate.iter().map(|day| days[*day].as_str()).collect(),
         left_at: device.left_at.map(|at| zone.rfc3339(at)),
         swaps: device
             .swaps
             .iter()
             .map(|(former, at)| SwapBody { device_id: former.as_str(), at: zone.rfc3339(*at) })
             .collect(),
-        days: (0..days).map(|day| device.days.get(day).copied().flatten()).collect(),
-        gaps: gaps.collect(),
+        days: (0..days.len()).map(|day| device.days.get(day).copied().flatten()).collect(),
+        gaps: device.gaps.iter().map(|gap| gap_body(&gap.time, gap.cause, zone)).collect(),
         alarms: alarm_bodies(&device.alarms, zone),
         dropped: device.dropped,
     }
@@ -242,11 +264,12 @@ async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
         until: zone.rfc3339(report.time.end),
         gap: duration_text::write(gap_ms),
         days: &report.days,
-        devices: report.devices.iter().map(|device| device_body(device, zone, report.days.len())).collect(),
+        devices: report.devices.iter().map(|device| device_body(device, zone, &report.days)).collect(),
         alarms: alarm_bodies(&report.alarms, zone),
         dropped: report.dropped,
         mutes: mutes.map(|mute| mute_body(mute, |at| zone.rfc3339(at))).collect(),
         removals: removals.collect(),
+        restores: report.restores.iter().map(|lost| gap_body(lost, GapCause::Restore, zone)).collect(),
     };
     if !is_csv {
         return counted_response(&rest, render(&body)?);

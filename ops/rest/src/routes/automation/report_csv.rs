@@ -60,7 +60,17 @@ pub(super) fn csv(report: &ReportBody<'_>) -> String {
     for device in &report.devices {
         table.device = [device.device_id, device.title.unwrap_or_default()];
         for (day, range) in report.days.iter().zip(&device.days) {
-            table.add("day", &Row { from: day, range: *range, ..Row::default() });
+            let note = if device.approximate.contains(&day.as_str()) { "approximate" } else { "" };
+            // A time begins with its local day.
+            if range.is_some() || device.installed_at.as_ref().is_none_or(|at| at < day || at.starts_with(day)) {
+                table.add("day", &Row { from: day, range: *range, note, ..Row::default() });
+            }
+        }
+        if let Some(at) = &device.installed_at {
+            table.add("installed", &Row { from: at, ..Row::default() });
+        }
+        for former in &device.former_titles {
+            table.add("renamed", &Row { from: &former.until, name: former.title, ..Row::default() });
         }
         table.add_alarms(&device.alarms, device.dropped);
         for gap in &device.gaps {
@@ -75,6 +85,10 @@ pub(super) fn csv(report: &ReportBody<'_>) -> String {
     }
     table.device = [""; 2];
     table.add_alarms(&report.alarms, report.dropped);
+    for lost in &report.restores {
+        let note = "a backup was restored: readings, alarms and notes of this period may be missing";
+        table.add("restore", &Row { from: &lost.from, until: &lost.until, note, ..Row::default() });
+    }
     for mute in &report.mutes {
         table.device = [mute.device_id.as_deref().unwrap_or_default(), ""];
         table.add(

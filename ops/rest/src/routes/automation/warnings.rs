@@ -1,8 +1,10 @@
 //! Finds likely mistakes in a definition that is valid by itself.
 
-use twin_automation::{DefinitionKind, Definitions, StoredDefinition};
+use twin_automation::{BlockLayout, DefinitionKind, Definitions, StoredDefinition};
 use twin_automation_engine::{CellStatus, SiteZone};
-use twin_core::ids::SiteId;
+use twin_core::duration_text;
+use twin_core::ids::{DefinitionName, SiteId};
+use twin_core::numbers::WallTime;
 use twin_notification::Notification;
 
 use crate::RestState;
@@ -70,4 +72,33 @@ fn idle_warning(definition: &StoredDefinition, cells: &[(String, Option<CellStat
         ),
         _ => None,
     }
+}
+
+/// Says which readings an edit of the definitions would delete.
+pub(super) fn lost_readings(before: &Definitions, after: &Definitions) -> Vec<String> {
+    let losses = before.kept_series().filter_map(|(name, number, layout)| {
+        let lost = match after.block_layouts().find(|(own, _)| *own == number) {
+            None => "all of its readings".to_owned(),
+            Some((_, new)) if new.keep_ms < layout.keep_ms => {
+                format!("its readings older than {}", duration_text::write(new.keep_ms))
+            }
+            Some(_) => return None,
+        };
+        let kept = duration_text::write(layout.keep_ms);
+        Some(format!("series {name} is kept for {kept}: this deletes {lost} from the record of every site, for good"))
+    });
+    losses.collect()
+}
+
+/// Warns of a kept series whose steps span midnight in one of these zones.
+pub(super) fn unfit_step<'a>(
+    (name, _, layout): (&DefinitionName, u64, BlockLayout),
+    zones: impl IntoIterator<Item = &'a str>,
+    now: WallTime,
+) -> Option<String> {
+    let zone = zones.into_iter().filter_map(SiteZone::named).find(|zone| !zone.fits_step(layout.step_s, now))?;
+    Some(format!(
+        "series {name}: its steps span midnight in time zone {}, so reports count them for both days; 5 or 15 minutes fit every zone",
+        zone.name()
+    ))
 }

@@ -26,6 +26,7 @@ use crate::all_cells::{OpenParts, PartRequest, back_up_all_cells};
 use crate::connections::unauthenticated::AnonymousConnection;
 use crate::limits::{BACKUP_CHUNKS_MAX, BACKUP_HOLD_WAIT, BACKUP_RETRY_AFTER};
 use crate::request::body::bodiless;
+use crate::request::document::json;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::route::routes;
@@ -33,6 +34,14 @@ use crate::routing::forward::wanted_part;
 use crate::routing::guard::audit_detail;
 
 routes! {
+    GET "/backup" => history {
+        scope: Read, cell: First, site_tokens: Refused, idempotency: Ignored,
+        openapi(
+            tag = "nodes", operation_id = "getLastBackup", summary = "Says when the cluster was last backed up",
+            responses((status = 200, description = "The time", body = LastBackup)),
+        )
+    }
+
     POST "/backup" => post {
         scope: Operate, cell: First, site_tokens: Refused,
         idempotency: Refused("a backup (each request takes a new backup)"),
@@ -69,6 +78,21 @@ pub(crate) struct BackupContext {
     pub(crate) parts: OpenParts,
     /// When this node last sent a complete backup, in Unix milliseconds; 0 if never.
     pub(crate) last_backup_ms: Arc<AtomicI64>,
+}
+
+/// The latest backup that a node has sent completely, or from which the cluster was restored.
+#[derive(serde::Serialize, utoipa::ToSchema)]
+#[serde(rename_all = "camelCase")]
+struct LastBackup {
+    /// When it began; null if none is known.
+    last_backup_at: Option<String>,
+}
+
+async fn history(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    rest.cluster.cell()?.committed_before().await?;
+    let last_backup_at = rest.cluster.registry()?.backup_history()?.last_backup_at.map(rfc3339);
+    json(StatusCode::OK, &LastBackup { last_backup_at })
 }
 
 async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
@@ -137,12 +161,19 @@ pub(crate) async fn respond(
     let is_part = PartRequest::of(request).is_some();
     let filter =
         if is_part { None } else { Some(BackupRowFilter::new(rest, rest.cluster.registry()?.lineage(), keys)?) };
+    let begun_at = rest.clock.wall();
     let begun = rest.runtime.spawn_blocking(move || {
         let (writer, head) = begin(&data, estimate, (keys, files))?;
         data.runtime.clone().spawn_blocking(move || {
             if let Some(sent_bytes) = run(next, writer, filter, head, &to_client, &data.closing).filter(|_| !is_part) {
                 data.backups.last_backup_ms.store(data.clock.wall().get(), Ordering::Relaxed);
                 tracing::info!(sent_bytes, "backup completed");
+                data.runtime.clone().spawn(async move {
+                    let Ok(registry) = data.cluster.registry() else { return };
+                    if let Err(refusal) = registry.note_backup(begun_at).await {
+                        tracing::warn!(%refusal, "failed to commit the time of the backup");
+                    }
+                });
             }
         });
         Ok::<_, HttpProblem>(())
@@ -197,6 +228,7 @@ pub(crate) fn begin(
         lineage: rest.cluster.registry()?.lineage(),
         keys,
         ca,
+        cluster: Some(rest.cluster.registry()?.cluster_id()?),
         rows_estimate,
         bytes_estimate,
         sealed: sealed.as_ref().map(|(salt, _)| hex(salt)),

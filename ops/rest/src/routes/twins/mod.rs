@@ -8,6 +8,7 @@ pub(crate) mod events_filter;
 pub(crate) mod history;
 pub(crate) mod methods;
 pub(crate) mod queries;
+mod release;
 pub(crate) mod sections;
 pub(crate) mod steer;
 pub(crate) mod swaps;
@@ -27,6 +28,7 @@ pub(crate) fn routes() -> Vec<Route> {
         history::routes(),
         methods::routes(),
         queries::routes(),
+        release::routes(),
         sections::routes(),
         swaps::routes(),
         transactions::routes(),

@@ -1,6 +1,6 @@
 //! Has the node test the folder as a whole, and audit the twins' coverage under it.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use twin_api::automation::Coverage;
 use twin_client::ApiPath;
 
@@ -16,7 +16,7 @@ use crate::failure::CommandError;
 pub(super) fn preview(
     client: &Client,
     items: &[(&FolderDefinition, Value)],
-    (effects, prunes): (Value, bool),
+    mut request: Value,
     plan: &mut Plan,
     problems: &mut Problems,
 ) -> Result<(), CommandError> {
@@ -25,8 +25,8 @@ pub(super) fn preview(
         Err(CommandError::Refused(problem)) if problem.status == 404 => return Ok(()),
         response => response?.read()?,
     };
-    let definitions: Vec<&Value> = items.iter().map(|(_, item)| item).collect();
-    match audit(client, json!({"definitions": definitions, "prune": prunes, "effects": effects})) {
+    request["definitions"] = items.iter().map(|(_, item)| item.clone()).collect();
+    match audit(client, request) {
         Ok(tested) => {
             problems
                 .extend(items.iter().zip(&tested.definitions).filter_map(|((one, _), tested)| problem_of(one, tested)));

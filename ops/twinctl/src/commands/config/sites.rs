@@ -27,11 +27,14 @@ pub(super) struct Chain {
     serials: BTreeMap<String, GatewayKey>,
     /// The tags of the sites that the steps create or retag.
     new_tags: BTreeMap<String, Value>,
+    /// The time zones of the folder's sites.
+    zones: BTreeSet<String>,
 }
 
 impl Chain {
     pub(super) fn read(client: &Client) -> Result<Self, CommandError> {
-        let mut chain = Self { sites: HashMap::new(), serials: BTreeMap::new(), new_tags: BTreeMap::new() };
+        let mut chain =
+            Self { sites: HashMap::new(), serials: BTreeMap::new(), new_tags: BTreeMap::new(), zones: BTreeSet::new() };
         let mut cursor = None;
         loop {
             let page: Sites = client.get(page_path(cursor.as_deref()))?.read()?;
@@ -61,11 +64,12 @@ impl Chain {
         self.sites.iter().map(|(id, site)| (id.clone(), json!(site.tags))).chain(self.new_tags.clone()).collect()
     }
 
-    /// The member `effects` of a test.
+    /// A test of the steps' effects, without its definitions.
     pub(super) fn effects(&self, folder: &Folder, prunes: bool) -> Value {
         let removed = self.unlisted_boxes(folder).into_iter().filter(|_| prunes);
         let removed: Vec<_> = removed.map(|(_, (site, name))| format!("{site}/{name}")).collect();
-        json!({"siteTags": self.new_tags, "removedGateways": removed})
+        let sites: Value = self.zones.iter().map(|zone| json!({"site": "default", "timeZone": zone})).collect();
+        json!({"prune": prunes, "sites": sites, "effects": {"siteTags": self.new_tags, "removedGateways": removed}})
     }
 
     /// Names the sites that the folder's tables lack, and the settings for which they have no column.
@@ -125,6 +129,7 @@ impl Chain {
                     .for_each(|before| before.retain(|name, _| after.get(name).is_some()));
                 (Action::Update, differences(&before, &after))
             });
+            self.zones.extend(after["timeZone"].as_str().map(str::to_owned));
             let tags = self.sites.get(id).map(|site| json!(site.tags));
             if tags.is_none() || after.get("tags").is_some_and(|new| Some(new) != tags.as_ref()) {
                 self.new_tags.insert(id.to_owned(), after.get("tags").cloned().unwrap_or_else(|| json!({})));

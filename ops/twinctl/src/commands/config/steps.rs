@@ -146,7 +146,7 @@ fn plan(client: &Client, arguments: &ConfigApplyArgs) -> Result<Plan, CommandErr
     plan.steps.extend(chain.box_steps(&folder.rows, &mut problems));
     if problems.is_empty() && !plan.steps.is_empty() {
         plan.warnings.extend(new_twins::check(client, &folder, &chain, arguments.prune)?);
-        let request = (chain.effects(&folder, arguments.prune), arguments.prune);
+        let request = chain.effects(&folder, arguments.prune);
         effects::preview(client, &items, request, &mut plan, &mut problems)?;
     }
     if !problems.is_empty() {

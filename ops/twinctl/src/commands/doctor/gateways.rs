@@ -104,7 +104,8 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client, metrics: &Met
             "not reporting, after connecting to a restored copy (a later lineage) of this cluster, such as a test \
              restore of a backup",
             &|gateway: &Gateway| gateway.left_for_later_lineage,
-            "see `Trying out a backup` in the manual: give the gateway an empty data directory, or recover this \
+            "if this backup was restored before, restore it again with a higher --lineage. Otherwise see \
+             `Trying out a backup` in the manual: give the gateway an empty data directory, or recover this \
              cluster with a higher --lineage",
         ),
         (

@@ -1,6 +1,7 @@
 //! `twinctl doctor`: what is wrong with a node, and what to do about it. Reads only, and asks the node a handful of questions.
 
 mod address_conflict;
+mod backup;
 mod cells;
 mod certificate;
 mod cluster;
@@ -95,6 +96,7 @@ pub(crate) fn run(client: &Client, connection: &ConnectionArgs, output: ResultPr
         keys::look(&mut findings, &speaker)?;
         cells::look(&mut findings, &speaker, &known)?;
         sinks::look(&mut findings, &speaker, &known)?;
+        backup::look(&mut findings, &speaker)?;
         people::look(&mut findings, &speaker)?;
         runners::look(&mut findings, &speaker, &known)?;
         survey::look_at_others(&mut findings, &speaker, given.bases(), known, &mut elections)?;

@@ -3,6 +3,7 @@
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use twin_api::automation::SinkHosts;
+use twin_automation::{PAUSED_BY_BACKUP, PAUSED_BY_RESTORE};
 use twin_client::{ApiPath, Definition, DefinitionKind};
 
 use super::finding::{DoctorFindings, FindingSeverity};
@@ -37,7 +38,9 @@ pub(super) fn look(
         if let Some(why) = &sink.paused {
             let remedy =
                 format!("the sink's queue is filling up: run `twinctl sink resume {name}`, or delete the sink");
-            findings.add(FindingSeverity::Warning, "sinks", &format!("{name} is paused: {why}"), &remedy)?;
+            let is_by_restore = [PAUSED_BY_RESTORE, PAUSED_BY_BACKUP].contains(&why.as_str());
+            let severity = if is_by_restore { FindingSeverity::Wrong } else { FindingSeverity::Warning };
+            findings.add(severity, "sinks", &format!("{name} is paused: {why}"), &remedy)?;
         } else if let Some(found) = failure {
             let remedy = match sink.body.get("format").and_then(serde_json::Value::as_str) {
                 Some("heartbeat") => "remove the cause; the heartbeat then resumes by itself".to_owned(),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::finding::{DoctorFindings, FindingSeverity};
 use crate::client::Client;
+use crate::commands::release::HELD_QUERY;
 use crate::commands::site_health::{self, SiteHealth};
 use crate::failure::CommandError;
 
@@ -18,7 +19,12 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client) -> Result<(),
     }
     for (kind, (site, problem, count)) in &by_kind {
         let found = format!("{kind} in {count} site(s), such as {site}: {}", problem.message);
-        let remedy = format!("{} `twinctl site list` lists all sites", problem.remedy);
+        let list = if *kind == "held" {
+            format!("`twinctl query \"{HELD_QUERY}\"` lists them")
+        } else {
+            "`twinctl site list` lists all sites".to_owned()
+        };
+        let remedy = format!("{} {list}", problem.remedy);
         findings.add(FindingSeverity::Warning, "sites", &found, &remedy)?;
     }
     if !sites.iter().all(SiteHealth::is_counted) {

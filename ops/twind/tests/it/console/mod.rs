@@ -175,7 +175,7 @@ fn cells_are_shown_with_their_stores_and_with_what_a_restart_would_stop() {
     browser.shows("berlin, led by");
     browser.follow("berlin");
     browser.shows("cell berlin (1 store). Drain the node first");
-    browser.shows("No backup in the audit log");
+    browser.shows("No backup is known");
     let ways =
         || browser.run("return document.querySelector('[aria-label^=Round]')?.innerText.match(/\\d ms/g)?.length");
     wait_for("each node has a way to each other one", ways, |ways| *ways == 6);

@@ -171,7 +171,7 @@ fn people_sign_in_with_the_provider_or_by_e_mail_and_see_only_their_stores() {
     browser.shows("by manager@chain.example: cleaning");
     browser.is_accessible();
     browser.follow("Report");
-    for text in ["manager@chain.example: stock moved", "Notifications muted", "No readings"] {
+    for text in ["manager@chain.example: stock moved", "Notifications muted", "Start of the record"] {
         browser.shows(text);
     }
     browser.is_accessible();

@@ -198,6 +198,18 @@ impl MessageAges {
         Provenance { age_ms: if Duration::from_millis(age_ms) < AGE_SENT_MIN { 0 } else { age_ms }, ..provenance }
     }
 
+    /// When a message of this run was measured, by the cluster's clock, and whether that is an estimate. `None`: it is no reading of its device.
+    pub(crate) fn measured_at(&self, run: Boot, measurement: Measurement) -> Option<(WallTime, bool)> {
+        let Measurement { uptime_ms, detail } = measurement;
+        let origin = ReportOrigin::from_code(detail.origin);
+        let start = self.starts[self.boot_of(detail.run.unwrap_or(run))?];
+        let given = detail.given.filter(|given| !is_ahead(*given, start.latest_ms.saturating_add_unsigned(uptime_ms)));
+        let is_approximate =
+            detail.is_merged || origin == ReportOrigin::Redated || start.is_approximate && given.is_none();
+        let at = given.unwrap_or(WallTime::new(start.at_ms.saturating_add_unsigned(uptime_ms)));
+        (origin != ReportOrigin::Retained).then_some((at, is_approximate))
+    }
+
     /// The time since the outbox first took a message, in milliseconds.
     pub(crate) fn waited_ms(&self, message: &PendingMessage, now: Duration) -> u64 {
         let (start, uptime_ms) = self.taken_at(message);

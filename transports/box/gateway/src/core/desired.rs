@@ -29,13 +29,15 @@ pub struct DesiredChange {
     pub desired: Value,
 }
 
-/// The gateway's copy, in this run. It begins with nothing, so the node sends a snapshot first.
+/// The gateway's copy. Unless the application has stored one, it begins with nothing, so the node sends a snapshot first.
 #[derive(Debug, Default)]
 pub(crate) struct DesiredCopy {
     version: Version,
     document: Value,
     /// The latest version handed to the application.
     handed: Version,
+    /// The version that the application has stored. Any snapshot replaces that one.
+    resumed: Version,
     snapshot: bool,
     ops: Vec<Op>,
     queued: bool,
@@ -60,7 +62,7 @@ impl DesiredCopy {
 
     /// Applies a delta, or a snapshot.
     pub(crate) fn take(&mut self, from: Version, to: Version, snapshot: bool, ops: Vec<Op>) -> DeltaOutcome {
-        if to <= self.version {
+        if to <= self.version && !(snapshot && self.version == self.resumed) {
             return DeltaOutcome::Stale;
         }
         if snapshot {
@@ -79,6 +81,7 @@ impl DesiredCopy {
             self.ops.clear();
         }
         self.version = to;
+        self.resumed = Version::default();
         DeltaOutcome::Applied
     }
 
@@ -95,6 +98,21 @@ impl DesiredCopy {
 }
 
 impl GatewayCore {
+    pub(crate) fn forget_desired(&mut self, id: &TwinId) {
+        if let Some(index) = self.by_id.get(id).copied() {
+            self.changed.retain(|changed| *changed != index);
+            self.twin_mut(index).desired = DesiredCopy::default();
+        }
+    }
+
+    /// Takes the application's stored copy. Beyond the limit of devices it is not needed, since the device cannot be attached.
+    pub(crate) fn resume_desired(&mut self, id: &TwinId, version: Version, document: Value) {
+        if let Ok(index) = self.known(id) {
+            self.twin_mut(index).desired =
+                DesiredCopy { version, document, handed: version, resumed: version, ..DesiredCopy::default() };
+        }
+    }
+
     /// A desired frame. An owner lower than one seen before can say nothing that counts.
     pub(crate) fn desired(&mut self, frame: Desired, now: Duration) {
         if frame.owner < self.owner {

@@ -20,6 +20,7 @@ pub(crate) mod ready;
 pub(crate) mod refusals;
 pub(crate) mod report_status;
 pub(crate) mod sending;
+pub(crate) mod stranded;
 pub(crate) mod takeover;
 #[cfg(test)]
 mod tests;

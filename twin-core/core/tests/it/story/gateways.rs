@@ -18,8 +18,13 @@ fn a_report_never_creates_a_twin_and_attach_does_only_where_enrolment_is_open() 
     assert!(matches!(twin.report(&bs1, 1, vec![]), Err(Refusal::NotFound { .. })));
     assert!(matches!(twin.attach(&bs1, 0), Err(Refusal::NotFound { .. })));
     assert!(matches!(twin.event(&bs1, 1, 1), Err(Refusal::NotFound { .. })));
-    let step =
-        twin.step(TwinCommand::Attach { sender: bs1, saw: AttachmentNo::new(0), may_create: true, is_new: true });
+    let step = twin.step(TwinCommand::Attach {
+        sender: bs1,
+        saw: AttachmentNo::new(0),
+        may_create: true,
+        is_new: true,
+        knows: <_>::default(),
+    });
     assert!(
         matches!(step.answer, Ok(CommandAnswer::Attached { attachment, desired_version, .. }) if attachment.get() == 1 && desired_version.get() == 1)
     );
@@ -225,6 +230,7 @@ fn a_takeover_is_told_the_age_of_the_latest_reading() {
             saw: AttachmentNo::new(saw),
             may_create: false,
             is_new: true,
+            knows: <_>::default(),
         };
         let Ok(CommandAnswer::Attached { reading_age_ms, .. }) = twin.step(attach).answer else {
             panic!("not attached")

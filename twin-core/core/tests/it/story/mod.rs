@@ -109,7 +109,8 @@ impl Stored {
 
     pub(crate) fn attach_as(&mut self, sender: &MessageSender, saw: u64, is_new: bool) -> Result<u64, Refusal> {
         let saw = AttachmentNo::new(saw);
-        let command = TwinCommand::Attach { sender: sender.clone(), saw, may_create: false, is_new };
+        let command =
+            TwinCommand::Attach { sender: sender.clone(), saw, may_create: false, is_new, knows: <_>::default() };
         match self.step(command).answer {
             Ok(CommandAnswer::Attached { attachment, .. }) => Ok(attachment.get()),
             Ok(CommandAnswer::Held(held)) => Err(Refusal::Conflict { last: held.last }),

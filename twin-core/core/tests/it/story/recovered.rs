@@ -159,7 +159,8 @@ fn the_same_holds_for_a_twin_that_was_made_after_the_backup() {
         now.floor = CounterRaise::past(1).unwrap().floor(Floor::default());
         for (sender, saw) in order {
             let (sender, saw) = (sender.clone(), twin_core::numbers::AttachmentNo::new(saw));
-            let _ = now.step(TwinCommand::Attach { sender, saw, may_create: true, is_new: true });
+            let _ =
+                now.step(TwinCommand::Attach { sender, saw, may_create: true, is_new: true, knows: <_>::default() });
         }
         assert_eq!(now.document().gateway, Some(later.gateway.clone()));
         assert!(now.document().desired_version.get() > LINEAGE_SPAN);

@@ -80,7 +80,13 @@ impl Bench {
                     Saw::Last => life.map_or(0, |life| life.attachment),
                     Saw::Raw(raw) => raw,
                 };
-                TwinCommand::Attach { sender: who.sender(), saw: AttachmentNo::new(saw), may_create, is_new }
+                TwinCommand::Attach {
+                    sender: who.sender(),
+                    saw: AttachmentNo::new(saw),
+                    may_create,
+                    is_new,
+                    knows: <_>::default(),
+                }
             }
             Act::Detach { who } => TwinCommand::Detach { sender: who.sender() },
             Act::State { who, from, length, body } => {

@@ -1,0 +1,69 @@
+//! The cluster's latest backup and its restores.
+
+use twin_core::numbers::WallTime;
+use twin_core::record;
+use twin_core::refusal::Refusal;
+
+use super::directory::Directory;
+use crate::RegistryHandle;
+
+record! {
+    /// The cluster's latest backup and its restores.
+    #[derive(Clone, Debug, Default, PartialEq, Eq)]
+    pub struct BackupHistory {
+        /// When the latest backup began that a node has sent completely.
+        pub last_backup_at: Option<WallTime>,
+        /// The latest restores, oldest first.
+        pub restores: Vec<Restore>,
+    }
+}
+
+record! {
+    /// The restore of a backup. What the cluster acknowledged between its two times is lost.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct Restore {
+        /// When the backup began.
+        pub backup_at: WallTime,
+        /// When the restored node first started.
+        pub at: WallTime,
+        /// The lineage that the restore began.
+        pub lineage: u64,
+        /// Devices keep a `desired` that is newer than the backup's.
+        pub holds: bool,
+    }
+}
+
+impl BackupHistory {
+    /// Adds a restore, whose time is set at the first start.
+    pub(crate) fn add_restore(&mut self, backup_at: WallTime, lineage: u64, holds: bool) {
+        self.last_backup_at = Some(backup_at);
+        self.restores.push(Restore { backup_at, at: backup_at, lineage, holds });
+        self.restores.drain(..self.restores.len().saturating_sub(crate::limits::RESTORES_KEPT));
+    }
+}
+
+impl RegistryHandle {
+    /// The cluster's id, which its restored backups share.
+    pub fn cluster_id(&self) -> Result<String, Refusal> {
+        Ok(self.node.registry.cluster()?.cluster_id)
+    }
+
+    /// Reads the history from this node's replica.
+    pub fn backup_history(&self) -> Result<BackupHistory, Refusal> {
+        Ok(self.node.registry.cluster()?.backups)
+    }
+
+    /// Does the latest restore hold devices?
+    pub(crate) fn holds_devices(&self) -> bool {
+        self.lineage() > 1
+            && self.backup_history().is_ok_and(|history| history.restores.last().is_some_and(|restore| restore.holds))
+    }
+
+    /// Commits the time of a complete backup, on the active node.
+    pub async fn note_backup(&self, at: WallTime) -> Result<(), Refusal> {
+        let writing = self.node.registry.writing().await?;
+        let mut cluster = self.node.registry.cluster()?;
+        cluster.backups.last_backup_at = Some(at);
+        writing.commit(vec![Directory::cluster_change(&cluster)]).await
+    }
+}

@@ -1,0 +1,159 @@
+//! Puts the readings and alarms of a place's tenures together, without I/O.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use twin_automation::limits::OFFLINE_ALARM_MS;
+use twin_automation::{Alarm, Note, Place, Stamp, Tenure, Timeline};
+use twin_core::ids::TwinId;
+use twin_core::numbers::WallTime;
+
+use super::readings::{Gap, GapCause, Period, Readings, cause};
+
+/// A place in a report, under its latest device.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct DeviceReport {
+    /// The twin.
+    pub id: TwinId,
+    /// The title at the period's end.
+    pub title: Option<String>,
+    /// The titles that ended within the period, oldest first, each with that time.
+    pub former_titles: Vec<(String, WallTime)>,
+    /// When the place's record begins, if that is within the period.
+    pub installed_at: Option<WallTime>,
+    /// When the twin was deleted, or went to another site or place.
+    pub left_at: Option<WallTime>,
+    /// The replaced devices, latest first, each with the time of its replacement.
+    pub swaps: Vec<(TwinId, WallTime)>,
+    /// The minimum and maximum of each day; empty without readings.
+    pub days: Vec<Option<(f64, f64)>>,
+    /// The indexes of the days whose minimum or maximum may have been measured on another.
+    pub approximate: Vec<usize>,
+    /// The gaps, oldest first.
+    pub gaps: Vec<Gap>,
+    /// The alarms that were open in the period, oldest first. Their notes include actions without a text.
+    pub alarms: Vec<Alarm>,
+    /// The number of entries that the full record has dropped.
+    pub dropped: u64,
+}
+
+/// The record's entries about one twin id, or about the site itself.
+#[derive(Default)]
+pub(super) struct Entries {
+    pub(super) alarms: BTreeMap<(WallTime, u64), Alarm>,
+    pub(super) notes: BTreeMap<(WallTime, u64), Vec<Note>>,
+    pub(super) dropped: u64,
+}
+
+impl Entries {
+    /// The alarms with their notes, oldest first.
+    pub(super) fn alarms(&self) -> impl Iterator<Item = Alarm> {
+        self.alarms
+            .iter()
+            .map(|(id, alarm)| Alarm { notes: self.notes.get(id).cloned().unwrap_or_default(), ..alarm.clone() })
+    }
+}
+
+/// The facts that all places of a report share.
+pub(super) struct SiteFacts<'a> {
+    pub(super) series: u64,
+    /// The series has no `where`.
+    pub(super) selects_all: bool,
+    pub(super) period: &'a Period,
+    pub(super) time: &'a Range<WallTime>,
+    /// Earlier readings may have expired.
+    pub(super) kept_from: WallTime,
+    /// The site's own alarms.
+    pub(super) alarms: &'a [Alarm],
+    pub(super) restores: &'a [Range<WallTime>],
+    pub(super) timelines: &'a BTreeMap<TwinId, Timeline>,
+    pub(super) entries: &'a BTreeMap<Option<TwinId>, Entries>,
+}
+
+impl DeviceReport {
+    /// Takes a place's readings out of those of all tenures. `None`: the place was not in the series during the period.
+    pub(super) fn of(
+        place: &Place<'_>,
+        all: &mut BTreeMap<(TwinId, usize), Readings>,
+        facts: &SiteFacts<'_>,
+    ) -> Option<Self> {
+        let SiteFacts { period, time, kept_from, .. } = *facts;
+        let mut readings = Readings::default();
+        let mut expected = Vec::new();
+        let mut excluded = Vec::new();
+        for tenure in &place.0 {
+            let own = all.remove(&(tenure.twin.clone(), tenure.index));
+            // Neither a series without `where` nor a departure of release 0.2.0 says which twins should have had readings.
+            let is_implied =
+                (facts.selects_all || tenure.end.incarnation.is_none()) && (own.is_some() || !expected.is_empty());
+            if tenure.end.series.contains(&facts.series) || is_implied {
+                expected.push(tenure);
+            } else {
+                excluded.push(tenure.time.clone());
+            }
+            readings.merge(own.unwrap_or_default());
+        }
+        let (alarms, dropped) = alarms_of(place, facts);
+        let tagged_at = expected.iter().find_map(|tenure| tenure.end.tagged_at);
+        let first_sign = readings.first.or(tagged_at)?.max(place.0[0].time.start);
+        let first_sign = alarms.first().map_or(first_sign, |alarm| alarm.opened_at.min(first_sign));
+        // The first readings may have expired.
+        let may_be_older = readings
+            .first
+            .into_iter()
+            .chain(tagged_at)
+            .any(|at| at.get() <= kept_from.get() + period.gap_ms && readings.first.is_some());
+        let installed_at = Some(first_sign).filter(|at| !may_be_older && time.start < *at);
+        let within = installed_at.unwrap_or(time.start)..place.last().time.end.min(time.end);
+        let is_expected =
+            expected.iter().any(|tenure| tenure.time.start <= within.end && within.start <= tenure.time.end);
+        if readings.days.is_empty() && !(is_expected && within.start <= within.end) {
+            return None;
+        }
+        let lost = facts.restores.iter().map(|lost| (lost.clone(), GapCause::Restore));
+        let known: Vec<_> = excluded.into_iter().map(|time| (time, GapCause::Excluded)).chain(lost).collect();
+        let explain = |gap: &_| cause(gap, &alarms, facts.alarms, OFFLINE_ALARM_MS.cast_signed());
+        let gaps = readings.gaps(period, (within, kept_from), &known, explain);
+        let titled: Vec<_> =
+            place.0.iter().filter_map(|tenure| Some((tenure.end.title.clone()?, tenure.time.end))).collect();
+        let retitled = titled.windows(2).filter(|pair| pair[0].0 != pair[1].0 && time.contains(&pair[0].1));
+        let at_end = titled.iter().find(|(_, until)| *until > time.end).or(titled.last());
+        Some(Self {
+            id: place.last().twin.clone(),
+            title: at_end.map(|(title, _)| title.clone()),
+            former_titles: retitled.map(|pair| pair[0].clone()).collect(),
+            installed_at,
+            left_at: Some(place.last().time.end).filter(|at| *at != Timeline::OPEN),
+            swaps: place.swaps(),
+            approximate: readings.approximate_days(),
+            days: readings.days,
+            gaps,
+            alarms,
+            dropped,
+        })
+    }
+}
+
+/// A place's alarms, and the number of its dropped entries. An alarm that a device has brought along begins with its arrival.
+fn alarms_of(place: &Place<'_>, facts: &SiteFacts<'_>) -> (Vec<Alarm>, u64) {
+    let mut alarms = Vec::new();
+    let mut dropped = 0;
+    for tenures in place.0.chunk_by(|one, next| one.twin == next.twin && one.index + 1 == next.index) {
+        let Tenure { twin, index, time, .. } = &tenures[0];
+        let Some(entries) = facts.entries.get(&Some((*twin).clone())) else { continue };
+        dropped += entries.dropped;
+        for alarm in entries.alarms() {
+            let opened_in = facts.timelines[*twin].index_at(alarm.opened_at);
+            let lasted = alarm.cleared.as_ref().is_none_or(|end| end.at > time.start) && time.start <= facts.time.end;
+            if (*index..index + tenures.len()).contains(&opened_in) || opened_in < *index && lasted {
+                let opened_at = alarm.opened_at.max(time.start);
+                // A backlog may end an alarm that a retag has opened since.
+                let cleared = alarm.cleared.map(|end| Stamp { at: end.at.max(opened_at), ..end });
+                alarms.push(Alarm { opened_at, cleared, ..alarm });
+            }
+        }
+    }
+    alarms.sort_by_key(|alarm| alarm.opened_at);
+    (alarms, dropped)
+}

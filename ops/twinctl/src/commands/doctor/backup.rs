@@ -1,0 +1,30 @@
+//! The age of the latest backup.
+
+use std::time::Duration;
+
+use indicatif::HumanDuration;
+use serde_json::Value;
+use twin_client::ApiPath;
+
+use super::finding::{DoctorFindings, FindingSeverity};
+use super::timestamp::{UnixSeconds, from_rfc3339};
+use crate::client::Client;
+use crate::failure::CommandError;
+use crate::limits::BACKUP_AGE_S_MAX;
+
+const REMEDY: &str = "run `twinctl backup DIR --keep 14` daily; the package's timer does once /etc/twinmesh/backup.env names a destination";
+
+/// Says nothing if the node does not tell.
+pub(super) fn look(findings: &mut DoctorFindings, client: &Client) -> Result<(), CommandError> {
+    let Some(last) = super::sinks::read::<Value>(client, ApiPath::new("backup")) else { return Ok(()) };
+    let Some(at) = last["lastBackupAt"].as_str().and_then(from_rfc3339) else {
+        return findings.add(FindingSeverity::Warning, "backup", "no backup is known", REMEDY);
+    };
+    let age_s = UnixSeconds::here().since(at).max(0);
+    let found = format!("the latest is {} old", HumanDuration(Duration::from_secs(age_s.cast_unsigned())));
+    if age_s > BACKUP_AGE_S_MAX {
+        findings.add(FindingSeverity::Warning, "backup", &found, REMEDY)
+    } else {
+        findings.fine("backup", &found)
+    }
+}

@@ -1,0 +1,263 @@
+//! The end of a **tenure**: the time for which a twin had one place, one title and the same kept series.
+//!
+//! A departure keeps what the twin was, so that reports of that time do not change, and late readings of it can still be judged.
+
+use twin_core::command::{Precondition, TwinCommand};
+use twin_core::ids::{DefinitionName, SiteId, TwinId};
+use twin_core::later_writes::OpenChanges;
+use twin_core::numbers::{Floor, WallTime};
+use twin_core::op::Op;
+use twin_core::record;
+use twin_core::report::PackedReport;
+use twin_core::section::SectionKind;
+use twin_core::twin::{StepContext, Twin};
+use twin_core::value::Value;
+use twin_core::view::Scalar;
+
+use crate::agenda::Agenda;
+use crate::alarm::{Alarm, AlarmSource, Stamp};
+use crate::definitions::{Definitions, Rule};
+use crate::ending::Ending;
+use crate::fields::TwinFields;
+use crate::limits::{HISTORY_GAP_MS, TITLE_BYTES_MAX};
+use crate::phase::{PhaseStep, RulePhase};
+use crate::points::Point;
+use crate::time::SiteTime;
+
+/// A replaced twin's id, and its incarnation if that is known.
+pub type Predecessor = (TwinId, Option<u64>);
+
+record! {
+    /// A twin as it was until a deletion, a move, a replacement or a retag. Release 0.2.0 wrote the first three fields, and only of deletions.
+    #[derive(Clone, Debug, Default, PartialEq)]
+    pub struct Departure {
+        /// When.
+        pub at: WallTime,
+        /// The twin's title.
+        pub title: Option<String>,
+        /// The twin's tag `replaces`.
+        pub replaces: Option<TwinId>,
+        /// The twin's incarnation; `None`: release 0.2.0 wrote the departure.
+        pub incarnation: Option<u64> = None,
+        /// The number of the id's earlier departures in the site.
+        pub number: u64 = 0,
+        /// The twin was deleted.
+        pub is_deletion: bool = true,
+        /// The twin whose place this one takes from now on.
+        pub takes_over: Option<Predecessor> = None,
+        /// The kept series that expected readings.
+        pub series: Vec<u64> = Vec::new(),
+        /// When the tags were last written; `None`: there was no twin, or that is unknown.
+        pub tagged_at: Option<WallTime> = None,
+        /// For each series, the earlier part of the step in which the twin left its place. The block has the later part.
+        last_steps: Vec<(u64, Point)> = Vec::new(),
+        /// The tags and the desired properties, if a series or a rule read the twin.
+        sections: Option<(Value, Value)> = None,
+        /// The phases of alarm rules over late readings.
+        spells: Vec<Spell> = Vec::new(),
+        /// The latest values that alarm rules read, since a report may carry only some of them.
+        values: Vec<Op> = Vec::new(),
+    }
+}
+
+record! {
+    #[derive(Clone, Debug, PartialEq)]
+    struct Spell {
+        rule: DefinitionName,
+        phase: RulePhase,
+        measured_at: WallTime,
+        /// Set while the rule is active.
+        alarm: Option<Alarm>,
+    }
+}
+
+impl Spell {
+    fn new(rule: &Rule, is_active: bool) -> Self {
+        let phase = RulePhase::of_store(is_active, false);
+        Self { rule: rule.name.clone(), phase, measured_at: WallTime::default(), alarm: None }
+    }
+}
+
+/// The reported values that the twin's alarm rules read.
+fn values_of(twin: &Twin, definitions: &Definitions) -> Vec<Op> {
+    let judging = definitions.rules.iter().filter(|rule| rule.has_alarm() && rule.selects(TwinFields::Live(twin)));
+    let mut values = Vec::new();
+    for (kind, path) in judging.flat_map(Rule::reads).filter(|(kind, _)| *kind == SectionKind::Reported) {
+        let value = twin.scalar(kind, path).and_then(Scalar::to_value);
+        values.extend(value.map(|value| Op::Set { path: path.clone(), value }).filter(|op| !values.contains(op)));
+    }
+    values
+}
+
+/// A report that was measured before its twin's latest departure.
+#[derive(Clone, Debug, PartialEq)]
+pub struct FormerReading {
+    /// The time of measurement.
+    pub at: WallTime,
+    /// The values.
+    pub report: PackedReport,
+    /// The rules that judge the report in the twin itself.
+    pub judged_by: Vec<DefinitionName>,
+}
+
+impl Departure {
+    /// Describes a twin as it is, without its sections.
+    pub fn of(twin: TwinFields<'_>, definitions: &Definitions, at: WallTime) -> Self {
+        let clip = |title: &str| {
+            title.char_indices().take_while(|(at, _)| *at < TITLE_BYTES_MAX).map(|(_, character)| character).collect()
+        };
+        let kept = definitions.block_layouts().map(|(number, _)| number);
+        let series = kept.filter(|number| definitions.expects_readings(*number, twin)).collect();
+        let tagged_at = match twin {
+            TwinFields::Live(twin) => twin.tags().map(twin_core::section::Section::updated),
+            TwinFields::Stored(_, rows) => rows.updated(SectionKind::Tags).ok(),
+            TwinFields::Site(_) | TwinFields::Local(_) => None,
+        };
+        let title = twin.title().map(clip);
+        Self { at, title, replaces: twin.replaces(), incarnation: Some(0), series, tagged_at, ..Self::default() }
+    }
+
+    /// The end of a tenure that has not ended, and of which little is known.
+    pub fn open(replaces: Option<TwinId>) -> Self {
+        Self { at: crate::places::Timeline::OPEN, replaces, ..Self::default() }
+    }
+
+    /// The end of the time before a twin was created in another's place. Readings that have waited for the twin are not from that place.
+    pub(crate) fn before_creation(created: Self, predecessor: Predecessor) -> Self {
+        Self { title: None, replaces: None, tagged_at: None, takes_over: Some(predecessor), ..created }
+    }
+
+    /// Describes a twin with all that late readings need.
+    pub(crate) fn of_live(twin: &Twin, agenda: &Agenda, definitions: &Definitions, at: WallTime) -> Self {
+        let departure = Self::of(TwinFields::Live(twin), definitions, at);
+        let fields = TwinFields::Live(twin);
+        let is_watched = !departure.series.is_empty() || definitions.monitors(fields, false);
+        let sections = twin.tags().zip(twin.desired()).filter(|_| is_watched);
+        let reads_desired =
+            definitions.rules.iter().flat_map(Rule::reads).any(|(kind, _)| kind == SectionKind::Desired);
+        // An open alarm lasts until the departure, so its spell opens no other.
+        let open = definitions.rules.iter().filter(|rule| agenda.has_open_alarm(&rule.name));
+        Self {
+            spells: open.map(|rule| Spell::new(rule, true)).collect(),
+            values: values_of(twin, definitions),
+            incarnation: Some(twin.incarnation().unwrap_or_default().get()),
+            sections: sections.map(|(tags, desired)| {
+                (tags.to_value(), if reads_desired { desired.to_value() } else { Value::empty_object() })
+            }),
+            ..departure
+        }
+    }
+
+    /// Is this the end of the time before a twin's creation?
+    pub const fn is_before_creation(&self) -> bool {
+        self.takes_over.is_some() && self.tagged_at.is_none()
+    }
+
+    /// May a series or a rule have use for the twin's readings?
+    pub const fn was_watched(&self) -> bool {
+        !self.series.is_empty() || self.sections.is_some() || self.incarnation.is_none()
+    }
+
+    /// Did the twin leave its place? Otherwise only its tags or series changed.
+    pub const fn leaves_place(&self) -> bool {
+        self.is_deletion || self.takes_over.is_some()
+    }
+
+    /// Does the step that starts at this second contain the moment at which the twin left its place?
+    pub const fn splits(&self, start_s: i64, step_s: i64) -> bool {
+        self.leaves_place() && self.at.get().div_euclid(1000 * step_s) * step_s == start_s
+    }
+
+    /// The earlier part of the step that the departure [splits](Self::splits), unless it has expired.
+    pub fn last_step(&self, series: u64, kept_from: WallTime) -> Option<Point> {
+        self.last_steps.iter().find(|(number, _)| *number == series && self.at >= kept_from).map(|(_, point)| *point)
+    }
+
+    /// Adds a point to the step that the departure [splits](Self::splits).
+    pub fn add_to_last_step(&mut self, series: u64, point: Point) {
+        match self.last_steps.iter_mut().find(|(number, _)| *number == series) {
+            Some((_, last)) => *last = last.merged(point),
+            None => self.last_steps.push((series, point)),
+        }
+    }
+
+    /// Judges a reading as the twin of that time would have.
+    ///
+    /// # Errors
+    /// The report breaks a document rule.
+    pub fn take_reading(
+        &mut self,
+        definitions: &Definitions,
+        (site, id): (&SiteId, &TwinId),
+        FormerReading { at, report, judged_by }: &FormerReading,
+        utc_offset_s: Option<i32>,
+    ) -> Result<FormerEffects, twin_core::refusal::Refusal> {
+        let mut twin = Twin::absent(id.clone());
+        let (tags, desired) = self.sections.clone().unwrap_or_else(|| (Value::empty_object(), Value::empty_object()));
+        let context = StepContext {
+            now: *at,
+            floor: Floor::default(),
+            observed: false,
+            gateway_away: false,
+            open_changes: OpenChanges::NONE,
+        };
+        twin.step(
+            TwinCommand::Put { site: Some(site.clone()), tags, desired, precondition: Precondition::None },
+            context,
+        )
+        .answer?;
+        let twin = twin.with_report(&self.values[..].into(), context)?.with_report(report, context)?;
+        self.values = values_of(&twin, definitions);
+        let fields = TwinFields::Live(&twin);
+        let is_approximate = report.provenance().is_approximate;
+        let selected = definitions.series.iter().filter(|series| {
+            let is_selected = || self.incarnation.is_none() || definitions.expects_readings(series.number, fields);
+            series.blocks.is_some() && (self.series.contains(&series.number) || is_selected())
+        });
+        let points = selected.filter_map(|series| {
+            let is_carried = report.paths().any(|written| written.covers(&series.path));
+            let value = twin.scalar(SectionKind::Reported, &series.path).filter(|_| is_carried)?;
+            Some((series.number, Point::of(value, *at, series.step_ms, is_approximate)?))
+        });
+        let mut effects = FormerEffects { points: points.collect(), alarms: Vec::new() };
+        for (index, rule) in definitions.rules.iter().enumerate().filter(|_| definitions.has_coverage) {
+            let is_judging = rule.selects(fields) && !judged_by.contains(&rule.name);
+            let Some(severity) = rule.severity.filter(|_| is_judging && rule.reads_any(report)) else { continue };
+            let stored = self.spells.iter().position(|spell| spell.rule == rule.name).unwrap_or_else(|| {
+                self.spells.push(Spell::new(rule, false));
+                self.spells.len() - 1
+            });
+            let spell = &mut self.spells[stored];
+            // A box repeats a request whose response it has missed.
+            if *at < spell.measured_at {
+                continue;
+            }
+            let mut conditions = rule.conditions(fields, &spell.phase);
+            conditions.starts &= rule.is_in_force(Some(*at), utc_offset_s);
+            let is_after_gap = spell.measured_at < at.minus_ms(HISTORY_GAP_MS);
+            spell.measured_at = *at;
+            let step = PhaseStep { is_edited: is_after_gap, counts: false, is_approximate };
+            let transitions = spell.phase.step(conditions, SiteTime(at.get().max(0).cast_unsigned()), step);
+            let start = transitions.into_iter().flatten().find(|transition| transition.is_active);
+            if let Some(start) = start {
+                let opened_at = WallTime::new(start.due.0.cast_signed());
+                let alarm = Alarm::new(index as u64 + 1, AlarmSource::Rule, rule.name.to_string(), severity, opened_at);
+                let details = if conditions.starts { rule.details(fields) } else { Value::empty_object() };
+                spell.alarm = Some(Alarm { details, is_late: true, is_approximate, ..alarm });
+            }
+            let ended = spell.alarm.clone().map(|alarm| alarm.ended(Stamp { at: *at, by: None }, Ending::Past));
+            effects.alarms.extend(ended.map(|alarm| (alarm, start.is_some())));
+            spell.alarm.take_if(|_| !spell.phase.is_active);
+        }
+        Ok(effects)
+    }
+}
+
+/// The result of [`Departure::take_reading`].
+#[derive(Debug)]
+pub struct FormerEffects {
+    /// The points, each with the number of its series.
+    pub points: Vec<(u64, Point)>,
+    /// The past alarms that the reading begins (`true`) or extends.
+    pub alarms: Vec<(Alarm, bool)>,
+}

@@ -1,0 +1,90 @@
+//! Ends a twin's tenure when its place, title or kept series change, and passes late readings to the tenure in which they were measured.
+
+use twin_core::numbers::WallTime;
+use twin_core::twin::Twin;
+
+use super::effects::Environment;
+use super::turn::{Report, Turn};
+use crate::agenda::Agenda;
+use crate::definitions::Definitions;
+use crate::departure::{Departure, FormerReading};
+use crate::fields::TwinFields;
+
+/// The departure that a command has caused.
+pub(super) fn departure(
+    (before, after): (&Twin, &Twin),
+    agenda: &Agenda,
+    definitions: &Definitions,
+    environment: &dyn Environment,
+    now: WallTime,
+) -> Option<Departure> {
+    if before.tags_version() == after.tags_version() || after.id().is_move_placeholder() {
+        return None;
+    }
+    let site = before.site().or(after.site())?;
+    let predecessor = |twin| TwinFields::Live(twin).predecessor();
+    let takes_over = predecessor(after).filter(|own| Some(own) != predecessor(before).as_ref());
+    let is_deletion = !after.exists();
+    let next = Departure::of(TwinFields::Live(after), definitions, now);
+    if !before.exists() {
+        return Some(Departure::before_creation(next, takes_over?));
+    }
+    let mut ended = Departure::of_live(before, agenda, definitions, now);
+    let is_retitled = ended.title.is_some() && ended.title != next.title;
+    let differs = is_deletion || is_retitled || ended.series != next.series || ended.replaces != next.replaces;
+    let is_in_record = || {
+        !ended.series.is_empty()
+            || is_deletion && !agenda.is_empty()
+            || environment.departures_after(site, after.id(), WallTime::default()).is_some()
+    };
+    let is_due = takes_over.is_some() || differs && is_in_record();
+    ended.is_deletion = is_deletion;
+    ended.takes_over = takes_over;
+    is_due.then_some(ended)
+}
+
+impl Turn<'_, '_> {
+    /// Completes the current steps of kept series if the twin leaves its place, since they belong there.
+    pub(super) fn depart(&mut self, departure: Departure) {
+        for (number, _) in self.definitions.block_layouts().filter(|_| departure.leaves_place()) {
+            if let Some(current) = self.agenda.step_of(number) {
+                self.edit().steps.retain(|(own, _)| *own != number);
+                self.effects.points.extend([(number, Some(current)), (number, None)]);
+            }
+        }
+        self.effects.departure = Some(Box::new(departure));
+    }
+
+    fn later_departures(&self, age_ms: u64) -> Option<LaterDepartures> {
+        let at = self.hooked.now().minus_ms(age_ms);
+        let may_have =
+            age_ms > 0 && self.definitions.keeps_record() && self.in_tenure_at.is_none_or(|known| at < known);
+        may_have.then(|| self.environment.departures_after(&self.site, self.hooked.twin().id(), at))?
+    }
+
+    /// For how long the twin has had its place, if a reading of this age is from another.
+    pub(super) fn age_of_place_ms(&self, age_ms: u64) -> Option<u64> {
+        let arrived_at = self.later_departures(age_ms)?.left_place_at?;
+        Some((self.hooked.now().get() - arrived_at.get()).max(0).cast_unsigned())
+    }
+
+    /// Passes on a report from before the latest departure. Returns whether it is one.
+    pub(super) fn pass_to_former_tenure(&mut self, report: &Report) -> bool {
+        let Some((later, ops)) = self.later_departures(report.age_ms).zip(report.ops.as_ref()) else { return false };
+        let is_of_former_place = later.left_place_at.is_some();
+        let judging = self.selected_rules().filter(|_| !is_of_former_place);
+        let judged_by = judging.map(|rule| rule.name.clone()).collect();
+        let at = self.hooked.now().minus_ms(report.age_ms);
+        self.effects.former_readings.push(FormerReading { at, report: ops.clone(), judged_by });
+        true
+    }
+}
+
+/// The departures of a twin after some time.
+#[derive(Clone, Copy, Debug)]
+pub struct LaterDepartures {
+    /// The time of the latest by which it left a place.
+    pub left_place_at: Option<WallTime>,
+    /// One of them is a deletion.
+    pub has_deletion: bool,
+}
