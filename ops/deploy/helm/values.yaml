@@ -41,6 +41,16 @@ gateways:
   # Gateways outside Kubernetes reach each node as POD.DOMAIN. Several cells need this, because nodes redirect gateways by name.
   domain: ""
 
+# A CronJob, which exists only with a destination.
+backup:
+  # s3://bucket/prefix, or a folder below /backup, where the PersistentVolumeClaim `claim` is mounted.
+  destination: ""
+  claim: ""
+  schedule: "30 2 * * *"
+  keep: 14
+  # Further variables of `twinctl backup`, such as AWS_SECRET_ACCESS_KEY from a Secret.
+  env: []
+
 # Further variables of `twind serve`, such as TWIND_SINK_HOSTS, or TWIND_STATE_KEY from a Secret.
 env: []
 podAnnotations: {}
