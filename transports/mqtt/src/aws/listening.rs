@@ -61,7 +61,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             return Ok(Err(format!("the client's certificate is not authorized for thing {id}")));
         }
         let mut thing = self.things.remove(&id).unwrap_or_default();
-        let heard_difference = thing.hears("update/delta");
+        let heard_difference = thing.hears("update/delta") && thing.watching.is_some();
         if thing.listen(rest) {
             self.filters += 1;
         }
@@ -105,10 +105,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
     /// The thing has changed, by this client or another.
     pub(super) async fn changed(&mut self, id: &TwinId) -> Result<(), DisconnectReason> {
         if !self.touches(id) {
-            // Since it subscribed.
-            let gone = self.things.remove(id);
-            self.filters -= gone.map_or(0, |thing| thing.filters().len());
-            self.keep().await?;
+            // The filters stay in the session. Without them, the client would resume it, and believe that it is still subscribed.
+            if let Some(thing) = self.things.get_mut(id) {
+                thing.watching = None;
+                thing.known = None;
+            }
             if self.may_touch_anything() {
                 return Ok(());
             }

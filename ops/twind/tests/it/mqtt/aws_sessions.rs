@@ -100,8 +100,11 @@ fn a_client_that_may_not_have_all_that_it_had_begins_anew() {
     for thing in ["lamp-8", "lamp-9"] {
         client.subscribe(&topic(thing, "update/delta"));
     }
-    drop(client);
     assert_eq!(node.twind.request("DELETE", "twins/lamp-9", None).0, 204);
+    // Changes are handled in order, so the connection has seen the deletion.
+    node.desire("lamp-8", json!({ "price": 2 }));
+    hears(&mut client, &json!({ "price": 2 }));
+    drop(client);
     let (is_resumed, mut client) = comes(&node, &certificate, false);
     assert!(!is_resumed);
     node.desire("lamp-8", json!({ "price": 3 }));
