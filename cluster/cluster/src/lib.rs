@@ -44,9 +44,7 @@ pub use node::membership::{DiskView, GroupView, NodeView};
 pub use node::stored::{one_cell, recovery, secrets, stored_cells};
 pub use node::{AddressConflict, ClusterOptions, NodeHandle, RoundTrip, StartError};
 pub use node::{membership, zones};
-pub use registry::auto_placement::{
-    AutoMovePauseGuard, AutoPlacement, CellDistance, PlacementExplanation, PlacementReason,
-};
+pub use registry::auto_placement::{AutoPlacement, CellDistance, PlacementExplanation, PlacementReason};
 pub use registry::directory::aws_certificates::ThingAccess;
 pub use registry::directory::aws_sessions::AwsSession;
 pub use registry::directory::backups::{BackupHistory, Restore};
@@ -58,7 +56,7 @@ pub use registry::directory::{
 pub use registry::fleet::{
     Acceptance, Fleet, FleetRequest, FleetResponse, FleetState, NewInvitation, WaitReason, WaitingBox,
 };
-pub use registry::moves::MoveBreakpoint;
+pub use registry::moves::{MoveBreakpoint, SiteHold};
 pub use registry::{CellView, FeatureError, RegistryHandle};
 
 /// Types for the traffic between nodes.

@@ -56,6 +56,8 @@ pub const MOVE_COPY_TURN: Duration = Duration::from_secs(1);
 pub const PLACING_COUNT_LIFE: Duration = Duration::from_secs(5);
 /// A move that makes no progress for this long is cancelled, while it can be.
 pub const MOVE_PATIENCE: Duration = Duration::from_secs(10);
+/// Life of a hold on moves without a renewal, which limits the delay that a dead holder causes.
+pub const SITE_HOLD_LIFE: Duration = Duration::from_secs(30);
 /// How long the old cell keeps a site's rows for nodes of the new one that do not have them: some are away for days.
 pub const MOVE_SPREAD_PATIENCE: Duration = Duration::from_secs(5);
 /// Longest wait of a step of a move for its node's copy of the registry, which usually lags by a round trip.

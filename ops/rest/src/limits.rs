@@ -340,9 +340,6 @@ pub const TITLE_CHARS_MAX: usize = 100;
 /// Sites that a search for a gateway's title gives, of each cell: more than the console's search field lists.
 pub const SITES_FOUND_MAX: usize = 20;
 
-/// How long an answer of all cells waits for sites that are changing their cells: each takes some moments.
-pub const PLACEMENT_PATIENCE: Duration = Duration::from_secs(10);
-
 /// How long a partial list of sites waits for a cell, so that the console and `doctor` answer within 5 s of a cell's failure.
 pub const PARTIAL_LIST_WAIT: Duration = Duration::from_secs(3);
 

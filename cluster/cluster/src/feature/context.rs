@@ -341,10 +341,4 @@ impl FeatureContext {
     pub fn cell_of_twin(&self, twin: &TwinId) -> Result<CellId, Refusal> {
         self.cell.registry().cell_of_twin(twin)
     }
-
-    /// See [`crate::RegistryHandle::proven_placement`].
-    #[boxed_future]
-    pub async fn proven_placement(&self) -> Result<Option<u64>, Refusal> {
-        self.cell.registry().proven_placement().await
-    }
 }

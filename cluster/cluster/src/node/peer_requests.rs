@@ -81,6 +81,8 @@ pub(crate) enum MemberRequest {
     CheckIds(CellId, IdCheck, Vec<(TwinId, SiteId)>),
     /// The node with this replica has redirected a gateway. To the leader of the gateway's cell.
     Redirected(GatewayId, ReplicaId),
+    /// Takes or releases the hold with this id. To the leader of the first cell.
+    HoldSites(u64, bool),
 }
 
 /// Outcome of each claim of a question.
@@ -179,6 +181,7 @@ impl NodeHandle {
                 encode_response(&answer_id_check(self, cell, check, ids).await)
             }
             MemberRequest::Placement => encode_response(&self.registry().placement_here().await),
+            MemberRequest::HoldSites(id, is_held) => encode_response(&Ok(self.moves.holds.set(id, is_held))),
             MemberRequest::DeviceMasterKey => encode_response(&self.registry().make_device_master_key().await),
             MemberRequest::PlaceCertificate(site, sha256) => {
                 encode_response(&self.registry.aws_clients().place_certificate(&site, &sha256).await)

@@ -9,6 +9,7 @@ use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use twin_automation::{Alarm, open_device_alarms};
 use twin_cluster::feature::FeatureContext;
+use twin_cluster::feature::Placement;
 use twin_consensus::boxed_future;
 use twin_consensus::refusals::owner_changed;
 use twin_core::alarm::{Alarms, Severity};
@@ -23,7 +24,7 @@ use twin_storage::families::{Family, twin_alarms};
 use crate::feature::{Automation, Request, Response};
 use crate::jobs::Leader;
 use crate::keys::{self, broken};
-use crate::limits::{ALARM_PAGE_MAX, ALARM_ROWS_SEEN_MAX, PAGE, RETRY_PAUSE};
+use crate::limits::{ALARM_PAGE_MAX, ALARM_ROWS_SEEN_MAX, PAGE};
 use crate::record::with_notes;
 
 /// Selects alarms. The default is the first page of all open ones.
@@ -150,14 +151,23 @@ impl Automation {
         if query.site.is_some() || !self.cell.has_further_cells() {
             return Ok((self.own_alarms_in(query, sites).await?, Vec::new()));
         }
-        let placement = self.cell.proven_placement().await?;
-        let request = || {
-            sites
-                .clone()
-                .map_or_else(|| Request::Alarms(query.clone()), |sites| Request::AlarmsOfSites(query.clone(), sites))
+        let read = || self.alarms_of_cells(&query, group, is_partial);
+        Placement(&self.cell).read_all_cells(read, |(_, missing)| !missing.is_empty()).await
+    }
+
+    async fn alarms_of_cells(
+        &self,
+        query: &AlarmQuery,
+        group: Option<&SiteGroup>,
+        is_partial: bool,
+    ) -> Result<(AlarmPage, Vec<CellId>), Refusal> {
+        let request = || match group {
+            Some(group) => Request::AlarmsOfSites(query.clone(), group.iter().cloned().collect()),
+            None => Request::Alarms(query.clone()),
         };
         let asked = self.cell.cells_of(group)?.into_iter().map(|cell| self.ask_for_alarms(cell, request(), is_partial));
-        let (mut page, mut missing) = (PageBuilder::new(&query), Vec::new());
+        let mut page = PageBuilder::new(query);
+        let mut missing = Vec::new();
         for (cell, response) in try_join_all(asked).await? {
             let Some(response) = response else {
                 missing.push(cell);
@@ -171,11 +181,6 @@ impl Automation {
                     page.add(listed);
                 }
             }
-        }
-        // A move may be waiting for the very cell that is missing.
-        if missing.is_empty() && (placement.is_none() || self.cell.proven_placement().await? != placement) {
-            let what = "alarms cannot be listed while a site is moving to another cell (Raft group)".to_owned();
-            return Err(Refusal::Busy { what, retry_after_ms: RETRY_PAUSE.as_millis() as u64 });
         }
         Ok((page.finish(), missing))
     }

@@ -200,7 +200,8 @@ impl Changes {
 
     /// The sites that these twins are at now.
     async fn sites_in_all_cells(&self, twins: &[TwinId]) -> Result<BTreeSet<SiteId>, Refusal> {
-        let (placement, mut sites) = (Placement(&self.cell).version()?, BTreeSet::new());
+        let hold = Placement(&self.cell).hold_sites().await?;
+        let mut sites = BTreeSet::new();
         for cell in self.cell.cell_ids()? {
             let ChangeTaskDone::Sites(of_cell) =
                 self.cell.ask::<Self>(cell, ChangeTask::SitesOf(twins.to_vec())).await?
@@ -209,9 +210,8 @@ impl Changes {
             };
             sites.extend(of_cell.into_keys());
         }
-        // A site that changed its cell meanwhile could be missing.
-        let has_stayed = placement.is_some() && self.cell.proven_placement().await? == placement;
-        if has_stayed { Ok(sites) } else { Err(owner_changed()) }
+        hold.check().await?;
+        Ok(sites)
     }
 }
 

@@ -3,6 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use twin_cluster::SiteHold;
+use twin_cluster::feature::Placement;
 use twin_cluster::feature::{Driver, async_trait};
 use twin_consensus::LeaderHandle;
 use twin_consensus::boxed_future;
@@ -53,8 +55,9 @@ impl Driver for ChangeDriver {
 
     async fn drive(&self, id: &ChangeId) {
         let mut refused_before = false;
+        let mut site_hold = None;
         loop {
-            let pause = match self.next_step(id).await {
+            let pause = match self.next_step(id, &mut site_hold).await {
                 Ok(ChangeDriverStep::Over) => return,
                 Ok(ChangeDriverStep::Next) => continue,
                 Ok(ChangeDriverStep::After(pause)) => pause,
@@ -73,8 +76,10 @@ impl Driver for ChangeDriver {
 }
 
 impl ChangeDriver {
+    /// `site_hold` passes from one successful step of the search for twins to the next.
     #[boxed_future]
-    async fn next_step(&self, id: &ChangeId) -> Result<ChangeDriverStep, Refusal> {
+    async fn next_step(&self, id: &ChangeId, site_hold: &mut Option<SiteHold>) -> Result<ChangeDriverStep, Refusal> {
+        let held = site_hold.take();
         // What was under way is applied, or never will be: the rows say which twins are changed.
         self.lead.confirmed().await?;
         let Some(row) = self.changes.change_row(id)? else { return Ok(ChangeDriverStep::Over) };
@@ -88,6 +93,7 @@ impl ChangeDriver {
         if row.hold.is_some() {
             return Ok(ChangeDriverStep::Over);
         }
+        let held = held.filter(|_| matches!(row.stage, ChangeStage::Gathering(_)));
         match &row.stage {
             ChangeStage::Gathering(cursor) => {
                 if cursor.is_none()
@@ -106,7 +112,13 @@ impl ChangeDriver {
                     self.changes.update_change(&self.lead, id, Vec::new(), start).await?;
                     return Ok(ChangeDriverStep::Next);
                 }
-                self.gather_twins(id, &row, cursor.clone()).await
+                let held = match held {
+                    Some(held) => held,
+                    None => Placement(&self.changes.cell).hold_sites().await?,
+                };
+                let step = self.gather_twins(id, &row, cursor.clone(), &held).await?;
+                *site_hold = Some(held);
+                Ok(step)
             }
             ChangeStage::Prefetching => self.prefetch_wave(id, &row).await,
             ChangeStage::Changing => self.change_wave(id, &row).await,

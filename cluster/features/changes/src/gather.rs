@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use twin_cluster::feature::Placement;
-use twin_cluster::limits::MOVE_RETRY_PAUSE;
+use twin_cluster::SiteHold;
 use twin_cluster::rows::encode;
 use twin_consensus::boxed_future;
 use twin_consensus::refusals::owner_changed;
@@ -31,10 +30,9 @@ impl ChangeDriver {
         id: &ChangeId,
         row: &ChangeRow,
         cursor: Option<TargetSearchCursor>,
+        hold: &SiteHold,
     ) -> Result<ChangeDriverStep, Refusal> {
-        let Some(placement) = Placement(&self.changes.cell).version()? else {
-            return Ok(ChangeDriverStep::After(MOVE_RETRY_PAUSE));
-        };
+        let placement = hold.placement();
         let cells = self.changes.target_cells(&row.plan.targets)?;
         let cursor = cursor.filter(|cursor| cursor.placement == placement && cells.contains(&cursor.cell));
         let (cell, after) = cursor.map_or((cells[0], None), |cursor| (cursor.cell, cursor.after));
@@ -48,7 +46,7 @@ impl ChangeDriver {
             };
             (added, next)
         } else {
-            return self.begin_waves(id, row, placement).await;
+            return self.begin_waves(id, row, hold).await;
         };
         if known + added > CHANGE_TWINS_MAX {
             let why = format!(
@@ -57,7 +55,7 @@ impl ChangeDriver {
             return self.stop_by_rule(id, why, |row| row.hold.is_none()).await;
         }
         let next_cell = if next.is_some() { Some(cell) } else { cells.into_iter().find(|other| *other > cell) };
-        let Some(cell) = next_cell else { return self.begin_waves(id, row, placement).await };
+        let Some(cell) = next_cell else { return self.begin_waves(id, row, hold).await };
         let further = |now: &mut ChangeRow| {
             let goes = now.stage == row.stage;
             now.stage = ChangeStage::Gathering(Some(TargetSearchCursor { placement, cell, after: next }));
@@ -101,13 +99,11 @@ impl ChangeDriver {
         failure.map_or(Ok(sites), Err)
     }
 
-    /// Gives each site its wave, unless one has changed its cell since the pass began at `placement`.
+    /// Gives each site its wave, unless one has changed its cell since the pass began.
     #[boxed_future]
-    async fn begin_waves(&self, id: &ChangeId, row: &ChangeRow, placement: u64) -> Result<ChangeDriverStep, Refusal> {
+    async fn begin_waves(&self, id: &ChangeId, row: &ChangeRow, hold: &SiteHold) -> Result<ChangeDriverStep, Refusal> {
         let (number, sites) = (row.number, self.found_twins_by_site(row).await?);
-        if self.changes.cell.proven_placement().await? != Some(placement) {
-            return Ok(ChangeDriverStep::Next);
-        }
+        hold.check().await?;
         let twins: u64 = sites.values().sum();
         let shares = assign(&row.plan.waves, &sites).into_iter().map(|(site, wave)| {
             let share = SiteChangeShare { wave, twins: sites.get(&site).copied().unwrap_or_default(), last: None };

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use twin_cluster::feature::DryRun;
+use twin_cluster::feature::Placement;
 use twin_cluster::rows::unreadable;
 use twin_consensus::refusals::owner_changed;
 use twin_core::command::{ChangeKind, Precondition, SectionChange, TwinCommand};
@@ -157,7 +158,8 @@ impl Changes {
     }
 
     pub(crate) async fn preview_in_all_cells(&self, plan: &ChangePlan) -> Result<ChangePreview, Refusal> {
-        let (placement, mut preview) = (self.cell.proven_placement().await?, ChangePreview::default());
+        let hold = Placement(&self.cell).hold_sites().await?;
+        let mut preview = ChangePreview::default();
         for cell in self.target_cells(&plan.targets)? {
             let mut after = None;
             loop {
@@ -172,8 +174,8 @@ impl Changes {
                 }
             }
         }
-        let has_none_moved = placement.is_some() && self.cell.proven_placement().await? == placement;
-        if has_none_moved { Ok(preview) } else { Err(owner_changed()) }
+        hold.check().await?;
+        Ok(preview)
     }
 
     pub(crate) async fn preview_page(

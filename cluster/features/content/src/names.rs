@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use twin_cluster::FIRST_CELL;
+use twin_cluster::feature::Placement;
 use twin_cluster::rows::unreadable;
 use twin_core::content::{ContentId, names_in_bytes};
 use twin_storage::families::{Family, RowOwner, RowType};
@@ -37,12 +38,7 @@ impl Contents {
     /// The existing contents that any cell names. Fails unless the scan is complete: every cell answered, and no site moved meanwhile.
     pub(crate) async fn named(&self) -> Result<BTreeSet<ContentId>, ContentError> {
         self.catch_up().await?;
-        let moving = || {
-            ContentError::from(unavailable(
-                "cannot check which content files are in use while a site is moving to other nodes; retry later",
-            ))
-        };
-        let placement = self.cell.proven_placement().await?.ok_or_else(moving)?;
+        let hold = Placement(&self.cell).hold_sites().await?;
         let (cells, mut named) = (self.cell.cell_ids()?, BTreeSet::new());
         // Names pass from changes and rules to twins, so twins are read last.
         let mut row_types: Vec<&RowType> = RowType::ALL.iter().filter(|row_type| can_name_content(row_type)).collect();
@@ -69,10 +65,13 @@ impl Contents {
             }
         }
         self.catch_up().await?;
-        let is_complete = self.cell.proven_placement().await? == Some(placement)
-            && self.cell.cell_ids()? == cells
-            && cells.contains(&FIRST_CELL);
-        if is_complete { Ok(named) } else { Err(moving()) }
+        hold.check().await?;
+        let is_complete = self.cell.cell_ids()? == cells && cells.contains(&FIRST_CELL);
+        if is_complete {
+            Ok(named)
+        } else {
+            Err(unavailable("a cell was added or removed during the search for contents in use; retry").into())
+        }
     }
 
     /// Searches one page of rows, on the leader of their cell.

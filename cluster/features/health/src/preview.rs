@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use twin_automation::{CoveragePair, DefinitionSet, Definitions, LapseCause, Rule, SiteLookup, TwinFields};
-use twin_cluster::feature::FeatureContext;
+use twin_cluster::feature::{FeatureContext, Placement};
 use twin_cluster::rows::unreadable;
 use twin_cluster::run_blocking;
 use twin_core::ids::{DefinitionName, GatewayId, SiteId, TwinId};
@@ -90,7 +90,7 @@ impl Effects {
 impl Health {
     /// Audits a draft in all cells.
     pub async fn preview(&self, draft: CoverageDraft) -> Result<CoveragePreview, Refusal> {
-        let placement = self.cell.proven_placement().await?;
+        let hold = Placement(&self.cell).hold_sites().await;
         let asked = self.cell.cell_ids()?.into_iter().map(|cell| self.cell.ask::<Self>(cell, draft.clone()));
         let mut warnings = Vec::new();
         let mut sum = Effects::default();
@@ -100,8 +100,8 @@ impl Health {
                 Err(refusal) => warnings.push(format!("some twins were not checked for a loss of coverage: {refusal}")),
             }
         }
-        if placement.is_none() || self.cell.proven_placement().await? != placement {
-            warnings.push("some twins were not checked for a loss of coverage: a site is moving".to_owned());
+        if let Err(refusal) = async { hold?.check().await }.await {
+            warnings.push(format!("some twins were not checked for a loss of coverage: {refusal}"));
         }
         let is_loss = !warnings.is_empty() || sum.by_kind.keys().any(|kind| kind.is_loss);
         warnings.extend(sum.by_kind.iter().map(|(kind, affected)| describe(kind, affected)));

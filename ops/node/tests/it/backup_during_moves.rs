@@ -96,19 +96,21 @@ async fn a_backup_during_a_move_has_the_whole_site_or_is_refused() {
     move_to(n1, "berlin");
     move_to(n1, "first");
 
-    // The site goes to a cell whose part is written already, while the first cell's is being read.
+    // The site would go to a cell whose part is written already, while the first cell's is being read.
     let texts: serde_json::Map<String, Value> = (0..7).map(|at| (format!("t{at}"), json!("x".repeat(4000)))).collect();
     let bulky = json!({ "desired": texts });
     for number in 0..BULKY_TWINS {
         put(n1, &format!("twins/bulky-{number}"), &bulky);
     }
     let response = until(|| n1.open("POST", "backup"), |response| response.status == 200);
-    move_to(n1, "berlin");
-    let backup = response.finish().unwrap().body;
-    // The node gives it up, unless the machine's buffers took all of it before the move.
-    if let Err(why) = check_restored(backup).await {
-        println!("{why}");
-    }
+    let backup = std::thread::scope(|scope| {
+        scope.spawn(|| move_to(n1, "berlin"));
+        std::thread::sleep(std::time::Duration::from_secs(3));
+        assert_eq!(answered(|| n1.get("sites/store"), &[200])["place"]["cell"], "first");
+        assert_eq!(n1.get(LABELS[0]).status, 200, "the site stays open while its move waits");
+        response.finish().unwrap().body
+    });
+    check_restored(backup).await.unwrap();
     for node in nodes {
         node.shutdown().await;
     }

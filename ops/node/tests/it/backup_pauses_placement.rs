@@ -77,15 +77,20 @@ async fn the_hold_of_a_backup_keeps_a_store_from_its_nearest_cell_and_its_explan
     bring_berlin_near(&nodes, n1, &lines).await;
     let gateway = Gateway::open(options).unwrap();
 
-    // On each node, as any may come to lead the first cell.
-    let holds: Vec<_> = nodes.iter().map(|node| node.cluster().registry().hold_sites()).collect();
+    let hold = loop {
+        match nodes[2].cluster().registry().hold_sites().await {
+            Ok(hold) => break hold,
+            Err(refusal) => tokio::time::sleep(refusal.retry_after().unwrap()).await,
+        }
+    };
     leave_to_rule(n1, 0);
     await_explanation(&nodes, n1, &lines, |said| {
         assert!(said["place"]["cell"] == "first" && said["place"]["moving"].is_null(), "{said}");
-        said["rule"] == "held" && said["detail"] == "cell berlin is nearer, but a backup is in progress"
+        said["rule"] == "held"
+            && said["detail"] == "cell berlin is nearer, but a backup or another read of all cells is in progress"
     })
     .await;
-    drop(holds);
+    drop(hold);
     await_explanation(&nodes, n1, &lines, |said| said["place"]["cell"] == "berlin").await;
 
     gateway.shutdown().await;

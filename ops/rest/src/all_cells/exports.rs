@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use twin_core::ids::SiteId;
 use twin_core::numbers::CellId;
 
-use super::{OldestCopyAge, query, settled};
+use super::{OldestCopyAge, query};
 use crate::RestState;
 use crate::limits::{BATCH_RESULT_BYTES, CELL_ANSWER_BYTES_MAX, CELL_STREAM_BREAKS_MAX};
 use crate::request::body::NDJSON;
@@ -147,6 +147,8 @@ impl MergedExport {
     ///
     /// Where a site changed its cell meanwhile, they could lack it or have it twice: all streams are then begun again behind the last line that went out.
     async fn next_chunk(&mut self) -> Vec<u8> {
+        // Lasts for one chunk, so that a slow client delays no move.
+        let mut hold = None;
         loop {
             let (sent, twins) = (self.sent.clone(), self.twins);
             let chunk = self.merged().await;
@@ -160,8 +162,8 @@ impl MergedExport {
                 (lines.answer, lines.after) = (None, self.sent.clone());
                 lines.heads.clear();
             }
-            self.placement = match settled(&self.rest).await {
-                Ok(placement) => Some(placement),
+            self.placement = match self.rest.cluster.hold_sites().await {
+                Ok(new) => Some(hold.insert(new).placement()),
                 Err(problem) => {
                     self.is_over = true;
                     let mut out = Vec::new();

@@ -20,17 +20,16 @@ mod queries;
 
 use std::fmt::Write as _;
 
-use actix_web::http::StatusCode;
 use actix_web::http::header::HeaderValue;
 use actix_web::{HttpRequest, HttpResponse};
 use futures_util::future::try_join_all;
-use tokio::time::{interval, timeout};
+use tokio::time::timeout;
 use twin_api::MissingCell;
 use twin_core::numbers::CellId;
 
 use self::partial::Omissions;
 use crate::RestState;
-use crate::limits::{COPY_LOOK_INTERVAL, FORWARD_RETRY_AFTER, PARTIAL_LIST_WAIT, PLACEMENT_PATIENCE};
+use crate::limits::PARTIAL_LIST_WAIT;
 use crate::request::problem::HttpProblem;
 use crate::request::stale::STALENESS;
 use crate::routing::forward::{CellRequest, ask_cell, unavailable};
@@ -71,36 +70,7 @@ async fn whole<T>(
     if is_stale {
         return ask().await;
     }
-    let begun = rest.clock.monotonic();
-    while rest.clock.monotonic().saturating_sub(begun) < PLACEMENT_PATIENCE {
-        // A move may be waiting for the very cell that is omitted.
-        let before = if omissions.are_allowed { rest.cluster.placement()? } else { Some(settled(rest).await?) };
-        let answer = ask().await?;
-        if !omissions.is_empty() || before.is_some() && rest.cluster.proven_placement().await? == before {
-            return Ok(answer);
-        }
-        settled(rest).await?;
-    }
-    Err(unsettled())
-}
-
-/// Resolves once no site is changing its cell. Gives the [number of moves](twin_cluster::RegistryHandle::placement) until then.
-async fn settled(rest: &RestState) -> Result<u64, HttpProblem> {
-    let begun = rest.clock.monotonic();
-    let mut looks = interval(COPY_LOOK_INTERVAL);
-    while rest.clock.monotonic().saturating_sub(begun) < PLACEMENT_PATIENCE {
-        looks.tick().await;
-        if let Some(placement) = rest.cluster.placement()? {
-            return Ok(placement);
-        }
-    }
-    Err(unsettled())
-}
-
-fn unsettled() -> HttpProblem {
-    let detail = "sites are moving between cells (Raft groups) and could be missing from the response; try again later"
-        .to_owned();
-    HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).retry_after(FORWARD_RETRY_AFTER)
+    rest.cluster.read_all_cells(|| ask(), |_| !omissions.is_empty()).await
 }
 
 /// The whole answers of all cells to one request.

@@ -5,7 +5,7 @@ use twin_core::refusal::Refusal;
 
 use crate::feature::FeatureContext;
 
-/// The placement of sites and twins, as this node knows it without asking another.
+/// The placement of sites and twins.
 #[derive(Clone, Copy)]
 pub struct Placement<'a>(pub &'a FeatureContext);
 
@@ -15,9 +15,18 @@ impl Placement<'_> {
         self.0.cell.directory.check_readable(site)
     }
 
-    /// See [`crate::RegistryHandle::placement`].
-    pub fn version(self) -> Result<Option<u64>, Refusal> {
-        self.0.cell.registry().placement()
+    /// See [`crate::RegistryHandle::hold_sites`].
+    pub async fn hold_sites(self) -> Result<crate::SiteHold, Refusal> {
+        self.0.cell.registry().hold_sites().await
+    }
+
+    /// See [`crate::RegistryHandle::read_all_cells`].
+    pub async fn read_all_cells<T, F: Future<Output = Result<T, Refusal>>>(
+        self,
+        read: impl Fn() -> F,
+        is_partial: impl Fn(&T) -> bool,
+    ) -> Result<T, Refusal> {
+        self.0.cell.registry().read_all_cells(read, is_partial).await
     }
 
     /// Is it certain that an id without a twin in this cell has none in any other cell either?

@@ -1,7 +1,6 @@
 //! The loop that measures and moves a cell's sites.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -25,8 +24,6 @@ pub(crate) struct DistanceMeasurements {
     pub(super) to_voter: Mutex<VecDeque<Duration>>,
     /// Of gateways that were redirected here and have not arrived. Only authenticated ones, so bounded by their number.
     pub(super) redirects: Mutex<HashMap<GatewayId, RedirectStreak>>,
-    /// Cloned by each [`AutoMovePauseGuard`].
-    pub(super) holds: Arc<()>,
 }
 
 impl DistanceMeasurements {

@@ -16,5 +16,4 @@ mod surveys;
 pub use explain::{CellDistance, PlacementExplanation, PlacementReason};
 pub use measurements::AutoPlacement;
 pub(crate) use measurements::DistanceMeasurements;
-pub use moving::AutoMovePauseGuard;
 pub(crate) use moving::AutoMoveRequest;

@@ -1,7 +1,5 @@
 //! A cell's leader asks for the moves that the rule wants, and the registry's leader grants them while the cluster is calm.
 
-use std::sync::Arc;
-
 use serde::{Deserialize, Serialize};
 use twin_consensus::boxed_future;
 use twin_core::ids::SiteId;
@@ -13,7 +11,6 @@ use super::surveys::SiteSurveys;
 use crate::FIRST_CELL;
 use crate::node::MemberRequest;
 use crate::node::membership::overview::NodeState;
-use crate::registry::RegistryHandle;
 use crate::registry::auto_placement::nearness::requests_of_look;
 use crate::registry::directory::moves::MoveRow;
 
@@ -37,12 +34,6 @@ pub(crate) enum AutoMoveAnswer {
     Later(String),
     /// Not now, for this reason, which also makes the measurements doubtful.
     Troubled(String),
-}
-
-/// Keeps sites from moving by themselves until it is dropped.
-#[derive(Debug)]
-pub struct AutoMovePauseGuard {
-    _hold: Arc<()>,
 }
 
 impl AutoPlacement {
@@ -107,8 +98,8 @@ impl AutoPlacement {
         if let Some(trouble) = self.instability().await? {
             return Ok(AutoMoveAnswer::Troubled(trouble));
         }
-        if from != to && Arc::strong_count(&self.cell.nearness.holds) > 1 {
-            return Ok(AutoMoveAnswer::Later("a backup is in progress".to_owned()));
+        if from != to && self.cell.node.moves.holds.is_held() {
+            return Ok(AutoMoveAnswer::Later("a backup or another read of all cells is in progress".to_owned()));
         }
         if !self.cell.directory.ask_nearer_move(&site, seen.as_ref(), (from, to), reason).await? {
             return Ok(AutoMoveAnswer::Later(
@@ -133,12 +124,5 @@ impl AutoPlacement {
             (view.losses_survived == Some(0))
                 .then(|| "a cell has no leader, or one of its voting nodes is missing".to_owned())
         }))
-    }
-}
-
-impl RegistryHandle {
-    /// Keeps sites from moving by themselves while this node leads the first cell: a move would void a backup.
-    pub fn hold_sites(&self) -> AutoMovePauseGuard {
-        AutoMovePauseGuard { _hold: self.node.first.nearness.holds.clone() }
     }
 }

@@ -10,6 +10,7 @@ use twin_core::refusal::Refusal;
 use twin_storage::ClusterFeature;
 
 use super::blocks::BlockCursor;
+use super::holds::{MovePermit, SiteHolds};
 use super::tasks::{MoveTask, MoveTaskOutcome};
 use crate::FIRST_CELL;
 use crate::cell::CellHandle;
@@ -24,6 +25,7 @@ use crate::run_blocking;
 pub(crate) struct MoveSignals {
     /// Notified when a move has begun.
     pub(crate) wake: Notify,
+    pub(crate) holds: SiteHolds,
     /// See [`RegistryHandle::hold_moves`].
     pub(super) hold: watch::Sender<Option<MoveBreakpoint>>,
     pub(super) held: watch::Sender<Option<MoveBreakpoint>>,
@@ -46,7 +48,9 @@ pub enum MoveBreakpoint {
 /// Drives all moves, also those that an earlier leader began, while this node leads the first cell.
 #[boxed_future]
 pub(crate) async fn drive_moves(first: CellHandle, lead: LeaderHandle) {
-    supervise(MoveDriver { cell: first.clone(), lead }, &first.node.moves.wake, &first.node.tasks).await;
+    let last_inherited = first.directory.cluster().map_or(u64::MAX, |cluster| cluster.last_move);
+    supervise(MoveDriver { cell: first.clone(), lead, last_inherited }, &first.node.moves.wake, &first.node.tasks)
+        .await;
 }
 
 /// Drives moves under one leadership of the first cell.
@@ -54,6 +58,8 @@ pub(crate) async fn drive_moves(first: CellHandle, lead: LeaderHandle) {
 struct MoveDriver {
     cell: CellHandle,
     lead: LeaderHandle,
+    /// The number of the last move that began under an earlier leader.
+    last_inherited: u64,
 }
 
 #[async_trait]
@@ -68,7 +74,12 @@ impl Driver for MoveDriver {
 
     async fn drive(&self, site: &SiteId) {
         let (directory, lead) = (&self.cell.directory, &self.lead);
-        let mut drive = MoveDriverState { progressed_at: Instant::now(), claimed: 0, blocks: (0, BlockCursor::Start) };
+        let mut drive = MoveDriverState {
+            progressed_at: Instant::now(),
+            claimed: 0,
+            blocks: (0, BlockCursor::Start),
+            permit: None,
+        };
         let mut refused_before = false;
         loop {
             let row = match directory.latest_move(site) {
@@ -76,6 +87,7 @@ impl Driver for MoveDriver {
                 // After an error the supervisor reads the moves again, with a pause if it fails too.
                 Ok(_) | Err(_) => return,
             };
+            drive.permit.take_if(|(number, _)| *number != row.number);
             let stepped = match row.step {
                 MoveStep::Copying => self.copy(lead, site, &row, &mut drive).await,
                 MoveStep::Opening => self.hand_over_site(lead, site, &row, &mut drive).await,
@@ -113,6 +125,13 @@ impl MoveDriver {
         self.breakpoint(MoveBreakpoint::Begun, drive).await;
         self.copy_blocks(site, row, drive, false).await?;
         self.breakpoint(MoveBreakpoint::BlocksCopied, drive).await;
+        if drive.permit.is_none() {
+            let Some(permit) = self.cell.node.moves.holds.permit(row.number <= self.last_inherited) else {
+                sleep_until(Instant::now() + MOVE_RETRY_PAUSE).await;
+                return Ok(());
+            };
+            drive.permit = Some((row.number, permit));
+        }
         let sealed =
             timeout(MOVE_PATIENCE, self.cell.site_moves().run_task_in(row.from, site, row.number, MoveTask::Seal))
                 .await;
@@ -243,4 +262,6 @@ struct MoveDriverState {
     claimed: u64,
     /// The number of a move, and how far its series blocks are copied.
     blocks: (u64, BlockCursor),
+    /// The number of a move, and its permit to close the site.
+    permit: Option<(u64, MovePermit)>,
 }

@@ -17,6 +17,7 @@
 
 mod blocks;
 mod driver;
+mod holds;
 mod new_cell;
 mod old_cell;
 mod parts;
@@ -26,4 +27,5 @@ mod tasks;
 pub(crate) use blocks::BlockWatches;
 pub use driver::MoveBreakpoint;
 pub(crate) use driver::{MoveSignals, drive_moves};
+pub use holds::SiteHold;
 pub(crate) use tasks::{MoveTask, SiteMoveLocks};

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use twin_cluster::FeatureError;
+use twin_cluster::SiteHold;
+use twin_cluster::feature::Placement;
 use twin_cluster::rows::encode;
 use twin_cluster::rows::unreadable;
 use twin_consensus::boxed_future;
@@ -21,7 +23,6 @@ use twin_price_list::{ColumnReading, HeldValues, LineFaults, ListField, ListProb
 use twin_storage::families::{list_line, twin_head};
 use twin_storage::{ClusterFeature, Family, RowChange};
 
-use super::routing::site_is_moving;
 use super::upload::check_twin_count;
 use super::{ChangeList, TwinLocation};
 use crate::checks::{check_patches, not_uploaded};
@@ -83,25 +84,18 @@ struct Selection<'a> {
     list: &'a PriceList,
     /// The next row of a list of ids.
     row: usize,
-    /// For a list with key tags: the cells that are left, the cursor in the last of them, and the placement at the start.
+    /// For a list with key tags: the cells that are left, the cursor in the last of them, and the hold on moves.
     cells: Vec<CellId>,
     after: Option<String>,
-    placement: Option<u64>,
+    hold: Option<SiteHold>,
     /// Selected twins that were not returned yet.
     ready: Vec<(TwinId, usize)>,
 }
 
 impl<'a> Selection<'a> {
     async fn new(changes: &'a Changes, list: &'a PriceList) -> Result<Self, Refusal> {
-        let (begun, mut placement) = (changes.cell.clock().monotonic(), None);
-        while list.keys().is_some() {
-            placement = changes.cell.proven_placement().await?;
-            if placement.is_some() {
-                break;
-            }
-            changes.wait_for_moves(begun).await?;
-        }
-        Ok(Self { changes, list, row: 0, cells: changes.cell.cell_ids()?, after: None, placement, ready: Vec::new() })
+        let hold = if list.keys().is_some() { Some(Placement(&changes.cell).hold_sites().await?) } else { None };
+        Ok(Self { changes, list, row: 0, cells: changes.cell.cell_ids()?, after: None, hold, ready: Vec::new() })
     }
 
     /// Returns some more twins, each with its row. The twins of a list of ids may not exist.
@@ -115,8 +109,10 @@ impl<'a> Selection<'a> {
         };
         while self.ready.is_empty() {
             let Some(cell) = self.cells.last() else {
-                let has_none_moved = self.changes.cell.proven_placement().await? == self.placement;
-                return if has_none_moved { Ok(None) } else { Err(site_is_moving()) };
+                if let Some(hold) = self.hold.take() {
+                    hold.check().await?;
+                }
+                return Ok(None);
             };
             let (twins, next) = self.changes.tagged_twins(&keys, *cell, self.after.take()).await?;
             self.ready

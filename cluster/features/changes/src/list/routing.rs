@@ -86,7 +86,7 @@ impl Changes {
     }
 
     /// Pauses briefly, unless sites have been moving for too long since `begun`.
-    pub(crate) async fn wait_for_moves(&self, begun: std::time::Duration) -> Result<(), Refusal> {
+    async fn wait_for_moves(&self, begun: std::time::Duration) -> Result<(), Refusal> {
         let is_late = self.cell.clock().monotonic().saturating_sub(begun) > CHANGE_LIST_TIMEOUT;
         if is_late || !self.cell.pause(MOVE_RETRY_PAUSE).await { Err(site_is_moving()) } else { Ok(()) }
     }
@@ -112,7 +112,7 @@ impl Changes {
     }
 }
 
-pub(crate) fn site_is_moving() -> Refusal {
+fn site_is_moving() -> Refusal {
     Refusal::Unavailable {
         message: "the upload was interrupted, because one of the list's sites is moving to other nodes; no twin was changed, \
                   so upload the list again".to_owned(),

@@ -3,7 +3,6 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
-use actix_web::http::StatusCode;
 use actix_web::web::{Bytes, Data};
 use actix_web::{HttpRequest, HttpResponse};
 use futures_util::StreamExt as _;
@@ -20,9 +19,7 @@ use twin_storage::{BackupError, write_rows};
 use super::assembler::{BackupAbort, BackupAssembler, failed};
 use super::part::{PartRequest, PartStep};
 use crate::RestState;
-use crate::limits::{
-    BACKUP_CHUNKS_MAX, BACKUP_HOLD_WAIT, BACKUP_POLL_INTERVAL, BACKUP_REREAD_KEYS_MAX, BACKUP_RETRY_AFTER,
-};
+use crate::limits::{BACKUP_CHUNKS_MAX, BACKUP_HOLD_WAIT, BACKUP_POLL_INTERVAL, BACKUP_REREAD_KEYS_MAX};
 use crate::request::problem::HttpProblem;
 use crate::route::API;
 use crate::routes::cluster::backup::{BackupRowFilter, begin, estimated, refused, streamed};
@@ -34,16 +31,11 @@ pub(crate) async fn back_up_all_cells(
     rest: &Data<RestState>,
     keys: bool,
 ) -> Result<HttpResponse, HttpProblem> {
-    let moving = || {
-        let detail =
-            "a site is moving to another cell (Raft group) and could be missing from the backup; retry after the move";
-        HttpProblem::new(StatusCode::TOO_MANY_REQUESTS, "busy", detail).retry_after(BACKUP_RETRY_AFTER)
-    };
     let registry = rest.cluster.registry()?;
     let first_cell = rest.cluster.cell()?.clone();
     let term = first_cell.led_term();
-    let sites_held = registry.hold_sites();
-    let placement = registry.proven_placement().await?.ok_or_else(moving)?;
+    let sites_held = registry.hold_sites().await?;
+    let placement = sites_held.placement();
     // Never read: it keeps a second backup from beginning.
     let exclusive = rest.backups.source.begin_group(FIRST_CELL).await.map_err(refused)?;
     let (exclusive, estimate) = estimated(rest, exclusive).await?;

@@ -320,8 +320,16 @@ impl ClusterAccess {
         self.cell.registry().cell_of_twin(twin)
     }
 
-    pub(crate) async fn proven_placement(&self) -> Result<Option<u64>, Refusal> {
-        self.cell.registry().proven_placement().await
+    pub(crate) async fn hold_sites(&self) -> Result<twin_cluster::SiteHold, HttpProblem> {
+        Ok(self.cell.registry().hold_sites().await?)
+    }
+
+    pub(crate) async fn read_all_cells<T, F: Future<Output = Result<T, HttpProblem>>>(
+        &self,
+        read: impl Fn() -> F,
+        is_partial: impl Fn(&T) -> bool,
+    ) -> Result<T, HttpProblem> {
+        self.cell.registry().read_all_cells(read, is_partial).await
     }
 
     pub(crate) fn is_cell_down(&self, cell: CellId) -> bool {
