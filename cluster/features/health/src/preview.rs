@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
+use tokio::sync::Mutex;
 use twin_automation::{CoveragePair, DefinitionSet, Definitions, LapseCause, Rule, SiteLookup, TwinFields};
 use twin_cluster::feature::{FeatureContext, Placement};
 use twin_cluster::rows::unreadable;
@@ -74,7 +76,14 @@ struct Affected {
 
 impl Effects {
     fn add(&mut self, kind: EffectKind, Affected { twins, ending_alarms, example }: Affected) {
-        let sum = self.by_kind.entry(kind).or_insert(Affected { twins: 0, ending_alarms: 0, example });
+        let sum = self.by_kind.entry(kind).or_insert_with(|| Affected {
+            twins: 0,
+            ending_alarms: 0,
+            example: example.clone(),
+        });
+        if example.0 < sum.example.0 {
+            sum.example = example;
+        }
         sum.twins += twins;
         sum.ending_alarms += ending_alarms;
     }
@@ -167,22 +176,40 @@ fn scan(current: &Auditor, draft: &Auditor) -> Result<Effects, Refusal> {
     if !current.definitions.has_monitoring() && !draft.definitions.has_monitoring() {
         return Ok(effects);
     }
+    // A person waits for the result, so two threads take pages in turn.
+    let cursor = Mutex::new(Cursor::default());
+    let (own, other) = std::thread::scope(|scope| {
+        let other = scope.spawn(|| scan_pages(current, draft, &cursor));
+        (scan_pages(current, draft, &cursor), other.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    });
+    effects.merge(own?);
+    effects.merge(other?);
+    Ok(effects)
+}
+
+#[derive(Default)]
+struct Cursor {
+    after: Option<Bytes>,
+    is_at_end: bool,
+}
+
+fn scan_pages(current: &Auditor, draft: &Auditor, cursor: &Mutex<Cursor>) -> Result<Effects, Refusal> {
+    let mut effects = Effects::default();
     let edited =
         draft.definitions.rules.iter().filter(|rule| rule.is_audited() && rule.revision > current.definitions.revision);
     let mut idle: BTreeSet<_> = edited.map(|rule| rule.name.clone()).collect();
     let mut has_devices = false;
-    let mut from = None;
     loop {
-        let page = current.cell.reader().join(&TWIN_ROWS, &[], from.as_deref(), AUDIT_PAGE);
+        let mut cursor = cursor.blocking_lock();
+        if cursor.is_at_end {
+            return Ok(Effects { idle_rules: has_devices.then_some(idle), ..effects });
+        }
+        let page = current.cell.reader().join(&TWIN_ROWS, &[], cursor.after.as_deref(), AUDIT_PAGE);
         let page = page.map_err(|error| unreadable("twins", error))?;
-        let judge = |auditor: &Auditor| page.rows.iter().map(|rows| auditor.judge(rows)).collect::<Vec<_>>();
-        // A person waits for the result, so the two halves of the work run side by side.
-        let (after, before) = std::thread::scope(|scope| {
-            let before = scope.spawn(|| judge(current));
-            (judge(draft), before.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-        });
-        for ((rows, before), after) in page.rows.iter().zip(before).zip(after) {
-            let Some((before, after)) = before.zip(after) else { continue };
+        *cursor = Cursor { is_at_end: page.next.is_none(), after: page.next };
+        drop(cursor);
+        for rows in &page.rows {
+            let Some((before, after)) = current.judge(rows).zip(draft.judge(rows)) else { continue };
             let twin = &before.twin;
             has_devices = has_devices || !after.pairs.is_empty() || !twin.is_of_box_in(&before.site);
             idle.retain(|rule| !after.pairs.iter().any(|pair| pair.severity.is_some() && pair.name == *rule));
@@ -198,10 +225,6 @@ fn scan(current: &Auditor, draft: &Auditor) -> Result<Effects, Refusal> {
                     Affected { twins: 1, ending_alarms: ends_alarm.into(), example: (twin.clone(), reason) },
                 );
             }
-        }
-        from = page.next;
-        if from.is_none() {
-            return Ok(Effects { idle_rules: has_devices.then_some(idle), ..effects });
         }
     }
 }
