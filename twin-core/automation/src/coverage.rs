@@ -288,7 +288,7 @@ impl Subject<'_> {
     fn untagged_pairs(&self, others: Vec<&Rule>, judged: &[CoveragePair]) -> Vec<CoveragePair> {
         let mut retagged = None;
         let pair = |rule: &Rule| {
-            let mut values = values_of(rule, |path| self.measures(path));
+            let mut values = values_of(rule, |path| self.measures(path) || self.is_required(rule, path));
             values.retain(|path| !judged.iter().any(|pair| pair.values.contains(path)));
             if values.is_empty() {
                 return None;

@@ -154,6 +154,15 @@ fn a_retagged_twin_is_a_lapse_unless_another_rule_judges_its_value() {
 }
 
 #[test]
+fn a_retagged_twin_is_a_lapse_while_it_lacks_a_required_value() {
+    let mut case = Case::new(r#"{"battery": 80}"#, "8", "");
+    let template = r#"{"id": "fridge-*", "tags": {"kind": "fridge"}, "messages": {"reported": {"temperature": "/t"}}}"#;
+    case.fridge.define(DefinitionKind::Template, "fridge", template);
+    case.fridge.patch(r#"{"kind": "shelf"}"#, "{}").unwrap();
+    assert_eq!(case.causes(), ["untagged"]);
+}
+
+#[test]
 fn a_declaration_or_a_rule_about_silence_decides_how_long_a_device_may_be_unheard() {
     let mut case = Case { unheard_ms: Some(2 * HOUR_MS), ..Case::cold() };
     assert_eq!(case.causes(), ["watched"]);
