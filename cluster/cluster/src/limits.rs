@@ -350,3 +350,6 @@ pub(crate) const LOST_DEVICES_MAX: usize = 20_000;
 
 /// Restores that reports can name: more than a cluster has while it keeps a reading.
 pub const RESTORES_KEPT: usize = 64;
+
+/// Longest delay of a background job whose wake-up was lost. Each scan reads the rows of all jobs of a kind.
+pub const DRIVER_RESCAN_INTERVAL: Duration = Duration::from_secs(10);

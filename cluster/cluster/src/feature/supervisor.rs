@@ -16,7 +16,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use twin_consensus::boxed_future;
 use twin_core::refusal::Refusal;
 
-use crate::limits::DRIVER_RESTART_PAUSE;
+use crate::limits::{DRIVER_RESCAN_INTERVAL, DRIVER_RESTART_PAUSE};
 
 /// Carries out jobs whose progress is stored in rows, such as site moves. A driver keeps nothing in memory that a restart would need.
 #[async_trait]
@@ -43,6 +43,8 @@ pub(crate) async fn supervise<D: Driver>(driver: D, wake: &Notify, tasks: &TaskT
             while supervisor.send_message(SupervisorMessage::StartPending).is_ok() {
                 tokio::select! {
                     () = wake.notified() => {}
+                    // A request that was cancelled, or answered during a full disk, commits its job without a wake-up.
+                    () = sleep_until(Instant::now() + DRIVER_RESCAN_INTERVAL) => {}
                     _ = &mut ended => break,
                 }
             }
@@ -209,6 +211,18 @@ mod tests {
             assert!(is_retry, "a planted panic");
             self.pending.lock().retain(|pending| pending != job);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_job_starts_although_its_wake_up_was_lost() {
+        let driver = Flaky::default();
+        let wake = Notify::new();
+        let tasks = TaskTracker::new();
+        let mut supervising = std::pin::pin!(supervise(driver.clone(), &wake, &tasks));
+        tokio::time::timeout(DRIVER_RESCAN_INTERVAL / 2, &mut supervising).await.unwrap_err();
+        driver.pending.lock().push(0);
+        tokio::time::timeout(DRIVER_RESCAN_INTERVAL, supervising).await.unwrap_err();
+        assert_eq!(*driver.attempts.lock(), [0]);
     }
 
     #[tokio::test(start_paused = true)]
