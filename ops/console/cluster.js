@@ -8,14 +8,14 @@ const disks = {
   hangs: 'is not completing writes. Check the disk and the kernel log.',
 };
 
-/** @type {import('./types.d.ts').Screen<import('./types.d.ts').Nodes & { cells: import('./types.d.ts').Cell[], trips: import('./types.d.ts').RoundTrip[] | null, backup: Awaited<ReturnType<typeof latestBackup>> }>} */
+/** @type {import('./types.d.ts').Screen<import('./types.d.ts').Nodes & { cells: import('./types.d.ts').Cell[], trips: import('./types.d.ts').RoundTrip[] | null, balance: import('./types.d.ts').Balance | null, backup: Awaited<ReturnType<typeof latestBackup>> }>} */
 export const cluster = {
   every: () => 3_000,
   async load() {
-    const [nodes, { cells }, trips, backup] = await Promise.all([get('/nodes'), get('/cells'), loadRoundTrips(), latestBackup()]);
-    return { ...nodes, cells, trips, backup };
+    const [nodes, { cells }, trips, balance, backup] = await Promise.all([get('/nodes'), get('/cells'), loadRoundTrips(), loadBalance(), latestBackup()]);
+    return { ...nodes, cells, trips, balance, backup };
   },
-  draw({ data: { nodes, active, lossesSurvived, cells, trips, backup }, again }) {
+  draw({ data: { nodes, active, lossesSurvived, cells, trips, balance, backup }, again }) {
     const away = nodes.filter(node => node.state === 'away').map(node => node.name), unsafe = nodes.filter(node => verdict(node, nodes, cells)[0] === 'cut').map(node => node.name);
     const heading = nodes.length === 1 ? 'Single node. The service is unavailable during a restart.'
       : away.length ? `${listed(away)} ${away.length === 1 ? 'is' : 'are'} offline. ${unsafe.length ? `Do not restart ${listed(unsafe, 'or')} now.` : 'Writes continue.'}`
@@ -31,6 +31,7 @@ export const cluster = {
           h('span', { class: 'state' }, mark(node.state === 'active' ? 'active' : node.state === 'away' ? 'away' : 'standby'), node.state === 'away' ? 'offline' : node.state), node.disk ?? '–',
           node.lagEntries == null ? '–' : many(node.lagEntries, 'entry', 'entries'), node.gateways ? count(node.gateways.connected) : '–'];
       }))),
+      balance && (cells.length > 1 || balance.enabled) && balanceSection(balance),
       h('div', { class: 'even' }, cells.length > 1 && cellsSection(cells, nodes), nodes.length > 1 && trips && waysSection(nodes, trips), backupSection(backup)),
       nodes.length === 1 && notice('Add nodes for high availability', 'A cluster of three nodes stays available while one restarts. Invite two more:', h('code', 'twinctl node invite --out n2.token')),
     ];
@@ -92,6 +93,16 @@ function cellsSection(cells, nodes) {
   };
   return section('Cells', table('Cells', [['Cell'], ['Nodes'], ['Stores', 'n']], cells.map(cell =>
     [[cell.name, !cell.leader && h('small', 'no leader')], h('ul', { class: 'legend' }, cell.nodes.map(name => member(cell, name))), counted(cell.sites, asked(`cell = '${cell.name}'`))])));
+}
+
+/** A node of an earlier release has no controller. */
+const loadBalance = () => get('/cells:balance').catch(refusal => refusal.status === 404 ? null : Promise.reject(refusal));
+
+/** @param {import('./types.d.ts').Balance} balance */
+function balanceSection({ enabled, movesReplicas, activity }) {
+  return section('Balancing', h('p', activity ? `${activity[0].toUpperCase()}${activity.slice(1)}.` : 'Nothing to do.'),
+    h('p', { class: 'soft' }, enabled ? 'Leaders, replicas, cells and stores are placed automatically.'
+      : [`Only leaders${movesReplicas ? ' and replicas' : ''} are placed automatically. For the rest, run `, h('code', 'twinctl cluster balance on')]));
 }
 
 /** @typedef {import('./types.d.ts').RoundTrip} RoundTrip */

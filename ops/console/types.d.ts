@@ -99,6 +99,7 @@ export type ClusterNode = {
 };
 export type Nodes = { nodes: ClusterNode[]; active: string | null; lossesSurvived: number | null };
 export type RoundTrip = { from: string; to: string; ms: number };
+export type Balance = { enabled: boolean; movesReplicas: boolean; activity: string | null };
 export type Cell = { name: string; leader: string | null; nodes: string[]; sites: number };
 
 export type ChangeCounts = {

@@ -45,6 +45,7 @@ pub use node::stored::{one_cell, recovery, secrets, stored_cells};
 pub use node::{AddressConflict, ClusterOptions, NodeHandle, RoundTrip, StartError};
 pub use node::{membership, zones};
 pub use registry::auto_placement::{AutoPlacement, CellDistance, PlacementExplanation, PlacementReason};
+pub use registry::controller::BalanceStatus;
 pub use registry::directory::aws_certificates::ThingAccess;
 pub use registry::directory::aws_sessions::AwsSession;
 pub use registry::directory::backups::{BackupHistory, Restore};

@@ -9,14 +9,36 @@ pub const LOAD_TWINS_MAX: usize = 128;
 /// Activators, each of which has its share of the twins and one go under way: with more, goes would wait for one disk and few cores,
 /// and each would be small.
 pub const ACTIVATORS: usize = 4;
-/// Most cells: one for each node.
+/// Most cells: earlier releases read no more rows.
 pub const CELLS_MAX: usize = NODES_MAX;
 /// Longest name of a cell.
 pub const CELL_NAME_BYTES_MAX: usize = 64;
 /// Longest name of a zone: four or five parts, such as `eu/de/berlin/hall-2`.
 pub const ZONE_BYTES_MAX: usize = 128;
-/// How long a node in a cell's zone must have answered before the lead returns to it. One that fails again and again gets none.
-pub const LEAD_RETURNS_AFTER: Duration = Duration::from_secs(600);
+/// Interval between the controller's rounds, each of which asks every cell's leader and takes at most one step.
+pub const CONTROLLER_INTERVAL: Duration = Duration::from_secs(1);
+/// Time that a restarted node or a new leader is left alone. A rolling restart reaches its next node sooner.
+pub const SETTLE_TIME: Duration = Duration::from_secs(60);
+/// The same after a failure, so that a node which keeps failing gets no leaders.
+pub const SETTLE_AFTER_FAILURE: Duration = Duration::from_secs(600);
+/// Longest delay of a stop by its announcement: a round trip between continents.
+pub const STOP_NOTICE_TIMEOUT: Duration = Duration::from_millis(300);
+/// A replica's move is withdrawn after this time. Five million twins are copied in about ten minutes.
+pub const REPLICA_MOVE_TIMEOUT: Duration = Duration::from_secs(3 * 3600);
+/// A balanced cluster has a further cell for this many twins.
+pub const CELL_TWINS: u64 = 5_000_000;
+/// A balanced cluster has a further cell for this many gateways, so that a node can lead two cells after a failure.
+pub const CELL_GATEWAYS: u64 = 5000;
+/// Sites begin to move when a cell's twins differ from the mean by one part in this many.
+pub const LEVELLING_BEGINS_PART: u64 = 4;
+/// Sites stop moving within this part. The distance between the two keeps ordinary growth from moving any.
+pub const LEVELLING_ENDS_PART: u64 = 10;
+/// Age at which a site's twins are counted again.
+pub const SITE_SIZE_LIFE: Duration = Duration::from_secs(300);
+/// A report counts no further site after this many twins, which take a fraction of its timeout.
+pub const SITE_SIZE_ROWS_MAX: u64 = 200_000;
+/// Sites that a cell offers for a move in one report: twice those of a full cell.
+pub const MOVABLE_SITES_MAX: usize = 1000;
 /// Retry time of a caller whose cell is being recovered, and of a recovery that has failed: a small cell is copied in less.
 pub const RETRY_RECOVERY_MS: u64 = 1000;
 /// Sites that are named where a cell cannot be removed: enough to begin with.

@@ -154,3 +154,10 @@ pub(crate) const BACKUP_AGE_S_MAX: i64 = 26 * 3600;
 
 /// The time after which a backup stops removing contents. Others wait for twice as long, and then take it for dead.
 pub(crate) const PRUNE_TIME_MAX: Duration = Duration::from_secs(150);
+
+/// Interval between the checks of `cluster prepare`.
+pub(crate) const PREPARE_INTERVAL: Duration = Duration::from_secs(1);
+/// Checks after which `cluster prepare` refuses a restart: an election or a pause of a node is over sooner.
+pub(crate) const PREPARE_RESTART_CHECKS: u32 = 10;
+/// Checks for which `cluster prepare` waits for each removal, which may copy several large cells.
+pub(crate) const PREPARE_REMOVAL_CHECKS: u32 = 3600;

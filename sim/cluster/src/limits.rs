@@ -20,6 +20,8 @@ pub(crate) const LONG_FAULT_ONE_IN: u32 = 15;
 /// One fault in this many waits for an event such as an election, and at most this long.
 pub(crate) const AIMED_ONE_IN: u32 = 3;
 pub(crate) const AIM_TIMEOUT: Duration = Duration::from_secs(2);
+/// The controller then replaces a node that has been offline for two seconds, so the longer faults cause repairs.
+pub(crate) const CONTROLLER_SPEEDUP: u32 = 150;
 /// Killed processes leak their memory, so faults end no more than these.
 pub(crate) const KILLS_MAX: u32 = 15;
 /// The backups that a run restores. Each needs a node of its own.

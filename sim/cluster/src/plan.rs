@@ -7,7 +7,7 @@ use rand::{random_bool, random_range};
 use twin_workloads::pick;
 
 use crate::faults::Fault;
-use crate::limits::FAULT_SECONDS;
+use crate::limits::{CONTROLLER_SPEEDUP, FAULT_SECONDS};
 use crate::workloads::Workload;
 
 /// A world, and what happens in it.
@@ -25,6 +25,10 @@ pub struct Plan {
     pub small_budgets: bool,
     /// Whether each store has a second gateway, and one uplink for both.
     pub shared_uplink: bool,
+    /// Divides the waiting times of the controller of cells.
+    pub controller_speedup: u32,
+    /// Gives a node's zone by its name.
+    pub zone_of: fn(&str) -> Option<&'static str>,
     /// The workloads, which run together.
     pub workloads: Vec<Workload>,
     /// The kinds of fault to choose from.
@@ -56,6 +60,8 @@ impl Default for Plan {
             cpus: 1,
             small_budgets: false,
             shared_uplink: false,
+            controller_speedup: 1,
+            zone_of: |_| None,
             workloads: Vec::new(),
             faults: Vec::new(),
             seconds: FAULT_SECONDS,
@@ -82,6 +88,7 @@ impl Plan {
             shared_uplink: random_bool(0.3),
             workloads,
             faults: subset(0.5),
+            controller_speedup: CONTROLLER_SPEEDUP,
             ..Self::default()
         }
     }

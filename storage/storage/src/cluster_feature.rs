@@ -64,6 +64,10 @@ impl ClusterFeature {
     pub const BOX_ENROLMENT: Self = Self::named("box-enrolment");
     /// Cells whose copies all stay within a zone.
     pub const CELL_WITHIN: Self = Self::named("cell-within");
+    /// Replicas that move off nodes which stay in the cluster, and may return.
+    ///
+    /// A cell's row gains a fourth voter and the replica that is leaving.
+    pub const REPLICA_MOVES: Self = Self::named("replica-moves");
     /// Method jobs whose payload exists only as text, such as one with a number beyond 64 bits.
     pub const JOB_PAYLOADS: Self = Self::named("job-payloads");
     /// Contents: files that are stored outside Raft.

@@ -154,6 +154,20 @@ pub struct Certificates {
     pub rest_sha256: String,
 }
 
+/// The status of the controller, which places leaders, replicas, cells and sites.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Balance {
+    /// Whether cells are added, and sites are moved for load.
+    pub enabled: bool,
+    /// Whether replicas are repaired and moved.
+    pub moves_replicas: bool,
+    /// The current step with its reason, or the reason to wait; null if there is nothing to do.
+    pub activity: Option<String>,
+}
+
 /// All cells.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]

@@ -57,6 +57,7 @@ pub struct CellState {
     /// Rises when a site brings wills from another cell.
     pub(crate) arrivals_of_wills: std::sync::atomic::AtomicU64,
     pub(crate) nearness: DistanceMeasurements,
+    pub(crate) site_sizes: crate::registry::controller::SiteSizes,
     pub(crate) observers: Arc<EventBroadcaster>,
     pub(crate) counters: Arc<ClusterCounters>,
     /// Commit counters of the cell's group.

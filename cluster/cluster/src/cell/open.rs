@@ -168,6 +168,7 @@ impl RunningCell {
             moving_sites: SiteMoveLocks::default(),
             block_watches: BlockWatches::default(),
             arrivals_of_wills: 0.into(),
+            site_sizes: Mutex::default(),
             nearness: DistanceMeasurements::default(),
             observers: hosts.observers.clone(),
             counters,

@@ -169,9 +169,11 @@ impl Features {
         names
     }
 
-    /// The cluster features of these features, and the named one of the core.
+    /// The cluster features of these features, and the named ones of the core.
     pub(crate) fn supported(&self) -> impl Iterator<Item = ClusterFeature> {
-        self.iter().flat_map(|hooks| hooks.cluster_features.iter().copied()).chain([ClusterFeature::CELL_WITHIN])
+        self.iter()
+            .flat_map(|hooks| hooks.cluster_features.iter().copied())
+            .chain([ClusterFeature::CELL_WITHIN, ClusterFeature::REPLICA_MOVES])
     }
 
     /// Do the core and these features together handle all rows of a type?

@@ -10,10 +10,9 @@ use twin_storage::consensus::ReplicaId;
 
 use super::handle::NodeHandle;
 use super::peer_requests::MemberRequest;
-use super::zone_leadership::OutOfZoneLeads;
 use crate::FIRST_CELL;
 use crate::cell::CellHandle;
-use crate::limits::CELLS_LOOK_INTERVAL;
+use crate::limits::{CELLS_LOOK_INTERVAL, VOTERS_MAX};
 use crate::node::membership::lineages::may_stand;
 use crate::node::routing::NodeRole;
 use crate::registry::cell_recovery::CellRecoveries;
@@ -40,7 +39,8 @@ impl NodeHandle {
     pub(crate) async fn reconcile_cells(self) {
         let mut looks = interval(CELLS_LOOK_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut is_ready, mut turn, mut abroad) = (false, 0, OutOfZoneLeads::new());
+        let mut is_ready = false;
+        let mut turn = 0;
         let mut recoveries = CellRecoveries::default();
         loop {
             tokio::select! {
@@ -69,7 +69,6 @@ impl NodeHandle {
             let cells = registry.cells().unwrap_or_default();
             for row in cells.into_iter().filter(|row| row.cell != FIRST_CELL) {
                 if !self.cell_recovery().reconcile_recovery(&row, &mut recoveries).await {
-                    self.return_leadership_to_zone(&row, &mut abroad).await;
                     self.reconcile_cell(row, turn, &mut recoveries).await;
                 }
             }
@@ -87,21 +86,48 @@ impl NodeHandle {
 
     #[boxed_future]
     pub(crate) async fn reconcile_cell(&self, row: CellRow, turn: usize, recoveries: &mut CellRecoveries) {
-        if let Err(refusal) = self.reconcile_voters(&row).await {
+        if let Ok(raft) = self.led_cell(row.cell).and_then(|cell| cell.raft())
+            && let Err(refusal) = self.membership.keep_voters_of_cell(row.cell, &raft).await
+        {
             tracing::debug!(cell = row.name, %refusal, "failed to update the voting nodes of a cell (Raft group)");
         }
         let me = self.membership.own.replica;
+        if let Some(peers) = self.peers.as_ref().filter(|_| self.further_cell(row.cell).is_some()) {
+            peers.of_group(row.cell).retain_acknowledged(|replica| row.voters.contains(&replica));
+        }
         if row.voters.contains(&me) {
             if self.further_cell(row.cell).is_none() && self.cell_recovery().may_start(row.cell, recoveries).await {
+                // After a power cut, a copy of the registry without this move would not start the replica, whose vote may be needed.
+                if row.has_other_voters
+                    && !self.stored_groups().contains(&row.cell)
+                    && self.make_registry_durable().await.is_err()
+                {
+                    return;
+                }
                 let founds = row.voters.first() == Some(&me) && !row.has_other_voters;
                 let founders = founds.then(|| row.voters.iter().copied().collect());
                 if let Err(error) = self.start_cell(row.cell, founders, row.voters.clone()).await {
                     tracing::error!(cell = row.name, %error, "failed to start this node's replica of a cell (Raft group); retrying");
                 }
             }
+            if row.target() == Some(me) && self.further_cell(row.cell).is_none_or(|cell| cell.staleness().is_none()) {
+                self.find_leader(&row, turn).await;
+            } else {
+                self.leaders.lock().remove(&row.cell);
+            }
             return;
         }
-        let Some(voter) = row.voters.get(turn % row.voters.len().max(1)) else { return };
+        self.find_leader(&row, turn).await;
+        if self.stored_groups().contains(&row.cell)
+            && let Err(refusal) = self.leave_cell(row.cell).await
+        {
+            tracing::debug!(cell = row.name, %refusal, "cannot delete this node's former replica of a cell (Raft group) yet");
+        }
+    }
+
+    /// Asks one voter, another in each turn, for the leader of a cell that has no usable replica here.
+    async fn find_leader(&self, row: &CellRow, turn: usize) {
+        let Some(voter) = row.voters.get(turn % row.voters.len().clamp(1, VOTERS_MAX)) else { return };
         let question = MemberRequest::Leader(row.cell);
         let asked = timeout(CELLS_LOOK_INTERVAL, self.ask_node::<Option<ReplicaId>>(*voter, &question));
         let answer = asked.await;

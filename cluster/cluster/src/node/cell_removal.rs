@@ -13,7 +13,7 @@ impl NodeHandle {
         self.storage.lock().as_ref().map(Storage::groups).unwrap_or_default()
     }
 
-    /// Stops this node's replica of a group that is over, and deletes its rows and its log.
+    /// Stops this node's replica of a group, and deletes its rows and its log.
     pub(crate) async fn drop_cell(&self, cell: CellId) -> Result<(), Refusal> {
         self.stop_cell(cell).await;
         // After a crash the copy of the registry must not have the cell again: this replica would start it with no memory of its votes.
@@ -22,7 +22,7 @@ impl NodeHandle {
         let drop_group = move || node.storage.lock().as_ref().map(|storage| storage.drop_group(cell));
         let dropped = tokio::task::spawn_blocking(drop_group).await.ok().flatten();
         dropped.ok_or_else(owner_changed)?.map_err(|failure| failed(&failure))?;
-        tracing::info!(%cell, "deleted the files of a removed cell (Raft group)");
+        tracing::info!(%cell, "deleted this node's replica of a cell (Raft group)");
         Ok(())
     }
 
@@ -36,7 +36,9 @@ impl NodeHandle {
     /// Stops this node's replica of a further cell, if one runs, with its sessions, observers and tasks. Its files stay.
     pub(crate) async fn stop_cell(&self, cell: CellId) {
         let node = &self;
-        node.leaders.lock().remove(&cell);
+        if !node.registry.cell_row(cell).is_ok_and(|row| row.is_some_and(|row| row.recovery.is_none())) {
+            node.leaders.lock().remove(&cell);
+        }
         let Some(part) = node.further_cells.lock().remove(&cell) else { return };
         if let Some(peers) = &node.peers {
             peers.forget_group(cell);

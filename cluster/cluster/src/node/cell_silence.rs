@@ -24,7 +24,7 @@ impl NodeHandle {
 
     /// Checks the leaders of the cells that this node has replicas of.
     pub(super) fn check_leaders_of_replicas(&self) {
-        for (_, replica) in self.replicas() {
+        for (_, replica) in self.replicas().into_iter().filter(|(_, replica)| self.has_replica_of(replica.id)) {
             let was_heard = replica.role().is_active() || replica.route.heard_leader_within(LEADER_ANSWER_GAP_MAX);
             self.note_leader_check(replica.id, was_heard);
         }

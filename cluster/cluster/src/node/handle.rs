@@ -38,7 +38,7 @@ pub struct SharedNodeState {
     pub(crate) storage: Mutex<Option<Storage>>,
     /// This node's parts of further cells, until it stops.
     pub(crate) further_cells: Mutex<BTreeMap<CellId, CellHandle>>,
-    /// Leaders of the cells in which this node has no part, as one of their voters said last.
+    /// Leaders of the cells of which this node has no usable replica, as one of their voters said last.
     pub(crate) leaders: Mutex<BTreeMap<CellId, ClusterMember>>,
     /// For each cell, the number of checks in a row at which its leader was not heard.
     pub(crate) missed_leader_checks: Mutex<BTreeMap<CellId, u32>>,
@@ -51,6 +51,7 @@ pub struct SharedNodeState {
     pub(crate) sites_by_cell: Mutex<Option<(Duration, BTreeMap<CellId, usize>)>>,
     /// Moves of sites that this node drives.
     pub(crate) moves: MoveSignals,
+    pub(crate) controller: crate::registry::controller::ControllerState,
     /// Places for questions that look at all twins.
     pub(crate) scans: Arc<Semaphore>,
     pub(crate) tasks: TaskTracker,
@@ -83,9 +84,9 @@ impl NodeHandle {
         CellHandle::new(self.first.clone(), self.clone())
     }
 
-    /// Has this node a copy of a cell?
+    /// Has this node a copy of a cell that is neither arriving nor outdated by a move?
     pub fn has_replica_of(&self, cell: CellId) -> bool {
-        self.cell(cell).is_some()
+        self.cell(cell).is_some() && !self.leaders.lock().contains_key(&cell)
     }
 
     /// This node's part of each cell that it has a copy of, with the cell's name.
@@ -113,7 +114,7 @@ impl NodeHandle {
         if cell == FIRST_CELL {
             return self.first.route.role();
         }
-        match self.further_cell(cell) {
+        match self.further_cell(cell).filter(|part| part.is_ready() || self.has_replica_of(cell)) {
             Some(part) => part.role(),
             None => NodeRole::Standby { active: self.leaders.lock().get(&cell).cloned() },
         }

@@ -98,6 +98,7 @@ impl NodeHandle {
 
     /// Hands over all leads that this node has, before it stops. It keeps leading the cells that it cannot hand over.
     pub async fn hand_over_all(&self) {
+        self.announce_stop().await;
         if self.first_cell().role().is_active()
             && !self.first_cell().is_alone().await
             && let Err(refusal) = self.first_cell().hand_over().await

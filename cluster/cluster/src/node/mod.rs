@@ -5,10 +5,10 @@
 //! - [`stored`]: restoring and recovering from the files of a stopped node or a backup.
 
 mod address_conflict;
+mod cell_departure;
 mod cell_reconciler;
 mod cell_removal;
 mod cell_silence;
-mod cell_voters;
 mod handle;
 mod member;
 pub mod membership;
@@ -21,7 +21,7 @@ pub(crate) mod routing;
 mod start;
 mod stop;
 pub(crate) mod stored;
-mod zone_leadership;
+mod zone_announcement;
 pub mod zones;
 
 pub use address_conflict::AddressConflict;

@@ -91,6 +91,9 @@ pub struct ClusterOptions {
     pub peers: Option<PeersOptions>,
     /// The features that run in each cell.
     pub features: Features,
+    /// Divides the controller's waiting times, for tests.
+    #[doc(hidden)]
+    pub controller_speedup: u32,
     /// A deliberate bug, to show that the auditor finds it. Never set by the node's binary.
     #[doc(hidden)]
     pub planted: Option<PlantedBug>,
@@ -111,6 +114,7 @@ impl Default for ClusterOptions {
             on_security_event: None,
             peers: None,
             features: Features::default(),
+            controller_speedup: 1,
             planted: None,
         }
     }

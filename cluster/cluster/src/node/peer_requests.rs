@@ -83,6 +83,14 @@ pub(crate) enum MemberRequest {
     Redirected(GatewayId, ReplicaId),
     /// Takes or releases the hold with this id. To the leader of the first cell.
     HoldSites(u64, bool),
+    /// Asks a cell's leader for its report to the controller, with or without the load.
+    Report(CellId, bool),
+    /// Asks a cell's leader to hand over to this voter.
+    HandOver(CellId, ReplicaId),
+    /// Asks a cell's leader to confirm that this replica is no member.
+    Fence(CellId, ReplicaId),
+    /// The node with this replica is stopping on purpose. To all nodes.
+    Stopping(ReplicaId),
 }
 
 /// Outcome of each claim of a question.
@@ -182,6 +190,13 @@ impl NodeHandle {
             }
             MemberRequest::Placement => encode_response(&self.registry().placement_here().await),
             MemberRequest::HoldSites(id, is_held) => encode_response(&Ok(self.moves.holds.set(id, is_held))),
+            MemberRequest::Report(cell, with_load) => encode_response(&self.report_cell(cell, with_load).await),
+            MemberRequest::HandOver(cell, to) => encode_response(&self.hand_over_cell(cell, to).await),
+            MemberRequest::Fence(cell, replica) => encode_response(&self.fence_for(cell, replica).await),
+            MemberRequest::Stopping(replica) => {
+                self.controller.note_stop(replica);
+                encode_response(&Ok(()))
+            }
             MemberRequest::DeviceMasterKey => encode_response(&self.registry().make_device_master_key().await),
             MemberRequest::PlaceCertificate(site, sha256) => {
                 encode_response(&self.registry.aws_clients().place_certificate(&site, &sha256).await)

@@ -33,6 +33,7 @@ use crate::node::membership::lineages::may_stand;
 use crate::node::membership::{LocalNodeInfo, Membership, NODE_NAME_DEFAULT};
 use crate::node::routing::{LeaderRoute, NodeRole};
 use crate::node::zones::{Zone, is_within};
+use crate::registry::controller::{ControllerState, run_controller};
 use crate::registry::directory::{ClusterRow, Directory, MemberRoster};
 use crate::registry::moves::{MoveSignals, drive_moves};
 use crate::{FIRST_CELL, OLD_DIRECTORY};
@@ -89,6 +90,7 @@ impl NodeHandle {
             Membership::new(own, registry.clone(), roster.clone(), route.clone(), clock.clone(), stop.clone());
         let mut failure = storage.failure();
         let node = Arc::new(SharedNodeState {
+            controller: ControllerState::new(options.controller_speedup),
             options,
             clock,
             registry,
@@ -138,12 +140,13 @@ impl NodeHandle {
         voters: Vec<ReplicaId>,
     ) -> Result<CellHandle, StartError> {
         let node = &self.first.node;
+        let fence = self.read_fence(id).map_err(|error| StartError::group("cell", error))?;
         let (stored, budgets) = {
             let storage = node.storage.lock();
             let storage = storage.as_ref().ok_or_else(|| StartError::group("storage", "the storage is shut down"))?;
             (OpenedCell::new(id, storage, &node.options, &node.clock, Some(node.registry.clone()))?, storage.budgets())
         };
-        let peers = node.peers.as_ref().map(|peers| peers.of_group(id));
+        let peers = node.peers.as_ref().map(|peers| peers.of_group(id).with_fence(fence));
         let replica = ReplicaOptions { number: node.membership.own.replica, founders, peers: peers.clone() };
         let roster = node.membership.roster();
         let replicated = stored.start(replica, (budgets, &node.options), roster.clone()).await?;
@@ -244,6 +247,8 @@ impl NodeHandle {
         tasks.spawn(self.clone().announce_zone());
         tasks.spawn(self.clone().reconcile_cells());
         self.first_cell().spawn_until_stopped(self.first_cell().while_leading(drive_moves));
+        self.first_cell().spawn_until_stopped(self.first_cell().while_leading(run_controller));
+        tasks.spawn(self.clone().watch_presence());
         for hooks in options.features.iter() {
             self.first_cell().spawn_until_stopped((hooks.run_on_node)(self.first_cell().feature_context()));
         }
@@ -343,6 +348,8 @@ fn new_cluster(random: &dyn SecureRandom) -> ClusterRow {
         open_changes: OpenChanges::NONE,
         is_born_with_coverage: true,
         backups: crate::BackupHistory::default(),
+        balances: false,
+        preferred: None,
     }
 }
 

@@ -37,7 +37,7 @@ impl Zone {
 }
 
 /// Number of parts that two zones begin with in common. A node without a zone is near to none.
-fn nearness(one: &str, other: &str) -> usize {
+pub(crate) fn nearness(one: &str, other: &str) -> usize {
     one.split('/').zip(other.split('/')).take_while(|(one, other)| one == other && !one.is_empty()).count()
 }
 

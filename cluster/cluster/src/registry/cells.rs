@@ -59,7 +59,8 @@ impl RegistryHandle {
             let voters: Vec<String> = if row.cell == FIRST_CELL {
                 members.iter().map(|member| member.name.clone()).collect()
             } else {
-                row.voters.iter().filter_map(|voter| name(*voter)).collect()
+                // A fourth is the target of a move.
+                row.voters.iter().take(VOTERS_MAX).filter_map(|voter| name(*voter)).collect()
             };
             let sites = sites.get(&row.cell).copied().unwrap_or_default();
             let name = if row.cell == FIRST_CELL { FIRST_CELL_NAME.to_owned() } else { row.name };
@@ -117,6 +118,10 @@ impl RegistryHandle {
                 );
                 NodeChangeError::Needed(message)
             })?;
+        }
+        // Beside nodes of an earlier release the cell is added all the same, and its replicas stay where they are.
+        if let Err(FeatureError::Refusal(refusal)) = self.require_feature(ClusterFeature::REPLICA_MOVES).await {
+            return Err(refusal.into());
         }
         let row = self.node.registry.add_cell(name.to_owned(), voters, within.to_owned()).await?;
         let is_led = || matches!(self.node.role_in(row.cell), NodeRole::Active | NodeRole::Standby { active: Some(_) });

@@ -2,11 +2,13 @@
 //!
 //! - [`directory`]: the rows, and the rules of claims and moves;
 //! - [`moves`], [`auto_placement`] and [`cell_recovery`]: changes of a site's cell, driven by the first cell's leader;
+//! - [`controller`]: the placement of leaders, replicas, cells and sites;
 //! - [`fleet`]: the enrolment of boxes.
 
 pub(crate) mod auto_placement;
 pub(crate) mod cell_recovery;
 mod cells;
+pub(crate) mod controller;
 mod device_keys;
 pub(crate) mod directory;
 mod features;

@@ -121,7 +121,8 @@ impl RaftGroup {
             raft.initialize(members).await.map_err(|error| failed(&error))?;
         }
         // A sole voter has nobody to wait for. Where there are others, one may lead, and an election would depose it.
-        if is_sole_voter(&raft).await {
+        // A replica with a fence may be replaying the time when it voted alone.
+        if peers.as_ref().and_then(GroupPeers::fence).is_none() && is_sole_voter(&raft).await {
             raft.runtime_config().elect(true);
             raft.trigger().elect(false).await.map_err(|error| failed(&error))?;
         }

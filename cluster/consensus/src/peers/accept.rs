@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use quinn::{Connection, Incoming, RecvStream, SendStream};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -19,7 +20,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use twin_core::numbers::CellId;
 use twin_storage::SnapshotReceiver;
-use twin_storage::consensus::{Raft, ReplicaId, Snapshot};
+use twin_storage::consensus::{LogId, Raft, ReplicaId, Snapshot, TypeConfig, Vote};
 use twin_transports::auth::export;
 use twin_transports::peers::{distrusts_certificate, peer_certificate, peer_key, refusal_of_tls};
 
@@ -207,11 +208,23 @@ impl PeerLinks {
         let Some(raft) = replication.as_ref().and_then(|replication| replication.raft.get()) else {
             return Err(io::ErrorKind::NotConnected.into());
         };
+        let fence = replication.as_ref().and_then(|replication| *replication.fence.lock());
         match header.ask {
-            PeerRequest::Append => return append(raft, send, recv, (self.clone(), member.replica)).await,
-            PeerRequest::Snapshot => install(raft, &self.inner.data_dir, &mut send, &mut recv).await?,
-            PeerRequest::Vote => reply(&mut send, &mut recv, |request| raft.vote(request)).await?,
-            PeerRequest::PreVote => reply(&mut send, &mut recv, |request| raft.pre_vote(request)).await?,
+            PeerRequest::Append => return append(raft, fence, send, recv, (self.clone(), member.replica)).await,
+            PeerRequest::Snapshot => install(raft, fence, &self.inner.data_dir, &mut send, &mut recv).await?,
+            PeerRequest::Vote | PeerRequest::PreVote => {
+                let request: VoteRequest<TypeConfig> =
+                    wire::read(&mut recv).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
+                if request.last_log_id < fence {
+                    return Err(io::Error::other("the candidate's log ends before this replica's fence"));
+                }
+                let response = if header.ask == PeerRequest::Vote {
+                    raft.vote(request).await
+                } else {
+                    raft.pre_vote(request).await
+                };
+                wire::write(&mut send, &response.map_err(io::Error::other)?).await?;
+            }
             PeerRequest::TransferLeader => {
                 reply(&mut send, &mut recv, |request| raft.handle_transfer_leader(request)).await?;
             }
@@ -231,6 +244,13 @@ impl PeerLinks {
     }
 }
 
+fn check_leader(vote: &Vote, fence: Option<LogId>) -> io::Result<()> {
+    if fence.is_some_and(|fence| vote.leader_id.term < fence.leader_id.term) {
+        return Err(io::Error::other("the leader's term is before this replica's fence"));
+    }
+    Ok(())
+}
+
 /// Reads one request from the stream and writes its answer.
 async fn reply<Q: DeserializeOwned, A: Serialize, E: std::error::Error + Send + Sync + 'static>(
     send: &mut SendStream,
@@ -242,9 +262,16 @@ async fn reply<Q: DeserializeOwned, A: Serialize, E: std::error::Error + Send + 
 }
 
 /// Requests are read while earlier ones wait for the disk; results go back in their order.
-async fn append(raft: &Raft, mut send: SendStream, recv: RecvStream, from: (PeerLinks, ReplicaId)) -> io::Result<()> {
-    let requests = stream::unfold((recv, from), |(mut recv, (peers, replica))| async move {
-        let request = wire::read(&mut recv).await.ok()??;
+async fn append(
+    raft: &Raft,
+    fence: Option<LogId>,
+    mut send: SendStream,
+    recv: RecvStream,
+    from: (PeerLinks, ReplicaId),
+) -> io::Result<()> {
+    let requests = stream::unfold((recv, from), move |(mut recv, (peers, replica))| async move {
+        let request: AppendEntriesRequest<TypeConfig> = wire::read(&mut recv).await.ok()??;
+        check_leader(&request.vote, fence).ok()?;
         peers.heard(replica);
         Some((request, (recv, (peers, replica))))
     });
@@ -256,8 +283,15 @@ async fn append(raft: &Raft, mut send: SendStream, recv: RecvStream, from: (Peer
 }
 
 #[boxed_future]
-async fn install(raft: &Raft, folder: &Path, send: &mut SendStream, recv: &mut RecvStream) -> io::Result<()> {
+async fn install(
+    raft: &Raft,
+    fence: Option<LogId>,
+    folder: &Path,
+    send: &mut SendStream,
+    recv: &mut RecvStream,
+) -> io::Result<()> {
     let SnapshotHead { vote, meta } = wire::read(recv).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
+    check_leader(&vote, fence)?;
     let folder = folder.to_owned();
     let (chunks, mut queue) = mpsc::channel::<Vec<u8>>(2);
     let writing = tokio::task::spawn_blocking(move || {

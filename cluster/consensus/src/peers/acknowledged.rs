@@ -58,6 +58,10 @@ impl AcknowledgedIndexes {
         true
     }
 
+    pub(super) fn retain(&self, keep: impl Fn(ReplicaId) -> bool) {
+        self.replicas.lock().retain(|replica, _| keep(*replica));
+    }
+
     /// Was the replica found to be set back?
     pub(super) fn is_set_back(&self, replica: ReplicaId) -> bool {
         self.replicas.lock().get(&replica).is_some_and(|known| known.is_set_back)

@@ -3,10 +3,11 @@
 use std::io;
 use std::sync::{Arc, OnceLock};
 
+use parking_lot::Mutex;
 use quinn::{RecvStream, SendStream};
 use tokio::sync::watch;
 use twin_core::numbers::CellId;
-use twin_storage::consensus::{Raft, ReplicaId};
+use twin_storage::consensus::{LogId, Raft, ReplicaId};
 
 use super::acknowledged::AcknowledgedIndexes;
 use super::copies::SnapshotTransfers;
@@ -22,12 +23,14 @@ pub(super) struct ReplicationState {
     shed_below: watch::Sender<u64>,
     pub(super) copies: SnapshotTransfers,
     pub(super) acknowledged: AcknowledgedIndexes,
+    /// See [`GroupPeers::with_fence`].
+    pub(super) fence: Mutex<Option<LogId>>,
 }
 
 impl Default for ReplicationState {
     fn default() -> Self {
         let (copies, acknowledged) = (SnapshotTransfers::default(), AcknowledgedIndexes::default());
-        Self { raft: OnceLock::new(), shed_below: watch::Sender::new(0), copies, acknowledged }
+        Self { raft: OnceLock::new(), shed_below: watch::Sender::new(0), copies, acknowledged, fence: Mutex::default() }
     }
 }
 
@@ -63,6 +66,23 @@ impl PeerLinks {
 }
 
 impl GroupPeers {
+    /// Refuses leaders of terms before this committed entry, and candidates whose log ends before it. For a replica whose earlier files were deleted.
+    #[must_use]
+    pub fn with_fence(self, fence: Option<LogId>) -> Self {
+        *self.replication.fence.lock() = fence;
+        self
+    }
+
+    /// The entry that [`Self::with_fence`] has set.
+    pub fn fence(&self) -> Option<LogId> {
+        *self.replication.fence.lock()
+    }
+
+    /// Forgets what the other replicas have acknowledged, apart from those to keep.
+    pub fn retain_acknowledged(&self, keep: impl Fn(ReplicaId) -> bool) {
+        self.acknowledged().retain(keep);
+    }
+
     /// The links that all groups share.
     pub fn links(&self) -> &PeerLinks {
         &self.peers

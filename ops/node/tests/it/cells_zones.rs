@@ -1,39 +1,16 @@
 //! Nodes stand in zones, and a cell is led from its own.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
-
 use serde_json::{Value, json};
-use twin_core::clock::{Clock, SystemClock};
-use twin_core::numbers::WallTime;
 use twin_node::{JoinOptions, NodeOptions};
 
 use crate::cells::{answered, leader, start, three_with};
 use crate::looks::until;
 
-/// The system's clocks, of which the monotonic one can be put forward.
-#[derive(Default)]
-struct PutForward {
-    clocks: SystemClock,
-    by_s: AtomicU64,
-}
-
-impl Clock for PutForward {
-    fn wall(&self) -> WallTime {
-        self.clocks.wall()
-    }
-
-    fn monotonic(&self) -> Duration {
-        self.clocks.monotonic() + Duration::from_secs(self.by_s.load(Ordering::Relaxed))
-    }
-}
-
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_cell_gets_the_zone_of_its_node_and_its_lead_returns_there() {
-    let (folder, clock) = (tempfile::tempdir().unwrap(), Arc::<PutForward>::default());
+    let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three_with(folder.path(), |options| {
-        options.clock = clock.clone();
+        options.cluster.controller_speedup = 60;
         options.cluster.zone = match options.cluster.node_name.as_deref() {
             Some("n2") => "eu/berlin".parse().ok(),
             Some("n3") => "eu/paris".parse().ok(),
@@ -54,12 +31,7 @@ async fn a_cell_gets_the_zone_of_its_node_and_its_lead_returns_there() {
     answered(|| n1.send("POST", "nodes/n2/drain", &[], None), &[204]);
     until(|| leader(n1, "berlin"), |leader| leader != "n2");
     answered(|| n1.send("POST", "nodes/n2/resume", &[], None), &[204]);
-    let later = || {
-        std::thread::sleep(Duration::from_millis(100));
-        clock.by_s.fetch_add(60, Ordering::Relaxed);
-        leader(n1, "berlin")
-    };
-    until(later, |leader| leader == "n2");
+    until(|| leader(n1, "berlin"), |leader| leader == "n2");
     for node in nodes {
         node.shutdown().await;
     }

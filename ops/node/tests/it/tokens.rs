@@ -298,6 +298,7 @@ fn expected(operation: &str) -> &'static str {
                     | "Person"
             )
         )
+        || operation.ends_with("Balance")
     {
         return "operate";
     }

@@ -40,6 +40,6 @@ pub(crate) use site::{
     UplinkMode,
 };
 pub(crate) use token::{TokenCommand, TokenScope};
-pub(crate) use top::{CellCommand, Cli, Command, ConnectionArgs, ExportArgs, NodeCommand};
+pub(crate) use top::{CellCommand, Cli, ClusterCommand, Command, ConnectionArgs, ExportArgs, NodeCommand};
 pub(crate) use twin::{PreconditionArgs, TwinCommand, TwinPathArgs, TwinWriteArgs, WaitCondition};
 pub(crate) use verbs::{is_verb, parse};

@@ -123,6 +123,9 @@ pub(crate) enum Command {
     /// Manage cells, the groups of nodes that store the twins of sites.
     #[command(subcommand)]
     Cell(CellCommand),
+    /// Balance the cluster, or prepare it for a rolling update.
+    #[command(subcommand)]
+    Cluster(ClusterCommand),
     /// Manage admin tokens.
     #[command(subcommand)]
     Token(TokenCommand),
@@ -236,6 +239,26 @@ pub(crate) struct ExportArgs {
     /// Resume an interrupted export into the --out file. Give the same --site, --prefix and --where.
     #[arg(long, requires = "out")]
     pub(crate) resume: bool,
+}
+
+/// `twinctl cluster ...`
+#[derive(Debug, Subcommand)]
+pub(crate) enum ClusterCommand {
+    /// Let the cluster add cells and move sites for load. After `on`, earlier releases cannot open any node's data files.
+    Balance {
+        /// Omit this to show what the controller is doing.
+        #[arg(value_parser = ["on", "off"])]
+        switch: Option<String>,
+    },
+    /// Check that a rolling update keeps every majority, and remove the nodes that will go.
+    Prepare {
+        /// The nodes that will be restarted, in this order, each once the one before is ready.
+        #[arg(long, value_name = "NODES", value_delimiter = ',')]
+        restart: Vec<String>,
+        /// Nodes to remove for good, each once the others can spare it. Names that are no members are skipped.
+        #[arg(long, value_name = "NODES", value_delimiter = ',')]
+        remove: Vec<String>,
+    },
 }
 
 /// `twinctl cell ...`

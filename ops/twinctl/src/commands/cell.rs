@@ -4,7 +4,7 @@ use serde_json::json;
 use twin_api::cluster::{Cell, Cells};
 use twin_client::{ApiPath, Method, Request};
 
-use super::{list_item, raw_items};
+use super::{cluster, list_item, raw_items};
 use crate::cli::CellCommand;
 use crate::client::Client;
 use crate::failure::CommandError;
@@ -79,5 +79,6 @@ fn list(client: &Client, output: ResultPrinter) -> Result<(), CommandError> {
         let [zone, within] = [cell.zone, cell.within].map(|zone| zone.unwrap_or_else(|| "-".to_owned()));
         table.row([cell.name, leader, cell.nodes.join(", "), cell.sites.to_string(), zone, within]);
     }
-    output::text(&table.render())
+    output::text(&table.render())?;
+    cluster::balance(client).map_or(Ok(()), |balance| output::line(&format!("\n{}", cluster::describe(&balance))))
 }

@@ -13,6 +13,7 @@ mod cell;
 mod certificate_file;
 mod certificates;
 mod change;
+mod cluster;
 mod config;
 mod console;
 mod content;
@@ -106,6 +107,7 @@ pub(crate) fn run(cli: Cli) -> Result<(), CommandError> {
         Command::Azure(command) => azure::run(&client, output, command),
         Command::Aws(command) => aws::run(&client, output, command),
         Command::Node(command) => node::run(&client, output, command),
+        Command::Cluster(command) => cluster::run(&client, output, command),
         Command::Cell(command) => cell::run(&client, output, command),
         Command::Token(command) => token::run(&client, output, command),
         Command::Console => console::run(&client, output),

@@ -272,6 +272,7 @@ fn cells_are_added_listed_recovered_and_removed() {
     let server = Server::start([
         json("201 Created", cell),
         listed(cell),
+        json("200 OK", r#"{"enabled":true,"movesReplicas":true,"activity":"waiting for n3"}"#),
         json("202 Accepted", &recovering),
         listed(&recovering),
         listed(cell),
@@ -286,11 +287,12 @@ fn cells_are_added_listed_recovered_and_removed() {
     assert_eq!(body, serde_json::json!({"name": "berlin", "near": "n2", "within": "eu"}));
     let ran = operator.run(&server.url(), &["cell", "ls"]);
     assert!(ran.code == 0 && ran.stdout.contains("n2, n1, n3") && ran.stdout.contains("eu/berlin"), "{ran:?}");
+    assert!(ran.stdout.contains("controller: waiting for n3"), "{ran:?}");
     let ran = operator.run(&server.url(), &["cell", "recover", "berlin", "--from", "n2"]);
     assert!(ran.code == 0 && ran.stdout.contains("recovered, and led by n2"), "{ran:?}");
     assert_eq!(operator.run(&server.url(), &["cell", "remove", "berlin"]).code, 0);
-    let asked: Vec<String> = (0..5).map(|_| server.asked().line).collect();
-    assert_eq!([&*asked[1], &*asked[4]], ["POST /api/v1/cells/berlin/recover", "DELETE /api/v1/cells/berlin"]);
+    let asked: Vec<String> = (0..6).map(|_| server.asked().line).collect();
+    assert_eq!([&*asked[2], &*asked[5]], ["POST /api/v1/cells/berlin/recover", "DELETE /api/v1/cells/berlin"]);
 }
 
 #[test]

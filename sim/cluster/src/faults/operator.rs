@@ -122,14 +122,7 @@ pub(super) fn join_node(injection: &Injection) {
         node.machine.excuse_failures(true);
         await_member(world, &node, world.nodes.len() + 1, invite);
         injection.hold();
-        retry("removing a node", || {
-            drop(world.office.attempt("POST", &format!("nodes/{name}/drain"), Value::Null));
-            match world.office.attempt("DELETE", &format!("nodes/{name}"), Value::Null) {
-                Err(error) if error.is("node-not-found") => Ok(Value::Null),
-                result => result,
-            }
-        });
-        node.machine.kill();
+        world.remove_node(node.machine);
     });
 }
 

@@ -35,10 +35,13 @@ pub(super) fn await_health(world: &World) {
         let lags = nodes.iter().any(|node| node["lagMs"].as_u64().is_none_or(|lag_ms| lag_ms > 1000));
         let survives_a_loss = nodes.len() < 3 || nodes.iter().all(|node| node["needed"] == false);
         ensure!(
-            survives_a_loss && nodes.len() == world.nodes.len() && voters == nodes.len().min(3) && !lags,
+            survives_a_loss
+                && nodes.len() == world.nodes.len() + world.added_nodes.lock().len()
+                && voters == nodes.len().min(3)
+                && !lags,
             "{listed}"
         );
-        for node in 0..nodes.len() {
+        for node in 0..world.nodes.len() {
             world.office.at(node).send(&Request::get(ApiPath::root("readyz")))?;
         }
         for cell in items(&world.office.attempt("GET", "cells", Value::Null)?["cells"]) {
@@ -61,11 +64,14 @@ pub(super) fn await_health(world: &World) {
 /// Reads each cell's twins from each of its replicas.
 pub(super) fn compare_replicas(world: &World) {
     for cell in items(&world.office.get("cells")["cells"]) {
-        let holders =
-            (0..world.nodes.len()).filter(|node| items(&cell["nodes"]).contains(&json!(world.node(*node).name())));
         settle("replicas end with equal twins", || {
+            // Read again, since the controller may still be moving replicas.
+            let cells = world.office.attempt("GET", "cells", Value::Null)?;
+            let cell = items(&cells["cells"]).iter().find(|other| other["name"] == cell["name"]).unwrap_or(cell);
+            let holders =
+                (0..world.nodes.len()).filter(|node| items(&cell["nodes"]).contains(&json!(world.node(*node).name())));
             let mut replicas = Vec::new();
-            for node in holders.clone() {
+            for node in holders {
                 let path = format!("twins?consistency=stale&limit=1000&cell={}", text(&cell["name"]));
                 let listed = world.office.at(node).attempt("GET", &path, Value::Null)?;
                 let rows = |twin: &Value| json!([twin["deviceId"], twin["etag"], twin["tags"], twin["properties"]]);

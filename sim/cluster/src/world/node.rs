@@ -112,6 +112,8 @@ fn options(
         ..NodeOptions::local(machine.folder())
     };
     options.cluster.node_name = Some(machine.name().to_owned());
+    options.cluster.zone = (plan.zone_of)(machine.name()).map(str::parse).transpose()?;
+    options.cluster.controller_speedup = plan.controller_speedup;
     if plan.small_budgets {
         // No room for grains.
         options.set_memory(0);

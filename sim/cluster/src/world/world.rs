@@ -25,6 +25,8 @@ pub struct World {
     pub(crate) testbed: &'static Testbed,
     token: String,
     pub(crate) nodes: Vec<Node>,
+    /// The nodes that a scenario has added, and not removed. Clients are not told of them.
+    pub(super) added_nodes: Mutex<Vec<&'static Machine>>,
     pub(crate) boxes: Mutex<Vec<&'static Machine>>,
     pub(crate) cells: Vec<String>,
     pub(crate) lines: Lines,
@@ -55,6 +57,7 @@ impl World {
             token,
             nodes,
             boxes: Mutex::default(),
+            added_nodes: Mutex::default(),
             cells: std::iter::once("first".to_owned())
                 .chain((2..=plan.cells).map(|number| format!("cell-{number}")))
                 .collect(),
@@ -84,6 +87,29 @@ impl World {
         self.nodes[index].machine
     }
 
+    /// Starts a node that joins the cluster.
+    pub fn add_node(&self, name: &str) -> &'static Machine {
+        let node = Node::start(name, &self.plan, &self.sink_hosts, Some(self.nodes[0].invite(&self.office, None)));
+        self.added_nodes.lock().push(node.machine);
+        node.machine
+    }
+
+    /// Removes an added node from the cluster, once the others can spare it.
+    pub fn remove_node(&self, machine: &Machine) {
+        let name = machine.name();
+        // A removed node stops with an error.
+        machine.excuse_failures(true);
+        retry("removing a node", || {
+            drop(self.office.attempt("POST", &format!("nodes/{name}/drain"), Value::Null));
+            match self.office.attempt("DELETE", &format!("nodes/{name}"), Value::Null) {
+                Err(error) if error.is("node-not-found") => Ok(Value::Null),
+                result => result,
+            }
+        });
+        machine.kill();
+        self.added_nodes.lock().retain(|other| other.name() != name);
+    }
+
     /// Waits for the cell `first` to have a leader, and returns that node's index.
     pub fn leader(&self) -> usize {
         retry("finding the leader", || self.leader_of("first").context("no node names a leader"))
@@ -103,7 +129,8 @@ impl World {
 
     /// Returns the machines of all nodes and boxes.
     pub fn machines(&self) -> Vec<&'static Machine> {
-        self.nodes.iter().map(|node| node.machine).chain(self.boxes.lock().iter().copied()).collect()
+        let others = [self.added_nodes.lock().clone(), self.boxes.lock().clone()].concat();
+        self.nodes.iter().map(|node| node.machine).chain(others).collect()
     }
 
     /// Cuts the links from each machine of `from` to each of `to`, while `meanwhile` runs. The office still reaches all of them.

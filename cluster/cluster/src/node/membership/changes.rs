@@ -70,7 +70,7 @@ impl Membership {
         let node = view.nodes.iter().find(|node| node.name == name);
         let node = node.ok_or_else(|| NodeChangeError::NotFound { name: name.to_owned() })?;
         if node.state == NodeState::Active {
-            return Ok(());
+            return Ok(self.directory.edit_cluster(|cluster| cluster.preferred = Some(self.own.replica)).await?);
         }
         if node.draining == Some(true) && node.state != NodeState::Away {
             let message = format!("{name} is being drained: run `twinctl node resume {name}` first");
@@ -85,7 +85,7 @@ impl Membership {
                 "{name} is replacing another node, and becomes a voter once it has caught up: try again then"
             )));
         }
-        self.until_ready_to_lead(raft, row.replica).await?;
+        self.record_preferred(raft, row.replica).await?;
         self.hand_over_to(raft, SuccessorRequirement::Is(row.replica)).await?;
         Ok(())
     }

@@ -40,6 +40,8 @@ pub(crate) enum SuccessorRequirement {
     IsQuicker(Duration),
     /// This replica and no other.
     Is(ReplicaId),
+    /// This replica, if it has a vote already.
+    IsVoter(ReplicaId),
 }
 
 fn unavailable(message: String) -> Refusal {
@@ -78,14 +80,14 @@ impl Membership {
         join_all(leads.iter().map(hand_over)).await
     }
 
-    /// Waits until a replica of the first cell has flushed an entry that was appended after the call.
+    /// Records a replica of the first cell as preferred, and waits until it has flushed that entry.
     ///
     /// Recent heartbeats may be from before a restart, and openraft's target accepts a transfer only if its flushed log is the leader's. A
     /// transfer cannot be taken back: if the target does not accept it, any node wins the election.
-    pub(super) async fn until_ready_to_lead(&self, raft: &Raft, replica: ReplicaId) -> Result<(), Refusal> {
+    pub(super) async fn record_preferred(&self, raft: &Raft, replica: ReplicaId) -> Result<(), Refusal> {
         self.successor(raft, SuccessorRequirement::Is(replica))?;
         let before = raft.metrics().borrow_watched().last_log_index;
-        self.directory.node_table().rewrite_node(replica).await?;
+        self.directory.edit_cluster(|cluster| cluster.preferred = Some(replica)).await?;
         let has_flushed = |metrics: &RaftMetrics| {
             let matched = metrics.replication.as_ref().and_then(|matched| matched.get(&replica).copied()).flatten();
             matched.map(|log_id| log_id.index) > before
@@ -113,12 +115,21 @@ impl Membership {
         })?;
         // One that has just started, or stands still, does not take the lead, and then any other may.
         match (wanted, led.current_leader) {
-            (SuccessorRequirement::Is(wanted), Some(leader)) if leader != wanted => {
+            (SuccessorRequirement::Is(wanted) | SuccessorRequirement::IsVoter(wanted), Some(leader))
+                if leader != wanted =>
+            {
                 let name = self.by_replica(leader).map_or_else(|| "another node".to_owned(), |member| member.name);
                 Err(unavailable(format!("{name} became the leader because the target node was not ready: try again")))
             }
             _ => Ok(()),
         }
+    }
+
+    /// Would this node give a lead away again, because its disk is much slower than another's?
+    pub(crate) fn has_slow_disk(&self, replica: ReplicaId) -> bool {
+        let mut conditions = self.own.peers.as_ref().map(PeerLinks::conditions).unwrap_or_default();
+        conditions.insert(self.own.replica, self.condition.get());
+        is_slow(&conditions, replica)
     }
 
     /// The node that would get the lead.
@@ -145,7 +156,9 @@ impl Membership {
                 SuccessorRequirement::Is(replica) if !answers(&raft.metrics().borrow_watched(), replica) => {
                     "cannot transfer leadership: the target node is not responding".into()
                 }
-                SuccessorRequirement::Is(_) => "cannot transfer leadership: the target node has not caught up".into(),
+                SuccessorRequirement::Is(_) | SuccessorRequirement::IsVoter(_) => {
+                    "cannot transfer leadership: the target node has not caught up".into()
+                }
             })
         })
     }
@@ -194,6 +207,12 @@ fn voters_with(metrics: &RaftMetrics, replica: ReplicaId) -> BTreeSet<ReplicaId>
     voters
 }
 
+fn is_slow(conditions: &BTreeMap<ReplicaId, DiskCondition>, replica: ReplicaId) -> bool {
+    let own = conditions.get(&replica).and_then(DiskCondition::log_round);
+    let quickest = conditions.values().filter_map(DiskCondition::log_round).min();
+    own.zip(quickest).is_some_and(|(own, quickest)| is_slow_beside(own, quickest))
+}
+
 /// A node that can take over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SuccessorCandidate {
@@ -213,10 +232,6 @@ fn successor(
     let has_room = |replica: &ReplicaId| conditions.get(replica).map(|condition| condition.has_room);
     let takes_writes = |replica: &ReplicaId| conditions.get(replica).map(DiskCondition::takes_writes);
     let log_round = |replica: &ReplicaId| conditions.get(replica).and_then(DiskCondition::log_round);
-    let quickest = conditions.values().filter_map(DiskCondition::log_round).min();
-    let is_slow = |replica: &ReplicaId| {
-        log_round(replica).zip(quickest).is_some_and(|(own, quickest)| is_slow_beside(own, quickest))
-    };
     let voters: BTreeSet<ReplicaId> = metrics.membership_config.voter_ids().collect();
     let votes_alone = voters.len() == 1 && voters.contains(&metrics.id) && wanted != SuccessorRequirement::Voter;
     let gets_vote = votes_alone || matches!(wanted, SuccessorRequirement::Is(_));
@@ -234,7 +249,7 @@ fn successor(
                         && takes_writes(replica) == Some(true)
                         && log_round(replica).is_some_and(|its| is_slow_beside(than, its))
                 }
-                SuccessorRequirement::Is(wanted) => wanted == *replica,
+                SuccessorRequirement::Is(wanted) | SuccessorRequirement::IsVoter(wanted) => wanted == *replica,
             }
     };
     let last = metrics.last_log_index?;
@@ -243,7 +258,8 @@ fn successor(
     let current = matched.filter(|(_, matched)| last.saturating_sub(*matched) <= CAUGHT_UP_ENTRIES);
     let (replica, _) = current.max_by_key(|(replica, matched)| {
         // Nodes of earlier releases do not say how their disks are.
-        let is_well = (takes_writes(replica) != Some(false), has_room(replica) != Some(false), !is_slow(replica));
+        let is_well =
+            (takes_writes(replica) != Some(false), has_room(replica) != Some(false), !is_slow(conditions, *replica));
         (!drained.contains(replica), is_well, *matched)
     })?;
     Some(SuccessorCandidate { replica, votes: voters.contains(&replica) })

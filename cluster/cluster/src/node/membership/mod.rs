@@ -47,6 +47,7 @@ pub use twin_consensus::peers::ClusterMember;
 pub use crate::node::routing::role;
 pub use crate::registry::directory::JoinedCluster;
 pub(crate) use handover::SuccessorRequirement;
+pub(crate) use keeper::voters_and_current;
 pub use overview::{DiskView, GroupView, NodeView};
 pub(crate) use own_node::LocalNodeInfo;
 pub use own_node::NODE_NAME_DEFAULT;

@@ -41,7 +41,7 @@ impl Membership {
         // Behind the answers: what was acknowledged by then is here, unless it is lost.
         let wait = raft.wait(Some(LOG_SHOWN_WITHIN));
         let has_all = wait.log_index_at_least(Some(upto), "the log has all acknowledged entries");
-        if upto > 0 && has_all.await.is_err() {
+        if upto > group.fence().map_or(0, |fence| fence.index) && has_all.await.is_err() {
             let peers = self.others().into_iter().map(|other| other.peer).filter(|peer| !peer.is_empty()).collect();
             return Err(NodeStopReason::SetBack { peers });
         }
@@ -69,6 +69,16 @@ impl Membership {
             };
             if !std::mem::replace(&mut stands, true) {
                 group.serve_raft(raft.clone());
+                // The log before the fence has memberships in which this replica's former self voted.
+                let fence = group.fence().map(|fence| fence.index);
+                if raft
+                    .wait(None)
+                    .metrics(|metrics| metrics.last_log_index >= fence, "the log has reached the fence")
+                    .await
+                    .is_err()
+                {
+                    return;
+                }
                 raft.runtime_config().elect(true);
             }
             if all_said {

@@ -7,11 +7,12 @@ use parking_lot::Mutex;
 use tokio::time::{MissedTickBehavior, interval};
 use twin_consensus::boxed_future;
 use twin_core::ids::{GatewayId, SiteId};
+use twin_core::numbers::CellId;
 
 use super::surveys::SiteSurveys;
 use crate::FIRST_CELL;
 use crate::cell::CellHandle;
-use crate::limits::NEARNESS_LOOK_INTERVAL;
+use crate::limits::{NEARNESS_LOOK_INTERVAL, NEW_SITE_MARGIN};
 use crate::registry::auto_placement::nearness::{PlacementHistory, RedirectStreak};
 use crate::registry::directory::moves::{MoveRow, PlacedBy};
 
@@ -27,6 +28,16 @@ pub(crate) struct DistanceMeasurements {
 }
 
 impl DistanceMeasurements {
+    /// The further cells that are about as near to a site as its nearest, by its latest survey.
+    pub(crate) fn near_cells(&self, site: &SiteId) -> Option<Vec<CellId>> {
+        let sites = self.sites.lock();
+        let further = sites.get(site)?.latest.as_ref()?.distances.iter().filter(|distance| distance.cell != FIRST_CELL);
+        let totals = further.filter_map(|distance| Some((distance.total()?, distance.cell)));
+        let (least, percent) = NEW_SITE_MARGIN;
+        let bound = totals.clone().min().map(|(nearest, _)| nearest + least.max(nearest * percent / 100));
+        Some(totals.filter(|(total, _)| Some(*total) < bound).map(|(_, cell)| cell).collect())
+    }
+
     /// Drops the measurements of a deleted site.
     pub(crate) fn forget(&self, site: &SiteId) {
         self.sites.lock().remove(site);

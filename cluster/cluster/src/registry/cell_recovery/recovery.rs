@@ -144,7 +144,7 @@ impl CellRecovery {
         if voters == row.voters {
             return Ok(false);
         }
-        registry.set_voters_of_cell(row.cell, voters).await.map(|()| true)
+        registry.set_voters_of_cell(row, voters, None).await.map(|()| true)
     }
 }
 
@@ -177,7 +177,7 @@ impl RegistryHandle {
         };
         let voting = with(|standing| matches!(standing, ReplicaStanding::Votes | ReplicaStanding::Leads));
         let is_led = !with(|standing| matches!(standing, ReplicaStanding::Leads)).is_empty();
-        if row.recovery.is_none() && (is_led || voting.len() > row.voters.len() / 2) {
+        if row.recovery.is_none() && (is_led || voting.len() > row.voters.len().min(VOTERS_MAX) / 2) {
             return Err(CellChangeError::NotLost(format!(
                 "cell {name} has not lost its majority: {} are responding. If none of them is the leader, check the \
                  network between them and their disks",

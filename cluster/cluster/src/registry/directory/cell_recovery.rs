@@ -72,6 +72,7 @@ impl Directory {
             voters: vec![recovery.from],
             has_other_voters: true,
             recovery: None,
+            leaving: None,
             follows: Some(old),
             ..row
         };

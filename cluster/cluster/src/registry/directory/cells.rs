@@ -112,12 +112,8 @@ impl Directory {
         if let Some((_, node)) = nodes.iter().find(|(_, node)| !node.supports(ClusterFeature::CELLS)) {
             return refuse(format!("node {} runs a release that supports only one cell: upgrade it first", node.name));
         }
-        if cells.len() >= nodes.len() {
-            return refuse(format!(
-                "the cluster already has {} cells for {} nodes, and cannot have more cells than nodes",
-                cells.len(),
-                nodes.len()
-            ));
+        if cells.len() >= CELLS_MAX {
+            return refuse(format!("the cluster already has {CELLS_MAX} cells, which is the limit"));
         }
         let founder = nodes.iter().find(|(_, node)| Some(&node.replica) == voters.first());
         let zone = founder.map(|(_, node)| node.zone.clone()).unwrap_or_default();
@@ -131,17 +127,30 @@ impl Directory {
         })
     }
 
-    /// Has other replicas vote in a further cell from now on, whose leader sees to that.
-    pub(crate) async fn set_voters_of_cell(&self, cell: CellId, voters: Vec<ReplicaId>) -> Result<(), Refusal> {
+    /// Sets the voters that a further cell's leader is to bring about, unless the row has changed since it was `seen`.
+    pub(crate) async fn set_voters_of_cell(
+        &self,
+        seen: &CellRow,
+        voters: Vec<ReplicaId>,
+        leaving: Option<ReplicaId>,
+    ) -> Result<(), Refusal> {
         let writing = self.writing().await?;
-        let found = self.cells().map(|cells| cells.into_iter().find(|row| row.cell == cell));
-        match newest(&writing, found).await? {
+        match newest(&writing, self.cell_row(seen.cell)).await?.filter(|row| row == seen) {
             Some(row) => {
-                let row = CellRow { voters, has_other_voters: true, ..row };
-                writing.commit(vec![RowChange::put(Family::Cell, cell_family::key(cell), encode(&row))]).await
+                writing
+                    .commit(vec![Self::cell_change(&CellRow { voters, leaving, has_other_voters: true, ..row })])
+                    .await
             }
             None => writing.confirm().await,
         }
+    }
+
+    /// Changes the cluster's own row.
+    pub(crate) async fn edit_cluster(&self, edit: impl FnOnce(&mut ClusterRow)) -> Result<(), Refusal> {
+        let writing = self.writing().await?;
+        let mut cluster = self.cluster()?;
+        edit(&mut cluster);
+        writing.commit(vec![Self::cluster_change(&cluster)]).await
     }
 
     /// A site's row in this group, also where it only says which other cell has the site.

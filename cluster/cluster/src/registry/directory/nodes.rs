@@ -92,17 +92,6 @@ impl NodeTable<'_> {
         }
     }
 
-    /// Commits a node's row unchanged, which adds an entry to the log.
-    pub(crate) async fn rewrite_node(self, replica: ReplicaId) -> Result<(), Refusal> {
-        let writing = self.directory.writing().await?;
-        match self.nodes()?.into_iter().find(|(_, row)| row.replica == replica) {
-            Some((id, row)) => {
-                writing.commit(vec![RowChange::put(Family::Node, node_family::key(id), encode(&row))]).await
-            }
-            None => writing.confirm().await,
-        }
-    }
-
     /// Removes a node. The node that took its place is a node like any other from then on.
     pub(crate) async fn erase_node(self, node: NodeId) -> Result<(), Refusal> {
         let writing = self.directory.writing().await?;

@@ -1,5 +1,6 @@
 //! The directory's rows.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use twin_consensus::FOUNDING_REPLICA;
@@ -59,6 +60,10 @@ record! {
         pub is_born_with_coverage: bool = false,
         /// The latest backup, and the restores.
         pub backups: BackupHistory = BackupHistory::default(),
+        /// The controller adds cells and moves sites for load. Needs the feature `replica-moves`.
+        pub balances: bool = false,
+        /// The node that an operator last made the active one. The controller leaves the first cell there.
+        pub preferred: Option<ReplicaId> = None,
     }
 }
 
@@ -148,6 +153,8 @@ record! {
         pub follows: Option<CellId> = None,
         /// The zone that all nodes with a copy are in; empty: any. Needs the feature `cell-within`.
         pub within: String = String::new(),
+        /// During a replica's move, the one of four `voters` that will go. The last voter is the target, and goes if the move is withdrawn.
+        pub leaving: Option<ReplicaId> = None,
     }
 }
 
@@ -163,6 +170,16 @@ record! {
 }
 
 impl CellRow {
+    /// The voters after the move that is under way, if any.
+    pub(crate) fn wanted_voters(&self) -> BTreeSet<ReplicaId> {
+        self.voters.iter().copied().filter(|voter| Some(*voter) != self.leaving).collect()
+    }
+
+    /// The node that a replica is moving to.
+    pub(crate) fn target(&self) -> Option<ReplicaId> {
+        self.leaving.and(self.voters.last().copied())
+    }
+
     /// The row of the first cell in this lineage.
     pub(crate) fn first(lineage: u64) -> Self {
         Self {
@@ -176,6 +193,7 @@ impl CellRow {
             recovery: None,
             follows: None,
             within: String::new(),
+            leaving: None,
         }
     }
 }

@@ -87,7 +87,7 @@ impl Driver for MoveDriver {
                 // After an error the supervisor reads the moves again, with a pause if it fails too.
                 Ok(_) | Err(_) => return,
             };
-            drive.permit.take_if(|(number, _)| *number != row.number);
+            drive.permit.take_if(|(number, _)| *number != row.number || row.step == MoveStep::Cancelling);
             let stepped = match row.step {
                 MoveStep::Copying => self.copy(lead, site, &row, &mut drive).await,
                 MoveStep::Opening => self.hand_over_site(lead, site, &row, &mut drive).await,

@@ -42,6 +42,28 @@ routes! {
         )
     }
 
+    GET "/cells:balance" => balance {
+        scope: Operate, cell: First, site_tokens: Refused, idempotency: Ignored,
+        openapi(
+            tag = "nodes", operation_id = "getBalance", summary = "Shows what the controller of cells is doing, and why",
+            responses((status = 200, description = "The controller's status", body = api::Balance)),
+        )
+    }
+
+    PUT "/cells:balance" => put_balance {
+        scope: Operate, cell: First, site_tokens: Refused,
+        idempotency: Refused("turning balancing on or off (the request is safe to retry)"),
+        openapi(
+            tag = "nodes", operation_id = "setBalance", summary = "Allows or forbids adding cells and moving sites for load",
+            description = "Once this was enabled, earlier releases can no longer open any node's data files.",
+            request_body(content = BalanceBody, content_type = "application/json"),
+            responses(
+                (status = 200, description = "The controller's status", body = api::Balance),
+                (status = 409, description = "A node runs an earlier release (`nodes-too-old`)"),
+            ),
+        )
+    }
+
     DELETE "/cells/{name}" => remove {
         scope: Operate, cell: First, site_tokens: Refused,
         idempotency: Refused("removing a cell (a retry gets 404 once the cell is removed)"),
@@ -158,4 +180,39 @@ async fn recover(request: HttpRequest, payload: Payload, rest: Data<RestState>) 
     audit_detail(&request, format!("from node {from}"));
     let cell = rest.cluster.registry()?.recover_cell(&cell_name(&request)?, from).await?;
     json(StatusCode::ACCEPTED, &cell_body(cell))
+}
+
+/// The request body for turning balancing on or off.
+#[derive(ToSchema)]
+#[schema(as = BalanceSwitch)]
+#[allow(dead_code, reason = "describes a body that is read member by member")]
+pub(crate) struct BalanceBody {
+    /// Whether cells are added, and sites are moved for load.
+    enabled: bool,
+}
+
+async fn balance(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let status = rest.cluster.registry()?.balance_status().await?;
+    let mut body = api::Balance::default();
+    body.enabled = status.is_enabled;
+    body.moves_replicas = status.moves_replicas;
+    body.activity = status.activity;
+    json(StatusCode::OK, &body)
+}
+
+async fn put_balance(
+    request: HttpRequest,
+    payload: Payload,
+    rest: Data<RestState>,
+) -> Result<HttpResponse, HttpProblem> {
+    QueryParameters::read(&request, &[])?;
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?;
+    let Some(&Value::Bool(is_enabled)) = members(body.value, &["enabled"], "the balancing switch")?.get("enabled")
+    else {
+        return Err(HttpProblem::rule("not-a-boolean", "/enabled", "enabled must be true or false"));
+    };
+    audit_detail(&request, format!("enabled: {is_enabled}"));
+    rest.cluster.registry()?.set_balance(is_enabled).await?;
+    balance(request, rest).await
 }

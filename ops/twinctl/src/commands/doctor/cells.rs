@@ -33,6 +33,15 @@ pub(super) fn look(
     let Some(Cells { cells }) = seen.and_then(|seen| serde_json::from_str(&seen.body).ok()) else {
         return Ok(());
     };
+    if cells.len() > 1 && crate::commands::cluster::balance(client).is_some_and(|balance| !balance.moves_replicas) {
+        let remedy = "once all nodes are upgraded, run `twinctl cluster balance on` or add a cell; earlier releases then cannot open the data";
+        findings.add(
+            FindingSeverity::Warning,
+            "cells",
+            "the replicas of a dead node are not replaced automatically",
+            remedy,
+        )?;
+    }
     // Each is asked once: one that is gone takes its time.
     let mut asked = BTreeMap::new();
     let mut is_running = |name: &str| {

@@ -178,6 +178,25 @@ fn a_change_reaches_all_sites_of_a_cell_that_an_earlier_release_leads() {
     }
 }
 
+#[test]
+fn an_upgraded_cluster_moves_no_replica_and_can_go_back_until_balancing_is_turned_on() {
+    let Some(released) = released_programs("c448f35e") else { return };
+    let mut three = Three::start_program(&released.join("twind"), None, &[]);
+    move_to_new_cell(&three);
+    for at in 0..3 {
+        restart_as(&mut three, at, program());
+    }
+    assert_eq!(answer(three.any(), "GET", "cells:balance", None).1["movesReplicas"], false);
+    restart_as(&mut three, 2, &released.join("twind"));
+    let enable = |three: &Three| {
+        three.any().request("POST", "nodes/n1/prefer", None);
+        three.any().request("PUT", "cells:balance", Some(json!({"enabled": true}))).1
+    };
+    wait_for("balancing is refused", || enable(&three), |problem| problem["code"] == "nodes-too-old");
+    restart_as(&mut three, 2, program());
+    wait_for("balancing is on", || enable(&three), |status| status["movesReplicas"] == true);
+}
+
 fn upgrade_node_by_node(release: Release) {
     let Some(released) = release.programs() else { return };
     let mut three = Three::start_program(&released.join("twind"), None, &[]);

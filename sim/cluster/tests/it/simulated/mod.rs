@@ -1,3 +1,4 @@
+mod controller;
 mod planted;
 mod program;
 mod replay;

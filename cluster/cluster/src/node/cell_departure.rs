@@ -1,0 +1,85 @@
+//! A node deletes its replica of a cell that goes on without it.
+//!
+//! The node keeps its replica number, and the cell may return. An empty replica has forgotten its votes and acknowledgements, so together with a
+//! voter that slept through both changes it could elect a leader that lacks committed entries. The node therefore keeps a **fence**: the id of a
+//! committed entry at which it was no member, named by the cell's leader after the replica had stopped.
+//!
+//! **Invariant:** the new replica follows no leader of a term before the fence, and supports no candidate whose log ends before it, including
+//! itself. All that the old replica helped to commit precedes the fence, and its votes count for no candidate that has the fence.
+
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+use openraft::async_runtime::watch::WatchReceiver as _;
+use tokio::time::timeout;
+use twin_consensus::boxed_future;
+use twin_consensus::refusals::owner_changed;
+use twin_core::numbers::CellId;
+use twin_core::refusal::Refusal;
+use twin_storage::consensus::{LogId, ReplicaId};
+
+use super::handle::NodeHandle;
+use super::peer_requests::MemberRequest;
+use crate::limits::{CELL_HEALTH_TIMEOUT, RETRY_RECOVERY_MS};
+use crate::run_blocking;
+
+impl NodeHandle {
+    /// Deletes this node's replica, if the cell's leader confirms that it is no member.
+    #[boxed_future]
+    pub(super) async fn leave_cell(&self, cell: CellId) -> Result<(), Refusal> {
+        let request = MemberRequest::Fence(cell, self.membership.own.replica);
+        let ask = || timeout(CELL_HEALTH_TIMEOUT, self.ask_leader::<LogId>(cell, &request));
+        // The replica runs until the first answer, since it may still be a voter. Only an answer after its stop covers all that it did.
+        ask().await.map_err(|_| owner_changed())??;
+        self.stop_cell(cell).await;
+        let fence = ask().await.map_err(|_| owner_changed())??;
+        let path = self.fence_path(cell).ok_or_else(owner_changed)?;
+        let failed =
+            |error: io::Error| Refusal::Unavailable { message: error.to_string(), retry_after_ms: RETRY_RECOVERY_MS };
+        run_blocking(move || write_fence(&path, fence).map_err(failed)).await?;
+        self.drop_cell(cell).await
+    }
+
+    /// Names the fence of a former member. Runs on the cell's leader.
+    #[boxed_future]
+    pub(super) async fn fence_for(&self, cell: CellId, replica: ReplicaId) -> Result<LogId, Refusal> {
+        let raft = self.led_cell(cell)?.raft()?;
+        let index = twin_consensus::read_index(&raft).await.map_err(|_| owner_changed())?;
+        let wait = raft.wait(Some(CELL_HEALTH_TIMEOUT));
+        wait.applied_index_at_least(Some(index), "the fence is applied").await.map_err(|_| owner_changed())?;
+        let metrics = raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let config = &metrics.membership_config;
+        let has_left = config.membership().get_node(&replica).is_none() && *config.log_id() <= metrics.last_applied;
+        metrics.last_applied.filter(|_| has_left).ok_or_else(owner_changed)
+    }
+
+    /// `None`: this node has never left the cell.
+    pub(super) fn read_fence(&self, cell: CellId) -> io::Result<Option<LogId>> {
+        let Some(path) = self.fence_path(cell) else { return Ok(None) };
+        let bytes = match std::fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            read => read?,
+        };
+        match rmp_serde::from_slice::<[(u64, u64); 2]>(&bytes) {
+            Ok([fence, copy]) if fence == copy => Ok(Some(LogId::new_term_index(fence.0, fence.1))),
+            _ => Err(io::Error::other(format!("{} is corrupt: replace this node", path.display()))),
+        }
+    }
+
+    /// The replica number is in the name, because a node that joins again is a new replica.
+    fn fence_path(&self, cell: CellId) -> Option<PathBuf> {
+        Some(self.options.peers.as_ref()?.data_dir.join(format!("cell-{cell}-{}.fence", self.membership.own.replica)))
+    }
+}
+
+/// Writes the term and the index twice, so that damage shows.
+fn write_fence(path: &Path, fence: LogId) -> io::Result<()> {
+    let partial = path.with_extension("partial");
+    let mut file = File::create(&partial)?;
+    file.write_all(&rmp_serde::to_vec(&[(fence.leader_id.term, fence.index); 2]).map_err(io::Error::other)?)?;
+    file.sync_all()?;
+    std::fs::rename(partial, path)?;
+    File::open(path.with_file_name("."))?.sync_all()
+}

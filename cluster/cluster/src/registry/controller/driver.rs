@@ -1,0 +1,163 @@
+//! The controller's loop, its switch and its status.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use twin_consensus::{LeaderHandle, boxed_future};
+use twin_core::ids::SiteId;
+use twin_core::numbers::CellId;
+use twin_core::refusal::Refusal;
+use twin_storage::ClusterFeature;
+use twin_storage::consensus::ReplicaId;
+
+use super::model::{Action, Step};
+use super::observer::Observer;
+use super::plan::next_step;
+use super::presence::Presence;
+use crate::cell::CellHandle;
+use crate::limits::{CONTROLLER_INTERVAL, SETTLE_AFTER_FAILURE, SETTLE_TIME};
+use crate::node::{MemberRequest, NodeHandle};
+use crate::registry::{FeatureError, RegistryHandle};
+
+/// The controller's state on each node.
+pub(crate) struct ControllerState {
+    started: Instant,
+    speedup: u32,
+    pub(super) presences: Mutex<BTreeMap<ReplicaId, Presence>>,
+    activity: Mutex<Option<String>>,
+}
+
+impl ControllerState {
+    pub(crate) fn new(speedup: u32) -> Self {
+        Self { started: Instant::now(), speedup, presences: Mutex::default(), activity: Mutex::default() }
+    }
+
+    pub(super) fn now(&self) -> Duration {
+        self.started.elapsed() * self.speedup
+    }
+
+    pub(crate) fn note_stop(&self, replica: ReplicaId) {
+        self.presences.lock().entry(replica).or_default().plan_outage(self.now());
+    }
+}
+
+/// What the controller may do, and is doing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BalanceStatus {
+    /// Cells are added, and sites are moved for load.
+    pub is_enabled: bool,
+    /// Replicas are repaired and moved.
+    pub moves_replicas: bool,
+    /// The current step with its reason, or the reason to wait. `None`: there is nothing to do.
+    pub activity: Option<String>,
+}
+
+impl RegistryHandle {
+    /// The controller's status. Only the registry's leader knows it.
+    pub async fn balance_status(&self) -> Result<BalanceStatus, Refusal> {
+        self.node.first_cell().committed_before().await?;
+        Ok(BalanceStatus {
+            is_enabled: self.node.registry.cluster()?.balances,
+            moves_replicas: self.node.registry.node_table().is_in_use(ClusterFeature::REPLICA_MOVES)?,
+            activity: self.node.controller.activity.lock().clone(),
+        })
+    }
+
+    /// Allows or forbids adding cells and moving sites for load. Once that was allowed, replicas are repaired for good.
+    pub async fn set_balance(&self, is_enabled: bool) -> Result<(), FeatureError> {
+        if is_enabled {
+            self.require_feature(ClusterFeature::REPLICA_MOVES).await?;
+        }
+        self.node.registry.edit_cluster(|cluster| cluster.balances = is_enabled).await?;
+        *self.node.controller.activity.lock() = Some(STARTING.to_owned());
+        Ok(())
+    }
+}
+
+const STARTING: &str = "checking the nodes and cells";
+
+#[derive(Default)]
+struct Controller {
+    observer: Observer,
+    is_levelling: bool,
+    /// When each site was sent out of a cell. A move that keeps failing would otherwise keep its site closed.
+    sent: BTreeMap<(CellId, SiteId), Duration>,
+    /// The last step that failed, and when.
+    failure: Option<(String, Duration)>,
+}
+
+/// Runs while this node leads the registry.
+#[boxed_future]
+pub(crate) async fn run_controller(first: CellHandle, _lead: LeaderHandle) {
+    let node = first.node();
+    let mut controller = Controller::default();
+    *node.controller.activity.lock() = node.registry.has_further_cells().then(|| STARTING.to_owned());
+    while first.pause(CONTROLLER_INTERVAL).await {
+        let activity = controller.round(node).await.unwrap_or_else(|refusal| Some(refusal.to_string()));
+        *node.controller.activity.lock() = activity;
+    }
+}
+
+impl Controller {
+    /// Takes at most one step, and returns the activity.
+    async fn round(&mut self, node: &NodeHandle) -> Result<Option<String>, Refusal> {
+        if !node.registry.has_further_cells() && !node.registry.cluster()?.balances {
+            return Ok(None);
+        }
+        let mut cluster = self.observer.observe(node).await?;
+        let now = node.controller.now();
+        self.failure.take_if(|(_, at)| now > *at + SETTLE_TIME);
+        self.sent.retain(|_, at| now < *at + SETTLE_AFTER_FAILURE);
+        cluster.is_levelling = self.is_levelling;
+        cluster.pause = cluster.pause.or_else(|| Some(self.failure.clone()?.0));
+        for cell in &mut cluster.cells {
+            if let Some(load) = cell.report.as_mut().and_then(|report| report.load.as_mut()) {
+                load.movable.retain(|site| !self.sent.contains_key(&(cell.row.cell, site.id.clone())));
+            }
+        }
+        let Step { action, text } = match next_step(&cluster) {
+            Ok(Some(step)) => step,
+            Ok(None) => {
+                self.is_levelling = false;
+                return Ok(None);
+            }
+            Err(reason) => return Ok(Some(reason)),
+        };
+        tracing::info!("controller: {text}");
+        *node.controller.activity.lock() = Some(text.clone());
+        if let Err(refusal) = self.carry_out(node, action).await {
+            tracing::info!(%refusal, "the controller's step failed, and will be planned again");
+            self.failure =
+                Some((format!("{text}; this failed, and will be retried: {refusal}"), node.controller.now()));
+        }
+        Ok(Some(text))
+    }
+
+    #[boxed_future]
+    async fn carry_out(&mut self, node: &NodeHandle, action: Action) -> Result<(), Refusal> {
+        match action {
+            Action::SetVoters { seen, voters, leaving } => {
+                node.registry.set_voters_of_cell(&seen, voters, leaving).await
+            }
+            Action::MoveLeader { cell, to } if node.role_in(cell).is_active() => node.hand_over_cell(cell, to).await,
+            Action::MoveLeader { cell, to } => node.ask_leader(cell, &MemberRequest::HandOver(cell, to)).await,
+            Action::AddCell { name, near } => Ok(node.registry().add_cell(&name, Some(&near), None).await.map(drop)?),
+            Action::MoveSite { site, from, to } => {
+                self.is_levelling = true;
+                let seen = node.registry.latest_move(&site)?;
+                if node
+                    .registry
+                    .ask_nearer_move(&site, seen.as_ref(), (from, to), "to balance the load".to_owned())
+                    .await?
+                {
+                    self.sent.insert((from, site), node.controller.now());
+                    node.moves.wake.notify_one();
+                }
+                Ok(())
+            }
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! The rules that bring leaders back to their zones, and even them out.
+//!
+//! Further cells have the twins, so they are spread first. The first cell then goes wherever that leaves room.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use twin_storage::consensus::ReplicaId;
+
+use super::model::{Action, CellModel, ClusterModel, Fitness, Step};
+
+type Transfer<'a> = (&'a CellModel, ReplicaId);
+
+pub(super) fn next_step(cluster: &ClusterModel) -> Option<Step> {
+    let ((cell, to), reason) = match return_to_zone(cluster) {
+        Some(transfer) => (transfer, "which is in the cell's zone"),
+        None => (spread_further_cells(cluster).or_else(|| relieve_first_leader(cluster))?, "to even out the leaders"),
+    };
+    let text = format!("moving the leader of cell {} to {}, {reason}", cell.name(), cluster.name(to));
+    Some(Step { action: Action::MoveLeader { cell: cell.row.cell, to }, text })
+}
+
+fn is_in_zone(cluster: &ClusterModel, cell: &CellModel, node: ReplicaId) -> bool {
+    cell.row.zone.is_empty() || cell.row.zone == cluster.zone(node)
+}
+
+/// The voters that could lead a cell, least busy first. A leader never leaves the cell's zone.
+fn transfers<'a>(cluster: &ClusterModel, cell: &'a CellModel) -> Vec<Transfer<'a>> {
+    let Some(report) = cell.report.as_ref().filter(|_| cell.is_settled && cell.row.leaving.is_none()) else {
+        return Vec::new();
+    };
+    let is_eligible = |node: &ReplicaId| {
+        *node != report.leader
+            && cluster.fitness(*node) == Fitness::Ready
+            && (is_in_zone(cluster, cell, *node) || !is_in_zone(cluster, cell, report.leader))
+    };
+    let mut transfers: Vec<_> =
+        report.voters.intersection(&report.current).copied().filter(is_eligible).map(|to| (cell, to)).collect();
+    transfers.sort_by_key(|(_, to)| cluster.cells.iter().filter(|cell| cell.leader() == Some(*to)).count());
+    transfers
+}
+
+fn return_to_zone(cluster: &ClusterModel) -> Option<Transfer<'_>> {
+    let abroad =
+        cluster.cells.iter().filter(|cell| cell.leader().is_some_and(|leader| !is_in_zone(cluster, cell, leader)));
+    abroad.flat_map(|cell| transfers(cluster, cell)).find(|(cell, to)| is_in_zone(cluster, cell, *to))
+}
+
+/// A busy node may share no cell with an idle one. So this finds the shortest chain of transfers between two such nodes, and takes its last.
+/// That leaves a shorter chain, so the steps end.
+fn spread_further_cells(cluster: &ClusterModel) -> Option<Transfer<'_>> {
+    let count = |node| cluster.led_by(node).count();
+    // A breadth-first search. Each entry has the count of the chain's first node, and its last node.
+    let mut queue: VecDeque<_> = cluster.nodes.iter().map(|node| (count(node.replica), node.replica)).collect();
+    let mut seen: BTreeSet<_> = queue.iter().copied().collect();
+    while let Some((busiest, node)) = queue.pop_front() {
+        for (cell, to) in cluster.led_by(node).flat_map(|cell| transfers(cluster, cell)) {
+            if count(to) + 1 < busiest {
+                return Some((cell, to));
+            }
+            if seen.insert((busiest, to)) {
+                queue.push_back((busiest, to));
+            }
+        }
+    }
+    None
+}
+
+fn relieve_first_leader(cluster: &ClusterModel) -> Option<Transfer<'_>> {
+    let first = cluster.cells.first()?;
+    let leader = first.leader()?;
+    let cells = (cluster.preferred != Some(leader)).then_some(first).into_iter().chain(cluster.led_by(leader));
+    cells
+        .flat_map(|cell| transfers(cluster, cell))
+        .find(|(_, to)| cluster.led_by(*to).count() < cluster.led_by(leader).count())
+}

@@ -1,0 +1,168 @@
+//! The controller's input and output, as plain data.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use twin_core::ids::SiteId;
+use twin_core::numbers::CellId;
+use twin_storage::consensus::ReplicaId;
+
+use crate::FIRST_CELL;
+use crate::registry::directory::{CellRow, FIRST_CELL_NAME};
+
+/// A node's fitness for work, best first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Fitness {
+    Ready,
+    /// Online, but only since recently.
+    Settling,
+    /// Drained, catching up, or unable to write.
+    Unfit,
+    Offline,
+    /// Offline for so long that its replicas are replaced.
+    Lost,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct NodeModel {
+    pub(super) replica: ReplicaId,
+    pub(super) name: String,
+    pub(super) zone: String,
+    pub(super) fitness: Fitness,
+}
+
+/// A cell as its leader sees it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct CellReport {
+    pub(super) leader: ReplicaId,
+    /// The committed voters; empty during a membership change.
+    pub(super) voters: BTreeSet<ReplicaId>,
+    /// The voters that the leader's copy of the registry asks for.
+    pub(super) wanted: BTreeSet<ReplicaId>,
+    /// The members that respond and have caught up.
+    pub(super) current: BTreeSet<ReplicaId>,
+    /// `None`: not requested, or still being counted.
+    pub(super) load: Option<CellLoad>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct CellLoad {
+    pub(super) twins: u64,
+    pub(super) gateways: u64,
+    pub(super) movable: Vec<MovableSite>,
+}
+
+/// A site that is not pinned.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct MovableSite {
+    pub(super) id: SiteId,
+    pub(super) twins: u64,
+    /// The further cells that are about as near as the nearest; `None`: no gateway has measured them.
+    pub(super) near: Option<Vec<CellId>>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct CellModel {
+    pub(super) row: CellRow,
+    /// `None`: no leader responds.
+    pub(super) report: Option<CellReport>,
+    /// The leader has been the same, or missing, for the settling time.
+    pub(super) is_settled: bool,
+    /// A replica has been moving for too long, or its target has been unfit for the settling time.
+    pub(super) is_overdue: bool,
+    /// The target of a recently withdrawn move, which is the last choice for the next.
+    pub(super) failed_target: Option<ReplicaId>,
+}
+
+impl CellModel {
+    pub(super) fn name(&self) -> &str {
+        if self.row.cell == FIRST_CELL { FIRST_CELL_NAME } else { &self.row.name }
+    }
+
+    pub(super) fn leader(&self) -> Option<ReplicaId> {
+        Some(self.report.as_ref()?.leader)
+    }
+
+    /// Does this further cell have a leader, and the voters that the registry asks for?
+    pub(super) fn is_steady(&self) -> bool {
+        self.row.leaving.is_none()
+            && self.report.as_ref().is_some_and(|report| report.voters == self.row.wanted_voters())
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct ClusterModel {
+    pub(super) nodes: Vec<NodeModel>,
+    /// The first cell comes first.
+    pub(super) cells: Vec<CellModel>,
+    pub(super) preferred: Option<ReplicaId>,
+    /// The feature `replica-moves` is in use.
+    pub(super) moves_replicas: bool,
+    pub(super) balances: bool,
+    /// The last decision about sites was a move.
+    pub(super) is_levelling: bool,
+    /// The reason why only repairs may begin.
+    pub(super) pause: Option<String>,
+}
+
+impl ClusterModel {
+    pub(super) fn node(&self, replica: ReplicaId) -> Option<&NodeModel> {
+        self.nodes.iter().find(|node| node.replica == replica)
+    }
+
+    pub(super) fn name(&self, replica: ReplicaId) -> &str {
+        self.node(replica).map_or("a removed node", |node| &node.name)
+    }
+
+    pub(super) fn zone(&self, replica: ReplicaId) -> &str {
+        self.node(replica).map_or("", |node| &node.zone)
+    }
+
+    pub(super) fn fitness(&self, replica: ReplicaId) -> Fitness {
+        self.node(replica).map_or(Fitness::Lost, |node| node.fitness)
+    }
+
+    pub(super) fn further_cells(&self) -> &[CellModel] {
+        self.cells.get(1..).unwrap_or_default()
+    }
+
+    /// The further cells that a node leads.
+    pub(super) fn led_by(&self, node: ReplicaId) -> impl Iterator<Item = &CellModel> {
+        self.further_cells().iter().filter(move |cell| cell.leader() == Some(node))
+    }
+
+    /// Counts the further cells that a node will have once all moves have ended.
+    pub(super) fn replica_count(&self, node: ReplicaId) -> usize {
+        self.further_cells().iter().filter(|cell| cell.row.wanted_voters().contains(&node)).count()
+    }
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Action {
+    /// Replaces the voters in a cell's row, if that is still as `seen`.
+    SetVoters {
+        seen: CellRow,
+        voters: Vec<ReplicaId>,
+        leaving: Option<ReplicaId>,
+    },
+    MoveLeader {
+        cell: CellId,
+        to: ReplicaId,
+    },
+    AddCell {
+        name: String,
+        near: String,
+    },
+    MoveSite {
+        site: SiteId,
+        from: CellId,
+        to: CellId,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Step {
+    pub(super) action: Action,
+    /// The action and its reason, for people.
+    pub(super) text: String,
+}

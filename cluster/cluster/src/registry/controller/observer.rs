@@ -1,0 +1,127 @@
+//! Builds the controller's model of the cluster, and remembers how long each state has lasted.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::timeout;
+use twin_core::numbers::CellId;
+use twin_core::refusal::Refusal;
+use twin_storage::ClusterFeature;
+use twin_storage::consensus::ReplicaId;
+
+use super::model::{CellModel, CellReport, ClusterModel, Fitness, NodeModel};
+use crate::limits::{CELL_HEALTH_TIMEOUT, DRAIN_LIFE, REPLICA_MOVE_TIMEOUT, SETTLE_TIME, VOTE_MOVES_AFTER};
+use crate::node::membership::overview::NodeState;
+use crate::node::{MemberRequest, NodeHandle};
+use crate::registry::directory::CellRow;
+use crate::{DiskView, run_blocking};
+
+/// The latest value of each key, and the time since which it has had that value.
+struct Ages<K, V>(BTreeMap<K, (V, Duration)>);
+
+impl<K, V> Default for Ages<K, V> {
+    fn default() -> Self {
+        Self(BTreeMap::new())
+    }
+}
+
+impl<K: Ord, V: Copy + PartialEq> Ages<K, V> {
+    fn observe(&mut self, key: K, value: V, now: Duration) -> Duration {
+        let known = self.0.entry(key).or_insert((value, now));
+        if known.0 != value {
+            *known = (value, now);
+        }
+        now.saturating_sub(known.1)
+    }
+}
+
+/// Lasts for one leadership of the registry, because a node that was cut off has seen all others as offline.
+#[derive(Default)]
+pub(super) struct Observer {
+    offline: Ages<ReplicaId, bool>,
+    leaders: Ages<CellId, Option<ReplicaId>>,
+    targets: Ages<CellId, Option<ReplicaId>>,
+    unfit_targets: Ages<CellId, bool>,
+    withdrawals: BTreeMap<CellId, (ReplicaId, Duration)>,
+}
+
+impl Observer {
+    pub(super) async fn observe(&mut self, node: &NodeHandle) -> Result<ClusterModel, Refusal> {
+        let cluster = node.registry.cluster()?;
+        let registry = node.registry.clone();
+        let moving =
+            if cluster.balances { run_blocking(move || registry.moves_under_way()).await? } else { Vec::new() };
+        let rows = node.registry.cells()?;
+        let with_load = cluster.balances && moving.is_empty();
+        let reports = join_all(rows.iter().map(|row| report(node, row.cell, with_load))).await;
+        let now = node.controller.now();
+        let nodes = self.nodes(node, now)?;
+        let cells: Vec<_> =
+            rows.into_iter().zip(reports).map(|(row, report)| self.cell(row, report, &nodes, now)).collect();
+        // A move that waits for a cell which is down must not pause the others.
+        let moving = moving.first().filter(|_| cells.iter().all(|cell| cell.report.is_some()));
+        let held = node.moves.holds.is_held().then(|| "waiting for a backup or another read of all cells".to_owned());
+        Ok(ClusterModel {
+            cells,
+            nodes,
+            preferred: cluster.preferred,
+            moves_replicas: node.registry.node_table().is_in_use(ClusterFeature::REPLICA_MOVES)?,
+            balances: cluster.balances,
+            is_levelling: false,
+            pause: held.or_else(|| Some(format!("waiting for site {} to finish its move", moving?))),
+        })
+    }
+
+    fn cell(&mut self, row: CellRow, report: Option<CellReport>, nodes: &[NodeModel], now: Duration) -> CellModel {
+        let is_unfit = nodes.iter().any(|node| Some(node.replica) == row.target() && node.fitness > Fitness::Settling);
+        let stays_unfit = self.unfit_targets.observe(row.cell, is_unfit, now) >= SETTLE_TIME && is_unfit;
+        self.withdrawals.retain(|_, (_, at)| now < *at + REPLICA_MOVE_TIMEOUT);
+        if let Some(target) = row.target().filter(|target| row.leaving == Some(*target)) {
+            self.withdrawals.insert(row.cell, (target, now));
+        }
+        CellModel {
+            is_settled: self.leaders.observe(row.cell, report.as_ref().map(|report| report.leader), now) >= SETTLE_TIME,
+            is_overdue: self.targets.observe(row.cell, row.target(), now) >= REPLICA_MOVE_TIMEOUT || stays_unfit,
+            failed_target: self.withdrawals.get(&row.cell).map(|(target, _)| *target),
+            report: report.filter(|_| row.recovery.is_none() && row.follows.is_none()),
+            row,
+        }
+    }
+
+    fn nodes(&mut self, node: &NodeHandle, now: Duration) -> Result<Vec<NodeModel>, Refusal> {
+        let rows = node.registry.node_table().nodes()?;
+        let overview = node.first_cell().overview()?;
+        // Both lists are ordered by the nodes' numbers. Names may repeat during a replacement.
+        if overview.active.is_none() || rows != node.registry.node_table().nodes()? {
+            return Err(twin_consensus::refusals::owner_changed());
+        }
+        let mut presences = node.controller.presences.lock();
+        let nodes = rows.into_iter().zip(overview.nodes).map(|((_, row), view)| {
+            let presence = presences.entry(row.replica).or_default();
+            let is_drained = view.draining == Some(true);
+            if is_drained {
+                presence.plan_outage(now);
+            }
+            let age = self.offline.observe(row.replica, view.state == NodeState::Away, now);
+            let fitness = match view.state {
+                NodeState::Away if age >= if is_drained { DRAIN_LIFE } else { VOTE_MOVES_AFTER } => Fitness::Lost,
+                NodeState::Away => Fitness::Offline,
+                NodeState::Joining => Fitness::Unfit,
+                _ if is_drained || view.disk.is_some_and(|disk| disk != DiskView::Well) => Fitness::Unfit,
+                _ if presence.is_settled(now) && !node.membership.has_slow_disk(row.replica) => Fitness::Ready,
+                _ => Fitness::Settling,
+            };
+            NodeModel { replica: row.replica, name: row.name, zone: row.zone, fitness }
+        });
+        Ok(nodes.collect())
+    }
+}
+
+/// `None` also for a leader of an earlier release.
+async fn report(node: &NodeHandle, cell: CellId, with_load: bool) -> Option<CellReport> {
+    if node.role_in(cell).is_active() {
+        return node.report_cell(cell, with_load).await.ok();
+    }
+    timeout(CELL_HEALTH_TIMEOUT, node.ask_leader(cell, &MemberRequest::Report(cell, with_load))).await.ok()?.ok()
+}

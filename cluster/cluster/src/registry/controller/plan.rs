@@ -1,0 +1,54 @@
+//! The order of the controller's rules.
+
+use super::model::{ClusterModel, Fitness, Step};
+use super::{leaders, replicas, sites};
+
+/// Chooses the next step. `Ok(None)`: the cluster is balanced. `Err`: the reason to wait, for people.
+pub(super) fn next_step(cluster: &ClusterModel) -> Result<Option<Step>, String> {
+    let mut blocked = None;
+    for cell in cluster.further_cells().iter().filter(|cell| cell.row.recovery.is_none()) {
+        match replicas::repair(cluster, cell) {
+            Ok(None) => {}
+            Ok(step) => return Ok(step),
+            Err(reason) => blocked = blocked.or(Some(reason)),
+        }
+    }
+    match balance(cluster) {
+        Ok(Some(step)) => Ok(Some(step)),
+        other => blocked.map_or(other, Err),
+    }
+}
+
+fn balance(cluster: &ClusterModel) -> Result<Option<Step>, String> {
+    if let Some(reason) = &cluster.pause {
+        return Err(reason.clone());
+    }
+    // During an election the counts of leaders are wrong. A cell that stays down does not stop the others.
+    if cluster.cells.iter().all(|cell| cell.report.is_some() || cell.is_settled)
+        && let Some(step) = leaders::next_step(cluster)
+    {
+        return Ok(Some(step));
+    }
+    if let Some(cell) = cluster.further_cells().iter().find(|cell| !cell.is_steady()) {
+        return Err(format!("waiting for cell {} to report a leader and its voters", cell.name()));
+    }
+    let unready = cluster.nodes.iter().filter_map(|node| match node.fitness {
+        Fitness::Ready => None,
+        Fitness::Settling => Some((node, "has only recently started, or has a slow disk")),
+        Fitness::Unfit => Some((node, "is drained, catching up or unable to write")),
+        Fitness::Offline | Fitness::Lost => Some((node, "is offline")),
+    });
+    let unready = unready.map(|(node, why)| format!("waiting for {}, which {why}", node.name)).next();
+    // A new cell comes first, because it fills a new node without copying anything.
+    let added = if unready.is_none() { sites::add_cell(cluster) } else { None };
+    if let Some(step) = added.or_else(|| replicas::even_out(cluster)) {
+        return Ok(Some(step));
+    }
+    if let Some(reason) = unready {
+        return Err(reason);
+    }
+    match (sites::move_site(cluster)?, cluster.cells.iter().find(|cell| !cell.is_settled)) {
+        (None, Some(cell)) => Err(format!("waiting for the new leader of cell {} to settle", cell.name())),
+        (step, _) => Ok(step),
+    }
+}

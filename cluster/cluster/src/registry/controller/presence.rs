@@ -1,0 +1,68 @@
+//! How long each node has been up, and whether its last outage was planned. Every node keeps this, so a new controller knows it too.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::timeout;
+use twin_consensus::peers::wire::DiskCondition;
+
+use crate::limits::{CONTROLLER_INTERVAL, SETTLE_AFTER_FAILURE, SETTLE_TIME, STOP_NOTICE_TIMEOUT};
+use crate::node::{MemberRequest, NodeHandle};
+
+/// Times are by the controller's clock.
+#[derive(Debug, Default)]
+pub(crate) struct Presence {
+    /// `None`: the node is down.
+    up_since: Option<Duration>,
+    has_failed: bool,
+    /// When the node last announced a stop, or was seen drained.
+    planned_at: Option<Duration>,
+}
+
+impl Presence {
+    pub(super) fn observe(&mut self, is_up: bool, now: Duration) {
+        if is_up {
+            self.up_since.get_or_insert(now);
+        } else if self.up_since.take().is_some() {
+            self.has_failed = self.planned_at.is_none_or(|at| now > at + SETTLE_TIME);
+        }
+    }
+
+    pub(super) fn plan_outage(&mut self, now: Duration) {
+        self.planned_at = Some(now);
+    }
+
+    pub(super) fn is_settled(&self, now: Duration) -> bool {
+        let wait = if self.has_failed { SETTLE_AFTER_FAILURE } else { SETTLE_TIME };
+        self.up_since.is_some_and(|since| now >= since + wait)
+            && self.planned_at.is_none_or(|at| now >= at + SETTLE_TIME)
+    }
+}
+
+impl NodeHandle {
+    /// Follows the other nodes' disk reports until this node stops.
+    pub(crate) async fn watch_presence(self) {
+        let Some(peers) = &self.peers else { return };
+        let me = self.membership.own.replica;
+        while self.first_cell().pause(CONTROLLER_INTERVAL).await {
+            let conditions = peers.conditions();
+            let members = self.membership.roster().members();
+            let mut presences = self.controller.presences.lock();
+            presences.retain(|replica, _| members.iter().any(|member| member.replica == *replica));
+            for member in members {
+                let is_up =
+                    member.replica == me || conditions.get(&member.replica).is_some_and(DiskCondition::takes_writes);
+                presences.entry(member.replica).or_default().observe(is_up, self.controller.now());
+            }
+        }
+    }
+
+    /// Tells the others that this node stops on purpose. One that misses this only waits longer before it gives the node work again.
+    pub(crate) async fn announce_stop(&self) {
+        if self.registry.has_further_cells() {
+            let notice = MemberRequest::Stopping(self.membership.own.replica);
+            let sent = self.other_nodes().into_iter().map(|other| self.ask_node::<()>(other.replica, &notice));
+            drop(timeout(STOP_NOTICE_TIMEOUT, join_all(sent)).await);
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! The rules that repair and move replicas.
+//!
+//! A move adds its target to the cell's row, and names the replica that is leaving. The row keeps both until the cell's leader reports the outcome.
+
+use std::cmp::Reverse;
+
+use twin_storage::consensus::ReplicaId;
+
+use super::model::{Action, CellModel, ClusterModel, Fitness, NodeModel, Step};
+use crate::limits::VOTERS_MAX;
+use crate::node::zones::{is_within, nearness};
+use crate::registry::directory::CellRow;
+
+/// Ends a cell's move, or replaces a removed or lost voter. `Err`: the reason to wait.
+pub(super) fn repair(cluster: &ClusterModel, cell: &CellModel) -> Result<Option<Step>, String> {
+    let CellRow { name, voters, .. } = &cell.row;
+    if let Some(removed) = voters.iter().find(|voter| cluster.node(**voter).is_none()) {
+        return replace_removed(cluster, &cell.row, *removed).map(Some);
+    }
+    if let Some((leaving, target)) = cell.row.leaving.zip(cell.row.target()) {
+        return end_move(cluster, cell, leaving, target).map(Some);
+    }
+    let Some(lost) = voters.iter().copied().find(|voter| cluster.fitness(*voter) == Fitness::Lost) else {
+        return Ok(None);
+    };
+    let blocked = |why: &str| format!("cannot replace offline node {} in cell {name}: {why}", cluster.name(lost));
+    if !cluster.moves_replicas {
+        return Err(blocked("run `twinctl cluster balance on` once"));
+    }
+    if 3 * cluster.nodes.iter().filter(|node| node.fitness >= Fitness::Offline).count() > cluster.nodes.len() {
+        return Err(blocked("more than a third of the nodes are offline"));
+    }
+    if cell.report.is_none() || voters.len() != VOTERS_MAX {
+        return Err(blocked("the cell has no leader, or is being recovered"));
+    }
+    let is_busy = |node| cluster.cells.iter().any(|cell| cell.report.is_some() && cell.row.target() == Some(node));
+    let target = spares(cluster, &cell.row)
+        .filter(|node| node.fitness <= Fitness::Settling && keeps_zones_apart(cluster, &cell.row, lost, node))
+        .min_by_key(|node| {
+            (
+                cell.failed_target == Some(node.replica),
+                Reverse(nearness(cluster.zone(lost), &node.zone)),
+                cluster.replica_count(node.replica),
+            )
+        })
+        .ok_or_else(|| blocked("add a node, in that node's zone if it has one"))?;
+    if is_busy(target.replica) {
+        return Err(format!("cell {name} waits for {} to finish copying another cell", target.name));
+    }
+    let text = format!("repairing cell {name}: {} replaces {}, which is offline", target.name, cluster.name(lost));
+    Ok(Some(begin_move(&cell.row, lost, target, text)))
+}
+
+/// A removed node's replica number is never used again, so this needs neither a move nor its feature.
+fn replace_removed(cluster: &ClusterModel, row: &CellRow, removed: ReplicaId) -> Result<Step, String> {
+    let mut voters = without(row, removed);
+    if row.leaving.is_none() {
+        let rank = |node: &&NodeModel| {
+            let is_unsuitable = node.fitness.max(Fitness::Settling);
+            (is_unsuitable, !keeps_zones_apart(cluster, row, removed, node), cluster.replica_count(node.replica))
+        };
+        let target = spares(cluster, row).min_by_key(rank);
+        voters.push(target.ok_or_else(|| format!("cell {} lacks a node: add one", row.name))?.replica);
+    }
+    Ok(set_voters(row, voters, None, format!("replacing a removed node in cell {}", row.name)))
+}
+
+fn end_move(cluster: &ClusterModel, cell: &CellModel, leaving: ReplicaId, target: ReplicaId) -> Result<Step, String> {
+    let row = &cell.row;
+    let subject = format!("cell {} to {}", row.name, cluster.name(target));
+    let waiting = || format!("copying {subject}, in place of {}", cluster.name(leaving));
+    let report = cell.report.as_ref().filter(|report| !report.voters.is_empty()).ok_or_else(waiting)?;
+    let voters: Vec<_> = row.voters.iter().copied().filter(|voter| report.voters.contains(voter)).collect();
+    // The target may have got its vote just before a withdrawal.
+    if voters.len() == VOTERS_MAX && voters.contains(&target) {
+        Ok(set_voters(row, voters, None, format!("finishing the move of {subject}")))
+    } else if leaving == target {
+        let text = format!("withdrawing the move of {subject}");
+        if report.wanted.contains(&target) { Err(text) } else { Ok(set_voters(row, without(row, target), None, text)) }
+    } else if cell.is_overdue {
+        Ok(set_voters(
+            row,
+            row.voters.clone(),
+            Some(target),
+            format!("withdrawing the move of {subject}, which cannot catch up"),
+        ))
+    } else {
+        Err(waiting())
+    }
+}
+
+/// Moves a replica from the fullest node to the emptiest, if that narrows the spread.
+pub(super) fn even_out(cluster: &ClusterModel) -> Option<Step> {
+    let mut moves = Vec::new();
+    for cell in
+        cluster.further_cells().iter().filter(|cell| cluster.moves_replicas && cell.row.voters.len() == VOTERS_MAX)
+    {
+        let row = &cell.row;
+        let report = cell.report.as_ref()?;
+        if row.voters.iter().any(|voter| !report.current.contains(voter) || cluster.fitness(*voter) != Fitness::Ready) {
+            continue;
+        }
+        for to in spares(cluster, row)
+            .filter(|node| node.fitness == Fitness::Ready && cell.failed_target != Some(node.replica))
+        {
+            for from in row.voters.iter().copied() {
+                let gap = cluster.replica_count(from).saturating_sub(cluster.replica_count(to.replica));
+                let stays_near = nearness(&row.zone, &to.zone) >= nearness(&row.zone, cluster.zone(from));
+                if gap > 1 && stays_near && keeps_zones_apart(cluster, row, from, to) {
+                    moves.push(((Reverse(gap), from == report.leader), row, from, to));
+                }
+            }
+        }
+    }
+    let (_, row, from, to) = moves.into_iter().min_by_key(|(rank, ..)| *rank)?;
+    let text = format!(
+        "moving a replica of cell {} from {} to {}, which stores fewer cells",
+        row.name,
+        cluster.name(from),
+        to.name
+    );
+    Some(begin_move(row, from, to, text))
+}
+
+fn spares<'a>(cluster: &'a ClusterModel, row: &'a CellRow) -> impl Iterator<Item = &'a NodeModel> {
+    cluster.nodes.iter().filter(|node| !row.voters.contains(&node.replica) && is_within(&node.zone, &row.within))
+}
+
+/// Would the cell depend no more on one zone, at any level of the zones' paths?
+fn keeps_zones_apart(cluster: &ClusterModel, row: &CellRow, from: ReplicaId, to: &NodeModel) -> bool {
+    let others = without(row, from);
+    let neighbours = |zone, depth| others.iter().filter(|other| nearness(zone, cluster.zone(**other)) >= depth).count();
+    (1..=to.zone.split('/').count()).all(|depth| neighbours(&to.zone, depth) <= neighbours(cluster.zone(from), depth))
+}
+
+fn without(row: &CellRow, replica: ReplicaId) -> Vec<ReplicaId> {
+    row.voters.iter().copied().filter(|voter| *voter != replica).collect()
+}
+
+fn begin_move(row: &CellRow, from: ReplicaId, to: &NodeModel, text: String) -> Step {
+    set_voters(row, [&row.voters[..], &[to.replica]].concat(), Some(from), text)
+}
+
+fn set_voters(row: &CellRow, voters: Vec<ReplicaId>, leaving: Option<ReplicaId>, text: String) -> Step {
+    Step { action: Action::SetVoters { seen: row.clone(), voters, leaving }, text }
+}

@@ -1,0 +1,218 @@
+//! The controller's rules, on a model whose cells do at once what they are asked.
+
+use std::time::Duration;
+
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::sample::subsequence;
+use twin_core::numbers::CellId;
+
+use super::model::{Action, CellLoad, CellModel, CellReport, ClusterModel, Fitness, MovableSite, NodeModel};
+use super::plan::next_step;
+use super::presence::Presence;
+use crate::registry::directory::CellRow;
+
+/// Nodes are numbered from 1. Each cell's first voter leads it, and node 1 leads the first cell.
+fn cluster(zones: &[&str], cells: &[[u64; 3]]) -> ClusterModel {
+    let node = |(zone, replica): (&&str, u64)| NodeModel {
+        replica,
+        name: format!("n{replica}"),
+        zone: (*zone).to_owned(),
+        fitness: Fitness::Ready,
+    };
+    let mut cluster = ClusterModel {
+        nodes: zones.iter().zip(1..).map(node).collect(),
+        moves_replicas: true,
+        ..ClusterModel::default()
+    };
+    for (voters, id) in [[1, 2, 3]].iter().chain(cells).zip(1..) {
+        let zone = if id == 1 { "" } else { cluster.zone(voters[0]) }.to_owned();
+        let row = CellRow {
+            cell: CellId::new(id),
+            name: format!("c{id}"),
+            voters: voters.to_vec(),
+            zone,
+            ..CellRow::first(1)
+        };
+        let report = CellReport {
+            leader: voters[0],
+            voters: (*voters).into(),
+            wanted: (*voters).into(),
+            current: (1..=16).collect(),
+            load: Some(CellLoad::default()),
+        };
+        cluster.cells.push(CellModel {
+            row,
+            report: Some(report),
+            is_settled: true,
+            is_overdue: false,
+            failed_target: None,
+        });
+    }
+    cluster
+}
+
+fn report(cluster: &mut ClusterModel, cell: u32) -> &mut CellReport {
+    cluster.cells[cell as usize - 1].report.as_mut().unwrap()
+}
+
+fn load(cluster: &mut ClusterModel, cell: u32) -> &mut CellLoad {
+    report(cluster, cell).load.as_mut().unwrap()
+}
+
+/// Returns the number of steps, or the reason to wait.
+fn settle(cluster: &mut ClusterModel) -> Result<usize, String> {
+    for steps in 0..500 {
+        let Some(step) = next_step(cluster)? else { return Ok(steps) };
+        match step.action {
+            Action::MoveLeader { cell, to } => report(cluster, cell.get()).leader = to,
+            Action::SetVoters { seen, voters, leaving } => {
+                let row = CellRow { voters, leaving, ..seen };
+                let id = row.cell.get();
+                let report = report(cluster, id);
+                report.voters = row.wanted_voters();
+                report.wanted = row.wanted_voters();
+                assert_eq!(report.voters.len(), 3);
+                report.leader = *report.voters.get(&report.leader).or(report.voters.first()).unwrap();
+                cluster.cells[id as usize - 1].row = row;
+            }
+            Action::MoveSite { site, from, to } => {
+                cluster.is_levelling = true;
+                let from = load(cluster, from.get());
+                let site = from.movable.extract_if(.., |other| other.id == site).next().unwrap();
+                from.twins -= site.twins;
+                load(cluster, to.get()).twins += site.twins;
+                load(cluster, to.get()).movable.push(site);
+            }
+            Action::AddCell { .. } => return Err(step.text),
+        }
+    }
+    panic!("the steps do not end: {cluster:#?}");
+}
+
+fn leaders(cluster: &ClusterModel) -> Vec<u64> {
+    cluster.cells.iter().filter_map(CellModel::leader).collect()
+}
+
+proptest! {
+    #[test]
+    fn any_placement_becomes_even(nodes in 5_usize..10, cells in vec(subsequence(vec![1_u64, 2, 3, 4, 5], 3), 1..16)) {
+        let cells: Vec<[u64; 3]> = cells.into_iter().map(|voters| voters.try_into().unwrap()).collect();
+        let mut cluster = cluster(&vec![""; nodes], &cells);
+        settle(&mut cluster).unwrap();
+        for (one, other) in (1..=nodes as u64).flat_map(|one| (1..one).map(move |other| (one, other))) {
+            prop_assert!(cluster.replica_count(one).abs_diff(cluster.replica_count(other)) <= 1);
+            prop_assert!(cluster.led_by(one).count().abs_diff(cluster.led_by(other).count()) <= 1);
+        }
+    }
+}
+
+#[test]
+fn the_first_cell_counts_and_stays_on_a_preferred_node() {
+    for (preferred, expected) in [(None, [3, 1, 2]), (Some(1), [1, 3, 2])] {
+        let mut cluster =
+            ClusterModel { preferred, moves_replicas: false, ..cluster(&[""; 3], &[[1, 2, 3], [2, 1, 3]]) };
+        cluster.nodes[2].fitness = Fitness::Settling;
+        assert!(next_step(&cluster).unwrap_err().starts_with("waiting for n3"));
+        cluster.nodes[2].fitness = Fitness::Ready;
+        assert_eq!(settle(&mut cluster), Ok(1));
+        assert_eq!(leaders(&cluster), expected);
+    }
+}
+
+#[test]
+fn leaders_return_to_their_zone_even_if_that_is_uneven() {
+    let mut cluster = cluster(&["a", "b", "c"], &[[2, 1, 3], [2, 1, 3]]);
+    report(&mut cluster, 2).leader = 3;
+    assert_eq!(settle(&mut cluster), Ok(1));
+    assert_eq!(leaders(&cluster), [1, 2, 2]);
+}
+
+#[test]
+fn a_lost_node_is_replaced_only_where_that_is_allowed_and_safe() {
+    let repaired = |edit: fn(&mut ClusterModel)| {
+        let mut cluster = cluster(&["eu/a", "eu/b", "eu/c", "eu/a", "us"], &[[2, 1, 3]]);
+        cluster.nodes[2].fitness = Fitness::Lost;
+        edit(&mut cluster);
+        drop(settle(&mut cluster));
+        cluster.cells[1].row.voters.clone()
+    };
+    assert_eq!(repaired(|_| {}), [2, 1, 5], "node 4 shares node 1's zone");
+    assert_eq!(repaired(|cluster| cluster.pause = Some("backup".to_owned())), [2, 1, 5]);
+    assert_eq!(repaired(|cluster| cluster.moves_replicas = false), [2, 1, 3]);
+    assert_eq!(repaired(|cluster| cluster.nodes[2].fitness = Fitness::Offline), [2, 1, 3]);
+    assert_eq!(repaired(|cluster| cluster.nodes[3].fitness = Fitness::Offline), [2, 1, 3]);
+    assert_eq!(repaired(|cluster| cluster.cells[1].row.within = "eu".to_owned()), [2, 1, 3]);
+    let remove = |cluster: &mut ClusterModel| {
+        cluster.moves_replicas = false;
+        cluster.cells[1].row.within = "eu".to_owned();
+        cluster.nodes.remove(2);
+    };
+    assert_eq!(repaired(remove), [2, 1, 4]);
+}
+
+#[test]
+fn a_move_whose_target_fails_is_withdrawn_unless_the_target_votes() {
+    for voters in [[2, 1, 3], [2, 1, 4]] {
+        let mut cluster = cluster(&[""; 4], &[[2, 1, 3]]);
+        cluster.cells[1].row.voters.push(4);
+        cluster.cells[1].row.leaving = Some(3);
+        assert_eq!(next_step(&cluster).unwrap_err(), "copying cell c2 to n4, in place of n3");
+        cluster.nodes[3].fitness = Fitness::Offline;
+        cluster.cells[1].is_overdue = true;
+        report(&mut cluster, 2).voters = voters.into();
+        assert_eq!(settle(&mut cluster).unwrap_err(), "waiting for n4, which is offline");
+        assert_eq!(cluster.cells[1].row.voters, voters);
+    }
+}
+
+#[test]
+fn cells_are_added_for_nodes_and_twins_with_consent() {
+    let mut cluster = cluster(&[""; 3], &[[2, 1, 3], [3, 1, 2]]);
+    assert_eq!(settle(&mut cluster), Ok(0));
+    cluster.balances = true;
+    assert_eq!(settle(&mut cluster).unwrap_err(), "adding cell auto-1 on n1, for the number of nodes");
+    let mut cluster = with_sites([0; 4], None);
+    load(&mut cluster, 1).twins = 15_000_001;
+    assert!(settle(&mut cluster).unwrap_err().ends_with("for the number of twins"));
+}
+
+/// Four cells, with these numbers of sites of one twin.
+fn with_sites(counts: [u64; 4], near: Option<&[u32]>) -> ClusterModel {
+    let mut cluster = ClusterModel { balances: true, ..cluster(&[""; 3], &[[1, 2, 3], [2, 1, 3], [3, 1, 2]]) };
+    let near = near.map(|cells| cells.iter().copied().map(CellId::new).collect());
+    for (twins, cell) in counts.into_iter().zip(1..) {
+        let site =
+            |number| MovableSite { id: format!("s{cell}-{number}").parse().unwrap(), twins: 1, near: near.clone() };
+        *load(&mut cluster, cell) = CellLoad { twins, gateways: 0, movable: (0..twins).map(site).collect() };
+    }
+    cluster
+}
+
+#[test]
+fn sites_move_from_a_quarter_to_a_tenth_off_the_mean_and_stay_near_and_in_their_region() {
+    let levelled = |mut cluster| {
+        settle(&mut cluster).unwrap();
+        [1, 2, 3, 4].map(|cell| load(&mut cluster, cell).twins)
+    };
+    assert_eq!(levelled(with_sites([30, 0, 0, 0], None)), [0, 10, 10, 10]);
+    assert_eq!(levelled(with_sites([0, 125, 100, 75], None)), [0, 125, 100, 75]);
+    assert_eq!(levelled(with_sites([0, 126, 100, 74], None)), [0, 110, 100, 90]);
+    assert_eq!(levelled(with_sites([0, 100, 0, 0], Some(&[2, 3]))), [0, 50, 50, 0]);
+    let mut confined = with_sites([0, 100, 0, 0], None);
+    confined.cells[1].row.within = "eu".to_owned();
+    assert_eq!(levelled(confined), [0, 100, 0, 0]);
+}
+
+#[test]
+fn a_node_settles_a_minute_after_a_planned_restart_and_ten_after_a_failure() {
+    let at = Duration::from_secs;
+    for (planned_at, wait) in [(995, 60), (100, 600)] {
+        let mut presence = Presence::default();
+        presence.observe(true, at(0));
+        presence.plan_outage(at(planned_at));
+        presence.observe(false, at(1000));
+        presence.observe(true, at(2000));
+        assert!(!presence.is_settled(at(1999 + wait)) && presence.is_settled(at(2000 + wait)));
+    }
+}
