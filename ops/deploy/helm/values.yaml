@@ -7,6 +7,10 @@ image:
 
 # 3 to 16. Three nodes vote, and further ones are spares or serve further cells.
 replicas: 3
+# An upgrade restarts no pod: each gets the new settings when you delete it. For repairing a pod that is down.
+manualRestarts: false
+# The time for the Job before an upgrade. Keep it below Helm's --timeout, or the Job goes on removing nodes after Helm has given up.
+prepareSeconds: 290
 
 # The node's --memory. Keep the container's memory well above it, for requests, queries and behaviours.
 memory: 1GiB
@@ -33,6 +37,10 @@ service:
   type: ClusterIP
   annotations: {}
 mqtt: false
+# A Service for MQTT alone, by TCP and UDP.
+mqttService:
+  type: ClusterIP
+  annotations: {}
 
 # A Service for each node, with UDP and TCP, since a gateway must be able to choose the active node.
 gateways:

@@ -21,6 +21,9 @@ pub(crate) struct BootstrapArgs {
     #[arg(long = "cluster-urls", value_name = "URLS", env = "TWIND_CLUSTER_URLS", value_delimiter = ',')]
     #[arg(requires_all = ["peer", "node_name", "cluster_token_file"], conflicts_with = "join")]
     urls: Vec<Urls>,
+    /// URLs that follow those of --cluster-urls. The Helm chart sets them apart, so that scaling restarts no pod
+    #[arg(long, value_name = "URLS", env = "TWIND_CLUSTER_MORE_URLS", value_delimiter = ',', requires = "urls")]
+    cluster_more_urls: Vec<Urls>,
     /// File with an admin token of scope operate, for --cluster-urls. A new cluster adopts it as its first token
     #[arg(long, value_name = "FILE", env = "TWIND_CLUSTER_TOKEN_FILE", requires = "urls")]
     cluster_token_file: Option<PathBuf>,
@@ -33,7 +36,8 @@ impl BootstrapArgs {
     /// Reads the files. Returns `None` without the flags.
     pub(crate) fn options(self) -> anyhow::Result<Option<BootstrapOptions>> {
         let Some(token_file) = self.cluster_token_file else { return Ok(None) };
-        ensure!(self.urls.len() <= NODES_MAX, "--cluster-urls has more than {NODES_MAX} URLs");
+        let urls = [self.urls, self.cluster_more_urls].concat();
+        ensure!(urls.len() <= NODES_MAX, "--cluster-urls has more than {NODES_MAX} URLs");
         let ca = self.cluster_ca.map(|path| {
             let read = || anyhow::Ok(Ca::from_pem(&read_small_file(&path, CA_BYTES_MAX)?)?);
             read().with_context(|| format!("cannot read --cluster-ca {}", path.display()))
@@ -49,6 +53,6 @@ impl BootstrapArgs {
             }
             other => other.into(),
         })?;
-        Ok(Some(BootstrapOptions { urls: self.urls, ca: ca.transpose()?, token }))
+        Ok(Some(BootstrapOptions { urls, ca: ca.transpose()?, token }))
     }
 }

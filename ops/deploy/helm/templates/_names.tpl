@@ -12,3 +12,8 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- define "twinmesh.secret" -}}
 {{ .Values.existingSecret | default .Release.Name }}
 {{- end }}
+
+{{/* The REST URLs of all pods, separated by commas. */}}
+{{- define "twinmesh.urls" -}}
+{{- range until (int .Values.replicas) }}{{ if . }},{{ end }}https://{{ $.Release.Name }}-{{ . }}.{{ include "twinmesh.domain" $ }}:8080{{ end }}
+{{- end }}

@@ -26,6 +26,20 @@ spec:
     {{- if .Values.mqtt }}
     - { name: mqtt, port: 8883 }
     - { name: mqtt-quic, port: 8883, protocol: UDP }
+---
+# Helm 3 patches ports by their number alone, so turning MQTT on adds only one protocol to the Service above. This one is created whole.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ .Release.Name }}-mqtt
+  labels: {{- include "twinmesh.selector" . | nindent 4 }}
+  annotations: {{- toYaml (.Values.mqttService).annotations | nindent 4 }}
+spec:
+  type: {{ (.Values.mqttService).type | default "ClusterIP" }}
+  selector: {{- include "twinmesh.selector" . | nindent 4 }}
+  ports:
+    - { name: mqtt, port: 8883 }
+    - { name: mqtt-quic, port: 8883, protocol: UDP }
     {{- end }}
 {{- range until (int .Values.replicas) }}
 ---

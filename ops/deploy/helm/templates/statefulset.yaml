@@ -1,8 +1,16 @@
 {{- $domain := include "twinmesh.domain" . }}
-{{- $urls := list }}
-{{- range until (int .Values.replicas) }}
-{{- $urls = append $urls (printf "https://%s-%d.%s:8080" $.Release.Name . $domain) }}
+{{- $urls := include "twinmesh.urls" . | splitList "," }}
+# Outside the pod template, so that scaling restarts no pod. Only a pod that starts with an empty volume uses the URLs.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ .Release.Name }}-nodes
+  labels: {{- include "twinmesh.selector" . | nindent 4 }}
+{{- with slice $urls 3 }}
+data:
+  TWIND_CLUSTER_MORE_URLS: {{ join "," . | quote }}
 {{- end }}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -13,6 +21,13 @@ spec:
   replicas: {{ .Values.replicas }}
   # No node is ready without a majority, so all must start together. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
+  updateStrategy:
+    {{- if .Values.manualRestarts }}
+    type: OnDelete
+    rollingUpdate: null
+    {{- else }}
+    type: RollingUpdate
+    {{- end }}
   # Time for a restarted node to catch up before the next one stops.
   minReadySeconds: 15
   selector:
@@ -51,6 +66,8 @@ spec:
         - name: twind
           image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
           command: [/usr/bin/twind, serve]
+          envFrom:
+            - configMapRef: { name: {{ .Release.Name }}-nodes }
           env:
             - name: TWIND_NODE_NAME
               valueFrom:
@@ -69,7 +86,7 @@ spec:
             - { name: TWIND_ADVERTISE_PEER, value: "$(TWIND_NODE_NAME).{{ $domain }}:9443" }
             - { name: TWIND_TLS_CERT, value: /secret/tls.crt }
             - { name: TWIND_TLS_KEY, value: /secret/tls.key }
-            - { name: TWIND_CLUSTER_URLS, value: {{ join "," $urls | quote }} }
+            - { name: TWIND_CLUSTER_URLS, value: {{ slice $urls 0 3 | join "," | quote }} }
             - { name: TWIND_CLUSTER_CA, value: /secret/ca.crt }
             - { name: TWIND_CLUSTER_TOKEN_FILE, value: /secret/admin.token }
             # For twinctl: the drain, and `kubectl exec`.
