@@ -1,8 +1,8 @@
 {{- $current := lookup "apps/v1" "StatefulSet" .Release.Namespace .Release.Name }}
 {{- $replicas := int .Values.replicas }}
 {{- $shrinks := or (not $current) (gt (int (dig "spec" "replicas" 0 $current)) $replicas) }}
-{{- /* Without a ready pod there is no majority to protect. Tools that only render the chart cannot tell, and would run the Job before the first install. */}}
-{{- $restarts := and (dig "status" "readyReplicas" 0 $current) (not .Values.manualRestarts) }}
+{{- /* Without pods there is no majority to protect. Readiness proves nothing, since no pod is ready during an election. */}}
+{{- $restarts := and (dig "status" "replicas" 0 $current) (not .Values.manualRestarts) }}
 {{- if and .Release.IsUpgrade (or $shrinks $restarts) }}
 # Kubernetes restarts and removes pods without regard for majorities, and a preStop hook cannot refuse. If this Job fails, Helm applies nothing.
 apiVersion: batch/v1
