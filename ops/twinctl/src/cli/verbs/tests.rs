@@ -1,7 +1,7 @@
 use super::*;
 
 /// The verbs that a noun lacks on purpose.
-const OMITTED: [(&str, &[&str]); 14] = [
+const OMITTED: [(&str, &[&str]); 15] = [
     // Only twins and rules open alarms, and a cleared alarm is kept.
     ("alarm", &["get", "put", "delete"]),
     // Protocols rather than nouns.
@@ -11,6 +11,8 @@ const OMITTED: [(&str, &[&str]); 14] = [
     ("cell", &["put"]),
     // A change is started and cancelled, and its record is kept.
     ("change", &["put", "delete"]),
+    // `node` and `cell` have these verbs for its parts.
+    ("cluster", &["list", "get", "put", "delete"]),
     // A folder is applied as a whole.
     ("config", &["list", "get", "put", "delete"]),
     // The bare command lists, and the switch is turned on once.
