@@ -22,7 +22,7 @@ pub mod rows;
 
 use twin_core::numbers::CellId;
 
-pub use twin_consensus::PlantedBug;
+pub use twin_consensus::{PlantedBug, refuse_next_entry};
 
 pub use blocking::run_blocking;
 pub use cell::events::{ReportSelection, arrival, event_ring, event_stream, followers, observers, replay, security};

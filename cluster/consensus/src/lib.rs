@@ -19,6 +19,7 @@ pub mod refusals;
 pub use async_recursion::async_recursion as boxed_future;
 pub use commit::{
     CommitCallback, CommitPermit, LeaderEpoch, LeaderHandle, LeadershipHooks, PlantedBug, WriteGuard, read_index,
+    refuse_next_entry,
 };
 pub use counters::CommitCounters;
 pub use group::{FOUNDING_REPLICA, GroupError, GroupOptions, RaftGroup, is_sole_voter};

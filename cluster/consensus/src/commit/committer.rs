@@ -33,6 +33,7 @@ use twin_storage::consensus::{CommittedLeaderId, Raft, TypeConfig};
 use twin_storage::{ApplyOutcome, ChainLink, EntryData, Family, LogBudget, RowChange, StorageBudgets};
 
 use super::chain::TermChain;
+use super::fail_point::injected_refusal;
 use super::lead::{CommitCallback, CommitterHandle, CommitterRequest, LeaderEpoch, LeaderHandle, LeadershipHooks};
 use super::pace::ProposalPacer;
 use super::planted::PlantedBug;
@@ -408,7 +409,10 @@ impl<H: LeadershipHooks> Committer<H> {
             }
             tokio::time::sleep_until(tokio::time::Instant::now() + PLANTED_WRITE_BEHIND).await;
         }
-        let outcome = self.propose(entry, leader).await?;
+        let outcome = match injected_refusal() {
+            Some(refusal) => refusal,
+            None => self.propose(entry, leader).await?,
+        };
         let now = tokio::time::Instant::now();
         let (deadline, look_at) = (now + COMMIT_DEADLINE, now + DISK_FULL_ANSWER_AFTER);
         in_flight.push_back(InFlightEntry { outcome, deadline, look_at, newest, commits, confirms });

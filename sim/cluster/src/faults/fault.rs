@@ -64,6 +64,10 @@ pub enum Fault {
     MoveSite,
     /// The operator adds a cell, moves a site there and back, and removes the cell.
     AddCell,
+    /// The operator unpins all sites, and turns balancing on for a while.
+    Balance,
+    /// Raft refuses one entry, and accepts the following ones.
+    RefusedEntry,
 }
 
 impl Fault {
@@ -98,6 +102,8 @@ impl Fault {
             Self::JoinNode => operator::join_node,
             Self::MoveSite => operator::move_site,
             Self::AddCell => operator::add_cell,
+            Self::Balance => operator::balance,
+            Self::RefusedEntry => machines::refused_entry,
         };
         inject(injection);
     }

@@ -116,3 +116,10 @@ pub(super) fn clock_drift(injection: &Injection) {
     injection.hold();
     injection.target.host.set_clock_speed(1.0);
 }
+
+pub(super) fn refused_entry(injection: &Injection) {
+    injection.begin("of any leader");
+    twin_cluster::refuse_next_entry(true);
+    injection.hold();
+    twin_cluster::refuse_next_entry(false);
+}

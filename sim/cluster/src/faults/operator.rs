@@ -92,6 +92,19 @@ pub(super) fn add_cell(injection: &Injection) {
     });
 }
 
+pub(super) fn balance(injection: &Injection) {
+    maintain(injection, |world| {
+        injection.begin("on");
+        event("site move requested");
+        for store in &world.testbed.stores {
+            drop(world.office.attempt("PUT", &format!("sites/{store}"), json!({"place": {"auto": true}})));
+        }
+        drop(world.office.attempt("PUT", "cells:balance", json!({"enabled": true})));
+        injection.hold();
+        retry("turning balancing off", || world.office.attempt("PUT", "cells:balance", json!({"enabled": false})));
+    });
+}
+
 /// Waits until a node with an empty disk has joined and caught up, and the cluster has `count` nodes.
 fn await_member(world: &World, node: &Node, count: usize, invite: impl Fn() -> JoinOptions) {
     retry("joining", || {

@@ -173,8 +173,11 @@ impl GroupState {
         drop(locked);
         shared.stats.applied.add(1);
         shared.stats.applied_rows.add(rows_applied);
-        if matches!(applied, ApplyOutcome::ChainRefused { .. }) {
+        if let ApplyOutcome::ChainRefused { expected, got } = applied {
             shared.stats.chain_refused.add(1);
+            if got.term == expected.term {
+                tracing::info!(?expected, ?got, "skipped an unacknowledged entry that is out of sequence in its term");
+            }
         }
         shared.check_backlog();
         applied
