@@ -56,7 +56,7 @@ fn monitored_values(leader: &Leader, site: &SiteId, twins: &[TwinId]) -> Result<
         let hot = leader.cell.reader().get(Family::TwinHot, twin.as_str().as_bytes()).map_err(broken)?;
         let stored = StoredTwin { head: head.as_deref(), hot: hot.as_deref(), desired: None };
         indexes.push((stored.site() == Ok(site.as_str())).then(|| {
-            let values = definitions.monitored_values(TwinFields::Stored(twin.as_str(), stored));
+            let values = definitions.monitored_values(twin, TwinFields::Stored(twin.as_str(), stored));
             distinct.iter().position(|known| *known == values).unwrap_or_else(|| {
                 distinct.push(values);
                 distinct.len() - 1

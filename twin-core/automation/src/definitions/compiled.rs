@@ -1,6 +1,6 @@
 //! All definitions, parsed for use in turns.
 
-use twin_core::ids::DefinitionName;
+use twin_core::ids::{DefinitionName, TwinId};
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::section::SectionKind;
@@ -181,9 +181,19 @@ impl Definitions {
             .chain(self.selected_series(twin).map(|series| &series.path))
     }
 
-    /// The values of a twin that its box must vouch for.
-    pub fn monitored_values(&self, twin: TwinFields<'_>) -> MonitoredValues {
+    /// The monitored paths, and those that the twin would have with its templates' tags. An expired value is the only trace of what the twin
+    /// measures, so forgetting it after a retag would hide the lapse `untagged`.
+    pub(crate) fn expected_paths(&self, id: &TwinId, twin: TwinFields<'_>) -> Vec<Path> {
         let mut paths: Vec<Path> = self.monitored_paths(twin).cloned().collect();
+        if let Some(retagged) = self.with_template_tags(id, twin) {
+            paths.extend(self.monitored_paths(TwinFields::Live(&retagged)).cloned());
+        }
+        paths
+    }
+
+    /// The values of a twin that its box must vouch for.
+    pub fn monitored_values(&self, id: &TwinId, twin: TwinFields<'_>) -> MonitoredValues {
+        let mut paths = self.expected_paths(id, twin);
         paths.sort_unstable();
         paths.dedup();
         let kept = self.selected_series(twin).filter(|series| series.blocks.is_some());

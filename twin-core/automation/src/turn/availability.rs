@@ -226,7 +226,7 @@ impl Turn<'_, '_> {
         }
     }
 
-    pub(super) fn is_read(&self, value: &UnknownValue) -> bool {
+    fn is_read(&self, value: &UnknownValue) -> bool {
         self.definitions.monitored_paths(TwinFields::Live(self.hooked.twin())).any(|path| value.path.covers(path))
     }
 

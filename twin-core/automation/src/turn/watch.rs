@@ -4,12 +4,14 @@
 //! is declared by its session.
 
 use twin_core::availability::{AvailabilityState, DeviceAvailability, WITHOUT_CONNECTION};
+use twin_core::path::Path;
 use twin_core::section::SectionKind;
 use twin_mapping::Within;
 
 use super::availability::is_polled;
 use super::messages::is_mapped;
 use super::turn::Turn;
+use crate::TwinFields;
 use crate::agenda::DeviceWatch;
 use crate::ending::Ending;
 use crate::limits::{BACKLOG_AGE_MS, SILENCE_PRECISION_DIVISOR};
@@ -45,11 +47,15 @@ impl Turn<'_, '_> {
             None if has_left && self.definitions.has_coverage => Within::default(),
             None => return self.end_watch(declared),
         };
+        let is_expected = |expired: &Path| {
+            self.definitions.expected_paths(twin.id(), TwinFields::Live(twin)).iter().any(|path| expired.covers(path))
+        };
         declared.unknown.retain(|value| {
             let is_missing = twin.scalar(SectionKind::Reported, &value.path).is_none();
             is_missing
-                && map
-                    .is_some_and(|map| if value.is_expired { self.is_read(value) } else { is_mapped(map, &value.path) })
+                && map.is_some_and(|map| {
+                    if value.is_expired { is_expected(&value.path) } else { is_mapped(map, &value.path) }
+                })
         });
 
         let mut watch = self.device_watch();

@@ -154,6 +154,18 @@ fn a_retagged_twin_is_a_lapse_unless_another_rule_judges_its_value() {
 }
 
 #[test]
+fn a_box_keeps_expecting_the_values_of_a_retagged_twin() {
+    let mut fridge = Case::cold().fridge;
+    fridge.patch(r#"{"kind": "shelf"}"#, "{}").unwrap();
+    let expected = |Fridge { set, twin, .. }: &Fridge| {
+        Definitions::compile(set).unwrap().monitored_values(twin.id(), TwinFields::Live(twin)).paths
+    };
+    assert_eq!(expected(&fridge), []);
+    fridge.define(DefinitionKind::Template, "fridge", r#"{"id": "fridge-*", "tags": {"kind": "fridge"}}"#);
+    assert_eq!(expected(&fridge), [Path::from_keys(["temperature"])]);
+}
+
+#[test]
 fn a_retagged_twin_is_a_lapse_while_it_lacks_a_required_value() {
     let mut case = Case::new(r#"{"battery": 80}"#, "8", "");
     let template = r#"{"id": "fridge-*", "tags": {"kind": "fridge"}, "messages": {"reported": {"temperature": "/t"}}}"#;
