@@ -136,6 +136,10 @@ async fn a_move_goes_on_at_whichever_step_the_leaders_of_the_registry_and_of_bot
             assert!(refused.as_ref().is_err_and(|refusal| refusal.retry_after().is_some()), "{point:?}: {refused:?}");
         }
         if point == MoveBreakpoint::Committed {
+            // To a leader with an outdated registry, the site's twins look like this id without a claim.
+            let new = &cells.berlin[leader(&cells.berlin, |_| true).await];
+            let refused = new.call(&twin("unclaimed"), TwinCommand::Read, 10).await;
+            assert!(refused.as_ref().is_err_and(|refusal| refusal.retry_after().is_some()), "{refused:?}");
             // Not `Busy`, after which a gateway stays away longer each time.
             let gateway = GatewayId { site: site.clone(), name: GatewayName::new("g1").unwrap() };
             let hello = cells.first[at].gateway_backend().credential(&gateway).await.map(|_| ());

@@ -185,6 +185,11 @@ pub fn site_part(site: &SiteId, number: u64) -> Bytes {
     [&site_parts(site)[..], &number.to_be_bytes()].concat().into()
 }
 
+/// Prefix of the keys of the parts of all arriving sites.
+pub fn all_site_parts() -> Bytes {
+    Bytes::from_static(&[SITE_PART])
+}
+
 /// Prefix of the keys of all parts of a site.
 pub fn site_parts(site: &SiteId) -> Bytes {
     [&[SITE_PART], site.as_str().as_bytes(), &[0]].concat().into()

@@ -153,6 +153,16 @@ impl Directory {
         })
     }
 
+    /// Refuses an id without a claim while a site is copied to this further cell: this node's copy of the registry may lack the site's claims
+    /// until the cell opens the site.
+    fn check_not_arriving(&self, twin: &TwinId) -> Result<(), Refusal> {
+        let parts = || self.reader().scan(Family::Cluster, &cluster_family::all_site_parts(), None, 1);
+        if self.registry.is_some() && !parts().map_err(unreadable)?.rows.is_empty() {
+            return Err(in_another_cell(format_args!("twin {twin}")));
+        }
+        Ok(())
+    }
+
     /// Why the cell answers no command for a twin now. `site`: that of the twin, if there is one.
     ///
     /// **Invariant:** a cell never says that there is no twin of an id that another cell may have: a gateway would give up a message for good.
@@ -164,7 +174,8 @@ impl Directory {
             return None;
         }
         let claim = match self.registry().claim(twin) {
-            Ok(claim) => claim?,
+            Ok(Some(claim)) => claim,
+            Ok(None) => return self.check_not_arriving(twin).err(),
             Err(refusal) => return Some(refusal),
         };
         // The ids of a deleted site are the first cell's, wherever a later site of that id is.
