@@ -8,6 +8,8 @@
 //! - A node that takes the place of another one gets its vote in the same change in which that one loses it.
 //! - So does a spare node, which has a copy and no vote, where a voter has been away for long. One that comes back is the spare one then.
 
+mod further_cells;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,19 +17,15 @@ use std::time::Duration;
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use twin_consensus::peers::PeerLinks;
-use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
 use twin_storage::consensus::{LogId, NodeId, Peer, Raft, RaftMetrics, ReplicaId};
 
-use super::handover::SuccessorRequirement;
+pub(crate) use self::further_cells::voters_and_current;
 use super::overview::answers;
 use super::participant::Membership;
 use super::voters::VoterSets;
 use crate::FIRST_CELL;
-use crate::limits::{
-    CAUGHT_UP_ENTRIES, CAUGHT_UP_WITHIN, DRAIN_LIFE, HANDOVER_STEP_TIMEOUT, KEEPER_INTERVAL, VOTE_MOVES_AFTER,
-    VOTERS_MAX,
-};
+use crate::limits::{CAUGHT_UP_ENTRIES, DRAIN_LIFE, KEEPER_INTERVAL, VOTE_MOVES_AFTER, VOTERS_MAX};
 use crate::registry::directory::NodeRow;
 
 /// The membership as Raft reports it.
@@ -188,25 +186,6 @@ fn members(
     }
 }
 
-fn matched(metrics: &RaftMetrics, replica: ReplicaId) -> Option<LogId> {
-    *metrics.replication.as_ref()?.get(&replica)?
-}
-
-/// A member counts as current only once it has the latest membership. So a returning replica has passed its fence before it votes.
-fn cell_members(metrics: &RaftMetrics) -> RaftMembers {
-    let mut members = members(metrics, &mut VoterAbsences::default(), &BTreeSet::new(), Duration::ZERO);
-    members
-        .current
-        .retain(|replica| *replica == metrics.id || matched(metrics, *replica) >= *metrics.membership_config.log_id());
-    members
-}
-
-/// A leader's voters, which are empty during a change, and its members that have caught up.
-pub(crate) fn voters_and_current(raft: &Raft) -> (BTreeSet<ReplicaId>, BTreeSet<ReplicaId>) {
-    let RaftMembers { voters, current, changes, unfinished, .. } = cell_members(&raft.metrics().borrow_watched());
-    (if changes || unfinished.is_some() { BTreeSet::new() } else { voters }, current)
-}
-
 impl Membership {
     /// Runs until the cluster stops. `is_ready`: this node leads.
     pub(crate) async fn keep(self: Arc<Self>, raft: Raft, is_ready: impl Fn() -> bool + Send + Sync) {
@@ -239,55 +218,6 @@ impl Membership {
                 tracing::debug!(%error, "membership change failed");
             }
         }
-    }
-
-    /// Brings the voters of a further cell that this node leads a step nearer to its row. The others keep their votes until a new one
-    /// has caught up.
-    pub(crate) async fn keep_voters_of_cell(&self, id: CellId, raft: &Raft) -> Result<(), Refusal> {
-        let changing = self.changing_voters.lock().await;
-        let Some(cell) = self.directory.cell_row(id)? else { return Ok(()) };
-        self.lags.look(cell.cell, raft, self.clock.monotonic());
-        let wanted = cell.wanted_voters();
-        let nodes = self.directory.node_table().nodes()?.into_iter().filter(|(_, row)| wanted.contains(&row.replica));
-        let nodes: Vec<(NodeId, NodeRow)> = nodes.map(|(id, row)| (id, NodeRow { replaces: None, ..row })).collect();
-        let metrics = raft.metrics().borrow_watched().clone();
-        let members = cell_members(&metrics);
-        if let Some(peers) = &self.own.peers {
-            // A node that the cell returns to has deleted what it once acknowledged, and was not rolled back.
-            peers.of_group(cell.cell).retain_acknowledged(|replica| {
-                members.voters.contains(&replica) || matched(&metrics, replica).is_some()
-            });
-        }
-        if members.unfinished.is_none() {
-            // A stale row could undo a move. And while a node is missing that shall vote, all stay as they are.
-            if self.route.staleness().is_none_or(|age| age > CAUGHT_UP_WITHIN) || nodes.len() != wanted.len() {
-                return Ok(());
-            }
-            // The withdrawal came too late, and the controller will finish the move.
-            if cell.leaving == cell.target() && cell.leaving.is_some_and(|target| members.voters.contains(&target)) {
-                return Ok(());
-            }
-            if !wanted.contains(&members.me) {
-                drop(changing);
-                return self.hand_over_to(raft, SuccessorRequirement::Voter).await;
-            }
-        }
-        // A replica follows the log for as long as the row names it, since its node routes requests by it.
-        let is_due = |step: &MembershipStep| cell.leaving.is_none() || !matches!(step, MembershipStep::Forget(_));
-        let Some(step) = next_step(&nodes, &members).filter(is_due) else { return Ok(()) };
-        tracing::info!(
-            "changing the member nodes of a cell (Raft group): {}",
-            step.in_words(&self.directory.node_table().nodes()?)
-        );
-        let change = async {
-            match step {
-                // Of a further cell others could always lead, and this node may have no say in the registry.
-                MembershipStep::Voters(voters) => change_members(raft, ChangeMembers::ReplaceAllVoters(voters)).await,
-                step => self.take_step(raft, &nodes, step).await,
-            }
-        };
-        // Without a majority the change hangs, and this node's other cells would wait for it.
-        tokio::time::timeout(HANDOVER_STEP_TIMEOUT, change).await.map_err(|_| Refusal::OutcomeUnknown)?
     }
 
     async fn take_step(&self, raft: &Raft, nodes: &[(NodeId, NodeRow)], step: MembershipStep) -> Result<(), Refusal> {

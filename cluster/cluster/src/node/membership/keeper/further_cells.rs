@@ -1,0 +1,85 @@
+//! Brings the membership of a further cell in line with its row in the registry.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use openraft::ChangeMembers;
+use openraft::async_runtime::watch::WatchReceiver as _;
+use twin_core::numbers::CellId;
+use twin_core::refusal::Refusal;
+use twin_storage::consensus::{LogId, NodeId, Raft, RaftMetrics, ReplicaId};
+
+use super::{MembershipStep, RaftMembers, VoterAbsences, change_members, members, next_step};
+use crate::limits::{CAUGHT_UP_WITHIN, HANDOVER_STEP_TIMEOUT};
+use crate::node::membership::{Membership, SuccessorRequirement};
+use crate::registry::directory::NodeRow;
+
+fn matched(metrics: &RaftMetrics, replica: ReplicaId) -> Option<LogId> {
+    *metrics.replication.as_ref()?.get(&replica)?
+}
+
+/// A member counts as current only once it has the latest membership. So a returning replica has passed its fence before it votes.
+fn cell_members(metrics: &RaftMetrics) -> RaftMembers {
+    let mut members = members(metrics, &mut VoterAbsences::default(), &BTreeSet::new(), Duration::ZERO);
+    members
+        .current
+        .retain(|replica| *replica == metrics.id || matched(metrics, *replica) >= *metrics.membership_config.log_id());
+    members
+}
+
+/// A leader's voters, which are empty during a change, and its members that have caught up.
+pub(crate) fn voters_and_current(raft: &Raft) -> (BTreeSet<ReplicaId>, BTreeSet<ReplicaId>) {
+    let RaftMembers { voters, current, changes, unfinished, .. } = cell_members(&raft.metrics().borrow_watched());
+    (if changes || unfinished.is_some() { BTreeSet::new() } else { voters }, current)
+}
+
+impl Membership {
+    /// Brings the voters of a further cell that this node leads a step nearer to its row. The others keep their votes until a new one
+    /// has caught up.
+    pub(crate) async fn keep_voters_of_cell(&self, id: CellId, raft: &Raft) -> Result<(), Refusal> {
+        let changing = self.changing_voters.lock().await;
+        let Some(cell) = self.directory.cell_row(id)? else { return Ok(()) };
+        self.lags.look(cell.cell, raft, self.clock.monotonic());
+        let wanted = cell.wanted_voters();
+        let nodes = self.directory.node_table().nodes()?.into_iter().filter(|(_, row)| wanted.contains(&row.replica));
+        let nodes: Vec<(NodeId, NodeRow)> = nodes.map(|(id, row)| (id, NodeRow { replaces: None, ..row })).collect();
+        let metrics = raft.metrics().borrow_watched().clone();
+        let members = cell_members(&metrics);
+        if let Some(peers) = &self.own.peers {
+            // A node that the cell returns to has deleted what it once acknowledged, and was not rolled back.
+            peers.of_group(cell.cell).retain_acknowledged(|replica| {
+                members.voters.contains(&replica) || matched(&metrics, replica).is_some()
+            });
+        }
+        if members.unfinished.is_none() {
+            // A stale row could undo a move. And while a node is missing that shall vote, all stay as they are.
+            if self.route.staleness().is_none_or(|age| age > CAUGHT_UP_WITHIN) || nodes.len() != wanted.len() {
+                return Ok(());
+            }
+            // The withdrawal came too late, and the controller will finish the move.
+            if cell.leaving == cell.target() && cell.leaving.is_some_and(|target| members.voters.contains(&target)) {
+                return Ok(());
+            }
+            if !wanted.contains(&members.me) {
+                drop(changing);
+                return self.hand_over_to(raft, SuccessorRequirement::Voter).await;
+            }
+        }
+        // A replica follows the log for as long as the row names it, since its node routes requests by it.
+        let is_due = |step: &MembershipStep| cell.leaving.is_none() || !matches!(step, MembershipStep::Forget(_));
+        let Some(step) = next_step(&nodes, &members).filter(is_due) else { return Ok(()) };
+        tracing::info!(
+            "changing the member nodes of a cell (Raft group): {}",
+            step.in_words(&self.directory.node_table().nodes()?)
+        );
+        let change = async {
+            match step {
+                // Of a further cell others could always lead, and this node may have no say in the registry.
+                MembershipStep::Voters(voters) => change_members(raft, ChangeMembers::ReplaceAllVoters(voters)).await,
+                step => self.take_step(raft, &nodes, step).await,
+            }
+        };
+        // Without a majority the change hangs, and this node's other cells would wait for it.
+        tokio::time::timeout(HANDOVER_STEP_TIMEOUT, change).await.map_err(|_| Refusal::OutcomeUnknown)?
+    }
+}
