@@ -53,7 +53,9 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
         queries.push(seconds("query", &json!({ "query": QUESTION }))?);
     }
     let period = Duration::from_secs_f64(PERIOD_TIMES * audits[0]);
-    let with = idle_percent(bench, &stage, period + bench.plan.write_slice)?;
+    // A new site starts an audit. The previous one ran beside the previews, which may have stretched its period beyond this window.
+    rest.open_site("new")?;
+    let with = idle_percent(bench, &stage, period.max(bench.plan.write_slice))?;
     bench.figures.extend([
         MeasuredFigure::new("U5", format!("preview of an edit that blinds {twins} twins"), "s", previews)
             .share_of("a query", &queries)
