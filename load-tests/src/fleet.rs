@@ -75,7 +75,9 @@ impl GatewayFleet {
             options.lan = on_lan.then(|| Lan::new("127.0.0.1:0"));
             let device = |at| anyhow::Ok(TwinId::new(&format!("hot-{prefix}-{number}-{at}"))?);
             let devices = (0..devices).map(device).collect::<anyhow::Result<_>>()?;
-            Ok(FleetGateway { gateway: Gateway::open(options)?, devices: Arc::new(devices) })
+            let mut extensions = twin_gateway::Extensions::default();
+            extensions.large_packets = true;
+            Ok(FleetGateway { gateway: Gateway::open_with(options, extensions)?, devices: Arc::new(devices) })
         });
         Ok(Self { members: members.collect::<anyhow::Result<_>>()?, documents: Arc::clone(documents) })
     }

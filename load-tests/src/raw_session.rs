@@ -90,7 +90,7 @@ impl RawGatewaySession {
     pub(crate) async fn attach(&mut self, items: Vec<AttachItem>) -> anyhow::Result<()> {
         self.requests += 1;
         let (writer, reader) = &mut self.control;
-        writer.send(Attach { request: self.requests, items, urgent: false }).await?;
+        writer.send(Attach { request: self.requests, items, urgent: false, background: false }).await?;
         loop {
             match reader.next().await?.context("the session ended")? {
                 Frame::AttachResults(results) if results.request == self.requests => {

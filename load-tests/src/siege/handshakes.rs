@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use twin_transports::endpoint::quic_client_config;
-use twin_transports::limits::UNAUTHENTICATED_MAX;
+use twin_transports::limits::SOURCE_UNAUTHENTICATED;
 use twin_transports::tls::SERVER_NAME;
 
 use super::clients::{LegitimateClients, report_once};
@@ -17,7 +17,7 @@ use crate::bench::BenchmarkContext;
 use crate::output::{FigureTarget, MeasuredFigure};
 
 /// Places of those that have not authenticated that one host may have: three quarters.
-const PLACES_OF_A_HOST: usize = UNAUTHENTICATED_MAX / 4 * 3;
+const PLACES_OF_A_HOST: usize = SOURCE_UNAUTHENTICATED;
 /// Connections that are no stranger's: the gateway's, the newcomer's, and those that are being refused.
 const CONNECTIONS_OF_OTHERS: usize = 8;
 /// So many try at the same time: those that got in stay besides. With more of them they spend their time on sending again what was lost

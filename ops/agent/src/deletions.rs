@@ -27,6 +27,8 @@ struct SessionPolls {
     creations: Option<u64>,
     /// The node may have handed out deletions that this box has not received.
     has_gap: bool,
+    /// The twins that this session could not attach have been selected for a check.
+    has_checked_pending: bool,
     /// Twins whose presence must be read.
     unchecked: HashSet<TwinId>,
 }
@@ -94,11 +96,14 @@ impl SessionPolls {
             withhold(agent, &mut twins, &id);
             self.unchecked.insert(id);
         }
-        if !has_gap && before == Some(creations) {
+        // Each check loads its twin on the node, which deferred attaches are meant to avoid.
+        let checks_pending = !self.has_checked_pending && !agent.gateway.has_deferred_attaches();
+        self.has_checked_pending |= checks_pending;
+        if !has_gap && !checks_pending && before == Some(creations) {
             return;
         }
         // A twin that went to another site while the box was offline is never attached in the new session.
-        let is_unconfirmed = |id: &TwinId| before.is_none() && agent.gateway.link(id) == TwinLink::Pending;
+        let is_unconfirmed = |id: &TwinId| checks_pending && agent.gateway.link(id) == TwinLink::Pending;
         let needs_check =
             |id: &TwinId, twin: &LocalTwin| twin.is_deleted() || twin.version > 0 && (has_gap || is_unconfirmed(id));
         let selected = twins.by_id.iter().filter(|(id, twin)| **id != agent.own_id && needs_check(id, twin));

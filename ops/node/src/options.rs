@@ -131,6 +131,14 @@ impl NodeOptions {
         self.state_cache_bytes = usize::try_from(bytes / 8).unwrap_or(usize::MAX);
     }
 
+    /// The limit of connected gateways, which grows with the memory budget from about 6 GiB on.
+    pub(crate) fn connections_max(&self) -> usize {
+        /// The memory of the twins behind a small gateway. Its connection takes a quarter of that in addition.
+        const GRAIN_BYTES_PER_CONNECTION: u64 = 256 << 10;
+        twin_transports::limits::CONNECTIONS_MAX
+            .max((self.cluster.grain_memory.bytes_max() / GRAIN_BYTES_PER_CONNECTION) as usize)
+    }
+
     /// A node on loopback with ports that the system chooses.
     pub fn local(data_dir: impl Into<PathBuf>) -> Self {
         let any = SocketAddr::from(([127, 0, 0, 1], 0));

@@ -16,7 +16,8 @@ use socket2::SockRef;
 use crate::auth::{ClientCertificate, Credentials};
 use crate::limits::{
     CLIENT_INITIAL_RTT, CONNECTION_WINDOW_BYTES, DATAGRAM_BUFFER_BYTES, IDLE_TIMEOUT, INCOMING_CONNECTIONS_MAX,
-    KEEP_ALIVE_INTERVAL, PACKET_BYTES_MAX, SEND_WINDOW_BYTES, SOCKET_BUFFER_BYTES, STREAM_WINDOW_BYTES, STREAMS_MAX,
+    KEEP_ALIVE_INTERVAL, PACKET_BYTES_MAX, PACKET_PROBE_STEP_BYTES, SEND_WINDOW_BYTES, SOCKET_BUFFER_BYTES,
+    STREAM_WINDOW_BYTES, STREAMS_MAX,
 };
 use crate::refuse::{is_of_certificate, is_of_standby};
 use crate::server::{GuardedSocket, TransportStats};
@@ -91,13 +92,13 @@ pub fn server_endpoint(
 pub(crate) fn server_config(tls: rustls::ServerConfig) -> Result<quinn::ServerConfig, EndpointError> {
     let crypto = QuicServerConfig::try_from(tls)?;
     let mut config = quinn::ServerConfig::with_crypto(Arc::new(crypto));
-    config.transport_config(Arc::new(transport(STREAMS_MAX)));
+    config.transport_config(Arc::new(transport(STREAMS_MAX, false)));
     config.max_incoming(INCOMING_CONNECTIONS_MAX);
     Ok(config)
 }
 
-/// A gateway's endpoint, on a free port. One serves any number of connections, one after the other or at once. It sends large packets where
-/// they pass and takes those of the usual size only: room for 2,048 of the largest is set aside, and a gateway's box is small.
+/// A gateway's endpoint, on a free port. One serves any number of connections, one after the other or at once. It takes
+/// packets of the usual size only: room for 2,048 of the largest is set aside, and a gateway's box is small.
 pub fn client_endpoint(peer: SocketAddr) -> Result<Endpoint, EndpointError> {
     let addr = match peer {
         SocketAddr::V4(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
@@ -115,27 +116,38 @@ pub async fn connect(
     addr: SocketAddr,
     credentials: &Credentials,
 ) -> Result<Connection, EndpointError> {
-    let config = quic_client_config_as(&credentials.ca, credentials.identity.certificate())?;
+    connect_with(endpoint, addr, credentials, false).await
+}
+
+/// Like [`connect`]. With `large_packets`, the path is probed for packets of up to [`PACKET_BYTES_MAX`], which costs some 50 KB.
+pub async fn connect_with(
+    endpoint: &Endpoint,
+    addr: SocketAddr,
+    credentials: &Credentials,
+    large_packets: bool,
+) -> Result<Connection, EndpointError> {
+    let config = client_config(&credentials.ca, credentials.identity.certificate(), large_packets)?;
     let connecting = endpoint
         .connect_with(config, addr, &credentials.server_name)
         .map_err(|source| EndpointError::Connect { addr, source })?;
     connecting.await.map_err(|source| EndpointError::Connection { addr, source })
 }
 
-/// A gateway's side of QUIC, for those who connect by themselves.
+/// A gateway's side of QUIC, with large packets, for those who connect by themselves.
 pub fn quic_client_config(ca_pem: &str) -> Result<quinn::ClientConfig, EndpointError> {
-    quic_client_config_as(ca_pem, None)
+    client_config(ca_pem, None, true)
 }
 
 /// The QUIC client configuration of a gateway that presents the certificate `shown`, if any.
-pub fn quic_client_config_as(
+fn client_config(
     ca_pem: &str,
     shown: Option<&ClientCertificate>,
+    large_packets: bool,
 ) -> Result<quinn::ClientConfig, EndpointError> {
     let crypto = QuicClientConfig::try_from(client_config_as(ca_pem, shown)?)?;
     let mut config = quinn::ClientConfig::new(Arc::new(crypto));
     // The node opens no streams.
-    let mut transport = transport(0);
+    let mut transport = transport(0, large_packets);
     transport.initial_rtt(CLIENT_INITIAL_RTT);
     config.transport_config(Arc::new(transport));
     Ok(config)
@@ -166,10 +178,14 @@ pub(crate) fn with_large_packets(mut config: EndpointConfig) -> EndpointConfig {
     config
 }
 
-fn transport(peer_streams_max: u32) -> TransportConfig {
+fn transport(peer_streams_max: u32, large_packets: bool) -> TransportConfig {
     let mut config = TransportConfig::default();
     let mut packets = MtuDiscoveryConfig::default();
-    packets.upper_bound(PACKET_BYTES_MAX);
+    if large_packets {
+        packets.upper_bound(PACKET_BYTES_MAX);
+    } else {
+        packets.minimum_change(PACKET_PROBE_STEP_BYTES);
+    }
     config.mtu_discovery_config(Some(packets));
     config
         .max_concurrent_bidi_streams(VarInt::from_u32(peer_streams_max))

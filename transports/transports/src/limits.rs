@@ -161,9 +161,11 @@ pub const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
 pub const CONNECTION_WINDOW_BYTES: u32 = 768 * 1024;
 /// Unacknowledged bytes that a side keeps per connection, likewise.
 pub const SEND_WINDOW_BYTES: u64 = 768 * 1024;
-/// Largest UDP payload that is looked for on a path: networks with jumbo frames, and loopback, carry it, and an update in it costs a good
+/// Largest UDP payload that a gateway may ask to probe for: networks with jumbo frames, and loopback, carry it, and an update in it costs a good
 /// part less than in five of the usual 1,452 bytes. Ten of them are handed to the system at once, which takes 64 KiB.
 pub const PACKET_BYTES_MAX: u16 = 6500;
+/// The smallest gain for which another probe is sent, so that two probes reach the usual 1,452 bytes.
+pub const PACKET_PROBE_STEP_BYTES: u16 = 100;
 /// Memory for packets that a socket has heard and nobody has read, asked of the system: a dozen full connection windows' first bursts.
 pub const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 /// Streams of a link over a byte stream: those of a QUIC connection, the link's own, and those of gateways that go through it. Each may have
@@ -215,9 +217,18 @@ pub const FIRST_PACKETS_GIVEN_BACK: u64 = 16;
 /// Connection attempts that may wait to be looked at; beyond, they are refused by QUIC itself.
 pub const INCOMING_CONNECTIONS_MAX: usize = 1024;
 
-/// Connections that have not authenticated yet, per node; a source has at most three quarters of them. Each costs about 40 KB for at
-/// most the handshake's time.
-pub const UNAUTHENTICATED_MAX: usize = 256;
+/// Connections that have not authenticated yet, per node: about a second's handshakes. Each costs about 40 KB for at most the handshake's time.
+pub const UNAUTHENTICATED_MAX: usize = 1024;
+/// Unauthenticated connections of a source without sessions. Each session adds one, up to three quarters of all.
+pub const SOURCE_UNAUTHENTICATED: usize = 192;
+/// Idle devices that all sessions of a node attach at a time: enough to fill a round trip, while a report waits 0.2 s behind them at worst.
+pub const BACKGROUND_ATTACHES_MAX: usize = 4096;
+/// How long a granted quota is kept for a slow gateway. So at least 20,000 devices a second get their turn.
+pub const ATTACH_QUOTA_TIMEOUT: Duration = Duration::from_millis(200);
+/// With more handshakes than this under way, each quota is delayed by [`ATTACH_QUOTA_DELAY`].
+pub const QUIET_HANDSHAKES_MAX: u64 = 16;
+/// Leaves the CPU to handshakes, but still attaches 8,000 idle devices a second.
+pub const ATTACH_QUOTA_DELAY: Duration = Duration::from_millis(500);
 /// How long an address counts among those that do not trust the node's certificate: its gateway tries again every half a minute at least.
 pub const DISTRUST_REMEMBERED: Duration = Duration::from_secs(5 * 60);
 /// Most such addresses that are remembered.
@@ -230,7 +241,7 @@ pub const HANDED_OVER_MAX: usize = 64;
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Attempts to get a system-chosen port that is free for TCP as well.
 pub const PORT_TRIES: usize = 16;
-/// Connections per node: 35 KB each.
+/// Connections per node, unless its memory allows more: about 70 KB each.
 pub const CONNECTIONS_MAX: usize = 12_000;
 /// Requests on a control stream that may wait for their answers; beyond, the stream is not read.
 pub const REQUESTS_IN_FLIGHT_MAX: usize = 16;
@@ -260,11 +271,12 @@ pub const WRITE_BYTES: usize = 32 * 1024;
 pub const FETCH_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// When a gateway may connect again whose node has become a standby: a planned change of the active node takes milliseconds.
 pub const STANDBY_RETRY_AFTER: Duration = Duration::from_millis(50);
-/// Gateways a second that go on to the next node when theirs has become a standby: some of its cores' time for handshakes, and no
-/// queue at its door.
-pub const STANDBY_RETRIES_PER_SECOND: u64 = 2_000;
-/// However many there are, the last one comes this much later than the first.
-pub const STANDBY_RETRIES_WITHIN: Duration = Duration::from_secs(1);
+/// The rate at which gateways that have lost their node together should reconnect: the handshakes that two cores manage.
+pub const RECONNECTS_PER_SECOND: u64 = 1_250;
+/// The longest time over which they are spread.
+pub const RECONNECT_SPREAD_MAX: Duration = Duration::from_secs(10);
+/// The gateways of a usual site, which are redirected together when it moves.
+pub const SITE_SESSIONS: u64 = 10;
 /// How long gateways wait at a node that has won the lead and does not serve yet: some round trips between the nodes.
 pub const TAKE_OVER_WAIT_MAX: Duration = Duration::from_millis(250);
 /// How long a gateway may take to read why its session ended.

@@ -17,12 +17,14 @@ mod idempotency;
 mod in_site;
 mod incarnation;
 mod read;
+mod repeated_attach;
 mod shadow_update;
 mod steer;
 mod store;
 mod will;
 
 pub use hooked::{HookedTurn, WriteCheck};
+pub use repeated_attach::{ConfirmedAttach, RepeatedAttach};
 
 use crate::command::{CommandAnswer, TwinCommand};
 use crate::credentials::{CredentialRegistration, DeviceCredentials};

@@ -50,6 +50,8 @@ pub struct CellState {
     pub(crate) waiting_for_claims: ClaimQueue,
     /// Read-modify-write of sites' lists of devices is done by one at a time.
     pub(crate) listing_devices: tokio::sync::Mutex<()>,
+    /// Keeps the attaches of idle devices to one core.
+    pub(crate) confirming_attaches: tokio::sync::Mutex<()>,
     pub(crate) transfer_locks: TransferLocks,
     pub(crate) moving_sites: SiteMoveLocks,
     /// Follows the series blocks of sites that are leaving.

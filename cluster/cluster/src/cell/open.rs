@@ -163,6 +163,7 @@ impl RunningCell {
             features: FeatureStates::default(),
             new_devices: super::session_backend::NewDevices::default(),
             waiting_for_claims: ClaimQueue::default(),
+            confirming_attaches: tokio::sync::Mutex::default(),
             listing_devices: tokio::sync::Mutex::default(),
             transfer_locks: TransferLocks::default(),
             moving_sites: SiteMoveLocks::default(),

@@ -89,6 +89,7 @@ impl Listeners {
         let is_shared = tls.is_some() && addr.port() == options.quic.port();
         let mut quic_options = ServerOptions::new(options.quic, certificates.quic_server_config()?);
         quic_options.tcp = !is_shared;
+        quic_options.connections_max = options.connections_max();
         quic_options.reset_key = Some(certificates.reset_key());
         quic_options.serves_gateways = cluster.role().is_active();
         quic_options.on_traceparent = Some(traces::continue_trace);

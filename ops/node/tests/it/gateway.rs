@@ -84,6 +84,37 @@ async fn a_report_is_read_back_and_a_desired_price_comes_back_as_applied() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn a_restarted_node_loads_only_the_twins_that_have_changed() {
+    const LABELS: u64 = 300;
+    let mut store = Store::open().await;
+    for number in 0..LABELS {
+        store.gateway.attach(&TwinId::new(&format!("label-{number}")).unwrap()).unwrap();
+    }
+    let changes = store.gateway.desired();
+    let next_change = async || tokio::time::timeout(Duration::from_secs(60), changes.recv()).await.unwrap().unwrap();
+    for _ in 0..LABELS {
+        next_change().await;
+    }
+    let record_deliveries = || tokio::time::sleep(10 * twin_transports::limits::DELIVERED_INTERVAL);
+    record_deliveries().await;
+    let quic = store.world.node.quic_addr();
+    // The gateway does not find the node at its other port.
+    store.world = store.world.restart().await;
+    store.world.client().put("twins/label-7/desired/price", json!(5)).expect(200);
+    store.world = store.world.restart_with(|options| twin_node::NodeOptions { quic, ..options }).await;
+    assert_eq!(next_change().await.twin.as_str(), "label-7");
+    wait_for("all labels are attached", || store.gateway.status().attached, |attached| *attached == LABELS);
+    record_deliveries().await;
+    let client = store.world.client();
+    let metrics = client.metrics();
+    assert_eq!(metrics.lines().find_map(|line| line.strip_prefix("twinmesh_grain_activations_total ")), Some("1"));
+
+    client.put("twins/label-299/desired/price", json!(6)).expect(200);
+    assert_eq!(next_change().await.twin.as_str(), "label-299");
+    store.world.node.shutdown().await;
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn methods_are_answered_missing_late_or_unconnected() {
     let store = Store::open().await;
     let label = TwinId::new("label").unwrap();

@@ -8,7 +8,7 @@ use twin_core::ids::TwinId;
 use twin_gateway::{Gateway, Members, Options, Report, Severity, Value};
 use twin_testkit::ports::free_port;
 use twin_testkit::until;
-use twin_transports::limits::UNAUTHENTICATED_MAX;
+use twin_transports::limits::SOURCE_UNAUTHENTICATED;
 
 use crate::process::Twind;
 use crate::raw_gateway::{credentials, quic_addr};
@@ -115,7 +115,7 @@ async fn a_gateway_that_is_removed_loses_its_session_by_tcp() {
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_crowd_that_says_nothing_is_bounded_and_keeps_nobody_out() {
     /// The connection slots that one host may take.
-    const SHARE: usize = UNAUTHENTICATED_MAX / 4 * 3;
+    const SHARE: usize = SOURCE_UNAUTHENTICATED;
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let node = Twind::start(dirs[0].path());
     let addr = quic_addr(&node);

@@ -25,11 +25,12 @@ use crate::lan::Neighbourhood;
 use crate::limits::{FLASH_BYTES_PER_DAY_MIN, NODE_ADDRESS_BYTES_MAX, OUTBOX_BYTES_MIN};
 use crate::method::{MethodAnswer, MethodCall};
 use crate::nodes::NodeList;
-use crate::options::{Options, TraceBatch};
+use crate::options::{Extensions, Options, TraceBatch};
 use crate::outbox::dead_letters::DeadLetter;
 use crate::outbox::disk::{DirectoryDisk, OutboxDisk};
 use crate::outbox::{file, writer};
 use crate::session::connect::Connector;
+use crate::session::transport_choice::QuicSettings;
 use crate::shared::GatewayShared;
 use crate::status::Status;
 
@@ -86,6 +87,12 @@ impl Gateway {
         options: Options,
         stored: Vec<(TwinId, crate::Version, crate::Value)>,
     ) -> Result<Self, OpenError> {
+        Self::open_with(options, Extensions { desired: stored, ..Extensions::default() })
+    }
+
+    /// Like [`Gateway::open`], with further settings.
+    pub fn open_with(options: Options, extensions: Extensions) -> Result<Self, OpenError> {
+        let Extensions { desired: stored, large_packets, endpoint } = extensions;
         if options.outbox_bytes_max < OUTBOX_BYTES_MIN {
             return Err(OpenError::Option {
                 name: "outbox_bytes_max",
@@ -126,7 +133,8 @@ impl Gateway {
         for (twin, version, desired) in stored {
             gateway.shared.core.lock().resume_desired(&twin, version, desired);
         }
-        let connector = Connector::new(options, nodes, Arc::clone(&gateway.shared))?;
+        let connector =
+            Connector::new(options, QuicSettings { large_packets, endpoint }, nodes, Arc::clone(&gateway.shared))?;
         *gateway.running.session.lock() = Some(tokio::spawn(connector.run()));
         tokio::spawn(crate::availability::run(Arc::clone(&gateway.shared)));
         Ok(gateway)
@@ -199,7 +207,12 @@ impl Gateway {
         self.shared.core.lock().session.map(|session| session.number)
     }
 
-    /// Returns [`Status::refusal`], likewise without a pass over all devices.
+    /// Returns whether idle devices are still [`TwinLink::Pending`] because the node is busy with other gateways, as after a failover.
+    pub fn has_deferred_attaches(&self) -> bool {
+        self.shared.core.lock().has_deferred_attaches()
+    }
+
+    /// Returns [`Status::refusal`] without a pass over all devices.
     pub fn session_refusal(&self) -> Option<(String, String)> {
         self.shared.core.lock().session_refusal.clone()
     }

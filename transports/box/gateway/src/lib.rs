@@ -65,7 +65,7 @@ pub use crate::health::GatewayHealth;
 pub use crate::lan::Lan;
 pub use crate::method::{MethodAnswer, MethodCall};
 pub use crate::nodes::{NodeList, NodeListError};
-pub use crate::options::{Options, TraceBatch};
+pub use crate::options::{Extensions, Options, TraceBatch};
 #[doc(hidden)]
 pub use crate::outbox::any_rows::outbox_rows_again;
 pub use crate::outbox::body::Body;

@@ -102,6 +102,20 @@ impl Options {
     }
 }
 
+/// Further settings, for [`Gateway::open_with`](crate::Gateway::open_with). Start from the default, and change the fields that you need.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Extensions {
+    /// The stored `desired` of each device; see [`Gateway::open_with_desired`](crate::Gateway::open_with_desired).
+    pub desired: Vec<(crate::TwinId, crate::Version, crate::Value)>,
+    /// Whether to probe for packets above 1,452 bytes. They save CPU on loopback or with jumbo frames, but the probes add some 50 KB to each
+    /// connection. Default: `false`.
+    pub large_packets: bool,
+    /// The endpoint of all QUIC connections, for benchmarks with thousands of gateways in one process.
+    #[doc(hidden)]
+    pub endpoint: Option<quinn::Endpoint>,
+}
+
 impl std::fmt::Debug for Options {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Options")

@@ -8,7 +8,8 @@ use super::FrameError;
 use super::skim::{head, skim};
 use crate::frames::batch::{BatchAck, EventBatch, StateBatch};
 use crate::frames::device::{
-    Attach, AttachResults, Call, CallResult, Desired, DesiredMany, DesiredReceived, Detach, DetachResults, Roamed,
+    Attach, AttachQuota, AttachResults, AttachWanted, Call, CallResult, Desired, DesiredMany, DesiredReceived, Detach,
+    DetachResults, Roamed,
 };
 use crate::frames::feature::{FeatureRequest, FeatureResponse};
 use crate::frames::fleet::{Enrol, EnrolAnswer};
@@ -101,6 +102,8 @@ frames! {
     46 => Release,
     47 => Survey,
     48 => SurveyAnswer,
+    49 => AttachQuota,
+    50 => AttachWanted,
 }
 
 impl Frame {
@@ -117,6 +120,8 @@ impl Frame {
             Self::AttachResults(AttachResults { results, reading_ages, .. }) => {
                 ("attach results", results.len().max(reading_ages.len()), ATTACH_ITEMS_MAX)
             }
+            Self::AttachQuota(AttachQuota { devices }) => ("devices", *devices as usize, ATTACH_ITEMS_MAX),
+            Self::AttachWanted(AttachWanted { twins }) => ("twins", twins.len(), ATTACH_ITEMS_MAX),
             Self::Detach(Detach { items, .. }) => ("detach items", items.len(), ATTACH_ITEMS_MAX),
             Self::DetachResults(DetachResults { results, .. }) => ("detach results", results.len(), ATTACH_ITEMS_MAX),
             Self::Roamed(Roamed { items }) => ("roamed items", items.len(), ATTACH_ITEMS_MAX),

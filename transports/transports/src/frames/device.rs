@@ -18,6 +18,26 @@ record! {
         pub items: Vec<AttachItem>,
         /// Whether alarms wait for this attach: a share of the node's budgets is kept for them.
         pub urgent: bool = false,
+        /// The frame uses an [`AttachQuota`]: its devices were attached in an earlier session, and have nothing to report.
+        pub background: bool = false,
+    }
+}
+
+record! {
+    /// Gateway to node: asks for a turn to attach idle devices. The node grants the turn by returning the frame.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub struct AttachQuota {
+        /// The number of devices, at most [`crate::limits::ATTACH_ITEMS_MAX`].
+        pub devices: u32,
+    }
+}
+
+record! {
+    /// Node to gateway: `desired` of these devices has changed, so their attach must not wait for an [`AttachQuota`].
+    #[derive(Clone, Debug, PartialEq)]
+    pub struct AttachWanted {
+        /// The devices, at most [`crate::limits::ATTACH_ITEMS_MAX`].
+        pub twins: Vec<TwinId>,
     }
 }
 

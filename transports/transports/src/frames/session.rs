@@ -116,6 +116,10 @@ record! {
         pub time: Option<WallTime> = None,
         /// The node knows late readings. An earlier one would apply them as current values.
         pub history: bool = false,
+        /// The milliseconds over which this node's gateways should spread their attempts if they all have to reconnect.
+        pub spread_ms: u32 = 0,
+        /// The node grants an [`AttachQuota`](super::device::AttachQuota).
+        pub attach_quotas: bool = false,
     }
 }
 

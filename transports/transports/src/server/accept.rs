@@ -20,8 +20,9 @@ use super::options::ServerOptions;
 use super::outgoing::outgoing;
 use super::proxied::RelayedLinkAcceptor;
 use super::readings::QueuedViewBytes;
-use super::serving::ServingSwitch;
+use super::serving::{ServingSwitch, spread};
 use super::session::{ServerSession, SessionCloseGuard, farewell, run_session};
+use super::silence::SilenceMonitor;
 use super::slots::{HandshakeSlot, HandshakeSlots};
 use super::stats::TransportStats;
 use super::tcp::{GatewayTcpConnection, IncomingConnection, StreamListeners, bind};
@@ -31,7 +32,8 @@ use crate::endpoint::EndpointError;
 use crate::entropy::{EntropyError, random_array};
 use crate::frames::session::Welcome;
 use crate::limits::{
-    FAREWELL_TIMEOUT, FRAME_BYTES_MAX, FRAME_BYTES_MAX_UNAUTHENTICATED, HANDED_OVER_MAX, SHUTDOWN_TIMEOUT,
+    BACKGROUND_ATTACHES_MAX, FAREWELL_TIMEOUT, FRAME_BYTES_MAX, FRAME_BYTES_MAX_UNAUTHENTICATED, HANDED_OVER_MAX,
+    SHUTDOWN_TIMEOUT, SILENCE_LOOK_INTERVAL,
 };
 use crate::link::{Link, LinkError};
 use crate::refuse::{RefusalCode, SessionRefusal, is_of_certificate, is_of_standby};
@@ -61,6 +63,8 @@ pub struct GatewayServer<B: SessionBackend> {
     verifier: ProofVerifier,
     handle: ServerHandle,
     views_waiting: Arc<QueuedViewBytes>,
+    attach_quotas: Arc<Semaphore>,
+    silence: SilenceMonitor,
 }
 
 /// The slots that a connection occupies.
@@ -140,7 +144,18 @@ impl<B: SessionBackend> GatewayServer<B> {
         let (carried, carried_arriving) = mpsc::channel(HANDED_OVER_MAX);
         let arrivals = StreamListeners::new(tcp, arriving, carried_arriving).into();
         let handle = ServerHandle { local_addr, stats, serving, handed_over, stop, stopped: CancellationToken::new() };
-        Ok(Self { options, backend, endpoint, arrivals, carried, verifier, handle, views_waiting: Arc::default() })
+        Ok(Self {
+            options,
+            backend,
+            endpoint,
+            arrivals,
+            carried,
+            verifier,
+            handle,
+            views_waiting: Arc::default(),
+            attach_quotas: Arc::new(Semaphore::new(BACKGROUND_ATTACHES_MAX)),
+            silence: SilenceMonitor::default(),
+        })
     }
 
     /// Returns a handle to the server.
@@ -170,10 +185,16 @@ impl<B: SessionBackend> GatewayServer<B> {
         let endpoint = self.endpoint.clone();
         let server = Arc::new(self);
         let mut arrivals = server.arrivals.lock().await;
+        let mut sweeps = tokio::time::interval(SILENCE_LOOK_INTERVAL);
+        sweeps.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             // By chance, so that no crowd on one way keeps out who comes by the other.
             let incoming = tokio::select! {
                 () = server.handle.stop.cancelled() => break,
+                _ = sweeps.tick() => {
+                    server.silence.sweep();
+                    continue;
+                }
                 incoming = endpoint.accept() => incoming,
                 arrived = arrivals.next() => {
                     // Where there is none it is closed, and the gateway comes again later.
@@ -187,7 +208,10 @@ impl<B: SessionBackend> GatewayServer<B> {
             };
             let Some(incoming) = incoming else { break };
             // Costs a client that can receive at its source address one round trip.
-            if places.are_crowded() && !incoming.remote_address_validated() && incoming.may_retry() {
+            if places.are_crowded(incoming.remote_address().ip())
+                && !incoming.remote_address_validated()
+                && incoming.may_retry()
+            {
                 server.handle.stats.retries.add(1);
                 let _retried = incoming.retry();
                 continue;
@@ -251,6 +275,7 @@ impl<B: SessionBackend> GatewayServer<B> {
 
     pub(super) async fn serve(&self, link: &Link, unauthenticated: HandshakeSlot, period: &CancellationToken) {
         let stats = &self.handle.stats;
+        let handshaking = stats.handshakes_open.enter();
         let deadline = tokio::time::Instant::now() + self.options.handshake_timeout;
         let too_late = || SessionRefusal::new(RefusalCode::HandshakeTimeout, "the handshake timed out");
         let serving = &self.handle.serving;
@@ -320,7 +345,8 @@ impl<B: SessionBackend> GatewayServer<B> {
                 return link.refuse(&refusal);
             }
         };
-        drop(unauthenticated);
+        drop(handshaking);
+        let _share = unauthenticated.into_session();
         stats.first_packets.give_back(link.remote_address().ip());
         tracing::Span::current().record("gateway", tracing::field::display(&session.gateway));
         tracing::Span::current().record("session", session.grant.session);
@@ -333,10 +359,12 @@ impl<B: SessionBackend> GatewayServer<B> {
             frame_bytes_max: FRAME_BYTES_MAX as u32,
             alarms: true,
             credit: session.first_credit,
-            nodes: self.backend.gateway_addresses(),
+            nodes: session.backend.gateway_addresses(),
             feature_requests: true,
             time: self.backend.wall_time(),
             history: true,
+            spread_ms: spread(stats.sessions_open.get()).as_millis() as u32,
+            attach_quotas: true,
         };
         let welcomed = async {
             writer.send(welcome).await.map_err(|error| LinkError::Lost(error.to_string()))?;
@@ -350,6 +378,7 @@ impl<B: SessionBackend> GatewayServer<B> {
             stats.sessions_by_certificate.add(1);
         }
         let _open = stats.sessions_open.enter();
+        self.silence.watch(link);
         let (downlink, number) = (session.downlink.clone(), session.grant.session);
         tokio::select! {
             biased;
@@ -399,6 +428,7 @@ impl<B: SessionBackend> GatewayServer<B> {
             downlink,
             on_traceparent: self.options.on_traceparent,
             views_waiting: self.views_waiting.clone(),
+            attach_quotas: self.attach_quotas.clone(),
             first_credit,
             carrying,
         };

@@ -40,6 +40,8 @@ struct AttachedTwin {
     /// Attaches under way.
     attaching: u32,
     sent: Version,
+    /// The version whose delivery the twin is known to have recorded.
+    recorded: Version,
     dirty: bool,
     /// Ticket of the twin's place in the queue.
     queued: Option<u64>,
@@ -75,12 +77,26 @@ impl AttachedTwins {
         self.entries.get(twin).is_some_and(|entry| entry.stay.is_some())
     }
 
+    /// Must an attached twin be told that this version was delivered?
+    pub(super) fn lacks_delivery(&self, twin: &TwinId, version: Version) -> bool {
+        self.entries.get(twin).is_some_and(|entry| entry.stay.is_some() && entry.recorded < version)
+    }
+
+    /// Notes the delivery that a twin has recorded, so that the gateway's repeat of it does not load the twin.
+    pub(super) fn set_recorded(&mut self, twin: &TwinId, version: Version) {
+        if let Some(entry) = self.entries.get_mut(twin) {
+            entry.recorded = version;
+        }
+    }
+
     /// Registers a twin before its attach is submitted, so that a change right after its commit is not missed.
     pub(super) fn begin_attach(&mut self, twin: &TwinId) -> Result<(), TooManyAttachedTwins> {
         if self.entries.len() >= self.max && !self.entries.contains_key(twin) {
             return Err(TooManyAttachedTwins);
         }
-        self.entries.entry(twin.clone()).or_default().attaching += 1;
+        let entry = self.entries.entry(twin.clone()).or_default();
+        entry.attaching += 1;
+        entry.recorded = Version::default();
         Ok(())
     }
 

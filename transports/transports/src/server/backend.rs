@@ -12,6 +12,7 @@ use twin_core::limits::{ADMITTED_BYTES_MAX, PAYLOAD_BYTES_MAX};
 use twin_core::numbers::{Boot, OutboxId, OwnerOrder, Version, WallTime};
 use twin_core::op::Op;
 use twin_core::refusal::Refusal;
+use twin_core::twin::{ConfirmedAttach, RepeatedAttach};
 
 use crate::auth::GatewayKey;
 use crate::credit::NodeLoad;
@@ -106,6 +107,22 @@ pub trait SessionBackend: Send + Sync + 'static {
         &self,
         gateway: &GatewayId,
     ) -> impl Future<Output = Result<Option<GatewayCredential>, Refusal>> + Send;
+
+    /// The credentials in this node's replica, if it leads the gateway's cell. They may admit a gateway, since [`Self::open_session`] confirms the
+    /// leadership. A refusal must rest on [`Self::credential`].
+    fn local_credential(&self, gateway: &GatewayId) -> Option<GatewayCredential> {
+        let _ = gateway;
+        None
+    }
+
+    /// Confirms one gateway's attaches without loading their twins, as a linearizable read. Those without a result must be submitted.
+    fn confirm_attached(
+        &self,
+        attaches: Vec<RepeatedAttach>,
+    ) -> impl Future<Output = Vec<Option<ConfirmedAttach>>> + Send {
+        drop(attaches);
+        async { Vec::new() }
+    }
 
     /// Decides on a box without credentials, which has proven that it holds the key in its request.
     fn enrol(&self, request: Enrol, peer: SocketAddr) -> impl Future<Output = Result<EnrolAnswer, Refusal>> + Send {
@@ -315,5 +332,11 @@ pub trait Downlink: Send + Sync {
     fn hand_on(&self, next: Option<&str>) {
         let _ = next;
         self.close("unavailable", HANDED_ON);
+    }
+
+    /// Like [`Self::hand_on`], for one of many sessions that end together and should not all reconnect at once.
+    fn hand_on_among(&self, next: Option<&str>, sessions: u64) {
+        let _ = sessions;
+        self.hand_on(next);
     }
 }

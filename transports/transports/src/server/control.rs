@@ -9,6 +9,7 @@ use twin_core::command::{CommandAnswer, LatestAttachment, TwinCommand};
 use twin_core::ids::TwinId;
 use twin_core::numbers::{AttachmentNo, Stay, Version};
 use twin_core::refusal::Refusal;
+use twin_core::twin::{ConfirmedAttach, RepeatedAttach};
 
 use super::backend::SessionBackend;
 use super::collector::{AnswerCollector, AnswerSink};
@@ -40,7 +41,7 @@ pub(super) async fn read_control<B: SessionBackend>(
             };
             downlink.stats.frames_received.add(1);
             downlink.stats.bytes_received.add(reader.last_frame_bytes() as u64);
-            if let Err(refusal) = session.control_frame(frame, permit) {
+            if let Err(refusal) = session.control_frame(frame, permit).await {
                 return downlink.ending.refuse(refusal);
             }
         }
@@ -54,13 +55,16 @@ pub(super) async fn read_control<B: SessionBackend>(
 }
 
 impl<B: SessionBackend> ServerSession<B> {
-    fn control_frame(&self, frame: Frame, permit: OwnedSemaphorePermit) -> Result<(), SessionRefusal> {
+    async fn control_frame(&self, frame: Frame, permit: OwnedSemaphorePermit) -> Result<(), SessionRefusal> {
         match frame {
-            Frame::Attach(attach) => self.attach(attach, permit),
+            Frame::Attach(attach) => self.attach(attach, permit).await,
+            Frame::AttachQuota(quota) => self.downlink.background.request(quota, permit),
             Frame::Detach(detach) => self.detach(detach, permit),
             Frame::DesiredReceived(received) => {
                 let twins = self.downlink.twins.lock();
-                self.downlink.undelivered.note(received.items.into_iter().filter(|(twin, _)| twins.is_attached(twin)));
+                self.downlink
+                    .undelivered
+                    .note(received.items.into_iter().filter(|(twin, version)| twins.lacks_delivery(twin, *version)));
             }
             Frame::CallResult(result) => self.backend.call_answered(&self.gateway, result),
             Frame::FeatureRequest(FeatureRequest { request, feature, body }) => {
@@ -85,15 +89,46 @@ impl<B: SessionBackend> ServerSession<B> {
         Ok(())
     }
 
-    fn attach(&self, attach: Attach, permit: OwnedSemaphorePermit) {
+    /// The next frame is read only once all items are submitted, so a later detach cannot overtake them.
+    async fn attach(&self, attach: Attach, permit: OwnedSemaphorePermit) {
         let outcomes = attach.items.iter().map(|item| (item.twin.clone(), item.stay, item.knows, None)).collect();
         let open = Mutex::new((outcomes, Some(permit)));
-        let collector =
-            AnswerCollector::new(AttachAnswerSink { request: attach.request, open, downlink: self.downlink.clone() });
+        let quota = Mutex::new(attach.background.then(|| self.downlink.background.take_quota()).flatten());
+        let collector = AnswerCollector::new(AttachAnswerSink {
+            request: attach.request,
+            open,
+            quota,
+            downlink: self.downlink.clone(),
+        });
+        let mut begun = Vec::with_capacity(attach.items.len());
         for (index, item) in attach.items.into_iter().enumerate() {
             if self.downlink.twins.lock().begin_attach(&item.twin).is_err() {
                 let what = format!("the gateway has reached the limit of {SESSION_TWINS_MAX} attached devices");
                 collector.settle_now(index, Err(Refusal::Busy { what, retry_after_ms: 60_000 }));
+                continue;
+            }
+            begun.push((index, item));
+        }
+        let mut confirmed = Vec::new();
+        if attach.background {
+            let repeated = begun.iter().map(|(_, item)| RepeatedAttach {
+                twin: item.twin.clone(),
+                sender: self.sender(item.stay),
+                knows: item.knows,
+            });
+            confirmed = Box::pin(self.backend.confirm_attached(repeated.collect())).await;
+        }
+        let mut confirmed = confirmed.into_iter();
+        for (index, item) in begun {
+            if let Some(ConfirmedAttach { attachment, delivered, .. }) = confirmed.next().flatten() {
+                self.downlink.twins.lock().set_recorded(&item.twin, delivered);
+                let answer = CommandAnswer::Attached {
+                    attachment,
+                    desired_version: item.knows,
+                    lost_to: None,
+                    reading_age_ms: None,
+                };
+                collector.settle_now(index, Ok(answer));
                 continue;
             }
             let command = TwinCommand::Attach {
@@ -142,6 +177,7 @@ struct AttachAnswerSink {
     request: u64,
     /// Twin, stay, the version that the gateway knows, and what came of it.
     open: PendingOutcomes<(TwinId, Stay, Version, Option<AttachOutcome>)>,
+    quota: Mutex<Option<OwnedSemaphorePermit>>,
     downlink: Arc<SessionDownlink>,
 }
 
@@ -161,6 +197,7 @@ impl AnswerSink for AttachAnswerSink {
     }
 
     fn finish(&self) {
+        drop(self.quota.lock().take());
         let (items, permit) = std::mem::take(&mut *self.open.lock());
         let Some(permit) = permit else { return };
         let settled: Vec<(TwinId, Stay, Version, AttachOutcome)> = items

@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::ids::TwinId;
 use twin_core::numbers::Version;
@@ -28,7 +29,10 @@ const NOTES_MAX: usize = 2 * SESSION_TWINS_MAX;
 
 /// Deliveries that are not yet noted in their twins, for at most [`NOTES_MAX`] twins.
 #[derive(Default)]
-pub(super) struct UnrecordedDeliveries(Mutex<DeliveryGenerations>);
+pub(super) struct UnrecordedDeliveries {
+    notes: Mutex<DeliveryGenerations>,
+    noted: Notify,
+}
 
 #[derive(Default)]
 struct DeliveryGenerations {
@@ -41,7 +45,7 @@ struct DeliveryGenerations {
 impl UnrecordedDeliveries {
     /// The gateway has these. The twins are attached.
     pub(super) fn note(&self, items: impl IntoIterator<Item = (TwinId, Version)>) {
-        let mut notes = self.0.lock();
+        let mut notes = self.notes.lock();
         for (twin, version) in items {
             if notes.fresh.len() + notes.due.len() >= NOTES_MAX && !notes.fresh.contains_key(&twin) {
                 continue;
@@ -49,11 +53,20 @@ impl UnrecordedDeliveries {
             let known = notes.fresh.entry(twin).or_default();
             *known = version.max(*known);
         }
+        self.noted.notify_one();
+    }
+
+    /// Waits until there are notes.
+    pub(super) async fn wait(&self) {
+        let is_empty = |notes: &DeliveryGenerations| notes.fresh.is_empty() && notes.due.is_empty();
+        while is_empty(&self.notes.lock()) {
+            self.noted.notified().await;
+        }
     }
 
     /// The twin knows, as it took an `applied` of this version.
     pub(super) fn forget(&self, items: impl IntoIterator<Item = (TwinId, Version)>) {
-        let mut notes = self.0.lock();
+        let mut notes = self.notes.lock();
         let DeliveryGenerations { fresh, due } = &mut *notes;
         for (twin, version) in items {
             for notes in [&mut *fresh, &mut *due] {
@@ -66,7 +79,7 @@ impl UnrecordedDeliveries {
 
     /// Takes the notes that are due now, at most as many at a time as a gateway may send in one frame.
     pub(super) fn take(&self) -> Vec<(TwinId, Version)> {
-        let mut notes = self.0.lock();
+        let mut notes = self.notes.lock();
         if notes.due.is_empty() {
             notes.due = std::mem::take(&mut notes.fresh);
             return Vec::new();
@@ -156,7 +169,7 @@ mod tests {
         let notes = UnrecordedDeliveries::default();
         notes.note((0..NOTES_MAX + 100).map(|number| (twin(number), v(1))));
         notes.note([(twin(0), v(2)), (twin(NOTES_MAX + 200), v(2))]);
-        let notes = notes.0.lock();
+        let notes = notes.notes.lock();
         assert_eq!((notes.fresh.len(), notes.fresh.get(&twin(0))), (NOTES_MAX, Some(&v(2))));
     }
 

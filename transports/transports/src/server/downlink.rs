@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
-use tokio::time::MissedTickBehavior;
+use tokio::time::{Instant, sleep_until};
 use twin_core::command::{CommandAnswer, LatestAttachment, TwinCommand};
 use twin_core::ids::TwinId;
 use twin_core::numbers::{OwnerOrder, Version};
@@ -21,6 +21,7 @@ use twin_core::refusal::Refusal;
 
 use super::attached::{AttachedTwins, DesiredAction, DesiredFetch};
 use super::backend::{Downlink, HANDED_ON, SessionBackend, SessionGrant, SubmittedMessage};
+use super::background::BackgroundAttaches;
 use super::collector::{AnswerCollector, AnswerSink};
 use super::delivered::{UnrecordedDeliveries, deliver};
 use super::deltas::{DeltaFrame, DeltaQueue, DesiredDeltaRef};
@@ -38,7 +39,7 @@ use crate::frames::session::Notice;
 use crate::frames::survey::Survey;
 use crate::frames::uplink::{HolderAsked, Uplink};
 use crate::limits::{
-    CALLS_QUEUED_MAX, DELIVERED_INTERVAL, DESIRED_IN_FLIGHT_MAX, FETCH_RETRY_INTERVAL, SESSION_TWINS_MAX,
+    CALLS_QUEUED_MAX, DELIVERED_INTERVAL, DESIRED_IN_FLIGHT_MAX, FETCH_RETRY_INTERVAL, SESSION_TWINS_MAX, SITE_SESSIONS,
 };
 use crate::refuse::{RefusalCode, SessionRefusal};
 
@@ -47,6 +48,7 @@ pub(super) struct SessionDownlink {
     pub(super) ending: SessionShutdown,
     pub(super) twins: Mutex<AttachedTwins>,
     pub(super) undelivered: UnrecordedDeliveries,
+    pub(super) background: BackgroundAttaches,
     pub(super) roamed: RoamedTwins,
     pub(super) uplink_news: UplinkNotices,
     pub(super) out: OutgoingSender,
@@ -61,7 +63,9 @@ pub(super) struct SessionDownlink {
     owner: Mutex<OwnerOrder>,
     fetching: AtomicUsize,
     wake: Notify,
-    calls: Arc<Semaphore>,
+    /// A fetch has failed, and waits for its retry.
+    fetch_failed: Notify,
+    pub(super) calls: Arc<Semaphore>,
 }
 
 impl SessionDownlink {
@@ -70,6 +74,7 @@ impl SessionDownlink {
             ending: SessionShutdown::new(),
             twins: Mutex::new(AttachedTwins::new(SESSION_TWINS_MAX)),
             undelivered: UnrecordedDeliveries::default(),
+            background: BackgroundAttaches::default(),
             roamed: RoamedTwins::default(),
             uplink_news: UplinkNotices::default(),
             out,
@@ -80,6 +85,7 @@ impl SessionDownlink {
             owner: Mutex::default(),
             fetching: AtomicUsize::new(0),
             wake: Notify::new(),
+            fetch_failed: Notify::new(),
             calls: Arc::new(Semaphore::new(CALLS_QUEUED_MAX)),
         }
     }
@@ -155,6 +161,9 @@ impl SessionDownlink {
     /// The backend answered a fetch.
     fn fetched(&self, fetch: &DesiredFetch, result: Result<CommandAnswer, Refusal>) {
         let mut twins = self.twins.lock();
+        if !matches!(result, Ok(CommandAnswer::Delta(_))) {
+            self.fetch_failed.notify_one();
+        }
         match result {
             Ok(CommandAnswer::Delta(delta)) => {
                 let news = delta.snapshot || delta.to != delta.from;
@@ -194,7 +203,7 @@ impl Downlink for SessionDownlink {
     fn desired_became(&self, twin: &TwinId, version: Version, ops: &[Op]) {
         let mut twins = self.twins.lock();
         let due = match twins.became(twin, version) {
-            DesiredAction::Nothing => false,
+            DesiredAction::Nothing => return self.background.want(twin),
             DesiredAction::Follows { from } => {
                 if self.deltas.lock().has_room() && self.push(twin, from, version, false, ops) {
                     twins.sent(twin, version);
@@ -254,8 +263,11 @@ impl Downlink for SessionDownlink {
     }
 
     fn hand_on(&self, next: Option<&str>) {
-        // All sessions end together.
-        let (session, sessions) = (self.session.load(Ordering::Relaxed), self.stats.sessions_open.get());
+        self.hand_on_among(next, SITE_SESSIONS);
+    }
+
+    fn hand_on_among(&self, next: Option<&str>, sessions: u64) {
+        let session = self.session.load(Ordering::Relaxed);
         let retry_after =
             Some(if next.is_some() { turn(session, sessions) } else { next_node_after(session, sessions) });
         let refusal = SessionRefusal::new(RefusalCode::Unavailable, HANDED_ON);
@@ -284,27 +296,35 @@ impl AnswerSink for FetchAnswerSink {
 
 /// Fetches what changed, a bounded number of twins at a time, and passes on what was delivered, until the session is over.
 pub(super) async fn fetch_desired<B: SessionBackend>(session: &ServerSession<B>) {
-    let (downlink, backend) = (&session.downlink, &session.backend);
-    let mut retries = tokio::time::interval(FETCH_RETRY_INTERVAL);
-    let mut deliveries = tokio::time::interval(DELIVERED_INTERVAL);
-    retries.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    deliveries.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let downlink = &session.downlink;
+    // An idle session has no timer, since thousands of them would keep the node busy.
+    let retries = async {
+        loop {
+            downlink.fetch_failed.notified().await;
+            sleep_until(Instant::now() + FETCH_RETRY_INTERVAL).await;
+            downlink.twins.lock().tick();
+            downlink.wake();
+        }
+    };
+    let deliveries = async {
+        loop {
+            downlink.undelivered.wait().await;
+            sleep_until(Instant::now() + DELIVERED_INTERVAL).await;
+            deliver(session, downlink.undelivered.take());
+        }
+    };
+    tokio::select! {
+        biased;
+        () = downlink.ending.over() => {}
+        () = retries => {}
+        () = deliveries => {}
+        () = submit_fetches(downlink, &*session.backend) => {}
+    }
+}
+
+async fn submit_fetches(downlink: &Arc<SessionDownlink>, backend: &impl SessionBackend) {
     loop {
-        let fetches = tokio::select! {
-            biased;
-            () = downlink.ending.over() => return,
-            _ = retries.tick() => {
-                downlink.twins.lock().tick();
-                // Looked for below: nothing waits for them now.
-                continue;
-            }
-            _ = deliveries.tick() => {
-                deliver(session, downlink.undelivered.take());
-                continue;
-            }
-            // May be dropped by a tick while it waits: fetches are taken only in the step that returns them.
-            fetches = downlink.next_fetches() => fetches,
-        };
+        let fetches = downlink.next_fetches().await;
         let commands: Vec<(TwinId, TwinCommand)> =
             fetches.iter().map(|fetch| (fetch.twin.clone(), TwinCommand::ReadDelta { since: fetch.since })).collect();
         let collector = AnswerCollector::new(FetchAnswerSink { downlink: downlink.clone(), fetches });

@@ -4,7 +4,7 @@ use twin_core::ids::GatewayId;
 use twin_core::numbers::WallTime;
 
 use super::accept::not_opened;
-use super::backend::{SessionBackend, VerifiedHello};
+use super::backend::{GatewayCredential, SessionBackend, VerifiedHello};
 use super::enrolment::enrol;
 use crate::auth::{GatewayKey, GatewaySecret, hex, proof_input, read_certificate, verify};
 use crate::codec::{Frame, FrameError, FrameReader, FrameWriter};
@@ -131,7 +131,7 @@ impl ProofVerifier {
     }
 
     /// An unknown gateway costs the same signature checks as a known one and gets the same words, and so does one that has a certificate:
-    /// there are always two, as a gateway may have two keys. Gives the key that the proof was made with.
+    /// a refusal always takes three, by the local key and by both confirmed keys. Gives the key that the proof was made with.
     async fn verify<B: SessionBackend>(
         &self,
         backend: &B,
@@ -142,8 +142,6 @@ impl ProofVerifier {
         proof: &Proof,
     ) -> Result<GatewayKey, HandshakeError> {
         let exporter = link.export().map_err(|error| SessionRefusal::new(RefusalCode::Internal, error.to_string()))?;
-        let credential = backend.credential(gateway).await.map_err(not_opened)?;
-        let product_key = credential.as_ref().map_or("", |credential| credential.product_key.as_str());
         let input = proof_input(hello, challenge, &exporter);
         let signed = |key: Option<GatewayKey>| {
             let public_key = match key {
@@ -153,10 +151,18 @@ impl ProofVerifier {
             let holds = verify(&public_key.unwrap_or(self.dummy_key), &input, &proof.signature);
             key.filter(|_| holds & public_key.is_some())
         };
+        let is_of_product = |credential: Option<&GatewayCredential>| {
+            let product_key = credential.map_or("", |credential| credential.product_key.as_str());
+            bool::from(subtle::ConstantTimeEq::ct_eq(product_key.as_bytes(), hello.product_key.as_bytes()))
+        };
+        let local = backend.local_credential(gateway);
+        if let Some(key) = signed(local.as_ref().map(|local| local.key)).filter(|_| is_of_product(local.as_ref())) {
+            return Ok(key);
+        }
+        let credential = backend.credential(gateway).await.map_err(not_opened)?;
         let current = signed(credential.as_ref().map(|credential| credential.key));
         let before = signed(credential.as_ref().and_then(|credential| credential.ending_key));
-        let product = bool::from(subtle::ConstantTimeEq::ct_eq(product_key.as_bytes(), hello.product_key.as_bytes()));
-        if let Some(key) = current.or(before).filter(|_| product) {
+        if let Some(key) = current.or(before).filter(|_| is_of_product(credential.as_ref())) {
             return Ok(key);
         }
         let how = and_through("wrong secret or product key", link.carried_by());
@@ -194,8 +200,10 @@ async fn by_certificate<B: SessionBackend>(
         );
         refused(RefusalCode::CertificateUnknown, message)
     };
-    let credential = backend.credential(gateway).await.map_err(not_opened)?;
-    let Some(credential) = credential else { return Err(unknown()) };
+    let credential = match backend.local_credential(gateway).filter(|local| local.key == key) {
+        Some(local) => local,
+        None => backend.credential(gateway).await.map_err(not_opened)?.ok_or_else(unknown)?,
+    };
     if credential.key != key && credential.ending_key != Some(key) {
         return Err(unknown());
     }

@@ -9,6 +9,7 @@
 mod accept;
 mod attached;
 mod backend;
+mod background;
 mod collector;
 mod control;
 mod crediting;

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::slots::HandshakeSlot;
 use super::stats::TransportStats;
 use crate::endpoint::{EndpointError, server_config};
-use crate::limits::{STANDBY_RETRIES_PER_SECOND, STANDBY_RETRIES_WITHIN, STANDBY_RETRY_AFTER, TAKE_OVER_WAIT_MAX};
+use crate::limits::{RECONNECT_SPREAD_MAX, RECONNECTS_PER_SECOND, STANDBY_RETRY_AFTER, TAKE_OVER_WAIT_MAX};
 use crate::refuse::{RefusalCode, SessionRefusal};
 use crate::tls::STANDBY_ALPN;
 
@@ -165,8 +165,12 @@ pub(super) fn next_node_after(session: u64, sessions: u64) -> Duration {
 /// When the gateway of this session comes to the next node, of so many that ended together: they do not all come at once.
 pub(super) fn turn(session: u64, sessions: u64) -> Duration {
     let sessions = sessions.max(1);
-    let all = Duration::from_millis(sessions * 1000 / STANDBY_RETRIES_PER_SECOND).min(STANDBY_RETRIES_WITHIN);
-    all.mul_f64((session % sessions) as f64 / sessions as f64)
+    spread(sessions).mul_f64((session % sessions) as f64 / sessions as f64)
+}
+
+/// The time over which this many gateways should reconnect.
+pub(super) fn spread(sessions: u64) -> Duration {
+    Duration::from_millis(sessions * 1000 / RECONNECTS_PER_SECOND).min(RECONNECT_SPREAD_MAX)
 }
 
 #[cfg(test)]
@@ -175,13 +179,13 @@ mod tests {
 
     #[test]
     fn a_few_gateways_return_at_once_and_thousands_one_after_the_other() {
-        assert!((0..10).all(|session| turn(session, 10) < Duration::from_millis(5)));
+        assert!((0..10).all(|session| turn(session, 10) < Duration::from_millis(8)));
         let mut turns: Vec<Duration> = (7_000..8_000).map(|session| turn(session, 1_000)).collect();
         turns.sort();
         assert_eq!(turns[0], Duration::ZERO);
         assert!(turns.windows(2).all(|pair| pair[1] < pair[0] + Duration::from_millis(1)));
-        assert!(turns[999] > Duration::from_millis(490) && turns[999] < Duration::from_millis(500));
-        assert!((0..100_000).step_by(997).all(|session| turn(session, 100_000) <= STANDBY_RETRIES_WITHIN));
+        assert!(turns[999] > Duration::from_millis(790) && turns[999] < Duration::from_millis(800));
+        assert!((0..100_000).step_by(997).all(|session| turn(session, 100_000) <= RECONNECT_SPREAD_MAX));
         assert_eq!(turn(5, 0), Duration::ZERO);
     }
 }

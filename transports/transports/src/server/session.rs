@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tracing::{Instrument as _, Span};
 use twin_core::command::MessageSender;
@@ -10,13 +10,13 @@ use twin_core::ids::GatewayId;
 use twin_core::numbers::{Boot, OutboxId, Stay};
 
 use super::backend::{SessionBackend, SessionGrant};
+use super::background::pace_attaches;
 use super::control::read_control;
 use super::downlink::{SessionDownlink, fetch_desired};
 use super::options::OnTraceparent;
 use super::outgoing::{OutgoingFrame, write_outgoing};
 use super::proxied::RelayedLinkAcceptor;
 use super::readings::{QueuedViewBytes, readings};
-use super::silence::silence;
 use super::uplink::uplink;
 use crate::codec::{Frame, FrameReader, FrameWriter, decode_datagram};
 use crate::frames::session::{FirstCredit, Open, StreamClass};
@@ -35,6 +35,8 @@ pub(super) struct ServerSession<B: SessionBackend> {
     pub(super) downlink: Arc<SessionDownlink>,
     pub(super) on_traceparent: Option<OnTraceparent>,
     pub(super) views_waiting: Arc<QueuedViewBytes>,
+    /// A permit for each idle device that any session of the node may attach now.
+    pub(super) attach_quotas: Arc<Semaphore>,
     /// The credit that the welcome grants each stream; `None` if the gateway does not support credit.
     pub(super) first_credit: Option<FirstCredit>,
     /// Others may go through this gateway.
@@ -93,17 +95,13 @@ pub(super) async fn run_session<B: SessionBackend>(
     tasks.spawn(accept_streams(session.clone(), link.clone()).instrument(here.clone()));
     let mut heartbeats = JoinSet::new();
     heartbeats.spawn(read_heartbeats(session.clone(), link.clone()).instrument(here.clone()));
+    tasks.spawn(pace_attaches(session.downlink.clone(), session.attach_quotas.clone()));
     let fetching = session.clone();
     tasks.spawn(async move { fetch_desired(&fetching).await }.instrument(here));
     let writer = tokio::select! {
         biased;
         _ = link.closed() => {
             ending.gone();
-            None
-        }
-        () = silence(link) => {
-            tracing::info!("gateway is not responding; closing the session");
-            link.close("");
             None
         }
         writer = write_outgoing(writer, queue, &session.downlink) => Some(writer),

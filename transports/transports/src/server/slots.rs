@@ -1,8 +1,8 @@
 //! Places for connections that have not authenticated yet.
 //!
 //! **Invariant:** no source has more than three quarters of them, so that one host that opens connections and says nothing, or too
-//! little, keeps no gateway elsewhere from getting in. A source is an address that was shown to be its own once half of the places
-//! are taken (QUIC's retry).
+//! little, keeps no gateway elsewhere from getting in. A source is an address that was shown to be its own once half of the places,
+//! or of its share, are taken (QUIC's retry).
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use crate::limits::SOURCE_UNAUTHENTICATED;
 use crate::source::source;
 
 /// The slots for connections that have not authenticated yet. Cheap to clone.
@@ -25,13 +26,20 @@ struct HandshakeSlotsInner {
 #[derive(Debug, Default)]
 struct SlotCounts {
     all: usize,
-    by_source: HashMap<IpAddr, usize>,
+    by_source: HashMap<IpAddr, SourceCounts>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+struct SourceCounts {
+    handshakes: usize,
+    sessions: usize,
 }
 
 /// A connection slot, held until dropped.
 #[derive(Debug)]
 pub(super) struct HandshakeSlot {
     source: IpAddr,
+    is_session: bool,
     places: HandshakeSlots,
 }
 
@@ -40,42 +48,53 @@ impl HandshakeSlots {
         Self(Arc::new(HandshakeSlotsInner { max, taken: Mutex::default() }))
     }
 
-    /// Half are taken: a client that cannot receive at its source address is not let in.
-    pub(super) fn are_crowded(&self) -> bool {
-        self.0.taken.lock().all > self.0.max / 2
+    /// Half are taken, of all or of this source's: a client that cannot receive at its source address is not let in.
+    pub(super) fn are_crowded(&self, from: IpAddr) -> bool {
+        let taken = self.0.taken.lock();
+        let own = taken.by_source.get(&source(from)).copied().unwrap_or_default();
+        taken.all > self.0.max / 2 || own.handshakes * 2 > SOURCE_UNAUTHENTICATED + own.sessions
     }
 
     /// A place for a connection from there, if there is one.
     pub(super) fn take(&self, from: IpAddr) -> Option<HandshakeSlot> {
         let source = source(from);
         let mut taken = self.0.taken.lock();
-        let has = taken.by_source.get(&source).copied().unwrap_or(0);
-        let share_max = (self.0.max / 4 * 3).max(1);
-        if taken.all >= self.0.max || has >= share_max {
+        let own = taken.by_source.get(&source).copied().unwrap_or_default();
+        let share = (self.0.max / 4 * 3).clamp(1, SOURCE_UNAUTHENTICATED + own.sessions);
+        if taken.all >= self.0.max || own.handshakes >= share {
             return None;
         }
         taken.all += 1;
-        taken.by_source.insert(source, has + 1);
-        Some(HandshakeSlot { source, places: self.clone() })
+        taken.by_source.entry(source).or_default().handshakes += 1;
+        Some(HandshakeSlot { source, is_session: false, places: self.clone() })
     }
 }
 
 impl HandshakeSlot {
     /// Are so many slots taken that the next connections may find none?
     pub(super) fn is_crowded(&self) -> bool {
-        self.places.are_crowded()
+        self.places.are_crowded(self.source)
+    }
+
+    /// Frees the slot. The result raises its source's share until it is dropped.
+    pub(super) fn into_session(self) -> Self {
+        self.places.0.taken.lock().by_source.entry(self.source).or_default().sessions += 1;
+        Self { source: self.source, is_session: true, places: self.places.clone() }
     }
 }
 
 impl Drop for HandshakeSlot {
     fn drop(&mut self) {
-        let mut taken = self.places.0.taken.lock();
-        taken.all -= 1;
-        if let Some(has) = taken.by_source.get_mut(&self.source) {
-            *has -= 1;
-            if *has == 0 {
-                taken.by_source.remove(&self.source);
-            }
+        let SlotCounts { all, by_source } = &mut *self.places.0.taken.lock();
+        let Some(own) = by_source.get_mut(&self.source) else { return };
+        if self.is_session {
+            own.sessions -= 1;
+        } else {
+            own.handshakes -= 1;
+            *all -= 1;
+        }
+        if *own == SourceCounts::default() {
+            by_source.remove(&self.source);
         }
     }
 }
@@ -89,15 +108,30 @@ mod tests {
     }
 
     #[test]
+    fn a_share_grows_with_the_sessions_of_its_source() {
+        let places = HandshakeSlots::new(1024);
+        let take_all = || std::iter::from_fn(|| places.take(ip("10.0.0.1"))).collect::<Vec<_>>();
+        let mut sessions = Vec::new();
+        for share in [192, 384, 768, 768] {
+            let slots = take_all();
+            assert_eq!(slots.len(), share);
+            assert!(slots[0].is_crowded());
+            sessions.extend(slots.into_iter().map(HandshakeSlot::into_session));
+        }
+        drop(sessions);
+        assert_eq!(take_all().len(), 192);
+    }
+
+    #[test]
     fn no_source_takes_all() {
         let places = HandshakeSlots::new(8);
         let of_one: Vec<HandshakeSlot> = std::iter::from_fn(|| places.take(ip("10.0.0.1"))).collect();
         assert_eq!(of_one.len(), 6);
-        assert!(places.are_crowded());
+        assert!(places.are_crowded(ip("10.0.0.2")));
         let of_others = [places.take(ip("10.0.0.2")).unwrap(), places.take(ip("10.0.0.3")).unwrap()];
         assert!(places.take(ip("10.0.0.4")).is_none(), "all are taken");
         drop(of_one);
-        assert!(!places.are_crowded() && places.take(ip("10.0.0.1")).is_some());
+        assert!(!places.are_crowded(ip("10.0.0.2")) && places.take(ip("10.0.0.1")).is_some());
         drop(of_others);
         assert_eq!(places.0.taken.lock().by_source.len(), 0);
     }

@@ -59,6 +59,8 @@ pub struct TransportStats {
     pub first_packets: InitialPacketLimiter,
     /// Connections by QUIC open now.
     pub connections_open: Gauge,
+    /// Links that have passed TLS and have no session yet.
+    pub(super) handshakes_open: Gauge,
     /// Gateways' connections by TCP, authenticated or not.
     pub tcp_connections: Counter,
     /// TCP connections that are open now.

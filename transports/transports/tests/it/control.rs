@@ -9,9 +9,11 @@ use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 use twin_testkit::until;
 use twin_transports::codec::{Frame, encode_datagram};
-use twin_transports::frames::device::{Attach, AttachItem, Call, CallOutcome, CallResult, Detach, RoamedTwin};
+use twin_transports::frames::device::{
+    Attach, AttachItem, AttachQuota, AttachWanted, Call, CallOutcome, CallResult, Detach, RoamedTwin,
+};
 use twin_transports::frames::session::Heartbeat;
-use twin_transports::limits::CALLS_QUEUED_MAX;
+use twin_transports::limits::{ATTACH_QUOTA_TIMEOUT, BACKGROUND_ATTACHES_MAX, CALLS_QUEUED_MAX};
 
 use crate::backend::owner;
 use crate::batches::twin;
@@ -23,7 +25,7 @@ pub(crate) fn attach(request: u64, twins: std::ops::Range<usize>, knows: u64) ->
     let items = twins
         .map(|index| AttachItem { twin: twin(index), stay, saw: AttachmentNo::new(0), knows: Version::new(knows) })
         .collect();
-    Attach { request, items, urgent: false }
+    Attach { request, items, urgent: false, background: false }
 }
 
 /// An attachment of another gateway.
@@ -36,6 +38,28 @@ pub(crate) fn held(last: u64) -> LatestAttachment {
 pub(crate) fn roamed_twin(index: usize, last: u64) -> RoamedTwin {
     let LatestAttachment { last, gateway } = held(last);
     RoamedTwin { twin: twin(index), last, gateway: gateway.name }
+}
+
+#[twin_sim_kernel::test]
+async fn a_price_overtakes_the_wait_for_quotas_and_unused_quotas_expire() {
+    let server = TestServer::start();
+    let quota = AttachQuota { devices: 256 };
+    let mut holders = Vec::new();
+    for number in 0..BACKGROUND_ATTACHES_MAX / 256 {
+        holders.push(Gateway::open(&server, &server.gateway("store-1", &format!("gw-{number}"))).await.0);
+    }
+    let (mut waiting, _) = Gateway::open(&server, &server.gateway("store-2", "gw")).await;
+    let begun = tokio::time::Instant::now();
+    for holder in &mut holders {
+        holder.writer.send(quota).await.unwrap();
+        assert_eq!(holder.next().await, quota.into());
+    }
+    server.backend.link().desired_became(&twin(7), Version::new(2), &[]);
+    waiting.writer.send(quota).await.unwrap();
+    assert_eq!(waiting.next().await, AttachWanted { twins: vec![twin(7)] }.into());
+    assert!(begun.elapsed() < ATTACH_QUOTA_TIMEOUT);
+    assert_eq!(waiting.next().await, quota.into());
+    assert!(begun.elapsed() >= ATTACH_QUOTA_TIMEOUT);
 }
 
 #[twin_sim_kernel::test]

@@ -26,8 +26,8 @@ use crate::rows::{decode, encode};
 
 /// Outboxes of a gateway that are remembered as used before.
 const RETIRED_OUTBOXES_MAX: usize = 16;
-/// Locks for read-modify-write of gateway rows, by hash.
-const LOCKS: usize = 64;
+/// Locks for read-modify-write of gateway rows, by hash. A reconnect holds one for a round trip between the nodes.
+const LOCKS: usize = 512;
 
 /// The gateways of a cell.
 pub(crate) struct CellGateways {

@@ -177,8 +177,8 @@ impl GatewaySessions {
             table.generation += 1;
             std::mem::take(&mut table.open)
         };
-        for session in open.into_values() {
-            session.downlink.hand_on(next);
+        for session in open.values() {
+            session.downlink.hand_on_among(next, open.len() as u64);
         }
     }
 

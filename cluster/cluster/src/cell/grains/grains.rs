@@ -127,6 +127,11 @@ impl<O: GrainOwner> GrainTable<O> {
         self.active.load(Ordering::Relaxed)
     }
 
+    /// Is the twin in memory, or being loaded?
+    pub(crate) fn has(&self, twin: &TwinId) -> bool {
+        self.shard(twin).lock().grains.contains_key(twin)
+    }
+
     fn shard(&self, twin: &TwinId) -> &Mutex<GrainShard> {
         &self.shards[twin_hash(twin) as usize % GRAIN_SHARDS]
     }

@@ -11,6 +11,7 @@ use twin_core::grain::ReplyHandle;
 use twin_core::ids::{GatewayId, SiteId, TwinId};
 use twin_core::numbers::{OwnerOrder, WallTime};
 use twin_core::refusal::Refusal;
+use twin_core::twin::{ConfirmedAttach, RepeatedAttach};
 use twin_transports::credit::NodeLoad;
 use twin_transports::frames::device::CallResult;
 use twin_transports::frames::fleet::{Enrol, EnrolAnswer};
@@ -30,6 +31,7 @@ use crate::cell::gateways::GatewayRow;
 use crate::cell::{CellHandle, SubmittedCommand};
 use crate::limits::{ADMISSION_TIMEOUT, GATEWAY_ELECTION_LOOK_INTERVAL, GATEWAY_ELECTION_WAIT};
 use crate::node::MemberRequest;
+use crate::node::membership::voters_and_current;
 use crate::node::routing::NodeRole;
 use crate::registry::directory::{EnrolmentPolicy, gateway_address};
 use crate::registry::fleet::Fleet;
@@ -297,6 +299,17 @@ impl SessionBackend for GatewayBackend {
         Ok(row.map(|row| row.credential(self.cell.node.clock.wall())))
     }
 
+    fn local_credential(&self, gateway: &GatewayId) -> Option<GatewayCredential> {
+        let serving = self.serving(&gateway.site);
+        let cell = &serving.as_deref().unwrap_or(self).cell;
+        cell.store.lead().and_then(|_| cell.directory.open_site(&gateway.site)).ok()?;
+        Some(cell.gateways.get(gateway).ok()??.credential(cell.node.clock.wall()))
+    }
+
+    async fn confirm_attached(&self, attaches: Vec<RepeatedAttach>) -> Vec<Option<ConfirmedAttach>> {
+        super::repeated_attaches::confirm(&self.cell, attaches).await.unwrap_or_default()
+    }
+
     async fn enrol(&self, request: Enrol, peer: SocketAddr) -> Result<EnrolAnswer, Refusal> {
         self.cell.feature::<Fleet>().forward_enrolment(request, peer.ip().to_string()).await
     }
@@ -383,7 +396,8 @@ impl SessionBackend for GatewayBackend {
     }
 
     fn gateway_addresses(&self) -> Vec<String> {
-        self.cell.node.registry.node_table().gateway_addresses()
+        let voters = self.cell.raft().map(|raft| voters_and_current(&raft).0).unwrap_or_default();
+        self.cell.node.registry.node_table().gateway_addresses(|replica| voters.contains(&replica))
     }
 
     fn close_session(&self, gateway: &GatewayId, session: u64) {

@@ -2,6 +2,7 @@
 
 mod backend;
 mod new_devices;
+mod repeated_attaches;
 mod uplinks;
 
 pub use backend::GatewayBackend;

@@ -71,12 +71,13 @@ impl NodeTable<'_> {
     }
 
     /// The addresses at which gateways reach the nodes. A single node has none to send, and a node that only knows its wildcard address is
-    /// left out.
-    pub(crate) fn gateway_addresses(self) -> Vec<String> {
-        let members = self.members().unwrap_or_default();
+    /// left out. Voters come first, since one of them will be the next leader.
+    pub(crate) fn gateway_addresses(self, is_voter: impl Fn(ReplicaId) -> bool) -> Vec<String> {
+        let mut members = self.members().unwrap_or_default();
         if members.len() < 2 {
             return Vec::new();
         }
+        members.sort_by_key(|member| !is_voter(member.replica));
         members.into_iter().filter_map(gateway_address).collect()
     }
 

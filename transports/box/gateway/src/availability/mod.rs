@@ -126,6 +126,7 @@ impl Gateway {
         }
         let shared = self.shared();
         if change(&mut shared.availability.lock(), shared.clock.monotonic()) {
+            shared.with(|core, now| core.mark_declared(twin, now));
             shared.availability_wake.notify_one();
         }
         Ok(())

@@ -9,6 +9,7 @@ use twin_transports::frames::device::{Attach, AttachItem, Detach};
 use twin_transports::limits::ATTACH_ITEMS_MAX;
 
 use crate::core::admission::AppendError;
+use crate::core::twin::DeviceState;
 use crate::core::unregistered::Interest;
 use crate::core::{GatewayCore, PendingAttach, TwinIndex};
 use crate::limits::ATTACHES_IN_FLIGHT_MAX;
@@ -37,11 +38,19 @@ pub enum TwinLink {
     NotRegistered,
 }
 
+impl DeviceState {
+    /// Begins to attach a stay.
+    pub(super) fn attach_item(&mut self, stay: Stay, now: Duration) -> AttachItem {
+        AttachItem { twin: self.id.clone(), stay, saw: self.stays.attaching(stay, now), knows: self.desired.version() }
+    }
+}
+
 impl GatewayCore {
     /// The application serves the device.
     pub(crate) fn attach(&mut self, id: &TwinId, now: Duration) -> Result<(), AppendError> {
         let index = self.serve(id, now)?;
         self.twin_mut(index).registration.interest = Interest::Attached;
+        self.bring_forward(id, now);
         Ok(())
     }
 
@@ -92,17 +101,16 @@ impl GatewayCore {
         if self.attaches.len() >= ATTACHES_IN_FLIGHT_MAX {
             return None;
         }
-        let mut items = Vec::new();
         let mut asked = Vec::new();
         let mut urgent = false;
-        while items.len() < ATTACH_ITEMS_MAX
+        while asked.len() < ATTACH_ITEMS_MAX
             && let Some(index) = self.attach_queue.front().copied()
         {
             let twin = &self.twins[index as usize];
             let is_urgent = twin.is_urgent();
             let wanted = twin.wanted_stay().filter(|stay| twin.stays.wants_attach(*stay, now));
             // Those that alarms wait for stand at the front, and have a frame of their own.
-            if wanted.is_some() && !items.is_empty() && is_urgent != urgent {
+            if wanted.is_some() && !asked.is_empty() && is_urgent != urgent {
                 break;
             }
             self.attach_queue.pop_front();
@@ -110,16 +118,16 @@ impl GatewayCore {
             twin.attach_queued = false;
             let Some(stay) = wanted else { continue };
             urgent = is_urgent;
-            let saw = twin.stays.attaching(stay, now);
-            items.push(AttachItem { twin: twin.id.clone(), stay, saw, knows: twin.desired.version() });
-            asked.push((index, stay));
+            asked.push((index, twin.attach_item(stay, now)));
         }
-        if items.is_empty() {
-            return None;
-        }
+        (!asked.is_empty()).then(|| Attach { urgent, ..self.attach_request(asked, now) })
+    }
+
+    pub(super) fn attach_request(&mut self, asked: Vec<(TwinIndex, AttachItem)>, now: Duration) -> Attach {
+        let (stays, items) = asked.into_iter().map(|(index, item)| ((index, item.stay), item)).unzip();
         let request = self.next_request();
-        self.attaches.insert(request, PendingAttach { since: now, stays: asked });
-        Some(Attach { request, items, urgent })
+        self.attaches.insert(request, PendingAttach { since: now, stays });
+        Attach { request, items, urgent: false, background: false }
     }
 
     pub(crate) fn next_request(&mut self) -> u64 {

@@ -71,6 +71,8 @@ impl GatewayCore {
     pub(crate) fn take_control(&mut self, now: std::time::Duration) -> Vec<Frame> {
         let mut frames: Vec<Frame> = self.call_results.drain(..).map(Frame::from).collect();
         frames.extend(self.take_attach(now).map(Frame::from));
+        frames.extend(self.take_background_attach(now).map(Frame::from));
+        frames.extend(self.take_quota_request().map(Frame::from));
         frames.extend(self.take_detach().map(Frame::from));
         frames.extend(self.take_received().map(Frame::from));
         frames

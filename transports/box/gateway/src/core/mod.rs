@@ -14,6 +14,7 @@ mod boots;
 pub(crate) mod calls;
 pub(crate) mod counters;
 pub(crate) mod dead_letters;
+mod deferred;
 pub(crate) mod desired;
 pub(crate) mod merging;
 pub(crate) mod ready;
@@ -48,6 +49,7 @@ use twin_transports::frames::session::FirstCredit;
 use crate::core::ages::MessageAges;
 use crate::core::counters::Counters;
 use crate::core::dead_letters::ROLLED_BACK;
+use crate::core::deferred::DeferredAttaches;
 use crate::core::merging::ReadingsGap;
 use crate::core::refusals::stand_in;
 use crate::core::sending::{AckLatency, InFlightBatch};
@@ -149,6 +151,7 @@ pub(crate) struct GatewayCore {
     /// Twins to look at again at a time.
     timers: BinaryHeap<Reverse<(Duration, TwinIndex)>>,
     attach_queue: VecDeque<TwinIndex>,
+    pub(crate) deferred: DeferredAttaches,
     detach_queue: VecDeque<(TwinId, Stay)>,
     attaches: HashMap<u64, PendingAttach>,
     next_request: u64,
@@ -236,6 +239,7 @@ impl GatewayCore {
             held: Vec::new(),
             timers: BinaryHeap::new(),
             attach_queue: VecDeque::new(),
+            deferred: DeferredAttaches::default(),
             detach_queue: VecDeque::new(),
             attaches: HashMap::new(),
             next_request: 1,
@@ -338,6 +342,11 @@ impl GatewayCore {
 
     pub(crate) fn twin_mut(&mut self, index: TwinIndex) -> &mut DeviceState {
         &mut self.twins[index as usize]
+    }
+
+    /// Is an alarm in the outbox?
+    pub(crate) fn holds_alarm(&self) -> bool {
+        self.twins.iter().any(|twin| twin.front_stay(Class::Alarm).is_some())
     }
 
     /// Messages in the outbox.

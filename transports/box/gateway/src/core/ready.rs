@@ -109,9 +109,10 @@ impl GatewayCore {
 
     fn refresh_attach(&mut self, index: TwinIndex, now: Duration) {
         let durable = self.writes.durable();
-        let twin = &self.twins[index as usize];
+        let twin = &mut self.twins[index as usize];
+        twin.attach_deferred = twin.attach_deferred && twin.may_defer_attach();
         let Some(stay) = twin.wanted_stay() else { return };
-        if twin.attach_queued || twin.must_wait(stay) {
+        if twin.attach_queued || twin.attach_deferred || twin.must_wait(stay) {
             return;
         }
         if twin.stays.wants_attach(stay, now) {

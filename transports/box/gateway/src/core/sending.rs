@@ -363,6 +363,7 @@ impl GatewayCore {
         self.counters.sessions += 1;
         for index in 0..self.twins.len() as TwinIndex {
             self.twin_mut(index).stays.reconnected(now);
+            self.defer_if_idle(index);
             self.refresh(index, now);
         }
         self.wakes.control = true;
@@ -383,6 +384,7 @@ impl GatewayCore {
             self.batches[lane_of(class)].clear();
         }
         self.attach_queue.clear();
+        self.deferred = super::DeferredAttaches::default();
         self.attaches.clear();
         self.received.clear();
         self.call_results.clear();

@@ -22,6 +22,7 @@ use crate::stay::DeviceStays;
 
 /// A device as this gateway knows it.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct DeviceState {
     pub(crate) id: TwinId,
     /// The number of forgotten devices that had this device's index before. Receipts outlive devices.
@@ -51,6 +52,10 @@ pub(crate) struct DeviceState {
     pub(crate) queued: [bool; LANES],
     /// Whether the device is in the queue of attaches.
     pub(crate) attach_queued: bool,
+    /// Whether the device waits for a quota, see [`deferred`](super::deferred).
+    pub(crate) attach_deferred: bool,
+    /// Whether the application has declared the device's availability.
+    pub(crate) is_declared: bool,
     /// Whether the device is in the list of those that wait for the disk.
     pub(crate) held: bool,
     /// The earliest time at which the device is looked at again.
@@ -109,6 +114,8 @@ impl DeviceState {
             calls: SeenCalls::default(),
             queued: [false; LANES],
             attach_queued: false,
+            attach_deferred: false,
+            is_declared: false,
             held: false,
             timer: None,
             wait: None,

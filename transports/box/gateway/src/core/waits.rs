@@ -122,6 +122,8 @@ impl GatewayCore {
         for RoamedTwin { twin, last, gateway } in items {
             let Some(index) = self.by_id.get(&twin).copied() else { continue };
             let twin = self.twin_mut(index);
+            // The answer to its attach tells a deferred device that it is lost.
+            twin.attach_deferred = false;
             if let Some(stay) = twin.stays.roamed(last) {
                 tracing::debug!(twin = %twin.id, %gateway, "another gateway took over the device");
                 // What the stay still holds is sent: the node may have taken some of it before, and refuses the rest.

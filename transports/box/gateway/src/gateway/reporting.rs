@@ -91,6 +91,9 @@ impl Gateway {
     /// Sets whether every reading of a device matters, as for a rule or a series. In a nearly full outbox, the reports of monitored devices
     /// are merged last, and the device then gets the alarm [`MERGED_ALARM`](crate::MERGED_ALARM). The setting is not stored.
     pub fn set_monitored(&self, twin: &TwinId, is_monitored: bool) -> Result<(), ReportError> {
+        if is_monitored {
+            self.shared.with(|core, now| core.bring_forward(twin, now));
+        }
         Ok(self.shared.core.lock().set_monitored(twin, is_monitored)?)
     }
 

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use tokio::time::Instant;
+use twin_transports::refuse::RefusalCode;
 
 use crate::session::end::SessionEnd;
 
@@ -41,6 +42,11 @@ impl ConnectOutcomes {
         self.answers.iter().filter(|(_, end)| matches!(end, SessionEnd::Failed(_))).map(|(address, _)| *address)
     }
 
+    /// Addresses whose nodes are busy.
+    pub(crate) fn busy(&self) -> impl Iterator<Item = SocketAddr> {
+        self.answers.iter().filter(|(_, end)| end.is(RefusalCode::Busy)).map(|(address, _)| *address)
+    }
+
     /// How the search ended, and when a standby was to be asked again.
     pub(crate) fn into_end(mut self, again_at: Option<Instant>) -> SessionEnd {
         if self.failures.is_empty() && self.answers.len() == 1 {
@@ -74,8 +80,6 @@ fn weight(end: &SessionEnd) -> (u8, std::time::Duration) {
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
-
-    use twin_transports::refuse::RefusalCode;
 
     use super::*;
 

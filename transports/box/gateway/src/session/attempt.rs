@@ -9,14 +9,14 @@ use parking_lot::Mutex;
 use quinn::{ConnectionError, Endpoint};
 use tokio::time::{Instant, sleep_until, timeout};
 use twin_transports::auth::Credentials;
-use twin_transports::endpoint::{EndpointError, client_endpoint, connect};
+use twin_transports::endpoint::{EndpointError, client_endpoint, connect_with};
 use twin_transports::link::{HandshakeFailure, Link, LinkError};
 use twin_transports::refuse::RefusalCode;
 
 use crate::lan::ProxyGateway;
 use crate::limits::{QUIC_HEAD_START, TURNED_AWAY_PAUSE, WELCOME_CONNECTS};
 use crate::session::end::SessionEnd;
-use crate::session::transport_choice::TransportChoice;
+use crate::session::transport_choice::{QuicSettings, TransportChoice};
 
 /// A link to a node, on which nothing was said yet.
 pub(crate) struct FreshLink {
@@ -90,7 +90,7 @@ async fn reach_by_either(
     ways: &Mutex<TransportChoice>,
 ) -> Result<FreshLink, SessionEnd> {
     let tcp_at = ways.lock().asked(address, Instant::now());
-    let mut quic = pin!(by_quic(address, shown));
+    let mut quic = pin!(by_quic(address, shown, ways));
     let mut tcp = pin!(async {
         sleep_until(tcp_at).await;
         by_tcp(address, shown).await
@@ -108,7 +108,7 @@ async fn reach_by_either(
             // It may only have come back since QUIC asked: then QUIC works as well, and is asked anew.
             Ok(reached) if !ways.lock().is_blocked() => {
                 let patience = QUIC_HEAD_START.max(reached.took * WELCOME_CONNECTS);
-                let again = timeout(patience, by_quic(address, shown)).await;
+                let again = timeout(patience, by_quic(address, shown, ways)).await;
                 (again.unwrap_or_else(|late| Err(ConnectFailure::Silent(SessionEnd::failed(late)))), Ok(reached))
             }
             Err(ConnectFailure::Silent(_)) => (quic.await, tcp),
@@ -131,10 +131,17 @@ async fn reach_by_either(
 }
 
 /// Connects by QUIC, however long it takes.
-pub(crate) async fn by_quic(address: SocketAddr, shown: &Arc<Credentials>) -> Result<FreshLink, ConnectFailure> {
+pub(crate) async fn by_quic(
+    address: SocketAddr,
+    shown: &Arc<Credentials>,
+    ways: &Mutex<TransportChoice>,
+) -> Result<FreshLink, ConnectFailure> {
     let begun = Instant::now();
-    let endpoint = client_endpoint(address).map_err(|error| ConnectFailure::Silent(SessionEnd::failed(error)))?;
-    match connect(&endpoint, address, shown).await {
+    let QuicSettings { large_packets, endpoint } = ways.lock().quic.clone();
+    let endpoint = endpoint
+        .map_or_else(|| client_endpoint(address), Ok)
+        .map_err(|error| ConnectFailure::Silent(SessionEnd::failed(error)))?;
+    match connect_with(&endpoint, address, shown, large_packets).await {
         Ok(connection) => Ok(FreshLink {
             endpoint: Some(endpoint),
             link: Link::Quic(connection),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use twin_backoff::{Backoff, jitter_up};
 use twin_core::numbers::OutboxId;
@@ -31,7 +31,7 @@ use crate::session::open::{SessionOutcome, run_session};
 use crate::session::renewal::RenewableCredentials;
 use crate::session::retry::ReconnectState;
 use crate::session::search::NodeSearch;
-use crate::session::transport_choice::TransportChoice;
+use crate::session::transport_choice::{QuicSettings, TransportChoice};
 use crate::shared::GatewayShared;
 
 /// Connects, again and again.
@@ -57,7 +57,12 @@ impl Drop for SilentNodeGuard<'_> {
 }
 
 impl Connector {
-    pub(crate) fn new(options: Options, nodes: NodeList, shared: Arc<GatewayShared>) -> Result<Self, OpenError> {
+    pub(crate) fn new(
+        options: Options,
+        quic: QuicSettings,
+        nodes: NodeList,
+        shared: Arc<GatewayShared>,
+    ) -> Result<Self, OpenError> {
         let boot_nonce = random_array(&*options.entropy)?;
         let renewal = RenewableCredentials::new(options.credentials.clone());
         let state_dir = options.disk.is_none().then_some(options.state_dir.as_path());
@@ -73,7 +78,7 @@ impl Connector {
             boot_nonce,
             started: Instant::now(),
             retry: Mutex::new(ReconnectState::new()),
-            ways: Arc::default(),
+            ways: Arc::new(Mutex::new(TransportChoice::new(quic))),
             renewal,
         })
     }
@@ -144,6 +149,7 @@ impl Connector {
         // The next search asks neighbours anew.
         *carried = self.carried();
         self.retry.lock().connected(reached.begun.elapsed());
+        self.retry.lock().set_spread(Duration::from_millis(control.welcome.spread_ms.into()));
         self.told(&control.welcome, &reached.shown).await;
         let begun = self.now();
         if let Some(lan) = &self.shared.lan {
@@ -317,7 +323,7 @@ impl Connector {
     }
 
     /// Begins to ask all nodes.
-    async fn search(&self) -> NodeSearch<impl Fn() -> Duration> {
+    async fn search(&self) -> NodeSearch<impl Fn(&SessionEnd) -> Option<Duration>> {
         let patience = self.retry.lock().patience();
         let found = self.names.lock().await.look_up(patience).await;
         let addresses = {
@@ -329,14 +335,14 @@ impl Connector {
         };
         // Credentials whose files were replaced are shown from the next connection on.
         let shown = self.renewal.to_show();
-        let standby_pause = || self.retry.lock().standby_pause(self.now(), self.draw());
+        let repeat_after = |end: &SessionEnd| self.retry_state().repeat_after(end, self.now(), self.draw());
         NodeSearch::new(
             addresses,
             ConnectOutcomes::new(found.failures),
             shown,
             Arc::clone(&self.ways),
             patience,
-            standby_pause,
+            repeat_after,
         )
     }
 
@@ -388,7 +394,9 @@ impl Connector {
         let mut pause = self.ways.lock().pause();
         loop {
             sleep_until(Instant::now() + jitter_up(pause, self.draw())).await;
-            if let Ok(Ok(reached)) = timeout(CONNECT_TIMEOUT, by_quic(present.address, &self.renewal.to_show())).await {
+            if let Ok(Ok(reached)) =
+                timeout(CONNECT_TIMEOUT, by_quic(present.address, &self.renewal.to_show(), &self.ways)).await
+            {
                 tracing::info!(address = %present.address, "QUIC connectivity restored");
                 self.ways.lock().returned(present.address, Instant::now());
                 return reached;
@@ -398,7 +406,7 @@ impl Connector {
     }
 
     /// How a search ended without a session. Who did not answer is asked last in the next one.
-    fn none_serves(&self, search: NodeSearch<impl Fn() -> Duration>) -> SessionEnd {
+    fn none_serves(&self, search: NodeSearch<impl Fn(&SessionEnd) -> Option<Duration>>) -> SessionEnd {
         let order = &mut self.retry.lock().order;
         for address in search.failed() {
             order.left(address);
@@ -408,9 +416,16 @@ impl Connector {
 
     /// The pause after a search, or a session that lived so long.
     fn pause(&self, end: &SessionEnd, lived: Duration) -> Duration {
-        let pause = self.retry.lock().pause(end, lived, self.now(), self.draw());
+        let pause = self.retry_state().pause(end, lived, self.now(), self.draw());
         let again_in = end.again_at().map(|at| at.saturating_duration_since(Instant::now()));
         again_in.map_or(pause, |again_in| again_in.min(pause))
+    }
+
+    /// Locks the state from which pauses are drawn, and tells it whether an alarm waits.
+    fn retry_state(&self) -> MutexGuard<'_, ReconnectState> {
+        let mut retry = self.retry.lock();
+        retry.holds_alarm = self.shared.core.lock().holds_alarm();
+        retry
     }
 
     fn draw(&self) -> u64 {

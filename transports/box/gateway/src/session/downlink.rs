@@ -44,6 +44,7 @@ pub(crate) async fn downlink(
             Ok(Some(Frame::Survey(survey))) => surveys.ask(survey),
             Ok(Some(Frame::FeatureResponse(response))) => shared.feature_requests.lock().answered(response),
             Ok(Some(Frame::Call(call))) => {
+                shared.with(|core, now| core.bring_forward(&call.twin, now));
                 if let CallStep::Run(call) = shared.with(|core, _| core.call(call)) {
                     run(shared, call);
                 }
@@ -57,6 +58,8 @@ pub(crate) async fn downlink(
                         core.discard_outdated(answer.request, &answer.reading_ages);
                         core.attach_results(answer.request, answer.results, now);
                     }
+                    Frame::AttachQuota(quota) => core.quota_granted(quota),
+                    Frame::AttachWanted(wanted) => wanted.twins.iter().for_each(|twin| core.bring_forward(twin, now)),
                     Frame::Desired(desired) => core.desired(desired, now),
                     Frame::DesiredMany(many) => many.items.into_iter().for_each(|desired| core.desired(desired, now)),
                     Frame::Roamed(roamed) => core.roamed(roamed.items, now),

@@ -42,7 +42,7 @@ pub(crate) enum SessionEnd {
         decisive: Box<SessionEnd>,
         /// The answer of each node, as text.
         text: String,
-        /// The time at which a standby among the nodes was to be asked again.
+        /// The time at which a standby or a busy node was to be asked again.
         again_at: Option<Instant>,
     },
 }
@@ -60,10 +60,14 @@ impl SessionEnd {
         }
     }
 
-    /// The time to ask again, whatever the pause: a standby may be the active node by now.
+    /// The time to ask again, whatever the pause: a standby may be the active node by now, and a busy node may have room.
     pub(crate) fn again_at(&self) -> Option<Instant> {
         match self {
-            Self::NoneServes { decisive, again_at, .. } if matches!(**decisive, Self::Standby(_)) => *again_at,
+            Self::NoneServes { decisive, again_at, .. }
+                if matches!(**decisive, Self::Standby(_)) || self.is(RefusalCode::Busy) =>
+            {
+                *again_at
+            }
             _ => None,
         }
     }

@@ -38,5 +38,5 @@ mod replacement;
 mod retry;
 mod search;
 mod survey;
-mod transport_choice;
+pub(crate) mod transport_choice;
 mod uplink;

@@ -64,6 +64,7 @@ pub(crate) async fn run_session<F: Future<Output = FreshLink>>(
         is_carried: shared.lan.as_ref().is_some_and(|lan| lan.through().is_some()),
     };
     let is_current = shared.with(|core, now| {
+        core.deferred.is_supported = welcome.attach_quotas;
         let is_current = core.connected(session, now);
         core.ages.is_history_known = welcome.history;
         core.ages.read_clock(&*shared.clock, now);

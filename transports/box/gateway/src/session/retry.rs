@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use twin_backoff::{Backoff, jitter_up};
+use twin_transports::limits::RECONNECT_SPREAD_MAX;
 use twin_transports::refuse::RefusalCode;
 
-use crate::limits::{ATTEMPT_TIMEOUT_MIN, CONNECT_TIMEOUT};
+use crate::limits::{ATTEMPT_TIMEOUT_MIN, CONNECT_TIMEOUT, RETRY_AFTER_MAX, SESSION_GOOD_AFTER, STANDBY_PAUSE_MIN};
 use crate::session::displaced::DisplacementBackoff;
 use crate::session::end::SessionEnd;
 use crate::session::order::AddressPreference;
@@ -25,6 +26,10 @@ pub(crate) struct ReconnectState {
     patience: Duration,
     /// The least patience for an attempt: the time that attempts are known to need here.
     patience_min: Duration,
+    /// The time over which the last node asked its gateways to spread their attempts.
+    spread: Duration,
+    /// A gateway with an alarm does not wait for its turn.
+    pub(crate) holds_alarm: bool,
     /// The order in which addresses are tried.
     pub(crate) order: AddressPreference,
 }
@@ -38,6 +43,8 @@ impl ReconnectState {
             handed_over_at: None,
             patience: ATTEMPT_TIMEOUT_MIN,
             patience_min: ATTEMPT_TIMEOUT_MIN,
+            spread: Duration::ZERO,
+            holds_alarm: false,
             order: AddressPreference::default(),
         }
     }
@@ -45,7 +52,13 @@ impl ReconnectState {
     /// How long the next attempt may take, welcome included. Each has twice as long as the one before, so that a slow network
     /// or a node with a crowd at its door gets its chance, and a node that is back from a restart is asked again soon.
     pub(crate) fn patience(&self) -> Duration {
-        self.patience
+        // In a crowd, an abandoned handshake only adds to the node's work.
+        self.patience.max(self.spread * 2).min(CONNECT_TIMEOUT)
+    }
+
+    /// Takes the spread that a node has asked for.
+    pub(crate) fn set_spread(&mut self, spread: Duration) {
+        self.spread = spread.min(RECONNECT_SPREAD_MAX);
     }
 
     /// How long a link usually takes here, about.
@@ -82,12 +95,31 @@ impl ReconnectState {
         {
             return jitter_up(self.displaced.again(*least, now), random);
         }
-        pause(end, lived, self.absence(now), &mut self.backoff, random)
+        let pause = pause(end, lived, self.absence(now), &mut self.backoff, random);
+        let is_sent_on = end.is(RefusalCode::Unavailable) && lived >= SESSION_GOOD_AFTER;
+        if self.holds_alarm && is_sent_on { pause.min(STANDBY_PAUSE_MIN) } else { pause }
     }
 
-    /// The pause before a standby is asked again while other nodes still owe an answer.
-    pub(crate) fn standby_pause(&self, now: Duration, random: u64) -> Duration {
-        standby_pause(self.absence(now), random)
+    /// The pause before a node is asked again while others still owe an answer. `None`: its answer stands for this search.
+    pub(crate) fn repeat_after(&self, end: &SessionEnd, now: Duration, random: u64) -> Option<Duration> {
+        let mut absence = self.absence(now);
+        let least = match end {
+            SessionEnd::Standby(_) => Duration::ZERO,
+            SessionEnd::Refused { retry_after, .. } if end.is(RefusalCode::Unavailable) => (*retry_after)?,
+            SessionEnd::Refused { retry_after, .. } if end.is(RefusalCode::Busy) => {
+                // A busy node is active, so its pauses grow more slowly than those of a cluster without a leader.
+                absence.longest = longest_after(self.away_for(now) / 4).max(self.own_spread());
+                (*retry_after)?
+            }
+            // In a crowd, the search outlasts a failed handshake by seconds.
+            SessionEnd::Failed(_) if self.spread > ATTEMPT_TIMEOUT_MIN => Duration::ZERO,
+            _ => return None,
+        };
+        Some(standby_pause(absence, random).max(least.min(RETRY_AFTER_MAX)))
+    }
+
+    fn own_spread(&self) -> Duration {
+        if self.holds_alarm { Duration::ZERO } else { self.spread }
     }
 
     /// The time for which there has been no node to talk to.
@@ -96,7 +128,7 @@ impl ReconnectState {
     }
 
     fn absence(&self, now: Duration) -> OutageDuration {
-        let longest = longest_after(self.away_for(now));
+        let longest = longest_after(self.away_for(now)).max(self.own_spread());
         OutageDuration { longest, handed_over: self.handed_over_at.map(|at| now.saturating_sub(at)) }
     }
 }
@@ -118,6 +150,29 @@ mod tests {
             now += retry.pause(&SessionEnd::Failed("no answer".into()), Duration::ZERO, now, u64::MAX / 3);
         }
         begun
+    }
+
+    #[test]
+    fn a_crowd_spreads_its_attempts_except_for_alarms() {
+        let busy = SessionEnd::Refused {
+            code: "busy".into(),
+            message: String::new(),
+            retry_after: Some(SECOND / 2),
+            next: None,
+        };
+        let mut retry = ReconnectState::new();
+        retry.lost(Duration::ZERO);
+        let longest_s = |retry: &ReconnectState, end, now| {
+            (0..20_000).filter_map(|random| retry.repeat_after(end, now, random)).max().map(|pause| pause.as_secs())
+        };
+        assert_eq!([16, 160].map(|away_s| longest_s(&retry, &busy, away_s * SECOND)), [Some(1), Some(9)]);
+        assert_eq!(retry.repeat_after(&SessionEnd::Failed(String::new()), SECOND, 0), None);
+        retry.set_spread(8 * SECOND);
+        let standby = SessionEnd::Standby(String::new());
+        for (holds_alarm, seconds) in [(false, 7), (true, 1)] {
+            retry.holds_alarm = holds_alarm;
+            assert_eq!([&busy, &standby].map(|end| longest_s(&retry, end, SECOND)), [Some(seconds); 2]);
+        }
     }
 
     #[test]

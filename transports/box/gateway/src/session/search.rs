@@ -1,8 +1,8 @@
 //! A search for the node that serves gateways: all addresses are asked, each a moment after the one before, and whichever connects first is
 //! tried first.
 //!
-//! A standby refuses at once, and may be the next active node: it is asked again while others still owe their answer. Only connections are
-//! made beside each other; one says hello at a time (see `connect.rs`), as two addresses may be the same node's, where the second session of a
+//! A standby refuses at once, and may be the next active node: like a busy node, it is asked again while others still owe their answer.
+//! Only connections are made beside each other; one says hello at a time (see `connect.rs`), as two addresses may be the same node's, where the second session of a
 //! gateway ends the first.
 
 use std::collections::{HashMap, VecDeque};
@@ -36,27 +36,27 @@ pub(crate) struct NodeSearch<P> {
     ways: Arc<Mutex<TransportChoice>>,
     /// How long an attempt may take.
     patience: Duration,
-    /// The pause before a standby is asked again.
-    standby_pause: P,
-    /// The time at which each standby is asked again.
+    /// Gives the pause before a node with this answer is asked again, if it is.
+    repeat_after: P,
+    /// The time at which each such node is asked again.
     again_at: HashMap<SocketAddr, Instant>,
 }
 
 struct ConnectAttempt {
     address: SocketAddr,
-    /// The node had already said that it is a standby.
+    /// The node had already answered once.
     is_repeated: bool,
     result: Result<FreshLink, SessionEnd>,
 }
 
-impl<P: Fn() -> Duration> NodeSearch<P> {
+impl<P: Fn(&SessionEnd) -> Option<Duration>> NodeSearch<P> {
     pub(crate) fn new(
         addresses: VecDeque<SocketAddr>,
         answers: ConnectOutcomes,
         shown: Arc<Credentials>,
         ways: Arc<Mutex<TransportChoice>>,
         patience: Duration,
-        standby_pause: P,
+        repeat_after: P,
     ) -> Self {
         Self {
             waiting: addresses,
@@ -68,7 +68,7 @@ impl<P: Fn() -> Duration> NodeSearch<P> {
             shown,
             ways,
             patience,
-            standby_pause,
+            repeat_after,
             again_at: HashMap::new(),
         }
     }
@@ -90,6 +90,11 @@ impl<P: Fn() -> Duration> NodeSearch<P> {
 
     /// The node there gave no session.
     pub(crate) fn note(&mut self, address: SocketAddr, end: SessionEnd) {
+        if let Some(pause) = (self.repeat_after)(&end) {
+            let again_at = Instant::now() + pause;
+            self.again_at.insert(address, again_at);
+            self.ask(address, Some(again_at));
+        }
         self.answers.note(address, end);
     }
 
@@ -105,7 +110,8 @@ impl<P: Fn() -> Duration> NodeSearch<P> {
 
     /// Returns the reason why the search ended.
     pub(crate) fn into_end(self) -> SessionEnd {
-        self.answers.into_end(self.again_at.into_values().min())
+        let of_busy = self.answers.busy().filter_map(|address| self.again_at.get(&address).copied()).min();
+        self.answers.into_end(of_busy.or(self.again_at.into_values().min()))
     }
 
     /// Waits for one thing to happen. `false`: nothing will.
@@ -148,16 +154,10 @@ impl<P: Fn() -> Duration> NodeSearch<P> {
             // There is nothing to wait for before the next one is asked.
             self.next_at = Instant::now();
         }
-        let end = match result {
-            Ok(reached) => return self.found.push_back(reached),
-            Err(end) => end,
-        };
-        if matches!(end, SessionEnd::Standby(_)) {
-            let again_at = Instant::now() + (self.standby_pause)();
-            self.again_at.insert(address, again_at);
-            self.ask(address, Some(again_at));
+        match result {
+            Ok(reached) => self.found.push_back(reached),
+            Err(end) => self.note(address, end),
         }
-        self.answers.note(address, end);
     }
 }
 
@@ -175,6 +175,7 @@ mod tests {
     use twin_transports::tls::{NodeCertificates, SERVER_NAME, STANDBY_ALPN};
 
     use super::*;
+    use crate::session::retry::ReconnectState;
 
     /// Attempts end only as QUIC ends them.
     const FOR_EVER: Duration = Duration::from_secs(3600);
@@ -207,7 +208,7 @@ mod tests {
             (endpoint, addr)
         }
 
-        fn search(&self, addresses: &[SocketAddr]) -> NodeSearch<fn() -> Duration> {
+        fn search(&self, addresses: &[SocketAddr]) -> NodeSearch<fn(&SessionEnd) -> Option<Duration>> {
             let credentials = Credentials {
                 site: SiteId::new("s").unwrap(),
                 name: GatewayName::new("g").unwrap(),
@@ -218,7 +219,7 @@ mod tests {
                 file: None,
             };
             let addresses = addresses.iter().copied().collect();
-            let pause = || Duration::from_millis(10);
+            let pause = |end: &SessionEnd| ReconnectState::new().repeat_after(end, Duration::ZERO, 0);
             NodeSearch::new(
                 addresses,
                 ConnectOutcomes::default(),
@@ -249,6 +250,21 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_busy_node_is_asked_again_while_another_address_is_silent() {
+        let nodes = Nodes::new();
+        let (_socket, silent) = silent();
+        let (_node, address) = nodes.start(None);
+        let mut search = nodes.search(&[address, silent]);
+        assert!(search.next().await.is_some());
+        let retry_after = Some(Duration::ZERO);
+        search.note(
+            address,
+            SessionEnd::Refused { code: "busy".into(), message: String::new(), retry_after, next: None },
+        );
+        assert_eq!(search.next().await.map(|link| link.address), Some(address));
+    }
+
+    #[tokio::test]
     async fn a_standby_that_becomes_active_is_found_while_another_address_is_silent() {
         let nodes = Nodes::new();
         let ((_socket, silent), (node, addr)) = (silent(), nodes.start(Some(STANDBY_ALPN)));
@@ -267,7 +283,8 @@ mod tests {
         let nodes = Nodes::new();
         let ((_socket, silent), (_node, standby)) = (silent(), nodes.start(Some(STANDBY_ALPN)));
         let mut search = nodes.search(&[silent, standby]);
-        (search.patience, search.standby_pause) = (Duration::from_secs(2), || FOR_EVER);
+        search.patience = Duration::from_secs(2);
+        search.repeat_after = |end| matches!(end, SessionEnd::Standby(_)).then_some(FOR_EVER);
         let begun = Instant::now();
         assert!(tokio::time::timeout(WAIT, search.next()).await.expect("an end in time").is_none());
         assert_eq!(search.failed().collect::<Vec<_>>(), [silent]);

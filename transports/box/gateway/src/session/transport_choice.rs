@@ -11,9 +11,17 @@ use twin_backoff::Backoff;
 
 use crate::limits::{ADDRESSES_MAX, QUIC_AGAIN_MAX, QUIC_AGAIN_MIN, QUIC_HEAD_START, QUIC_SILENCE_MAX};
 
+/// The [`Extensions`](crate::Extensions) that concern QUIC.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct QuicSettings {
+    pub(crate) large_packets: bool,
+    pub(crate) endpoint: Option<quinn::Endpoint>,
+}
+
 /// The record of earlier attempts that decides between QUIC and TCP.
 #[derive(Debug)]
 pub(crate) struct TransportChoice {
+    pub(crate) quic: QuicSettings,
     /// Addresses that have not answered by QUIC, and when they were first asked. The oldest come first.
     silent: Vec<(SocketAddr, Instant)>,
     /// A node was reached by TCP while QUIC had no answer, and none has answered by QUIC since.
@@ -26,11 +34,15 @@ pub(crate) struct TransportChoice {
 
 impl Default for TransportChoice {
     fn default() -> Self {
-        Self { silent: Vec::new(), is_blocked: false, pause: QUIC_AGAIN_MIN, returned_at: None }
+        Self::new(QuicSettings::default())
     }
 }
 
 impl TransportChoice {
+    pub(crate) fn new(quic: QuicSettings) -> Self {
+        Self { quic, silent: Vec::new(), is_blocked: false, pause: QUIC_AGAIN_MIN, returned_at: None }
+    }
+
     /// Notes that this address is asked by QUIC now. Gives when TCP is to be tried, if it has not answered by then.
     pub(crate) fn asked(&mut self, address: SocketAddr, now: Instant) -> Instant {
         let known = self.silent.iter().find(|(silent, _)| *silent == address).map(|(_, since)| *since);

@@ -8,6 +8,7 @@ mod corpus;
 mod cost;
 mod credit;
 mod dead_letters;
+mod deferred;
 mod eager;
 mod flash;
 mod harness;

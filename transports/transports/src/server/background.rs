@@ -1,0 +1,85 @@
+//! Paces the attaches of idle devices, so that devices with work do not wait behind millions of them after a failover.
+//!
+//! Idle devices wait on their gateway, which asks for a quota for each frame. The node holds no attach back, so a session's commands keep their order.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::time::{Instant, sleep_until, timeout};
+use twin_core::ids::TwinId;
+
+use super::downlink::SessionDownlink;
+use crate::frames::device::{AttachQuota, AttachWanted};
+use crate::limits::{
+    ATTACH_ITEMS_MAX, ATTACH_QUOTA_DELAY, ATTACH_QUOTA_TIMEOUT, QUIET_HANDSHAKES_MAX, SESSION_TWINS_MAX,
+};
+
+/// A session's part in the pacing.
+#[derive(Default)]
+pub(super) struct BackgroundAttaches {
+    /// The latest request, and the permit for its response.
+    request: Mutex<Option<(AttachQuota, OwnedSemaphorePermit)>>,
+    requested: Notify,
+    /// The unused quota. Dropping the sender ends the wait for its use.
+    granted: Mutex<Option<(OwnedSemaphorePermit, oneshot::Sender<()>)>>,
+    /// The unattached devices whose `desired` has changed.
+    wanted: Mutex<BTreeSet<TwinId>>,
+    has_wanted: Notify,
+}
+
+impl BackgroundAttaches {
+    pub(super) fn request(&self, quota: AttachQuota, response: OwnedSemaphorePermit) {
+        *self.request.lock() = Some((quota, response));
+        self.requested.notify_one();
+    }
+
+    /// Takes the granted quota, to be held until its attaches are answered.
+    pub(super) fn take_quota(&self) -> Option<OwnedSemaphorePermit> {
+        self.granted.lock().take().map(|(quota, _)| quota)
+    }
+
+    /// Asks the gateway to attach a device at once. Beyond the bound, the device waits for its turn.
+    pub(super) fn want(&self, twin: &TwinId) {
+        let mut wanted = self.wanted.lock();
+        if wanted.len() < SESSION_TWINS_MAX && wanted.insert(twin.clone()) {
+            self.has_wanted.notify_one();
+        }
+    }
+}
+
+/// Runs until it is dropped. Sends nothing to a gateway that asks for no quota.
+pub(super) async fn pace_attaches(downlink: Arc<SessionDownlink>, quotas: Arc<Semaphore>) {
+    downlink.background.requested.notified().await;
+    tokio::join!(grant_quotas(&downlink, quotas), send_wanted(&downlink));
+}
+
+async fn grant_quotas(SessionDownlink { background, stats, out, .. }: &SessionDownlink, quotas: Arc<Semaphore>) {
+    loop {
+        let Some((request, response)) = background.request.lock().take() else {
+            background.requested.notified().await;
+            continue;
+        };
+        let Ok(quota) = quotas.clone().acquire_many_owned(request.devices).await else { return };
+        if stats.handshakes_open.get() > QUIET_HANDSHAKES_MAX {
+            sleep_until(Instant::now() + ATTACH_QUOTA_DELAY).await;
+        }
+        let (unused, used) = oneshot::channel();
+        *background.granted.lock() = Some((quota, unused));
+        out.send(request, response);
+        let _used_or_late = timeout(ATTACH_QUOTA_TIMEOUT, used).await;
+        drop(background.take_quota());
+    }
+}
+
+async fn send_wanted(SessionDownlink { background, calls, out, .. }: &SessionDownlink) {
+    loop {
+        background.has_wanted.notified().await;
+        while !background.wanted.lock().is_empty() {
+            let Ok(permit) = calls.clone().acquire_owned().await else { return };
+            let twins = std::iter::from_fn(|| background.wanted.lock().pop_first()).take(ATTACH_ITEMS_MAX).collect();
+            out.send(AttachWanted { twins }, permit);
+        }
+    }
+}
