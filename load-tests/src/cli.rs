@@ -83,6 +83,9 @@ pub(crate) enum Command {
     /// A gateway in this process, for the audit
     #[command(hide = true)]
     GatewayWorker(WorkerArgs),
+    /// Many gateways in this process, for `failover`
+    #[command(hide = true)]
+    CrowdWorker,
     /// A gateway with a content cache in this process, for `content`
     #[command(hide = true)]
     ContentGateway(ContentGatewayArgs),

@@ -87,6 +87,7 @@ fn main() -> ExitCode {
         Command::Idle(args) => idle::run(&args),
         Command::Node(args) => node::run(args).map(|()| true),
         Command::GatewayWorker(args) => audit::worker::run(&args).map(|()| true),
+        Command::CrowdWorker => cluster::crowd_worker::run().map(|()| true),
         Command::ContentGateway(args) => content::run_gateway(&args).map(|()| true),
         Command::ActixBaseline { body } => baselines::serve_actix(&body).map(|()| true),
         Command::EchoBaseline { dir } => baselines::serve_echo(&dir).map(|()| true),

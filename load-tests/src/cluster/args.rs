@@ -12,9 +12,15 @@ pub(crate) struct FailoverArgs {
     /// Reports a second
     #[arg(long, value_name = "N", default_value_t = 500, value_parser = clap::value_parser!(u32).range(10..=1_000_000))]
     pub(crate) rate: u32,
-    /// So many more gateways, which report nothing, come back at once each time
+    /// Further gateways, each with --devices, which report once after each failure
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=10_000))]
     pub(crate) gateways: u32,
+    /// Let the further gateways probe for large packets, as those of 0.2.0 do
+    #[arg(long)]
+    pub(crate) large_packets: bool,
+    /// Run this program as the nodes, such as an earlier release
+    #[arg(long, value_name = "FILE")]
+    pub(crate) twind: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) store: StoreArgs,
 }

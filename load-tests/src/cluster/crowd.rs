@@ -1,166 +1,132 @@
-//! Thousands of gateways that come back at once when they have lost their node.
-//!
-//! They have sessions and nothing else ([`crate::raw_session`]), so that the nodes get the machine. Each asks the nodes as the SDK does: one a moment
-//! after the other, and those that give no session again and again.
+//! Thousands of gateways that lose their node together. They run the SDK, in processes of their own ([`super::crowd_worker`]).
 
-use std::net::SocketAddr;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::io::Write as _;
+use std::process::{Command, Stdio};
+use std::time::Instant;
 
-use anyhow::bail;
-use futures_util::future::select_all;
-use parking_lot::Mutex;
-use quinn::Endpoint;
-use rand::RngExt as _;
-use tokio::sync::watch;
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
-use twin_gateway::Credentials;
-use twin_gateway::limits::{CONNECT_TIMEOUT, NEXT_NODE_AFTER, STANDBY_PAUSE_MAX, STANDBY_PAUSE_MIN};
-use twin_transports::codec::encode_datagram;
-use twin_transports::endpoint::client_endpoint;
-use twin_transports::frames::session::Heartbeat;
-use twin_transports::limits::HEARTBEAT_INTERVAL;
+use anyhow::Context as _;
+use serde_json::{Value, json};
+use twin_node_harness::Process;
 
+use super::args::FailoverArgs;
+use super::crowd_worker::{CrowdPlan, PER_SITE, SAMPLES};
+use super::{AGREE_TIMEOUT, ClusterNodes, NODES};
 use crate::bench::BenchmarkContext;
-use crate::cluster::{AGREE_TIMEOUT, ClusterNodes};
-use crate::raw_session::{GatewayBootIdentity, RawGatewaySession};
-use crate::thin::{PER_ENDPOINT, register};
+use crate::measure::procfs::cpu_s;
+use crate::output::{FigureTarget, MeasuredFigure};
+use crate::thin::register;
 
-/// Gateways of a store.
-const PER_SITE: u32 = 10;
-/// Interval between checks of whether all gateways are back.
-const LOOK_INTERVAL: Duration = Duration::from_millis(5);
-
-/// A session of a gateway.
-#[derive(Clone, Copy, Debug)]
-struct OpenedSession {
-    at: SocketAddr,
-    when: Instant,
-    /// Number of times that the gateway had been sent back before.
-    times: u32,
-}
+/// Each gateway has a thread and an open file.
+const PER_PROCESS: u32 = 2_000;
 
 /// The gateways; gone when dropped.
-pub(super) struct ReconnectingGateways {
-    times: watch::Sender<u32>,
-    sessions: Arc<Mutex<Vec<Option<OpenedSession>>>>,
-    _gateways: JoinSet<()>,
+pub(super) struct Crowd {
+    workers: Vec<Process>,
+    _outboxes: tempfile::TempDir,
 }
 
-impl ReconnectingGateways {
-    /// Registers so many gateways, and waits until all are connected.
-    pub(super) fn open(bench: &mut BenchmarkContext, members: &ClusterNodes, gateways: u32) -> anyhow::Result<Self> {
-        bench.doing(format!("connecting {gateways} gateways"));
-        let dir = bench.directory("crowd")?;
-        let credentials = register(&members.rests()[0], &dir, gateways, PER_SITE)?;
-        let nodes: Arc<[SocketAddr]> = members.quic_addrs().into();
-        let (times, sessions) = (watch::Sender::new(0), Arc::new(Mutex::new(vec![None; credentials.len()])));
-        let _runtime = bench.runtime.enter();
-        let mut running = JoinSet::new();
-        let mut endpoint = None;
-        for (at, credentials) in credentials.into_iter().enumerate() {
-            if at % PER_ENDPOINT == 0 {
-                endpoint = Some(client_endpoint(nodes[0])?);
-            }
-            let Some(endpoint) = endpoint.clone() else { continue };
-            let gateway = ThinGateway {
-                endpoint,
-                credentials,
-                run: GatewayBootIdentity::random(),
-                nodes: Arc::clone(&nodes),
-                at,
+/// The crowd's return after one failure. Times and CPU times are seconds since the failure.
+pub(super) struct CrowdReturn {
+    acked_s: f64,
+    acked_cpu_s: f64,
+    attached_s: f64,
+    attached_cpu_s: f64,
+    /// For each sampled gateway, the times from its session to its ack, and to a new price.
+    delays_s: Vec<[f64; 2]>,
+    /// Elections after the one that made another node active.
+    elections: u64,
+}
+
+impl Crowd {
+    /// Registers the gateways, and waits until all their devices are attached.
+    pub(super) fn open(
+        bench: &mut BenchmarkContext,
+        members: &ClusterNodes,
+        args: &FailoverArgs,
+    ) -> anyhow::Result<Self> {
+        bench.doing(format!("connecting {} gateways with {} devices each", args.gateways, args.store.devices));
+        let credentials = bench.directory("crowd")?;
+        register(&members.rests()[0], &credentials, args.gateways, PER_SITE)?;
+        // Real gateways do not share the nodes' disk.
+        let outboxes = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?;
+        let mut workers = Vec::new();
+        for first in (0..args.gateways).step_by(PER_PROCESS as usize) {
+            let plan = CrowdPlan {
+                nodes: members.quic(),
+                token: members.rests()[0].token().to_owned(),
+                credentials: credentials.clone(),
+                outboxes: outboxes.path().to_owned(),
+                gateways: first..args.gateways.min(first + PER_PROCESS),
+                devices: args.store.devices,
+                sample_one_in: args.gateways.div_ceil(SAMPLES),
+                large_packets: args.large_packets,
             };
-            running.spawn(gateway.run(times.subscribe(), Arc::clone(&sessions)));
+            let mut command = Command::new(std::env::current_exe()?);
+            let mut worker = Process::spawn(command.arg("crowd-worker").stdin(Stdio::piped()).stdout(Stdio::piped()))?;
+            tell(&mut worker, &json!(plan))?;
+            worker.ready_line(3 * AGREE_TIMEOUT).context("the crowd did not connect")?;
+            workers.push(worker);
         }
-        let crowd = Self { times, sessions, _gateways: running };
-        crowd.all_back(None)?;
-        Ok(crowd)
+        Ok(Self { workers, _outboxes: outboxes })
     }
 
-    /// All of them lose their sessions now.
-    pub(super) fn come_back(&self) {
-        self.times.send_modify(|times| *times += 1);
+    /// Has each gateway report once, just after the node `lost` has failed, and waits until all is as before.
+    pub(super) fn come_back(
+        &mut self,
+        members: &ClusterNodes,
+        lost: usize,
+        failed: Instant,
+    ) -> anyhow::Result<CrowdReturn> {
+        let survivor = (lost + 1) % NODES;
+        let cpu_times =
+            || members.pids(survivor).into_iter().take(NODES - 1).map(cpu_s).collect::<anyhow::Result<Vec<_>>>();
+        let before = cpu_times()?;
+        // The new leader is the busier survivor.
+        let leader_cpu_s =
+            || anyhow::Ok(cpu_times()?.iter().zip(&before).map(|(now, before)| now - before).fold(0.0, f64::max));
+        self.workers.iter_mut().try_for_each(|worker| tell(worker, &json!(members.http_addr(survivor))))?;
+        let elected = members.term_without(lost)?;
+        self.next_lines().context("not all gateways have an ack")?;
+        let acked_s = failed.elapsed().as_secs_f64();
+        let acked_cpu_s = leader_cpu_s()?;
+        let lines = self.next_lines().context("not all devices are attached")?;
+        let delays: Vec<Vec<[f64; 2]>> =
+            serde_json::from_value(lines.iter().map(|line| line["delays"].clone()).collect())?;
+        Ok(CrowdReturn {
+            acked_s,
+            acked_cpu_s,
+            attached_s: failed.elapsed().as_secs_f64(),
+            attached_cpu_s: leader_cpu_s()?,
+            delays_s: delays.concat(),
+            elections: members.term_without(lost)?.saturating_sub(elected),
+        })
     }
 
-    /// Waits until each has had a session again since then, with another node than this one; when the last was opened.
-    pub(super) fn all_back(&self, lost: Option<SocketAddr>) -> anyhow::Result<Instant> {
-        let (times, deadline) = (*self.times.borrow(), Instant::now() + AGREE_TIMEOUT);
-        loop {
-            let is_back = |opened: &&OpenedSession| opened.times == times && Some(opened.at) != lost;
-            let (back, all) = {
-                let sessions = self.sessions.lock();
-                (
-                    sessions.iter().flatten().filter(is_back).map(|opened| opened.when).collect::<Vec<_>>(),
-                    sessions.len(),
-                )
-            };
-            if back.len() == all
-                && let Some(last) = back.iter().max()
-            {
-                return Ok(*last);
-            }
-            if Instant::now() > deadline {
-                bail!("{} of {all} gateways have a session after {AGREE_TIMEOUT:?}", back.len());
-            }
-            std::thread::sleep(LOOK_INTERVAL);
-        }
+    fn next_lines(&mut self) -> std::io::Result<Vec<Value>> {
+        self.workers.iter_mut().map(|worker| worker.ready_line(AGREE_TIMEOUT)).collect()
     }
 }
 
-struct ThinGateway {
-    endpoint: Endpoint,
-    credentials: Credentials,
-    run: GatewayBootIdentity,
-    nodes: Arc<[SocketAddr]>,
-    at: usize,
+fn tell(worker: &mut Process, line: &Value) -> anyhow::Result<()> {
+    Ok(writeln!(worker.stdin.as_mut().context("the worker has no input")?, "{line}")?)
 }
 
-impl ThinGateway {
-    /// Has a session, or looks for one, until it is dropped.
-    async fn run(self, mut sent_back: watch::Receiver<u32>, sessions: Arc<Mutex<Vec<Option<OpenedSession>>>>) {
-        loop {
-            let times = *sent_back.borrow_and_update();
-            let (at, session) = self.search().await;
-            if sent_back.has_changed().unwrap_or(false) {
-                // It may be with the node that has just gone.
-                continue;
-            }
-            sessions.lock()[self.at] = Some(OpenedSession { at, when: Instant::now(), times });
-            tokio::select! {
-                _ = sent_back.changed() => {}
-                () = keep(&session) => {}
-            }
-        }
-    }
-
-    async fn search(&self) -> (SocketAddr, RawGatewaySession) {
-        let asked = self.nodes.iter().zip(0_u32..).map(|(node, before)| {
-            Box::pin(async move {
-                sleep(NEXT_NODE_AFTER * before).await;
-                loop {
-                    let agent = format!("crowd/{}", self.at);
-                    let opening = RawGatewaySession::open(&self.endpoint, *node, &self.credentials, self.run, agent);
-                    if let Ok(Ok(session)) = timeout(CONNECT_TIMEOUT, opening).await {
-                        return (*node, session);
-                    }
-                    let pause = rand::rng().random_range(STANDBY_PAUSE_MIN..=STANDBY_PAUSE_MAX);
-                    sleep(pause).await;
-                }
-            })
-        });
-        select_all(asked).await.0
-    }
-}
-
-/// Says heartbeats until the session ends.
-async fn keep(session: &RawGatewaySession) {
-    for number in 1.. {
-        let heartbeat = Heartbeat { number, ..Heartbeat::default() };
-        if timeout(HEARTBEAT_INTERVAL, session.connection.closed()).await.is_ok()
-            || session.connection.send_datagram(encode_datagram(&heartbeat)).is_err()
-        {
-            return;
-        }
-    }
+/// The figures of all returns.
+pub(super) fn figures(command: &'static str, gateways: u32, returns: &[&CrowdReturn]) -> Vec<MeasuredFigure> {
+    let figure = |name: &str, values| MeasuredFigure::new(command, name, "s", values).varying();
+    let each = |value: fn(&CrowdReturn) -> f64| returns.iter().copied().map(value).collect();
+    let delays = |at: usize| returns.iter().flat_map(|one| &one.delays_s).map(|delays| delays[at]).collect();
+    let elections = returns.iter().map(|one| one.elections).sum::<u64>() as f64;
+    vec![
+        figure(
+            &format!("from the end of the active node until {gateways} more gateways have an ack"),
+            each(|one| one.acked_s),
+        ),
+        figure("CPU of the new leader until those acks", each(|one| one.acked_cpu_s)),
+        figure("until all their devices are attached", each(|one| one.attached_s)),
+        figure("CPU of the new leader until those attaches", each(|one| one.attached_cpu_s)),
+        figure("from a gateway's session to its ack", delays(0)),
+        figure("from a gateway's session to a new price", delays(1)),
+        MeasuredFigure::once(command, "further elections", "", elections).target(FigureTarget::AtMost(0.0)),
+    ]
 }

@@ -2,7 +2,7 @@
 //!
 //! The node is killed, paused, or cut off from the others in one direction, in turn. Timed is from there to the first write that was due
 //! since and is acked, and on until each gateway has one. Then the node comes back, and the cluster is whole again before the next time.
-//! With `--gateways` a [`ReconnectingGateways`] comes back each time as well, and that must cost no further election.
+//! With `--gateways` a [`Crowd`] comes back each time as well, and that must cost no further election.
 
 use std::mem::discriminant;
 use std::time::Instant;
@@ -11,7 +11,7 @@ use twin_wires::{PartitionKind, TestNetwork};
 
 use crate::bench::BenchmarkContext;
 use crate::cluster::args::FailoverArgs;
-use crate::cluster::crowd::ReconnectingGateways;
+use crate::cluster::crowd::{self, Crowd, CrowdReturn};
 use crate::cluster::runs::RepeatedRunFigures;
 use crate::cluster::store::{CALM, ReportingStore, begin};
 use crate::cluster::{ClusterNodes, NodeFault};
@@ -39,39 +39,35 @@ struct FailoverMeasurement {
     first_s: f64,
     last_s: f64,
     still_ms: f64,
-    crowd: Option<ReconnectMeasurement>,
-}
-
-/// A crowd after one end.
-struct ReconnectMeasurement {
-    /// From the end until all had a session.
-    all_s: f64,
-    /// After the one that made another node active.
-    elections: u64,
+    crowd: Option<CrowdReturn>,
 }
 
 /// Measures, prints and writes; `false`: a target is missed.
 pub(crate) fn run(args: &FailoverArgs) -> anyhow::Result<bool> {
     let mut bench = begin(COMMAND, &args.store)?;
     bench.doing("starting three nodes");
-    let mut members = ClusterNodes::start(bench.node()?, Some(TestNetwork::new()?))?;
-    let crowd = match args.gateways {
-        0 => None,
-        gateways => Some(ReconnectingGateways::open(&mut bench, &members, gateways)?),
-    };
+    let mut founder = bench.node()?;
+    founder.twind.clone_from(&args.twind);
+    let mut members = ClusterNodes::start(founder, Some(TestNetwork::new()?))?;
+    let mut crowd = (args.gateways > 0).then(|| Crowd::open(&mut bench, &members, args)).transpose()?;
     let mut store = ReportingStore::open(&mut bench, &members, f64::from(args.rate))?;
     let mut takeovers = Vec::new();
     for (time, end) in (1..=args.times).zip(ENDS.into_iter().cycle()) {
-        if time > 1 {
+        if time > 1 || crowd.is_some() {
             std::thread::sleep(CALM);
         }
         bench.doing(format!("{time} of {}: the active node is {end}", args.times));
-        takeovers.push(take_over(&mut members, &mut store, crowd.as_ref(), end)?);
+        takeovers.push(take_over(&mut members, &mut store, crowd.as_mut(), end)?);
     }
+    let alarms = members.rests()[0].insist(&http::Method::GET, "/api/v1/alarms", |_| None)?;
     drop(crowd);
     store.close(&mut bench, COMMAND, &members.rests()[0])?;
     figures(&mut bench, &takeovers);
-    crowd_figures(&mut bench, args.gateways, &takeovers);
+    if let Some(returns) = takeovers.iter().map(|takeover| takeover.crowd.as_ref()).collect::<Option<Vec<_>>>() {
+        bench.figures.extend(crowd::figures(COMMAND, args.gateways, &returns));
+        let open = alarms["items"].as_array().map_or(f64::NAN, |alarms| alarms.len() as f64);
+        bench.figures.push(MeasuredFigure::once(COMMAND, "alarms", "", open).target(FigureTarget::AtMost(0.0)));
+    }
     bench.show(|bench| print_table(&bench.figures));
     bench.conclude(args.store.json.as_deref())
 }
@@ -79,7 +75,7 @@ pub(crate) fn run(args: &FailoverArgs) -> anyhow::Result<bool> {
 fn take_over(
     members: &mut ClusterNodes,
     store: &mut ReportingStore,
-    crowd: Option<&ReconnectingGateways>,
+    crowd: Option<&mut Crowd>,
     end: NodeFault,
 ) -> anyhow::Result<FailoverMeasurement> {
     let active = members.active()?;
@@ -87,7 +83,7 @@ fn take_over(
     members.strike(active, end)?;
     // What was due before may have its ack from the old node.
     let since = Instant::now();
-    let came_back = crowd.map(|crowd| come_back(members, crowd, active, ended)).transpose()?;
+    let came_back = crowd.map(|crowd| crowd.come_back(members, active, ended)).transpose()?;
     let (first, last) = store.load.acked_since(since)?;
     let still = store.ticker.stood_still(ended, last);
     members.restore(active, end)?;
@@ -101,32 +97,6 @@ fn take_over(
         still_ms: still.as_secs_f64() * 1e3,
         crowd: came_back,
     })
-}
-
-fn come_back(
-    members: &ClusterNodes,
-    crowd: &ReconnectingGateways,
-    lost: usize,
-    ended: Instant,
-) -> anyhow::Result<ReconnectMeasurement> {
-    crowd.come_back();
-    let elected = members.term_without(lost)?;
-    let all = crowd.all_back(Some(members.quic_addrs()[lost]))?;
-    let elections = members.term_without(lost)?.saturating_sub(elected);
-    Ok(ReconnectMeasurement { all_s: (all - ended).as_secs_f64(), elections })
-}
-
-fn crowd_figures(bench: &mut BenchmarkContext, gateways: u32, takeovers: &[FailoverMeasurement]) {
-    let crowds: Vec<&ReconnectMeasurement> = takeovers.iter().filter_map(|takeover| takeover.crowd.as_ref()).collect();
-    if !crowds.is_empty() {
-        let name = format!("from the end of the active node until {gateways} more gateways have a session");
-        let all_s = crowds.iter().map(|crowd| crowd.all_s).collect();
-        bench.figures.push(MeasuredFigure::new(COMMAND, name, "s", all_s).varying());
-        let elections = crowds.iter().map(|crowd| crowd.elections).sum::<u64>() as f64;
-        bench
-            .figures
-            .push(MeasuredFigure::once(COMMAND, "further elections", "", elections).target(FigureTarget::AtMost(0.0)));
-    }
 }
 
 fn figures(bench: &mut BenchmarkContext, takeovers: &[FailoverMeasurement]) {

@@ -133,6 +133,11 @@ impl ClusterNodes {
         addrs.join(",")
     }
 
+    /// A node's REST address.
+    pub(crate) fn http_addr(&self, at: usize) -> SocketAddr {
+        self.specs[at].http
+    }
+
     /// Each node's address for gateways.
     pub(crate) fn quic_addrs(&self) -> Vec<SocketAddr> {
         self.specs.iter().map(|spec| spec.quic).collect()

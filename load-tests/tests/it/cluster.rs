@@ -35,8 +35,7 @@ fn a_store_goes_on_when_the_active_node_is_killed_and_loses_nothing() {
     assert!(figure("from there until each of ten gateways")["median"].as_f64().unwrap() >= 0.0);
     assert_eq!(figure("first acked write after kill -9")["repeats"].as_array().unwrap().len(), 1);
     assert!(
-        figure("from the end of the active node until 30 more gateways have a session")["median"].as_f64().unwrap()
-            > 0.0
+        figure("from the end of the active node until 30 more gateways have an ack")["median"].as_f64().unwrap() > 0.0
     );
     // On a machine that does much else there may be some whatever gateways do.
     assert!(figure("further elections")["median"].as_f64().unwrap() >= 0.0);
