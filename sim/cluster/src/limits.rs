@@ -22,6 +22,8 @@ pub(crate) const AIMED_ONE_IN: u32 = 3;
 pub(crate) const AIM_TIMEOUT: Duration = Duration::from_secs(2);
 /// The controller then replaces a node that has been offline for two seconds, so the longer faults cause repairs.
 pub(crate) const CONTROLLER_SPEEDUP: u32 = 150;
+/// The controller adds all cells before it moves a site, which a fault of the usual length would not see.
+pub(crate) const BALANCE_DURATION_MIN: Duration = Duration::from_secs(12);
 /// Killed processes leak their memory, so faults end no more than these.
 pub(crate) const KILLS_MAX: u32 = 15;
 /// The backups that a run restores. Each needs a node of its own.

@@ -168,7 +168,7 @@ impl Chain {
             }
             7 => {
                 let tags =
-                    pick(&[json!({"kind": "shelf"}), json!({"limit": null}), json!({"kind": "chiller", "limit": 8})]);
+                    pick(&[json!({"kind": "freezer"}), json!({"limit": null}), json!({"kind": "chiller", "limit": 8})]);
                 note(format_args!("{} gets the tags {tags}", chiller.id));
                 drop(self.office().attempt("PATCH", &format!("twins/{}", chiller.id), json!({ "tags": tags })));
             }

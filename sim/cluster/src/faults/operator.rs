@@ -15,6 +15,7 @@ use twin_workloads::pick;
 
 use super::machines::claim_disk;
 use super::schedule::Injection;
+use crate::limits::BALANCE_DURATION_MIN;
 use crate::world::{Node, World};
 
 /// The event of a node losing its files, which checks of those files must allow for.
@@ -100,6 +101,7 @@ pub(super) fn balance(injection: &Injection) {
             drop(world.office.attempt("PUT", &format!("sites/{store}"), json!({"place": {"auto": true}})));
         }
         drop(world.office.attempt("PUT", "cells:balance", json!({"enabled": true})));
+        std::thread::sleep(BALANCE_DURATION_MIN);
         injection.hold();
         retry("turning balancing off", || world.office.attempt("PUT", "cells:balance", json!({"enabled": false})));
     });

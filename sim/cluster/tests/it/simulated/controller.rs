@@ -59,7 +59,7 @@ fn await_balance(world: &World, nodes: usize, sites: u64) {
         for response in [counted, world.office.attempt("GET", "alarms", Value::Null)] {
             assert!(!response.as_ref().is_err_and(|error| error.is("busy")), "{response:?}");
         }
-        cells(world).len() > nodes && activity(world).is_null()
+        cells(world).len() > nodes.min(twin_cluster::limits::CELLS_MAX - 1) && activity(world).is_null()
     });
 }
 
@@ -134,6 +134,16 @@ fn a_returning_replica_does_not_elect_a_voter_that_slept() {
 #[twin_sim_kernel::test]
 #[ignore = "takes minutes"]
 fn a_cluster_grows_to_eight_nodes_loses_a_zone_and_a_node_and_shrinks_to_five() {
+    grow_and_shrink(8);
+}
+
+#[twin_sim_kernel::test]
+#[ignore = "takes minutes"]
+fn a_cluster_grows_to_sixteen_nodes_and_shrinks_to_five() {
+    grow_and_shrink(16);
+}
+
+fn grow_and_shrink(nodes: usize) {
     const SITES: u64 = 200;
     let zone_of = |name: &str| Some(["a", "b", "c"][name[1..].parse::<usize>().ok()? % 3]);
     let workloads = vec![Workload::Counters, Workload::Register, Workload::Transfers];
@@ -143,17 +153,18 @@ fn a_cluster_grows_to_eight_nodes_loses_a_zone_and_a_node_and_shrinks_to_five() 
         }
         balance_sites(world, SITES);
         await_balance(world, 3, SITES);
-        let [.., n6, n7, n8] = ["n4", "n5", "n6", "n7", "n8"].map(|name| world.add_node(name));
-        await_balance(world, 8, SITES);
+        let added: Vec<_> = (4..=nodes).map(|number| world.add_node(&format!("n{number}"))).collect();
+        await_balance(world, nodes, SITES);
 
         let (zone, others): (Vec<_>, Vec<_>) =
             world.machines().into_iter().partition(|node| zone_of(node.name()) == Some("a"));
         world.with_cut(&zone, &others, || world.with_cut(&others, &zone, || sleep(Duration::from_secs(20))));
-        await_balance(world, 8, SITES);
+        await_balance(world, nodes, SITES);
 
-        n8.cut_power();
-        within(world, 120, "the lost node is replaced", || cells(world)[1..].iter().all(|cell| !stores(cell, n8)));
-        for node in [n8, n7, n6] {
+        let lost = added[added.len() - 1];
+        lost.cut_power();
+        within(world, 120, "the lost node is replaced", || cells(world)[1..].iter().all(|cell| !stores(cell, lost)));
+        for node in added[2..].iter().rev() {
             world.remove_node(node);
         }
         await_balance(world, 5, SITES);

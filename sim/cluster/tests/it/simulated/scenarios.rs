@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use twin_client::{EventFilter, Notice};
-use twin_sim_cluster::{Plan, Workload, scenario};
+use twin_sim_cluster::{Fault, Plan, Workload, run, scenario};
 use twin_sim_kernel::{Disk, DiskState};
+use twin_workloads::ledger::report;
 
 #[twin_sim_kernel::test]
 fn a_write_survives_a_power_cut_of_the_leader() {
@@ -104,4 +105,11 @@ fn warm_chillers_are_noticed_after_a_power_cut_and_after_a_restore() {
             sleep(Duration::from_secs(15));
         },
     );
+}
+
+#[twin_sim_kernel::test]
+fn entries_behind_a_refused_one_take_no_effect() {
+    let workloads = vec![Workload::Counters, Workload::Transfers];
+    run(Plan { nodes: 1, workloads, faults: vec![Fault::RefusedEntry], seconds: 8, ..Plan::default() });
+    assert!(report().events.0.get("entry refused within a term").is_some_and(|count| *count > 0));
 }
