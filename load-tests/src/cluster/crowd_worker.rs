@@ -44,7 +44,8 @@ struct CrowdGateway {
 
 pub(crate) fn run() -> anyhow::Result<()> {
     crate::siege::raise_open_files();
-    let _telemetry = crate::node::log_to_stderr()?;
+    // By default, each gateway would warn of each failover.
+    let _telemetry = std::env::var_os("RUST_LOG").map(|_| crate::node::log_to_stderr()).transpose()?;
     let mut lines = std::io::stdin().lines();
     let plan: CrowdPlan = serde_json::from_str(&lines.next().context("no plan")??)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;

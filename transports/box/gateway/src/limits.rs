@@ -172,6 +172,8 @@ pub const HANDED_OVER_MAX: Duration = Duration::from_secs(1);
 /// Timeout of the first connection attempt, including `Welcome`: a few round trips on a mobile network. It doubles with
 /// each attempt, up to [`CONNECT_TIMEOUT`].
 pub const ATTEMPT_TIMEOUT_MIN: Duration = Duration::from_millis(500);
+/// The timeout of an attempt as a multiple of the node's spread, if that is longer: a node that is short of CPU is far slower than it announces.
+pub(crate) const ATTEMPT_SPREADS: u32 = 16;
 /// Minimum delay before retrying a node that has too many pending connections.
 pub const TURNED_AWAY_PAUSE: Duration = Duration::from_millis(500);
 /// Interval at which a gateway that awaits a response checks for incoming traffic, and sends a heartbeat to trigger a

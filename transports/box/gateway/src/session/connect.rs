@@ -150,6 +150,7 @@ impl Connector {
         *carried = self.carried();
         self.retry.lock().connected(reached.begun.elapsed());
         self.retry.lock().set_spread(Duration::from_millis(control.welcome.spread_ms.into()));
+        self.ways.lock().crowd_delay = self.retry.lock().crowd_delay();
         self.told(&control.welcome, &reached.shown).await;
         let begun = self.now();
         if let Some(lan) = &self.shared.lan {
@@ -245,7 +246,9 @@ impl Connector {
                 return Err(self.none_serves(search));
             };
             let another = async {
-                sleep_until(Instant::now() + WELCOME_TIMEOUT_MIN.max(reached.took * WELCOME_CONNECTS)).await;
+                let crowd_delay = self.retry.lock().crowd_delay();
+                sleep_until(Instant::now() + crowd_delay + WELCOME_TIMEOUT_MIN.max(reached.took * WELCOME_CONNECTS))
+                    .await;
                 match &mut search {
                     Some(search) => search.ready().await,
                     None => std::future::pending().await,
@@ -336,14 +339,16 @@ impl Connector {
         // Credentials whose files were replaced are shown from the next connection on.
         let shown = self.renewal.to_show();
         let repeat_after = |end: &SessionEnd| self.retry_state().repeat_after(end, self.now(), self.draw());
-        NodeSearch::new(
+        let mut search = NodeSearch::new(
             addresses,
             ConnectOutcomes::new(found.failures),
             shown,
             Arc::clone(&self.ways),
             patience,
             repeat_after,
-        )
+        );
+        search.next_after = self.retry_state().next_node_after(self.draw());
+        search
     }
 
     /// Connects, however often it takes, while a session is open that may be dead.

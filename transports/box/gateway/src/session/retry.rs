@@ -6,7 +6,10 @@ use twin_backoff::{Backoff, jitter_up};
 use twin_transports::limits::RECONNECT_SPREAD_MAX;
 use twin_transports::refuse::RefusalCode;
 
-use crate::limits::{ATTEMPT_TIMEOUT_MIN, CONNECT_TIMEOUT, RETRY_AFTER_MAX, SESSION_GOOD_AFTER, STANDBY_PAUSE_MIN};
+use crate::limits::{
+    ATTEMPT_SPREADS, ATTEMPT_TIMEOUT_MIN, CONNECT_TIMEOUT, NEXT_NODE_AFTER, RETRY_AFTER_MAX, SESSION_GOOD_AFTER,
+    STANDBY_PAUSE_MIN,
+};
 use crate::session::displaced::DisplacementBackoff;
 use crate::session::end::SessionEnd;
 use crate::session::order::AddressPreference;
@@ -53,12 +56,22 @@ impl ReconnectState {
     /// or a node with a crowd at its door gets its chance, and a node that is back from a restart is asked again soon.
     pub(crate) fn patience(&self) -> Duration {
         // In a crowd, an abandoned handshake only adds to the node's work.
-        self.patience.max(self.spread * 2).min(CONNECT_TIMEOUT)
+        self.patience.max(self.spread * ATTEMPT_SPREADS).min(CONNECT_TIMEOUT)
     }
 
-    /// Takes the spread that a node has asked for.
+    /// Takes the spread that a node has asked for. It shrinks slowly, since a new leader's first gateways find it almost empty.
     pub(crate) fn set_spread(&mut self, spread: Duration) {
-        self.spread = spread.min(RECONNECT_SPREAD_MAX);
+        self.spread = spread.min(RECONNECT_SPREAD_MAX).max(self.spread * 3 / 4);
+    }
+
+    /// How long a search waits for one address before it also asks the next. This spreads a crowd whose node has gone silent.
+    pub(crate) fn next_node_after(&self, random: u64) -> Duration {
+        NEXT_NODE_AFTER + Duration::from_millis(random % (self.own_spread().as_millis() as u64 + 1))
+    }
+
+    /// The time by which a crowd may delay a handshake, before QUIC counts as blocked or another node is preferred.
+    pub(crate) fn crowd_delay(&self) -> Duration {
+        (self.spread * ATTEMPT_SPREADS).min(CONNECT_TIMEOUT) / 2
     }
 
     /// How long a link usually takes here, about.
@@ -153,6 +166,16 @@ mod tests {
     }
 
     #[test]
+    fn an_almost_empty_new_leader_does_not_make_a_crowd_impatient() {
+        let mut retry = ReconnectState::new();
+        retry.set_spread(2 * SECOND);
+        retry.set_spread(Duration::ZERO);
+        assert_eq!(retry.patience(), CONNECT_TIMEOUT);
+        (0..20).for_each(|_| retry.set_spread(Duration::ZERO));
+        assert_eq!(retry.patience(), ATTEMPT_TIMEOUT_MIN);
+    }
+
+    #[test]
     fn a_crowd_spreads_its_attempts_except_for_alarms() {
         let busy = SessionEnd::Refused {
             code: "busy".into(),
@@ -172,6 +195,7 @@ mod tests {
         for (holds_alarm, seconds) in [(false, 7), (true, 1)] {
             retry.holds_alarm = holds_alarm;
             assert_eq!([&busy, &standby].map(|end| longest_s(&retry, end, SECOND)), [Some(seconds); 2]);
+            assert_eq!(retry.next_node_after(5_000) == NEXT_NODE_AFTER, holds_alarm);
         }
     }
 

@@ -27,6 +27,7 @@ pub(crate) struct NodeSearch<P> {
     waiting: VecDeque<SocketAddr>,
     /// When the next address is asked, if none is known to be of no use before.
     next_at: Instant,
+    pub(super) next_after: Duration,
     attempts: FuturesUnordered<BoxFuture<'static, ConnectAttempt>>,
     /// Addresses that were asked and have not answered yet.
     unanswered: usize,
@@ -61,6 +62,7 @@ impl<P: Fn(&SessionEnd) -> Option<Duration>> NodeSearch<P> {
         Self {
             waiting: addresses,
             next_at: Instant::now(),
+            next_after: NEXT_NODE_AFTER,
             attempts: FuturesUnordered::new(),
             unanswered: 0,
             found: VecDeque::new(),
@@ -128,7 +130,7 @@ impl<P: Fn(&SessionEnd) -> Option<Duration>> NodeSearch<P> {
 
     fn ask_next(&mut self) {
         let Some(address) = self.waiting.pop_front() else { return };
-        self.next_at = Instant::now() + NEXT_NODE_AFTER;
+        self.next_at = Instant::now() + self.next_after;
         self.unanswered += 1;
         self.ask(address, None);
     }

@@ -22,6 +22,8 @@ pub(crate) struct QuicSettings {
 #[derive(Debug)]
 pub(crate) struct TransportChoice {
     pub(crate) quic: QuicSettings,
+    /// Added to the silence after which TCP is tried.
+    pub(crate) crowd_delay: Duration,
     /// Addresses that have not answered by QUIC, and when they were first asked. The oldest come first.
     silent: Vec<(SocketAddr, Instant)>,
     /// A node was reached by TCP while QUIC had no answer, and none has answered by QUIC since.
@@ -40,7 +42,14 @@ impl Default for TransportChoice {
 
 impl TransportChoice {
     pub(crate) fn new(quic: QuicSettings) -> Self {
-        Self { quic, silent: Vec::new(), is_blocked: false, pause: QUIC_AGAIN_MIN, returned_at: None }
+        Self {
+            quic,
+            crowd_delay: Duration::ZERO,
+            silent: Vec::new(),
+            is_blocked: false,
+            pause: QUIC_AGAIN_MIN,
+            returned_at: None,
+        }
     }
 
     /// Notes that this address is asked by QUIC now. Gives when TCP is to be tried, if it has not answered by then.
@@ -54,7 +63,7 @@ impl TransportChoice {
             self.silent.push((address, now));
         }
         let head_start = now + QUIC_HEAD_START;
-        if self.is_blocked { head_start } else { head_start.max(since + QUIC_SILENCE_MAX) }
+        if self.is_blocked { head_start } else { head_start.max(since + QUIC_SILENCE_MAX + self.crowd_delay) }
     }
 
     /// Records that the address answered by QUIC, whatever the answer was.
