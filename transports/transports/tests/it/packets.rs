@@ -3,23 +3,23 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use twin_transports::frames::session::StreamClass;
+use twin_transports::endpoint::{client_endpoint, connect_with};
 use twin_transports::limits::PACKET_BYTES_MAX;
 
-use crate::gateway::Gateway;
 use crate::server::{TestServer, WAIT};
 
 /// Largest UDP payload of an Ethernet's packet, over IPv4.
 const ETHERNET_PAYLOAD_BYTES: u16 = 1500 - 28;
 
-/// Opens a session, and waits until its packets are this large.
-async fn find_packets_of(at_least: u16) -> u16 {
+/// Connects, and waits until the packets are this large.
+async fn find_packets_of(at_least: u16, large_packets: bool) -> u16 {
     let server = TestServer::start();
-    let (gateway, _) = Gateway::open(&server, &server.gateway("store-1", "gw-1")).await;
-    let _stream = gateway.stream(StreamClass::State).await;
+    let endpoint = client_endpoint(server.addr()).unwrap();
+    let credentials = server.gateway("store-1", "gw-1");
+    let connection = connect_with(&endpoint, server.addr(), &credentials, large_packets).await.unwrap();
     let deadline = Instant::now() + WAIT;
     loop {
-        let found = gateway.connection.stats().path.current_mtu;
+        let found = connection.stats().path.current_mtu;
         if found >= at_least {
             return found;
         }
@@ -31,13 +31,18 @@ async fn find_packets_of(at_least: u16) -> u16 {
 #[tokio::test]
 async fn packets_grow_where_the_path_carries_large_ones() {
     // Less than a search step from the largest.
-    find_packets_of(PACKET_BYTES_MAX - 100).await;
+    find_packets_of(PACKET_BYTES_MAX - 100, true).await;
+}
+
+#[tokio::test]
+async fn packets_keep_the_usual_size_by_default() {
+    assert_eq!(find_packets_of(1452, false).await, 1452);
 }
 
 #[tokio::test]
 #[ignore = "for a network of 1500 bytes: run by the test below"]
 async fn packets_of_a_usual_network() {
-    let found = find_packets_of(ETHERNET_PAYLOAD_BYTES - 100).await;
+    let found = find_packets_of(ETHERNET_PAYLOAD_BYTES - 100, true).await;
     assert!(found <= ETHERNET_PAYLOAD_BYTES, "{found}");
 }
 
