@@ -53,8 +53,8 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
         queries.push(seconds("query", &json!({ "query": QUESTION }))?);
     }
     let period = Duration::from_secs_f64(PERIOD_TIMES * audits[0]);
-    // A new site starts an audit. The previous one ran beside the previews, which may have stretched its period beyond this window.
-    rest.open_site("new")?;
+    // An edit starts an audit. The previous one ran beside the previews, which may have stretched its period beyond this window.
+    rest.put("templates/unused", &json!({"id": "unused-*", "tags": {"kind": "unused"}}))?;
     let with = idle_percent(bench, &stage, period.max(bench.plan.write_slice))?;
     bench.figures.extend([
         MeasuredFigure::new("U5", format!("preview of an edit that blinds {twins} twins"), "s", previews)
