@@ -10,7 +10,7 @@ use twin_automation::store::DeviceAnswer;
 use twin_core::recovery::RESYNC_SPAN;
 use twin_gateway::{Gateway, Path, ReportError, ReportOrigin, SiteId, TwinId, TwinLink};
 
-use crate::availability::serve_again;
+use crate::availability::{has_unsent_expiry, serve_again};
 use crate::behaviour_code::CodeCache;
 use crate::behaviours::Behaviours;
 use crate::contents::Contents;
@@ -259,7 +259,7 @@ impl Agent {
         let LocalTwins { by_id, site, .. } = &mut *twins;
         for (id, twin) in by_id {
             // Checked at each tick, since the clearing of a sensor fault attaches the device again.
-            if twin.is_unmapped && self.gateway.link(id) != TwinLink::NotServed {
+            if twin.is_unmapped && self.gateway.link(id) != TwinLink::NotServed && !has_unsent_expiry(self, id, twin) {
                 self.gateway.detach(id);
             }
             let is_withheld = match self.gateway.link(id) {

@@ -61,6 +61,14 @@ pub(crate) fn follow_maps(agent: &Agent, left: Vec<TwinId>, polled: &BTreeSet<Tw
     }
 }
 
+/// Has a value expired without the cluster's knowledge? After a detach it would get only the removal, and the twin would leave its rules.
+pub(crate) fn has_unsent_expiry(agent: &Agent, id: &TwinId, twin: &LocalTwin) -> bool {
+    twin.faults.as_ref().filter(|_| !twin.is_withheld).is_some_and(|faults| {
+        faults.unknown().iter().any(|value| value.is_expired)
+            && (!faults.is_declared || agent.gateway.has_pending_declaration(id))
+    })
+}
+
 /// Serves a device again that had left the maps.
 pub(crate) fn serve_again(agent: &Agent, twins: &mut LocalTwins, id: &TwinId) {
     let Some(twin) = twins.by_id.get_mut(id).filter(|twin| twin.is_unmapped) else { return };

@@ -25,6 +25,9 @@ pub const WITHOUT_CONNECTION: &str = "the device's messages arrive without a con
 /// The reason why a directly connected device has no state after its connection.
 const LEFT: &str = "the device has disconnected on purpose, or was locked out";
 
+/// The reason of an expired value that has outlasted the declaration which listed it.
+pub(crate) const INHERITED: &str = "the value had stayed away before the device left its gateway";
+
 /// Whether a device is reachable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -68,6 +71,11 @@ impl UnknownValue {
     /// Creates an unknown value. The reason is cut to its limit.
     pub fn new(path: Path, reason: &str, was_valid: bool) -> Self {
         Self { path, reason: clipped(reason, AVAILABILITY_REASON_BYTES_MAX), was_valid, is_expired: false }
+    }
+
+    /// Is the value listed only because it had expired under an earlier attachment?
+    pub fn is_inherited(&self) -> bool {
+        self.is_expired && self.reason == INHERITED
     }
 
     /// Sets whether the value has only stayed away for too long.

@@ -121,6 +121,16 @@ impl Api {
                 let id = self.device(id)?;
                 if method == "PUT" {
                     agent.serve(&id)?;
+                } else if agent
+                    .twins
+                    .lock()
+                    .by_id
+                    .get(&id)
+                    .is_some_and(|twin| crate::availability::has_unsent_expiry(agent, &id, twin))
+                {
+                    let detail =
+                        "the cluster does not know yet that one of the device's values has expired; retry once it does";
+                    return Err(Problem::new(StatusCode::CONFLICT, "expiry-pending", detail));
                 } else if !agent.release(&id) {
                     let detail =
                         "the twin has local edits that the cluster has not accepted or refused yet; retry once it has";

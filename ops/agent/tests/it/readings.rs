@@ -147,3 +147,28 @@ fn a_first_event_creates_its_twin_under_open_enrolment() {
     let status = wait_for("the event", || store.ask("GET /v1/status", "").1, |status| status["backlog"] == 0);
     assert_eq!(status["deadLetters"], 0);
 }
+
+#[test]
+fn a_value_that_expires_in_an_outage_stays_unknown_after_its_device_is_released() {
+    let mut store = watched_store();
+    assert_eq!(store.ask("PUT /v1/twins/fridge/availability", r#"{"state": "online", "expect": "2s"}"#).0, 204);
+    let let_expire = |store: &Store| {
+        report(store, &json!({"temperature": 4}), None);
+        let battery_only = || {
+            report(store, &json!({"battery": 90}), None);
+            store.ask("GET /v1/twins/fridge", "").1["reported"].take()
+        };
+        wait_for("the expiry", battery_only, |reported| *reported == json!({"battery": 90}));
+    };
+    let is_unknown =
+        |store: &Store| store.rest().get("twins/fridge").json()["availability"].to_string().contains("temperature");
+    // The first expiry shows that the box knows the value to be monitored.
+    let_expire(&store);
+    store.stop_node();
+    let_expire(&store);
+    assert_eq!(store.ask("DELETE /v1/twins/fridge", "").1["code"], "expiry-pending");
+    store.start_node();
+    wait_for("the release", || store.ask("DELETE /v1/twins/fridge", "").0, |status| *status == 204);
+    wait_for("the detach", || store.rest().get("twins/fridge").json(), |twin| twin["gateway"].is_null());
+    assert!(is_unknown(&store));
+}

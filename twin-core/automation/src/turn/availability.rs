@@ -73,11 +73,9 @@ impl Turn<'_, '_> {
         }
         // A takeover resets the declaration, which is no evidence of a recovery.
         let is_heard = evidence_age_ms.is_some_and(|age_ms| age_ms <= BACKLOG_AGE_MS);
-        let is_declared = self
-            .hooked
-            .twin()
-            .availability()
-            .is_some_and(|stored| stored.declared.state.is_some() || !stored.declared.unknown.is_empty());
+        let is_declared = self.hooked.twin().availability().is_some_and(|stored| {
+            stored.declared.state.is_some() || stored.declared.unknown.iter().any(|value| !value.is_inherited())
+        });
         let ending = if is_heard || is_declared { Ending::Recovered } else { Ending::Deselected };
         let ending = (is_heard || declared.is_some()).then_some(ending);
         self.watch_offline(declared.unwrap_or_default(), ending);
@@ -199,7 +197,12 @@ impl Turn<'_, '_> {
         let property = self.agenda.alarms[at].details.as_object().and_then(|details| details.get("property")?.as_str());
         let path = Path::from_keys(property.unwrap_or_default().split('.'));
         let twin = self.hooked.twin();
-        let declared = twin.availability().map(|stored| &stored.declared);
+        let is_leftover = |declared: &DeviceAvailability| {
+            declared.state.is_none()
+                && declared.reason.is_empty()
+                && declared.unknown.iter().all(UnknownValue::is_inherited)
+        };
+        let declared = twin.availability().map(|stored| &stored.declared).filter(|declared| !is_leftover(declared));
         let ending = match declared.and_then(|declared| declared.unknown.iter().find(|value| value.path == path)) {
             Some(value) if value.was_valid => Ending::Superseded,
             Some(_) => Ending::Deselected,

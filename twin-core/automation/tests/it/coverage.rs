@@ -5,9 +5,12 @@ use twin_automation::{
 };
 use twin_core::alarm::Severity;
 use twin_core::availability::{AvailabilityState, DeviceAvailability, UnknownValue};
+use twin_core::command::{MessageSender, TwinCommand};
+use twin_core::merge::ops_of_patch;
+use twin_core::numbers::Seq;
 use twin_core::path::Path;
 
-use crate::fridge::Fridge;
+use crate::fridge::{Fridge, json, sender};
 
 const HOUR_MS: u64 = 3_600_000;
 const SERIES: &str = r#"{"path": "properties.reported.temperature"}"#;
@@ -218,4 +221,27 @@ fn an_until_that_blocks_a_warm_fridge_is_a_lapse_unless_it_reads_another_value()
         ["temperature > 6", "temperature < 6", "defrost = true"].map(causes),
         [["unreadable"], ["watched"], ["watched"]]
     );
+}
+
+#[test]
+fn an_expired_value_stays_unknown_through_a_detach_and_a_takeover_until_it_is_reported() {
+    let online = || DeviceAvailability::new(Some(AvailabilityState::Online), "", "");
+    let unknown = |fridge: &Fridge| fridge.twin.availability().map_or(0, |stored| stored.declared.unknown.len());
+    let mut fridge = Fridge::new();
+    let mut expired = online();
+    expired.unknown.push(UnknownValue::new(Path::from_keys(["temperature"]), "no value", true).with_expiry(true));
+    fridge.declare(expired, 0, 0);
+    fridge.turn(TwinCommand::Detach { sender: sender() }).unwrap();
+    assert_eq!(unknown(&fridge), 1);
+    fridge.attach_other_gateway();
+    let report = |fridge: &mut Fridge, seq, patch| {
+        let sender = MessageSender { gateway: fridge.twin.last_gateway().unwrap().clone(), ..sender() };
+        let report = ops_of_patch(json(patch))[..].into();
+        fridge.turn(TwinCommand::Report { sender, first: Seq::new(seq), last: Seq::new(seq), report }).unwrap();
+    };
+    report(&mut fridge, 1, r#"{"battery": 90}"#);
+    fridge.declare(online(), 0, 0);
+    assert_eq!(unknown(&fridge), 1);
+    report(&mut fridge, 2, r#"{"temperature": 4}"#);
+    assert_eq!(fridge.twin.availability().unwrap().declared, online());
 }

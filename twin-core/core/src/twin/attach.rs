@@ -115,6 +115,9 @@ impl ExistingTwin {
         let heard_at = self.heard_at();
         let is_restart = self.hot.mark.as_ref().is_some_and(|mark| mark.gateway == sender.gateway);
         if !(is_restart && is_direct(&sender.gateway)) {
+            if !is_restart || self.hot.mark.as_ref().is_some_and(|mark| mark.outbox != sender.outbox) {
+                self.inherit_expired_values();
+            }
             self.reset_availability(is_restart, &mut changed);
         }
         let mut events = Vec::new();
@@ -205,6 +208,7 @@ impl ExistingTwin {
         self.hot.attached = false;
         let mut changed = ChangedRows::from(RowKind::Hot);
         if !is_direct(&sender.gateway) {
+            self.inherit_expired_values();
             self.reset_availability(false, &mut changed);
         }
         Ok(CommandEffect::done(changed).event(TwinEventKind::Detached { gateway: sender.gateway.clone() }))

@@ -5,10 +5,11 @@
 use super::direct::is_direct;
 use super::incarnation::ExistingTwin;
 use super::{CommandEffect, Twin};
-use crate::availability::{Declaration, StoredAvailability};
+use crate::availability::{Declaration, DeviceAvailability, INHERITED, StoredAvailability, UnknownValue};
 use crate::command::{CommandAnswer, StateBody, TwinCommand};
 use crate::event::TwinEventKind;
 use crate::ids::{GatewayId, MQTT_GATEWAY};
+use crate::limits::UNKNOWN_VALUES_MAX;
 use crate::numbers::{OutboxId, WallTime};
 use crate::op::Op;
 use crate::path::Path;
@@ -67,7 +68,7 @@ impl ExistingTwin {
     pub(super) fn declare(
         &mut self,
         gateway: &GatewayId,
-        Declaration { attachment, number, age_ms, availability: declared, .. }: Declaration,
+        Declaration { attachment, number, age_ms, availability: mut declared, .. }: Declaration,
         now: WallTime,
     ) -> Result<CommandEffect, Refusal> {
         if self.gateway() != Some(gateway) || self.hot.attachment != attachment {
@@ -75,6 +76,12 @@ impl ExistingTwin {
         }
         declared.check()?;
         let stored = self.head.availability.as_deref();
+        for value in stored.iter().flat_map(|stored| &stored.declared.unknown).filter(|value| value.is_inherited()) {
+            if declared.unknown.len() < UNKNOWN_VALUES_MAX && declared.unknown.iter().all(|own| own.path != value.path)
+            {
+                declared.unknown.push(value.clone());
+            }
+        }
         let is_known =
             |stored: &StoredAvailability| stored.number > 0 && (stored.number >= number || stored.declared == declared);
         if stored.map_or(declared.is_empty(), is_known) {
@@ -87,6 +94,13 @@ impl ExistingTwin {
         Ok(CommandEffect::done(RowKind::Head).event(TwinEventKind::Availability { availability }))
     }
 
+    /// Keeps the expired values unknown until they are reported, before a reset after which no gateway knows of them. A twin that neither
+    /// has nor lists a value would silently leave the rules about it.
+    pub(super) fn inherit_expired_values(&mut self) {
+        let unknown = self.head.availability.iter_mut().flat_map(|stored| &mut stored.declared.unknown);
+        unknown.filter(|value| value.is_expired).for_each(|value| INHERITED.clone_into(&mut value.reason));
+    }
+
     /// Ends the declaration of an attachment. With `keeps_faults`, its faults hold until the next declaration or the next evidence.
     pub(super) fn reset_availability(&mut self, keeps_faults: bool, changed: &mut ChangedRows) {
         let Some(mut stored) = self.head.availability.take() else { return };
@@ -95,6 +109,31 @@ impl ExistingTwin {
             stored.number = 0;
             stored.declared.state = stored.declared.state.filter(|_| stored.declared.is_offline());
             self.head.availability = Some(stored);
+        } else {
+            let unknown = stored.declared.unknown.into_iter().filter(UnknownValue::is_inherited).collect();
+            let declared = DeviceAvailability { unknown, ..DeviceAvailability::default() };
+            let inherited = StoredAvailability { declared, since: stored.since, number: 0 };
+            self.head.availability = (!inherited.declared.is_empty()).then(|| inherited.into());
+        }
+    }
+
+    /// Ends what evidence of the device outdates: an earlier attachment's declaration, and inherited values that have been reported.
+    fn revise_availability(&mut self, changed: &mut ChangedRows) {
+        let Some(stored) = self.head.availability.as_deref() else { return };
+        // The cluster's own declarations are restored with the state behind them.
+        let is_outdated = stored.number == 0 && self.gateway().is_some_and(|own| !is_direct(own));
+        let stays = |value: &UnknownValue| {
+            if value.is_inherited() { reported_scalar(&self.hot.reported, &value.path).is_none() } else { !is_outdated }
+        };
+        if !is_outdated && stored.declared.unknown.iter().all(stays) {
+            return;
+        }
+        let mut declared = if is_outdated { DeviceAvailability::default() } else { stored.declared.clone() };
+        declared.unknown = stored.declared.unknown.iter().filter(|value| stays(value)).cloned().collect();
+        if declared != stored.declared {
+            changed.insert(RowKind::Head);
+            let revised = StoredAvailability { declared, ..*stored };
+            self.head.availability = (!revised.declared.is_empty()).then(|| revised.into());
         }
     }
 
@@ -119,11 +158,8 @@ impl ExistingTwin {
                 changed.insert(RowKind::Head);
             }
         }
-        // The cluster's own declarations are restored with the state behind them.
-        let is_outdated =
-            |stored: &StoredAvailability| stored.number == 0 && self.gateway().is_some_and(|own| !is_direct(own));
-        if evidence_at.is_some() && self.head.availability.as_deref().is_some_and(is_outdated) {
-            self.reset_availability(false, changed);
+        if evidence_at.is_some() {
+            self.revise_availability(changed);
         }
     }
 

@@ -97,6 +97,11 @@ impl Gateway {
         shared.availability.lock().current(twin, shared.clock.monotonic())
     }
 
+    /// Returns whether the node has yet to confirm the latest declaration about a device. A detach would discard it.
+    pub fn has_pending_declaration(&self, twin: &TwinId) -> bool {
+        self.shared().availability.lock().is_pending(twin)
+    }
+
     /// Declares all reported properties for which the device gives no valid value, in place of those declared before. Remove each of them
     /// from `reported` too, by reporting `null`.
     ///

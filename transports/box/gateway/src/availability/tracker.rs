@@ -92,6 +92,12 @@ impl Tracker {
         self.devices.is_empty()
     }
 
+    pub(super) fn is_pending(&self, twin: &TwinId) -> bool {
+        self.devices.get(twin).is_some_and(|device| {
+            device.confirmed.is_none() || device.changes.last().is_some_and(|sent| sent.availability != device.wanted)
+        })
+    }
+
     /// Takes a device's state. Returns whether there is a change to send.
     pub(super) fn declare(
         &mut self,
