@@ -204,13 +204,23 @@ pub(crate) const ROOT_COPY_TIME: Duration = Duration::from_secs(15 * 60);
 pub(crate) const INSTALLED_BYTES_MAX: u64 = 4 << 30;
 /// The end of a command's output that fits into a rejection beside its status.
 pub(crate) const OUTPUT_END_CHARS: usize = 140;
+/// The file with a command's output: thousands of lines, and little of a small flash.
+pub(crate) const OUTPUT_BYTES_MAX: u64 = 1 << 20;
+/// The end of that file, which stays when it is full.
+pub(crate) const OUTPUT_KEPT_BYTES: u64 = 64 << 10;
+/// Longest wait for the end of a failed command's output, whose pipe a service may keep open.
+pub(crate) const OUTPUT_WAIT: Duration = Duration::from_secs(5);
+/// The longest file name of Linux.
+pub(crate) const FILE_NAME_BYTES_MAX: usize = 255;
+/// The time that a stop has left after an installation: systemd's default for a whole stop.
+pub(crate) const STOP_EXTENSION: Duration = Duration::from_secs(90);
 /// Interval at which the agent asks again for topic filters that the broker has refused.
 pub(crate) const MQTT_RESUBSCRIBE: Duration = Duration::from_secs(30);
 
 /// Devices that have sent only events, and for which the node's answer is awaited. A further event brings back one that is left out.
 pub(crate) const EVENT_SENDERS_MAX: usize = 1024;
 
-/// Pause before a content is fetched again after a disk error.
+/// Longest pause before an installation that has not started is retried.
 pub(crate) const INSTALL_RETRY: Duration = Duration::from_secs(30);
 
 /// Size of a request with a departed device's readings, which shares the control stream with prices.

@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Parser as _;
+use futures_util::FutureExt as _;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 use twin_runner::RunnerCommand;
@@ -26,6 +27,9 @@ pub async fn run(
 pub fn main() -> ExitCode {
     if std::env::args_os().skip(1).eq([twin_runner::SUBCOMMAND]) {
         return twin_runner::child_main();
+    }
+    if std::env::args_os().skip(1).eq([install::RELAY_SUBCOMMAND]) {
+        return install::relay().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS);
     }
     let cli = Cli::parse();
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
@@ -71,14 +75,16 @@ async fn run_until_signal(args: RunArgs) -> anyhow::Result<ExitCode> {
             _ = interrupt.recv() => {}
         }
     };
-    let mut stop = std::pin::pin!(stop);
+    let stop = stop.shared();
+    let is_stopping = || stop.clone().now_or_never().is_some();
     let installers = Installer::load_all(args.installers.as_deref())?;
     let launcher = Launcher::find()?;
-    tokio::select! {
-        () = &mut stop => return Ok(ExitCode::SUCCESS),
-        () = launcher.launch(&installers, &args.local.state_dir) => {}
+    launcher.launch(&installers, &args.local.state_dir, is_stopping).await;
+    if is_stopping() {
+        return Ok(ExitCode::SUCCESS);
     }
-    match service::run(args, installers, RunnerCommand::this_program(), stop).await? {
+    match service::run(args, installers, RunnerCommand::this_program(), std::pin::pin!(stop.clone())).await? {
+        Exit::Updated if is_stopping() => Ok(ExitCode::SUCCESS),
         Exit::Stopped => Ok(ExitCode::SUCCESS),
         Exit::Confirmed => Ok(ExitCode::from(install::CONFIRMED)),
         Exit::Updated => Err(anyhow::Error::new(launcher.restart()).context("cannot restart the agent")),

@@ -23,7 +23,7 @@ use crate::own_twin::{Drivers, report_health};
 use crate::twin_file::TwinFile;
 use crate::twin_reader::TwinReader;
 use crate::twins::ReportPatch;
-use crate::watchdog::SYSTEMD;
+use crate::watchdog::{SYSTEMD, keep_unit_alive};
 use crate::{api, availability, behaviours, cell_link, deletions, edits, remote, tunnels};
 
 /// Why the agent has ended without an error.
@@ -81,6 +81,7 @@ pub(crate) async fn run(
     options.lan = lan.filter(|lan| !lan.is_empty()).map(Lan::new);
     concat!("twin-agent/", env!("CARGO_PKG_VERSION")).clone_into(&mut options.agent);
     let content = ContentSettings::parse(&content, &options)?;
+    let outbox_bytes_max = options.outbox_bytes_max;
     let (file, twins) = TwinFile::open(&local.state_dir, &credentials)?;
     let stored = twins.stored_desired();
     let (socket, state_dir) = (local.socket(), local.state_dir);
@@ -108,7 +109,7 @@ pub(crate) async fn run(
             .await?
             .follow_maps(KeptMaps::in_dir(&state_dir), installed),
     );
-    let installs = Installs::new(Arc::clone(&agent), state_dir.clone());
+    let installs = Installs::new(Arc::clone(&agent), state_dir.clone(), outbox_bytes_max);
     let is_on_trial = install::is_on_trial();
     for installer in installers.into_iter().filter(|_| !is_on_trial) {
         tasks.spawn(Arc::clone(&installs).run(installer));
@@ -169,6 +170,8 @@ pub(crate) async fn run(
         }
     };
     if !matches!(outcome, Ok(Exit::Updated)) {
+        // The tasks still serve the devices meanwhile.
+        keep_unit_alive(installs.finish()).await;
         SYSTEMD.notify("STOPPING=1");
     }
     tasks.shutdown().await;

@@ -10,10 +10,26 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use twin_systemd::NotifySocket;
 
-use crate::limits::HUNG_AFTER;
+use crate::limits::{HUNG_AFTER, STOP_EXTENSION, TICK};
 
 /// The socket for notifications to systemd. Sends never block.
 pub(crate) static SYSTEMD: LazyLock<NotifySocket> = LazyLock::new(|| NotifySocket::from_environment(Duration::ZERO));
+
+/// Feeds systemd's watchdog, and extends the timeout of a stop, while `work` runs. `work` must have a timeout of its own.
+pub(crate) async fn keep_unit_alive<T>(work: impl Future<Output = T>) -> T {
+    let mut work = pin!(work);
+    let mut ticks = tokio::time::interval(TICK);
+    loop {
+        tokio::select! {
+            biased;
+            outcome = &mut work => return outcome,
+            _ = ticks.tick() => {
+                SYSTEMD.notify("WATCHDOG=1");
+                SYSTEMD.notify(&format!("EXTEND_TIMEOUT_USEC={}", STOP_EXTENSION.as_micros()));
+            }
+        }
+    }
+}
 
 /// The operations that are in progress.
 #[derive(Clone, Default)]

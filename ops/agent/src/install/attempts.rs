@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use ring::digest::{SHA256, digest};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use twin_gateway::TwinId;
+use twin_gateway::{Incarnation, TwinId, WallTime};
 use twin_transports::auth::hex;
 use twin_transports::private_file;
 
@@ -16,14 +16,29 @@ use super::settings::Installer;
 
 pub(super) const INTERRUPTED: &str = "the installation was interrupted, and is not repeated by itself";
 
-/// The last value that an installer has run for a twin.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// Why a value is not installed.
+#[derive(Debug)]
+pub(super) enum InstallError {
+    /// No command has begun. Retried.
+    NotStarted(String),
+    /// The value is rejected.
+    Failed(String),
+}
+
+/// The last value that an installer has run for a twin, or has found installed. Files of 0.2.0 have only the first three fields.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Attempt {
     pub(super) value: String,
     /// `None`: the value is installed.
     pub(super) error: Option<String>,
     /// The success is in the outbox.
     pub(super) is_reported: bool,
+    /// The twin's incarnation when it was last read.
+    pub(super) incarnation: Option<Incarnation>,
+    /// When the value was set in `desired`.
+    pub(super) desired_at: Option<WallTime>,
+    /// The time of the reported value that the command was to replace.
+    pub(super) replaced_report_at: Option<WallTime>,
 }
 
 /// A JSON file of the state directory.

@@ -1,144 +1,138 @@
-//! Follows the desired property of each installer, and reports or rejects its values.
+//! Follows the desired property of each installer, and retries the installations that could not start.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use serde_json::Value;
 use tokio::sync::{Mutex, Notify};
-use tokio::task::block_in_place;
-use twin_gateway::TwinId;
-use twin_gateway_content::{ContentFile, ContentId, names_in};
+use tokio::time::{Instant, MissedTickBehavior, sleep_until};
+use twin_backoff::Backoff;
+use twin_gateway::{TwinId, TwinLink};
 
-use super::attempts::{Attempt, INTERRUPTED, StateFile};
+use super::attempts::InstallError::{Failed, NotStarted};
+use super::attempts::StateFile;
+use super::files::ScratchFile;
+use super::installation::{Installation, Progress};
 use super::settings::Installer;
-use super::{command, launcher, root};
 use crate::agent::Agent;
-use crate::limits::INSTALL_RETRY;
+use crate::limits::{INSTALL_RETRY, TICK};
 use crate::subscriptions::{Notice, TwinPatterns};
-use crate::twins::Object;
-use tokio::time::{Instant, sleep_until};
-use twin_gateway_content::ContentError;
 
 /// The state that all installers share.
 pub(crate) struct Installs {
-    agent: Arc<Agent>,
-    state_dir: PathBuf,
-    /// One installation runs at a time, so that none interrupts another.
-    running: Mutex<()>,
+    pub(super) agent: Arc<Agent>,
+    pub(super) state_dir: PathBuf,
+    /// The disk space that a copy must leave to the outbox.
+    pub(super) reserve_bytes: u64,
+    /// One installation runs at a time, so that none interrupts another. Held until its outcome is stored.
+    pub(super) running: Mutex<()>,
+    pub(super) is_stopping: AtomicBool,
     /// Notified when a new version of the agent waits for the launcher.
     pub(crate) staged: Notify,
 }
 
 impl Installs {
-    pub(crate) fn new(agent: Arc<Agent>, state_dir: PathBuf) -> Arc<Self> {
-        Arc::new(Self { agent, state_dir, running: Mutex::default(), staged: Notify::new() })
+    pub(crate) fn new(agent: Arc<Agent>, state_dir: PathBuf, reserve_bytes: u64) -> Arc<Self> {
+        ScratchFile::remove_leftover(&state_dir.join("installs"));
+        Arc::new(Self {
+            agent,
+            state_dir,
+            reserve_bytes,
+            running: Mutex::default(),
+            is_stopping: false.into(),
+            staged: Notify::new(),
+        })
+    }
+
+    /// Lets no further command start, and waits for the running one.
+    pub(crate) async fn finish(&self) {
+        self.is_stopping.store(true, Ordering::SeqCst);
+        if self.running.try_lock().is_err() {
+            tracing::info!("waiting for the running installation before stopping");
+            tokio::select! {
+                _idle = self.running.lock() => {}
+                () = self.staged.notified() => {}
+            }
+        }
     }
 
     /// Never returns.
     pub(crate) async fn run(self: Arc<Self>, installer: Installer) {
-        let own_id = &self.agent.own_id;
-        let twins = installer.twins.clone().unwrap_or_else(|| TwinPatterns(vec![own_id.to_string()]));
+        let twins = installer.twins.clone().unwrap_or_else(|| TwinPatterns(vec![self.agent.own_id.to_string()]));
         let subscriber = self.agent.reader.subscribe(twins.in_site(self.agent.site.as_str()), false);
+        let check = format!("installer {:?}", installer.name);
+        let backoff = Backoff::new(TICK, INSTALL_RETRY);
+        let mut pause = Duration::ZERO;
+        // Each twin that could not be read, with its latest pause and the end of that.
+        let mut unknown: BTreeMap<TwinId, (Duration, Instant)> = BTreeMap::new();
+        let mut not_started = BTreeSet::new();
+        let mut retries = tokio::time::interval(TICK);
+        retries.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            let Notice::Desired(id) = subscriber.next().await else { continue };
-            let Some((mut desired, _)) =
-                self.agent.reader.desired(&id).filter(|_| (id == *own_id) == installer.twins.is_none())
-            else {
-                continue;
-            };
-            let file = StateFile::of_attempt(&self.state_dir, &installer, (id != *own_id).then_some(&id));
-            let Some(value) = desired.remove(&installer.property) else {
-                file.remove();
-                continue;
-            };
-            // A rejection is sent for each revision, so that it also answers a value that was set again.
-            if let Err(reason) = self.follow(&installer, &id, &value, &file).await
-                && let Some(revision) = self.revision_with(&installer, &id, &value)
-            {
-                self.agent.reject(&id, &installer.property, revision, &reason);
-            }
-        }
-    }
-
-    /// The twin's revision, if it still has this value.
-    fn revision_with(&self, installer: &Installer, id: &TwinId, value: &Value) -> Option<u64> {
-        let (desired, revision) = self.agent.reader.desired(id)?;
-        (desired.get(&installer.property) == Some(value)).then_some(revision)
-    }
-
-    /// Installs a value unless it has been run before, and reports a success once.
-    async fn follow(&self, installer: &Installer, id: &TwinId, value: &Value, file: &StateFile) -> Result<(), String> {
-        let text = value.as_str().unwrap_or_default();
-        let mut named = names_in(text);
-        let content = named
-            .next()
-            .filter(|_| named.next().is_none())
-            .ok_or("the value must name one content, as `twinctl content put` prints it")?;
-        let attempt = if let Some(attempt) = file.read::<Attempt>()?.filter(|attempt| attempt.value == text) {
-            attempt
-        } else {
-            let changes = self.agent.subscriptions.add(TwinPatterns(vec![id.to_string()]), false);
-            let superseded = async {
-                while self.revision_with(installer, id, value).is_some() {
-                    changes.next().await;
-                }
-            };
-            let prepared =
-                async { Ok::<_, String>((self.fetch(installer, content).await?, self.running.lock().await)) };
-            let ((fetched, version), _running) = tokio::select! {
+            let notice = tokio::select! {
                 biased;
-                () = superseded => return Ok(()),
-                prepared = prepared => prepared?,
-            };
-            let mut attempt =
-                Attempt { value: text.to_owned(), error: Some(INTERRUPTED.to_owned()), is_reported: false };
-            block_in_place(|| file.write(&attempt))?;
-            tracing::info!(installer = installer.name, twin = %id, version, "installing");
-            attempt.error = match &installer.socket {
-                _ if installer.is_agent => self.restart_with(content, &fetched).await,
-                Some(socket) => root::ask(socket, installer, id, &fetched).await,
-                None => command::install(installer, id, &version, fetched.path()).await,
-            }
-            .err();
-            block_in_place(|| file.write(&attempt))?;
-            attempt
-        };
-        if let Some(reason) = attempt.error {
-            return Err(reason);
-        }
-        if !attempt.is_reported {
-            let report = Object::from_iter([(installer.property.clone(), value.clone())]);
-            if self.agent.report(vec![(id.clone(), report.clone())], None).await.is_ok() {
-                // Otherwise the next start repeats the report, which does no harm.
-                drop(block_in_place(|| file.write(&Attempt { is_reported: true, ..attempt })));
-            } else {
-                self.agent.report_soon(id, crate::twins::ReportPatch::live(report));
-            }
-        }
-        Ok(())
-    }
-
-    /// Waits for a content, and returns it with its verified version.
-    async fn fetch(&self, installer: &Installer, id: ContentId) -> Result<(ContentFile, String), String> {
-        let verified = async {
-            // A failing disk says nothing about the content, so it rejects no value.
-            let file = loop {
-                match self.agent.contents.cache.get(id).await {
-                    Err(ContentError::Disk(_)) => sleep_until(Instant::now() + INSTALL_RETRY).await,
-                    file => break file?,
+                notice = subscriber.next() => notice,
+                _ = retries.tick(), if unknown.len() + not_started.len() > 0 => {
+                    let due = unknown.iter().filter(|(id, (_, at))| *at <= Instant::now() && self.is_attached(id));
+                    due.map(|(id, _)| id).chain(&not_started).for_each(|id| subscriber.notify(id));
+                    continue;
                 }
             };
-            let comment = file.verify(&installer.key.parse()?).await?;
-            anyhow::Ok((file, comment))
-        };
-        let (file, comment) = verified.await.map_err(|error| error.to_string())?;
-        Ok((file, installer.check_comment(&comment)?.to_owned()))
+            let Notice::Desired(id) = notice else { continue };
+            let delay = backoff.after(unknown.remove(&id).map_or(Duration::ZERO, |(delay, _)| delay));
+            not_started.remove(&id);
+            match self.follow(&installer, &id).await {
+                Ok(Progress::Done) => {}
+                Ok(Progress::TwinUnknown) => drop(unknown.insert(id, (delay, Instant::now() + delay))),
+                Err(reason) => {
+                    tracing::warn!(installer = installer.name, twin = %id, reason, "the installation has not started; retrying");
+                    not_started.insert(id);
+                    if pause == INSTALL_RETRY {
+                        self.agent.health.set(&check, Err(reason));
+                    }
+                    // The cause is the box's, so the installer's other twins wait too.
+                    pause = backoff.after(pause);
+                    sleep_until(Instant::now() + pause).await;
+                }
+            }
+            if not_started.is_empty() && !std::mem::take(&mut pause).is_zero() {
+                self.agent.health.forget(&check);
+            }
+        }
     }
 
-    /// Returns only with an error: the launcher stores the outcome.
-    async fn restart_with(&self, id: ContentId, file: &ContentFile) -> Result<(), String> {
-        block_in_place(|| launcher::stage(&self.state_dir, id, file))?;
-        self.staged.notify_one();
-        std::future::pending().await
+    /// Answers a twin's present value.
+    ///
+    /// # Errors
+    /// The command has not started.
+    async fn follow(&self, installer: &Installer, id: &TwinId) -> Result<Progress, String> {
+        let is_box = *id == self.agent.own_id;
+        let Some((mut desired, _)) = self.agent.reader.desired(id).filter(|_| is_box == installer.twins.is_none())
+        else {
+            return Ok(Progress::Done);
+        };
+        let file = StateFile::of_attempt(&self.state_dir, installer, (!is_box).then_some(id));
+        let Some(value) = desired.remove(&installer.property) else {
+            file.remove();
+            return Ok(Progress::Done);
+        };
+        let installation = Installation { installs: self, installer, id, value, file };
+        match installation.run().await {
+            Ok(progress) => Ok(progress),
+            Err(NotStarted(reason)) => Err(reason),
+            Err(Failed(reason)) => {
+                // A rejection is sent for each revision, so that it also answers a value that was set again.
+                if let Some(revision) = installation.revision() {
+                    self.agent.reject(id, &installer.property, revision, &reason);
+                }
+                Ok(Progress::Done)
+            }
+        }
+    }
+
+    pub(super) fn is_attached(&self, id: &TwinId) -> bool {
+        matches!(self.agent.gateway.link(id), TwinLink::Attached(_))
     }
 }

@@ -11,17 +11,16 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use twin_gateway_content::{ContentFile, ContentId, names_in};
+use twin_gateway_content::names_in;
 use twin_query::order_versions;
 
 use super::attempts::{Attempt, StateFile, create_directory};
 use super::command;
+use super::files::check_room;
 use super::settings::Installer;
-use crate::limits::TICK;
-use crate::watchdog::SYSTEMD;
+use crate::watchdog::{SYSTEMD, keep_unit_alive};
 
 /// The exit code of a version on trial that has reconnected. Packaged launchers rely on it, and on both variables: never change them.
 pub(crate) const CONFIRMED: u8 = 75;
@@ -44,30 +43,45 @@ struct Versions {
 }
 
 #[derive(Serialize, Deserialize)]
-struct SignedProgram {
+pub(super) struct SignedProgram {
     /// The content's id, which is its name in `versions/`.
-    file: String,
-    signature: String,
+    pub(super) file: String,
+    pub(super) signature: String,
 }
 
-/// Copies a verified version out of the cache, for the launcher's next start. Blocks.
-pub(super) fn stage(state_dir: &Path, id: ContentId, content: &ContentFile) -> Result<(), String> {
+impl Versions {
+    /// Removes all files but the confirmed version.
+    fn remove_unused(&self, directory: &Path) {
+        let confirmed = self.confirmed.as_ref().map(|program| program.file.as_str());
+        for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
+            if entry.file_name().to_str() != confirmed {
+                drop(std::fs::remove_file(entry.path()));
+            }
+        }
+    }
+}
+
+/// Copies a verified version out of the cache, for the launcher's next start. A failure leaves no file. Blocks.
+pub(super) fn stage(state_dir: &Path, next: SignedProgram, cached: &Path, reserve_bytes: u64) -> Result<(), String> {
     let directory = state_dir.join("versions");
-    let file = id.to_string();
+    let file = StateFile::named(state_dir, "versions");
+    let target = directory.join(&next.file);
+    let versions = Versions { next: Some(next), ..file.read()?.unwrap_or_default() };
     let copy = || {
         create_directory(&directory)?;
+        check_room(&directory, cached.metadata()?.len(), reserve_bytes)?;
         // The version that runs may be this one, and cannot be overwritten in place.
         let part = directory.join("part");
-        std::fs::copy(content.path(), &part)?;
+        std::fs::copy(cached, &part)?;
         std::fs::set_permissions(&part, std::fs::Permissions::from_mode(0o700))?;
         std::fs::File::open(&part)?.sync_all()?;
-        std::fs::rename(part, directory.join(&file))?;
+        std::fs::rename(part, &target)?;
         std::fs::File::open(&directory)?.sync_all()
     };
-    copy().map_err(|error| format!("cannot copy the new version to {}: {error}", directory.display()))?;
-    let versions = StateFile::named(state_dir, "versions");
-    let next = Some(SignedProgram { file, signature: content.signature().unwrap_or_default() });
-    versions.write(&Versions { next, ..versions.read()?.unwrap_or_default() })
+    copy()
+        .map_err(|error| format!("cannot copy the new version to {}: {error}", directory.display()))
+        .and_then(|()| file.write(&versions))
+        .inspect_err(|_| versions.remove_unused(&directory))
 }
 
 /// The packaged program.
@@ -89,20 +103,26 @@ impl Launcher {
         std::process::Command::new(&self.path).args(std::env::args_os().skip(1)).env_remove(LAUNCHER).exec()
     }
 
-    /// Tries a staged version, and replaces this process by the confirmed one. Returns if this program is to run the agent.
-    pub(crate) async fn launch(&self, installers: &[Installer], state_dir: &Path) {
+    /// Tries a staged version, and replaces this process by the confirmed one. Returns if this program is to run the agent, or to stop.
+    /// A stop waits for the trial, which would otherwise reject a good version.
+    pub(crate) async fn launch(&self, installers: &[Installer], state_dir: &Path, is_stopping: impl FnOnce() -> bool) {
         if is_on_trial() {
             // Without a supervisor, nobody else would end a trial whose launcher is killed.
             let _ = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL));
         }
         if let Some(installer) = installers.iter().find(|installer| installer.is_agent && self.is_this_process)
-            && let Err(error) = self.launch_with(installer, state_dir).await
+            && let Err(error) = self.launch_with(installer, state_dir, is_stopping).await
         {
             tracing::error!(error, "cannot run the updated agent; running the packaged version");
         }
     }
 
-    async fn launch_with(&self, installer: &Installer, state_dir: &Path) -> Result<(), String> {
+    async fn launch_with(
+        &self,
+        installer: &Installer,
+        state_dir: &Path,
+        is_stopping: impl FnOnce() -> bool,
+    ) -> Result<(), String> {
         let file = StateFile::named(state_dir, "versions");
         let mut versions: Versions = file.read()?.unwrap_or_default();
         let directory = state_dir.join("versions");
@@ -122,7 +142,7 @@ impl Launcher {
         if let Some(next) = versions.next.take() {
             let tried = async {
                 file.write(&versions)?;
-                run_trial(command_of(&next)?, installer.timeout()).await
+                run_trial(command_of(&next)?, installer, state_dir).await
             };
             let tried = tried.await;
             tracing::info!(file = next.file, outcome = ?tried, "the trial of a new version has ended");
@@ -136,30 +156,19 @@ impl Launcher {
         if let Err(error) = note_outcome(&StateFile::of_attempt(state_dir, installer, None), confirmed, failure) {
             tracing::error!(error, "failed to store the outcome of the agent's update");
         }
-        for unused in std::fs::read_dir(&directory)
-            .into_iter()
-            .flatten()
-            .flatten()
-            .filter(|entry| entry.file_name().to_str() != confirmed)
-        {
-            drop(std::fs::remove_file(unused.path()));
-        }
-        let Some(program) = &versions.confirmed else { return Ok(()) };
-        Err(command_of(program)?.exec().to_string())
+        versions.remove_unused(&directory);
+        let command = versions.confirmed.as_ref().map(command_of).transpose()?;
+        command.filter(|_| !is_stopping()).map_or(Ok(()), |mut command| Err(command.exec().to_string()))
     }
 }
 
-async fn run_trial(mut command: std::process::Command, timeout: Duration) -> Result<(), String> {
+async fn run_trial(mut command: std::process::Command, installer: &Installer, state_dir: &Path) -> Result<(), String> {
     command.env(TRIAL, "1").env_remove("NOTIFY_SOCKET");
-    let mut trial = std::pin::pin!(command::run(command.into(), timeout, CONFIRMED.into()));
-    let mut ticks = tokio::time::interval(TICK);
     SYSTEMD.notify("READY=1");
-    loop {
-        tokio::select! {
-            outcome = &mut trial => return outcome.map_err(|why| format!("the new version did not reconnect: it {why}")),
-            _ = ticks.tick() => SYSTEMD.notify("WATCHDOG=1"),
-        }
-    }
+    keep_unit_alive(command::run(command.into(), installer, &state_dir.join("installs"), CONFIRMED.into()))
+        .await
+        .unwrap_or_else(|error| Err(format!("cannot be started: {error}")))
+        .map_err(|why| format!("the new version did not reconnect: it {why}"))
 }
 
 /// Completes the attempt, which says that it was interrupted.
@@ -170,4 +179,29 @@ fn note_outcome(file: &StateFile, confirmed: Option<&str>, failure: Option<Strin
         file.write(&Attempt { error: failure, ..attempt })?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_update_leaves_the_outbox_its_room_and_a_failed_one_leaves_no_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let cached = dir.path().join("cached");
+        std::fs::write(&cached, "a program").unwrap();
+        let stage = |reserve_bytes| {
+            let staged = stage(
+                dir.path(),
+                SignedProgram { file: "new".to_owned(), signature: String::new() },
+                &cached,
+                reserve_bytes,
+            );
+            (staged.is_ok(), dir.path().join("versions").read_dir().unwrap().count())
+        };
+        assert_eq!(stage(u64::MAX), (false, 0));
+        assert_eq!(stage(0), (true, 1));
+        std::fs::create_dir(dir.path().join("installs/versions.json.new")).unwrap();
+        assert_eq!(stage(0), (false, 0), "the list of versions cannot be written");
+    }
 }

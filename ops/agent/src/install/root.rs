@@ -3,80 +3,133 @@
 //! The agent sends a line of JSON and the file, and gets a line of JSON with the outcome.
 //!
 //! **Invariant:** the unit trusts nothing from the agent. It verifies its own copy of the file, by its own reading of the settings.
+//!
+//! **Invariant:** no command begins before the unit has read the request's last byte. Linux resets a connection that is closed with unread
+//! bytes, so a failed write or a reset proves that nothing has run, also with a unit of 0.2.0.
 
-use std::io::{BufRead as _, Read as _};
+use std::fs::File;
+use std::io::{BufRead as _, ErrorKind, Read as _, Write as _};
 use std::path::Path;
 
+use anyhow::{Context as _, ensure};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::block_in_place;
+use tokio::time::timeout;
 use twin_gateway::TwinId;
-use twin_gateway_content::ContentFile;
 
+use super::attempts::InstallError;
 use super::command;
+use super::files::{ScratchFile, check_room};
 use super::settings::Installer;
 use crate::limits::{INSTALL_FILE_BYTES_MAX, INSTALLED_BYTES_MAX, ROOT_COPY_TIME};
 
 #[derive(Serialize, Deserialize)]
-struct RootRequest {
-    installer: String,
-    twin: TwinId,
-    signature: String,
-    bytes: u64,
+pub(super) struct RootRequest {
+    pub(super) installer: String,
+    pub(super) twin: TwinId,
+    pub(super) signature: String,
+    pub(super) bytes: u64,
+    #[serde(default)]
+    pub(super) file_name: String,
+    /// The disk space that the unit's copy must leave to the outbox.
+    #[serde(default)]
+    pub(super) reserve_bytes: u64,
 }
 
-/// The agent's end.
-pub(super) async fn ask(socket: &Path, installer: &Installer, twin: &TwinId, file: &ContentFile) -> Result<(), String> {
-    let signature = file.signature().unwrap_or_default();
-    let request =
-        RootRequest { installer: installer.name.clone(), twin: twin.clone(), signature, bytes: file.size_bytes() };
+/// A unit of 0.2.0 sends only the first two.
+#[derive(Serialize, Deserialize)]
+enum RootResponse {
+    Ok(()),
+    Err(String),
+    NotStarted(String),
+}
+
+/// The agent's end. Calls `begin` before the last byte is sent, which an error prevents.
+pub(super) async fn ask(
+    socket: &Path,
+    installer: &Installer,
+    request: &RootRequest,
+    file: &Path,
+    begin: impl FnOnce() -> Result<(), String>,
+) -> Result<(), InstallError> {
+    let mut may_have_begun = false;
     let exchange = async {
         let mut stream = UnixStream::connect(socket).await?;
-        stream.write_all(format!("{}\n", serde_json::to_string(&request)?).as_bytes()).await?;
-        let mut source = std::fs::File::open(file.path())?;
+        let line = format!("{}\n", serde_json::to_string(request)?);
+        let mut source =
+            std::io::Read::chain(line.as_bytes(), File::open(file)?).take(line.len() as u64 + request.bytes - 1);
         let mut buffer = vec![0; 64 << 10];
-        // A unit that refuses the request stops reading, and its answer says why.
-        while let read @ 1.. = tokio::task::block_in_place(|| source.read(&mut buffer))?
-            && stream.write_all(&buffer[..read]).await.is_ok()
-        {}
-        let mut answer = Vec::new();
-        drop(stream.take(INSTALL_FILE_BYTES_MAX).read_to_end(&mut answer).await);
-        anyhow::Ok(serde_json::from_slice::<Result<(), String>>(&answer)?)
+        // A unit that refuses the request stops reading, and its response says why.
+        let mut is_open = true;
+        while is_open && let read @ 1.. = block_in_place(|| source.read(&mut buffer))? {
+            is_open = stream.write_all(&buffer[..read]).await.is_ok();
+        }
+        if is_open {
+            source.into_inner().read_exact(&mut buffer[..1])?;
+            begin().map_err(anyhow::Error::msg)?;
+            may_have_begun = stream.write_all(&buffer[..1]).await.is_ok();
+        }
+        let mut response = Vec::new();
+        let read = stream.take(INSTALL_FILE_BYTES_MAX).read_to_end(&mut response).await;
+        may_have_begun &= !read.is_err_and(|error| error.kind() == ErrorKind::ConnectionReset);
+        serde_json::from_slice::<RootResponse>(&response).context("it has closed the connection")
     };
-    let answer = tokio::time::timeout(installer.timeout() + ROOT_COPY_TIME, exchange)
-        .await
-        .map_err(anyhow::Error::from)
-        .flatten();
-    answer.map_err(|error| format!("the root unit at {} did not answer: {error}", socket.display()))?
+    let response = timeout(installer.timeout() + ROOT_COPY_TIME, exchange).await.map_err(anyhow::Error::from).flatten();
+    let why = match response {
+        Ok(RootResponse::Ok(())) => return Ok(()),
+        Ok(RootResponse::NotStarted(why)) => return Err(InstallError::NotStarted(why)),
+        Ok(RootResponse::Err(why)) => why,
+        Err(error) => format!("the root unit at {} did not answer: {error}", socket.display()),
+    };
+    Err(if may_have_begun { InstallError::Failed(why) } else { InstallError::NotStarted(why) })
 }
 
 /// `twin-agent install`: serves one request on standard input.
 pub(crate) async fn serve(installers: &Path, directory: &Path) -> anyhow::Result<bool> {
-    let copy = directory.join(std::process::id().to_string());
-    let outcome = match receive(installers, &copy) {
-        Ok((installer, twin, version)) => command::install(&installer, &twin, &version, &copy).await,
-        Err(error) => Err(format!("{error:#}")),
+    let response = match install(installers, directory).await {
+        Ok(Ok(())) => RootResponse::Ok(()),
+        Ok(Err(InstallError::Failed(why))) => RootResponse::Err(why),
+        Ok(Err(InstallError::NotStarted(why))) => RootResponse::NotStarted(why),
+        Err(error) => RootResponse::NotStarted(format!("the root unit cannot take the file: {error:#}")),
     };
-    drop(std::fs::remove_file(copy));
-    println!("{}", serde_json::to_string(&outcome)?);
+    let line = serde_json::to_string(&response)?;
+    writeln!(std::io::stdout(), "{line}").with_context(|| format!("cannot send the outcome {line} to the agent"))?;
     Ok(true)
 }
 
-/// Copies and verifies the file. Returns its installer, twin and version.
-fn receive(installers: &Path, copy: &Path) -> anyhow::Result<(Installer, TwinId, String)> {
+/// Copies and verifies the file, and runs its command. The outer error: the file was not received.
+async fn install(installers: &Path, directory: &Path) -> anyhow::Result<Result<(), InstallError>> {
+    let lock = File::open(directory)?;
+    lock.try_lock().context("another installation is running")?;
+    let (request, installer, copy) = receive(installers, directory)?;
+    // From here on a stop waits for the command, which the installer's timeout bounds.
+    let _ignored = signal(SignalKind::terminate())?;
+    Ok(match installer.verify(copy.path(), &request.signature) {
+        Ok(version) => command::install(&installer, &request.twin, &version, copy.path(), directory).await,
+        Err(why) => Err(InstallError::Failed(why)),
+    })
+}
+
+fn receive(installers: &Path, directory: &Path) -> anyhow::Result<(RootRequest, Installer, ScratchFile)> {
     let mut input = std::io::stdin().lock();
     let mut line = String::new();
     input.by_ref().take(INSTALL_FILE_BYTES_MAX).read_line(&mut line)?;
-    let RootRequest { installer: name, twin, signature, bytes } = serde_json::from_str(&line)?;
+    let request: RootRequest = serde_json::from_str(&line)?;
+    let RootRequest { installer: name, twin, bytes, .. } = &request;
+    // The unit does not know the box's site.
     let is_meant = |installer: &Installer| {
-        installer.name == name
+        installer.name == *name
             && installer.socket.is_some()
-            && installer.twins.as_ref().is_none_or(|twins| twins.matches(&twin))
+            && installer.twins.clone().is_none_or(|twins| twins.in_site("*").matches(twin))
     };
     let installer = Installer::load_all(Some(installers))?.into_iter().find(is_meant);
-    let installer =
-        installer.ok_or_else(|| anyhow::anyhow!("the root unit has no installer {name} for twin {twin}"))?;
-    std::io::copy(&mut input.take(bytes.min(INSTALLED_BYTES_MAX)), &mut std::fs::File::create(copy)?)?;
-    let version = installer.verify(copy, &signature).map_err(anyhow::Error::msg)?;
-    Ok((installer, twin, version))
+    let installer = installer.with_context(|| format!("it has no installer {name} for twin {twin}"))?;
+    let copy = ScratchFile::new(directory, &request.file_name)?;
+    check_room(directory, *bytes, request.reserve_bytes)?;
+    let copied = std::io::copy(&mut input.take(INSTALLED_BYTES_MAX.min(*bytes)), &mut File::create(copy.path())?)?;
+    ensure!(copied == *bytes && line.ends_with('\n'), "the request is incomplete");
+    Ok((request, installer, copy))
 }

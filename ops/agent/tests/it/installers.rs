@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::Write as _;
 use std::os::fd::OwnedFd;
-use std::os::unix::net::UnixListener;
+use std::os::unix::net::{UnixDatagram, UnixListener};
 use std::process::{Command, Stdio};
 
 use base64::Engine as _;
@@ -11,10 +11,11 @@ use base64::engine::general_purpose::STANDARD;
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use serde_json::json;
 use twin_client::ConvergenceState;
+use twin_node::restore::{RestoreOptions, restore};
 use twin_testkit::blocking::{until, wait_for};
 
 use crate::content::{rest, upload};
-use crate::store::{AGENT, BOX, Store};
+use crate::store::{AGENT, BOX, Store, TIMEOUT};
 
 const KEY_ID: &[u8] = b"12345678";
 
@@ -111,8 +112,126 @@ fn a_command_runs_only_for_a_signed_file_of_its_model_and_never_twice() {
     assert_eq!(runs(&store), "fridge-1 1.10\nfridge-1 4\n");
 }
 
+/// A store with the devices `a`, `b` and `z`, whose installer runs the file with `./shell`.
+fn store_with_devices(signer: &Signer) -> Store {
+    let mut store = Store::start(&[]);
+    let shell = store.dir.path().join("shell");
+    std::os::unix::fs::symlink("/bin/sh", &shell).unwrap();
+    configure(&mut store, signer, &format!("twins = ['*']\ncommand = ['{}']", shell.display()));
+    serve_devices(&store);
+    store
+}
+
+fn serve_devices(store: &Store) {
+    for id in ["a", "b", "z"] {
+        assert_eq!(store.ask(&format!("PUT /v1/twins/{id}"), "").0, 204);
+    }
+}
+
 #[test]
-fn the_root_unit_verifies_the_file_by_its_own_settings() {
+fn a_restore_and_a_replacement_box_flash_nothing_but_a_recreated_twin_is_flashed() {
+    let signer = Signer::new(1);
+    let mut store = store_with_devices(&signer);
+    let dir = store.dir.path().to_owned();
+    let firmware = signer.publish(&store, "echo $TWIN_ID >> runs; [ $TWIN_ID != b ]", "model=m version=2");
+    until("the twins", || store.client().twin("z").unwrap());
+    store.terminate_agent();
+    for id in ["a", "b"] {
+        store.desire(id, json!({ "firmware": firmware }));
+    }
+    fs::write(dir.join("backup"), store.rest().send("POST", "backup", &[], None).expect(200).body).unwrap();
+    let until_answered = |store: &Store| {
+        store.until_reported("a", |reported| reported["firmware"] == firmware);
+        store.until_state("b", "/firmware", ConvergenceState::Rejected);
+    };
+    store.restart_agent();
+    until_answered(&store);
+    fs::remove_file(dir.join("runs")).unwrap();
+
+    store.stop_node();
+    fs::rename(dir.join("data/content"), dir.join("content")).unwrap();
+    fs::remove_dir_all(dir.join("data")).unwrap();
+    let options = RestoreOptions {
+        from: dir.join("backup"),
+        data_dir: dir.join("data"),
+        lineage: None,
+        hold: false,
+        key: None,
+        encrypt_state: false,
+    };
+    restore(&options, |_, _| {}).unwrap();
+    store.start_node();
+    until_answered(&store);
+
+    store.stop_agent();
+    fs::remove_dir_all(dir.join("state")).unwrap();
+    store.restart_agent();
+    serve_devices(&store);
+    install(&store, "z", &firmware);
+    assert_eq!(runs(&store), "z\n");
+
+    store.terminate_agent();
+    store.rest().delete("twins/a").expect(204);
+    store.rest().put("twins/a", json!({"site": "s1", "desired": {"firmware": firmware}})).expect(201);
+    store.restart_agent();
+    until_answered(&store);
+    assert_eq!(runs(&store), "z\na\n");
+}
+
+#[test]
+fn a_stop_waits_for_the_command_serves_devices_meanwhile_and_starts_no_other() {
+    let signer = Signer::new(1);
+    let mut store = store_with_devices(&signer);
+    let systemd = UnixDatagram::bind(store.dir.path().join("notify.sock")).unwrap();
+    systemd.set_read_timeout(Some(TIMEOUT)).unwrap();
+    store.restart_agent();
+    let script = "echo erased >> runs; until [ -e go ] || [ ! -e runs ]; do sleep 0.1; done; echo written >> runs";
+    let firmware = signer.publish(&store, script, "model=m version=2");
+    for id in ["a", "b"] {
+        store.desire(id, json!({ "firmware": firmware }));
+    }
+    wait_for("the command", || runs(&store), |runs| !runs.is_empty());
+    store.terminate_agent_during(|store| {
+        let mut message = [0; 64];
+        for expected in ["EXTEND_TIMEOUT_USEC=", "WATCHDOG=1"] {
+            while !message.starts_with(expected.as_bytes()) {
+                systemd.recv(&mut message).unwrap();
+            }
+        }
+        assert_eq!(store.ask("PATCH /v1/twins/z/reported", r#"{"t": 4}"#).0, 202);
+        store.until_reported("z", |reported| reported["t"] == 4);
+        fs::write(store.dir.path().join("go"), "").unwrap();
+    });
+    assert_eq!(runs(&store), "erased\nwritten\n");
+    store.restart_agent();
+    for id in ["a", "b"] {
+        store.until_reported(id, |reported| reported["firmware"] == firmware);
+    }
+    assert_eq!(runs(&store), "erased\nwritten\n".repeat(2));
+}
+
+#[test]
+fn a_missing_command_is_retried_with_the_files_name_and_its_service_outlives_the_agent() {
+    let signer = Signer::new(1);
+    let mut store = store_with_devices(&signer);
+    let dir = store.dir.path().to_owned();
+    let log = || fs::read_to_string(dir.join("state/installs/a.log"));
+    fs::rename(dir.join("shell"), dir.join("hidden")).unwrap();
+    let script = "echo ${0##*/} >> runs; (until [ -e go ] || [ ! -e runs ]; do sleep 0.1; done; echo started; echo alive >> runs) &";
+    let firmware = format!("{}/pos_1.5.deb/retry", signer.publish(&store, script, "model=m version=2"));
+    store.desire("a", json!({ "firmware": firmware }));
+    until("the first try", log);
+    wait_for("its end", || dir.join("state/installs/installing").exists(), |exists| !exists);
+    fs::rename(dir.join("hidden"), dir.join("shell")).unwrap();
+    store.until_reported("a", |reported| reported["firmware"] == firmware);
+    store.terminate_agent();
+    fs::write(dir.join("go"), "").unwrap();
+    wait_for("the service", || runs(&store), |runs| runs == "pos_1.5.deb\nalive\n");
+    wait_for("its output", || log().unwrap(), |log| log == "started\n");
+}
+
+#[test]
+fn the_root_unit_verifies_the_file_by_its_own_settings_and_a_busy_one_is_asked_again() {
     let signer = Signer::new(1);
     let mut store = Store::start(&[]);
     let dir = store.dir.path().to_owned();
@@ -122,6 +241,11 @@ fn the_root_unit_verifies_the_file_by_its_own_settings() {
     let listener = UnixListener::bind(dir.join("root.sock")).unwrap();
     // As systemd does for a socket with Accept=yes.
     let unit = std::thread::spawn(move || {
+        // Beyond MaxConnections it closes the connection, before or after the agent has sent its request.
+        drop(listener.accept());
+        let unread = listener.accept();
+        until("the attempt", || fs::read(dir.join("state/installs/a.box.json")));
+        drop(unread);
         for stream in listener.incoming().flatten().take(2) {
             let output = OwnedFd::from(stream.try_clone().unwrap());
             let mut command = Command::new(AGENT);
@@ -129,10 +253,11 @@ fn the_root_unit_verifies_the_file_by_its_own_settings() {
             assert!(command.status().unwrap().success());
         }
     });
-    let note = "echo $TWIN_VERSION >> runs";
+    let note = "echo $TWIN_VERSION ${0##*/} >> runs";
     assert!(rejection(&store, BOX, &signer.publish(&store, note, "model=m version=2")).contains("floor 3"));
-    install(&store, BOX, &signer.publish(&store, note, "model=m version=3"));
-    assert_eq!(runs(&store), "3\n");
+    install(&store, BOX, &format!("{}/pos.deb", signer.publish(&store, note, "model=m version=3")));
+    assert_eq!(runs(&store), "3 pos.deb\n");
+    assert!(!store.dir.path().join("installing").exists());
     unit.join().unwrap();
 }
 

@@ -68,8 +68,14 @@ impl Store {
 
     /// Stops the agent as its unit does, so that it saves its twins and its outbox.
     pub(crate) fn terminate_agent(&mut self) {
+        self.terminate_agent_during(|_| {});
+    }
+
+    /// Like [`Self::terminate_agent`], and calls `meanwhile` after the signal.
+    pub(crate) fn terminate_agent_during(&mut self, meanwhile: impl FnOnce(&Self)) {
         let mut agent = self.agent.take().unwrap();
         agent.signal("-TERM");
+        meanwhile(self);
         assert!(until("the agent's exit", || agent.try_wait().unwrap()).success());
     }
 
@@ -99,6 +105,7 @@ impl Store {
         let mut command = Command::new(AGENT);
         command.args(["--credentials", &format!("{name}.json"), "--state-dir", state_dir]);
         command.args(["--nodes", &self.quic.to_string(), "--content-listen", content_listen]);
+        command.env("NOTIFY_SOCKET", self.dir.path().join("notify.sock"));
         let mut agent = Process::start(command.args(flags).current_dir(self.dir.path()).env("RUST_LOG", "error"));
         assert!(agent.line().contains(r#""event":"ready""#));
         agent

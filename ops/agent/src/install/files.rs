@@ -1,0 +1,79 @@
+//! The file that a command gets: its name, its folder, and the disk space for a copy.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use twin_gateway_content::ContentId;
+
+use crate::limits::FILE_NAME_BYTES_MAX;
+
+/// The file of one installation, in a folder that is removed when this is dropped.
+pub(super) struct ScratchFile(PathBuf);
+
+impl ScratchFile {
+    const FOLDER: &str = "installing";
+
+    /// Creates the folder. The name is not signed, so only plain characters are kept.
+    pub(super) fn new(directory: &Path, name: &str) -> io::Result<Self> {
+        Self::remove_leftover(directory);
+        let folder = directory.join(Self::FOLDER);
+        std::fs::create_dir(&folder)?;
+        let plain = name.replace(|c: char| !c.is_ascii_alphanumeric() && !".-+".contains(c), "_");
+        let plain = plain[plain.len().saturating_sub(FILE_NAME_BYTES_MAX)..].trim_start_matches(['.', '-']);
+        Ok(Self(folder.join(if plain.is_empty() { "content" } else { plain })))
+    }
+
+    /// Removes the file that a crash has left.
+    pub(super) fn remove_leftover(directory: &Path) {
+        drop(std::fs::remove_dir_all(directory.join(Self::FOLDER)));
+    }
+
+    /// Gives a cached file this name too, without copying it.
+    pub(super) fn link(self, cached: &Path) -> io::Result<Self> {
+        std::fs::hard_link(cached, &self.0)
+            .or_else(|_| std::os::unix::fs::symlink(std::path::absolute(cached)?, &self.0))?;
+        Ok(self)
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.0
+    }
+}
+
+impl Drop for ScratchFile {
+    fn drop(&mut self) {
+        drop(self.0.parent().map(std::fs::remove_dir_all));
+    }
+}
+
+/// The file name in a value such as `content/HASH/pos.deb/retry`; empty if it has none.
+pub(super) fn name_in(value: &str, id: ContentId) -> &str {
+    let prefix = format!("{id}/");
+    let rest = value.to_ascii_lowercase().find(&prefix).map_or("", |at| &value[at + prefix.len()..]);
+    rest.split(['/', '?', '#', ' ']).next().unwrap_or_default()
+}
+
+/// Refuses a copy that would leave less than `reserve_bytes` free.
+pub(super) fn check_room(directory: &Path, copy_bytes: u64, reserve_bytes: u64) -> io::Result<()> {
+    let disk = rustix::fs::statvfs(directory)?;
+    let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
+    if free_bytes.saturating_sub(reserve_bytes) >= copy_bytes {
+        return Ok(());
+    }
+    let [needed, reserve, free] = [copy_bytes, reserve_bytes, free_bytes].map(|bytes| bytes.div_ceil(1 << 20));
+    Err(io::Error::other(format!("the file needs {needed} MiB and the outbox {reserve} MiB, but {free} MiB are free")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_cannot_leave_its_folder_or_become_an_option() {
+        let dir = tempfile::tempdir().unwrap();
+        for (given, used) in [("../../x", "_.._x"), ("..", "content"), ("/etc/x", "_etc_x"), ("-rf $(x)", "rf___x_")] {
+            assert_eq!(ScratchFile::new(dir.path(), given).unwrap().path(), dir.path().join("installing").join(used));
+        }
+        assert_eq!(dir.path().read_dir().unwrap().count(), 0);
+    }
+}
