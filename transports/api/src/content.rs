@@ -1,6 +1,31 @@
-//! Downloads of content files by a site's gateways.
+//! Downloads of content files by a site's gateways, and the form of their signatures.
 
 use serde::{Deserialize, Serialize};
+
+/// Checks that gateways can verify a signature file. This also keeps a secret key from being published by mistake.
+///
+/// # Errors
+/// The message for the user.
+pub fn check_signature(file: &[u8]) -> Result<(), &'static str> {
+    let is_base64 = |line: &str, length| {
+        line.len() == length && line.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte))
+    };
+    let lines: Vec<&str> = std::str::from_utf8(file).unwrap_or_default().lines().take(4).collect();
+    let signature = match lines[..] {
+        [_, signature, comment, global]
+            if is_base64(signature, 100) && comment.starts_with("trusted comment: ") && is_base64(global, 88) =>
+        {
+            signature
+        }
+        _ => "",
+    };
+    // The algorithm in Base64: `ED` signs the file's hash, and `Ed` the whole file, which a box would have to hold in memory.
+    match signature.get(..2) {
+        Some("RU") => Ok(()),
+        Some("RW") => Err("gateways cannot verify minisign's legacy format: sign again with `minisign -SHm FILE`"),
+        _ => Err("this is not a minisign signature: send the .minisig file that `minisign -Sm FILE` writes"),
+    }
+}
 
 /// The transfers of contents to a site's gateways.
 #[derive(Debug, Serialize, Deserialize)]

@@ -35,8 +35,10 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: ContentComman
 
 fn put(client: &Client, output: ResultPrinter, arguments: &ContentPutArgs) -> Result<(), CommandError> {
     let path = &arguments.file;
-    let read_signature =
-        |path: &Path| read_given_file(path, SIGNATURE_BYTES_MAX as u64).map_err(|error| unusable(path, error));
+    let read_signature = |path: &Path| {
+        let file = read_given_file(path, SIGNATURE_BYTES_MAX as u64).map_err(|error| unusable(path, error))?;
+        twin_api::content::check_signature(&file).map(|()| file).map_err(|why| unusable(path, why))
+    };
     let signature = arguments.signature.as_deref().map(read_signature).transpose()?;
     let file = open_regular(path).map_err(|error| unusable(path, error))?;
     let size_bytes = file.metadata().map_err(|error| unusable(path, error))?.len();

@@ -57,12 +57,24 @@ async fn a_sealed_content_is_uploaded_served_backed_up_once_restored_and_recover
         assert_eq!(ran.code, 0, "{ran:?}");
         ran.stdout.trim().to_owned()
     };
-    let (text, signature) = ("0123456789".repeat(30_000), "untrusted comment: a\nAAAA\ntrusted comment: b\nBBBB\n");
+    let text = "0123456789".repeat(30_000);
+    let signature =
+        |algorithm: &str| format!("untrusted comment: a\n{algorithm:A<99}=\ntrusted comment: b\n{:A<86}==\n", "");
     fs::write(operator.path("a page.html"), &text).unwrap();
-    fs::write(operator.path("a.minisig"), signature).unwrap();
+    fs::write(operator.path("a.minisig"), signature("RWQ")).unwrap();
+    let legacy = run(&operator, &node, &["content", "put", "a page.html", "--signature", "a.minisig"]);
+    assert!(legacy.code != 0 && legacy.stderr.contains("legacy format"), "{legacy:?}");
+    assert!(!succeed(&node, &["content", "ls"]).contains("a_page"));
+    fs::write(operator.path("a.minisig"), signature("RUQ")).unwrap();
     let name = succeed(&node, &["content", "put", "a page.html", "--signature", "a.minisig"]);
     let hash = name.strip_prefix("content/").unwrap().strip_suffix("/a_page.html").unwrap();
     assert!(succeed(&node, &["content", "ls"]).contains("signed"));
+
+    for unusable in [signature("RWQ"), signature("RUQ").replace("AA==", "")] {
+        let refused =
+            client_of(&node).send("PUT", &format!("content/{hash}/signature"), &[], Some(unusable.as_bytes()));
+        assert_eq!(refused.problem(422), "bad-signature");
+    }
 
     // The range crosses the end of the first chunk.
     let client = client_of(&node);

@@ -118,12 +118,8 @@ async fn sign(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     let signature = read_bytes(&request, payload.into_inner()).await?;
     QueryParameters::read(&request, &[])?;
     let id = content_id(&request)?;
-    // Minisign's key files have the same first line, but no trusted comment. This keeps a secret key from being published by mistake.
-    let has_trusted_comment = |text: &str| text.lines().nth(2).is_some_and(|line| line.starts_with("trusted comment:"));
-    if !std::str::from_utf8(&signature).is_ok_and(has_trusted_comment) {
-        let detail = "the body is not a minisign signature: send the .minisig file that `minisign -Sm FILE` writes";
-        return Err(HttpProblem::new(StatusCode::UNPROCESSABLE_ENTITY, "bad-signature", detail));
-    }
+    twin_api::content::check_signature(&signature)
+        .map_err(|detail| HttpProblem::new(StatusCode::UNPROCESSABLE_ENTITY, "bad-signature", detail))?;
     contents_for_write(&rest, &request).await?.set_signature(id, signature.into()).await?;
     Ok(HttpResponse::NoContent().finish())
 }
