@@ -3,9 +3,11 @@
 /** A browser has started the download by then. */
 const KEPT_MS = 60_000;
 
-/** A text that a spreadsheet would run as a formula gets an apostrophe, and separators of other locales are quoted too. @param {unknown} value */
-function cell(value) {
-  const text = typeof value === 'string' ? value.replace(/^(?='*[=+\-@\t\r])/, "'") : value == null ? '' : JSON.stringify(value);
+/** The rule of `csv_field` in twin-table-file: an apostrophe wherever a formula could begin, with any separator. @param {unknown} value */
+export function cell(value) {
+  if (value == null || typeof value === 'number') return String(value ?? '');
+  const text = (typeof value === 'string' ? value : JSON.stringify(value))
+    .replace(/((?:^|[;|\t\r\n])(?:[^\P{White_Space}\t\r\n]|["'])*)([=+\-@＝＋－＠])/gu, "$1'$2").replace(/^(?='*[\t\r])/, "'");
   return /[,;\t|"\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
 }
 

@@ -1,5 +1,6 @@
 //! The cells of a CSV file or a worksheet, packed in memory.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
@@ -63,10 +64,7 @@ pub(crate) struct Sheet {
 impl Sheet {
     /// Appends a cell to the unfinished row.
     pub(crate) fn push(&mut self, text: &str, kind: CellKind) -> Result<(), ListProblem> {
-        let (text, kind) = match unescaped(text.trim()) {
-            Some(literal) if kind != CellKind::Masked => (literal, CellKind::Literal),
-            _ => (text.trim(), kind),
-        };
+        let (text, kind) = unescaped(text.trim(), kind);
         if self.text.len() + text.len() > FILE_BYTES_MAX {
             return Err(ListProblem::too_large("bytes of text", FILE_BYTES_MAX));
         } else if self.ends.len() == CELLS_MAX {
@@ -74,7 +72,7 @@ impl Sheet {
         } else if self.unfinished_cells() == COLUMNS_MAX {
             return Err(ListProblem::too_large("columns", COLUMNS_MAX));
         }
-        self.text.push_str(text);
+        self.text.push_str(&text);
         self.ends.push(self.text.len() as u32);
         self.kinds.push(kind);
         Ok(())
@@ -136,8 +134,14 @@ impl Sheet {
 }
 
 /// Removes what exports put around a text to keep spreadsheets from evaluating it: an apostrophe before a formula, or `="…"`.
-fn unescaped(text: &str) -> Option<&str> {
-    let is_formula = |rest: &&str| rest.trim_start_matches('\'').starts_with(['=', '+', '-', '@', '\t', '\r']);
+fn unescaped(text: &str, kind: CellKind) -> (Cow<'_, str>, CellKind) {
     let constant = || text.strip_prefix("=\"")?.strip_suffix('"').filter(|inner| !inner.contains('"'));
-    text.strip_prefix('\'').filter(is_formula).or_else(constant)
+    if kind == CellKind::Masked {
+        return (text.into(), kind);
+    } else if let Some(inner) = constant() {
+        return (inner.into(), CellKind::Literal);
+    }
+    let plain = twin_table_file::without_formula_guards(text);
+    let is_marked = text.starts_with('\'') && plain.len() < text.len();
+    (plain, if is_marked { CellKind::Literal } else { kind })
 }

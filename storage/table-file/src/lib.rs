@@ -3,11 +3,13 @@
 //! [`TableText`] decodes a file in any supported encoding, and [`TableStart`] detects where its table begins and its column separator.
 //! [`TableRows`] reads the rows forwards and [`ReverseRowReader`] backwards, both in bounded memory. The caller interprets the cells:
 //! [`DecimalSeparator`] distinguishes `1.250` from `1,250`, and [`cell`] recognizes the placeholders that spreadsheets write instead of values.
+//! [`csv_field`] writes a cell.
 
 mod bounded_read;
 pub mod cell;
 mod decimal;
 mod encoding;
+mod formula;
 pub mod limits;
 mod reverse;
 mod rows;
@@ -17,6 +19,7 @@ mod windows_1252;
 
 pub use decimal::{DecimalSeparator, NumberSpelling, is_of_accounts};
 pub use encoding::{decode_text, detect_utf_16, is_utf_8};
+pub use formula::{csv_field, without_formula_guards};
 pub use reverse::{ReverseRowReader, RowBlockIndex};
 pub use rows::{RowError, RowPosition, RowProblem, TableRows};
 pub use start::TableStart;

@@ -6,6 +6,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 use twin_client::{ApiPath, Method, Request};
+use twin_table_file::csv_field;
 
 use super::partial::PartialList;
 use crate::client::Client;
@@ -67,7 +68,7 @@ pub(crate) fn run(
                     return Err(CommandError::Usage(why.to_owned()));
                 }
                 let mut writer = io::BufWriter::new(io::stdout());
-                write_csv_row(&mut writer, columns.iter().map(|name| text_cell(name)), is_terminal)?;
+                write_csv_row(&mut writer, columns.iter().map(|name| csv_cell(Some(&json!(name)), is_terminal)))?;
                 sink.insert(QueryRowWriter::Csv(writer))
             }
             None => sink.insert(QueryRowWriter::Table(TextTable::new(&columns))),
@@ -81,7 +82,7 @@ pub(crate) fn run(
                 serde_json::from_str(row.get()).map_err(|error| answer.not_understood(error.to_string()))?;
             let cells = columns.iter().map(|name| members.get(*name));
             match sink {
-                QueryRowWriter::Csv(writer) => write_csv_row(writer, cells.map(csv_cell), is_terminal)?,
+                QueryRowWriter::Csv(writer) => write_csv_row(writer, cells.map(|cell| csv_cell(cell, is_terminal)))?,
                 QueryRowWriter::Table(table) => table.row(cells.map(|cell| shown(cell, "-"))),
                 QueryRowWriter::Json => {}
             }
@@ -99,17 +100,8 @@ pub(crate) fn run(
     }
 }
 
-/// Writes a row. A cell is also quoted if it contains a separator that spreadsheets of other locales split at.
-fn write_csv_row(writer: &mut impl Write, cells: impl Iterator<Item = String>, is_terminal: bool) -> io::Result<()> {
-    let quoted = |cell: String| {
-        let cell = if is_terminal { crate::table::printable(&cell) } else { cell };
-        if cell.contains([',', ';', '\t', '|', '"', '\r', '\n']) {
-            format!("\"{}\"", cell.replace('"', "\"\""))
-        } else {
-            cell
-        }
-    };
-    let line = cells.map(quoted).collect::<Vec<_>>().join(",");
+fn write_csv_row(writer: &mut impl Write, cells: impl Iterator<Item = String>) -> io::Result<()> {
+    let line = cells.collect::<Vec<_>>().join(",");
     // An empty line would be no row.
     writeln!(writer, "{}", if line.is_empty() { "\"\"" } else { &line })
 }
@@ -122,20 +114,11 @@ fn shown(value: Option<&Value>, missing: &str) -> String {
     }
 }
 
-fn csv_cell(value: Option<&Value>) -> String {
+fn csv_cell(value: Option<&Value>, is_terminal: bool) -> String {
     match value {
-        Some(Value::String(text)) => text_cell(text),
-        // What begins with a bracket is no formula, and a number is one.
-        other => shown(other, ""),
-    }
-}
-
-/// Puts an apostrophe before a text that a spreadsheet would take for a formula, or that already looks escaped. Price lists remove it again.
-pub(super) fn text_cell(text: &str) -> String {
-    if text.trim_start_matches('\'').starts_with(['=', '+', '-', '@', '\t', '\r']) {
-        format!("'{text}")
-    } else {
-        text.to_owned()
+        Some(Value::Number(number)) => number.to_string(),
+        other if is_terminal => csv_field(&crate::table::printable(&shown(other, ""))),
+        other => csv_field(&shown(other, "")),
     }
 }
 
@@ -151,11 +134,12 @@ mod tests {
             (json!("-5"), "'-5"),
             (json!(-5), "-5"),
             (json!("store-1"), "store-1"),
-            (json!({"a": 1}), "{\"a\":1}"),
+            (json!("milk;=1+1"), "\"milk;'=1+1\""),
+            (json!(["a;=1"]), r#""[""a;'=1""]""#),
             (json!(null), ""),
         ] {
-            assert_eq!(csv_cell(Some(&value)), cell);
+            assert_eq!(csv_cell(Some(&value), false), cell);
         }
-        assert_eq!(csv_cell(None), "");
+        assert_eq!(csv_cell(None, false), "");
     }
 }

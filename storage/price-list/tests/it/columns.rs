@@ -116,8 +116,8 @@ fn placeholders_leave_values_alone_and_errors_reject_their_line() {
     let errors = "id;price;name\na;#N/A;\nb;2;#NV\n4,01235E+12;2;x";
     assert_eq!(read(errors, held, ""), "spreadsheet-error 2 price; spreadsheet-error 3 name; spreadsheet-error 4 id");
     assert_eq!(
-        read("id,name\na,'-20%\nb,'-\nc,''=x\nd,'s", held, ""),
-        r#"a {"name":"-20%"}; b {"name":"-"}; c {"name":"'=x"}; d {"name":"'s"}"#
+        read("id,name\na,'-20%\nb,'-\nc,''=x\nd,'s\ne,\"x;'=1\"", held, ""),
+        r#"a {"name":"-20%"}; b {"name":"-"}; c {"name":"'=x"}; d {"name":"'s"}; e {"name":"x;=1"}"#
     );
 }
 

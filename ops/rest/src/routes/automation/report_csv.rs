@@ -4,6 +4,8 @@
 
 use std::fmt::Write as _;
 
+use twin_table_file::csv_field;
+
 use super::report::{AlarmBody, ReportBody};
 
 /// With a byte order mark, without which Excel does not read UTF-8.
@@ -28,7 +30,7 @@ struct Table<'a> {
 
 impl Table<'_> {
     fn add(&mut self, kind: &str, row: &Row<'_>) {
-        let [id, title, name, by, note] = [self.device[0], self.device[1], row.name, row.by, row.note].map(field);
+        let [id, title, name, by, note] = [self.device[0], self.device[1], row.name, row.by, row.note].map(csv_field);
         let range = row.range.map_or_else(|| ",".to_owned(), |(min, max)| format!("{min},{max}"));
         // Writing to a string cannot fail.
         let _ = write!(self.text, "{kind},{id},{title},{},{},{range},{name},{by},{note}\r\n", row.from, row.until);
@@ -101,40 +103,4 @@ pub(super) fn csv(report: &ReportBody<'_>) -> String {
         table.add("removal", &Row { from: &removal.at, by: removal.by, note: removal.text, ..Row::default() });
     }
     table.text
-}
-
-/// Quotes a text where needed, and puts an apostrophe before what could begin a formula.
-fn field(text: &str) -> String {
-    let mut guarded = String::new();
-    let mut begins_cell = true;
-    for character in text.chars() {
-        if begins_cell && "=+-@＝＋－＠".contains(character) {
-            guarded.push('\'');
-        }
-        guarded.push(character);
-        begins_cell = ";\t\r\n".contains(character) || begins_cell && (character == '"' || character.is_whitespace());
-    }
-    if guarded.contains([',', ';', '"', '\t', '\r', '\n']) {
-        format!("\"{}\"", guarded.replace('"', "\"\""))
-    } else {
-        guarded
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::field;
-
-    #[test]
-    fn no_text_becomes_a_formula() {
-        for (text, written) in [
-            ("Milk 2-4 °C", "Milk 2-4 °C"),
-            ("=1+1", "'=1+1"),
-            (" @SUM(A1)", " '@SUM(A1)"),
-            ("a;=1", "\"a;'=1\""),
-            ("a\n\"-1\",b", "\"a\n\"\"'-1\"\",b\""),
-        ] {
-            assert_eq!(field(text), written);
-        }
-    }
 }

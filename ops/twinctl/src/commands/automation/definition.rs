@@ -8,7 +8,6 @@ use super::pem_files::with_pem_files;
 use super::{list, report};
 use crate::cli::{DefinitionCommand, PointsArgs, RuleCommand, SeriesCommand, SinkCommand};
 use crate::client::{Client, SuccessResponse};
-use crate::commands::query::text_cell;
 use crate::commands::{body, config, preview};
 use crate::failure::CommandError;
 use crate::output::{self, ResultPrinter};
@@ -175,8 +174,7 @@ fn series_csv(client: &Client, path: ApiPath) -> Result<(), CommandError> {
     let list: SeriesList = client.get(path)?.read()?;
     output::line("series,time,min,max")?;
     for series in list.items {
-        // A name has no comma or quote.
-        let name = text_cell(&series.name);
+        let name = twin_table_file::csv_field(&series.name);
         for point in &series.points {
             output::line(&format!("{name},{},{},{}", point.start, point.min, point.max))?;
         }

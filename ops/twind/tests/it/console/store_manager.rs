@@ -82,6 +82,12 @@ fn a_manager_finds_labels_changes_a_price_and_downloads_the_list() {
                     b,kassel,'=Oat milk,10,Disconnected,,007\n\
                     a,kassel,\"Milk; whole\",2.49,Disconnected,,8\n";
     assert_eq!(browser.run("return file.text()"), expected);
+    let parts = ["", "a", "=", "－", ";", ",", "|", "\t", "\n", " ", "'", "\""];
+    let texts: Vec<String> =
+        parts.iter().flat_map(|a| parts.iter().flat_map(move |b| parts.map(|c| format!("{a}{b}{c}")))).collect();
+    let module = "new URL('csv.js', document.querySelector('script[type=module]').src)";
+    let cells = browser.run(&format!("return import({module}).then(csv => {}.map(csv.cell))", json!(texts)));
+    assert_eq!(cells, json!(texts.iter().map(|text| twin_table_file::csv_field(text)).collect::<Vec<_>>()));
 
     browser.reload();
     browser.shows("code (desired)");

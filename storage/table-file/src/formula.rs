@@ -1,0 +1,69 @@
+//! Keeps a text in a CSV file from becoming a formula, whichever separator a spreadsheet splits at.
+//!
+//! Quotes protect only a cell that begins with them, so a cell may also begin after each other separator within a text. The console's
+//! `csv.js` has the same rule, and a test compares the two.
+
+use std::borrow::Cow;
+
+const OTHER_SEPARATORS: [char; 5] = [';', '|', '\t', '\r', '\n'];
+
+/// Each character, and whether it could begin a formula. Apostrophes are skipped, so that a text with its own gets one more.
+fn scan(text: &str) -> impl Iterator<Item = (char, bool)> {
+    let mut begins_cell = true;
+    let mut begins_text = true;
+    text.chars().map(move |character| {
+        let is_formula = begins_cell && "=+-@＝＋－＠".contains(character) || begins_text && "\t\r".contains(character);
+        let is_skipped = "\"'".contains(character) || character.is_whitespace();
+        begins_cell = OTHER_SEPARATORS.contains(&character) || begins_cell && is_skipped;
+        begins_text &= character == '\'';
+        (character, is_formula)
+    })
+}
+
+/// A text as a field of a comma-separated file: with an apostrophe before each possible formula, and quoted where needed.
+pub fn csv_field(text: &str) -> String {
+    let guarded: String = scan(text)
+        .flat_map(|(character, is_formula)| is_formula.then_some('\'').into_iter().chain([character]))
+        .collect();
+    if guarded.contains([',', '"']) || guarded.contains(OTHER_SEPARATORS) {
+        format!("\"{}\"", guarded.replace('"', "\"\""))
+    } else {
+        guarded
+    }
+}
+
+/// Removes the apostrophes of [`csv_field`] from an unquoted cell.
+pub fn without_formula_guards(cell: &str) -> Cow<'_, str> {
+    if !cell.contains('\'') {
+        return cell.into();
+    }
+    let mut text = String::with_capacity(cell.len());
+    for (character, is_formula) in scan(cell) {
+        if is_formula && text.ends_with('\'') {
+            text.pop();
+        }
+        text.push(character);
+    }
+    text.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_text_becomes_a_formula_and_each_can_be_read_again() {
+        for (text, written) in [
+            ("Ben's milk 2-4 °C", "Ben's milk 2-4 °C"),
+            ("=1+1", "'=1+1"),
+            ("'=1", "''=1"),
+            (" @SUM(A1)", " '@SUM(A1)"),
+            ("milk;=1+1", "\"milk;'=1+1\""),
+            ("\t＋1|-1", "\"'\t'＋1|'-1\""),
+            ("a\n\"-1\",b", "\"a\n\"\"'-1\"\",b\""),
+        ] {
+            assert_eq!(csv_field(text), written);
+            assert_eq!(without_formula_guards(&written.trim_matches('"').replace("\"\"", "\"")), text);
+        }
+    }
+}
