@@ -41,8 +41,15 @@ pub(super) struct FolderDefinition {
     /// The body of its PUT.
     pub(super) body: Value,
     file: PathBuf,
-    /// The line of each member, by JSON pointer.
-    lines: HashMap<String, u64>,
+    lines: Lines,
+}
+
+/// The line of a value, and those of its members where they differ. A tree, since whole pointers would repeat each key for all values below it.
+#[derive(Debug)]
+struct Lines {
+    line: u64,
+    /// By segment of a JSON pointer.
+    members: HashMap<String, Self>,
 }
 
 impl FolderDefinition {
@@ -56,9 +63,9 @@ impl FolderDefinition {
 
     /// The line of a member, or of its nearest parent.
     pub(super) fn place(&self, pointer: &str) -> Place {
-        let mut pointers =
-            std::iter::successors(Some(pointer), |pointer| pointer.rsplit_once('/').map(|(parent, _)| parent));
-        Place(self.file.clone(), pointers.find_map(|pointer| self.lines.get(pointer).copied()).unwrap_or(0))
+        let mut keys = pointer.split('/').skip(1);
+        let nearest = std::iter::successors(Some(&self.lines), |lines| lines.members.get(keys.next()?)).last();
+        Place(self.file.clone(), nearest.map_or(0, |lines| lines.line))
     }
 
     /// Reads the files that the definition names, relative to its own.
@@ -131,8 +138,7 @@ pub(super) fn read(
             _ => return Err((line, format!("expected a table such as [{}.NAME]", kind.0))),
         };
         for (name, value) in named {
-            let mut lines = HashMap::new();
-            let definition = json_of(value, String::new(), &starts, &mut lines).and_then(|body| {
+            let definition = json_of(value, &starts).and_then(|(body, lines)| {
                 let mut definition =
                     FolderDefinition { kind, name: name.to_owned(), body, file: file.to_owned(), lines };
                 definition.include_files().map(|()| definition)
@@ -146,15 +152,15 @@ pub(super) fn read(
     Ok(())
 }
 
-fn json_of(
-    value: &Spanned<DeValue<'_>>,
-    pointer: String,
-    starts: &LineStarts,
-    lines: &mut HashMap<String, u64>,
-) -> Result<Value, Mistake> {
+fn json_of(value: &Spanned<DeValue<'_>>, starts: &LineStarts) -> Result<(Value, Lines), Mistake> {
     let line = starts.line(value.span().start);
+    let mut members = HashMap::new();
     let mut below = |key: &str, value| {
-        json_of(value, format!("{pointer}/{}", key.replace('~', "~0").replace('/', "~1")), starts, lines)
+        let (json, lines) = json_of(value, starts)?;
+        if lines.line != line || !lines.members.is_empty() {
+            members.insert(key.replace('~', "~0").replace('/', "~1"), lines);
+        }
+        Ok::<_, Mistake>(json)
     };
     let out_of_range = || (line, "the number is out of range".to_owned());
     let json = match value.get_ref() {
@@ -176,6 +182,20 @@ fn json_of(
             Value::Object(members.collect::<Result<_, Mistake>>()?)
         }
     };
-    lines.insert(pointer, line);
-    Ok(json)
+    Ok((json, Lines { line, members }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_key_is_not_stored_again_for_each_of_its_items() {
+        let key = "k".repeat(10_000);
+        let text = format!("[template.a]\n{key} = [\n{}]\n", "1,\n".repeat(500));
+        let mut found = Vec::new();
+        read(Path::new("a.toml"), text.as_bytes(), &mut found, &mut Problems::default()).unwrap();
+        assert!(format!("{found:?}").len() < 10 * text.len());
+        assert_eq!(found[0].place(&format!("/{key}/499/x")).1, 502);
+    }
 }
