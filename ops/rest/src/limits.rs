@@ -234,6 +234,10 @@ pub const AUDIT_SOURCES_MAX: usize = 32;
 /// Most sources within an audit window that are gateways and devices whose messages were refused: a fleet with one
 /// fault leaves room for others.
 pub const AUDIT_SENDERS_MAX: usize = 16;
+/// Most reasons of one source that get their own line within an audit window. A whole chain may be behind one proxy.
+pub const AUDIT_SOURCE_REASONS_MAX: usize = 32;
+/// The same for all sources together, so that a flood cannot push much out of the log.
+pub const AUDIT_REASONS_MAX: usize = 128;
 /// Most distinct targets that one line of security events names beside its count.
 pub const AUDIT_TARGETS_MAX: usize = 8;
 /// Edits of one gateway that get their own line in a period: a box's backlog after an outage fits, and a box that floods needs more than

@@ -13,7 +13,9 @@ use twin_core::ids::GatewayId;
 use super::edits::EditLineBudgets;
 use super::line::{Kind, Record};
 use super::writer::AuditLog;
-use crate::limits::{AUDIT_SENDERS_MAX, AUDIT_SOURCES_MAX, AUDIT_TARGETS_MAX};
+use crate::limits::{
+    AUDIT_REASONS_MAX, AUDIT_SENDERS_MAX, AUDIT_SOURCE_REASONS_MAX, AUDIT_SOURCES_MAX, AUDIT_TARGETS_MAX,
+};
 
 /// The kinds of security events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -99,18 +101,30 @@ struct RepeatedEvents {
     targets: Vec<String>,
     /// Further ones were left out.
     and_others: bool,
+    /// The reasons that have a line of their own.
+    reasons: Vec<String>,
 }
 
 impl RepeatedEvents {
-    fn of(first: &Record) -> Self {
+    fn of(first: &Record, reason: String) -> Self {
         let targets = first.target.iter().cloned().collect();
-        Self { more: 0, who: first.who.clone(), from: first.from.clone(), targets, and_others: false }
+        Self {
+            more: 0,
+            who: first.who.clone(),
+            from: first.from.clone(),
+            targets,
+            and_others: false,
+            reasons: vec![reason],
+        }
     }
 
     fn add(&mut self, next: Record) {
         self.more += 1;
         if self.from != next.from {
             self.from = Some(OTHERS.to_owned());
+        }
+        if self.who != next.who {
+            self.who = None;
         }
         match next.target {
             Some(target) if !self.targets.contains(&target) => {
@@ -135,6 +149,16 @@ impl RepeatedEvents {
     }
 }
 
+/// An event's detail without the device, counts and ports, so that a fleet with one fault has one reason. A person's address stays whole.
+fn reason_of(event: SecurityEventKind, record: &Record) -> String {
+    let mut detail = record.detail.clone().unwrap_or_default();
+    if event != SecurityEventKind::TokenRefused {
+        detail = detail.replace(record.target.as_deref().unwrap_or_default(), "");
+        detail.retain(|character| !character.is_ascii_digit());
+    }
+    detail + record.who.as_deref().unwrap_or_default()
+}
+
 impl SecurityMonitor {
     /// Creates a monitor that writes to `audit`.
     pub fn new(audit: AuditLog) -> Self {
@@ -154,26 +178,32 @@ impl SecurityMonitor {
         );
     }
 
-    /// Counts and logs a security event. Of one `source` only the first in a while is written by itself.
+    /// Counts and logs a security event. Of one `source` and reason only the first in a while is written by itself.
     pub fn seen(&self, event: SecurityEventKind, source: String, details: impl FnOnce(&mut Record)) {
         self.0.counted.get_or_create(&EventLabels { event: event.as_str() }).inc();
         let mut record = Record::new(Kind::Security, event.as_str());
         details(&mut record);
         record.clip();
+        let reason = reason_of(event, &record);
         {
             let mut window = self.0.window.lock();
             let senders = window.keys().filter(|(seen, _)| *seen == SecurityEventKind::MessagesRefused).count();
             let full = window.len() >= AUDIT_SOURCES_MAX
                 || (event == SecurityEventKind::MessagesRefused && senders >= AUDIT_SENDERS_MAX);
+            let reasons: usize = window.values().map(|gathered| gathered.reasons.len()).sum();
             if let Some(gathered) = window.get_mut(&(event, source.clone())) {
-                return gathered.add(record);
-            }
-            if full {
+                let has_room = reasons < AUDIT_REASONS_MAX && gathered.reasons.len() < AUDIT_SOURCE_REASONS_MAX;
+                if !has_room || gathered.reasons.contains(&reason) {
+                    return gathered.add(record);
+                }
+                gathered.reasons.push(reason);
+            } else if full {
                 let others = window.entry((event, OTHERS.to_owned())).or_default();
                 others.from = Some(OTHERS.to_owned());
                 return others.add(record);
+            } else {
+                window.insert((event, source), RepeatedEvents::of(&record, reason));
             }
-            window.insert((event, source), RepeatedEvents::of(&record));
         }
         self.0.audit.note(record);
     }
@@ -227,6 +257,24 @@ mod tests {
         let told: u64 = page.lines.iter().map(|line| line.record.count.unwrap_or(1)).sum();
         assert_eq!(told, 10_500, "each of them is told of");
         assert_eq!(watch.0.counted.get_or_create(&EventLabels { event: "token-refused" }).get(), 10_500);
+    }
+
+    #[tokio::test]
+    async fn each_reason_behind_a_proxy_gets_a_line_within_a_bound() {
+        let dir = tempfile::tempdir().unwrap();
+        let audit =
+            AuditLog::open(dir.path(), crate::limits::AUDIT_BYTES_DEFAULT, Arc::new(SystemClock::new())).unwrap();
+        let watch = SecurityMonitor::new(audit.clone());
+        let see = |event, detail| watch.seen(event, "proxy".to_owned(), |record| record.detail = Some(detail));
+        for n in 0..1000 {
+            see(SecurityEventKind::TokenRefused, format!("store-{n}@chain.example has no role"));
+            see(SecurityEventKind::CredentialRefused, format!("the token expired {n} s ago"));
+        }
+        see(SecurityEventKind::CredentialRefused, "wrong key".to_owned());
+        audit.stop().await;
+        let page = audit.read(vec![Kind::Security], u64::MAX, 1000).await.unwrap();
+        let written = |what: &str| page.lines.iter().filter(|line| line.record.what == what).count();
+        assert_eq!(["token-refused", "credential-refused"].map(written), [AUDIT_SOURCE_REASONS_MAX, 2]);
     }
 
     #[tokio::test]
