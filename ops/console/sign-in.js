@@ -10,12 +10,15 @@ const FAILURES = new Map([
   ['refused', 'The sign-in was refused or took too long. Try again. An operator finds the reason in the audit log.'],
 ]);
 
+/** The screen to show after the sign-in. */
+const back = () => /^#\/[!-~]{0,1000}$/.test(location.hash) ? location.hash : '#/';
+
 /** The ways for people to sign in, which appear once the node has named them. */
 function peopleWays() {
-  const ways = h('div', { id: 'ways', 'data-own': '' }), back = /^#\/[!-~]{0,1000}$/.test(location.hash) ? location.hash : '#/';
+  const ways = h('div', { id: 'ways', 'data-own': '' });
   askSignIn('GET', 'options').then(({ provider, links, contact }) => {
     setText(ways,
-      provider && h('p', { class: 'question' }, h('button', { class: 'main', onclick: () => location.assign(`${provider}?back=${encodeURIComponent(back)}`) }, 'Sign in with your company account')),
+      provider && h('p', { class: 'question' }, h('button', { class: 'main', onclick: () => location.assign(`${provider}?back=${encodeURIComponent(back())}`) }, 'Sign in with your company account')),
       links && linkForm(), contact && h('p', { class: 'lead' }, 'For access, ask ', contact, '.'), (provider || links) && h('h2', 'For operators'));
     if (!document.querySelector('#token:valid')) ways.querySelector('button.main, input')?.focus();
   }, () => {});
@@ -26,7 +29,9 @@ function linkForm() {
   const field = h('input', { id: 'address', type: 'email', autocomplete: 'email', required: true }), result = h('p', { role: 'status' });
   const onsubmit = async (/** @type {Event} */ event) => {
     event.preventDefault();
-    setText(result, await askSignIn('POST', 'link', { address: field.value })
+    setText(result, await askSignIn('POST', 'link', { address: field.value, back: back() })
+      // During an upgrade, a leader of 0.2.0 refuses `back`.
+      .catch(refusal => refusal.status === 422 ? askSignIn('POST', 'link', { address: field.value }) : Promise.reject(refusal))
       .then(() => 'If this address has a role, a link is on its way. It works for 15 minutes.', refusal => refusal.message));
   };
   return h('form', { class: 'question', onsubmit }, h('label', { for: 'address' }, 'E-mail address'), field, h('button', 'Send me a link'), result);
@@ -34,7 +39,7 @@ function linkForm() {
 
 /** The page of a link from an e-mail, if the address has one. Mail scanners open links, so only the button uses the code. */
 export function linkPage() {
-  const code = location.hash.match(/^#link=([\w.-]+)$/)?.[1];
+  const code = location.hash.match(/^#link=([\w.-]+(&back=[!-~]*)?)$/)?.[1];
   return code && [h('h1', 'Sign in'), h('p', { class: 'question' }, h('button', { class: 'main', onclick: () => location.replace(`#code=${code}`) }, 'Continue to Twinmesh'))];
 }
 

@@ -77,7 +77,9 @@ impl Automation {
             let mut body = body.clone();
             let old_target = old.as_ref().and_then(|old| old.target.as_ref());
             let target = take_secrets(&mut body, old.as_ref())?;
-            let new_secret = target.as_ref().and_then(|target| target.secret.clone());
+            // The key of sign-in never leaves the cluster.
+            let new_secret =
+                target.as_ref().filter(|_| kind == DefinitionKind::Sink).and_then(|target| target.secret.clone());
             let new_secret =
                 new_secret.filter(|secret| old_target.is_none_or(|old| old.secret.as_ref() != Some(secret)));
             set.put(kind, name.clone(), body, target)?;

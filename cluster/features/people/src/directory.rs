@@ -37,6 +37,13 @@ impl Rights {
     pub const fn reach(&self, needed: TokenScope) -> &SiteReach {
         if matches!(needed, TokenScope::Edit | TokenScope::Read) { &self.read } else { &self.highest }
     }
+
+    /// Do these rights still allow all that `earlier` allowed on a route that needs this scope?
+    pub fn include(&self, earlier: &Self, needed: TokenScope) -> bool {
+        let reach = self.reach(needed);
+        let has_sites = |sites: Vec<SiteId>| sites.iter().all(|site| reach.contains(site));
+        self.scope >= needed && (*reach == SiteReach::All || earlier.reach(needed).sites().is_some_and(has_sites))
+    }
 }
 
 /// An immutable view, which caches what is computed from it.
@@ -113,7 +120,9 @@ impl Directory {
     pub(crate) fn accepts(&self, person: &Identity) -> bool {
         self.sign_in.as_ref().is_some_and(|settings| match &settings.provider {
             _ if person.issuer.is_empty() => settings.has_links,
-            provider => provider.as_ref().is_some_and(|provider| provider.issuer == person.issuer),
+            provider => provider.as_ref().is_some_and(|provider| {
+                provider.issuer == person.issuer && (provider.trusts_addresses || person.needs_trust != Some(true))
+            }),
         })
     }
 }
@@ -177,6 +186,14 @@ mod tests {
         assert_eq!(rights(&roles, Some("west@chain.example"), &[]), None, "an empty group reaches nothing");
         assert_eq!(rights(&roles, None, &["store-", "store-{site}", "store-3", "ben@chain.example"]), None);
         assert_eq!(directory(&roles).unwrap().warnings(&"role-4".parse().unwrap()).len(), 1);
+    }
+
+    #[test]
+    fn a_further_site_withdraws_no_right_but_a_lost_site_or_scope_does() {
+        let steer =
+            |sites: &[&str]| Rights::new(TokenScope::Steer, sites.iter().map(|site| site.parse().unwrap()).collect());
+        let later = [steer(&["a", "b", "c"]), steer(&["a", "c"]), Rights::new(TokenScope::Read, SiteReach::All)];
+        assert_eq!(later.map(|now| now.include(&steer(&["a", "b"]), TokenScope::Steer)), [true, false, false]);
     }
 
     #[test]

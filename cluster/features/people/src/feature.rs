@@ -16,6 +16,7 @@ use twin_cluster::feature::{Feature, FeatureContext, async_trait};
 use twin_cluster::rows::{RowError, decode, encode};
 use twin_consensus::{LeaderEpoch, LeaderHandle};
 use twin_core::ids::DefinitionName;
+use twin_core::numbers::WallTime;
 use twin_core::recovery::CounterRaise;
 use twin_core::refusal::Refusal;
 use twin_core::value::Value;
@@ -27,7 +28,7 @@ use crate::limits::{EXPIRY_INTERVAL, FAILING_LINKS_MAX, SIGN_INS_MAX};
 use crate::link::LinkRequests;
 use crate::person::Person;
 use crate::provider::CachedDiscovery;
-use crate::role::Role;
+use crate::role::{Role, write_claims_as_text};
 
 /// People and their roles. Any node reads them; the first cell's leader changes them. Cheap to clone.
 #[derive(Clone)]
@@ -43,6 +44,10 @@ pub struct PeopleState {
     pub(crate) cache: Cache,
     /// Held while a person's row is read and written.
     pub(crate) writing: tokio::sync::Mutex<()>,
+    /// Held while the settings of sign-in are replaced.
+    pub(crate) putting_settings: tokio::sync::Mutex<()>,
+    /// When the first link of a leadership expires.
+    pub(crate) first_link: Mutex<Option<(LeaderEpoch, WallTime)>>,
     /// The number of people, as counted under one leadership.
     pub(crate) count: Mutex<Option<(LeaderEpoch, usize)>>,
     pub(crate) discovery: tokio::sync::Mutex<Option<CachedDiscovery>>,
@@ -60,6 +65,8 @@ impl Default for PeopleState {
         Self {
             cache: Cache::default(),
             writing: tokio::sync::Mutex::default(),
+            putting_settings: tokio::sync::Mutex::default(),
+            first_link: Mutex::default(),
             count: Mutex::default(),
             discovery: tokio::sync::Mutex::default(),
             link_requests: Mutex::default(),
@@ -81,9 +88,10 @@ impl People {
     pub async fn put_role(
         &self,
         name: &DefinitionName,
-        body: Value,
+        mut body: Value,
         draft: Draft<'_>,
     ) -> Result<PutOutcome, FeatureError> {
+        write_claims_as_text(&mut body);
         Role::parse(name, &body, &[])?;
         self.automation.put(DefinitionKind::Role, name, body, draft).await
     }

@@ -19,7 +19,11 @@ use crate::settings::{GOOGLE, Provider};
 pub(crate) type Payload = Map<String, Value>;
 
 /// Claims of the protocol, which say nothing about the person.
-const PROTOCOL_CLAIMS: [&str; 14] = [
+const PROTOCOL_CLAIMS: [&str; 18] = [
+    "exp",
+    "iat",
+    "nbf",
+    "auth_time",
     "iss",
     "aud",
     "azp",
@@ -137,32 +141,42 @@ pub(crate) fn has_group_overflow(payload: &Payload) -> bool {
     payload.contains_key("hasgroups") || payload.get("_claim_names").is_some_and(|names| names.get("groups").is_some())
 }
 
-/// Reads the person from a valid token, and from the UserInfo response for claims that the token lacks.
-pub(crate) fn identity(
-    mut payload: Payload,
-    user_info: Option<Payload>,
-    provider: &Provider,
-) -> Result<Identity, String> {
-    if let Some(user_info) = user_info {
-        if user_info.get("sub") != payload.get("sub") {
-            return Err("the UserInfo response is about another person".to_owned());
-        }
-        // An address and its verification count only together.
-        let is_same_address = payload.get("email").is_none_or(|address| user_info.get("email") == Some(address));
-        if !payload.contains_key("email") {
-            payload.remove("email_verified");
-        }
-        for (claim, value) in user_info.into_iter().filter(|(claim, _)| is_same_address || claim != "email_verified") {
-            payload.entry(claim).or_insert(value);
-        }
-    }
-    let text = |claim: &str| payload.get(claim).and_then(Value::as_str);
-    let is_verified =
-        payload.get("email_verified").map_or(provider.trusts_addresses, |flag| *flag == true || *flag == "true");
+/// Does a token lack the address, its verification, or one of the claims that roles read?
+pub(crate) fn lacks_claims<'a>(token: &Payload, mut of_roles: impl Iterator<Item = &'a str>) -> bool {
+    let claims = claims_of(token);
+    address_of(token).is_none() || is_verified(token).is_none() || of_roles.any(|claim| !claims.contains_key(claim))
+}
+
+fn address_of(payload: &Payload) -> Option<String> {
+    mail_address(payload.get("email")?.as_str()?)
+}
+
+fn is_verified(payload: &Payload) -> Option<bool> {
+    payload.get("email_verified").filter(|flag| !flag.is_null()).map(|flag| *flag == true || *flag == "true")
+}
+
+fn claims_of(payload: &Payload) -> Claims {
     let mut claims = Claims::new();
     for (claim, value) in payload.iter().filter(|(claim, _)| !PROTOCOL_CLAIMS.contains(&claim.as_str())) {
         flatten(claim, value, &mut claims);
     }
+    claims
+}
+
+/// Reads the person from a valid token, and from the UserInfo response for claims that the token lacks.
+pub(crate) fn identity(token: &Payload, user_info: Option<&Payload>, provider: &Provider) -> Result<Identity, String> {
+    if user_info.is_some_and(|user_info| user_info.get("sub") != token.get("sub")) {
+        return Err("the UserInfo response is about another person".to_owned());
+    }
+    let sources = || std::iter::once(token).chain(user_info);
+    let text = |claim: &str| sources().find_map(|source| source.get(claim)?.as_str());
+    let address = sources().find_map(address_of);
+    // A verification counts only together with its address, but a denial always does.
+    let is_confirmed = sources().any(|source| is_verified(source) == Some(true) && address_of(source) == address);
+    let is_denied = sources().any(|source| is_verified(source) == Some(false));
+    let address = address.filter(|_| !is_denied && (is_confirmed || provider.trusts_addresses));
+    let mut claims = user_info.map(claims_of).unwrap_or_default();
+    claims.extend(claims_of(token));
     let bytes: usize =
         claims.iter().flat_map(|(claim, values)| values.iter().chain([claim])).map(|text| text.len() + 2).sum();
     if bytes > CLAIMS_BYTES_MAX {
@@ -173,7 +187,8 @@ pub(crate) fn identity(
     Ok(Identity {
         issuer: provider.issuer.clone(),
         subject: text("sub").unwrap_or_default().to_owned(),
-        address: text("email").filter(|_| is_verified).and_then(mail_address),
+        needs_trust: Some(address.is_some() && !is_confirmed),
+        address,
         display_name: text("preferred_username").or(text("name")).unwrap_or_default().to_owned(),
         claims,
     })
@@ -186,7 +201,8 @@ fn flatten(claim: &str, value: &Value, claims: &mut Claims) {
         Value::Object(members) => {
             members.iter().for_each(|(name, value)| flatten(&format!("{claim}.{name}"), value, claims));
         }
-        Value::Null | Value::Bool(_) | Value::Number(_) => {}
+        Value::Bool(_) | Value::Number(_) => claims.entry(claim.to_owned()).or_default().push(value.to_string()),
+        Value::Null => {}
     }
 }
 
@@ -286,7 +302,7 @@ mod tests {
     fn an_address_counts_only_if_it_is_verified_or_trusted() {
         let object = |value: Value| value.as_object().cloned();
         let read = |token: Value, user_info: Value, trusts_addresses| {
-            identity(object(token).unwrap(), object(user_info), &Provider { trusts_addresses, ..provider() })
+            identity(&object(token).unwrap(), object(user_info).as_ref(), &Provider { trusts_addresses, ..provider() })
         };
         let address = |token, user_info, trusts| read(token, user_info, trusts).unwrap().address;
         let anna = Some("anna@chain.example".to_owned());

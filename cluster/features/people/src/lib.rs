@@ -17,6 +17,7 @@ mod provider;
 mod role;
 mod sessions;
 mod settings;
+mod withdrawal;
 
 pub use address_book::AddressBook;
 pub use directory::{Directory, Rights};

@@ -20,6 +20,9 @@ pub const EXPIRY_INTERVAL: Duration = Duration::from_secs(6 * 3600);
 /// People who are read or forgotten at once.
 pub const PAGE: usize = 256;
 
+/// People who are rewritten in one commit: with the largest claims they still fit into an entry.
+pub const REWRITTEN_PEOPLE_MAX: usize = 24;
+
 /// Life of the code in an e-mail.
 pub const LINK_LIFE: Duration = Duration::from_secs(15 * 60);
 
@@ -49,6 +52,9 @@ pub const LINK_MARGIN: Duration = Duration::from_secs(60);
 
 /// Time that a person has at the provider, which may ask for a second factor.
 pub const FLOW_LIFE: Duration = Duration::from_secs(10 * 60);
+
+/// Bytes of a browser's cookies of unfinished sign-ins, beyond which the oldest are deleted. Proxies often allow 8 KiB for all cookies.
+pub const FLOW_COOKIES_BYTES_MAX: usize = 3 * 1024;
 
 /// Longest address to return to within the console. It travels in a cookie.
 pub const RETURN_BYTES_MAX: usize = 1024;

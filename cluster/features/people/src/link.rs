@@ -7,12 +7,14 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use twin_automation::Definitions;
+use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 use twin_sinks::{Mail, MailClient, MailFailure, MailPurpose, mail_address};
 
 use crate::feature::People;
 use crate::limits::{LINK_LIFE, LINK_MARGIN, LINK_POLL, LINK_REQUESTS_MAX, LINK_SOURCES_MAX};
 use crate::person::Identity;
+use crate::settings::SignIn;
 
 /// The requests of each source in the current minute.
 #[derive(Default)]
@@ -36,11 +38,11 @@ impl LinkRequests {
 }
 
 impl People {
-    /// Sends a link to an address, if it is a member of a role. On the first cell's leader.
+    /// Sends a link to an address, if it is a member of a role. The link leads to the screen `back`. On the first cell's leader.
     ///
     /// # Errors
     /// The text is no address, links are off, or the source has asked too often.
-    pub fn request_link(&self, address: &str, source: Option<IpAddr>) -> Result<(), Refusal> {
+    pub fn request_link(&self, address: &str, back: &str, source: Option<IpAddr>) -> Result<(), Refusal> {
         let invalid = |message: &str| Refusal::Invalid { message: message.to_owned() };
         let address = mail_address(address.trim()).ok_or_else(|| invalid("enter an e-mail address"))?;
         let settings = self.directory()?.sign_in.clone().filter(|settings| settings.has_links);
@@ -51,9 +53,10 @@ impl People {
                 retry_after_ms: 60_000,
             });
         }
+        let back = SignIn::return_parameter(back);
         let this = self.clone();
         self.cell.spawn(async move {
-            if let Err(error) = this.send_link(&address, &settings.console_url).await {
+            if let Err(error) = this.send_link(&address, &settings.console_url, &back).await {
                 tracing::warn!(%error, "failed to send a sign-in link");
             }
         });
@@ -64,6 +67,7 @@ impl People {
         &self,
         address: &str,
         console_url: &str,
+        back: &str,
     ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         let identity = Identity::of_address(address);
         if self.directory()?.rights_of(&identity).is_none() {
@@ -74,9 +78,10 @@ impl People {
         let pace = &settings.mail_pace;
         let places = if pace.failures_of(address).is_some() { &self.state.failing_links } else { &self.state.links };
         let _permit = places.try_acquire().map_err(|_| "too many links wait for the mail server")?;
-        let Some(code) = self.issue_code(identity, LINK_LIFE, false).await? else { return Ok(()) };
+        let until = self.cell.clock().wall().plus(LINK_LIFE);
+        let Some(code) = self.issue_code(identity, until, self.first_link_until(until)?).await? else { return Ok(()) };
         let text = format!(
-            "Open this link to sign in to Twinmesh:\n\n{console_url}/#link={code}\n\n\
+            "Open this link to sign in to Twinmesh:\n\n{console_url}/#link={code}{back}\n\n\
              It works once, within {} minutes. If you did not ask for it, ignore this message.\n",
             LINK_LIFE.as_secs() / 60
         );
@@ -105,6 +110,15 @@ impl People {
                 return Err("the mail server did not accept the link in time".into());
             }
         }
+    }
+
+    /// When this leadership's first link expires, which may be the given one. Earlier links may never have been sent, so new ones replace them.
+    fn first_link_until(&self, until: WallTime) -> Result<WallTime, Refusal> {
+        let epoch = self.cell.lead()?.epoch;
+        let mut first = self.state.first_link.lock();
+        let until = first.filter(|(own, _)| *own == epoch).map_or(until, |(_, first)| first.min(until));
+        *first = Some((epoch, until));
+        Ok(until)
     }
 
     /// A client by the current definition, which an operator may correct while a link waits.

@@ -25,6 +25,8 @@ record! {
         /// The name that the provider shows. The person may have chosen it.
         pub(crate) display_name: String,
         pub(crate) claims: Claims,
+        /// The address counts only by `trustAddresses`. `None`: the row is of 0.2.0, which did not record this.
+        pub(crate) needs_trust: Option<bool> = None,
     }
 }
 

@@ -19,8 +19,9 @@ use twin_sinks::{Fetcher, Form, SendError};
 use url::{Url, form_urlencoded};
 
 use crate::feature::People;
-use crate::id_token::{Payload, has_group_overflow, identity, validate};
+use crate::id_token::{Payload, has_group_overflow, identity, lacks_claims, validate};
 use crate::limits::{DISCOVERY_LIFE, FLOW_LIFE, RETURN_BYTES_MAX, RETURN_LIFE};
+use crate::role::Role;
 use crate::settings::{Provider, SignIn};
 
 /// Why a sign-in has failed. The message is for operators, and [`Self::code`] for the person.
@@ -63,6 +64,8 @@ pub struct SignInStart {
     pub location: String,
     /// The value of the browser's cookie.
     pub cookie: String,
+    /// The parameter `state`, with which the browser returns.
+    pub state: String,
 }
 
 /// The provider's configuration, by OpenID Connect Discovery.
@@ -108,19 +111,13 @@ impl Flow {
         })
     }
 
-    /// Reads a cookie, and returns the address to return to.
-    fn of_cookie(provider: &Provider, cookie: &str, now: WallTime) -> Result<(Self, String), SignInError> {
+    fn of_cookie(provider: &Provider, cookie: &str, now: WallTime) -> Result<Self, SignInError> {
         let (payload, signature) = cookie.rsplit_once('.').unwrap_or_default();
         let flow = Self::new(provider, payload.to_owned())?;
-        let read = || {
-            let [_, until, back] = payload.split('.').collect::<Vec<_>>()[..] else { return None };
-            let is_valid = flow.has("cookie", signature) && now.get() < until.parse().ok()?;
-            String::from_utf8(URL_SAFE_NO_PAD.decode(back).ok().filter(|_| is_valid)?).ok()
-        };
-        let back = read().ok_or_else(|| {
-            SignInError::Refused("the browser has no valid cookie of a sign-in from the last ten minutes".to_owned())
-        })?;
-        Ok((flow, back))
+        let until = payload.split('.').nth(1).and_then(|until| until.parse::<i64>().ok());
+        Some(flow).filter(|flow| flow.has("cookie", signature) && Some(now.get()) < until).ok_or_else(|| {
+            SignInError::Refused("the browser has no valid cookie of this sign-in from the last ten minutes".to_owned())
+        })
     }
 
     fn derive(&self, purpose: &str) -> String {
@@ -136,6 +133,20 @@ impl SignIn {
     /// May a sign-in return to this address? It must be a screen of the console, such as `#/alarms`.
     pub fn is_return_address(text: &str) -> bool {
         text.starts_with("#/") && text.len() <= RETURN_BYTES_MAX && text.bytes().all(|byte| byte.is_ascii_graphic())
+    }
+
+    /// The address to return to in the cookie of a sign-in, also of one that has failed.
+    pub fn return_address_in(cookie: &str) -> String {
+        let back = cookie.split('.').nth(2).and_then(|back| String::from_utf8(URL_SAFE_NO_PAD.decode(back).ok()?).ok());
+        back.filter(|back| Self::is_return_address(back)).unwrap_or_else(|| "#/".to_owned())
+    }
+
+    /// `&back=…` for the console; empty for its first screen.
+    pub fn return_parameter(back: &str) -> String {
+        if back == "#/" {
+            return String::new();
+        }
+        std::iter::once("&back=").chain(form_urlencoded::byte_serialize(back.as_bytes())).collect()
     }
 
     fn require_provider(&self) -> Result<&Provider, SignInError> {
@@ -174,21 +185,20 @@ impl People {
         let location = location.ok_or_else(|| {
             SignInError::Unavailable("the provider's authorization_endpoint is no https URL".to_owned())
         })?;
-        Ok(SignInStart { location: location.into(), cookie: format!("{}.{}", flow.payload, flow.derive("cookie")) })
+        Ok(SignInStart {
+            location: location.into(),
+            cookie: format!("{}.{}", flow.payload, flow.derive("cookie")),
+            state: flow.derive("state"),
+        })
     }
 
     /// Finishes a sign-in with the query of the provider's redirect, on the first cell's leader. Returns a one-time code for
-    /// [`Self::exchange`], and the address to return to.
-    pub async fn finish_sign_in(
-        &self,
-        settings: &SignIn,
-        cookie: &str,
-        query: &str,
-    ) -> Result<(String, String), SignInError> {
+    /// [`Self::exchange`].
+    pub async fn finish_sign_in(&self, settings: &SignIn, cookie: &str, query: &str) -> Result<String, SignInError> {
         let provider = settings.require_provider()?;
         let parameter =
             |name: &str| form_urlencoded::parse(query.as_bytes()).find(|(own, _)| own == name).map(|(_, value)| value);
-        let (flow, back) = Flow::of_cookie(provider, cookie, self.cell.clock().wall())?;
+        let flow = Flow::of_cookie(provider, cookie, self.cell.clock().wall())?;
         if !flow.has("state", &parameter("state").unwrap_or_default()) {
             return Err(SignInError::Refused("the state belongs to another sign-in".to_owned()));
         }
@@ -209,7 +219,7 @@ impl People {
         let payload = payload.map_err(SignInError::Refused)?;
         let has_overflow = has_group_overflow(&payload);
         let user_info = self.user_info(provider, &discovery, &payload, &tokens.access_token).await?;
-        let identity = identity(payload, user_info, provider).map_err(SignInError::Refused)?;
+        let identity = identity(&payload, user_info.as_ref(), provider).map_err(SignInError::Refused)?;
         if self.directory()?.rights_of(&identity).is_none() {
             // Their sessions and notifications rest on claims that no longer hold.
             self.forget(&identity.id()).await?;
@@ -223,7 +233,8 @@ impl People {
                 400,
             )));
         }
-        Ok((self.issue_code(identity, RETURN_LIFE, true).await?.unwrap_or_default(), back))
+        let until = self.cell.clock().wall().plus(RETURN_LIFE);
+        Ok(self.issue_code(identity, until, WallTime::new(i64::MAX)).await?.unwrap_or_default())
     }
 
     async fn redeem(
@@ -256,7 +267,7 @@ impl People {
         self.fetch(provider, &discovery.token_endpoint, authorization.as_deref(), Some(&form)).await
     }
 
-    /// Asks for the claims that the token lacks. Entra ID has them all in the token, and its endpoint on a host that need not be allowed.
+    /// Asks for the claims that the token lacks. Entra ID's endpoint has no further ones, and is on a host that need not be allowed.
     async fn user_info(
         &self,
         provider: &Provider,
@@ -264,9 +275,7 @@ impl People {
         token: &Payload,
         access_token: &str,
     ) -> Result<Option<Payload>, SignInError> {
-        let lacks =
-            |claim: &str| !token.contains_key(claim) && !token.contains_key(claim.split('.').next().unwrap_or(claim));
-        let is_needed = lacks("email") || self.directory()?.roles.iter().any(|role| role.claims().any(lacks));
+        let is_needed = lacks_claims(token, self.directory()?.roles.iter().flat_map(Role::claims));
         let hosts = self.sink_hosts();
         let endpoint = discovery
             .userinfo_endpoint

@@ -129,6 +129,18 @@ impl Role {
     }
 }
 
+/// Turns numbers and booleans in a role's `claims` into their text, as which they match. Nodes of 0.2.0 read nothing else.
+pub(crate) fn write_claims_as_text(body: &mut Value) {
+    let Value::Object(members) = body else { return };
+    let Some(Value::Object(claims)) = members.get_mut("claims") else { return };
+    for values in claims.values_mut() {
+        let Value::Array(values) = values else { continue };
+        for value in values.iter_mut().filter(|value| matches!(value, Value::Number(_) | Value::Bool(_))) {
+            *value = to_compact(value).as_str().into();
+        }
+    }
+}
+
 /// The sites for which a condition holds.
 pub(crate) fn group(condition: &SiteCondition, sites: &[(SiteId, SiteProfile)]) -> SiteReach {
     sites.iter().filter(|(site, profile)| condition.holds(site, profile)).map(|(site, _)| site.clone()).collect()

@@ -1,7 +1,6 @@
 //! One-time codes and sessions. Each is `<prefix><person's id>.<secret>`, and its hash is in the person's row.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use twin_automation_engine::each_row;
 use twin_cluster::rows::{decode, encode, unreadable};
@@ -81,7 +80,7 @@ pub(crate) struct KnownPerson {
     sessions: Vec<Secret>,
 }
 
-fn parse(row: &[u8]) -> Result<Person, Refusal> {
+pub(crate) fn parse(row: &[u8]) -> Result<Person, Refusal> {
     decode("person", row).map_err(|error| unreadable("people", error))
 }
 
@@ -127,24 +126,28 @@ impl People {
         Ok(Session { name, rights, until })
     }
 
-    /// Stores a person with a new one-time code. `None`: they have as many as they may, and `replaces` is false.
+    /// Stores a person with a new one-time code. If they have as many as they may, it replaces one that expires before `replaces_before`.
+    /// `None`: there is no such code.
     pub(crate) async fn issue_code(
         &self,
         identity: Identity,
-        life: Duration,
-        replaces: bool,
+        until: WallTime,
+        replaces_before: WallTime,
     ) -> Result<Option<String>, Refusal> {
         let id = identity.id();
         let code = format!("{id}.{}", self.random_text()?);
         let now = self.cell.clock().wall();
+        let directory = self.directory()?;
         self.change(&id, |stored| {
             let person = stored.get_or_insert_with(|| Person { signed_in_at: now, ..Person::default() });
+            // A refused session must not return with the new identity.
+            person.drop_refused(&directory, false);
             person.identity = identity;
             person.codes.retain(|code| now < code.until);
             if person.codes.len() >= CODES_MAX {
-                replaces.then(|| person.codes.remove(0))?;
+                person.codes.remove(person.codes.iter().position(|code| code.until < replaces_before)?);
             }
-            person.codes.push(Secret::new(&code, now.plus(life)));
+            person.codes.push(Secret::new(&code, until));
             Some(code)
         })
         .await
@@ -200,7 +203,7 @@ impl People {
                 id: identity.id(),
                 name: identity.name(),
                 signed_in_at,
-                sessions: sessions.iter().filter(|session| now < session.until).count(),
+                sessions: sessions.iter().filter(|session| now < session.until && directory.accepts(&identity)).count(),
                 roles: directory
                     .roles
                     .iter()

@@ -137,6 +137,10 @@ impl People {
             let hosts = self.sink_hosts();
             self.fetcher(&hosts, provider).check(&provider.issuer).map_err(|why| invalid("/issuer", why))?;
         }
+        let _putting = self.state.putting_settings.lock().await;
+        if draft.is_none() {
+            self.drop_refused_sessions(provider.as_ref().is_some_and(|provider| provider.trusts_addresses)).await?;
+        }
         let cookie_key = self.random_text()?;
         let take_secrets = |body: &mut Value, old: Option<&StoredDefinition>| {
             let (Some(provider), Value::Object(members)) = (&provider, body) else { return Ok(None) };

@@ -1,10 +1,13 @@
 //! The caller of a request: an admin token, or a person's session.
 
+use actix_web::http::StatusCode;
 use twin_cluster::CellHandle;
 use twin_cluster::tokens::{AuthenticatedAdmin, TokenRejection, TokenScope};
 use twin_core::refusal::Refusal;
 use twin_core::site::SiteReach;
 use twin_people::{People, Rights, SESSION_PREFIX, Session, SessionError};
+
+use crate::request::problem::HttpProblem;
 
 /// An authenticated caller, with the rights that they had at that moment.
 #[derive(Clone)]
@@ -82,13 +85,34 @@ impl Caller {
         self.rights.scope
     }
 
+    /// The problem for a running request on a route of this scope, if the caller has lost access since it began.
+    pub(super) fn withdrawal(&self, cell: &CellHandle, needed: TokenScope) -> Option<HttpProblem> {
+        let (status, code) = match self.again(cell) {
+            Ok(now) if now.rights.include(&self.rights, needed) => return None,
+            // A failed read withdraws nothing.
+            Err(Rejection::Token(TokenRejection::Unavailable(_)) | Rejection::Session(SessionError::Refused(_))) => {
+                return None;
+            }
+            Ok(_) => (StatusCode::FORBIDDEN, "outside-site"),
+            Err(_) => (StatusCode::UNAUTHORIZED, "unauthorized"),
+        };
+        Some(HttpProblem::new(
+            status,
+            code,
+            "access was withdrawn while the request was running; a write may have taken effect",
+        ))
+    }
+
     /// Is the credential still valid, and does it give the same rights?
     pub(super) fn is_current(&self, cell: &CellHandle) -> bool {
-        let now = match &self.credential {
-            Credential::Token(admin) if !cell.registry().still_admits(admin) => return false,
-            Credential::Token(admin) => Self::of_token(cell, admin.clone()).ok(),
-            Credential::Session(_, text) => Self::identify(cell, text).ok(),
-        };
-        now.is_some_and(|now| now.rights == self.rights)
+        self.again(cell).is_ok_and(|now| now.rights == self.rights)
+    }
+
+    fn again(&self, cell: &CellHandle) -> Result<Self, Rejection> {
+        match &self.credential {
+            Credential::Token(admin) if cell.registry().still_admits(admin) => Self::admitted(cell, Ok(admin.clone())),
+            Credential::Token(_) => Err(Rejection::Token(TokenRejection::Unknown)),
+            Credential::Session(_, text) => Self::identify(cell, text),
+        }
     }
 }

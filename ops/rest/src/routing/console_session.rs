@@ -29,12 +29,14 @@ fn bearer_of_cookie(headers: &HeaderMap) -> Option<HeaderValue> {
     HeaderValue::from_bytes(&["Bearer ".as_bytes(), cookie(headers, COOKIE_NAME)?].concat()).ok()
 }
 
-/// The value of a cookie. Reads bytes, since other applications' cookies need not be ASCII.
+/// The value of a cookie.
 pub(crate) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a [u8]> {
-    headers
-        .get_all(COOKIE)
-        .flat_map(|line| line.as_bytes().split(|byte| *byte == b';'))
-        .find_map(|cookie| cookie.trim_ascii().strip_prefix(name.as_bytes())?.strip_prefix(b"="))
+    cookies(headers).find_map(|cookie| cookie.strip_prefix(name.as_bytes())?.strip_prefix(b"="))
+}
+
+/// Each cookie as `NAME=VALUE`. Reads bytes, since other applications' cookies need not be ASCII.
+pub(crate) fn cookies(headers: &HeaderMap) -> impl DoubleEndedIterator<Item = &[u8]> {
+    headers.get_all(COOKIE).flat_map(|line| line.as_bytes().split(|byte| *byte == b';')).map(<[u8]>::trim_ascii)
 }
 
 /// Turns a 401 into a 403 with the same body. After any 401, a browser forgets the proxy's password and prompts for it again.

@@ -21,7 +21,7 @@ use crate::all_cells::continues_backup;
 use crate::audit::{Kind, Record, SecurityEventKind};
 use crate::limits::{ADMISSION_CHECK_INTERVAL, AUDIT_RETRY_AFTER};
 use crate::request::problem::HttpProblem;
-use crate::route::{Route, RouteTrait};
+use crate::route::{Route, RouteTrait, SiteTokens};
 
 /// A handler's description of a change for the audit log, where the path does not say enough.
 struct AuditDetail(String);
@@ -69,10 +69,39 @@ pub(crate) async fn guard(
     let is_recorded_earlier =
         route.has(RouteTrait::Unaudited) || route.has(RouteTrait::Backup) && continues_backup(request.request());
     let Some(kind) = kind.filter(|_| !is_recorded_earlier) else {
-        return while_admitted(route.call(request).await, caller, rest);
+        return while_admitted(call_while_admitted(route, &caller, rest, request).await, caller, rest);
     };
     // Boxed, so that reads do not carry the room that this needs from hand to hand.
     Box::pin(recorded(kind, route, caller, rest, request)).await
+}
+
+/// Runs the handler, and ends a slow one, such as a waiting write or an upload, when its caller loses access.
+///
+/// A change of scope `operate` and a sign-out always finish, since they may end their own caller's access.
+async fn call_while_admitted(
+    route: &Route,
+    caller: &Caller,
+    rest: &RestState,
+    request: ServiceRequest,
+) -> ServiceResponse {
+    let scope = route
+        .scope
+        .of_token()
+        .filter(|scope| *scope < TokenScope::Operate && route.site_tokens != SiteTokens::OwnToken);
+    let head = request.request().clone();
+    let mut call = std::pin::pin!(route.call(request));
+    let Some(scope) = scope else { return call.await };
+    let mut is_slow = false;
+    loop {
+        let response = tokio::time::timeout(ADMISSION_CHECK_INTERVAL, &mut call).await;
+        is_slow |= response.is_err();
+        if is_slow && let Some(problem) = caller.withdrawal(&rest.cluster.cell, scope) {
+            return ServiceResponse::from_err(problem, head);
+        }
+        if let Ok(response) = response {
+            return response;
+        }
+    }
 }
 
 /// A change, with its lines in the audit log.
@@ -97,7 +126,7 @@ async fn recorded(
     // A route may do more for who may do more, and log more of it.
     request.extensions_mut().insert(caller.clone());
     request.extensions_mut().insert(author);
-    let response = route.call(request).await;
+    let response = call_while_admitted(route, &caller, rest, request).await;
     record.status = Some(response.status().as_u16());
     record.code =
         response.response().error().and_then(|error| Some(error.as_error::<HttpProblem>()?.code().to_owned()));

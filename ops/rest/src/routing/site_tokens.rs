@@ -12,8 +12,9 @@ use actix_web::http::{StatusCode, Uri};
 use actix_web::web::Data;
 use twin_cluster::FIRST_CELL;
 use twin_cluster::tokens::TokenScope;
-use twin_core::ids::SiteId;
+use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::CellId;
+use twin_core::refusal::Refusal;
 use twin_core::site::SiteReach;
 
 use super::auth::{admit, source};
@@ -134,19 +135,26 @@ pub(super) fn outside_site(reach: &SiteReach) -> HttpProblem {
     HttpProblem::new(StatusCode::FORBIDDEN, "outside-site", detail)
 }
 
-/// The site of a twin that is PUT: the caller's only site, where the body names none.
+/// The site of a twin that is PUT. Where the body names none, that is the caller's only site, or the twin's own within the caller's group.
 ///
 /// # Errors
-/// 403: the body names a site that is not the caller's. 422: it names none, and the caller has several.
-pub(crate) fn site_of_put(rest: &RestState, named: Option<SiteId>) -> Result<Option<SiteId>, HttpProblem> {
+/// 403: the body names a site that is not the caller's. 422: it names none, and the group has no such twin.
+pub(crate) async fn site_of_put(
+    rest: &RestState,
+    twin: &TwinId,
+    named: Option<SiteId>,
+) -> Result<Option<SiteId>, HttpProblem> {
     match (rest.cluster.reach(), named) {
         (reach, Some(named)) if !reach.contains(&named) => Err(outside_site(reach).at("/site")),
         (SiteReach::Site(own), None) => Ok(Some(own.clone())),
-        (SiteReach::Group(_), None) => Err(HttpProblem::rule(
-            "missing-member",
-            "/site",
-            "site is required, because this token is limited to a group of sites",
-        )),
+        (SiteReach::Group(_), None) => rest.cluster.limit_of(twin).await.map_err(|refusal| match refusal {
+            Refusal::NotFound { .. } => HttpProblem::rule(
+                "missing-member",
+                "/site",
+                "site is required for a new twin, because this token is limited to a group of sites",
+            ),
+            other => other.into(),
+        }),
         (_, named) => Ok(named),
     }
 }

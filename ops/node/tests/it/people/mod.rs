@@ -7,6 +7,7 @@ mod postfix;
 mod record;
 mod record_model;
 mod rights;
+mod sign_in;
 
 use serde_json::{Value, json};
 use twin_wires::mailbox::{Mail, Mailbox};

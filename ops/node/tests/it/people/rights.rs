@@ -99,6 +99,8 @@ async fn a_manager_has_one_store_and_an_area_manager_twelve_in_three_cells_also_
         assert_eq!(refused(|| area.get(&format!("{path}?site=lyon")), 403), "outside-site", "{path}");
     }
     assert_eq!(refused(|| area.put("twins/new", json!({})), 422), "document-rule");
+    assert_eq!(refused(|| area.put("twins/theirs", json!({})), 422), "document-rule");
+    assert_eq!(answered(|| token.put("twins/ours", json!({"tags": {"warm": true}})), &[200])["site"], "kassel");
     assert_eq!(refused(|| area.put("twins/new", json!({"site": "lyon"})), 403), "outside-site");
     assert_eq!(
         refused(|| area.post("twins:transact", json!({"twins": {"ours": {}, "theirs": {}}})), 404),

@@ -7,7 +7,7 @@ use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use twin_api::access as api;
 use twin_core::value::Value;
-use twin_people::limits::FLOW_LIFE;
+use twin_people::limits::{FLOW_COOKIES_BYTES_MAX, FLOW_LIFE};
 use twin_people::{SessionError, SignIn, SignInError};
 
 use crate::RestState;
@@ -15,11 +15,11 @@ use crate::audit::{Kind, Record, SecurityEventKind};
 use crate::request::body::{AcceptedContentType, members, read_json};
 use crate::request::document::json;
 use crate::request::problem::HttpProblem;
-use crate::request::query::QueryParameters;
+use crate::request::query::{QueryParameters, parameters};
 use crate::request::segments::percent_encode;
 use crate::route::routes;
 use crate::routes::access::tokens::session_body;
-use crate::routing::console_session::cookie;
+use crate::routing::console_session::{cookie, cookies};
 use crate::routing::guard::unaudited;
 
 routes! {
@@ -40,8 +40,30 @@ routes! {
     }
 }
 
-/// Holds a sign-in that is under way. `SameSite=Lax`, because the provider's redirect comes from another site.
-const FLOW_COOKIE: &str = "twinmesh-sign-in";
+/// Begins the name of a cookie that holds a sign-in under way. `SameSite=Lax`, because the provider's redirect comes from another site.
+const FLOW_COOKIE: &str = "twinmesh-sign-in-";
+
+/// Each sign-in has its own cookie, so that a second tab does not replace the first one's.
+fn flow_cookie(state: &str) -> String {
+    FLOW_COOKIE.chars().chain(state.chars().filter(char::is_ascii_alphanumeric).take(12)).collect()
+}
+
+/// The oldest cookies of sign-ins, beyond their bound. Browsers send the oldest first.
+fn surplus_cookies(request: &HttpRequest) -> impl Iterator<Item = String> {
+    let mut bytes = 0;
+    cookies(request.headers()).rev().filter_map(move |cookie| {
+        let (state, _) = str::from_utf8(cookie).ok()?.strip_prefix(FLOW_COOKIE)?.split_once('=')?;
+        bytes += cookie.len();
+        (bytes > FLOW_COOKIES_BYTES_MAX).then(|| flow_cookie(state))
+    })
+}
+
+fn return_address(given: Option<&str>) -> Result<&str, HttpProblem> {
+    let back = Some(given.unwrap_or("#/")).filter(|back| SignIn::is_return_address(back));
+    back.ok_or_else(|| {
+        HttpProblem::bad_request("bad-parameter", "back must be a screen of the console, such as #/alarms")
+    })
+}
 
 fn settings(rest: &RestState) -> Result<SignIn, HttpProblem> {
     let settings = rest.cluster.people()?.directory()?.sign_in.clone();
@@ -60,50 +82,53 @@ async fn options(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResp
 
 async fn start(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read(&request, &["back"])?;
-    let back = query.get("back").unwrap_or("#/");
-    if !SignIn::is_return_address(back) {
-        return Err(HttpProblem::bad_request(
-            "bad-parameter",
-            "back must be a screen of the console, such as #/alarms",
-        ));
-    }
+    let back = return_address(query.get("back"))?;
     let settings = settings(&rest)?;
     Ok(match rest.cluster.people()?.start_sign_in(&settings, back).await {
-        Ok(start) => redirect(&settings, &start.location, &start.cookie),
-        Err(error) => failed(&request, &rest, &settings, &error),
+        Ok(start) => {
+            let deleted = surplus_cookies(&request).map(|name| (name, ""));
+            redirect(&settings, &start.location, deleted.chain([(flow_cookie(&start.state), start.cookie.as_str())]))
+        }
+        Err(error) => redirect(&settings, &failed(&request, &rest, &settings, &error, back), []),
     })
 }
 
 async fn callback(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let settings = settings(&rest)?;
-    let flow = String::from_utf8_lossy(cookie(request.headers(), FLOW_COOKIE).unwrap_or_default());
-    Ok(match rest.cluster.people()?.finish_sign_in(&settings, &flow, request.query_string()).await {
-        Ok((code, back)) => {
-            redirect(&settings, &format!("{}/#code={code}&back={}", settings.console_url, percent_encode(&back)), "")
-        }
-        Err(error) => failed(&request, &rest, &settings, &error),
-    })
+    let state = parameters(request.query_string())
+        .find_map(|(_, parameter)| parameter.ok().filter(|(name, _)| name == "state"));
+    let name = flow_cookie(&state.unwrap_or_default().1);
+    let flow = String::from_utf8_lossy(cookie(request.headers(), &name).unwrap_or_default());
+    let back = SignIn::return_address_in(&flow);
+    let location = match rest.cluster.people()?.finish_sign_in(&settings, &flow, request.query_string()).await {
+        Ok(code) => format!("{}/#code={code}&back={}", settings.console_url, percent_encode(&back)),
+        Err(error) => failed(&request, &rest, &settings, &error, &back),
+    };
+    Ok(redirect(&settings, &location, [(name, "")]))
 }
 
-/// Sends the browser on, and sets or deletes the cookie of the sign-in.
-fn redirect(settings: &SignIn, location: &str, flow: &str) -> HttpResponse {
-    let life_s = if flow.is_empty() { 0 } else { FLOW_LIFE.as_secs() };
+/// Sends the browser on, and sets cookies of sign-ins. An empty value deletes one.
+fn redirect<'a>(settings: &SignIn, location: &str, flows: impl IntoIterator<Item = (String, &'a str)>) -> HttpResponse {
     let secure = if settings.console_url.starts_with("https:") { "; Secure" } else { "" };
-    HttpResponse::SeeOther()
+    let mut response = HttpResponse::SeeOther();
+    for (name, flow) in flows {
+        let life_s = if flow.is_empty() { 0 } else { FLOW_LIFE.as_secs() };
+        response.append_header((
+            header::SET_COOKIE,
+            format!("{name}={flow}; HttpOnly; SameSite=Lax; Max-Age={life_s}{secure}"),
+        ));
+    }
+    response
         .insert_header((header::LOCATION, location))
         .insert_header((header::CACHE_CONTROL, "no-store"))
         .insert_header((header::REFERRER_POLICY, "no-referrer"))
-        .insert_header((
-            header::SET_COOKIE,
-            format!("{FLOW_COOKIE}={flow}; HttpOnly; SameSite=Lax; Max-Age={life_s}{secure}"),
-        ))
         .finish()
 }
 
-/// Gives the reason to the audit log, and only its kind to the console.
-fn failed(request: &HttpRequest, rest: &RestState, settings: &SignIn, error: &SignInError) -> HttpResponse {
+/// Gives the reason to the audit log, and returns the console's address with only its kind.
+fn failed(request: &HttpRequest, rest: &RestState, settings: &SignIn, error: &SignInError, back: &str) -> String {
     record_refusal(request, rest, error.to_string());
-    redirect(settings, &format!("{}/#failed={}", settings.console_url, error.code()), "")
+    format!("{}/#failed={}{}", settings.console_url, error.code(), SignIn::return_parameter(back))
 }
 
 fn record_refusal(request: &HttpRequest, rest: &RestState, why: String) {
@@ -119,11 +144,12 @@ async fn link(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     QueryParameters::read(&request, &[])?;
     let given = members(
         read_json(&request, payload, AcceptedContentType::Json).await?.value,
-        &["address"],
+        &["address", "back"],
         "a request for a link",
     )?;
     let address = given.get("address").and_then(Value::as_str).unwrap_or_default();
-    rest.cluster.people()?.request_link(address, request.peer_addr().map(|peer| peer.ip()))?;
+    let back = return_address(given.get("back").map(|back| back.as_str().unwrap_or_default()))?;
+    rest.cluster.people()?.request_link(address, back, request.peer_addr().map(|peer| peer.ip()))?;
     Ok(HttpResponse::NoContent().finish())
 }
 

@@ -297,7 +297,7 @@ pub(crate) async fn put_with(
         Some(value) => value,
     };
     let (tags, desired) = (section("tags"), section("desired"));
-    let command = TwinCommand::Put { site: site_of_put(rest, site)?, tags, desired, precondition };
+    let command = TwinCommand::Put { site: site_of_put(rest, &twin, site).await?, tags, desired, precondition };
     let answer = steer(rest, &twin, command, body.bytes, how).await;
     let answer = answer.map_err(|problem| at_site(without_other_site(rest, problem)))?;
     Ok(tell_ignored(answer, &ignored))

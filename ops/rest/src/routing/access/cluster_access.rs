@@ -108,7 +108,7 @@ impl ClusterAccess {
     }
 
     /// The site to which a command for a twin is limited; `None`: the caller has all sites. The twin checks it in the command's own turn.
-    pub(super) async fn limit_of(&self, twin: &TwinId) -> Result<Option<SiteId>, Refusal> {
+    pub(in crate::routing) async fn limit_of(&self, twin: &TwinId) -> Result<Option<SiteId>, Refusal> {
         if let Ok(limit) = self.limit_of_copy(twin) {
             return Ok(limit);
         }

@@ -208,6 +208,9 @@ fn people_sign_in_with_the_provider_or_by_e_mail_and_see_only_their_stores() {
         found.contains("nobody can sign in with the identity provider")
     });
     browser.press("Sign out");
+    browser.shows(SSO);
+    browser.open(&format!("{}/#/alarms", chain.console));
+    browser.reload();
     browser.press(SSO);
     browser.shows("The identity provider cannot be reached");
     browser.write("address", &format!("area@chain.example{ENTER}"));
@@ -217,7 +220,7 @@ fn people_sign_in_with_the_provider_or_by_e_mail_and_see_only_their_stores() {
         browser.open(address);
     }
     browser.press("Continue to Twinmesh");
-    browser.shows("13 stores");
+    browser.shows("13 open alarms");
 
     chain.mail_server = None;
     chain.put(
