@@ -342,6 +342,10 @@ impl SessionBackend for GatewayBackend {
         let generation = self.cell.sessions.generation();
         let owner = self.cell.directory.proven(|| self.cell.owner_order(&gateway.site)).await?;
         let policy = self.cell.directory.site(&gateway.site)?.map(|row| row.conflict).unwrap_or_default();
+        // The handshake has read the key before the lead was confirmed. An ended key must not displace its successor's session.
+        if self.cell.gateways.get(&gateway)?.is_some_and(|row| !row.takes(&hello.key, self.cell.node.clock.wall())) {
+            return Err(Refusal::GatewayNotFound { site: gateway.site, name: gateway.name });
+        }
         let in_use = || self.cell.sessions.other_outbox(&gateway, hello.outbox);
         let welcomed = match self.cell.gateways.hello(&hello, policy, in_use).await {
             Ok(welcomed) => welcomed,
