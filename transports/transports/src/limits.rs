@@ -229,6 +229,8 @@ pub const ATTACH_QUOTA_TIMEOUT: Duration = Duration::from_millis(200);
 pub const QUIET_HANDSHAKES_MAX: u64 = 16;
 /// Leaves the CPU to handshakes, but still attaches 8,000 idle devices a second.
 pub const ATTACH_QUOTA_DELAY: Duration = Duration::from_millis(500);
+/// Most delays of one quota while gateways keep returning: as long as a crowd is spread.
+pub const ATTACH_QUOTA_DELAYS_MAX: usize = 20;
 /// How long an address counts among those that do not trust the node's certificate: its gateway tries again every half a minute at least.
 pub const DISTRUST_REMEMBERED: Duration = Duration::from_secs(5 * 60);
 /// Most such addresses that are remembered.

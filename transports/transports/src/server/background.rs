@@ -13,7 +13,8 @@ use twin_core::ids::TwinId;
 use super::downlink::SessionDownlink;
 use crate::frames::device::{AttachQuota, AttachWanted};
 use crate::limits::{
-    ATTACH_ITEMS_MAX, ATTACH_QUOTA_DELAY, ATTACH_QUOTA_TIMEOUT, QUIET_HANDSHAKES_MAX, SESSION_TWINS_MAX,
+    ATTACH_ITEMS_MAX, ATTACH_QUOTA_DELAY, ATTACH_QUOTA_DELAYS_MAX, ATTACH_QUOTA_TIMEOUT, QUIET_HANDSHAKES_MAX,
+    SESSION_TWINS_MAX,
 };
 
 /// A session's part in the pacing.
@@ -63,7 +64,14 @@ async fn grant_quotas(SessionDownlink { background, stats, out, .. }: &SessionDo
         };
         let Ok(quota) = quotas.clone().acquire_many_owned(request.devices).await else { return };
         if stats.handshakes_open.get() > QUIET_HANDSHAKES_MAX {
-            sleep_until(Instant::now() + ATTACH_QUOTA_DELAY).await;
+            // Only opened sessions prolong the delay, so that unauthenticated connections cannot.
+            for _ in 0..ATTACH_QUOTA_DELAYS_MAX {
+                let before = stats.sessions.get();
+                sleep_until(Instant::now() + ATTACH_QUOTA_DELAY).await;
+                if stats.sessions.get() - before <= QUIET_HANDSHAKES_MAX {
+                    break;
+                }
+            }
         }
         let (unused, used) = oneshot::channel();
         *background.granted.lock() = Some((quota, unused));

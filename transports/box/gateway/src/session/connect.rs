@@ -156,7 +156,9 @@ impl Connector {
         if let Some(lan) = &self.shared.lan {
             lan.opened(&reached.link, reached.through.as_ref(), begun);
         }
-        let over = run_session(&self.shared, &reached.link, control, || self.reach(), self.better(&reached)).await;
+        let spread = self.retry.lock().spread;
+        let over =
+            run_session(&self.shared, &reached.link, control, spread, || self.reach(), self.better(&reached)).await;
         if let (Some(lan), SessionOutcome::Ended(end)) = (&self.shared.lan, &over) {
             lan.closed(end.is(RefusalCode::Revoked), self.now());
         }

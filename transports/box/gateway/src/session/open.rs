@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::time::timeout;
 use twin_core::numbers::OwnerOrder;
@@ -52,6 +53,7 @@ pub(crate) async fn run_session<F: Future<Output = FreshLink>>(
     shared: &Arc<GatewayShared>,
     link: &Link,
     opened: ControlStream,
+    spread: Duration,
     reach: impl FnMut() -> F,
     better: impl Future<Output = FreshLink>,
 ) -> SessionOutcome {
@@ -90,7 +92,7 @@ pub(crate) async fn run_session<F: Future<Output = FreshLink>>(
     let (due, surveys) = (OutstandingRequests::default(), SurveyState::default());
     let other = async {
         tokio::select! {
-            reached = replacement(shared, link, &due, reach) => reached,
+            reached = replacement(shared, link, &due, spread, reach) => reached,
             reached = better => reached,
         }
     };

@@ -23,6 +23,7 @@ pub(crate) async fn replacement<F: Future<Output = FreshLink>>(
     shared: &GatewayShared,
     link: &Link,
     due: &OutstandingRequests,
+    spread: Duration,
     mut reach: impl FnMut() -> F,
 ) -> FreshLink {
     let random = shared.with(|core, _| core.draw());
@@ -52,7 +53,7 @@ pub(crate) async fn replacement<F: Future<Output = FreshLink>>(
                 tracing::info!("node is not responding; opening a second connection");
                 tokio::select! {
                     reached = reach() => return reached,
-                    () = heard(shared, link, &mut liveness) => tracing::info!("node is responding again"),
+                    () = heard(shared, link, &mut liveness, spread) => tracing::info!("node is responding again"),
                 }
             }
         }
@@ -60,15 +61,19 @@ pub(crate) async fn replacement<F: Future<Output = FreshLink>>(
     }
 }
 
-/// Ends when something comes on the old link after all.
-async fn heard(shared: &GatewayShared, link: &Link, liveness: &mut LivenessMonitor) {
+/// Ends when something comes on the old link after all. A crowd probes no faster than its `spread` lets it reconnect.
+async fn heard(shared: &GatewayShared, link: &Link, liveness: &mut LivenessMonitor, spread: Duration) {
+    let mut probed_at = shared.clock.monotonic();
     loop {
         wait(SILENCE_TICK).await;
         if look(shared, link, liveness) != LivenessVerdict::Silent {
             return;
         }
         // QUIC's own probes come ever more seldom; this is answered at once by a node that was started again.
-        drop(beat(shared, link));
+        if shared.clock.monotonic() >= probed_at + spread {
+            probed_at = shared.clock.monotonic();
+            drop(beat(shared, link));
+        }
     }
 }
 

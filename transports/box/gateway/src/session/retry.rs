@@ -30,7 +30,7 @@ pub(crate) struct ReconnectState {
     /// The least patience for an attempt: the time that attempts are known to need here.
     patience_min: Duration,
     /// The time over which the last node asked its gateways to spread their attempts.
-    spread: Duration,
+    pub(crate) spread: Duration,
     /// A gateway with an alarm does not wait for its turn.
     pub(crate) holds_alarm: bool,
     /// The order in which addresses are tried.
