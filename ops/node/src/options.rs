@@ -174,3 +174,18 @@ impl NodeOptions {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_limit_of_connections_follows_a_large_memory_budget() {
+        let mut options = NodeOptions::local("data");
+        let limits = [1, 16].map(|gib| {
+            options.set_memory(gib << 30);
+            options.connections_max()
+        });
+        assert_eq!(limits, [12_000, 32_704]);
+    }
+}

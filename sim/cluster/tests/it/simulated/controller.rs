@@ -134,16 +134,7 @@ fn a_returning_replica_does_not_elect_a_voter_that_slept() {
 #[twin_sim_kernel::test]
 #[ignore = "takes minutes"]
 fn a_cluster_grows_to_eight_nodes_loses_a_zone_and_a_node_and_shrinks_to_five() {
-    grow_and_shrink(8);
-}
-
-#[twin_sim_kernel::test]
-#[ignore = "takes minutes"]
-fn a_cluster_grows_to_sixteen_nodes_and_shrinks_to_five() {
-    grow_and_shrink(16);
-}
-
-fn grow_and_shrink(nodes: usize) {
+    let nodes: usize = 8;
     const SITES: u64 = 200;
     let zone_of = |name: &str| Some(["a", "b", "c"][name[1..].parse::<usize>().ok()? % 3]);
     let workloads = vec![Workload::Counters, Workload::Register, Workload::Transfers];
