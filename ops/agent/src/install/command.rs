@@ -9,6 +9,7 @@ use tokio::process::Command;
 use twin_gateway::TwinId;
 
 use super::attempts::InstallError;
+use super::files::ScratchFile;
 use super::output::OutputFile;
 use super::settings::Installer;
 
@@ -29,7 +30,7 @@ pub(super) async fn install(
     installer: &Installer,
     twin: &TwinId,
     version: &str,
-    file: &Path,
+    file: &ScratchFile,
     directory: &Path,
 ) -> Result<(), InstallError> {
     let Some((program, arguments)) = installer.command.split_first() else {
@@ -37,12 +38,12 @@ pub(super) async fn install(
     };
     let not_started = |error| InstallError::NotStarted(format!("cannot start {program}: {error}"));
     let mut command = Command::new(program);
-    command.args(arguments).arg(std::path::absolute(file).map_err(not_started)?);
+    command.args(arguments).arg(std::path::absolute(file.path()).map_err(not_started)?);
     command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
     command.env("TWIN_ID", twin.as_str()).env("TWIN_VERSION", version);
     // After `apt-get`, needrestart would wait for the agent's restart, which waits for this command.
     command.env("NEEDRESTART_SUSPEND", "1");
-    let outcome = run(command, installer, directory, 0).await.map_err(not_started)?;
+    let outcome = run(command, installer, directory, 0, |pid| file.lend_to(pid)).await.map_err(not_started)?;
     outcome.map_err(|why| InstallError::Failed(format!("the installer {why}")))
 }
 
@@ -55,9 +56,13 @@ pub(super) async fn run(
     installer: &Installer,
     directory: &Path,
     success: i32,
+    started: impl FnOnce(u32),
 ) -> io::Result<Result<(), String>> {
     let (output, pipe) = OutputFile::create(&directory.join(format!("{}.log", installer.name)))?;
     let mut child = command.stdin(Stdio::null()).stdout(pipe.try_clone()?).stderr(pipe).process_group(0).spawn()?;
+    if let Some(pid) = child.id() {
+        started(pid);
+    }
     // Closes this process's ends of the pipe.
     drop(command);
     let mut group = ProcessGroup(child.id().and_then(|id| Pid::from_raw(id.cast_signed())));

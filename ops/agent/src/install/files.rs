@@ -12,10 +12,12 @@ pub(super) struct ScratchFile(PathBuf);
 
 impl ScratchFile {
     const FOLDER: &str = "installing";
+    /// Names the process that uses the folder.
+    const USER: &str = ".command";
 
     /// Creates the folder. The name is not signed, so only plain characters are kept.
     pub(super) fn new(directory: &Path, name: &str) -> io::Result<Self> {
-        Self::remove_leftover(directory);
+        Self::remove_leftover(directory)?;
         let folder = directory.join(Self::FOLDER);
         std::fs::create_dir(&folder)?;
         let plain = name.replace(|c: char| !c.is_ascii_alphanumeric() && !".-+".contains(c), "_");
@@ -24,8 +26,23 @@ impl ScratchFile {
     }
 
     /// Removes the file that a crash has left.
-    pub(super) fn remove_leftover(directory: &Path) {
-        drop(std::fs::remove_dir_all(directory.join(Self::FOLDER)));
+    ///
+    /// # Errors
+    /// Its command has outlived the crash, and another one must not overlap it.
+    pub(super) fn remove_leftover(directory: &Path) -> io::Result<()> {
+        let folder = directory.join(Self::FOLDER);
+        let user = std::fs::read_to_string(folder.join(Self::USER)).unwrap_or_default();
+        let pid = user.split(' ').next().and_then(|pid| pid.parse().ok());
+        if let Some(pid) = pid.filter(|pid| live_process(*pid).as_ref() == Some(&user)) {
+            return Err(io::Error::other(format!("an interrupted command is still running, as process {pid}")));
+        }
+        drop(std::fs::remove_dir_all(folder));
+        Ok(())
+    }
+
+    /// Notes the command that uses the file.
+    pub(super) fn lend_to(&self, pid: u32) {
+        drop(std::fs::write(self.0.with_file_name(Self::USER), live_process(pid).unwrap_or_default()));
     }
 
     /// Gives a cached file this name too, without copying it.
@@ -44,6 +61,14 @@ impl Drop for ScratchFile {
     fn drop(&mut self) {
         drop(self.0.parent().map(std::fs::remove_dir_all));
     }
+}
+
+/// A process's id with its start time, since ids are reused. `None`: it has ended.
+fn live_process(pid: u32) -> Option<String> {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    // By proc(5), the state is field 3 and the start time field 22.
+    let (_, fields) = stat.rsplit_once(") ").filter(|(_, fields)| !fields.starts_with('Z'))?;
+    Some(format!("{pid} {}", fields.split(' ').nth(19)?))
 }
 
 /// The file name in a value such as `content/HASH/pos.deb/retry`; empty if it has none.
@@ -67,6 +92,18 @@ pub(super) fn check_room(directory: &Path, copy_bytes: u64, reserve_bytes: u64) 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_command_that_outlives_a_crash_keeps_its_file_and_holds_up_the_next() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut command = std::process::Command::new("cat").stdin(std::process::Stdio::piped()).spawn().unwrap();
+        let first = ScratchFile::new(dir.path(), "a").unwrap();
+        std::fs::write(first.path(), "").unwrap();
+        first.lend_to(command.id());
+        assert!(ScratchFile::new(dir.path(), "b").is_err() && first.path().exists());
+        command.wait().unwrap();
+        assert!(ScratchFile::new(dir.path(), "b").is_ok());
+    }
 
     #[test]
     fn a_name_cannot_leave_its_folder_or_become_an_option() {

@@ -12,7 +12,7 @@ use twin_backoff::Backoff;
 use twin_gateway::{TwinId, TwinLink};
 
 use super::attempts::InstallError::{Failed, NotStarted};
-use super::attempts::StateFile;
+use super::attempts::{Attempt, StateFile};
 use super::files::ScratchFile;
 use super::installation::{Installation, Progress};
 use super::settings::Installer;
@@ -35,7 +35,7 @@ pub(crate) struct Installs {
 
 impl Installs {
     pub(crate) fn new(agent: Arc<Agent>, state_dir: PathBuf, reserve_bytes: u64) -> Arc<Self> {
-        ScratchFile::remove_leftover(&state_dir.join("installs"));
+        drop(ScratchFile::remove_leftover(&state_dir.join("installs")));
         Arc::new(Self {
             agent,
             state_dir,
@@ -115,7 +115,10 @@ impl Installs {
         };
         let file = StateFile::of_attempt(&self.state_dir, installer, (!is_box).then_some(id));
         let Some(value) = desired.remove(&installer.property) else {
-            file.remove();
+            // A device keeps its firmware, and a restore may have removed the report of it too.
+            if is_box || !matches!(file.read(), Ok(Some(Attempt { error: None, incarnation: Some(_), .. }))) {
+                file.remove();
+            }
             return Ok(Progress::Done);
         };
         let installation = Installation { installs: self, installer, id, value, file };

@@ -165,9 +165,9 @@ impl Installation<'_> {
         }
         let directory = installs.state_dir.join("installs");
         let named = ScratchFile::new(&directory, file_name).and_then(|named| named.link(content.path()));
-        let named =
-            named.map_err(|error| NotStarted(format!("cannot link the file into {}: {error}", directory.display())))?;
-        command::install(installer, twin, version, named.path(), &directory).await
+        let named = named
+            .map_err(|error| NotStarted(format!("cannot prepare the file in {}: {error}", directory.display())))?;
+        command::install(installer, twin, version, &named, &directory).await
     }
 
     /// Returns whether the file has the attempt. A failure changes no outcome, since the twin gets that too.

@@ -165,7 +165,7 @@ impl Launcher {
 async fn run_trial(mut command: std::process::Command, installer: &Installer, state_dir: &Path) -> Result<(), String> {
     command.env(TRIAL, "1").env_remove("NOTIFY_SOCKET");
     SYSTEMD.notify("READY=1");
-    keep_unit_alive(command::run(command.into(), installer, &state_dir.join("installs"), CONFIRMED.into()))
+    keep_unit_alive(command::run(command.into(), installer, &state_dir.join("installs"), CONFIRMED.into(), drop))
         .await
         .unwrap_or_else(|error| Err(format!("cannot be started: {error}")))
         .map_err(|why| format!("the new version did not reconnect: it {why}"))

@@ -108,7 +108,7 @@ async fn install(installers: &Path, directory: &Path) -> anyhow::Result<Result<(
     // From here on a stop waits for the command, which the installer's timeout bounds.
     let _ignored = signal(SignalKind::terminate())?;
     Ok(match installer.verify(copy.path(), &request.signature) {
-        Ok(version) => command::install(&installer, &request.twin, &version, copy.path(), directory).await,
+        Ok(version) => command::install(&installer, &request.twin, &version, &copy, directory).await,
         Err(why) => Err(InstallError::Failed(why)),
     })
 }

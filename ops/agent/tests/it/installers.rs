@@ -146,6 +146,7 @@ fn a_restore_and_a_replacement_box_flash_nothing_but_a_recreated_twin_is_flashed
     };
     store.restart_agent();
     until_answered(&store);
+    install(&store, "z", &firmware);
     fs::remove_file(dir.join("runs")).unwrap();
 
     store.stop_node();
@@ -162,12 +163,14 @@ fn a_restore_and_a_replacement_box_flash_nothing_but_a_recreated_twin_is_flashed
     restore(&options, |_, _| {}).unwrap();
     store.start_node();
     until_answered(&store);
+    wait_for("the restored twin", || store.ask("GET /v1/twins/z", "").1, |twin| twin["desired"] == json!({}));
+    install(&store, "z", &firmware);
 
     store.stop_agent();
     fs::remove_dir_all(dir.join("state")).unwrap();
     store.restart_agent();
     serve_devices(&store);
-    install(&store, "z", &firmware);
+    install(&store, "z", &format!("{firmware}/retry"));
     assert_eq!(runs(&store), "z\n");
 
     store.terminate_agent();

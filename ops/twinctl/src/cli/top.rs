@@ -153,7 +153,7 @@ pub(crate) enum Command {
         /// The query, in single or double quotes.
         #[arg(value_name = "QUERY")]
         question: String,
-        /// Print CSV with a header row. Text that a spreadsheet would read as a formula is prefixed with an apostrophe.
+        /// Print CSV with a header row. Text that a spreadsheet would read as a formula is prefixed with an apostrophe, also after a semicolon or another separator within a cell.
         #[arg(long, conflicts_with = "json")]
         csv: bool,
         /// Leave out cells (parts of the cluster) that are unavailable, and name them on standard error.
