@@ -4,7 +4,7 @@
 const KEPT_MS = 60_000;
 
 /** The rule of `csv_field` in twin-table-file: an apostrophe wherever a formula could begin, with any separator. @param {unknown} value */
-export function cell(value) {
+function cell(value) {
   if (value == null || typeof value === 'number') return String(value ?? '');
   const text = (typeof value === 'string' ? value : JSON.stringify(value))
     .replace(/((?:^|[;|\t\r\n])(?:[^\P{White_Space}\t\r\n]|["'])*)([=+\-@＝＋－＠])/gu, "$1'$2").replace(/^(?='*[\t\r])/, "'");

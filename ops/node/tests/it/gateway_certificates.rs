@@ -105,8 +105,9 @@ async fn other_certificates_are_refused_by_name_counted_and_logged_with_their_ke
     }
     let others_key = store.shown("g2")["certificateSha256"].as_str().unwrap().to_owned();
     let page = store.client.get("audit?kind=security").expect(200).json();
-    let logged =
-        page["entries"].as_array().unwrap().iter().find(|entry| entry["what"] == "credential-refused").unwrap();
+    let lines: Vec<_> =
+        page["entries"].as_array().unwrap().iter().filter(|entry| entry["what"] == "credential-refused").collect();
+    let [_of_stranger, logged] = lines[..] else { panic!("each key has one line: {lines:?}") };
     assert_eq!(logged["target"], "store/g1");
     assert!(logged["detail"].as_str().unwrap().contains(&others_key), "{logged}");
     assert!(store.client.metric::<u64>("twinmesh_security_events_total{event=\"credential-refused\"}") >= 2);

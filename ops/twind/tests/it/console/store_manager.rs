@@ -85,8 +85,9 @@ fn a_manager_finds_labels_changes_a_price_and_downloads_the_list() {
     let parts = ["", "a", "=", "－", ";", ",", "|", "\t", "\n", " ", "'", "\""];
     let texts: Vec<String> =
         parts.iter().flat_map(|a| parts.iter().flat_map(move |b| parts.map(|c| format!("{a}{b}{c}")))).collect();
-    let module = "new URL('csv.js', document.querySelector('script[type=module]').src)";
-    let cells = browser.run(&format!("return import({module}).then(csv => {}.map(csv.cell))", json!(texts)));
+    // The node serves the console as one bundle, which exports nothing.
+    let module = include_str!("../../../../console/csv.js").replace("export ", "");
+    let cells = browser.run(&format!("{module}\nreturn {}.map(cell)", json!(texts)));
     assert_eq!(cells, json!(texts.iter().map(|text| twin_table_file::csv_field(text)).collect::<Vec<_>>()));
 
     browser.reload();
