@@ -121,13 +121,14 @@ impl NodeOptions {
         }
     }
 
-    /// Divides a memory budget, less a reserve: half for twins, three eighths for rows that wait for a checkpoint, and an eighth for the page cache.
+    /// Divides a memory budget, less a reserve: an eighth for the page cache, and the rest for grains, packed twins and dirty rows together.
+    /// Dirty rows leave a quarter, which query columns may take.
     pub fn set_memory(&mut self, bytes: u64) {
         /// For what a node under load needs whatever its budget is: the log's buffers, and requests in flight.
         const RESERVE_BYTES_MAX: u64 = 32 << 20;
         let bytes = bytes - RESERVE_BYTES_MAX.min(bytes / 8);
         self.cluster.grain_memory = GrainMemory::new(bytes / 2);
-        self.dirty_bytes_max = bytes / 8 * 3;
+        self.dirty_bytes_max = bytes / 8 * 5;
         self.state_cache_bytes = usize::try_from(bytes / 8).unwrap_or(usize::MAX);
     }
 

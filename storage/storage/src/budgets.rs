@@ -61,6 +61,7 @@ impl Backpressure {
 #[derive(Debug)]
 pub struct StorageBudgets {
     dirty_bytes: AtomicU64,
+    packed_bytes: AtomicU64,
     log_bytes: AtomicU64,
     /// Log appended since the start, and how much of it the last checkpoint covers.
     appended_bytes: AtomicU64,
@@ -78,6 +79,7 @@ impl StorageBudgets {
     pub(crate) fn new(dirty_bytes_max: u64, log_bytes_max: u64, space: Arc<DiskSpace>) -> Self {
         Self {
             dirty_bytes: AtomicU64::new(0),
+            packed_bytes: AtomicU64::new(0),
             log_bytes: AtomicU64::new(0),
             appended_bytes: AtomicU64::new(0),
             checkpointed_bytes: AtomicU64::new(0),
@@ -92,6 +94,11 @@ impl StorageBudgets {
     /// Applied rows that are not in a checkpoint, with their overhead in memory.
     pub fn dirty_bytes(&self) -> u64 {
         self.dirty_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Memory of packed twins, without the rows that count in [`Self::dirty_bytes`]. Admission ignores it: writes evict packed twins.
+    pub fn packed_bytes(&self) -> u64 {
+        self.packed_bytes.load(Ordering::Relaxed)
     }
 
     /// Encoded entries that are appended and not purged.
@@ -175,6 +182,11 @@ impl StorageBudgets {
 
     pub(crate) fn add_dirty(&self, bytes: u64) {
         self.dirty_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn change_packed(&self, before: u64, now: u64) {
+        // The addition wraps, and so also subtracts.
+        self.packed_bytes.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
     }
 
     pub(crate) fn sub_dirty(&self, bytes: u64) {

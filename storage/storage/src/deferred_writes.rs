@@ -13,7 +13,7 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use redb::StorageBackend;
 
-use crate::limits::STATE_PAGE_BYTES;
+use crate::limits::{STATE_PAGE_BYTES, STEADY_WRITE_BYTES};
 
 /// Pages by their offset.
 type HeldPages = BTreeMap<u64, Arc<[u8]>>;
@@ -36,16 +36,19 @@ impl DeferringFile {
         self.held.write().get_or_insert_default();
     }
 
-    /// Writes the held pages, in the order of the file. Only the checkpointer calls this, also through a sync.
+    /// Writes the held pages, in the order of the file and adjacent ones together. Only the checkpointer calls this, also through a sync.
     pub(crate) fn write_held(&self) -> io::Result<()> {
-        let pages = self.held.read().clone().unwrap_or_default();
-        for (offset, page) in pages {
-            self.inner.write(offset, &page)?;
-            // The page may have been written again meanwhile.
-            if let Some(held) = &mut *self.held.write()
-                && held.get(&offset).is_some_and(|newest| Arc::ptr_eq(newest, &page))
-            {
-                held.remove(&offset);
+        let pages = Vec::from_iter(self.held.read().clone().unwrap_or_default());
+        let adjacent = pages.chunk_by(|(one, _), (next, _)| one + STATE_PAGE_BYTES == *next);
+        for run in adjacent.flat_map(|run| run.chunks((STEADY_WRITE_BYTES / STATE_PAGE_BYTES) as usize)) {
+            let bytes: Vec<&[u8]> = run.iter().map(|(_, page)| &**page).collect();
+            self.inner.write(run[0].0, &bytes.concat())?;
+            let Some(held) = &mut *self.held.write() else { continue };
+            for (offset, page) in run {
+                // The page may have been written again meanwhile.
+                if held.get(offset).is_some_and(|newest| Arc::ptr_eq(newest, page)) {
+                    held.remove(offset);
+                }
             }
         }
         Ok(())

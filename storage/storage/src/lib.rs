@@ -66,7 +66,7 @@ pub use seal::{InvalidStateKey, SEAL_OVERHEAD_BYTES, STATE_KEY_BYTES, SealOption
 pub use state::{
     Backup, BackupChunk, BackupError, BackupPart, BackupRow, BackupSource, GroupReader, JoinedPage, KeyWatch,
     ReadError, RowBytes, SameKeyRows, ScanPage, SnapshotBuilder, SnapshotChunks, SnapshotData, SnapshotError,
-    SnapshotReceiver, StateMachine, StateReader, read_rows, write_rows,
+    SnapshotReceiver, StateMachine, StateReader, StoredTwin, read_rows, write_rows,
 };
 pub use stats::{InProgressTimer, LATENCY_BUCKETS_US, LatencyHistogram, StatCounter, StorageStats};
 pub use storage::{GroupStores, OpenedFiles, Storage, StorageOpenStats};

@@ -108,6 +108,19 @@ pub const BUDGET_RETRY_AFTER: Duration = Duration::from_millis(50);
 /// Memory that a dirty row costs besides key and value: tree slot and two reference-counted buffers.
 pub const DIRTY_ROW_OVERHEAD_BYTES: u64 = 160;
 
+/// Memory of a packed twin besides its rows: its slot, the spare room of its hot row, and the allocator's rounding.
+pub const PACKED_OVERHEAD_BYTES: u64 = 240;
+/// A twin is packed only if its rows other than the hot one are this small, since a change of one copies them all.
+pub const PACKED_COLD_BYTES_MAX: u16 = 16 * 1024;
+/// Shards of a group's packed twins. One that grows is copied under the group's lock.
+pub const PACKED_SHARDS: usize = 256;
+/// Twins of one load that must be read from the file before their neighbours are read too. A single request does not wait for that.
+pub const READ_AHEAD_MISSES_MIN: usize = 4;
+/// Bytes of rows that one load reads ahead: a few milliseconds.
+pub const READ_AHEAD_BYTES_MAX: u64 = 1024 * 1024;
+/// Bytes of rows that are read ahead of one twin: about a hundred neighbours, which are packed under the group's lock.
+pub const READ_AHEAD_RUN_BYTES_MAX: u64 = 64 * 1024;
+
 /// Rows of a snapshot that are installed between two checkpoints of the other groups: some hundred milliseconds.
 pub const INSTALL_PART_ROWS: usize = 64 * 1024;
 /// Bytes of such a part, but for its last row.

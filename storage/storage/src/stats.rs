@@ -105,6 +105,8 @@ pub struct StorageStats {
     pub applied: StatCounter,
     /// Rows applied.
     pub applied_rows: StatCounter,
+    /// Existing twins that were neither packed nor read ahead when they were activated.
+    pub twins_read: StatCounter,
     /// Committed entries that did not fit the chain.
     pub chain_refused: StatCounter,
     /// Entries read back from the journal because they had left the memory.

@@ -21,6 +21,11 @@ pub struct Packed<T> {
 }
 
 impl<T: Serialize + DeserializeOwned> Packed<T> {
+    /// Wraps bytes that are known to decode.
+    pub(crate) fn from_checked(bytes: &[u8]) -> Self {
+        Self { bytes: Some(bytes.into()), value: OnceLock::new() }
+    }
+
     /// Frees the decoded form. Returns the size of the packed one, in bytes.
     pub fn pack(&mut self) -> usize {
         if let Some(value) = self.value.take()

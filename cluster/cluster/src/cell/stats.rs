@@ -9,6 +9,8 @@ use super::handle::CellHandle;
 pub struct ClusterStats {
     /// Grains in memory now.
     pub grains_active: u64,
+    /// Twins whose rows are in memory, with or without a grain.
+    pub packed_twins: u64,
     /// Grains started.
     pub activations: u64,
     /// Grains that were unloaded.
@@ -48,6 +50,7 @@ impl CellHandle {
         let read = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
         ClusterStats {
             grains_active: self.store.grains().active() as u64,
+            packed_twins: self.store.reader().packed_count() as u64,
             activations: read(&counters.activations),
             passivations: read(&counters.passivations),
             commands: read(&counters.commands),

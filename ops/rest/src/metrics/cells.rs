@@ -87,7 +87,10 @@ impl CellMetricsWriter<'_, '_> {
     }
 
     fn work(&mut self, admitted_bytes_max: u64) -> fmt::Result {
-        self.gauge("twinmesh_grains_active", "Twins in memory", |cell| Some(cell.stats.grains_active))?;
+        self.gauge("twinmesh_grains_active", "Twins that are active in memory", |cell| Some(cell.stats.grains_active))?;
+        self.gauge("twinmesh_packed_twins", "Twins that can be activated without reading the disk", |cell| {
+            Some(cell.stats.packed_twins)
+        })?;
         self.counter("twinmesh_grain_activations", "Times that a twin was loaded into memory", |stats| {
             stats.activations
         })?;

@@ -251,6 +251,12 @@ impl NodeCollector {
             budgets.dirty_bytes(),
         )?;
         out.gauge("twinmesh_dirty_bytes_max", "Limit for twinmesh_dirty_bytes", budgets.dirty_bytes_max())?;
+        out.gauge("twinmesh_packed_twin_bytes", "Estimated memory of packed twins", budgets.packed_bytes())?;
+        out.counter(
+            "twinmesh_packed_twin_misses",
+            "Activations that read a single twin from the disk",
+            stats.twins_read.get(),
+        )?;
         out.gauge("twinmesh_log_bytes", "Bytes of Raft log not yet purged", budgets.log_bytes())?;
         out.gauge("twinmesh_log_bytes_max", "Limit for twinmesh_log_bytes", budgets.log_bytes_max())?;
         if let Some(bytes) = budgets.disk_free_bytes() {

@@ -115,8 +115,8 @@ fn options(
     options.cluster.zone = (plan.zone_of)(machine.name()).map(str::parse).transpose()?;
     options.cluster.controller_speedup = plan.controller_speedup;
     if plan.small_budgets {
-        // No room for grains.
-        options.set_memory(0);
+        // Room for about 50 grains, and for as many packed twins while few rows are dirty.
+        options.set_memory(224 << 10);
         options.state_cache_bytes = 256 << 10;
         options.dirty_bytes_max = 256 << 10;
         options.cluster.admitted_bytes_max = 256 << 10;

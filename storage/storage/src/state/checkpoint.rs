@@ -207,6 +207,9 @@ impl Checkpointer {
             view.changed = false;
             let rows = Arc::new(std::mem::take(&mut view.active));
             view.frozen = Some(Arc::clone(&rows));
+            if let Some(packed) = &mut view.packed {
+                packed.freeze();
+            }
             let (prefix, covered) = (view.prefix, view.covered.clone());
             drop(view);
             frozen.push(FrozenRows { group, prefix, rows, covered });
@@ -233,8 +236,13 @@ impl Checkpointer {
             *self.shared.base.write() = Arc::new(base);
         }
         for FrozenRows { group, rows, covered, .. } in frozen {
-            group.view.write().frozen = None;
+            let mut view = group.view.write();
+            view.frozen = None;
             self.shared.budgets.sub_dirty(rows.bytes());
+            if let Some(packed) = &mut view.packed {
+                packed.publish();
+            }
+            drop(view);
             group.publish_durable(covered.applied);
         }
     }

@@ -15,6 +15,7 @@ use super::backup::BackupTrackers;
 use super::base::CheckpointView;
 use super::checkpoint::CheckpointCommand;
 use super::dirty::{BufferOwnership, DirtyRows};
+use super::packed::PackedTwins;
 use super::prefixes::GroupKeyPrefixes;
 use super::tables::CheckpointMetadata;
 use super::watch::KeyWatches;
@@ -75,6 +76,8 @@ pub(super) struct GroupView {
     /// Whether anything was applied since the last freeze.
     pub(super) changed: bool,
     pub(super) watches: KeyWatches,
+    /// `None` until a leader loads a twin.
+    pub(super) packed: Option<PackedTwins>,
 }
 
 impl StateShared {
@@ -162,6 +165,9 @@ impl GroupState {
                             grew = rows.iter().map(|row| view.active.put(row, buffers)).sum();
                             rows_applied = rows.len() as u64;
                             view.watches.note(rows);
+                            if let Some(packed) = &mut view.packed {
+                                packed.apply(rows, buffers);
+                            }
                         }
                         ApplyOutcome::Applied
                     }

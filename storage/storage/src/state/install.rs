@@ -61,6 +61,7 @@ impl Checkpointer {
             let mut view = group.view.write();
             *self.shared.base.write() = Arc::new(base);
             view.watches = KeyWatches::default();
+            view.packed = None;
             let dirty = std::mem::take(&mut view.active);
             self.shared.budgets.sub_dirty(dirty.bytes());
             (view.frozen, view.prefix, view.covered, view.changed) = (None, prefix, covered, false);

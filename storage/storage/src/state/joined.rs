@@ -102,10 +102,7 @@ impl GroupReader {
         debug_assert!(families.len() <= JOINED_FAMILIES_MAX && families.first() != Some(&Family::TwinHot));
         let mut limit = limit.clamp(1, SCAN_ROWS_MAX);
         loop {
-            let (base, number) = {
-                let view = self.group.view.read();
-                (Arc::clone(&self.shared.base.read()), view.prefix)
-            };
+            let (base, number) = self.base();
             let page = Self::read_file((&base, number), families, prefix, after, limit)?;
             let overlaid = {
                 let view = self.group.view.read();
@@ -198,7 +195,7 @@ fn opened(base: &Arc<CheckpointView>, family: Family, key: &[u8], value: FileVal
 }
 
 /// The value of this key on disk. Keys are asked for in order.
-fn value_at(range: &mut Peekable<CheckpointRange>, wanted: &[u8]) -> Result<Option<FileValue>, ReadError> {
+pub(super) fn value_at(range: &mut Peekable<CheckpointRange>, wanted: &[u8]) -> Result<Option<FileValue>, ReadError> {
     while let Some(row) = range.next_if(|row| !matches!(row, Ok((key, _)) if key.value() > wanted)) {
         let (key, value) = row?;
         if key.value() == wanted {

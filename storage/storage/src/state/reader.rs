@@ -225,6 +225,12 @@ impl GroupReader {
         SnapshotLayers { active, frozen, base, number: view.prefix }
     }
 
+    /// The file as of the last checkpoint, and the number under which it holds the group's rows.
+    pub(super) fn base(&self) -> (Arc<CheckpointView>, u32) {
+        let view = self.group.view.read();
+        (Arc::clone(&self.shared.base.read()), view.prefix)
+    }
+
     /// The last entry that is applied to what this reads.
     pub fn applied(&self) -> Option<LogId> {
         self.group.view.read().covered.applied

@@ -27,6 +27,11 @@ impl GrainMemory {
     pub fn bytes_max(&self) -> u64 {
         self.bytes_max
     }
+
+    /// The budget that grains share with packed twins and dirty rows: seven eighths of a node's memory, where grains may take half.
+    pub fn shared_bytes_max(&self) -> u64 {
+        (self.bytes_max / 4).saturating_mul(7)
+    }
 }
 
 impl Default for GrainMemory {

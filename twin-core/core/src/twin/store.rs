@@ -1,30 +1,53 @@
 //! Encodes a twin as rows, and loads it from them.
 
+use std::sync::LazyLock;
+
 use super::Twin;
 use super::incarnation::{ExistingTwin, RowSizes};
 use crate::alarm::Alarms;
 use crate::ids::TwinId;
 use crate::limits::{DECODED_BYTES_PER_ROW_BYTE, TWIN_OVERHEAD_BYTES};
 use crate::mark::HighWaterMarks;
-use crate::rows::{ChangedRows, HeadRow, HomeRow, HotRow, RowError, RowImages, RowKind, TwinRows, decode, encode};
+use crate::msgpack::MsgpackReader;
+use crate::numbers::{Version, WallTime};
+use crate::packed::Packed;
+use crate::rows::{
+    ChangedRows, FORMAT, HeadRow, HomeRow, HotRow, RowError, RowImages, RowKind, TwinRows, decode, encode,
+};
+use crate::section::Tags;
 use bytes::Bytes;
 
 impl Twin {
     /// Loads a twin from its rows. Without a home row the twin does not exist: that row decides.
     pub fn load(id: TwinId, rows: TwinRows) -> Result<Self, RowError> {
+        Self::decode(id, &rows, false)
+    }
+
+    /// Loads rows that [`Self::load`] has accepted before, or that a twin has encoded. `tags` and `desired` stay packed and unchecked, so their
+    /// first use panics if they are corrupt.
+    pub fn reload(id: TwinId, rows: TwinRows) -> Result<Self, RowError> {
+        Self::decode(id, &rows, true)
+    }
+
+    fn decode(id: TwinId, rows: &TwinRows, is_checked: bool) -> Result<Self, RowError> {
         let Some(home) = rows.get(RowKind::Home) else {
             return Ok(Self::absent(id));
         };
         let home: HomeRow = decode(RowKind::Home, home)?;
         let row = |kind| rows.get(kind).ok_or(RowError::Missing { row: kind });
-        let head: HeadRow = decode(RowKind::Head, row(RowKind::Head)?)?;
+        let head = row(RowKind::Head)?;
+        let packed = is_checked.then(|| head_with_packed_tags(head)).flatten();
+        let head = packed.map_or_else(|| decode(RowKind::Head, head), Ok)?;
         if home.incarnation != head.incarnation || head.incarnation.get() == 0 {
             return Err(RowError::Torn { home: home.incarnation, head: head.incarnation });
         }
         let life = ExistingTwin {
             hot: HotRow::decode(row(RowKind::Hot)?)?,
             head,
-            desired: decode(RowKind::Desired, row(RowKind::Desired)?)?,
+            desired: match &row(RowKind::Desired)?[..] {
+                [FORMAT, record @ ..] if is_checked => Packed::from_checked(record),
+                desired => decode(RowKind::Desired, desired)?,
+            },
             marks: match rows.get(RowKind::Marks) {
                 Some(marks) => decode(RowKind::Marks, marks)?,
                 None => HighWaterMarks::default(),
@@ -70,6 +93,18 @@ impl Twin {
         let rows = row(RowKind::Hot) + tags + desired + decoded * DECODED_BYTES_PER_ROW_BYTE;
         own_bytes + size_of::<ExistingTwin>() + TWIN_OVERHEAD_BYTES + rows
     }
+}
+
+/// Decodes a head row around its tags, which are its third field.
+fn head_with_packed_tags(row: &[u8]) -> Option<HeadRow> {
+    static NO_TAGS: LazyLock<Bytes> =
+        LazyLock::new(|| encode(&Tags::new(Version::default(), WallTime::default())).slice(1..));
+    let mut reader = MsgpackReader::new(row);
+    reader.pass(&[FORMAT]);
+    reader.array().and_then(|_| reader.raw()).and_then(|_| reader.raw()).ok()?;
+    let before = &row[..reader.at()];
+    let tags = Packed::from_checked(reader.raw().ok()?);
+    Some(HeadRow { tags, ..decode(RowKind::Head, &[before, &NO_TAGS, reader.rest()].concat()).ok()? })
 }
 
 fn size(row: Option<&Bytes>) -> u32 {

@@ -20,7 +20,7 @@ use twin_core::ids::TwinId;
 use twin_core::twin::Twin;
 
 use super::activation_queue::{ActivationQueue, GrainLoadJob};
-use super::loader::load_many;
+use super::loader::load_packed;
 use super::owner::GrainOwner;
 
 /// A grain for which commands wait.
@@ -100,10 +100,8 @@ impl<O: GrainOwner> ActivationWorker<O> {
     /// Reads the twins, and carries out what waits for them. Blocks.
     fn load(mut self) {
         let twins: Vec<TwinId> = self.grains.iter().map(|pending| pending.twin.clone()).collect();
-        for twin in &twins {
-            self.owner.grains().make_room(&self.owner, twin);
-        }
-        let read = load_many(self.owner.reader(), &twins);
+        let spare_bytes = self.owner.grains().make_room(&self.owner, &twins);
+        let read = load_packed(self.owner.reader(), &twins, spare_bytes);
         let mut loaded = Vec::with_capacity(twins.len());
         let mut grains = std::mem::take(&mut self.grains).into_iter();
         match read {

@@ -1,7 +1,4 @@
-//! The table of active grains: which twins are active, what waits for them, and which go when there is no room.
-//!
-//! A grain stays until the node's budget is used up. Then a random one goes: an order of use would cost every command some cache lines, and
-//! would miss every time when a fleet slightly larger than the budget reports in a cycle.
+//! The table of active grains: which twins are active, and what waits for them.
 //!
 //! **Invariants**
 //! - A grain leaves the table only when no command is being carried out on it or waits for it and its last commit is applied, so that the
@@ -9,8 +6,9 @@
 //! - No command overtakes another: a grain's lock (its seat) is taken in place only while no command waits, under the lock of the table's
 //!   shard. Of commands that waited a worker may still be carrying out the last (`ActiveGrain::waiting`).
 
+mod eviction;
+
 use std::collections::VecDeque;
-use std::hash::BuildHasher as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -29,6 +27,7 @@ use twin_core::grain::{
 };
 use twin_core::ids::TwinId;
 use twin_core::refusal::Refusal;
+use twin_storage::GroupReader;
 
 use super::activation_queue::ActivationQueue;
 use super::activator::PendingGrain;
@@ -36,9 +35,7 @@ use super::owner::GrainOwner;
 use super::supervisor::ActivatorSupervisor;
 use crate::cell::counters::ClusterCounters;
 use crate::cell::twin_hash::twin_hash;
-use crate::limits::{
-    ACTIVATORS, EVICTION_CANDIDATES, EVICTIONS_PER_LOAD_MAX, GRAIN_MARGIN_PART, GRAIN_SHARDS, GRAINS_FREED_INLINE_MAX,
-};
+use crate::limits::{ACTIVATORS, GRAIN_SHARDS, GRAINS_FREED_INLINE_MAX};
 
 /// The admission permit and span that the commands of a batch share.
 pub(crate) struct BatchContext {
@@ -318,70 +315,23 @@ impl<O: GrainOwner> GrainTable<O> {
         is_quiet
     }
 
-    /// Makes room for a twin that is about to be loaded, by evicting a few grains of its shard if the budget is used up.
-    pub(super) fn make_room(&self, owner: &O, twin: &TwinId) {
-        for _ in 0..EVICTIONS_PER_LOAD_MAX {
-            if self.memory.bytes() <= self.memory.bytes_max() || !self.evict(self.shard(twin), owner) {
-                return;
-            }
-        }
-    }
-
-    /// Has [`Self::trim`] anything to do?
-    pub(crate) fn needs_trim(&self) -> bool {
-        self.memory.bytes() > self.trim_target()
-    }
-
-    fn trim_target(&self) -> u64 {
-        self.memory.bytes_max() - self.memory.bytes_max() / GRAIN_MARGIN_PART
-    }
-
-    /// Evicts this cell's share of the grains that exceed the budget, less a margin. So twins that have grown stay within the budget, and a busy
-    /// cell gets memory from an idle one. Blocks.
-    pub(crate) fn trim(&self, owner: &O) {
-        let used = self.memory.bytes();
-        let share = (self.active() as u64 * used.saturating_sub(self.trim_target())).div_ceil(used.max(1));
-        for shard in self.shards.iter().cycle().take(share.next_multiple_of(GRAIN_SHARDS as u64) as usize) {
-            self.evict(shard, owner);
-        }
-    }
-
-    /// Evicts a random quiet grain of the shard, if it finds one. The last one stays, so that a transaction can load its twins under any budget.
-    fn evict(&self, shard: &Mutex<GrainShard>, owner: &O) -> bool {
-        let mut shard = shard.lock();
-        let GrainShard { grains, draws } = &mut *shard;
-        if grains.len() < 2 {
-            return false;
-        }
-        *draws += 1;
-        let first = grains.hasher().hash_one(*draws) as usize % grains.len();
-        let mut candidates = (first..).take(EVICTION_CANDIDATES.min(grains.len())).map(|at| at % grains.len());
-        let Some(at) = candidates.find(|at| is_quiet(&grains[*at], owner)) else { return false };
-        let gone = grains.swap_remove_index(at);
-        if grains.len() < grains.capacity() / 4 {
-            grains.shrink_to(2 * grains.len());
-        }
-        drop(shard);
-        drop(gone);
-        self.count_passivated();
-        true
-    }
-
     fn count_passivated(&self) {
         self.active.fetch_sub(1, Ordering::Relaxed);
         ClusterCounters::count(&self.counters.passivations);
     }
 
-    /// Throws every grain away, with whatever waits for it.
-    pub(crate) fn throw_away(&self) {
+    /// Throws every grain away, with whatever waits for it, and the packed twins.
+    pub(crate) fn throw_away(&self, reader: &GroupReader) {
         let mut gone = Vec::with_capacity(GRAIN_SHARDS);
         for shard in &self.shards {
             let grains = std::mem::take(&mut shard.lock().grains);
             self.active.fetch_sub(grains.len(), Ordering::Relaxed);
             gone.push(grains);
         }
+        let count = reader.packed_count() + gone.iter().map(IndexMap::len).sum::<usize>();
+        let gone = (gone, reader.take_packed());
         // Freeing a million grains takes a second, and the caller drives the next leadership.
-        if gone.iter().map(IndexMap::len).sum::<usize>() > GRAINS_FREED_INLINE_MAX {
+        if count > GRAINS_FREED_INLINE_MAX {
             self.runtime.spawn_blocking(move || drop(gone));
         }
     }

@@ -1,50 +1,34 @@
 //! Cold reads: twins as they are committed, read from their rows, many at a time.
 
-use bytes::Bytes;
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::TwinId;
 use twin_core::refusal::Refusal;
-use twin_core::rows::TwinRows;
 use twin_core::twin::Twin;
-use twin_storage::GroupReader;
-use twin_storage::families::RowType;
-use twin_storage::families::{Family, home, twin_alarms, twin_desired, twin_head, twin_hot, twin_marks};
+use twin_storage::{GroupReader, StoredTwin};
 
 use crate::refusals::unreadable;
 use crate::run_blocking;
 
-type RowKeyFn = fn(&TwinId) -> Bytes;
-
-/// A row of each is what a twin consists of.
-const KEYS: [(Family, RowKeyFn); 7] = [
-    (Family::Home, home::key),
-    (Family::TwinHot, twin_hot::key),
-    (Family::TwinHead, twin_head::key),
-    (Family::TwinDesired, twin_desired::key),
-    (Family::TwinMarks, twin_marks::key),
-    (Family::TwinAlarms, twin_alarms::key),
-    (RowType::AGENDA.family, |twin| RowType::AGENDA.twin_key(twin)),
-];
-
 /// Reads twins' committed rows, all of one snapshot. Blocks.
 pub(crate) fn load_many(reader: &GroupReader, twins: &[TwinId]) -> Result<Vec<Result<Twin, Refusal>>, Refusal> {
-    let mut order: Vec<usize> = (0..twins.len()).collect();
-    order.sort_unstable_by_key(|at| &twins[*at]);
-    let keys: Vec<_> =
-        KEYS.iter().flat_map(|(family, key)| order.iter().map(|at| (*family, key(&twins[*at])))).collect();
-    let mut rows = reader.get_many(&keys).map_err(|error| unreadable("twins", error))?;
-    let mut places = vec![0; twins.len()];
-    for (place, at) in order.into_iter().enumerate() {
-        places[at] = place;
-    }
-    let load = |(twin, place): (&TwinId, usize)| {
-        let [home, hot, head, desired, marks, alarms, hook_row] =
-            std::array::from_fn(|family| rows[family * twins.len() + place].take());
-        Twin::load(twin.clone(), TwinRows { home, hot, head, desired, marks, alarms })
-            .map(|twin| twin.with_hook_row(hook_row))
-            .map_err(|error| unreadable(twin, error))
-    };
-    Ok(twins.iter().zip(places).map(load).collect())
+    let stored = reader.read_twins(twins).map_err(|error| unreadable("twins", error))?;
+    Ok(twins.iter().zip(stored).map(|(twin, stored)| decode(twin, stored)).collect())
+}
+
+/// Reads twins for their grains, through [`GroupReader::load_twins`]. Blocks.
+pub(super) fn load_packed(
+    reader: &GroupReader,
+    twins: &[TwinId],
+    spare_bytes: u64,
+) -> Result<Vec<Result<Twin, Refusal>>, Refusal> {
+    let stored = reader.load_twins(twins, spare_bytes).map_err(|error| unreadable("twins", error))?;
+    let load = |(twin, stored)| decode(twin, stored).inspect_err(|_| reader.forget_packed(twin));
+    Ok(twins.iter().zip(stored).map(load).collect())
+}
+
+fn decode(id: &TwinId, StoredTwin { rows, agenda, is_reloaded, .. }: StoredTwin) -> Result<Twin, Refusal> {
+    let twin = if is_reloaded { Twin::reload(id.clone(), rows) } else { Twin::load(id.clone(), rows) };
+    twin.map(|twin| twin.with_hook_row(agenda)).map_err(|error| unreadable(id, error))
 }
 
 /// Loads a single twin.

@@ -348,7 +348,7 @@ impl Cell {
     /// Evicts this cell's share of the grains that exceed the node's budget.
     pub(crate) async fn trim_grains(&self) {
         let leadership = self.leadership.read().clone();
-        if let Some(leadership) = leadership.filter(|_| self.grains.needs_trim()) {
+        if let Some(leadership) = leadership.filter(|leadership| self.grains.needs_trim(leadership)) {
             // The task fails only when the runtime shuts down.
             drop(tokio::task::spawn_blocking(move || GrainOwner::grains(&*leadership).trim(&leadership)).await);
         }
@@ -476,7 +476,7 @@ impl LeadershipHooks for Cell {
         self.epoch.store(0, Ordering::Release);
         *self.leadership.write() = None;
         self.kept_events.end();
-        self.grains.throw_away();
+        self.grains.throw_away(&self.reader);
     }
 
     fn committed(&self, events: Vec<TwinEvent>) {

@@ -110,15 +110,16 @@ pub(super) fn look(findings: &mut DoctorFindings, metrics: &MetricSums) -> Resul
 fn memory(findings: &mut DoctorFindings, metrics: &MetricSums) -> Result<(), CommandError> {
     let get = |name| metrics.get(name).unwrap_or(0.0);
     let budget = get("twinmesh_grain_bytes_max");
-    let evicted = get("twinmesh_grain_passivations_total");
-    let is_full = budget > 0.0 && get("twinmesh_grain_bytes") > BUDGET_SHARE_MAX * budget;
+    let resident = get("twinmesh_grains_active").max(get("twinmesh_packed_twins"));
+    // An evicted twin that is still packed costs little. Earlier releases pack none.
+    let reread = metrics.get("twinmesh_packed_twin_misses_total").map_or(f64::MAX, |misses| misses - resident);
+    let evicted = get("twinmesh_grain_passivations_total").min(reread);
+    let used = get("twinmesh_grain_bytes") + get("twinmesh_packed_twin_bytes") + get("twinmesh_dirty_bytes");
+    let is_full = budget > 0.0 && used > BUDGET_SHARE_MAX * budget;
     if !is_full || evicted <= EVICTED_SHARE_MAX * get("twinmesh_commands_total") {
         return Ok(());
     }
-    let found = format!(
-        "only {:.0} twins fit into memory, and {evicted:.0} were evicted since startup",
-        get("twinmesh_grains_active")
-    );
+    let found = format!("only {resident:.0} twins fit into memory, and {evicted:.0} were evicted since startup");
     findings.add(FindingSeverity::Warning, "memory", &found, "restart twind with a larger --memory, or add cells")
 }
 

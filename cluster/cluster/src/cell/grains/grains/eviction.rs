@@ -1,0 +1,110 @@
+//! Keeps grains, packed twins and dirty rows within the memory that they share.
+//!
+//! Dirty rows take what they need. Grains go next, down to a small share, since a packed twin is half the size and saves most of a load. Only
+//! then do packed twins go. Both are chosen at random: an order of use would cost every command some cache lines, and would miss every time when
+//! a fleet slightly larger than the budget reports in a cycle.
+
+use std::hash::BuildHasher as _;
+
+use parking_lot::Mutex;
+use twin_core::ids::TwinId;
+
+use super::{GrainOwner, GrainShard, GrainTable, is_quiet};
+use crate::limits::{
+    EVICTION_CANDIDATES, EVICTIONS_PER_LOAD_MAX, GRAIN_MARGIN_PART, GRAIN_SHARDS, PACKED_EVICTIONS_MAX,
+    PACKED_TWINS_PER_GRAIN,
+};
+
+/// The bytes by which the node exceeds its budgets.
+#[derive(Default, PartialEq)]
+struct Excess {
+    grains: u64,
+    shared: u64,
+}
+
+impl<O: GrainOwner> GrainTable<O> {
+    /// Makes room for twins that are about to be loaded. Returns the bytes that may be read ahead, which grains will never need.
+    pub(in crate::cell::grains) fn make_room(&self, owner: &O, twins: &[TwinId]) -> u64 {
+        let grains_min = owner.reader().packed_count() / PACKED_TWINS_PER_GRAIN;
+        let mut packed = 0;
+        for twin in twins {
+            for _ in 0..EVICTIONS_PER_LOAD_MAX {
+                let excess = self.excess(owner, 0);
+                let has_too_many = excess.grains > 0 || excess.shared > 0 && self.active() > grains_min;
+                if !(has_too_many && self.evict(self.shard(twin), owner)) {
+                    packed += if excess.shared > 0 { EVICTIONS_PER_LOAD_MAX } else { 0 };
+                    break;
+                }
+            }
+        }
+        if packed > 0 {
+            owner.reader().evict_packed(packed, self.excess(owner, 0).shared);
+        }
+        self.memory.shared_bytes_max().saturating_sub(self.memory.bytes_max()).saturating_sub(row_bytes(owner))
+    }
+
+    /// Has [`Self::trim`] anything to do?
+    pub(crate) fn needs_trim(&self, owner: &O) -> bool {
+        self.excess(owner, self.margin_bytes()) != Excess::default()
+    }
+
+    /// Evicts this cell's share of what exceeds the budgets, and of a margin. So twins that have grown and the dirty rows of other cells stay
+    /// within the budgets, and a busy cell gets memory from an idle one. Blocks.
+    pub(crate) fn trim(&self, owner: &O) {
+        let reader = owner.reader();
+        let share = |count: usize, bytes: u64, of: u64| (count as u64 * bytes.min(of)).div_ceil(of.max(1)) as usize;
+        let excess = self.excess(owner, self.margin_bytes());
+        let [required, wanted] =
+            [excess.grains, excess.shared].map(|bytes| share(self.active(), bytes, self.memory.bytes()));
+        let spare = self.active().saturating_sub(reader.packed_count() / PACKED_TWINS_PER_GRAIN);
+        let count = required.max(wanted.min(spare)).next_multiple_of(GRAIN_SHARDS);
+        let evicted = self.shards.iter().cycle().take(count).filter(|shard| self.evict(shard, owner)).count();
+        if evicted >= wanted.max(1) {
+            return;
+        }
+        let bytes = self.excess(owner, self.margin_bytes()).shared;
+        let count = share(reader.packed_count(), bytes, reader.budgets().packed_bytes());
+        for done in (0..count).step_by(PACKED_EVICTIONS_MAX) {
+            reader.evict_packed(PACKED_EVICTIONS_MAX.min(count - done), bytes);
+        }
+    }
+
+    fn margin_bytes(&self) -> u64 {
+        self.memory.bytes_max() / GRAIN_MARGIN_PART
+    }
+
+    fn excess(&self, owner: &O, margin_bytes: u64) -> Excess {
+        let grains = self.memory.bytes() + margin_bytes;
+        Excess {
+            grains: grains.saturating_sub(self.memory.bytes_max()),
+            shared: (grains + row_bytes(owner)).saturating_sub(self.memory.shared_bytes_max()),
+        }
+    }
+
+    /// Evicts a random quiet grain of the shard, if it finds one. The last one stays, so that a transaction can load its twins under any budget.
+    fn evict(&self, shard: &Mutex<GrainShard>, owner: &O) -> bool {
+        let mut shard = shard.lock();
+        let GrainShard { grains, draws } = &mut *shard;
+        if grains.len() < 2 {
+            return false;
+        }
+        *draws += 1;
+        let first = grains.hasher().hash_one(*draws) as usize % grains.len();
+        let mut candidates = (first..).take(EVICTION_CANDIDATES.min(grains.len())).map(|at| at % grains.len());
+        let Some(at) = candidates.find(|at| is_quiet(&grains[*at], owner)) else { return false };
+        let gone = grains.swap_remove_index(at);
+        if grains.len() < grains.capacity() / 4 {
+            grains.shrink_to(2 * grains.len());
+        }
+        drop(shard);
+        drop(gone);
+        self.count_passivated();
+        true
+    }
+}
+
+/// The memory of the node's packed twins and dirty rows.
+fn row_bytes(owner: &impl GrainOwner) -> u64 {
+    let budgets = owner.reader().budgets();
+    budgets.packed_bytes() + budgets.dirty_bytes()
+}

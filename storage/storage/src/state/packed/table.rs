@@ -1,0 +1,194 @@
+//! A group's packed twins, and the count of their memory.
+
+use std::hash::BuildHasher as _;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use foldhash::quality::RandomState;
+use indexmap::IndexMap;
+
+use super::twin::{ColdRows, HOT, ROW_TYPES, Rows, StoredTwin};
+use crate::budgets::StorageBudgets;
+use crate::entry::RowChange;
+use crate::limits::{PACKED_OVERHEAD_BYTES, PACKED_SHARDS};
+use crate::state::dirty::{BufferOwnership, DirtyRows};
+
+/// The number of no layer of dirty rows.
+const CLEAN: u32 = 0;
+
+struct HotRow {
+    row: Bytes,
+    /// The number of the layer of dirty rows with which the row was last shared.
+    layer: u32,
+    was_loaded: AtomicBool,
+}
+
+/// A layer of dirty rows, and the bytes of its hot rows that packed twins share. These count as dirty only.
+struct SharedLayer {
+    number: u32,
+    bytes: u64,
+}
+
+/// The packed twins of one group. They count in the node's budgets until they are dropped.
+pub(in crate::state) struct PackedTwins {
+    shards: Vec<IndexMap<ColdRows, HotRow, RandomState>>,
+    hasher: RandomState,
+    count: usize,
+    /// Counts evictions. Its hash chooses the next twin.
+    draws: u64,
+    /// The memory that no dirty row shares, and how much of it `budgets` has been told.
+    own_bytes: u64,
+    charged_bytes: u64,
+    active: SharedLayer,
+    frozen: Option<SharedLayer>,
+    budgets: Arc<StorageBudgets>,
+}
+
+impl PackedTwins {
+    pub(super) fn new(budgets: &Arc<StorageBudgets>) -> Self {
+        Self {
+            shards: (0..PACKED_SHARDS).map(|_| IndexMap::default()).collect(),
+            hasher: RandomState::default(),
+            count: 0,
+            draws: 0,
+            own_bytes: 0,
+            charged_bytes: 0,
+            active: SharedLayer { number: CLEAN + 1, bytes: 0 },
+            frozen: None,
+            budgets: Arc::clone(budgets),
+        }
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.count
+    }
+
+    pub(super) fn has(&self, id: &[u8]) -> bool {
+        self.shards[self.shard_of(id)].contains_key(id)
+    }
+
+    pub(super) fn load(&self, id: &[u8]) -> Option<StoredTwin> {
+        let (cold, hot) = self.shards[self.shard_of(id)].get_key_value(id)?;
+        Some(StoredTwin::new(cold.unpack(&hot.row), hot.was_loaded.swap(true, Ordering::Relaxed)))
+    }
+
+    /// Packs a twin from rows that are no older than the file, and from the dirty rows above them.
+    pub(super) fn insert(&mut self, id: &[u8], rows: &Rows<Bytes>, active: &DirtyRows, frozen: Option<&DirtyRows>) {
+        let mut layer = CLEAN;
+        let mut key = Vec::new();
+        let rows: Rows<&Bytes> = std::array::from_fn(|at| {
+            let row_type = &ROW_TYPES[at];
+            row_type.prefix.clone_into(&mut key);
+            key.extend_from_slice(id);
+            let dirty = active.get(row_type.family, &key).map(|row| (row, Some(&self.active)));
+            let dirty = dirty.or_else(|| Some((frozen?.get(row_type.family, &key)?, self.frozen.as_ref())));
+            if let (HOT, Some((_, Some(shared)))) = (at, dirty) {
+                layer = shared.number;
+            }
+            dirty.map_or(&rows[at], |(row, _)| row).as_ref()
+        });
+        if !self.has(id)
+            && let Some(hot) = rows[HOT]
+            && let Some(cold) = ColdRows::new(id, rows.map(|row| row.map(|row| &row[..])))
+        {
+            self.put(cold, HotRow { row: hot.clone(), layer, was_loaded: AtomicBool::new(false) });
+            self.charge();
+        }
+    }
+
+    /// Follows the rows of an entry that is being applied.
+    pub(in crate::state) fn apply(&mut self, rows: &[RowChange], buffers: BufferOwnership) {
+        for RowChange { family, key, value } in rows {
+            let Some(at) = ROW_TYPES.iter().position(|row_type| row_type.family == *family) else { continue };
+            let Some(id) = key.strip_prefix(ROW_TYPES[at].prefix) else { continue };
+            let shard = self.shard_of(id);
+            let Some((index, _, hot)) = self.shards[shard].get_full_mut(id) else { continue };
+            if let (HOT, Some(row), BufferOwnership::OfRows) = (at, value, buffers) {
+                let old = std::mem::replace(&mut hot.row, row.clone());
+                let layer = std::mem::replace(&mut hot.layer, self.active.number);
+                *self.bytes_of(layer) -= old.len() as u64;
+                self.active.bytes += row.len() as u64;
+            } else if let Some((cold, hot)) = self.take(shard, index)
+                && at != HOT
+                && let Some(cold) = cold.with(at, value.as_deref())
+            {
+                self.put(cold, hot);
+            }
+        }
+        self.charge();
+    }
+
+    /// Notes that a checkpoint has taken the active layer.
+    pub(in crate::state) fn freeze(&mut self) {
+        let next = SharedLayer { number: self.active.number + 1, bytes: 0 };
+        self.frozen = Some(std::mem::replace(&mut self.active, next));
+    }
+
+    /// Notes that the frozen layer is gone.
+    pub(in crate::state) fn publish(&mut self) {
+        self.own_bytes += self.frozen.take().map_or(0, |layer| layer.bytes);
+        self.charge();
+    }
+
+    pub(super) fn remove(&mut self, id: &[u8]) {
+        let shard = self.shard_of(id);
+        if let Some(index) = self.shards[shard].get_index_of(id) {
+            self.take(shard, index);
+            self.charge();
+        }
+    }
+
+    /// Evicts up to `count` random twins, until `bytes` are free.
+    pub(super) fn evict(&mut self, count: usize, bytes: u64) {
+        let count_left = self.count.saturating_sub(count);
+        let bytes_left = self.own_bytes.saturating_sub(bytes);
+        while self.count > count_left && self.own_bytes > bytes_left {
+            self.draws += 1;
+            let shard = self.draws as usize % PACKED_SHARDS;
+            let index = self.hasher.hash_one(self.draws) as usize % self.shards[shard].len().max(1);
+            self.take(shard, index);
+        }
+        self.charge();
+    }
+
+    fn shard_of(&self, id: &[u8]) -> usize {
+        self.hasher.hash_one(id) as usize % PACKED_SHARDS
+    }
+
+    fn put(&mut self, cold: ColdRows, hot: HotRow) {
+        self.count += 1;
+        self.own_bytes += cold.size_bytes() as u64 + PACKED_OVERHEAD_BYTES;
+        *self.bytes_of(hot.layer) += hot.row.len() as u64;
+        let shard = self.shard_of(cold.id());
+        self.shards[shard].insert(cold, hot);
+    }
+
+    fn take(&mut self, shard: usize, index: usize) -> Option<(ColdRows, HotRow)> {
+        let twins = &mut self.shards[shard];
+        let (cold, hot) = twins.swap_remove_index(index)?;
+        if twins.len() < twins.capacity() / 4 {
+            twins.shrink_to(2 * twins.len());
+        }
+        self.count -= 1;
+        self.own_bytes -= cold.size_bytes() as u64 + PACKED_OVERHEAD_BYTES;
+        *self.bytes_of(hot.layer) -= hot.row.len() as u64;
+        Some((cold, hot))
+    }
+
+    /// The count that includes the hot rows of a layer.
+    fn bytes_of(&mut self, layer: u32) -> &mut u64 {
+        let mut shared = std::iter::once(&mut self.active).chain(&mut self.frozen);
+        shared.find(|shared| shared.number == layer).map_or(&mut self.own_bytes, |shared| &mut shared.bytes)
+    }
+
+    fn charge(&mut self) {
+        self.budgets.change_packed(std::mem::replace(&mut self.charged_bytes, self.own_bytes), self.own_bytes);
+    }
+}
+
+impl Drop for PackedTwins {
+    fn drop(&mut self) {
+        self.budgets.change_packed(self.charged_bytes, 0);
+    }
+}

@@ -1,0 +1,111 @@
+//! The rows of one twin, as a reader gets them and as they are kept.
+
+use std::borrow::Borrow;
+use std::hash::{Hash, Hasher};
+
+use bytes::Bytes;
+use twin_core::rows::TwinRows;
+
+use crate::families::RowType;
+use crate::limits::PACKED_COLD_BYTES_MAX;
+
+/// The rows of which a twin consists. The key of each is its prefix and the twin's id.
+pub(super) const ROW_TYPES: [RowType; 7] = [
+    RowType::TWIN_HOT,
+    RowType::HOME,
+    RowType::TWIN_HEAD,
+    RowType::TWIN_DESIRED,
+    RowType::TWIN_MARKS,
+    RowType::TWIN_ALARMS,
+    RowType::AGENDA,
+];
+pub(super) const HOT: usize = 0;
+pub(super) const HOME: usize = 1;
+const HEADER_BYTES: usize = ROW_TYPES.len() * size_of::<u16>();
+
+/// A value for each of [`ROW_TYPES`].
+pub(super) type Rows<T> = [Option<T>; ROW_TYPES.len()];
+
+/// A twin's rows at one entry boundary.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoredTwin {
+    /// The twin's own rows.
+    pub rows: TwinRows,
+    /// The row of its automation.
+    pub agenda: Option<Bytes>,
+    /// The twin has stayed packed since an earlier load, so its rows are known to be readable.
+    pub is_reloaded: bool,
+}
+
+impl StoredTwin {
+    pub(super) fn new([hot, home, head, desired, marks, alarms, agenda]: Rows<Bytes>, is_reloaded: bool) -> Self {
+        Self { rows: TwinRows { home, hot, head, desired, marks, alarms }, agenda, is_reloaded }
+    }
+}
+
+/// A twin's id and all its rows but the hot one, in one allocation. A header has the end of each, and the id stands in the hot row's place.
+/// Compares and hashes as the id.
+pub(super) struct ColdRows(Box<[u8]>);
+
+impl ColdRows {
+    /// `None`: the twin does not exist or is too large, or a row is empty, which here would mean that it is absent.
+    pub(super) fn new<'a>(id: &'a [u8], mut rows: Rows<&'a [u8]>) -> Option<Self> {
+        rows[HOME]?;
+        rows[HOT] = Some(id);
+        let size = HEADER_BYTES + rows.iter().flatten().map(|row| row.len()).sum::<usize>();
+        if size > usize::from(PACKED_COLD_BYTES_MAX) || rows.iter().flatten().any(|row| row.is_empty()) {
+            return None;
+        }
+        let mut bytes = Vec::with_capacity(size);
+        bytes.resize(HEADER_BYTES, 0);
+        for (at, row) in rows.into_iter().enumerate() {
+            bytes.extend_from_slice(row.unwrap_or_default());
+            let end = bytes.len() as u16;
+            bytes.as_chunks_mut().0[at] = end.to_ne_bytes();
+        }
+        Some(Self(bytes.into()))
+    }
+
+    /// A copy in which one row is replaced.
+    pub(super) fn with(&self, changed: usize, row: Option<&[u8]>) -> Option<Self> {
+        Self::new(self.id(), std::array::from_fn(|at| if at == changed { row } else { self.row(at) }))
+    }
+
+    pub(super) fn unpack(&self, hot: &Bytes) -> Rows<Bytes> {
+        std::array::from_fn(|at| if at == HOT { Some(hot.clone()) } else { self.row(at).map(Bytes::copy_from_slice) })
+    }
+
+    pub(super) fn size_bytes(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(super) fn id(&self) -> &[u8] {
+        self.row(HOT).unwrap_or_default()
+    }
+
+    fn row(&self, at: usize) -> Option<&[u8]> {
+        let end = |at: usize| usize::from(u16::from_ne_bytes(self.0.as_chunks().0[at]));
+        Some(&self.0[at.checked_sub(1).map_or(HEADER_BYTES, end)..end(at)]).filter(|row| !row.is_empty())
+    }
+}
+
+impl Borrow<[u8]> for ColdRows {
+    fn borrow(&self) -> &[u8] {
+        self.id()
+    }
+}
+
+impl Hash for ColdRows {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.id().hash(state);
+    }
+}
+
+impl PartialEq for ColdRows {
+    fn eq(&self, other: &Self) -> bool {
+        self.id() == other.id()
+    }
+}
+
+impl Eq for ColdRows {}
