@@ -130,6 +130,7 @@ impl SeriesBlock {
             is_approximate: self.approximate.binary_search(&step).is_ok(),
         };
         let mut points: Vec<Point> = self.floats.iter().map(|(step, min, max)| point(*step, *min, *max)).collect();
+        points.reserve(self.minima.len());
         let scale = scale(self.decimals);
         let mut spans = self.spans.iter().copied();
         let mut min = 0_i64;

@@ -45,10 +45,15 @@ impl SeriesView {
         let step_s = (step_ms / 1000).cast_signed();
         let is_latest = range == SeriesRange::default();
         let mut points = BTreeMap::new();
-        let mut add = |point: Point| {
-            if range.contains(point.start_s) {
-                let point = Point { start_s: point.start_s.div_euclid(step_s) * step_s, ..point };
-                points.entry(point.start_s).and_modify(|old: &mut Point| *old = old.merged(point)).or_insert(point);
+        // Consecutive points of one coarse step are merged first, which saves a lookup for each.
+        let mut add = |all: Vec<Point>| {
+            let mut all = all.into_iter().filter(|point| range.contains(point.start_s)).peekable();
+            while let Some(first) = all.next() {
+                let start_s = first.start_s.div_euclid(step_s) * step_s;
+                let step = start_s..start_s.saturating_add(step_s);
+                let rest = std::iter::from_fn(|| all.next_if(|point| step.contains(&point.start_s)));
+                let point = rest.fold(Point { start_s, ..first }, Point::merged);
+                points.entry(start_s).and_modify(|old: &mut Point| *old = old.merged(point)).or_insert(point);
             }
             points.len()
         };
@@ -66,15 +71,13 @@ impl SeriesView {
             let oldest = range.from.map_or(0, block_at).max(newest - kept.cast_signed());
             let enough = if is_latest { SERIES_POINTS_MAX } else { SERIES_READ_POINTS_MAX + 1 };
             for number in (oldest..=newest).rev().filter_map(|number| u32::try_from(number).ok()) {
-                if read_block(number)?.into_iter().map(&mut add).last().is_some_and(|count| count >= enough) {
+                if add(read_block(number)?) >= enough {
                     break;
                 }
             }
         }
         let current = current.map(|point| self.blocks.map_or(point, |layout| layout.rounded(point)));
-        for point in row.iter().copied().filter(|point| point.start_s >= oldest_of_row).chain(current) {
-            add(point);
-        }
+        add(row.iter().copied().filter(|point| point.start_s >= oldest_of_row).chain(current).collect());
         if points.len() > SERIES_READ_POINTS_MAX {
             return Err(invalid(format!(
                 "series {} has more than {SERIES_READ_POINTS_MAX} points in this range: narrow it, or give a longer step",

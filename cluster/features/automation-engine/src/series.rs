@@ -137,10 +137,14 @@ fn points_of(
         let Tenure { twin, index, .. } = tenures[0];
         let block: Option<SeriesBlock> =
             keys::read(reader, &keys::block(&series.site, series.number, number, Some(twin)))?;
-        let is_own = |point: &Point| {
-            (index..index + tenures.len()).contains(&timelines[twin].index_of_step(point.start_s, layout.step_s))
-        };
-        points.extend(block.iter().flat_map(|block| block.points(&layout, number.into())).filter(is_own));
+        let timeline = &timelines[twin];
+        let mut own = block.map(|block| block.points(&layout, number.into())).unwrap_or_default();
+        if tenures.len() < timeline.0.len() {
+            own.retain(|point| {
+                (index..index + tenures.len()).contains(&timeline.index_of_step(point.start_s, layout.step_s))
+            });
+        }
+        points.append(&mut own);
         let last_steps =
             tenures.iter().filter_map(|tenure| tenure.end.last_step(series.number, now.minus_ms(layout.keep_ms)));
         points.extend(last_steps.filter(|point| layout.block_at(point.start_s) == i64::from(number)));
