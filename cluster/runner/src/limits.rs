@@ -14,6 +14,12 @@ pub const OUTPUT_BYTES_MAX: usize = 32 << 10;
 /// CPU time of a turn. Other twins' turns wait meanwhile. Wall time is not counted, so a busy machine does not fail correct code.
 pub const TURN_CPU_MAX: Duration = Duration::from_millis(100);
 
+/// CPU time after which a child begins no further turn of a batch, so that slow code delays others no longer than with single turns.
+pub(crate) const BATCH_CPU_MAX: Duration = Duration::from_millis(2);
+
+/// Size of a batch's inputs. Those that did not run are sent again.
+pub(crate) const BATCH_BYTES_MAX: usize = 64 << 10;
+
 /// CPU time beyond [`TURN_CPU_MAX`] in which QuickJS may stop by itself, which yields a line number and keeps the child alive.
 pub(crate) const INTERRUPT_GRACE: Duration = Duration::from_millis(30);
 

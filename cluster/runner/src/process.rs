@@ -15,8 +15,10 @@ use crate::child::serve_unconfined;
 use crate::code::Code;
 use crate::command::{RunnerCommand, SUBCOMMAND};
 use crate::failure::{FailureKind, Fault, bounded_text};
-use crate::limits::{LOG_LINES_MAX, OUTPUT_BYTES_MAX, SLOTS, THREAD_STACK_BYTES, TURN_CPU_MAX};
-use crate::protocol::{self, DEADLINE_SIGNAL, DONE, FAILED, Header, LOAD, LOG, READY, RUN, VERSION};
+use crate::limits::{BATCH_BYTES_MAX, LOG_LINES_MAX, OUTPUT_BYTES_MAX, SLOTS, THREAD_STACK_BYTES, TURN_CPU_MAX};
+use crate::protocol::{
+    self, BATCH, DEADLINE_SIGNAL, DONE, END, ES_MODULE_WITH_TURN, FAILED, Header, LOAD, LOG, READY, RUN, VERSION,
+};
 
 /// A running child, which is killed on drop. After an I/O error or a cancelled call it must not be used again.
 #[derive(Debug)]
@@ -27,6 +29,8 @@ pub(crate) struct Process {
     replies: BufReader<ChildStdout>,
     /// The hash of the code in each of the child's slots.
     slots: [Option<[u8; 32]>; SLOTS],
+    /// For each slot, whether its code is an ES module that exports `turn`.
+    pub(crate) exports_turn: [bool; SLOTS],
     /// Slots are reused in rotation.
     next_slot: usize,
     /// The CPU time that the child has reported, and that no turn has been charged with yet.
@@ -48,6 +52,7 @@ impl Process {
             requests,
             replies,
             slots: [None; SLOTS],
+            exports_turn: [false; SLOTS],
             next_slot: 0,
             cpu_time: Duration::ZERO,
             unconfined: None,
@@ -88,13 +93,13 @@ impl Process {
         input: Option<&[u8]>,
         logs: &mut Vec<String>,
     ) -> io::Result<Result<Vec<u8>, Fault>> {
-        let hash = Some(code.sha256());
-        let loaded = self.slots.iter().position(|slot| *slot == hash);
+        let loaded = self.slot_of(code);
         let slot = loaded.unwrap_or(self.next_slot);
         if loaded.is_none() || input.is_none() {
             let result = self.request(LOAD, slot, code.bytes(), logs).await?;
-            if result.is_ok() && loaded.is_none() {
-                self.slots[slot] = hash;
+            if let (Ok(kind), None) = (&result, loaded) {
+                self.slots[slot] = Some(code.sha256());
+                self.exports_turn[slot] = kind == ES_MODULE_WITH_TURN;
                 self.next_slot = (slot + 1) % SLOTS;
             }
             if result.is_err() || input.is_none() {
@@ -104,6 +109,26 @@ impl Process {
             logs.clear();
         }
         self.request(RUN, slot, input.unwrap_or_default(), logs).await
+    }
+
+    pub(crate) fn slot_of(&self, code: &Code) -> Option<usize> {
+        self.slots.iter().position(|slot| *slot == Some(code.sha256()))
+    }
+
+    /// The requests of the first turns, as far as their code is loaded and their inputs fit a batch.
+    pub(crate) fn batch_of(&self, turns: &[(&Code, &[u8])]) -> Vec<Vec<u8>> {
+        let mut bytes = 0;
+        let request = |(code, input): &(&Code, &[u8])| {
+            bytes += size_of::<Header>() + 1 + input.len();
+            let slot = self.slot_of(code).filter(|_| bytes <= BATCH_BYTES_MAX)?;
+            Some(protocol::frame(RUN, &[&[slot as u8], input]))
+        };
+        turns.iter().map_while(request).collect()
+    }
+
+    /// Sends a batch, whose results come from [`Self::next_result`].
+    pub(crate) async fn send_batch(&mut self, requests: &[Vec<u8>]) -> io::Result<()> {
+        self.requests.write_all(&protocol::frame(BATCH, &[&requests.concat()])).await
     }
 
     /// Ends the child after a call failed with `error`, and finds the cause.
@@ -127,15 +152,21 @@ impl Process {
         logs: &mut Vec<String>,
     ) -> io::Result<Result<Vec<u8>, Fault>> {
         self.requests.write_all(&protocol::frame(tag, &[&[slot as u8], body])).await?;
+        self.next_result(logs).await?.ok_or_else(protocol::malformed)
+    }
+
+    /// `None` at the end of a batch.
+    pub(crate) async fn next_result(&mut self, logs: &mut Vec<String>) -> io::Result<Option<Result<Vec<u8>, Fault>>> {
         loop {
             match self.receive().await? {
                 (LOG, line) if logs.len() < LOG_LINES_MAX => logs.push(bounded_text(&line)),
                 (DONE, payload) => {
                     let (micros, output) = payload.split_first_chunk().ok_or_else(protocol::malformed)?;
                     self.cpu_time += Duration::from_micros(u32::from_le_bytes(*micros).into());
-                    return Ok(Ok(output.to_vec()));
+                    return Ok(Some(Ok(output.to_vec())));
                 }
-                (FAILED, fault) => return protocol::decode_fault(&fault).map(Err),
+                (FAILED, fault) => return Ok(Some(Err(protocol::decode_fault(&fault)?))),
+                (END, _) => return Ok(None),
                 _ => return Err(protocol::malformed()),
             }
         }

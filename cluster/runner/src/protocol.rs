@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use crate::failure::{FailureKind, Fault, bounded_text};
 
 /// Request: check code and keep it. The payload is a slot number and the code. A failure leaves the slot unchanged. The output is
-/// [`ES_MODULE`] or empty.
+/// [`ES_MODULE`], [`ES_MODULE_WITH_TURN`] or empty.
 pub(crate) const LOAD: u8 = 1;
 /// Request: run a turn. The payload is a slot number and the input.
 pub(crate) const RUN: u8 = 2;
@@ -21,12 +21,19 @@ pub(crate) const LOG: u8 = 4;
 pub(crate) const DONE: u8 = 5;
 /// Reply: see [`encode_fault`].
 pub(crate) const FAILED: u8 = 6;
+/// Request: the payload is several [`RUN`] frames. The child answers the first ones, and then sends [`END`]. It reads the whole request before
+/// it replies, so a full pipe cannot block both sides.
+pub(crate) const BATCH: u8 = 7;
+/// Reply: no further turn of the batch is run.
+pub(crate) const END: u8 = 8;
 
 /// Must change with the protocol, because an embedder's child may be from another release.
-pub(crate) const VERSION: &[u8] = b"twin-runner 3\n";
+pub(crate) const VERSION: &[u8] = b"twin-runner 4\n";
 
 /// The output of [`LOAD`] for an ES module.
 pub(crate) const ES_MODULE: &[u8] = b"module";
+/// The same, if the module exports `turn`.
+pub(crate) const ES_MODULE_WITH_TURN: &[u8] = b"module with turn";
 
 /// The signal by which the child ends itself at a deadline. Unlike `SIGXCPU`, it causes no core dump.
 pub(crate) const DEADLINE_SIGNAL: Signal = Signal::VTALARM;

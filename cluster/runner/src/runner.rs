@@ -11,7 +11,7 @@ use crate::command::RunnerCommand;
 use crate::failure::{Failure, FailureKind, Fault};
 use crate::limits::{INPUT_BYTES_MAX, REPLY_TIMEOUT};
 use crate::process::Process;
-use crate::protocol::ES_MODULE;
+use crate::protocol::{ES_MODULE, malformed};
 
 /// Runs one turn at a time. Owns a child process, which is started at first use and again after it ends, and is killed on drop.
 #[derive(Debug)]
@@ -43,7 +43,17 @@ impl Runner {
     /// Compiles the code, runs its top level or start function, and checks that it has a function to call. Returns whether it is an ES module.
     pub async fn check(&mut self, code: &Code) -> Result<bool, Failure> {
         let loaded = self.call(code, None, &mut Vec::new()).await;
-        loaded.map(|output| output == ES_MODULE).map_err(|fault| fault.in_script(code.name()))
+        loaded.map(|output| output.starts_with(ES_MODULE)).map_err(|fault| fault.in_script(code.name()))
+    }
+
+    /// Is the code an ES module that exports `turn`? Loads it if necessary.
+    pub async fn exports_turn(&mut self, code: &Code) -> Result<bool, Failure> {
+        let known =
+            |this: &Self| this.idle.as_ref().and_then(|process| Some(process.exports_turn[process.slot_of(code)?]));
+        if known(self).is_none() {
+            self.check(code).await?;
+        }
+        Ok(known(self) == Some(true))
     }
 
     /// Checks that a child starts, and has its system call filter.
@@ -69,6 +79,39 @@ impl Runner {
         Turn { output: output.map_err(|fault| fault.in_script(code.name())), logs, cost }
     }
 
+    /// Runs the first of these turns, and as many further ones as the child takes without a round trip. Cancel-safe like [`Self::run`].
+    pub async fn run_some(&mut self, turns: &[(&Code, &[u8])]) -> Vec<Turn> {
+        let Some((first, input)) = turns.first() else { return Vec::new() };
+        let requests = self.idle.as_ref().map(|process| process.batch_of(turns)).unwrap_or_default();
+        let process = self.idle.take_if(|_| requests.len() > 1);
+        let Some(mut process) = process.and_then(|mut process| process.is_running().then_some(process)) else {
+            return vec![self.run(first, input).await];
+        };
+        let turns = &turns[..requests.len()];
+        let mut done = Vec::with_capacity(turns.len());
+        let mut logs = Vec::new();
+        let mut begun = Instant::now();
+        let batch = async {
+            process.send_batch(&requests).await?;
+            while let Some(result) = process.next_result(&mut logs).await? {
+                let (code, _) = turns.get(done.len()).ok_or_else(malformed)?;
+                let output = result.and_then(validated).map_err(|fault| fault.in_script(code.name()));
+                let cost = if output.is_ok() { std::mem::take(&mut process.cpu_time) } else { begun.elapsed() };
+                done.push(Turn { output, logs: std::mem::take(&mut logs), cost });
+                begun = Instant::now();
+            }
+            if done.is_empty() { Err(malformed()) } else { Ok(()) }
+        };
+        let outcome = timeout(REPLY_TIMEOUT, batch).await;
+        if let Ok(Ok(())) = outcome {
+            self.idle = Some(process);
+        } else if let Some((code, _)) = turns.get(done.len()) {
+            let fault = if let Ok(Err(error)) = outcome { exited(process, error, code).await } else { stuck(code) };
+            done.push(Turn { output: Err(fault.in_script(code.name())), logs, cost: begun.elapsed() });
+        }
+        done
+    }
+
     async fn call(&mut self, code: &Code, input: Option<&[u8]>, logs: &mut Vec<String>) -> Result<Vec<u8>, Fault> {
         let call = async {
             let mut process = self.take_process().await?;
@@ -77,20 +120,10 @@ impl Runner {
                     self.idle = Some(process);
                     outcome
                 }
-                Err(error) => {
-                    let pid = process.pid();
-                    let fault = process.end(error).await;
-                    let (script, cause) = (code.name(), &fault.message);
-                    tracing::warn!(pid, script, %cause, "a process exited while running a user script (behaviour)");
-                    Err(fault)
-                }
+                Err(error) => Err(exited(process, error, code).await),
             }
         };
-        timeout(REPLY_TIMEOUT, call).await.unwrap_or_else(|_| {
-            let message = format!("the user script's process did not respond within {} s", REPLY_TIMEOUT.as_secs());
-            tracing::warn!(script = code.name(), "{message}; killing the process");
-            Err(Fault::new(FailureKind::Unavailable, message))
-        })
+        timeout(REPLY_TIMEOUT, call).await.unwrap_or_else(|_| Err(stuck(code)))
     }
 
     async fn take_process(&mut self) -> Result<Box<Process>, Fault> {
@@ -106,6 +139,19 @@ impl Runner {
             Fault::new(FailureKind::Unavailable, format!("cannot start the runner process {program}: {error}"))
         })
     }
+}
+
+async fn exited(process: Box<Process>, error: std::io::Error, code: &Code) -> Fault {
+    let pid = process.pid();
+    let fault = process.end(error).await;
+    tracing::warn!(pid, script = code.name(), cause = %fault.message, "a process exited while running a user script (behaviour)");
+    fault
+}
+
+fn stuck(code: &Code) -> Fault {
+    let message = format!("the user script's process did not respond within {} s", REPLY_TIMEOUT.as_secs());
+    tracing::warn!(script = code.name(), "{message}; killing the process");
+    Fault::new(FailureKind::Unavailable, message)
 }
 
 fn validated(output: Vec<u8>) -> Result<Vec<u8>, Fault> {

@@ -78,6 +78,8 @@ pub const CODE_PART_BYTES: usize = 256 * 1024;
 pub const ROUNDS_IN_FLIGHT: usize = 4;
 /// Most twins of a round.
 pub const ROUND_TWINS_MAX: usize = 128;
+/// Twins of a round whose next turns go to the runner together, which saves a round trip on its pipe for each.
+pub const BATCH_TURNS_MAX: usize = 32;
 /// Most items of one twin in a round. If the twin changes meanwhile, all of them run again.
 pub const TWIN_ITEMS_MAX: usize = 64;
 /// Most bytes of mail that are read at once for one twin, or for one other site.

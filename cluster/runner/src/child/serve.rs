@@ -6,6 +6,7 @@ use std::os::fd::AsFd as _;
 use std::process::ExitCode;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::confine::{confine, filter_system_calls};
 
@@ -15,9 +16,10 @@ use super::{javascript, wasm};
 use crate::code::Language;
 use crate::failure::{FailureKind, Fault};
 use crate::limits::{
-    CODE_BYTES_MAX, COMPILE_CPU_MAX, INPUT_BYTES_MAX, INTERRUPT_GRACE, LOADED_BYTES_MAX, SLOTS, TURN_CPU_MAX,
+    BATCH_CPU_MAX, CODE_BYTES_MAX, COMPILE_CPU_MAX, INPUT_BYTES_MAX, INTERRUPT_GRACE, LOADED_BYTES_MAX, SLOTS,
+    TURN_CPU_MAX,
 };
-use crate::protocol::{self, DONE, ES_MODULE, Header, LOAD, READY, RUN, VERSION, encode_fault, frame};
+use crate::protocol::{self, BATCH, DONE, END, Header, LOAD, READY, RUN, VERSION, encode_fault, frame};
 
 /// Serves the parent's requests until standard input ends.
 ///
@@ -59,18 +61,14 @@ fn serve(requests: &mut dyn Read, replies: File, watchdog: Arc<Watchdog>, unconf
     let engines = Engines { watchdog, replies: Rc::clone(&replies) };
     let mut slots: [Option<Program>; SLOTS] = Default::default();
     let mut reported = cpu_time();
-    loop {
-        let mut header = Header::default();
-        requests.read_exact(&mut header)?;
-        let (tag, mut payload) = protocol::open(header, 1 + CODE_BYTES_MAX.max(INPUT_BYTES_MAX))?;
-        requests.read_exact(&mut payload)?;
+    // Returns the CPU time of the request.
+    let mut answer = |(tag, payload): (u8, Vec<u8>)| {
         let (index, body) = payload.split_first().ok_or_else(protocol::malformed)?;
         let index = usize::from(*index);
         let outcome = match (tag, slots.get_mut(index).ok_or_else(protocol::malformed)?) {
-            (LOAD, slot) => engines.load(body).map(|program| {
-                let is_module =
-                    matches!(slot.insert(program), Program::JavaScript(_, Some(loaded)) if loaded.is_module());
-                if is_module { ES_MODULE.to_vec() } else { Vec::new() }
+            (LOAD, slot) => engines.load(body).map(|program| match slot.insert(program) {
+                Program::JavaScript(_, Some(loaded)) => loaded.kind().to_vec(),
+                _ => Vec::new(),
             }),
             (RUN, Some(program)) => engines.run(program, Some(body)),
             _ => return Err(protocol::malformed()),
@@ -79,7 +77,29 @@ fn serve(requests: &mut dyn Read, replies: File, watchdog: Arc<Watchdog>, unconf
         let micros = u32::try_from(reported.saturating_sub(before).as_micros()).unwrap_or(u32::MAX).to_le_bytes();
         reply(outcome.map_or_else(|fault| encode_fault(&fault), |output| frame(DONE, &[&micros, &output])))?;
         tidy(&mut slots, index);
+        Ok(reported.saturating_sub(before))
+    };
+    loop {
+        let (tag, payload) = read_request(requests)?;
+        if tag != BATCH {
+            answer((tag, payload))?;
+            continue;
+        }
+        let mut rest = &payload[..];
+        let mut used = Duration::ZERO;
+        while !rest.is_empty() && used < BATCH_CPU_MAX {
+            used += answer(read_request(&mut rest)?)?;
+        }
+        reply(frame(END, &[]))?;
     }
+}
+
+fn read_request(requests: &mut dyn Read) -> io::Result<(u8, Vec<u8>)> {
+    let mut header = Header::default();
+    requests.read_exact(&mut header)?;
+    let (tag, mut payload) = protocol::open(header, 1 + CODE_BYTES_MAX.max(INPUT_BYTES_MAX))?;
+    requests.read_exact(&mut payload)?;
+    Ok((tag, payload))
 }
 
 /// Undoes the turn of the slot at `used` while the parent handles the reply, and unloads other JavaScript if all is too large.

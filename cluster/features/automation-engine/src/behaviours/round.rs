@@ -1,32 +1,26 @@
 //! A worker's round: runs the mailbox items and the calls of some twins, and submits all results as one batch.
 
+mod turns;
+
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::time::Instant;
-use twin_automation::limits::ERROR_BYTES_MAX;
-use twin_automation::{
-    Activation, BehaviourCause, BehaviourOutput, Definitions, Environment as _, Invocation, MailItem, TwinRequest,
-    TwinResponse,
-};
+use twin_automation::{BehaviourCause, Definitions, Invocation, MailItem, TwinRequest, TwinResponse};
 use twin_consensus::boxed_future;
-use twin_core::behaviour_call::CallResponse;
-use twin_core::ids::{IdempotencyKey, SiteId, TwinId};
+use twin_core::ids::{SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_runner::{Code, Failure, FailureKind, Runner, Turn};
 use twin_storage::families::RowType;
 
-use super::calls::{Called, NO_BEHAVIOUR};
-use super::inbox::{self, Inbox};
-use super::invoker;
 use super::logs::LogLine;
 use super::mailbox::StoredMail;
 use super::schedule::{Claim, Next};
 use super::waiting_calls::WaitingCall;
+use super::{inbox, invoker};
 use crate::batch::Batch;
 use crate::jobs::Leader;
-use crate::limits::{RETRY_PAUSE, ROUND_OUTPUT_BYTES_MAX, ROUND_TIME_MAX, RUNNER_RETRY_PAUSE};
+use crate::limits::{RETRY_PAUSE, RUNNER_RETRY_PAUSE};
 
 pub(super) enum RoundEnd {
     Done,
@@ -67,9 +61,7 @@ struct Round<'a> {
     /// The sum of the turns' costs.
     cost: Duration,
     output_bytes: usize,
-    /// A request for each of `ran`.
-    requests: Vec<(TwinId, TwinRequest)>,
-    ran: Vec<Ran>,
+    ran: Vec<(Ran, (TwinId, TwinRequest))>,
     discards: Vec<Discard>,
     end: RoundEnd,
 }
@@ -88,6 +80,7 @@ pub(super) async fn run(leader: &Leader, runner: usize, claim: &mut Claim<'_, Tw
     let keys = |twin: &Claimed| twin.calls.iter().filter_map(|waiting| waiting.call.key.clone()).collect();
     let twins = claimed.iter().map(|twin| (twin.address.clone(), keys(twin))).collect();
     let inboxes = leader.blocking(move |leader| inbox::read_all(leader, twins)).await?;
+    let inboxes = inboxes.into_iter().map(|inbox| inbox.map_err(|_| Next::After(RUNNER_RETRY_PAUSE))).collect();
     let mut runner = leader.runtime.settings.runners.lock(runner).await;
     // Taken after the items, so that no item is judged by older definitions than those that posted it.
     let definitions = leader.runtime.definitions();
@@ -96,26 +89,16 @@ pub(super) async fn run(leader: &Leader, runner: usize, claim: &mut Claim<'_, Tw
         definitions: &definitions,
         cost: Duration::ZERO,
         output_bytes: 0,
-        requests: Vec::new(),
         ran: Vec::new(),
         discards: Vec::new(),
         end: RoundEnd::Done,
     };
-    for (at, inbox) in inboxes.into_iter().enumerate() {
-        claim.entries[at].2 = match inbox {
-            Err(_) => Next::After(RUNNER_RETRY_PAUSE),
-            Ok(_) if round.is_over() => Next::First,
-            Ok(inbox) => {
-                let before = round.cost;
-                let next = round.serve(&mut runner, (at, &mut claimed[at]), inbox).await;
-                claim.charge(at, round.cost.saturating_sub(before));
-                next
-            }
-        };
-    }
+    round.serve(&mut runner, claim, &mut claimed, inboxes).await;
     drop(runner);
 
-    let Round { requests, ran, discards, end, .. } = round;
+    let Round { mut ran, discards, end, .. } = round;
+    ran.sort_by_key(|(ran, _)| ran.at);
+    let (ran, requests): (Vec<_>, Vec<_>) = ran.into_iter().unzip();
     let discarded: Vec<usize> = discards.iter().map(|discard| discard.at).collect();
     let submit = async { if requests.is_empty() { Vec::new() } else { leader.ask_twins(requests).await } };
     let (answers, is_discarded) = tokio::join!(submit, discard(leader, discards));
@@ -202,140 +185,8 @@ async fn discard(leader: &Leader, discards: Vec<Discard>) -> bool {
     leader.runtime.write(remove_all).await == Ok(true)
 }
 
-/// Runs a turn, and again if the process ended: another process may have killed it.
-pub(super) async fn run_turn(runner: &mut Runner, code: &Code, input: &str) -> Turn {
-    let turn = runner.run(code, input.as_bytes()).await;
+/// Runs a turn again if its process ended: another process may have killed it.
+pub(super) async fn retry_crashed(runner: &mut Runner, code: &Code, input: &str, turn: Turn) -> Turn {
     let has_crashed = turn.output.as_ref().is_err_and(|failure| failure.kind == FailureKind::Crashed);
     if has_crashed { runner.run(code, input.as_bytes()).await } else { turn }
-}
-
-impl Round<'_> {
-    fn is_over(&self) -> bool {
-        matches!(self.end, RoundEnd::NoRunner(_))
-            || self.output_bytes >= ROUND_OUTPUT_BYTES_MAX
-            || self.cost >= ROUND_TIME_MAX
-    }
-
-    /// Runs a twin's items and calls in the order of their arrival, each on the predicted result of the one before.
-    async fn serve(&mut self, runner: &mut Runner, (at, claimed): (usize, &mut Claimed), inbox: Inbox) -> Next {
-        let Inbox { epoch, mut items, has_more, twin, agenda, kept } = inbox;
-        let Claimed { address, calls, .. } = claimed;
-        if items.is_empty() && calls.is_empty() {
-            return Next::Idle;
-        }
-        let Some(epoch) = epoch else { return Next::After(RETRY_PAUSE) };
-        let site = &address.0;
-        let runtime = &self.leader.runtime;
-        let mut activation = Activation::new(self.definitions, &twin, &agenda);
-        if let Some(activation) = &mut activation {
-            let now = self.leader.cell.clock().wall();
-            activation.snapshot.local_time = runtime.utc_offset_s(site, now).map(|offset_s| (now, offset_s));
-        }
-        let later_call = runtime.behaviours.calls.oldest(address);
-        let mut used_keys: Vec<IdempotencyKey> = Vec::new();
-        while !self.is_over() {
-            let next_call = calls.front().map(|waiting| waiting.after).or(later_call);
-            if items.front().is_some_and(|mail| next_call.is_none_or(|after| mail.sequence <= after))
-                && let Some(mail) = items.pop_front()
-            {
-                let Some(activation) = activation.as_mut().filter(|own| own.takes(mail.sequence, &mail.content)) else {
-                    // A message that returns to its sender is written again.
-                    self.output_bytes += mail.bytes as usize;
-                    self.discards.push(Discard { at, site: site.clone(), epoch, mail });
-                    continue;
-                };
-                let cause = &mail.content.cause;
-                let (outcome, lines) = match self.run_code(runner, activation, cause).await {
-                    Ok(ran) => ran,
-                    Err(next) => return next,
-                };
-                let completion = activation.complete((mail.sequence, mail.bytes), cause, outcome);
-                self.requests.push((twin.id().clone(), TwinRequest::Complete(Box::new(completion))));
-                self.ran.push(Ran { at, behaviour: activation.behaviour.number, lines, call: None });
-                continue;
-            }
-            // An unread item may precede the call, and a repeated key must wait until its first call is committed.
-            let must_wait = |waiting: &WaitingCall| {
-                items.is_empty() && has_more || waiting.call.key.as_ref().is_some_and(|key| used_keys.contains(key))
-            };
-            if calls.front().is_some_and(must_wait) {
-                break;
-            }
-            let Some(waiting) = calls.pop_front() else { break };
-            if waiting.is_abandoned() {
-                continue;
-            }
-            if twin.site() != Some(site) {
-                waiting.answer(Err(Refusal::NotFound { twin: twin.id().to_string() }));
-                continue;
-            }
-            if let Some(kept) = kept.iter().find(|kept| Some(kept.key()) == waiting.call.key.as_ref()) {
-                let replayed = kept.replay(&waiting.call).map(|response| Called { response, is_replayed: true });
-                waiting.answer(replayed);
-                continue;
-            }
-            let callable = activation.as_mut().ok_or_else(|| NO_BEHAVIOUR.to_owned());
-            let activation = match callable.and_then(|own| own.behaviour.check_call(&waiting.call).map(|()| own)) {
-                Ok(activation) => activation,
-                Err(why) => {
-                    waiting.answer(Ok(CallResponse::NotCallable(why).into()));
-                    continue;
-                }
-            };
-            let (outcome, lines) =
-                match self.run_code(runner, activation, &BehaviourCause::Call(Box::new(waiting.call.clone()))).await {
-                    Ok(ran) => ran,
-                    Err(next) => {
-                        calls.push_front(waiting);
-                        return next;
-                    }
-                };
-            let completion = activation.complete_call(&waiting.call, outcome);
-            used_keys.extend(waiting.call.key.clone());
-            self.requests.push((twin.id().clone(), TwinRequest::CompleteCall(Box::new(completion))));
-            self.ran.push(Ran { at, behaviour: activation.behaviour.number, lines, call: Some(waiting) });
-        }
-        if has_more || !items.is_empty() { Next::Again } else { Next::Idle }
-    }
-
-    /// Runs the code on a cause, and returns its output or error, and its log. Fails with the twin's pause if the code cannot run now.
-    async fn run_code(
-        &mut self,
-        runner: &mut Runner,
-        Activation { behaviour, snapshot, .. }: &Activation<'_>,
-        cause: &BehaviourCause,
-    ) -> Result<(Result<BehaviourOutput, String>, Vec<LogLine>), Next> {
-        let leader = self.leader;
-        let overruns = &leader.runtime.behaviours.overruns;
-        let code = leader.code_of(behaviour).await.map_err(|_| Next::After(RETRY_PAUSE))?;
-        let offender = (snapshot.site.clone(), code.sha256());
-        if let Some(suspension) = overruns.suspension(&offender, Instant::now()) {
-            // Checked again meanwhile, in case the code is replaced.
-            return Err(Next::After(suspension.min(RUNNER_RETRY_PAUSE)));
-        }
-        let now = leader.cell.clock().wall();
-        let Turn { output, logs, cost } = run_turn(runner, &code, &snapshot.input(cause, now)).await;
-        self.cost += cost;
-        let line = |text: String, is_error: bool| LogLine { at: now, twin: snapshot.id.clone(), is_error, text };
-        let outcome = match output {
-            Ok(output) => {
-                self.output_bytes += output.len();
-                BehaviourOutput::parse(&output, cause).map_err(|refusal| format!("{}: {refusal}", behaviour.script))
-            }
-            Err(failure) if failure.kind == FailureKind::Unavailable => {
-                leader.runtime.log(behaviour.number, vec![line(failure.to_string(), true)]);
-                self.end = RoundEnd::NoRunner(failure);
-                return Err(Next::After(RUNNER_RETRY_PAUSE));
-            }
-            Err(failure) => {
-                if matches!(failure.kind, FailureKind::Deadline | FailureKind::Memory | FailureKind::Crashed) {
-                    overruns.add(offender, Instant::now());
-                }
-                Err(failure.to_string())
-            }
-        };
-        let error = outcome.as_ref().err().map(|error| line(error.chars().take(ERROR_BYTES_MAX).collect(), true));
-        let lines = logs.into_iter().map(|text| line(text, false)).chain(error).collect();
-        Ok((outcome, lines))
-    }
 }

@@ -15,7 +15,7 @@ use twin_core::value::Value;
 use twin_runner::{Code, FailureKind, Turn};
 
 use super::editing::refusal_of;
-use super::round::run_turn;
+use super::round::retry_crashed;
 use crate::feature::Automation;
 
 /// The result of a turn that was not committed.
@@ -79,7 +79,8 @@ impl Automation {
         snapshot.local_time = leader.runtime.utc_offset_s(&snapshot.site, now).map(|offset_s| (now, offset_s));
         let input = snapshot.input(&cause, now);
         let mut runner = leader.runtime.settings.runners.lock_any().await;
-        let Turn { output, logs, .. } = run_turn(&mut runner, code, &input).await;
+        let turn = runner.run(code, input.as_bytes()).await;
+        let Turn { output, logs, .. } = retry_crashed(&mut runner, code, &input, turn).await;
         let error = match &output {
             Ok(output) => BehaviourOutput::parse(output, &cause).err().map(|refusal| refusal.to_string()),
             Err(failure) if failure.kind == FailureKind::Unavailable => return Err(refusal_of(failure.clone())),

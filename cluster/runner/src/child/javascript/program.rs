@@ -16,12 +16,14 @@ use crate::child::log::Log;
 use crate::child::watchdog::cpu_time;
 use crate::failure::{FailureKind, Fault};
 use crate::limits::{MODULE_START_CPU_MAX, OUTPUT_BYTES_MAX, TURN_CPU_MAX};
+use crate::protocol::{ES_MODULE, ES_MODULE_WITH_TURN};
 
 /// Loaded code. The fields that hold JavaScript values are dropped before the engine.
 pub(in crate::child) struct Program {
     entry: Entry,
     host: Host,
     is_used: bool,
+    kind: &'static [u8],
 }
 
 enum Entry {
@@ -55,12 +57,20 @@ impl Program {
             Ok(bytecode) => Entry::Script(bytecode),
             Err(_) => Entry::Module(host.start_module(source).map_err(Fault::while_loading)?),
         };
+        let kind = match &entry {
+            Entry::Script(_) => &[][..],
+            Entry::Module(exports) => host.engine.context.with(|ctx| {
+                let turn = exports.clone().restore(&ctx).and_then(|exports| exports.get::<_, Value<'_>>("turn"));
+                if turn.is_ok_and(|turn| turn.is_function()) { ES_MODULE_WITH_TURN } else { ES_MODULE }
+            }),
+        };
         host.engine.record();
-        Ok(Self { entry, host, is_used: false })
+        Ok(Self { entry, host, is_used: false, kind })
     }
 
-    pub(in crate::child) fn is_module(&self) -> bool {
-        matches!(self.entry, Entry::Module(_))
+    /// The output of the request that has loaded the code.
+    pub(in crate::child) fn kind(&self) -> &'static [u8] {
+        self.kind
     }
 
     /// The memory that the program holds between turns: its heap, and the record of it.

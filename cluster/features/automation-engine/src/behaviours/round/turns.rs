@@ -1,0 +1,217 @@
+//! Runs the turns of a round. A twin's causes run in the order of their arrival, each on the predicted result of the one before, so a batch
+//! for the runner has one turn of each of several twins.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use tokio::time::Instant;
+use twin_automation::limits::ERROR_BYTES_MAX;
+use twin_automation::{Activation, BehaviourCause, BehaviourOutput, Environment as _, TwinRequest};
+use twin_core::behaviour_call::CallResponse;
+use twin_core::ids::{IdempotencyKey, TwinId};
+use twin_core::numbers::WallTime;
+use twin_core::refusal::Refusal;
+use twin_runner::{Code, FailureKind, Runner, Turn};
+
+use super::{Claimed, Discard, Ran, Round, RoundEnd, retry_crashed};
+use crate::behaviours::calls::{Called, NO_BEHAVIOUR};
+use crate::behaviours::inbox::Inbox;
+use crate::behaviours::logs::LogLine;
+use crate::behaviours::schedule::{Claim, Next};
+use crate::limits::{BATCH_TURNS_MAX, RETRY_PAUSE, ROUND_OUTPUT_BYTES_MAX, ROUND_TIME_MAX, RUNNER_RETRY_PAUSE};
+
+/// A twin whose causes are being run.
+struct Served<'a> {
+    /// The twin's index in the claim.
+    at: usize,
+    inbox: Inbox,
+    activation: Option<Activation<'a>>,
+    /// The last item before the oldest call that has arrived since the claim.
+    later_call: Option<u64>,
+    used_keys: Vec<IdempotencyKey>,
+}
+
+/// The turn of a twin's oldest cause, which stays in its queue until the turn has run.
+struct Prepared {
+    cause: BehaviourCause,
+    code: Arc<Code>,
+    input: String,
+    now: WallTime,
+}
+
+impl<'a> Round<'a> {
+    /// Runs turns until none is left or the round is over, and sets when each twin is served next.
+    pub(super) async fn serve(
+        &mut self,
+        runner: &mut Runner,
+        claim: &mut Claim<'_, TwinId>,
+        claimed: &mut [Claimed],
+        inboxes: Vec<Result<Inbox, Next>>,
+    ) {
+        for (inbox, (.., next)) in inboxes.iter().zip(&mut claim.entries) {
+            *next = inbox.as_ref().map_or_else(|next| *next, |_| Next::First);
+        }
+        let mut unserved = inboxes.into_iter().enumerate().filter_map(|(at, inbox)| Some((at, inbox.ok()?)));
+        let mut served = VecDeque::new();
+        let mut batch: Vec<(Served<'a>, Prepared)> = Vec::new();
+        while !self.is_over() {
+            while batch.len() < BATCH_TURNS_MAX
+                && let Some(mut twin) = served
+                    .pop_front()
+                    .or_else(|| unserved.next().map(|(at, inbox)| self.activate(at, &claimed[at], inbox)))
+            {
+                match self.prepare(&mut claimed[twin.at], &mut twin).await {
+                    Ok(prepared) => batch.push((twin, prepared)),
+                    Err(next) => claim.entries[twin.at].2 = next,
+                }
+            }
+            if batch.is_empty() {
+                return;
+            }
+            let inputs: Vec<_> = batch.iter().map(|(_, turn)| (&*turn.code, turn.input.as_bytes())).collect();
+            let turns = runner.run_some(&inputs).await;
+            for ((mut twin, prepared), turn) in batch.drain(..turns.len()).zip(turns) {
+                let turn = retry_crashed(runner, &prepared.code, &prepared.input, turn).await;
+                let at = twin.at;
+                self.cost += turn.cost;
+                claim.charge(at, turn.cost);
+                claim.entries[at].2 = self.complete(&mut claimed[at], &mut twin, &prepared, turn);
+                served.push_back(twin);
+            }
+        }
+    }
+
+    fn is_over(&self) -> bool {
+        matches!(self.end, RoundEnd::NoRunner(_))
+            || self.output_bytes >= ROUND_OUTPUT_BYTES_MAX
+            || self.cost >= ROUND_TIME_MAX
+    }
+
+    fn activate(&self, at: usize, claimed: &Claimed, inbox: Inbox) -> Served<'a> {
+        let runtime = &self.leader.runtime;
+        let mut activation = Activation::new(self.definitions, &inbox.twin, &inbox.agenda);
+        if let Some(activation) = &mut activation {
+            let now = self.leader.cell.clock().wall();
+            activation.snapshot.local_time =
+                runtime.utc_offset_s(&claimed.address.0, now).map(|offset_s| (now, offset_s));
+        }
+        Served {
+            at,
+            inbox,
+            activation,
+            later_call: runtime.behaviours.calls.oldest(&claimed.address),
+            used_keys: Vec::new(),
+        }
+    }
+
+    /// Fails with the twin's next service if it has no further turn in this round.
+    async fn prepare(&mut self, claimed: &mut Claimed, twin: &mut Served<'_>) -> Result<Prepared, Next> {
+        let cause = self.next_cause(claimed, twin)?;
+        let Some(Activation { behaviour, snapshot, .. }) = &twin.activation else {
+            unreachable!("a behaviour has taken the cause")
+        };
+        let leader = self.leader;
+        let code = leader.code_of(behaviour).await.map_err(|_| Next::After(RETRY_PAUSE))?;
+        let offender = (snapshot.site.clone(), code.sha256());
+        if let Some(suspension) = leader.runtime.behaviours.overruns.suspension(&offender, Instant::now()) {
+            // Checked again meanwhile, in case the code is replaced.
+            return Err(Next::After(suspension.min(RUNNER_RETRY_PAUSE)));
+        }
+        let now = leader.cell.clock().wall();
+        Ok(Prepared { input: snapshot.input(&cause, now), cause, code, now })
+    }
+
+    /// Finds the oldest cause that needs the code. Discards the items and answers the calls before it.
+    fn next_cause(&mut self, claimed: &mut Claimed, twin: &mut Served<'_>) -> Result<BehaviourCause, Next> {
+        while !(self.is_over() || twin.inbox.items.is_empty() && claimed.calls.is_empty()) {
+            let Inbox { epoch, items, has_more, kept, .. } = &twin.inbox;
+            epoch.ok_or(Next::After(RETRY_PAUSE))?;
+            let next_call = claimed.calls.front().map(|waiting| waiting.after).or(twin.later_call);
+            if let Some(mail) = items.front().filter(|mail| next_call.is_none_or(|after| mail.sequence <= after)) {
+                if twin.activation.as_ref().is_some_and(|own| own.takes(mail.sequence, &mail.content)) {
+                    return Ok(mail.content.cause.clone());
+                }
+                self.discard_item(claimed, twin);
+                continue;
+            }
+            let Some(waiting) = claimed.calls.front() else { break };
+            let call = &waiting.call;
+            // An unread item may precede the call, and a repeated key must wait until its first call is committed.
+            if items.is_empty() && *has_more || call.key.as_ref().is_some_and(|key| twin.used_keys.contains(key)) {
+                break;
+            }
+            if waiting.is_abandoned() {
+                claimed.calls.pop_front();
+                continue;
+            }
+            let answer = if twin.inbox.twin.site() != Some(&claimed.address.0) {
+                Err(Refusal::NotFound { twin: claimed.address.1.to_string() })
+            } else if let Some(kept) = kept.iter().find(|kept| Some(kept.key()) == call.key.as_ref()) {
+                kept.replay(call).map(|response| Called { response, is_replayed: true })
+            } else {
+                let activation = twin.activation.as_ref().ok_or_else(|| NO_BEHAVIOUR.to_owned());
+                match activation.and_then(|own| own.behaviour.check_call(call)) {
+                    Ok(()) => return Ok(BehaviourCause::Call(Box::new(call.clone()))),
+                    Err(why) => Ok(CallResponse::NotCallable(why).into()),
+                }
+            };
+            if let Some(waiting) = claimed.calls.pop_front() {
+                waiting.answer(answer);
+            }
+        }
+        Err(twin.next())
+    }
+
+    /// Discards the twin's oldest item.
+    fn discard_item(&mut self, claimed: &Claimed, twin: &mut Served<'_>) {
+        if let Some((epoch, mail)) = twin.inbox.epoch.zip(twin.inbox.items.pop_front()) {
+            // A message that returns to its sender is written again.
+            self.output_bytes += mail.bytes as usize;
+            self.discards.push(Discard { at: twin.at, site: claimed.address.0.clone(), epoch, mail });
+        }
+    }
+
+    /// Takes a turn's cause from its queue, and adds the request that commits the result. Returns the twin's next service.
+    fn complete(&mut self, claimed: &mut Claimed, twin: &mut Served<'_>, prepared: &Prepared, turn: Turn) -> Next {
+        let Prepared { cause, code, now, .. } = prepared;
+        let Some(activation) = &mut twin.activation else { unreachable!("a behaviour has taken the cause") };
+        let behaviour = activation.behaviour;
+        let runtime = &self.leader.runtime;
+        let (site, id) = &claimed.address;
+        let line = |text: String, is_error: bool| LogLine { at: *now, twin: id.clone(), is_error, text };
+        let outcome = match turn.output {
+            Ok(output) => {
+                self.output_bytes += output.len();
+                BehaviourOutput::parse(&output, cause).map_err(|refusal| format!("{}: {refusal}", behaviour.script))
+            }
+            Err(failure) if failure.kind == FailureKind::Unavailable => {
+                runtime.log(behaviour.number, vec![line(failure.to_string(), true)]);
+                self.end = RoundEnd::NoRunner(failure);
+                return Next::After(RUNNER_RETRY_PAUSE);
+            }
+            Err(failure) => {
+                if matches!(failure.kind, FailureKind::Deadline | FailureKind::Memory | FailureKind::Crashed) {
+                    runtime.behaviours.overruns.add((site.clone(), code.sha256()), Instant::now());
+                }
+                Err(failure.to_string())
+            }
+        };
+        let remark = outcome.as_ref().err().map(|error| line(error.chars().take(ERROR_BYTES_MAX).collect(), true));
+        let lines = turn.logs.into_iter().map(|text| line(text, false)).chain(remark).collect();
+        let (request, call) = if let BehaviourCause::Call(call) = cause {
+            twin.used_keys.extend(call.key.clone());
+            (TwinRequest::CompleteCall(Box::new(activation.complete_call(call, outcome))), claimed.calls.pop_front())
+        } else {
+            let Some(mail) = twin.inbox.items.pop_front() else { unreachable!("the item has stayed in its queue") };
+            (TwinRequest::Complete(Box::new(activation.complete((mail.sequence, mail.bytes), cause, outcome))), None)
+        };
+        self.ran.push((Ran { at: twin.at, behaviour: behaviour.number, lines, call }, (id.clone(), request)));
+        twin.next()
+    }
+}
+
+impl Served<'_> {
+    fn next(&self) -> Next {
+        if self.inbox.has_more || !self.inbox.items.is_empty() { Next::Again } else { Next::Idle }
+    }
+}
