@@ -102,6 +102,8 @@ impl ClusterFeature {
     /// Agendas gain the totals of kept calls and the open invocations, and mailboxes the cause `method`. An earlier agent skips such a
     /// definition, and fails the turns of an ES module.
     pub const CALLS: Self = Self::named("calls");
+    /// Twins with more reminders than fit the entry of one turn.
+    pub const MANY_REMINDERS: Self = Self::named("many-reminders");
 
     /// Declares a feature that nodes announce by name, and that the registry records at its first use. The name is stored: never change it.
     pub const fn named(name: &'static str) -> Self {

@@ -164,6 +164,8 @@ record! {
         pub(crate) due: SiteTime,
         pub(crate) every_ms: Option<u64>,
         pub(crate) payload: Value,
+        /// The twin's behaviour has set the reminder.
+        pub(crate) is_of_behaviour: bool = false,
     }
 }
 

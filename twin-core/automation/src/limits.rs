@@ -52,7 +52,11 @@ pub const BACKLOG_QUIET_MS: u64 = 10 * SECOND_MS;
 pub const TURN_TRANSITIONS_MAX: usize = 10;
 
 /// Most reminders of a twin.
-pub const REMINDERS_MAX: usize = 16;
+pub const REMINDERS_MAX: usize = 256;
+/// Most reminders that fire in one turn. Earlier releases fire all, so a twin has no more until the cluster uses `many-reminders`.
+pub const TURN_REMINDERS_MAX: usize = 16;
+/// Total size of the payloads of a twin's reminders.
+pub const REMINDER_PAYLOADS_BYTES_MAX: usize = TURN_REMINDERS_MAX * REMINDER_PAYLOAD_BYTES_MAX;
 /// Shortest period of a reminder. Each firing is a commit.
 pub const REMINDER_PERIOD_MS_MIN: u64 = 10 * SECOND_MS;
 /// Largest payload of a reminder.
@@ -218,7 +222,8 @@ const ALARM_ROWS: usize = SINKS_MAX + 3;
 const TWIN_ALARMS: usize = RULES_MAX + DEVICE_ALARMS_MAX + BEHAVIOUR_ALARMS_MAX + 4;
 const AGENDA_BYTES: usize = (TWIN_ALARMS + CLEARED_ALARMS_MAX) * (ALARM_BYTES - 200)
     + RULES_MAX * (RULE_PATCHES_BYTES_MAX + 400)
-    + REMINDERS_MAX * (REMINDER_PAYLOAD_BYTES_MAX + 100)
+    + REMINDERS_MAX * 88
+    + REMINDER_PAYLOADS_BYTES_MAX
     + EDIT_MARKS_MAX * (4 * OVERRULING_CHARS_MAX + 120)
     + STATE_BYTES_MAX
     + ERROR_BYTES_MAX
@@ -245,7 +250,7 @@ const _: () = {
     assert!(small_event + MESSAGE_EFFECTS_BYTES < event);
     assert!(OUTPUT_BYTES_MAX + EVENT_ITEMS_BYTES + 2 * TURN_MESSAGES_MAX * RECORD_BYTES < event);
     assert!(2 * (SINKS_MAX + 1) * (RECORD_BYTES + ALARM_PAYLOAD_BYTES_MAX) < event);
-    assert!(REMINDERS_MAX * (SINKS_MAX + 2) * (RECORD_BYTES + REMINDER_PAYLOAD_BYTES_MAX) < event);
+    assert!(TURN_REMINDERS_MAX * (SINKS_MAX + 2) * (RECORD_BYTES + REMINDER_PAYLOAD_BYTES_MAX) < event);
     assert!(TURNS_BYTES_MAX + head_and_hot + other_rows + AGENDA_BYTES + transitions + event < ENTRY_BYTES);
     // A deletion: committed alone, and clears all alarms.
     assert!(TWIN_ALARMS * ALARM_ROWS * ALARM_BYTES < ENTRY_BYTES);

@@ -134,6 +134,8 @@ pub enum TwinResponse {
     Ingested(Ingested),
     /// The response to [`TwinRequest::Messages`].
     Messages(MessagesView),
+    /// Nothing was done, since the result depends on [`Environment::has_many_reminders`](crate::Environment::has_many_reminders).
+    NeedsManyReminders,
 }
 
 /// The behaviour of a twin.

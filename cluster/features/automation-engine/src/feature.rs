@@ -101,6 +101,7 @@ impl Feature for Automation {
         ClusterFeature::MAIL_OAUTH,
         ClusterFeature::TEMPLATES,
         ClusterFeature::COVERAGE,
+        ClusterFeature::MANY_REMINDERS,
     ];
     const REQUEST_NAME: &'static str = FEATURE_NAME;
     const REQUEST_TIMEOUT: Duration = REQUEST_TIMEOUT;

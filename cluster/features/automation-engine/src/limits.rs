@@ -185,3 +185,7 @@ pub const DEPARTURES_SEARCHED_MAX: usize = 64;
 pub const SWAPS_MAX: usize = 8;
 /// Age up to which notification's finding of undelivered steps counts. It is renewed every few seconds.
 pub(crate) const FINDING_LIFE: Duration = Duration::from_secs(120);
+/// Time for which turns take it as known that a node lacks a feature. Long enough to repeat the turn that needed it.
+pub const NODES_TOO_OLD_KEPT: Duration = Duration::from_secs(5);
+/// Longest time for which a round waits for other cells on behalf of one of its twins. The request goes on, and the twin is retried.
+pub const ROUND_WAIT_MAX: Duration = Duration::from_millis(100);

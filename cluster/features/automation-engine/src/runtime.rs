@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use foldhash::HashMap;
 use parking_lot::{Mutex, RwLock};
@@ -52,6 +53,8 @@ pub(crate) struct Runtime {
     pub(crate) edit_tokens: tokio::sync::Mutex<CachedEditTokens>,
     pub(crate) signals: Signals,
     pub(crate) behaviours: Behaviours,
+    /// Whether the cluster allows many reminders, and the monotonic time until which that holds.
+    pub(crate) many_reminders: Mutex<(bool, Duration)>,
 }
 
 /// Wakes the actors.
@@ -87,6 +90,7 @@ impl Runtime {
             edit_tokens: tokio::sync::Mutex::default(),
             signals: Signals::default(),
             behaviours: Behaviours::default(),
+            many_reminders: Mutex::default(),
         };
         runtime.refresh()?;
         Ok(runtime)
@@ -222,6 +226,11 @@ impl Environment for Runtime {
 
     fn departures_after(&self, site: &SiteId, twin: &TwinId, at: WallTime) -> Option<twin_automation::LaterDepartures> {
         Batch::new(self).departures_after(site, twin, at)
+    }
+
+    fn has_many_reminders(&self) -> Option<bool> {
+        let (is_allowed, until) = *self.many_reminders.lock();
+        (self.context.clock.monotonic() < until).then_some(is_allowed)
     }
 
     fn filter_refused(&self) {

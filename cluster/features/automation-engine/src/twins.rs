@@ -2,6 +2,8 @@
 //!
 //! With a `limit`, twins of other sites do not exist.
 
+use std::time::Duration;
+
 use twin_automation::Note;
 use twin_automation::{AlarmAction, AlarmSelector, HeldValue, NewReminder, ReminderView, TwinRequest, TwinResponse};
 use twin_cluster::FeatureError;
@@ -14,6 +16,8 @@ use twin_storage::ClusterFeature;
 use crate::alarm_list::{AlarmQuery, ListedAlarm};
 use crate::batch::Batch;
 use crate::feature::Automation;
+use crate::jobs::Leader;
+use crate::limits::NODES_TOO_OLD_KEPT;
 use crate::record::with_notes;
 
 /// The weight of a request for admission: a reminder with its largest payload.
@@ -47,7 +51,12 @@ impl Automation {
             self.reminders(twin, limit).await?;
             self.activate().await?;
         }
-        match self.ask_twin(twin, limit, TwinRequest::PutReminder(reminder)).await? {
+        let mut response = self.ask_twin(twin, limit, TwinRequest::PutReminder(reminder.clone())).await?;
+        if response == TwinResponse::NeedsManyReminders {
+            self.leader()?.require_many_reminders().await?;
+            response = self.ask_twin(twin, limit, TwinRequest::PutReminder(reminder)).await?;
+        }
+        match response {
             TwinResponse::Reminder(reminder, is_created) => Ok((reminder, is_created)),
             _ => Err(owner_changed().into()),
         }
@@ -123,5 +132,18 @@ impl Automation {
         request: TwinRequest,
     ) -> Result<TwinResponse, Refusal> {
         TwinResponse::decode(&self.cell.call(twin, request.command(), REQUEST_BYTES, limit).await?)
+    }
+}
+
+impl Leader {
+    /// Begins to use the feature if all nodes support it, and tells the twins' turns either way.
+    pub(crate) async fn require_many_reminders(&self) -> Result<(), Refusal> {
+        let known = match self.cell.require(ClusterFeature::MANY_REMINDERS).await {
+            Ok(()) => (true, Duration::MAX),
+            Err(FeatureError::NodesTooOld { .. }) => (false, self.cell.clock().monotonic() + NODES_TOO_OLD_KEPT),
+            Err(FeatureError::Refusal(refusal)) => return Err(refusal),
+        };
+        *self.runtime.many_reminders.lock() = known;
+        Ok(())
     }
 }

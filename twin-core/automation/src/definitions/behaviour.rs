@@ -122,6 +122,17 @@ impl Behaviour {
         Err(format!("the twin's behaviour {} {why}", self.name))
     }
 
+    /// Is `call` the only trigger? Then a module's `turn` gets the reminders that the code has set. With other triggers, `turn` may take any
+    /// cause for one of those.
+    pub fn takes_only_calls(&self) -> bool {
+        self.on == [CauseKind::Call]
+    }
+
+    /// May a reminder that the code sets run the code?
+    pub fn takes_own_reminders(&self) -> bool {
+        self.takes_only_calls() || self.on.contains(&CauseKind::Reminder)
+    }
+
     /// Does the behaviour of a twin in `site` run for this cause?
     pub(crate) fn takes(&self, cause: &BehaviourCause, site: &SiteId) -> bool {
         let is_allowed = |from: &SiteId| from == site || self.from_sites.as_ref().is_none_or(|all| all.contains(from));
@@ -130,6 +141,7 @@ impl Behaviour {
                 self.on.contains(&CauseKind::Message) && message.from.as_ref().is_none_or(|from| is_allowed(&from.site))
             }
             BehaviourCause::Undeliverable(_) => !self.runs_in_store,
+            BehaviourCause::Reminder { .. } => self.takes_own_reminders(),
             _ => cause.kind().is_some_and(|kind| self.on.contains(&kind)),
         }
     }

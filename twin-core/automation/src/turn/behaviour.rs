@@ -26,7 +26,7 @@ use crate::ending::Ending;
 use crate::item::ItemContent;
 use crate::limits::{
     ALARM_DETAILS_BYTES_MAX, BEHAVIOUR_ALARMS_MAX, DESIRED_WRITES_MAX, DESIRED_WRITES_WINDOW_MS, ERROR_BYTES_MAX,
-    ITEM_PAYLOAD_BYTES_MAX, MAILBOX_BYTES_MAX, POSTPONE_MS_MAX, REMINDERS_MAX,
+    ITEM_PAYLOAD_BYTES_MAX, MAILBOX_BYTES_MAX, POSTPONE_MS_MAX,
 };
 use crate::request::{BehaviourView, TwinResponse};
 use crate::store::{BehaviourTurn, EditId};
@@ -77,7 +77,7 @@ impl<'t> Turn<'t, '_> {
         state.is_some_and(|state| state.writes >= DESIRED_WRITES_MAX && self.now() < state.writes_until)
     }
 
-    /// Consumes a mailbox item, unless the response is `Stale` or `Postponed`.
+    /// Consumes a mailbox item, if the response is `Done` or `Completed`.
     pub(super) fn complete(&mut self, completion: Completion) -> TwinResponse {
         let Completion { basis, sequence, item_bytes, reports, mut outcome } = completion;
         let current = TurnBasis::of(self.hooked.twin(), self.definitions.revision, self.agenda.behaviour.as_deref());
@@ -89,6 +89,8 @@ impl<'t> Turn<'t, '_> {
             self.merge(CauseKind::Reported, reports);
         } else if current != basis {
             return TwinResponse::Stale;
+        } else if self.output_needs_many_reminders(&outcome) {
+            return TwinResponse::NeedsManyReminders;
         } else {
             if outcome.as_ref().is_ok_and(|output| self.lacks_room_for(output)) {
                 if !self.has_waited_for_room() {
@@ -216,7 +218,7 @@ impl<'t> Turn<'t, '_> {
             self.delete_reminder(name);
         }
         if let Some(reminder) = output.remind {
-            self.put_reminder(reminder)?;
+            self.put_reminder(reminder, true);
         }
         let twin = self.hooked.twin();
         let (site, incarnation) = (self.site.clone(), twin.incarnation().unwrap_or_default());
@@ -252,16 +254,7 @@ impl<'t> Turn<'t, '_> {
             }
         }
         if let Some(new) = &output.remind {
-            let set = self.agenda.reminders.iter();
-            if set.filter(|set| set.name != new.name && Some(&set.name) != output.cancel.as_ref()).count()
-                >= REMINDERS_MAX
-            {
-                return Err(beyond(
-                    "/remind",
-                    REMINDERS_MAX,
-                    format!("a twin can have at most {REMINDERS_MAX} reminders"),
-                ));
-            }
+            self.check_room_for_reminder("/remind", new, output.cancel.as_ref())?;
         }
         Ok(())
     }

@@ -19,7 +19,7 @@ use crate::request::TwinResponse;
 use crate::time::SiteTime;
 
 impl Turn<'_, '_> {
-    /// The response is `Stale` or `Completed`.
+    /// The response is `Stale`, `NeedsManyReminders` or `Completed`.
     pub(super) fn complete_call(&mut self, completion: CallCompletion) -> Result<TwinResponse, Refusal> {
         let CallCompletion { basis, key, has_effect, outcome } = completion;
         // First, or a refusal would make the calls behind it run again, only to be refused too.
@@ -33,6 +33,9 @@ impl Turn<'_, '_> {
         }
         if outcome.as_ref().is_ok_and(|output| self.lacks_room_for(output)) {
             return Err(mailbox_full());
+        }
+        if self.output_needs_many_reminders(&outcome) {
+            return Ok(TwinResponse::NeedsManyReminders);
         }
         self.drop_unselected_behaviour();
         let applied = outcome.and_then(|mut output| {

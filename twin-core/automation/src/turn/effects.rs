@@ -40,6 +40,11 @@ pub trait Environment {
         None
     }
 
+    /// Does the cluster allow more reminders than fire in one turn? `None`: the cell has to ask.
+    fn has_many_reminders(&self) -> Option<bool> {
+        Some(true)
+    }
+
     /// Counts a write that a filter refused.
     fn filter_refused(&self) {}
 }

@@ -236,7 +236,13 @@ impl<'t, 'h> Turn<'t, 'h> {
                 self.import_device_alarms();
                 TwinResponse::Done
             }
-            TwinRequest::PutReminder(reminder) => self.put_reminder(reminder)?,
+            TwinRequest::PutReminder(new) if self.needs_many_reminders(&new, None) => {
+                return Ok(TwinResponse::NeedsManyReminders);
+            }
+            TwinRequest::PutReminder(new) => {
+                self.check_room_for_reminder("", &new, None)?;
+                self.put_reminder(new, false)
+            }
             TwinRequest::DeleteReminder(name) => self.delete_reminder(&name),
             TwinRequest::Alarm(action, selector, by, text) => {
                 selector.find(&self.agenda.alarms)?;

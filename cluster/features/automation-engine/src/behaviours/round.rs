@@ -6,6 +6,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use tokio::sync::OnceCell;
+use tokio::time::timeout;
 use twin_automation::{BehaviourCause, Definitions, Invocation, MailItem, TwinRequest, TwinResponse};
 use twin_consensus::boxed_future;
 use twin_core::ids::{SiteId, TwinId};
@@ -20,7 +22,7 @@ use super::waiting_calls::WaitingCall;
 use super::{inbox, invoker};
 use crate::batch::Batch;
 use crate::jobs::Leader;
-use crate::limits::{RETRY_PAUSE, RUNNER_RETRY_PAUSE};
+use crate::limits::{CELL_TIMEOUT, RETRY_PAUSE, ROUND_WAIT_MAX, RUNNER_RETRY_PAUSE};
 
 pub(super) enum RoundEnd {
     Done,
@@ -104,9 +106,17 @@ pub(super) async fn run(leader: &Leader, runner: usize, claim: &mut Claim<'_, Tw
     let (answers, is_discarded) = tokio::join!(submit, discard(leader, discards));
     // A twin's first cause that stays makes all its later ones stale, so the first one decides.
     let mut failed_at = None;
+    let is_feature_known = OnceCell::new();
     for (ran, answer) in ran.into_iter().zip(answers) {
         let at = ran.at;
-        if let Some(next) = claimed[at].settle(leader, ran, answer.and_then(|answer| TwinResponse::decode(&answer)))
+        let mut response = answer.and_then(|answer| TwinResponse::decode(&answer));
+        if matches!(response, Ok(TwinResponse::NeedsManyReminders)) {
+            let own = leader.clone();
+            let asked = briefly(leader, async move { own.require_many_reminders().await });
+            let is_known = *is_feature_known.get_or_init(|| async { asked.await == Some(Ok(())) }).await;
+            response = Ok(if is_known { TwinResponse::Stale } else { TwinResponse::Postponed });
+        }
+        if let Some(next) = claimed[at].settle(leader, ran, response)
             && failed_at.replace(at) != Some(at)
         {
             claim.entries[at].2 = next;
@@ -119,6 +129,11 @@ pub(super) async fn run(leader: &Leader, runner: usize, claim: &mut Claim<'_, Tw
     }
     join_all(claimed.into_iter().zip(&mut claim.entries).map(|(twin, (.., next))| twin.release(leader, next))).await;
     Ok(end)
+}
+
+/// Runs a request that may need another cell. `None`: the round's other twins cannot wait for it any longer.
+async fn briefly<T: Send + 'static>(leader: &Leader, request: impl Future<Output = T> + Send + 'static) -> Option<T> {
+    timeout(ROUND_WAIT_MAX, leader.cell.spawn(timeout(CELL_TIMEOUT, request))).await.ok()?.ok()??.ok()
 }
 
 impl Claimed {
@@ -140,7 +155,10 @@ impl Claimed {
                 call.answer(Err(refusal));
                 return None;
             }
-            _ => return Some(Next::After(RETRY_PAUSE)),
+            (_, call) => {
+                self.stale.extend(call);
+                return Some(Next::After(RETRY_PAUSE));
+            }
         }
         leader.runtime.log(ran.behaviour, ran.lines);
         None

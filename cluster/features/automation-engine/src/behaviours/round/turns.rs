@@ -60,7 +60,7 @@ impl<'a> Round<'a> {
                     .pop_front()
                     .or_else(|| unserved.next().map(|(at, inbox)| self.activate(at, &claimed[at], inbox)))
             {
-                match self.prepare(&mut claimed[twin.at], &mut twin).await {
+                match self.prepare(runner, &mut claimed[twin.at], &mut twin).await {
                     Ok(prepared) => batch.push((twin, prepared)),
                     Err(next) => claim.entries[twin.at].2 = next,
                 }
@@ -105,7 +105,12 @@ impl<'a> Round<'a> {
     }
 
     /// Fails with the twin's next service if it has no further turn in this round.
-    async fn prepare(&mut self, claimed: &mut Claimed, twin: &mut Served<'_>) -> Result<Prepared, Next> {
+    async fn prepare(
+        &mut self,
+        runner: &mut Runner,
+        claimed: &mut Claimed,
+        twin: &mut Served<'_>,
+    ) -> Result<Prepared, Next> {
         let cause = self.next_cause(claimed, twin)?;
         let Some(Activation { behaviour, snapshot, .. }) = &twin.activation else {
             unreachable!("a behaviour has taken the cause")
@@ -118,6 +123,19 @@ impl<'a> Round<'a> {
             return Err(Next::After(suspension.min(RUNNER_RETRY_PAUSE)));
         }
         let now = leader.cell.clock().wall();
+        if let BehaviourCause::Reminder { name, .. } = &cause
+            && behaviour.takes_only_calls()
+            && matches!(runner.exports_turn(&code).await, Ok(false))
+        {
+            let text = format!(
+                "reminder {name} ran no code: export `turn` from an ES module, or add `reminder` to a script's `on`"
+            );
+            leader
+                .runtime
+                .log(behaviour.number, vec![LogLine { at: now, twin: snapshot.id.clone(), is_error: false, text }]);
+            self.discard_item(claimed, twin);
+            return Err(twin.next());
+        }
         Ok(Prepared { input: snapshot.input(&cause, now), cause, code, now })
     }
 
@@ -196,7 +214,14 @@ impl<'a> Round<'a> {
                 Err(failure.to_string())
             }
         };
-        let remark = outcome.as_ref().err().map(|error| line(error.chars().take(ERROR_BYTES_MAX).collect(), true));
+        let remark = match &outcome {
+            Err(error) => Some(line(error.chars().take(ERROR_BYTES_MAX).collect(), true)),
+            Ok(BehaviourOutput { remind: Some(new), .. }) if !behaviour.takes_own_reminders() => Some(line(
+                format!("reminder {} will run no code: add `reminder` to the behaviour's `on`", new.name),
+                false,
+            )),
+            Ok(_) => None,
+        };
         let lines = turn.logs.into_iter().map(|text| line(text, false)).chain(remark).collect();
         let (request, call) = if let BehaviourCause::Call(call) = cause {
             twin.used_keys.extend(call.key.clone());
