@@ -104,6 +104,8 @@ impl ClusterFeature {
     pub const CALLS: Self = Self::named("calls");
     /// Twins with more reminders than fit the entry of one turn.
     pub const MANY_REMINDERS: Self = Self::named("many-reminders");
+    /// Templates with `create`.
+    pub const TEMPLATE_CREATE: Self = Self::named("template-create");
 
     /// Declares a feature that nodes announce by name, and that the registry records at its first use. The name is stored: never change it.
     pub const fn named(name: &'static str) -> Self {

@@ -1,6 +1,9 @@
 //! Reads and edits the definitions, on the first cell's leader.
 
+use std::sync::Arc;
+
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use tokio::time::timeout;
 use twin_automation::{Coverage, Definitions, Rule, Sink};
 use twin_automation::{
@@ -107,6 +110,9 @@ impl Automation {
         }
         if tried.definition.has_member("required") {
             self.cell.require(ClusterFeature::COVERAGE).await?;
+        }
+        if tried.definition.has_member("create") {
+            self.cell.require(ClusterFeature::TEMPLATE_CREATE).await?;
         }
         if tried.definition.uses_blocks() {
             self.cell.require(ClusterFeature::RECORD).await?;
@@ -295,5 +301,15 @@ impl Automation {
     /// Reads their revision, which is cheaper. Blocks.
     pub fn stored_revision(&self) -> Result<u64, Refusal> {
         Ok(keys::read(self.cell.site_profiles().0, RowType::DEFINITIONS_REVISION.prefix)?.unwrap_or(0))
+    }
+
+    /// The definitions in this node's copy of the registry, compiled without the sites' profiles.
+    pub fn compiled_definitions(&self) -> Result<Arc<Definitions>, Refusal> {
+        let cache = self.cell.cache::<Mutex<Arc<Definitions>>>();
+        let mut cached = cache.lock();
+        if cached.revision != self.stored_revision()? {
+            *cached = Arc::new(Definitions::compile(&self.stored_definitions()?)?);
+        }
+        Ok(Arc::clone(&cached))
     }
 }

@@ -44,6 +44,8 @@ pub(crate) enum CellOf {
     SiteParameter,
     /// The cell of the twin in the path.
     Twin,
+    /// The cell of the twin in the path, or of the site in which a template would create it.
+    Addressee,
     /// The cell of the body's `site`; without it, the cell of the twin in the path.
     NewTwin,
     /// The cell of the lowest id in the body's `twins`.

@@ -14,6 +14,7 @@ use actix_web::http::uri::PathAndQuery;
 use actix_web::web::{Bytes, Data};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+use twin_automation_engine::Automation;
 use twin_cluster::{CellChangeError, FIRST_CELL};
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::CellId;
@@ -125,6 +126,12 @@ async fn find(rest: &Data<RestState>, route: &Route, request: &mut ServiceReques
         CellOf::Stream => named(rest, request)?,
         CellOf::SiteParameter => of_site(site_named(parameter(request, "site")?))?,
         CellOf::Twin => of_twin(twin_id(request.request()).ok())?,
+        CellOf::Addressee => match twin_id(request.request()).ok() {
+            Some(twin) if registry.cell_of_twin(&twin)? == FIRST_CELL => {
+                of_site(rest.cluster.cell.node().first_cell().feature::<Automation>().site_to_create_in(&twin)?)?
+            }
+            twin => of_twin(twin)?,
+        },
         CellOf::NewTwin => match site_named(body(request).await?.site) {
             None => of_twin(twin_id(request.request()).ok())?,
             site => of_site(site)?,

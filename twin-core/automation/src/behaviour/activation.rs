@@ -58,6 +58,7 @@ pub struct Activation<'a> {
     pub behaviour: &'a Behaviour,
     /// The twin, as the next turn sees it.
     pub snapshot: TwinSnapshot,
+    definitions: &'a Definitions,
     basis: TurnBasis,
 }
 
@@ -75,13 +76,18 @@ impl<'a> Activation<'a> {
         let behaviour = &definitions.behaviours[definitions.behaviour_of(twin)?];
         let state = agenda.behaviour.as_deref().filter(|state| state.number == behaviour.number);
         let snapshot = TwinSnapshot::of(twin, state.and_then(|state| state.state.clone()))?;
-        Some(Self { behaviour, snapshot, basis: TurnBasis::of(twin, definitions.revision, state)? })
+        Some(Self { behaviour, snapshot, definitions, basis: TurnBasis::of(twin, definitions.revision, state)? })
     }
 
     /// Is the item for this behaviour to run? If not, it is discarded.
     pub fn takes(&self, sequence: u64, item: &MailItem) -> bool {
+        // A message that was posted before its twin existed has no incarnation.
+        let creates = || {
+            item.incarnation.get() == 0
+                && self.definitions.creation(&self.snapshot.id, &self.snapshot.site, &item.cause).is_some()
+        };
         sequence > self.basis.consumed
-            && item.incarnation == self.basis.incarnation
+            && (item.incarnation == self.basis.incarnation || creates())
             && self.behaviour.takes(&item.cause, &self.snapshot.site)
     }
 

@@ -1,5 +1,7 @@
 //! Templates, which give new twins their values, describe them for people, and admit devices.
 
+mod creation;
+
 use std::collections::BTreeSet;
 
 use twin_core::command::{Precondition, TwinCommand};
@@ -30,6 +32,8 @@ pub(crate) struct Template {
     desired: Members,
     /// The most matching twins that a site may have for a further device to be admitted.
     admit: Option<usize>,
+    /// The first call or message to a matching id creates its twin.
+    creates: bool,
     title: Option<String>,
     properties: Members,
     pub(crate) messages: Option<MessageMap>,
@@ -85,7 +89,7 @@ pub struct TwinDescription {
 
 impl Template {
     pub(super) fn parse(stored: &StoredDefinition) -> Result<Self, Refusal> {
-        let known = ["id", "where", "tags", "desired", "admit", "title", "properties", "messages"];
+        let known = ["id", "where", "tags", "desired", "admit", "create", "title", "properties", "messages"];
         let body = Body::new(&stored.body, Path::root(), "a template", &known)?;
         let pattern = body.text("id")?.map(IdPattern::parse).transpose().map_err(|why| body.invalid("id", why))?;
         let admit = body.read(
@@ -102,6 +106,13 @@ impl Template {
                 "admit needs an `id` of devices with {site}, such as {site}-fridge-*, because ids are global",
             ));
         }
+        let creates = body.read("create", "true or false", |value| matches!(value, Value::Bool(_)).then_some(value))?;
+        let creates = creates == Some(&Value::Bool(true));
+        if creates && admit.is_none() {
+            return Err(
+                body.invalid("create", "create needs `admit`, the most such twins of a site, and an `id` with {site}")
+            );
+        }
         let properties = body.read("properties", "an object", Value::as_object)?.cloned().unwrap_or_default();
         properties
             .iter()
@@ -114,6 +125,7 @@ impl Template {
             tags: section(&body, SectionKind::Tags)?,
             desired: section(&body, SectionKind::Desired)?,
             admit,
+            creates,
             title: short_text(&body, "title")?.map(str::to_owned),
             properties,
             messages: MessageMap::parse(&stored.name, &body)?,
@@ -296,7 +308,11 @@ impl Definitions {
 
     /// The terms of the first template that admits this device.
     pub fn admission(&self, id: &TwinId, site: &SiteId) -> Option<Admission> {
-        let admitting = || self.templates.iter().filter(|template| template.admit.is_some());
+        self.admission_by(id, site, |template| template.admit.is_some())
+    }
+
+    fn admission_by(&self, id: &TwinId, site: &SiteId, admits: fn(&Template) -> bool) -> Option<Admission> {
+        let admitting = || self.templates.iter().filter(|template| admits(template));
         let twin = admitting().next().map(|_| draft(id, site, &Members::new()))?;
         let template = admitting().find(|template| template.selects(&twin))?;
         Some(Admission {

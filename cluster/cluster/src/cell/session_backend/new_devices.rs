@@ -74,7 +74,7 @@ pub(super) fn undecided(twin: &TwinId) -> Refusal {
 
 impl CellHandle {
     /// Takes one of a site's admissions for a device, or says why not. An error decides nothing.
-    pub(super) async fn admit_device(
+    pub(crate) async fn admit_device(
         &self,
         twin: &TwinId,
         site: &SiteId,

@@ -5,9 +5,11 @@ use twin_core::ids::{GatewayId, SiteId, TwinId};
 use twin_core::limits::TAKEOVER_AFTER;
 use twin_core::refusal::Refusal;
 
+use crate::AdmissionTerms;
 use crate::cell::MethodCall;
 use crate::cell::gateways::MethodAnswer;
 use crate::feature::FeatureContext;
+use crate::registry::directory::EnrolmentPolicy;
 
 /// The devices of a cell that this node leads.
 #[derive(Clone, Copy)]
@@ -17,6 +19,19 @@ impl Devices<'_> {
     /// Calls a method of a device, at most once.
     pub async fn call_method(self, twin: &TwinId, call: MethodCall) -> Result<MethodAnswer, Refusal> {
         self.0.cell.call_method(twin, call).await
+    }
+
+    /// Takes one of a site's admissions for a new twin, or says why not. An error decides nothing.
+    pub async fn admit(
+        self,
+        twin: &TwinId,
+        site: &SiteId,
+        terms: AdmissionTerms,
+    ) -> Result<Result<(), &'static str>, Refusal> {
+        if self.0.cell.directory.open_site(site)?.enrolment == EnrolmentPolicy::List {
+            return Ok(Err("the site's enrolment is `list`"));
+        }
+        self.0.cell.admit_device(twin, site, terms).await
     }
 
     /// Takes the ids of the twins that were deleted while the gateway's present session served them. `None`: they were too many to keep.

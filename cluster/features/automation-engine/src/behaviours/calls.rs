@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::time::timeout;
-use twin_automation::{Call, CallerKind};
+use twin_automation::{BehaviourCause, Call, CallerKind};
 use twin_cluster::feature::{Feature, FeatureContext, async_trait};
 
 use twin_consensus::refusals::owner_changed;
@@ -53,6 +53,7 @@ impl Calls {
         };
         let mut site = find_site()?;
         if site.is_none() || !runtime.is_active() {
+            automation.create_for(twin, limit, &BehaviourCause::Call(Box::new(call.clone()))).await?;
             // Only the grain's answer is current, and tells a twin that is missing from one that is moving.
             if automation.behaviour(twin, limit).await?.is_none() {
                 return Ok(CallResponse::NotCallable(NO_BEHAVIOUR.to_owned()).into());

@@ -7,7 +7,7 @@
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
-use twin_automation::{Message, TwinResponse};
+use twin_automation::{BehaviourCause, Message, TwinResponse};
 use twin_cluster::FIRST_CELL;
 use twin_consensus::boxed_future;
 use twin_consensus::limits::RETRY_UNAVAILABLE_MS;
@@ -151,6 +151,21 @@ impl Automation {
         if self.cell.site_epoch(&site)?.is_none() || self.is_deleting(&site) {
             return Ok(vec![Receipt::Undeliverable; messages.len()]);
         }
+        // Before any message is posted, so that those to one twin keep their order.
+        let mut creations = Vec::new();
+        for message in messages.iter().filter(|message| message.from.as_ref().is_none_or(|from| from.site != site)) {
+            creations.push(async {
+                self.create_for(&message.to, Some(&site), &BehaviourCause::Message(Box::new(message.clone()))).await
+            });
+        }
+        if let Some(refusal) = join_all(creations)
+            .await
+            .into_iter()
+            .filter_map(Result::err)
+            .find(|refusal| refusal.retry_after().is_some())
+        {
+            return Err(refusal);
+        }
         let take = async |message: Message| {
             if message.from.as_ref().is_some_and(|from| from.site == site) {
                 self.take_back(&site, message).await
@@ -160,13 +175,15 @@ impl Automation {
         };
         let revision = self.leader()?.runtime.definitions().revision;
         let answers = join_all(messages.into_iter().map(take)).await;
-        // A further cell may have missed a new behaviour.
+        // A further cell may have missed a new behaviour or template.
         let may_lag = self.cell.id() != FIRST_CELL
-            && answers.iter().any(|answer| matches!(answer, Ok(TwinResponse::NotFound)))
+            && answers
+                .iter()
+                .any(|answer| matches!(answer, Ok(TwinResponse::NotFound) | Err(Refusal::NotFound { .. })))
             && (self.refresh().await.is_err() || self.stored_revision() != Ok(revision));
         let receipt = |answer: Result<TwinResponse, Refusal>| match answer {
             Ok(TwinResponse::Done) => Receipt::Accepted,
-            Ok(TwinResponse::NotFound) if may_lag => Receipt::Retry,
+            Ok(TwinResponse::NotFound) | Err(Refusal::NotFound { .. }) if may_lag => Receipt::Retry,
             Ok(_) | Err(Refusal::NotFound { .. }) => Receipt::Undeliverable,
             Err(_) => Receipt::Retry,
         };

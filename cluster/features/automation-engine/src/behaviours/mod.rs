@@ -11,6 +11,7 @@
 mod calls;
 mod code;
 pub(crate) mod courier;
+mod creation;
 mod editing;
 mod inbox;
 mod invoker;
@@ -40,6 +41,7 @@ pub(crate) struct Behaviours {
     /// The sites to which each site has messages.
     remote: schedule::Schedule<SiteId>,
     code: code::CodeCache,
+    refused_creations: creation::RefusedCreations,
     logs: logs::Logs,
     overruns: worker::Overruns,
 }

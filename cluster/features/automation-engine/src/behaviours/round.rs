@@ -19,7 +19,7 @@ use super::logs::LogLine;
 use super::mailbox::StoredMail;
 use super::schedule::{Claim, Next};
 use super::waiting_calls::WaitingCall;
-use super::{inbox, invoker};
+use super::{creation, inbox, invoker};
 use crate::batch::Batch;
 use crate::jobs::Leader;
 use crate::limits::{CELL_TIMEOUT, RETRY_PAUSE, ROUND_WAIT_MAX, RUNNER_RETRY_PAUSE};
@@ -82,7 +82,13 @@ pub(super) async fn run(leader: &Leader, runner: usize, claim: &mut Claim<'_, Tw
     let keys = |twin: &Claimed| twin.calls.iter().filter_map(|waiting| waiting.call.key.clone()).collect();
     let twins = claimed.iter().map(|twin| (twin.address.clone(), keys(twin))).collect();
     let inboxes = leader.blocking(move |leader| inbox::read_all(leader, twins)).await?;
-    let inboxes = inboxes.into_iter().map(|inbox| inbox.map_err(|_| Next::After(RUNNER_RETRY_PAUSE))).collect();
+    let mut prepared = Vec::new();
+    for (inbox, Claimed { address, .. }) in inboxes.into_iter().zip(&claimed) {
+        prepared.push(async move {
+            creation::create_for_mail(leader, address, inbox.map_err(|_| Next::After(RUNNER_RETRY_PAUSE))?).await
+        });
+    }
+    let inboxes = join_all(prepared).await;
     let mut runner = leader.runtime.settings.runners.lock(runner).await;
     // Taken after the items, so that no item is judged by older definitions than those that posted it.
     let definitions = leader.runtime.definitions();
@@ -132,7 +138,10 @@ pub(super) async fn run(leader: &Leader, runner: usize, claim: &mut Claim<'_, Tw
 }
 
 /// Runs a request that may need another cell. `None`: the round's other twins cannot wait for it any longer.
-async fn briefly<T: Send + 'static>(leader: &Leader, request: impl Future<Output = T> + Send + 'static) -> Option<T> {
+pub(super) async fn briefly<T: Send + 'static>(
+    leader: &Leader,
+    request: impl Future<Output = T> + Send + 'static,
+) -> Option<T> {
     timeout(ROUND_WAIT_MAX, leader.cell.spawn(timeout(CELL_TIMEOUT, request))).await.ok()?.ok()??.ok()
 }
 

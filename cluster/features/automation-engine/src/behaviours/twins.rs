@@ -4,7 +4,7 @@
 //! would use up the keys of the twin's writers.
 
 use twin_automation::{
-    BehaviourOutput, BehaviourView, Environment as _, Message, TwinRequest, TwinResponse, TwinSnapshot,
+    BehaviourCause, BehaviourOutput, BehaviourView, Environment as _, Message, TwinRequest, TwinResponse, TwinSnapshot,
 };
 use twin_consensus::refusals::owner_changed;
 use twin_core::grain::TurnHook as _;
@@ -60,6 +60,7 @@ impl Automation {
         if !runtime.is_active() {
             return self.behaviour(twin, limit).await.map(|_| None);
         }
+        self.create_for(twin, limit, &BehaviourCause::Message(Box::new(message.clone()))).await?;
         Ok(match self.post_message(limit, message, once).await? {
             TwinResponse::Done => Some((id, false)),
             TwinResponse::Replayed => Some((id, true)),

@@ -81,7 +81,7 @@ routes! {
     }
 
     POST "/twins/{id}/messages/{name}" => send {
-        scope: Steer, cell: Twin, site_tokens: ClusterAccess, idempotency: Keyed(KEYS),
+        scope: Steer, cell: Addressee, site_tokens: ClusterAccess, idempotency: Keyed(KEYS),
         openapi(
             tag = "automation", operation_id = "sendMessage",
             summary = "Sends a message to a twin's behaviour", description = "An accepted message runs exactly once. Without an idempotency key, repeating the request sends a second message.",

@@ -18,7 +18,7 @@ use crate::routing::caller::{Caller, Credential};
 
 routes! {
     POST "/twins/{id}/calls/{name}" => call {
-        scope: Steer, cell: Twin, site_tokens: ClusterAccess, idempotency: Keyed(KEYS),
+        scope: Steer, cell: Addressee, site_tokens: ClusterAccess, idempotency: Keyed(KEYS),
         openapi(
             tag = "automation", operation_id = "callBehaviour",
             summary = "Calls a twin's behaviour, and returns its reply",

@@ -100,6 +100,9 @@ pub(super) struct TemplateInput {
     /// Registers a matching device at its first report, while its site has fewer twins than this that match `id`.
     #[schema(nullable = false, minimum = 1, maximum = 20_000)]
     admit: Option<u32>,
+    /// Lets the first call or message to a matching id create its twin. Needs `admit`.
+    #[schema(nullable = false)]
+    create: Option<bool>,
     /// Turns the devices' telemetry, and messages by HTTP, into reported values: `reported`, `except`, `values`, `invalid`, `valid`, `time`,
     /// `zone`, `each`, `expect`, `twin` and `preset`.
     #[schema(nullable = false, value_type = Option<Object>)]

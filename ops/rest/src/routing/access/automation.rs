@@ -153,12 +153,22 @@ impl AutomationAccess<'_> {
         message: (DefinitionName, &Value),
         once: Option<KeyedChange>,
     ) -> Result<Option<(String, bool)>, Refusal> {
-        self.automation.send_message(twin, self.access.limit_of(twin).await?.as_ref(), message, once).await
+        self.automation.send_message(twin, self.limit_of_addressee(twin).await?.as_ref(), message, once).await
     }
 
     /// See [`Calls::call`].
     pub(crate) async fn call(&self, twin: &TwinId, call: Call) -> Result<Called, Refusal> {
-        self.access.cell.feature::<Calls>().call(twin, self.access.limit_of(twin).await?.as_ref(), call).await
+        self.access.cell.feature::<Calls>().call(twin, self.limit_of_addressee(twin).await?.as_ref(), call).await
+    }
+
+    /// The limit for a request that may create its twin.
+    async fn limit_of_addressee(&self, twin: &TwinId) -> Result<Option<SiteId>, Refusal> {
+        if let Some(group) = self.access.group()
+            && let Some(site) = self.automation.site_to_create_in(twin)?.filter(|site| group.contains(site))
+        {
+            return Ok(Some(site));
+        }
+        self.access.limit_of(twin).await
     }
 
     pub(crate) async fn held_values(&self, twin: &TwinId) -> Result<Vec<HeldValue>, Refusal> {
