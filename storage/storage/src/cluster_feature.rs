@@ -106,6 +106,8 @@ impl ClusterFeature {
     pub const MANY_REMINDERS: Self = Self::named("many-reminders");
     /// Templates with `create`.
     pub const TEMPLATE_CREATE: Self = Self::named("template-create");
+    /// Policies with `except`.
+    pub const POLICY_EXCEPT: Self = Self::named("policy-except");
 
     /// Declares a feature that nodes announce by name, and that the registry records at its first use. The name is stored: never change it.
     pub const fn named(name: &'static str) -> Self {

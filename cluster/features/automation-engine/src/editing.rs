@@ -114,6 +114,9 @@ impl Automation {
         if tried.definition.has_member("create") {
             self.cell.require(ClusterFeature::TEMPLATE_CREATE).await?;
         }
+        if tried.definition.has_member("except") {
+            self.cell.require(ClusterFeature::POLICY_EXCEPT).await?;
+        }
         if tried.definition.uses_blocks() {
             self.cell.require(ClusterFeature::RECORD).await?;
             self.cell.require(ClusterFeature::SERIES_BLOCKS).await?;

@@ -102,6 +102,7 @@ impl Feature for Automation {
         ClusterFeature::TEMPLATES,
         ClusterFeature::COVERAGE,
         ClusterFeature::MANY_REMINDERS,
+        ClusterFeature::POLICY_EXCEPT,
         ClusterFeature::TEMPLATE_CREATE,
     ];
     const REQUEST_NAME: &'static str = FEATURE_NAME;

@@ -22,6 +22,7 @@ pub(crate) struct Policy {
     pub(crate) revision: u64,
     selector: Selector,
     names: Option<Vec<String>>,
+    except: Vec<String>,
     severities: Option<Vec<Severity>>,
     pub(crate) steps: Vec<Step>,
     /// Gets the steps that reach nobody.
@@ -107,7 +108,8 @@ pub(crate) fn step_sink<'d>(definitions: &'d Definitions, name: &DefinitionName)
 
 impl Policy {
     pub(crate) fn parse(body: &Value) -> Result<Self, Refusal> {
-        let body = Body::new(body, Path::root(), "a policy", &["where", "alarms", "severity", "steps", "fallback"])?;
+        let body =
+            Body::new(body, Path::root(), "a policy", &["where", "alarms", "except", "severity", "steps", "fallback"])?;
         let steps =
             body.read("steps", "an array", |steps| if let Value::Array(steps) = steps { Some(steps) } else { None })?;
         let steps = steps.ok_or_else(|| body.missing("steps"))?;
@@ -126,11 +128,16 @@ impl Policy {
                 Severity::ALL.into_iter().find(|severity| *severity > Severity::Info && severity.name() == *name);
             known.ok_or_else(|| body.invalid("severity", "severity must list some of warning, major and critical"))
         };
+        let except = body.texts("except")?;
+        if except.is_some() && list("alarms")?.is_some() {
+            return Err(body.invalid("except", "a policy has either `alarms` or `except`"));
+        }
         Ok(Self {
             number: 0,
             revision: 0,
             selector: Selector::parse(&body)?,
             names: list("alarms")?.map(|names| names.into_iter().map(str::to_owned).collect()),
+            except: except.into_iter().flatten().map(str::to_owned).collect(),
             severities: list("severity")?.map(|names| names.iter().map(severity).collect()).transpose()?,
             steps: steps.iter().zip(0..).map(step).collect::<Result<_, _>>()?,
             fallback: Target::parse(&body, "fallback")?,
@@ -164,6 +171,7 @@ impl Policy {
     pub(crate) fn takes(&self, name: &str, severity: Severity, owner: TwinFields<'_>) -> bool {
         self.severities.as_ref().is_none_or(|severities| severities.contains(&severity))
             && self.names.as_ref().is_none_or(|names| names.iter().any(|own| own == name))
+            && self.except.iter().all(|other| other != name)
             && self.selector.selects(owner)
     }
 

@@ -419,6 +419,9 @@ pub(super) struct PolicyInput {
     /// The names of the alarms; all by default.
     #[schema(nullable = false)]
     alarms: Option<Vec<String>>,
+    /// The names of alarms to leave out, in place of `alarms`.
+    #[schema(nullable = false)]
+    except: Option<Vec<String>>,
     /// Any of `warning`, `major` and `critical`; all by default.
     #[schema(nullable = false)]
     severity: Option<Vec<String>>,
