@@ -10,10 +10,9 @@ use crate::audit::GatewayProcessConfig;
 use crate::audit::behaviours::BehaviourAuditArgs;
 use crate::audit::store::StoreAuditArgs;
 use crate::cluster::NodeFault;
-use crate::cluster::args::{DrainArgs, FailoverArgs, JoinArgs, ReturningNodeArgs, StoreArgs};
-use crate::cluster::cells::args::{CellLoadArgs, NearestCellArgs, RepeatedRunArgs, SiteMoveArgs};
+use crate::cluster::args::{FailoverArgs, JoinArgs};
+use crate::cluster::cells::args::SiteMoveArgs;
 use crate::content::{ContentArgs, ContentGatewayArgs};
-use crate::links::args::{LinkComparisonArgs, LinksArgs};
 use crate::member::ClusterMemberArgs;
 use crate::mqtt::args::{MqttArgs, MqttAuditArgs};
 
@@ -35,32 +34,12 @@ pub(crate) enum Command {
     StoreAudit(StoreAuditArgs),
     /// How long a store waits when the active one of three nodes is killed, paused or cut off
     Failover(FailoverArgs),
-    /// The longest write while the active one of three nodes gives its lead away under load
-    Drain(DrainArgs),
-    /// Throughput while a standby that was offline catches up
-    Returning(ReturningNodeArgs),
     /// How long a third node takes to join a cluster of many twins, and what its clients notice
     Join(JoinArgs),
     /// The longest write while a store moves between cells under load
     SiteMove(SiteMoveArgs),
-    /// How long a store waits when the leader of its cell is killed, and what the store of another cell notices
-    CellFailover(RepeatedRunArgs),
-    /// CPU of the busiest node for an update with several cells, beside that with one
-    CellLoad(CellLoadArgs),
-    /// Memory and CPU that a further cell takes of an idle node
-    CellIdle(StoreArgs),
-    /// The ack of a store beside one of three distant nodes, by the place of its cell's leader and voters
-    CellDistance(StoreArgs),
-    /// Stores with lines of 5 to 80 ms find their nearest cell: the ack before and after
-    Nearest(NearestCellArgs),
     /// How long the gateways of a store wait when the one that holds their uplink is killed or hangs
     Uplink(UplinkArgs),
-    /// The longest write while the uplink of a store goes to another gateway as planned
-    HandOver(LinksArgs),
-    /// A store with a link for each gateway, with one for all, and over TCP: the same traffic, the most that each carries, and quiet
-    Ways(LinkComparisonArgs),
-    /// A gateway with much to say behind a thin line, and what the others notice
-    Backlog(LinksArgs),
     /// Content delivery over a line of 3 Mbit/s, compared with nginx and curl, and the durability of uploads
     Content(ContentArgs),
     /// Kills a node under reports over MQTT and counts what had a PUBACK and is missing

@@ -6,11 +6,9 @@ mod process;
 mod quic_echo;
 mod ractor_call;
 mod redb_appends;
-mod redb_flush;
 
 pub(crate) use actix::{serve as serve_actix, start as start_actix};
 pub(crate) use fdatasync::fdatasync;
 pub(crate) use quic_echo::{QuicEchoServer, serve as serve_echo};
 pub(crate) use ractor_call::ractor_calls;
 pub(crate) use redb_appends::RedbAppends;
-pub(crate) use redb_flush::redb_flush;

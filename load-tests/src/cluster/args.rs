@@ -26,28 +26,10 @@ pub(crate) struct FailoverArgs {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct DrainArgs {
-    /// Number of times that the active node is drained
-    #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=10_000))]
-    pub(crate) times: u32,
-    #[command(flatten)]
-    pub(crate) load: LoadArgs,
-}
-
-#[derive(Debug, Args)]
 pub(crate) struct JoinArgs {
     /// Twins that the cluster has
     #[arg(long, value_name = "N", default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(100..=10_000_000))]
     pub(crate) twins: u64,
-    #[command(flatten)]
-    pub(crate) load: LoadArgs,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct ReturningNodeArgs {
-    /// How long the standby is away
-    #[arg(long, value_name = "S", default_value_t = 180, value_parser = clap::value_parser!(u64).range(1..=86_400))]
-    pub(crate) away_seconds: u64,
     #[command(flatten)]
     pub(crate) load: LoadArgs,
 }

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use http::Method;
 use serde_json::{Value, json};
 
-use super::query::QUESTION;
 use super::rules::put_rules;
 use crate::bench::BenchmarkContext;
 use crate::document::ReportDocuments;
@@ -21,6 +20,9 @@ use crate::stage::{NodeWithFleet, SITE};
 const IDLE_PERCENT_MAX: f64 = 3.0;
 const PREVIEW_S_MAX: f64 = 15.0;
 const PERIOD_TIMES: f64 = 50.0;
+
+const QUESTION: &str = "SELECT properties.reported.page AS page, COUNT() AS labels, AVG(properties.reported.temperature) AS temperature \
+                        FROM devices WHERE properties.reported.battery < 2.75 GROUP BY properties.reported.page";
 
 pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
     let documents = ReportDocuments::prepare(DOCUMENT_BYTES)?;

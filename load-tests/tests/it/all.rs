@@ -37,8 +37,8 @@ fn figure<'a>(report: &'a serde_json::Value, scenario: &str, name: &str) -> &'a 
 
 #[test]
 #[ignore = "a benchmark scenario: `.ci/run long` runs it"]
-fn updates_and_bytes_stand_beside_their_baselines() {
-    let (table, report, plots) = tiny("W1,B1");
+fn updates_stand_beside_their_baselines() {
+    let (table, report, plots) = tiny("W1");
     for name in [
         "durable reported updates",
         "raw durable redb appends",
@@ -49,7 +49,6 @@ fn updates_and_bytes_stand_beside_their_baselines() {
     ] {
         assert!(median(&report, "W1", name) > 0.0, "{name} in {report}");
     }
-    assert!(median(&report, "B1", "bytes of frames") > 0.0, "{report}");
     assert_eq!(plots, ["throughput-over-batch.svg"]);
     assert!(table.contains("of raw redb appends"), "{table}");
     assert!(table.contains("TOO NOISY TO BELIEVE") || !cfg!(debug_assertions), "{table}");
@@ -65,10 +64,8 @@ fn a_scenario_that_does_not_exist_is_refused_by_name() {
 
 #[test]
 #[ignore = "a benchmark scenario: `.ci/run long` runs it"]
-fn seeded_twins_are_read_and_weighed_as_any_other() {
-    let (_, report, plots) = tiny("A1,M1");
-    assert!(median(&report, "A1", "cold activations") > 0.0, "{report}");
-    assert!(median(&report, "A1", "cold read p99") > 0.0, "{report}");
+fn seeded_twins_are_weighed_as_any_other() {
+    let (_, report, plots) = tiny("M1");
     assert!(median(&report, "M1", "idle node") > 1.0, "{report}");
     assert!(median(&report, "M1", "state file per registered twin, of 2000") > 100.0, "{report}");
     // Of so few it may be anything.
@@ -78,42 +75,11 @@ fn seeded_twins_are_read_and_weighed_as_any_other() {
 
 #[test]
 #[ignore = "a benchmark scenario: `.ci/run long` runs it"]
-fn reports_of_any_seeded_twin_stand_beside_redb_alone() {
-    let (_, report, plots) = tiny("S1,T1");
-    for name in [
-        "durable updates, random over 2000",
-        "redb alone, random hot rows",
-        "cold activations of it",
-        "highest resident, random over 2000",
-        "state file per registered twin",
-    ] {
-        assert!(median(&report, "S1", name) > 0.0, "{name} in {report}");
-    }
-    assert!(median(&report, "S1", "most log / budget, random") <= 1.0, "{report}");
+fn starts_are_timed_after_a_stop_and_after_a_kill() {
+    let (_, report, _) = tiny("T1");
     assert!(median(&report, "T1", "start to serving, 2000 twins, clean") > 0.0, "{report}");
     let killed = figure(&report, "T1", "start to serving, 2000 twins, after kill -9");
     assert_eq!(killed["target"]["at_most"], 3000.0, "{killed}");
-    assert_eq!(plots, ["throughput-over-twins.svg"]);
-}
-
-#[test]
-#[ignore = "a benchmark scenario: `.ci/run long` runs it"]
-fn sealing_backups_and_observers_stand_beside_a_node_without() {
-    let (table, report, _) = tiny("E1,K1,O1,O2");
-    for name in ["durable updates, sealed", "CPU of the node, sealed", "state file a twin, sealed"] {
-        assert!(median(&report, "E1", name) > 0.0, "{name} in {report}");
-    }
-    for name in ["p99 of acks at 2000/s without", "p99 of acks at 2000/s during backups", "a backup, 2000 seeded twins"]
-    {
-        assert!(median(&report, "K1", name) > 0.0, "{name} in {report}");
-    }
-    for name in ["durable updates beside an observer / without", "CPU of the node beside an observer"] {
-        assert!(median(&report, "O1", name) > 0.0, "{name} in {report}");
-    }
-    for name in ["p99 of acks beside ten consoles / without", "asked by the consoles"] {
-        assert!(median(&report, "O2", name) > 0.0, "{name} in {report}");
-    }
-    assert!(table.contains("of plain"), "{table}");
 }
 
 #[test]
@@ -124,16 +90,6 @@ fn a_cold_fleet_runs_laps_trickles_and_is_queried() {
         assert!(median(&report, scenario, name) > 0.0, "{name} in {report}");
     }
     assert!(median(&report, "S3", "the same without the log's padding") > 300.0, "{report}");
-}
-
-#[test]
-#[ignore = "a benchmark scenario: `.ci/run long` runs it"]
-fn questions_stand_beside_a_node_that_is_asked_nothing() {
-    let (_, report, _) = tiny("Q1");
-    for name in ["a question of 2000 twins", "p99 of acks beside questions / without", "p50 of acks without questions"]
-    {
-        assert!(median(&report, "Q1", name) > 0.0, "{name} in {report}");
-    }
 }
 
 #[test]
@@ -180,22 +136,6 @@ fn three_nodes_stand_beside_one() {
         assert!(median(&report, "W3", name) > 0.0, "{name} in {report}");
     }
     assert!(median(&report, "W3", "the machine stood still") >= 0.0, "{report}");
-}
-
-#[test]
-#[ignore = "a benchmark scenario: `.ci/run long` runs it"]
-fn a_change_of_all_prices_stands_beside_the_same_as_a_batch() {
-    let (_, report, _) = tiny("D2");
-    assert!(median(&report, "D2", "until the last is applied, by a change / by a batch") > 0.0, "{report}");
-}
-
-#[test]
-#[ignore = "a benchmark scenario: `.ci/run long` runs it"]
-fn a_price_list_is_compared_with_a_tenth_of_it() {
-    let (_, report, _) = tiny("L1");
-    for key in ["ids", "site and tag"] {
-        assert!(median(&report, "L1", &format!("CPU for ten times the lines, by {key}")) > 0.0, "{report}");
-    }
 }
 
 #[test]

@@ -43,27 +43,6 @@ fn a_store_goes_on_when_the_active_node_is_killed_and_loses_nothing() {
 
 #[test]
 #[ignore = "a benchmark scenario: `.ci/run long` runs it"]
-fn a_store_goes_on_while_the_active_node_is_drained_and_loses_nothing() {
-    let figure = measure(&["drain", "--times", "1"]);
-    assert_eq!(figure("lost, taken twice or refused")["median"], 0.0);
-    let longest = figure("longest write of a drain");
-    assert!(
-        longest["median"].as_f64().unwrap() > 0.0 && longest["share"]["median"].as_f64().unwrap() > 0.0,
-        "{longest}"
-    );
-}
-
-#[test]
-#[ignore = "a benchmark scenario: `.ci/run long` runs it"]
-fn a_standby_comes_back_and_gets_what_it_missed() {
-    let figure = measure(&["returning", "--away-seconds", "1"]);
-    assert_eq!(figure("lost, taken twice or refused")["median"], 0.0);
-    assert!(figure("what the others keep of their rate")["median"].as_f64().unwrap() > 0.0);
-    assert!(figure("until it has caught up")["median"].as_f64().unwrap() > 0.0);
-}
-
-#[test]
-#[ignore = "a benchmark scenario: `.ci/run long` runs it"]
 fn a_third_node_joins_and_has_all_twins() {
     let figure = measure(&["join", "--twins", "1000"]);
     assert_eq!(figure("lost, taken twice or refused")["median"], 0.0);

@@ -27,24 +27,3 @@ pub(crate) struct SiteMoveArgs {
     #[command(flatten)]
     pub(crate) run: RepeatedRunArgs,
 }
-
-#[derive(Debug, Args)]
-pub(crate) struct CellLoadArgs {
-    /// Nodes, and so cells, of which the first stays empty
-    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=16))]
-    pub(crate) nodes: u8,
-    #[command(flatten)]
-    pub(crate) store: StoreArgs,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct NearestCellArgs {
-    /// Stores, which come one after the other
-    #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=10_000))]
-    pub(crate) stores: u32,
-    /// Random seed for the latencies of the stores' links
-    #[arg(long, value_name = "SEED", default_value_t = 1)]
-    pub(crate) seed: u64,
-    #[command(flatten)]
-    pub(crate) store: StoreArgs,
-}
