@@ -130,7 +130,7 @@ impl BenchmarkContext {
 
     /// A node that has not been started, with a directory of its own.
     pub(crate) fn node(&mut self) -> anyhow::Result<NodeSpec> {
-        Ok(NodeSpec::new(None, self.directory("node")?.join("data")))
+        Ok(NodeSpec::new(self.twinds.get(1).cloned(), self.directory("node")?.join("data")))
     }
 
     /// A node that does not run and has this many registered twins in `site`. Made once in a run; a second call gets the same

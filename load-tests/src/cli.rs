@@ -215,7 +215,7 @@ pub(crate) struct AllArgs {
     /// W2 takes shares of this many updates a second where W1 is not run: builds can be compared under the same load
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1_000..))]
     pub(crate) w1_per_s: Option<u32>,
-    /// The two builds of twind that V1 compares
+    /// The two builds of twind that V1, S2 and U4 compare. Other scenarios run the second
     #[arg(long, value_names = ["BEFORE", "AFTER"], num_args = 2)]
     pub(crate) twinds: Vec<PathBuf>,
     /// Write the figures to this file, too

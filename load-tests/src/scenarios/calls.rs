@@ -1,12 +1,13 @@
-//! U4: calls of durable JavaScript counters over HTTP/1.1, beside Restate, workerd, and one-way messages to the first build of `--twinds`.
+//! U4: calls of durable JavaScript counters over HTTP/1.1, beside Restate, workerd, and the first build of `--twinds`.
 //!
 //! Each system runs alone, in turn, and every counter is called once before the measurement. Our calls have idempotency keys; the peers'
 //! have none.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::ensure;
 use serde_json::json;
@@ -25,11 +26,7 @@ const COUNTERS_MAX: u32 = 1000;
 const CALLERS: u32 = 64;
 /// Keys that the hot twin gets, within its 16 MiB. Its later calls have none.
 const HOT_KEYS_MAX: u64 = 150_000;
-/// Short enough that the messages fit the site's mailbox.
-const MESSAGES_SLICE: Duration = Duration::from_secs(1);
-const TURNS: &str = "twinmesh_behaviour_turns_total";
 const CALLED: &str = "export const add = ({ state }) => ({ state: state + 1, reply: state + 1 });";
-const MESSAGED: &str = "function turn({ state }) { return { state: state + 1 }; }";
 
 /// Builds the request with a serial number, for a counter.
 type MakeRequest = Arc<dyn Fn(u64, u64) -> Request + Send + Sync>;
@@ -109,15 +106,10 @@ fn counter_count(bench: &BenchmarkContext) -> u32 {
     bench.plan.hot_per_gateway.min(COUNTERS_MAX)
 }
 
-fn start(
-    bench: &BenchmarkContext,
-    spec: &mut NodeSpec,
-    on: &str,
-    code: &str,
-) -> anyhow::Result<(NodeProcess, NodeRestClient)> {
+fn start(bench: &BenchmarkContext, spec: &mut NodeSpec) -> anyhow::Result<(NodeProcess, NodeRestClient)> {
     let node = spec.start()?;
     let rest = spec.rest()?;
-    rest.put("behaviours/counter", &json!({"on": [on], "code": code}))?;
+    rest.put("behaviours/counter", &json!({"on": ["call"], "code": CALLED}))?;
     for counter in 0..counter_count(bench) {
         rest.put(&format!("twins/c{counter}"), &json!({}))?;
     }
@@ -125,10 +117,11 @@ fn start(
 }
 
 pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
-    let ours = our_calls(bench)?;
+    let ours = our_calls(bench, "Twinmesh", bench.twinds.get(1).cloned())?;
     let restate = peer(bench, "Restate")?;
     let workerd = peer(bench, "workerd")?;
-    let earlier = earlier_turns(bench)?;
+    let earlier =
+        bench.twinds.first().cloned().map(|twind| our_calls(bench, "the earlier build", Some(twind))).transpose()?;
     let mut compare = |name: &str, ours: &[f64], theirs: Option<&Vec<f64>>, target| {
         bench
             .figures
@@ -146,7 +139,12 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
         workerd.as_ref().map(|peer| &peer.spread_per_s),
         FigureTarget::AtLeast(3.0),
     );
-    compare("calls / the earlier build's turns", &ours.spread_per_s, earlier.as_ref(), FigureTarget::AtLeast(3.0));
+    compare(
+        "calls / the earlier build's",
+        &ours.spread_per_s,
+        earlier.as_ref().map(|earlier| &earlier.spread_per_s),
+        FigureTarget::AtLeast(1.5),
+    );
     compare(
         "one caller's median / workerd's",
         &ours.median_ms,
@@ -170,9 +168,9 @@ fn record(bench: &mut BenchmarkContext, name: &str, rates: &Rates) {
     ]);
 }
 
-fn our_calls(bench: &mut BenchmarkContext) -> anyhow::Result<Rates> {
-    let mut spec = bench.node()?;
-    let (node, rest) = start(bench, &mut spec, "call", CALLED)?;
+fn our_calls(bench: &mut BenchmarkContext, name: &str, twind: Option<PathBuf>) -> anyhow::Result<Rates> {
+    let mut spec = NodeSpec { twind, ..bench.node()? };
+    let (node, rest) = start(bench, &mut spec)?;
     let token = rest.token().to_owned();
     let hot_keys = AtomicU64::new(0);
     let calls = Target::new(spec.http, move |serial, counter| {
@@ -183,11 +181,11 @@ fn our_calls(bench: &mut BenchmarkContext) -> anyhow::Result<Rates> {
             request.header("Idempotency-Key", serial)
         }
     });
-    let rates = calls.measure(bench, "Twinmesh")?;
+    let rates = calls.measure(bench, name)?;
     let count = |counter| Ok(rest.client().twin_behaviour(&format!("c{counter}"))?.state.as_u64().unwrap_or(0));
     let sum = (0..counter_count(bench)).map(count).sum::<anyhow::Result<u64>>()?;
     ensure!(sum == calls.sent.load(Relaxed), "the counters add up to {sum}, after {} calls", calls.sent.load(Relaxed));
-    record(bench, "Twinmesh", &rates);
+    record(bench, name, &rates);
 
     let token = rest.token().to_owned();
     let writes = Target::new(spec.http, move |serial, counter| {
@@ -197,8 +195,12 @@ fn our_calls(bench: &mut BenchmarkContext) -> anyhow::Result<Rates> {
     let write_ms = (0..bench.plan.repeats)
         .map(|_| Ok(writes.load(bench, 1, counter_count(bench), bench.plan.slice)?.latencies.ms(0.5)));
     let write_ms = write_ms.collect::<anyhow::Result<Vec<f64>>>()?;
-    let ratio =
-        MeasuredFigure::new("U4", "one caller's median / a REST write's", "x", ratios(&rates.median_ms, &write_ms));
+    let ratio = MeasuredFigure::new(
+        "U4",
+        format!("one caller's median / a REST write's, {name}"),
+        "x",
+        ratios(&rates.median_ms, &write_ms),
+    );
     bench.figures.extend([ratio.target(FigureTarget::AtMost(2.0))]);
     node.stop()?;
     Ok(rates)
@@ -223,33 +225,4 @@ fn peer(bench: &mut BenchmarkContext, name: &str) -> anyhow::Result<Option<Rates
     let rates = target.measure(bench, name)?;
     record(bench, name, &rates);
     Ok(Some(rates))
-}
-
-/// The committed turns a second of a build without calls. The time runs from the first message to the last turn.
-fn earlier_turns(bench: &mut BenchmarkContext) -> anyhow::Result<Option<Vec<f64>>> {
-    let Some(twind) = bench.twinds.first().cloned() else {
-        bench.notes.push("U4: the earlier build is skipped, as it needs --twinds BEFORE AFTER".to_owned());
-        return Ok(None);
-    };
-    let mut spec = NodeSpec { twind: Some(twind), ..bench.node()? };
-    let (_node, rest) = start(bench, &mut spec, "message", MESSAGED)?;
-    let token = rest.token().to_owned();
-    let messages = Target::new(spec.http, move |_, counter| {
-        Request::api("POST", &format!("twins/c{counter}/messages/add"), &token).json(&json!({}))
-    });
-    let mut per_s = Vec::new();
-    for repeat in 1..=bench.plan.repeats {
-        bench.doing(format!("messages to the earlier build, repeat {repeat}"));
-        let before = messages.sent.load(Relaxed);
-        let begun = Instant::now();
-        messages.load(bench, CALLERS, counter_count(bench), MESSAGES_SLICE)?;
-        let sent = messages.sent.load(Relaxed);
-        while rest.metrics()?.sum(TURNS) < sent as f64 {
-            ensure!(begun.elapsed() < Duration::from_secs(120), "the messages do not run");
-            std::thread::sleep(Duration::from_millis(50));
-        }
-        per_s.push((sent - before) as f64 / begun.elapsed().as_secs_f64());
-    }
-    bench.figures.push(MeasuredFigure::new("U4", "the earlier build: turns from messages", "/s", per_s.clone()));
-    Ok(Some(per_s))
 }

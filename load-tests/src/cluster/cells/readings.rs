@@ -20,7 +20,7 @@ const STEPS_PER_DAY: u64 = 288;
 const STEP_MS: u64 = 300_000;
 const READS: usize = 9;
 /// Goal for reading a fridge's history, in milliseconds.
-const READ_MS_MAX: f64 = 20.0;
+const READ_MS_MAX: f64 = 15.0;
 
 /// Reports a reading for each step of the past `days`, for each fridge.
 pub(super) fn report(
