@@ -18,6 +18,6 @@ pub(crate) use closed_loop::{ClosedLoopClient, ClosedLoopMeasurement, closed_loo
 pub(crate) use cpu::{CpuTimeMeter, CpuUse};
 pub(crate) use latency::LatencyHistogram;
 pub(crate) use open_loop::{ArrivalSchedule, CompletionRecorder, OpenLoopMeasurement, ScheduledArrival, open_loop};
-pub(crate) use sampler::{NodeResourceSampler, PeakResourceUse};
+pub(crate) use sampler::NodeResourceSampler;
 pub(crate) use spread::{MedianWithRange, quantile};
 pub(crate) use ticker::MachineStallDetector;

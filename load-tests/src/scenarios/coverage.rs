@@ -21,7 +21,7 @@ const IDLE_PERCENT_MAX: f64 = 3.0;
 const PREVIEW_S_MAX: f64 = 15.0;
 const PERIOD_TIMES: f64 = 50.0;
 
-const QUESTION: &str = "SELECT properties.reported.page AS page, COUNT() AS labels, AVG(properties.reported.temperature) AS temperature \
+pub(super) const QUESTION: &str = "SELECT properties.reported.page AS page, COUNT() AS labels, AVG(properties.reported.temperature) AS temperature \
                         FROM devices WHERE properties.reported.battery < 2.75 GROUP BY properties.reported.page";
 
 pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {

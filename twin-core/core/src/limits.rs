@@ -135,7 +135,7 @@ pub const ADMITTED_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Most turns of a batch before what they changed goes to be committed: until then their grains are held.
 pub const TURNS_MAX: usize = 64;
 /// Bytes of changed rows after which it goes at once, however few turns.
-pub const TURNS_BYTES_MAX: usize = 128 * 1024;
+pub const TURNS_BYTES_MAX: usize = 96 * 1024;
 /// Most twins of a transaction: all of their grains must be free at one moment.
 pub const TRANSACTION_TWINS_MAX: usize = 32;
 /// Most bytes that a transaction writes, with its histories and its items for sinks. They are one entry of the log.

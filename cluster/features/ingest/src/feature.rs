@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use twin_automation::{Definitions, Ingested, MessagesView, TwinRequest, TwinResponse};
+use twin_automation::{Ingested, MessagesView, TwinRequest, TwinResponse};
 use twin_automation_engine::Automation;
 use twin_cluster::FIRST_CELL;
 use twin_cluster::feature::{Feature, FeatureContext, async_trait};
@@ -26,8 +26,6 @@ pub struct Ingest {
 /// The memory of the feature in one cell.
 #[derive(Default)]
 pub struct State {
-    /// The definitions in this node's copy of the registry, parsed.
-    pub(crate) definitions: Mutex<Arc<Definitions>>,
     problems: Mutex<LatestProblems>,
 }
 

@@ -4,12 +4,11 @@
 //! A message without a decided outcome always does.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use twin_automation::limits::MESSAGE_BYTES_MAX;
-use twin_automation::{Definitions, Ingested, MessageMap};
+use twin_automation::{Ingested, MessageMap};
 use twin_automation_engine::Automation;
 use twin_cluster::FIRST_CELL;
 use twin_core::availability::clipped;
@@ -72,11 +71,12 @@ impl Ingest {
         body: &[u8],
     ) -> Result<Tally, IngestError> {
         let until = Instant::now() + HOLD;
-        let mut definitions = self.definitions().map_err(IngestError::Undecided)?;
+        let mut definitions =
+            self.cell.feature::<Automation>().compiled_definitions().map_err(IngestError::Undecided)?;
         if !definitions.message_map(template).is_some_and(MessageMap::names_twins) {
             // This node's copy of the registry may lag.
             self.cell.confirm_registry().await.map_err(IngestError::Undecided)?;
-            definitions = self.definitions().map_err(IngestError::Undecided)?;
+            definitions = self.cell.feature::<Automation>().compiled_definitions().map_err(IngestError::Undecided)?;
         }
         let map = definitions.message_map(template).filter(|map| map.names_twins()).ok_or(IngestError::NoMap)?;
         let mut tally = Tally::default();
@@ -134,16 +134,6 @@ impl Ingest {
             }
         }
         pending.retain(|_, messages| !messages.is_empty());
-    }
-
-    /// The definitions in this node's copy of the registry, which answers during a failover too.
-    fn definitions(&self) -> Result<Arc<Definitions>, Refusal> {
-        let automation = self.cell.feature::<Automation>();
-        let mut cached = self.state.definitions.lock();
-        if cached.revision != automation.stored_revision()? {
-            *cached = Arc::new(Definitions::compile(&automation.stored_definitions()?)?);
-        }
-        Ok(Arc::clone(&cached))
     }
 }
 

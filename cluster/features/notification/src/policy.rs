@@ -128,16 +128,12 @@ impl Policy {
                 Severity::ALL.into_iter().find(|severity| *severity > Severity::Info && severity.name() == *name);
             known.ok_or_else(|| body.invalid("severity", "severity must list some of warning, major and critical"))
         };
-        let except = body.texts("except")?;
-        if except.is_some() && list("alarms")?.is_some() {
-            return Err(body.invalid("except", "a policy has either `alarms` or `except`"));
-        }
         Ok(Self {
             number: 0,
             revision: 0,
             selector: Selector::parse(&body)?,
             names: list("alarms")?.map(|names| names.into_iter().map(str::to_owned).collect()),
-            except: except.into_iter().flatten().map(str::to_owned).collect(),
+            except: body.texts("except")?.into_iter().flatten().map(str::to_owned).collect(),
             severities: list("severity")?.map(|names| names.iter().map(severity).collect()).transpose()?,
             steps: steps.iter().zip(0..).map(step).collect::<Result<_, _>>()?,
             fallback: Target::parse(&body, "fallback")?,

@@ -10,13 +10,15 @@ use crate::bench::BenchmarkContext;
 use crate::output::figure::ratios;
 use crate::output::{FigureTarget, MeasuredFigure};
 use crate::peers::PostgresServer;
-use crate::scenarios::query::{QUESTION, SQL};
+use crate::scenarios::coverage::QUESTION;
 use crate::seeded::seeded_id;
 
 const MATCHES: u64 = 500;
 const SELECTIVE: &str = "SELECT deviceId, properties.reported.battery FROM devices WHERE tags.recalled = 'yes'";
 const SELECTIVE_SQL: &str =
     "SELECT id, twin->'reported'->>'battery' FROM twins WHERE twin->'tags'->>'recalled' = 'yes';";
+const SQL: &str = "SELECT twin->'reported'->>'page', count(*), avg((twin->'reported'->>'temperature')::float) FROM twins \
+                   WHERE (twin->'reported'->>'battery')::float < 2.75 GROUP BY 1";
 const RUNS: usize = 9;
 /// Statements in one session of `psql`, so that connecting does not count.
 const STATEMENTS: usize = 200;

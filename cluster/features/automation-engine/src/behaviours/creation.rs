@@ -94,7 +94,7 @@ pub(super) async fn create_for_mail(leader: &Leader, address: &(SiteId, TwinId),
         match cell.feature::<Automation>().create_for(&twin, Some(&site), &cause).await {
             Err(refusal) if refusal.retry_after().is_some() => return Next::After(RETRY_PAUSE),
             _ if cell.site_of_twin(&twin) == Ok(None) => {
-                drop(runtime.behaviours.refused_creations.lock().insert((site, twin)))
+                runtime.behaviours.refused_creations.lock().insert((site, twin));
             }
             _ => {}
         }

@@ -419,7 +419,7 @@ pub(super) struct PolicyInput {
     /// The names of the alarms; all by default.
     #[schema(nullable = false)]
     alarms: Option<Vec<String>>,
-    /// The names of alarms to leave out, in place of `alarms`.
+    /// The names of alarms to leave out.
     #[schema(nullable = false)]
     except: Option<Vec<String>>,
     /// Any of `warning`, `major` and `critical`; all by default.

@@ -2,7 +2,6 @@
 //! for the runner has one turn of each of several twins.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use tokio::time::Instant;
 use twin_automation::limits::ERROR_BYTES_MAX;
@@ -34,7 +33,7 @@ struct Served<'a> {
 /// The turn of a twin's oldest cause, which stays in its queue until the turn has run.
 struct Prepared {
     cause: BehaviourCause,
-    code: Arc<Code>,
+    code: Code,
     input: String,
     now: WallTime,
 }
@@ -68,7 +67,7 @@ impl<'a> Round<'a> {
             if batch.is_empty() {
                 return;
             }
-            let inputs: Vec<_> = batch.iter().map(|(_, turn)| (&*turn.code, turn.input.as_bytes())).collect();
+            let inputs: Vec<_> = batch.iter().map(|(_, turn)| (&turn.code, turn.input.as_bytes())).collect();
             let turns = runner.run_some(&inputs).await;
             for ((mut twin, prepared), turn) in batch.drain(..turns.len()).zip(turns) {
                 let turn = retry_crashed(runner, &prepared.code, &prepared.input, turn).await;
@@ -216,10 +215,9 @@ impl<'a> Round<'a> {
         };
         let remark = match &outcome {
             Err(error) => Some(line(error.chars().take(ERROR_BYTES_MAX).collect(), true)),
-            Ok(BehaviourOutput { remind: Some(new), .. }) if !behaviour.takes_own_reminders() => Some(line(
-                format!("reminder {} will run no code: add `reminder` to the behaviour's `on`", new.name),
-                false,
-            )),
+            Ok(BehaviourOutput { remind: Some(_), .. }) if !behaviour.takes_own_reminders() => {
+                Some(line("the reminder will run no code: add `reminder` to the behaviour's `on`".to_owned(), false))
+            }
             Ok(_) => None,
         };
         let lines = turn.logs.into_iter().map(|text| line(text, false)).chain(remark).collect();
