@@ -23,6 +23,8 @@ pub struct Plan {
     pub cpus: usize,
     /// Whether nodes have so little memory that they evict twins and refuse requests.
     pub small_budgets: bool,
+    /// Further counting devices of the first store, which have no rules.
+    pub labels: usize,
     /// Whether each store has a second gateway, and one uplink for both.
     pub shared_uplink: bool,
     /// Divides the waiting times of the controller of cells.
@@ -59,6 +61,7 @@ impl Default for Plan {
             stores: 1,
             cpus: 1,
             small_budgets: false,
+            labels: 0,
             shared_uplink: false,
             controller_speedup: 1,
             zone_of: |_| None,

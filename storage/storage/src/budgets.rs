@@ -259,12 +259,12 @@ fn saturating_sub(count: &AtomicU64, bytes: u64) {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use crate::disk::{DirectoryDisk, Disk};
     use crate::stats::StorageStats;
 
-    fn budgets(reserve_bytes: u64) -> StorageBudgets {
+    pub(crate) fn budgets(reserve_bytes: u64) -> StorageBudgets {
         let disk: Arc<dyn Disk> = Arc::new(DirectoryDisk::new(std::env::temp_dir()));
         StorageBudgets::new(100, 1000, Arc::new(DiskSpace::new(disk, Arc::new(StorageStats::default()), reserve_bytes)))
     }

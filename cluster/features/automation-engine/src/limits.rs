@@ -189,3 +189,5 @@ pub(crate) const FINDING_LIFE: Duration = Duration::from_secs(120);
 pub const NODES_TOO_OLD_KEPT: Duration = Duration::from_secs(5);
 /// Longest time for which a round waits for other cells on behalf of one of its twins. The request goes on, and the twin is retried.
 pub const ROUND_WAIT_MAX: Duration = Duration::from_millis(100);
+/// Longest wait for a twin to be created for a message. Below [`CELL_TIMEOUT`], so that the sender gets the receipts of its other messages.
+pub const CREATION_TIMEOUT: Duration = Duration::from_secs(2);

@@ -1,6 +1,7 @@
 //! The runner with its real child process.
 #![allow(clippy::disallowed_methods, reason = "tests")]
 
+mod batches;
 mod es_modules;
 mod examples;
 mod javascript;

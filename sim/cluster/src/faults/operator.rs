@@ -113,7 +113,10 @@ fn await_member(world: &World, node: &Node, count: usize, invite: impl Fn() -> J
         let is_member = node.machine.folder().join(MEMBER_FILE).exists();
         // The cluster has refused the node: a jump of a node's clock expires an invitation.
         if !is_member && node.machine.take_failure() {
+            // Otherwise the node could join with its old invitation once the clock is back, and no new one would be granted.
+            node.machine.kill();
             node.set_invitation(Some(invite()));
+            node.machine.restart();
         }
         ensure!(is_member, "{} is no member", node.machine.name());
         let listed = world.office.attempt("GET", "nodes", Value::Null)?;

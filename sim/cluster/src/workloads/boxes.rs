@@ -19,7 +19,7 @@ const LAN_PORT: u16 = 7443;
 const PACE: Pace = Pace { interval: Duration::ZERO..=Duration::from_millis(500), has_events: true };
 
 /// Adds a box that runs the agent.
-pub(super) fn start_agent(world: &World, store: &str, name: &str) -> Agent {
+pub fn start_agent(world: &World, store: &str, name: &str) -> Agent {
     let machine = world.add_box(store, name, async |machine, nodes, credentials, stop| {
         // Written anew at each start, since no program syncs it.
         let file = machine.folder().with_extension("json");

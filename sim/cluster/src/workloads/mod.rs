@@ -6,4 +6,5 @@ mod contents;
 mod workload;
 
 pub(crate) use backups::restore_in_place;
+pub use boxes::start_agent;
 pub use workload::Workload;

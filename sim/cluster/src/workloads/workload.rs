@@ -112,6 +112,11 @@ fn start_counters(world: &'static World) {
     for (store, name, devices) in gateways {
         boxes::start_gateway(world, store, &name, devices);
     }
+    if world.plan.labels > 0 {
+        let labels = counters::create(testbed, &testbed.stores[0], "label-", world.plan.labels);
+        counters::start(testbed, "label-", Vec::from_iter(labels).leak());
+        boxes::start_gateway(world, &testbed.stores[0], "labels", labels);
+    }
 }
 
 fn start_mqtt(world: &'static World) {

@@ -15,6 +15,7 @@ mod failures;
 mod faulty_disk;
 mod model;
 mod opening;
+mod packed;
 mod power;
 mod raised_formats;
 mod replica;

@@ -3,7 +3,7 @@
 use twin_automation::{NewReminder, TwinRequest, TwinResponse};
 use twin_core::refusal::Refusal;
 
-use crate::fridge::{Fridge, json, name};
+use crate::fridge::{Fridge, json, name, sender};
 
 fn remind(fridge: &mut Fridge, called: &str, body: &str) -> Result<TwinResponse, Refusal> {
     fridge.ask(TwinRequest::PutReminder(NewReminder::parse(name(called), &json(body))?))
@@ -54,6 +54,23 @@ fn reminders_are_bounded() {
     ] {
         assert!(matches!(remind(&mut fridge, "r", body), Err(Refusal::Rule(_))), "{body}");
     }
-    let accepted = (0..20).filter(|number| remind(&mut fridge, &format!("r{number}"), r#"{"in": "PT1M"}"#).is_ok());
-    assert_eq!(accepted.count(), 16);
+    let accepted = (0..300).filter(|number| remind(&mut fridge, &format!("r{number}"), r#"{"in": "PT1M"}"#).is_ok());
+    assert_eq!(accepted.count(), 256);
+    let largest = large.replacen("xx", "", 1);
+    assert_eq!((0..20).filter(|number| remind(&mut fridge, &format!("r{number}"), &largest).is_ok()).count(), 16);
+}
+
+#[test]
+fn a_turn_fires_the_16_earliest_reminders_and_later_turns_the_rest() {
+    let mut fridge = Fridge::new();
+    for number in 0..40 {
+        remind(&mut fridge, &format!("r{number}"), &format!(r#"{{"in": "PT{}S"}}"#, 50 - number)).unwrap();
+    }
+    fridge.stall(60);
+    let due = *fridge.wakes.first().unwrap();
+    fridge.ask(TwinRequest::Wake { site: sender().gateway.site, due }).unwrap();
+    let expected: Vec<String> = (0..40).rev().map(|number| format!("60: r{number} missed 0")).collect();
+    assert_eq!(fridge.sent(), expected[..16]);
+    fridge.wait(1);
+    assert_eq!(fridge.sent(), expected[16..]);
 }

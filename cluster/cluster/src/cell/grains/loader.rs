@@ -21,7 +21,13 @@ pub(super) fn load_packed(
     twins: &[TwinId],
     spare_bytes: u64,
 ) -> Result<Vec<Result<Twin, Refusal>>, Refusal> {
-    let stored = reader.load_twins(twins, spare_bytes).map_err(|error| unreadable("twins", error))?;
+    let stored = reader.load_twins(twins, spare_bytes).map_err(|error| {
+        // None was decoded, so none may pass for checked.
+        for twin in twins {
+            reader.forget_packed(twin);
+        }
+        unreadable("twins", error)
+    })?;
     let load = |(twin, stored)| decode(twin, stored).inspect_err(|_| reader.forget_packed(twin));
     Ok(twins.iter().zip(stored).map(load).collect())
 }

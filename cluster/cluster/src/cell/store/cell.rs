@@ -348,6 +348,10 @@ impl Cell {
     /// Evicts this cell's share of the grains that exceed the node's budget.
     pub(crate) async fn trim_grains(&self) {
         let leadership = self.leadership.read().clone();
+        if leadership.is_none() && self.reader.packed_count() > 0 {
+            // A load may have outlasted the leadership.
+            drop(self.reader.take_packed());
+        }
         if let Some(leadership) = leadership.filter(|leadership| self.grains.needs_trim(leadership)) {
             // The task fails only when the runtime shuts down.
             drop(tokio::task::spawn_blocking(move || GrainOwner::grains(&*leadership).trim(&leadership)).await);

@@ -151,29 +151,26 @@ impl Automation {
         if self.cell.site_epoch(&site)?.is_none() || self.is_deleting(&site) {
             return Ok(vec![Receipt::Undeliverable; messages.len()]);
         }
+        let revision = self.leader()?.runtime.definitions().revision;
         // Before any message is posted, so that those to one twin keep their order.
-        let mut creations = Vec::new();
-        for message in messages.iter().filter(|message| message.from.as_ref().is_none_or(|from| from.site != site)) {
-            creations.push(async {
-                self.create_for(&message.to, Some(&site), &BehaviourCause::Message(Box::new(message.clone()))).await
-            });
-        }
-        if let Some(refusal) = join_all(creations)
-            .await
-            .into_iter()
-            .filter_map(Result::err)
-            .find(|refusal| refusal.retry_after().is_some())
-        {
-            return Err(refusal);
-        }
+        let create = async |message: Message| {
+            let twin = message.to.clone();
+            let is_returning = message.from.as_ref().is_some_and(|from| from.site == site);
+            let is_decided =
+                is_returning || self.try_create_for(&twin, &site, &BehaviourCause::Message(Box::new(message))).await;
+            (!is_decided).then_some(twin)
+        };
+        let undecided: Vec<_> =
+            join_all(messages.clone().into_iter().map(create)).await.into_iter().flatten().collect();
         let take = async |message: Message| {
             if message.from.as_ref().is_some_and(|from| from.site == site) {
                 self.take_back(&site, message).await
+            } else if undecided.contains(&message.to) {
+                Err(owner_changed())
             } else {
                 self.post_message(Some(&site), message, None).await
             }
         };
-        let revision = self.leader()?.runtime.definitions().revision;
         let answers = join_all(messages.into_iter().map(take)).await;
         // A further cell may have missed a new behaviour or template.
         let may_lag = self.cell.id() != FIRST_CELL

@@ -2,8 +2,11 @@
 //!
 //! **Invariant:** the twin is created by a put that requires its absence, so concurrent and repeated attempts create it once.
 
-use foldhash::HashSet;
+use std::collections::hash_map::Entry;
+
+use foldhash::HashMap;
 use parking_lot::Mutex;
+use tokio::time::timeout;
 use twin_automation::{Admission, BehaviourCause};
 use twin_cluster::AdmissionTerms;
 use twin_cluster::feature::Devices;
@@ -14,14 +17,19 @@ use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 
 use super::inbox::Inbox;
-use super::round::briefly;
-use super::schedule::Next;
 use crate::feature::Automation;
 use crate::jobs::Leader;
-use crate::limits::RETRY_PAUSE;
+use crate::limits::{CREATION_TIMEOUT, RETRY_PAUSE};
 
-/// The twins that could not be created for their messages, which the next round returns to their senders.
-pub(super) type RefusedCreations = Mutex<HashSet<(SiteId, TwinId)>>;
+/// The creations that messages in the mailboxes have caused.
+pub(super) type Creations = Mutex<HashMap<(SiteId, TwinId), Creation>>;
+
+#[derive(PartialEq)]
+pub(super) enum Creation {
+    Running,
+    /// The next round returns the messages to their senders.
+    Refused,
+}
 
 impl Automation {
     /// The site in which a template may create a twin that this cell lacks, by this node's copies. Needs no leadership.
@@ -32,6 +40,12 @@ impl Automation {
             }
         }
         Ok(None)
+    }
+
+    /// Like [`Self::create_for`], for a message that is retried. Returns whether the outcome is final.
+    pub(super) async fn try_create_for(&self, twin: &TwinId, site: &SiteId, cause: &BehaviourCause) -> bool {
+        let outcome = timeout(CREATION_TIMEOUT, self.create_for(twin, Some(site), cause)).await;
+        outcome.is_ok_and(|outcome| outcome.err().is_none_or(|refusal| refusal.retry_after().is_none()))
     }
 
     /// Creates the twin if it is missing, and if a template allows that for this cause. With a `limit`, only in that site.
@@ -76,29 +90,41 @@ impl Automation {
     }
 }
 
-/// Creates the missing twin of an inbox for a message from its own site. Fails with the twin's next service if the inbox must be read again.
-pub(super) async fn create_for_mail(leader: &Leader, address: &(SiteId, TwinId), inbox: Inbox) -> Result<Inbox, Next> {
-    let was_refused = leader.runtime.behaviours.refused_creations.lock().remove(address);
-    if was_refused || inbox.twin.exists() || inbox.epoch.is_none() {
-        return Ok(inbox);
-    }
-    let (site, twin) = address.clone();
-    let definitions = leader.runtime.definitions();
-    let first = inbox.items.iter().map(|mail| &mail.content).find(|item| item.incarnation.get() == 0);
-    let Some(item) = first.filter(|item| definitions.creation(&twin, &site, &item.cause).is_some()) else {
-        return Ok(inbox);
-    };
-    let cause = item.cause.clone();
-    let Leader { cell, runtime } = leader.clone();
-    let create = async move {
-        match cell.feature::<Automation>().create_for(&twin, Some(&site), &cause).await {
-            Err(refusal) if refusal.retry_after().is_some() => return Next::After(RETRY_PAUSE),
-            _ if cell.site_of_twin(&twin) == Ok(None) => {
-                runtime.behaviours.refused_creations.lock().insert((site, twin));
-            }
-            _ => {}
+/// Begins to create the missing twin of an inbox for a message from its own site. Returns whether the inbox waits for that; the twin is then
+/// scheduled again. No round waits, since a creation needs all cells.
+pub(super) fn waits_for_twin(leader: &Leader, address: &(SiteId, TwinId), inbox: &Inbox) -> bool {
+    let creations = &leader.runtime.behaviours.creations;
+    if let Entry::Occupied(known) = creations.lock().entry(address.clone()) {
+        if *known.get() == Creation::Running {
+            return !inbox.twin.exists();
         }
-        Next::Again
+        known.remove();
+        return false;
+    }
+    if inbox.twin.exists() || inbox.epoch.is_none() {
+        return false;
+    }
+    let (site, twin) = address;
+    let first = inbox.items.iter().map(|mail| &mail.content).find(|item| item.incarnation.get() == 0);
+    let Some(item) = first.filter(|item| leader.runtime.definitions().creation(twin, site, &item.cause).is_some())
+    else {
+        return false;
     };
-    Err(briefly(leader, create).await.unwrap_or(Next::After(RETRY_PAUSE)))
+    creations.lock().insert(address.clone(), Creation::Running);
+    leader.cell.spawn(create_for_mail(leader.clone(), address.clone(), item.cause.clone()));
+    true
+}
+
+async fn create_for_mail(Leader { cell, runtime }: Leader, address: (SiteId, TwinId), cause: BehaviourCause) {
+    let (site, twin) = &address;
+    let is_decided = cell.feature::<Automation>().try_create_for(twin, site, &cause).await;
+    if !is_decided {
+        cell.pause(RETRY_PAUSE).await;
+    }
+    if is_decided && cell.site_of_twin(twin) == Ok(None) {
+        runtime.behaviours.creations.lock().insert(address.clone(), Creation::Refused);
+    } else {
+        runtime.behaviours.creations.lock().remove(&address);
+    }
+    runtime.behaviours.mailboxes.note(vec![address]);
 }

@@ -41,7 +41,7 @@ pub(crate) struct Behaviours {
     /// The sites to which each site has messages.
     remote: schedule::Schedule<SiteId>,
     code: code::CodeCache,
-    refused_creations: creation::RefusedCreations,
+    creations: creation::Creations,
     logs: logs::Logs,
     overruns: worker::Overruns,
 }

@@ -22,7 +22,7 @@ use super::waiting_calls::WaitingCall;
 use super::{creation, inbox, invoker};
 use crate::batch::Batch;
 use crate::jobs::Leader;
-use crate::limits::{CELL_TIMEOUT, RETRY_PAUSE, ROUND_WAIT_MAX, RUNNER_RETRY_PAUSE};
+use crate::limits::{RETRY_PAUSE, ROUND_WAIT_MAX, RUNNER_RETRY_PAUSE};
 
 pub(super) enum RoundEnd {
     Done,
@@ -82,13 +82,13 @@ pub(super) async fn run(leader: &Leader, runner: usize, claim: &mut Claim<'_, Tw
     let keys = |twin: &Claimed| twin.calls.iter().filter_map(|waiting| waiting.call.key.clone()).collect();
     let twins = claimed.iter().map(|twin| (twin.address.clone(), keys(twin))).collect();
     let inboxes = leader.blocking(move |leader| inbox::read_all(leader, twins)).await?;
-    let mut prepared = Vec::new();
-    for (inbox, Claimed { address, .. }) in inboxes.into_iter().zip(&claimed) {
-        prepared.push(async move {
-            creation::create_for_mail(leader, address, inbox.map_err(|_| Next::After(RUNNER_RETRY_PAUSE))?).await
-        });
-    }
-    let inboxes = join_all(prepared).await;
+    let inboxes = inboxes.into_iter().zip(&claimed).map(|(inbox, twin)| match inbox {
+        Ok(inbox) if !creation::waits_for_twin(leader, &twin.address, &inbox) => Ok(inbox),
+        Ok(_) if twin.calls.is_empty() => Err(Next::Idle),
+        Ok(_) => Err(Next::After(RETRY_PAUSE)),
+        Err(_) => Err(Next::After(RUNNER_RETRY_PAUSE)),
+    });
+    let inboxes = inboxes.collect();
     let mut runner = leader.runtime.settings.runners.lock(runner).await;
     // Taken after the items, so that no item is judged by older definitions than those that posted it.
     let definitions = leader.runtime.definitions();
@@ -117,9 +117,7 @@ pub(super) async fn run(leader: &Leader, runner: usize, claim: &mut Claim<'_, Tw
         let at = ran.at;
         let mut response = answer.and_then(|answer| TwinResponse::decode(&answer));
         if matches!(response, Ok(TwinResponse::NeedsManyReminders)) {
-            let own = leader.clone();
-            let asked = briefly(leader, async move { own.require_many_reminders().await });
-            let is_known = *is_feature_known.get_or_init(|| async { asked.await == Some(Ok(())) }).await;
+            let is_known = *is_feature_known.get_or_init(|| ask_for_many_reminders(leader)).await;
             response = Ok(if is_known { TwinResponse::Stale } else { TwinResponse::Postponed });
         }
         if let Some(next) = claimed[at].settle(leader, ran, response)
@@ -137,12 +135,11 @@ pub(super) async fn run(leader: &Leader, runner: usize, claim: &mut Claim<'_, Tw
     Ok(end)
 }
 
-/// Runs a request that may need another cell. `None`: the round's other twins cannot wait for it any longer.
-pub(super) async fn briefly<T: Send + 'static>(
-    leader: &Leader,
-    request: impl Future<Output = T> + Send + 'static,
-) -> Option<T> {
-    timeout(ROUND_WAIT_MAX, leader.cell.spawn(timeout(CELL_TIMEOUT, request))).await.ok()?.ok()??.ok()
+/// Returns whether the registry has answered before the round's other twins must go on.
+async fn ask_for_many_reminders(leader: &Leader) -> bool {
+    let own = leader.clone();
+    let asked = leader.cell.spawn(async move { own.require_many_reminders().await.is_ok() });
+    matches!(timeout(ROUND_WAIT_MAX, asked).await, Ok(Ok(Some(true))))
 }
 
 impl Claimed {

@@ -1,5 +1,6 @@
 //! Rules, alarms, reminders, filters, series and sinks, from a gateway to a receiver.
 
+mod actors;
 mod behaviours;
 mod brokers;
 mod calls;

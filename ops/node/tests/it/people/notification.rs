@@ -174,3 +174,21 @@ async fn the_alarms_of_many_stores_are_one_message_and_a_step_that_reaches_nobod
     admin.put("policies/x", json!({"steps": [{"to": {"role": "nobody"}}], "fallback": {"role": "area"}})).expect(422);
     chain.store.world.node.shutdown().await;
 }
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn a_policy_leaves_out_the_alarms_in_its_except() {
+    let chain = Chain::start().await;
+    let admin = &chain.store.client;
+    for (name, except) in [("it", "warm"), ("shop", "behaviour-failed")] {
+        let to = json!({"address": format!("{name}@chain.example")});
+        admin
+            .put(&format!("policies/{name}"), json!({"except": [except], "steps": [{"to": to}], "fallback": to}))
+            .expect(201);
+    }
+    admin.put("behaviours/b", json!({"on": ["call"], "code": "export const fail = () => { throw 1 }"})).expect(201);
+    admin.post("twins/fridge/calls/fail", json!({})).expect(422);
+    assert_eq!(chain.told(1), ["it Major"]);
+    report(&chain.store.gateway, "fridge", 11.0).await;
+    assert_eq!(chain.told(2), ["manager Critical", "shop Critical"]);
+    chain.store.world.node.shutdown().await;
+}

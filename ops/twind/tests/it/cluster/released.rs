@@ -193,8 +193,23 @@ fn an_upgraded_cluster_moves_no_replica_and_can_go_back_until_balancing_is_turne
         three.any().request("PUT", "cells:balance", Some(json!({"enabled": true}))).1
     };
     wait_for("balancing is refused", || enable(&three), |problem| problem["code"] == "nodes-too-old");
+    let put = |three: &Three, path: &str, body: &Value| three.any().request("PUT", path, Some(body.clone()));
+    let template = json!({"id": "{site}-cart-*", "admit": 9, "create": true});
+    wait_for(
+        "`create` is refused",
+        || put(&three, "templates/cart", &template).1,
+        |problem| problem["code"] == "nodes-too-old",
+    );
+    wait_for("a twin", || put(&three, "twins/cart", &json!({})).0, |status| *status < 300);
+    let remind =
+        |three: &Three, number: u32| put(three, &format!("twins/cart/reminders/r{number}"), &json!({"in": "P1D"})).0;
+    for number in 0..16 {
+        wait_for("a reminder", || remind(&three, number), |status| *status < 300);
+    }
+    wait_for("a further reminder is refused", || remind(&three, 16), |status| *status == 422);
     restart_as(&mut three, 2, program());
     wait_for("balancing is on", || enable(&three), |status| status["movesReplicas"] == true);
+    wait_for("a further reminder", || remind(&three, 16), |status| *status < 300);
 }
 
 fn upgrade_node_by_node(release: Release) {

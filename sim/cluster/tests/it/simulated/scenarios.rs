@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use twin_client::{EventFilter, Notice};
-use twin_sim_cluster::{Fault, Plan, Workload, run, scenario};
+use twin_sim_cluster::{Fault, Plan, Workload, run, scenario, start_agent};
 use twin_sim_kernel::{Disk, DiskState};
-use twin_workloads::ledger::report;
+use twin_workloads::ledger::{report, retry};
 
 #[twin_sim_kernel::test]
 fn a_write_survives_a_power_cut_of_the_leader() {
@@ -112,4 +112,67 @@ fn entries_behind_a_refused_one_take_no_effect() {
     let workloads = vec![Workload::Counters, Workload::Transfers];
     run(Plan { nodes: 1, workloads, faults: vec![Fault::RefusedEntry], seconds: 8, ..Plan::default() });
     assert!(report().events.0.get("entry refused within a term").is_some_and(|count| *count > 0));
+}
+
+#[twin_sim_kernel::test]
+fn a_device_that_its_box_releases_after_a_value_has_expired_stays_under_its_rule() {
+    scenario(Plan { nodes: 1, ..Plan::default() }, |world| {
+        world.office.put("rules/thaw", json!({"where": "STARTSWITH(deviceId, 'chiller')", "when": "properties.reported.celsius > 8", "alarm": {"severity": "critical"}}));
+        let agent = start_agent(world, "store-1", "cold-room");
+        for (id, is_offline) in [("chiller-1", false), ("chiller-2", true)] {
+            world.office.put(&format!("twins/{id}"), json!({"site": "store-1"}));
+            retry("serving", || agent.serve(id));
+            let report_for = |seconds, values: Value| {
+                for _ in 0..seconds {
+                    agent
+                        .call(
+                            &format!("PUT /v1/twins/{id}/availability"),
+                            Some(&json!({"state": "online", "expect": "4s"})),
+                        )
+                        .unwrap();
+                    agent.report(id, &values).unwrap();
+                    sleep(Duration::from_secs(1));
+                }
+            };
+            let release = || agent.call(&format!("DELETE /v1/twins/{id}"), None);
+            report_for(8, json!({"battery": 90, "celsius": 4}));
+            if is_offline {
+                world.node(0).kill();
+            }
+            report_for(8, json!({"battery": 90}));
+            if is_offline {
+                assert!(release().unwrap_err().to_string().contains("expiry-pending"));
+                world.node(0).restart();
+            }
+            retry("releasing", release);
+            retry("draining", || agent.ensure_drained());
+            sleep(Duration::from_secs(2));
+            assert_eq!(world.office.get(&format!("twins/{id}/reported"))["celsius"], Value::Null);
+            let pairs = world.office.get("sites/store-1/coverage");
+            assert!(
+                pairs["items"]
+                    .as_array()
+                    .unwrap()
+                    .iter()
+                    .any(|pair| pair["deviceId"] == id && pair["cause"].is_string()),
+                "{pairs}"
+            );
+        }
+    });
+}
+
+#[twin_sim_kernel::test]
+#[ignore = "takes minutes"]
+fn a_fleet_ten_times_larger_than_the_memory_loses_no_report() {
+    let workloads = vec![Workload::Counters, Workload::Transfers];
+    run(Plan {
+        cells: 2,
+        small_budgets: true,
+        labels: 500,
+        workloads,
+        faults: Plan::random().faults,
+        seconds: 30,
+        ..Plan::default()
+    });
+    assert!(report().faults.sum() > 0);
 }

@@ -192,3 +192,25 @@ impl Drop for PackedTwins {
         self.budgets.change_packed(self.charged_bytes, 0);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Family;
+
+    #[test]
+    fn a_hot_row_counts_only_while_no_dirty_row_shares_it() {
+        let budgets = Arc::new(crate::budgets::tests::budgets(0));
+        let mut packed = PackedTwins::new(&budgets);
+        packed.insert(b"a", &std::array::from_fn(|_| Some("1".into())), &DirtyRows::default(), None);
+        let cold_bytes = budgets.packed_bytes() - 1;
+        for size in [100, 200] {
+            packed.apply(&[RowChange::put(Family::TwinHot, "a".into(), vec![0; size].into())], BufferOwnership::OfRows);
+            packed.publish();
+            assert_eq!(budgets.packed_bytes(), cold_bytes);
+            packed.freeze();
+        }
+        packed.publish();
+        assert_eq!(budgets.packed_bytes(), cold_bytes + 200);
+    }
+}

@@ -86,6 +86,7 @@ impl Stored {
         self.rows.apply(self.twin.encode(step.changed));
         self.floor = step.delete_floor.unwrap_or(self.floor);
         assert_eq!(Twin::load(before.id().clone(), self.rows.clone()).unwrap(), self.twin);
+        assert_eq!(Twin::reload(before.id().clone(), self.rows.clone()).unwrap(), self.twin);
         step
     }
 

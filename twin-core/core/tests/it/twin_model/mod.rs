@@ -257,6 +257,7 @@ impl Bench {
         // The rows that it says changed are all that changed.
         self.rows.apply(self.twin.encode(step.changed));
         assert_eq!(Twin::load(self.twin.id().clone(), self.rows.clone()).unwrap(), self.twin);
+        assert_eq!(Twin::reload(self.twin.id().clone(), self.rows.clone()).unwrap(), self.twin);
         if let (Ok(CommandAnswer::Delta(delta)), Act::Delta { .. }, Some(life)) = (&step.answer, act, &self.model) {
             if let Some(known) = life.history.get(&delta.from.get()) {
                 let mut at_gateway = known.clone();

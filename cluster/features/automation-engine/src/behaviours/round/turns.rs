@@ -88,7 +88,9 @@ impl<'a> Round<'a> {
 
     fn activate(&self, at: usize, claimed: &Claimed, inbox: Inbox) -> Served<'a> {
         let runtime = &self.leader.runtime;
-        let mut activation = Activation::new(self.definitions, &inbox.twin, &inbox.agenda);
+        // **Invariant:** a site's mailbox runs only that site's twins, since each mailbox has its own sequence numbers.
+        let is_own = inbox.twin.site() == Some(&claimed.address.0);
+        let mut activation = Activation::new(self.definitions, &inbox.twin, &inbox.agenda).filter(|_| is_own);
         if let Some(activation) = &mut activation {
             let now = self.leader.cell.clock().wall();
             activation.snapshot.local_time =
@@ -124,7 +126,7 @@ impl<'a> Round<'a> {
         let now = leader.cell.clock().wall();
         if let BehaviourCause::Reminder { name, .. } = &cause
             && behaviour.takes_only_calls()
-            && matches!(runner.exports_turn(&code).await, Ok(false))
+            && self.lacks_turn(runner, &code).await
         {
             let text = format!(
                 "reminder {name} ran no code: export `turn` from an ES module, or add `reminder` to a script's `on`"
@@ -136,6 +138,14 @@ impl<'a> Round<'a> {
             return Err(twin.next());
         }
         Ok(Prepared { input: snapshot.input(&cause, now), cause, code, now })
+    }
+
+    /// May have to load the code, which counts towards the round's time. If that fails, the turn fails too.
+    async fn lacks_turn(&mut self, runner: &mut Runner, code: &Code) -> bool {
+        let begun = Instant::now();
+        let exports_turn = runner.exports_turn(code).await;
+        self.cost += begun.elapsed();
+        matches!(exports_turn, Ok(false))
     }
 
     /// Finds the oldest cause that needs the code. Discards the items and answers the calls before it.
