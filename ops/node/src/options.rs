@@ -121,15 +121,15 @@ impl NodeOptions {
         }
     }
 
-    /// Divides a memory budget, less a reserve: an eighth for the page cache, and the rest for grains, packed twins and dirty rows together.
-    /// Dirty rows leave a quarter, which query columns may take.
+    /// Divides a memory budget, less a reserve: seven eighths for grains, packed twins and dirty rows together, and a sixteenth for the page cache.
+    /// The rest is for the gaps that the allocator leaves when the first three trade places.
     pub fn set_memory(&mut self, bytes: u64) {
         /// For what a node under load needs whatever its budget is: the log's buffers, and requests in flight.
         const RESERVE_BYTES_MAX: u64 = 32 << 20;
         let bytes = bytes - RESERVE_BYTES_MAX.min(bytes / 8);
         self.cluster.grain_memory = GrainMemory::new(bytes / 2);
-        self.dirty_bytes_max = bytes / 8 * 5;
-        self.state_cache_bytes = usize::try_from(bytes / 8).unwrap_or(usize::MAX);
+        self.dirty_bytes_max = bytes / 8 * 3;
+        self.state_cache_bytes = usize::try_from(bytes / 16).unwrap_or(usize::MAX);
     }
 
     /// The limit of connected gateways, which grows with the memory budget from about 6 GiB on.

@@ -162,12 +162,12 @@ impl GroupState {
                     Ok(chain) => {
                         view.covered.chain = chain;
                         if let EntryChange::Batch(rows) = data.change() {
-                            grew = rows.iter().map(|row| view.active.put(row, buffers)).sum();
+                            for row in rows.iter() {
+                                let shared = view.packed.as_mut().and_then(|packed| packed.apply(row));
+                                grew += view.active.put(shared.as_ref().unwrap_or(row), buffers);
+                            }
                             rows_applied = rows.len() as u64;
                             view.watches.note(rows);
-                            if let Some(packed) = &mut view.packed {
-                                packed.apply(rows, buffers);
-                            }
                         }
                         ApplyOutcome::Applied
                     }

@@ -31,6 +31,7 @@ use twin_storage::GroupReader;
 
 use super::activation_queue::ActivationQueue;
 use super::activator::PendingGrain;
+use super::loader::unpack;
 use super::owner::GrainOwner;
 use super::supervisor::ActivatorSupervisor;
 use crate::cell::counters::ClusterCounters;
@@ -166,6 +167,12 @@ impl<O: GrainOwner> GrainTable<O> {
                 turns.give();
                 tried = shard.lock().try_sit(&twin, &is_current);
             }
+            if matches!(tried, TryLockOutcome::Behind)
+                && let Some(seat) = self.activate_in_place(owner, &is_current, &twin)
+            {
+                tried = TryLockOutcome::Taken(seat);
+                self.make_room(owner, std::slice::from_ref(&twin));
+            }
             if let TryLockOutcome::Taken(seat) = tried {
                 seated.push((seat, command, reply));
                 if seated.len() == SEATED_MAX {
@@ -188,6 +195,19 @@ impl<O: GrainOwner> GrainTable<O> {
         drop(turns);
         self.activate(owner, pending);
         self.counters.commands.fetch_add(count, Ordering::Relaxed);
+    }
+
+    /// Activates a packed twin without an activator, and locks its grain.
+    fn activate_in_place(&self, owner: &O, is_current: impl Fn() -> bool, twin: &TwinId) -> Option<GrainGuard> {
+        // **Invariant:** the twin is read under the shard's lock, so no other grain of it can come and go meanwhile.
+        let mut shard = self.shard(twin).lock();
+        if shard.grains.contains_key(twin) {
+            return None;
+        }
+        // Closing stale calls is a commit, which must not happen under that lock.
+        let loaded = unpack(owner.reader(), twin).filter(|loaded| loaded.stale_calls().is_empty())?;
+        let active = self.activated(&mut shard, owner, is_current, twin).ok()?;
+        Some(active.grain.settle_in(owner, loaded, self.clock.wall()))
     }
 
     /// Locks the grains of distinct twins without waiting: all of them, or none. The error lists the twins that must be loaded first, and is

@@ -32,6 +32,11 @@ pub(super) fn load_packed(
     Ok(twins.iter().zip(stored).map(load).collect())
 }
 
+/// Loads a twin that is packed and readable.
+pub(super) fn unpack(reader: &GroupReader, twin: &TwinId) -> Option<Twin> {
+    decode(twin, reader.load_packed_twin(twin)?).inspect_err(|_| reader.forget_packed(twin)).ok()
+}
+
 fn decode(id: &TwinId, StoredTwin { rows, agenda, is_reloaded, .. }: StoredTwin) -> Result<Twin, Refusal> {
     let twin = if is_reloaded { Twin::reload(id.clone(), rows) } else { Twin::load(id.clone(), rows) };
     twin.map(|twin| twin.with_hook_row(agenda)).map_err(|error| unreadable(id, error))

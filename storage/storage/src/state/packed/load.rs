@@ -57,6 +57,11 @@ impl GroupReader {
         Ok(stored)
     }
 
+    /// Loads a twin like [`Self::load_twins`] if it is packed. Never reads the file.
+    pub fn load_packed_twin(&self, twin: &TwinId) -> Option<StoredTwin> {
+        self.group.view.read().packed.as_ref()?.load(id_of(twin))
+    }
+
     /// The number of the group's packed twins.
     pub fn packed_count(&self) -> usize {
         self.group.view.read().packed.as_ref().map_or(0, PackedTwins::count)

@@ -12,7 +12,7 @@ use super::twin::{ColdRows, HOT, ROW_TYPES, Rows, StoredTwin};
 use crate::budgets::StorageBudgets;
 use crate::entry::RowChange;
 use crate::limits::{PACKED_OVERHEAD_BYTES, PACKED_SHARDS};
-use crate::state::dirty::{BufferOwnership, DirtyRows};
+use crate::state::dirty::DirtyRows;
 
 /// The number of no layer of dirty rows.
 const CLEAN: u32 = 0;
@@ -92,31 +92,34 @@ impl PackedTwins {
             && let Some(hot) = rows[HOT]
             && let Some(cold) = ColdRows::new(id, rows.map(|row| row.map(|row| &row[..])))
         {
-            self.put(cold, HotRow { row: hot.clone(), layer, was_loaded: AtomicBool::new(false) });
+            let row = if layer == CLEAN { copy_hot(hot) } else { hot.clone() };
+            self.put(cold, HotRow { row, layer, was_loaded: AtomicBool::new(false) });
             self.charge();
         }
     }
 
-    /// Follows the rows of an entry that is being applied.
-    pub(in crate::state) fn apply(&mut self, rows: &[RowChange], buffers: BufferOwnership) {
-        for RowChange { family, key, value } in rows {
-            let Some(at) = ROW_TYPES.iter().position(|row_type| row_type.family == *family) else { continue };
-            let Some(id) = key.strip_prefix(ROW_TYPES[at].prefix) else { continue };
-            let shard = self.shard_of(id);
-            let Some((index, _, hot)) = self.shards[shard].get_full_mut(id) else { continue };
-            if let (HOT, Some(row), BufferOwnership::OfRows) = (at, value, buffers) {
-                let old = std::mem::replace(&mut hot.row, row.clone());
-                let layer = std::mem::replace(&mut hot.layer, self.active.number);
-                *self.bytes_of(layer) -= old.len() as u64;
-                self.active.bytes += row.len() as u64;
-            } else if let Some((cold, hot)) = self.take(shard, index)
-                && at != HOT
-                && let Some(cold) = cold.with(at, value.as_deref())
-            {
-                self.put(cold, hot);
-            }
+    /// Follows a row that is being applied. Returns the copy of a hot row that the dirty rows must take in its place: a grain's own buffer
+    /// has spare room.
+    pub(in crate::state) fn apply(&mut self, RowChange { family, key, value }: &RowChange) -> Option<RowChange> {
+        let at = ROW_TYPES.iter().position(|row_type| row_type.family == *family)?;
+        let id = key.strip_prefix(ROW_TYPES[at].prefix)?;
+        let shard = self.shard_of(id);
+        let (index, _, hot) = self.shards[shard].get_full_mut(id)?;
+        let mut shared = None;
+        if let (HOT, Some(row)) = (at, value) {
+            let old = std::mem::replace(&mut hot.row, copy_hot(row));
+            shared = Some(RowChange::put(*family, key.clone(), hot.row.clone()));
+            let layer = std::mem::replace(&mut hot.layer, self.active.number);
+            *self.bytes_of(layer) -= old.len() as u64;
+            self.active.bytes += row.len() as u64;
+        } else if let Some((cold, hot)) = self.take(shard, index)
+            && at != HOT
+            && let Some(cold) = cold.with(at, value.as_deref())
+        {
+            self.put(cold, hot);
         }
         self.charge();
+        shared
     }
 
     /// Notes that a checkpoint has taken the active layer.
@@ -187,6 +190,13 @@ impl PackedTwins {
     }
 }
 
+/// Copies a hot row. With a spare byte, `Bytes` allocates its reference count now, and not on the thread that first clones it.
+fn copy_hot(row: &[u8]) -> Bytes {
+    let mut copy = Vec::with_capacity(row.len() + 1);
+    copy.extend_from_slice(row);
+    copy.into()
+}
+
 impl Drop for PackedTwins {
     fn drop(&mut self) {
         self.budgets.change_packed(self.charged_bytes, 0);
@@ -205,7 +215,7 @@ mod tests {
         packed.insert(b"a", &std::array::from_fn(|_| Some("1".into())), &DirtyRows::default(), None);
         let cold_bytes = budgets.packed_bytes() - 1;
         for size in [100, 200] {
-            packed.apply(&[RowChange::put(Family::TwinHot, "a".into(), vec![0; size].into())], BufferOwnership::OfRows);
+            packed.apply(&RowChange::put(Family::TwinHot, "a".into(), vec![0; size].into()));
             packed.publish();
             assert_eq!(budgets.packed_bytes(), cold_bytes);
             packed.freeze();

@@ -23,7 +23,7 @@ struct Excess {
 }
 
 impl<O: GrainOwner> GrainTable<O> {
-    /// Makes room for twins that are about to be loaded. Returns the bytes that may be read ahead, which grains will never need.
+    /// Makes room for twins that are being loaded. Returns the free bytes that may be read ahead, which leave grains half of their budget.
     pub(in crate::cell::grains) fn make_room(&self, owner: &O, twins: &[TwinId]) -> u64 {
         let grains_min = owner.reader().packed_count() / PACKED_TWINS_PER_GRAIN;
         let mut packed = 0;
@@ -40,7 +40,8 @@ impl<O: GrainOwner> GrainTable<O> {
         if packed > 0 {
             owner.reader().evict_packed(packed, self.excess(owner, 0).shared);
         }
-        self.memory.shared_bytes_max().saturating_sub(self.memory.bytes_max()).saturating_sub(row_bytes(owner))
+        let grains = self.memory.bytes().max(self.memory.bytes_max() / 2);
+        self.memory.shared_bytes_max().saturating_sub(grains + row_bytes(owner))
     }
 
     /// Has [`Self::trim`] anything to do?
