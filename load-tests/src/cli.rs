@@ -365,9 +365,6 @@ pub(crate) struct NodeArgs {
     pub(crate) member: ClusterMemberArgs,
     #[arg(long, value_enum)]
     pub(crate) plant: Option<PlantedBugArg>,
-    /// Seals what is on the disk, with a key that everybody knows
-    #[arg(long)]
-    pub(crate) sealed: bool,
 }
 
 #[derive(Debug, Args)]

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use tokio::sync::watch;
 use twin_node::telemetry::{self, Telemetry, TelemetryOptions};
-use twin_node::{Node, NodeOptions, Phase, StateKey};
+use twin_node::{Node, NodeOptions, Phase};
 
 use crate::cli::NodeArgs;
 use crate::planted_disk::{DiskCondition, PlantedDisk};
@@ -16,8 +16,6 @@ use crate::planted_disk::{DiskCondition, PlantedDisk};
 /// The word on standard input that makes a node stop as an operator's signal would.
 pub(crate) const STOP: &str = "stop";
 
-/// The fixed key of a sealed node: a measurement has no secrets.
-const SEALED_WITH: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 /// Starts a planted leak, when it is followed by the bytes a second on standard input.
 pub(crate) const LEAK: &str = "leak ";
 /// Interval between the allocations of a planted leak.
@@ -75,10 +73,6 @@ pub(crate) fn run(args: NodeArgs) -> anyhow::Result<()> {
         options.mqtt = args.mqtt;
         options.sink_hosts = args.sink_hosts;
         options.cluster.planted = args.plant.map(TryInto::try_into).transpose()?;
-        if args.sealed {
-            options.state_key = Some(StateKey::from_text(SEALED_WITH).context("the key of the measurements")?);
-            options.encrypt_state = true;
-        }
         let mut is_announced = false;
         let served = twin_node::serve(options, async |phase| {
             let Phase::Serving(node) = phase else { return std::future::pending().await };

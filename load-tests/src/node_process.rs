@@ -51,8 +51,6 @@ pub(crate) struct NodeSpec {
     pub(crate) plant: Option<PlantedBugArg>,
     /// The node's `--memory`, in bytes. Releases that lack the flag ignore it.
     pub(crate) memory_bytes: Option<u64>,
-    /// Is what it writes sealed?
-    pub(crate) sealed: bool,
 }
 
 impl NodeSpec {
@@ -72,7 +70,6 @@ impl NodeSpec {
             sink_host: None,
             plant: None,
             memory_bytes: None,
-            sealed: false,
         }
     }
 
@@ -95,8 +92,8 @@ impl NodeSpec {
         if let Some(mqtt) = self.mqtt {
             command.arg("--mqtt").arg(mqtt.to_string());
         }
-        if self.twind.is_some() && (self.plant.is_some() || self.sealed) {
-            bail!("only this binary's own node can be given a bug or a key, not twind");
+        if self.twind.is_some() && self.plant.is_some() {
+            bail!("only this binary's own node can be given a bug, not twind");
         }
         self.member.append_to(&mut command);
         if let Some(host) = self.sink_host {
@@ -104,9 +101,6 @@ impl NodeSpec {
         }
         if let Some(plant) = self.plant {
             command.arg("--plant").arg(plant.name());
-        }
-        if self.sealed {
-            command.arg("--sealed");
         }
         let log = OpenOptions::new().create(true).append(true).open(&self.log).context("the node's log")?;
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -133,7 +127,7 @@ impl NodeSpec {
                 log.lines().last().unwrap_or("(nothing)")
             )
         })?;
-        Ok(NodeProcess { child, ready_after: spawned_at.elapsed(), is_unread })
+        Ok(NodeProcess { child, is_twind: self.twind.is_some(), ready_after: spawned_at.elapsed(), is_unread })
     }
 
     /// The REST of the node that was started.
@@ -146,6 +140,8 @@ impl NodeSpec {
 /// A running node; killed when dropped.
 #[derive(Debug)]
 pub(crate) struct NodeProcess {
+    /// The program is a `twind`, which reads no commands from its standard input.
+    is_twind: bool,
     child: Process,
     ready_after: Duration,
     /// The node's log has no reader.
@@ -168,10 +164,13 @@ impl NodeProcess {
         matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// Lets it stop as an operator would, and waits until it has: its last checkpoint is written. This binary's own node only.
+    /// Lets it stop as an operator would, and waits until it has: its last checkpoint is written.
     pub(crate) fn stop(mut self) -> anyhow::Result<()> {
-        let mut stdin = self.child.stdin.take().context("the node's stdin")?;
-        writeln!(stdin, "{STOP}").context("telling the node to stop")?;
+        if self.is_twind {
+            kill_process(Pid::from_child(&self.child), Signal::TERM).context("stop the node")?;
+        } else {
+            self.tell(STOP)?;
+        }
         let deadline = Instant::now() + STOP_TIMEOUT;
         loop {
             match self.child.try_wait().context("wait for the stopping node")? {

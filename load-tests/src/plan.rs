@@ -41,10 +41,6 @@ pub(crate) struct BenchmarkPlan {
     pub(crate) registered: u64,
     /// Sizes of the large data directories, rising.
     pub(crate) registered_large: &'static [u64],
-    /// Distinct twins that are read cold.
-    pub(crate) cold: u64,
-    /// Cold reads a second whose latency is looked at.
-    pub(crate) cold_per_s: f64,
     /// Grains that are made active to weigh them.
     pub(crate) active: u64,
     /// Gateways that are connected and idle.
@@ -70,8 +66,6 @@ impl BenchmarkPlan {
             hot_per_gateway: 2_500,
             registered: 100_000,
             registered_large: &[10_000, 1_000_000],
-            cold: 150_000,
-            cold_per_s: 10_000.0,
             active: 80_000,
             connected: 5_000,
             starts: 3,
@@ -90,7 +84,6 @@ impl BenchmarkPlan {
             baseline: Duration::from_secs(3),
             settle: Duration::from_secs(2),
             registered_large: &[10_000, 1_000_000, 10_000_000],
-            cold: 500_000,
             active: 100_000,
             starts: 10,
             changed: StoreChainSize { stores: 500, gateways: 10, devices: 300 },
@@ -112,8 +105,6 @@ impl BenchmarkPlan {
             hot_per_gateway: 40,
             registered: 1_000,
             registered_large: &[500, 2_000],
-            cold: 20_000,
-            cold_per_s: 200.0,
             active: 400,
             connected: 20,
             starts: 1,

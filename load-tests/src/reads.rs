@@ -19,8 +19,6 @@ use crate::seeded::seeded_id;
 pub(crate) const SINGLE_IN_FLIGHT: usize = 64;
 /// Calls of many of each gateway under way.
 pub(crate) const CALLS_IN_FLIGHT: usize = 4;
-/// Cold twins of a call.
-pub(crate) const COLD_BATCH: usize = 64;
 /// Of so many views in a row, one is looked at whole; of the others, the version of `reported`.
 pub(crate) const LOOK_AT_ONE_OF: usize = 64;
 

@@ -6,7 +6,6 @@ use anyhow::Context as _;
 
 use crate::bench::BenchmarkContext;
 use crate::fleet::{GatewayFleet, ReportStyle};
-use crate::measure::procfs::written_bytes;
 use crate::measure::{ClosedLoopMeasurement, CpuTimeMeter, CpuUse, closed_loop};
 use crate::rest::{MetricsSnapshot, NodeRestClient};
 use crate::stage::NodeWithFleet;
@@ -15,8 +14,6 @@ use crate::stage::NodeWithFleet;
 pub(crate) struct WriteLoadMeasurement {
     loaded: ClosedLoopMeasurement,
     used: CpuUse,
-    /// Bytes that the node gave to the disk, until it was quiet again.
-    written_bytes: u64,
     before: MetricsSnapshot,
     after: MetricsSnapshot,
 }
@@ -52,7 +49,6 @@ pub(crate) fn write_slice_of(
 ) -> anyhow::Result<WriteLoadMeasurement> {
     let before = rest.metrics()?;
     let serving = *pids.first().context("a node")?;
-    let written_before = written_bytes(serving)?;
     let (mut watch, mut used) = (None, None);
     let mark = || match &watch {
         None => watch = CpuTimeMeter::begin(pids).ok(),
@@ -70,8 +66,7 @@ pub(crate) fn write_slice_of(
     runtime.block_on(fleet.drained())?;
     let after = rest.metrics()?;
     std::thread::sleep(bench.plan.settle);
-    let written_bytes = written_bytes(serving)?.saturating_sub(written_before);
-    Ok(WriteLoadMeasurement { loaded, used, written_bytes, before, after })
+    Ok(WriteLoadMeasurement { loaded, used, before, after })
 }
 
 impl WriteLoadMeasurement {
@@ -137,13 +132,6 @@ impl WriteLoadMeasurement {
     /// Bytes of frames for each update.
     pub(crate) fn bytes_per_update(&self) -> f64 {
         self.ratio("twinmesh_frame_bytes_received_total", "twinmesh_messages_total")
-    }
-
-    /// Bytes that the node gave to the disk for each update: log, checkpoints, and what redb keeps about its pages. Those of the warm-up
-    /// and of the quiet behind it count, as their updates do.
-    pub(crate) fn written_per_update(&self) -> f64 {
-        let updates = self.rise("twinmesh_messages_total");
-        if updates > 0.0 { self.written_bytes as f64 / updates } else { 0.0 }
     }
 
     pub(crate) fn checkpoints(&self) -> f64 {

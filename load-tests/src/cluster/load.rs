@@ -32,7 +32,6 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(2);
 struct AckedCall {
     due: Instant,
     acked: Instant,
-    reports: u64,
 }
 
 /// The calls of each gateway that were acked, in the order of their acks.
@@ -174,7 +173,7 @@ impl SteadyReporter {
                 acked => acked?,
             }
             let mut calls = calls.0[at].lock();
-            calls.push(AckedCall { due, acked: Instant::now(), reports: count });
+            calls.push(AckedCall { due, acked: Instant::now() });
             Ok(())
         }
     }
@@ -209,12 +208,6 @@ impl AckedCalls {
         }
         latencies
     }
-
-    /// Reports a second that were acked within a stretch.
-    pub(crate) fn acked_per_s(&self, from: Instant, to: Instant) -> f64 {
-        let acked = self.chosen(|call| (from..=to).contains(&call.acked));
-        acked.iter().map(|call| call.reports).sum::<u64>() as f64 / (to - from).as_secs_f64()
-    }
 }
 
 #[cfg(test)]
@@ -225,7 +218,7 @@ mod tests {
     fn a_write_counts_from_when_it_was_due_and_one_from_before_the_end_shows_no_takeover() {
         let begun = Instant::now();
         let at = |ms| begun + Duration::from_millis(ms);
-        let call = |due, acked| AckedCall { due: at(due), acked: at(acked), reports: 5 };
+        let call = |due, acked| AckedCall { due: at(due), acked: at(acked) };
         let calls = |calls: &[AckedCall]| Mutex::new(calls.to_vec());
         let calls = AckedCalls(vec![
             calls(&[call(0, 10), call(90, 1100), call(100, 1101), call(1000, 1102)]),
@@ -235,6 +228,5 @@ mod tests {
         let acked = calls.latencies(at(101), at(1150));
         assert_eq!((acked.count(), acked.ms(1.0).round() as u64), (3, 1010));
         assert_eq!(calls.longest_ms(at(0), at(95)).round() as u64, 1105, "it was due then, and acked long after");
-        assert_eq!(calls.acked_per_s(at(1101), at(1201)).round() as u64, 150);
     }
 }

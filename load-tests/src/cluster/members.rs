@@ -196,18 +196,6 @@ impl ClusterNodes {
             .map(drop)
     }
 
-    /// Moves the lead away from the active node, as an operator does: asked again while no other one has caught up.
-    pub(crate) fn drain(&self, active: usize) -> anyhow::Result<()> {
-        let path = format!("/api/v1/nodes/{}/drain", name(active));
-        self.rests[active].insist(&Method::POST, &path, |_| None).map(drop)
-    }
-
-    /// Ends a node's drain.
-    pub(crate) fn resume(&self, at: usize) -> anyhow::Result<()> {
-        let path = format!("/api/v1/nodes/{}/resume", name(at));
-        self.rests[at].insist(&Method::POST, &path, |_| None).map(drop)
-    }
-
     /// The index of the active node.
     pub(crate) fn active(&self) -> anyhow::Result<usize> {
         let position = |nodes: &Value| (0..self.specs.len()).find(|at| nodes["active"] == name(*at));
@@ -317,12 +305,6 @@ impl ClusterNodes {
             self.processes[at] = Some(spec.start()?);
             (spec.member.join, spec.member.join_token_file) = (None, None);
         }
-        Ok(())
-    }
-
-    /// Puts a node into a second place: from now on the wires delay only packets between the two places.
-    pub(crate) fn set_apart(&self, at: usize) -> anyhow::Result<()> {
-        self.wires()?.set_apart(self.specs[at].member.peer.context("a node without peers")?);
         Ok(())
     }
 

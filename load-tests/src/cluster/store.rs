@@ -59,13 +59,6 @@ impl ReportingStore {
         Ok(Self { site: site.to_owned(), fleet, load, ticker: MachineStallDetector::begin() })
     }
 
-    /// Waits for an ack, lets the store report for a while, and gives the start and the end of that stretch.
-    pub(super) fn go_on_for(&mut self, lasting: Duration) -> anyhow::Result<(Instant, Instant)> {
-        let (_, from) = self.load.acked_since(Instant::now())?;
-        std::thread::sleep(lasting);
-        Ok((from, Instant::now()))
-    }
-
     /// Reports nothing more, and counts what became of all reports: lost, taken twice and refused for good is a figure that must be 0.
     pub(super) fn close(
         self,

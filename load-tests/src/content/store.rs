@@ -14,11 +14,13 @@ use super::gateway::{CachingGateway, start_process};
 use super::wait::{STEP_TIMEOUT, until};
 use crate::bench::BenchmarkContext;
 use crate::cluster::ClusterNodes;
-use crate::cluster::cells::lines::FRONT;
 use crate::links::{LinkLimits, ShapedLine};
 use crate::node_process::NodeSpec;
 use crate::peers::process::PeerProcess;
 use crate::rest::NodeRestClient;
+
+/// Address of this machine at which the lines end.
+const FRONT: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 
 /// 3 Mbit/s, a round trip of 40 ms, and a second of buffer.
 pub(super) const LINE: LinkLimits =

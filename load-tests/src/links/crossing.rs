@@ -1,28 +1,21 @@
 //! The line between a store and its node: what crosses it is counted, and it may be thin. Over it no packet is longer than in an Ethernet.
 
 use std::collections::HashMap;
-use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf, copy_bidirectional};
-use tokio::net::{TcpListener, TcpStream, UdpSocket};
-use tokio::runtime::Handle;
+use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::CancellationToken;
 
 /// Longest UDP payload of a packet of 1,500 bytes.
 const PAYLOAD_BYTES_MAX: usize = 1472;
 /// IP and UDP headers.
 const HEAD_BYTES: u64 = 28;
-/// Tries to find a port that is free for UDP and TCP.
-const TRIES: u32 = 50;
 
 /// A line with little room, the same in both directions.
 #[derive(Clone, Copy, Debug)]
@@ -43,115 +36,9 @@ impl LinkLimits {
     }
 }
 
-/// The traffic that crossed the line, in both directions.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct LinkTraffic {
-    /// Only those of UDP are seen.
-    pub(crate) packets: u64,
-    pub(crate) bytes: u64,
-}
-
-impl LinkTraffic {
-    pub(crate) fn since(self, before: Self) -> Self {
-        Self { packets: self.packets - before.packets, bytes: self.bytes - before.bytes }
-    }
-}
-
 #[derive(Debug, Default)]
 pub(super) struct TrafficCounters {
-    packets: AtomicU64,
     pub(super) bytes: AtomicU64,
-}
-
-/// The line, until this is dropped.
-pub(crate) struct MeteredLink {
-    /// The address that gateways connect to.
-    pub(crate) addr: SocketAddr,
-    counts: Arc<TrafficCounters>,
-    _stop: DropGuard,
-}
-
-impl MeteredLink {
-    /// A line to a node. Without UDP gateways go by TCP, which is never thin.
-    pub(crate) fn open(runtime: &Handle, node: SocketAddr, udp: bool, thin: Option<LinkLimits>) -> io::Result<Self> {
-        runtime.block_on(async {
-            let (tcp, outside) = bind().await?;
-            let addr = tcp.local_addr()?;
-            let (counts, stop) = (Arc::<TrafficCounters>::default(), CancellationToken::new());
-            if udp {
-                let way = || LinkDirection::open(thin, counts.clone(), stop.clone());
-                let line =
-                    LinkRelay { node, outside: Arc::new(outside), there: way(), back: way(), stop: stop.clone() };
-                tokio::spawn(stop.clone().run_until_cancelled_owned(line.carry()));
-            } else {
-                drop(outside);
-                tokio::spawn(stop.clone().run_until_cancelled_owned(carry_tcp(tcp, node, counts.clone())));
-            }
-            Ok(Self { addr, counts, _stop: stop.drop_guard() })
-        })
-    }
-
-    pub(crate) fn crossed(&self) -> LinkTraffic {
-        let read = |count: &AtomicU64| count.load(Ordering::Relaxed);
-        LinkTraffic { packets: read(&self.counts.packets), bytes: read(&self.counts.bytes) }
-    }
-}
-
-/// Binds TCP and UDP to the same port.
-async fn bind() -> io::Result<(TcpListener, UdpSocket)> {
-    let mut last = io::Error::from(io::ErrorKind::AddrInUse);
-    for _ in 0..TRIES {
-        let tcp = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
-        match UdpSocket::bind(tcp.local_addr()?).await {
-            Ok(udp) => return Ok((tcp, udp)),
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
-}
-
-async fn carry_tcp(listener: TcpListener, node: SocketAddr, counts: Arc<TrafficCounters>) {
-    while let Ok((mut gateway, _)) = listener.accept().await {
-        let counts = counts.clone();
-        tokio::spawn(async move {
-            let Ok(mut node) = TcpStream::connect(node).await else { return };
-            // Fails only where one is gone, which the copying sees.
-            let _ = gateway.set_nodelay(true).and_then(|()| node.set_nodelay(true));
-            let mut node = ByteCountingStream { stream: &mut node, counts };
-            let _ = copy_bidirectional(&mut gateway, &mut node).await;
-        });
-    }
-}
-
-/// A stream whose bytes are counted as they pass.
-struct ByteCountingStream<'a> {
-    stream: &'a mut TcpStream,
-    counts: Arc<TrafficCounters>,
-}
-
-impl AsyncRead for ByteCountingStream<'_> {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let before = buf.filled().len();
-        ready!(Pin::new(&mut *self.stream).poll_read(cx, buf))?;
-        self.counts.bytes.fetch_add((buf.filled().len() - before) as u64, Ordering::Relaxed);
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl AsyncWrite for ByteCountingStream<'_> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let written = ready!(Pin::new(&mut *self.stream).poll_write(cx, bytes))?;
-        self.counts.bytes.fetch_add(written as u64, Ordering::Relaxed);
-        Poll::Ready(Ok(written))
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.stream).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.stream).poll_shutdown(cx)
-    }
 }
 
 /// A packet under way.
@@ -203,7 +90,6 @@ impl LinkDirection {
         } else {
             let _ = by.send_to(packet, to).await;
         }
-        self.counts.packets.fetch_add(1, Ordering::Relaxed);
         self.counts.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 }
@@ -257,23 +143,5 @@ mod tests {
         assert_eq!(thin.carry(now, now + second, 500), Some((now + 1500 * ms, now + 1520 * ms)));
         assert_eq!(thin.carry(now + 100 * ms, now, 500), Some((now + 600 * ms, now + 620 * ms)));
         assert_eq!(thin.carry(now + 101 * ms, now, 500), None);
-    }
-
-    #[test]
-    fn what_crosses_the_line_arrives_and_is_counted() {
-        let runtime = tokio::runtime::Runtime::new().unwrap();
-        let [node, gateway] = [(); 2].map(|()| std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap());
-        let line = MeteredLink::open(runtime.handle(), node.local_addr().unwrap(), true, None).unwrap();
-        gateway.send_to(&[7; 972], line.addr).unwrap();
-        let mut packet = [0; 2000];
-        let (length, from) = node.recv_from(&mut packet).unwrap();
-        assert_eq!(length, 972);
-        node.send_to(&[8; 72], from).unwrap();
-        assert_eq!(gateway.recv_from(&mut packet).unwrap(), (72, line.addr));
-        // Counted behind the sending, which may have been quicker.
-        while line.crossed().packets < 2 {
-            std::thread::yield_now();
-        }
-        assert_eq!(line.crossed().bytes, 1100);
     }
 }

@@ -32,16 +32,6 @@ impl PeakResourceUse {
         self.log_share = self.log_share.max(share("twinmesh_log_bytes"));
         self.looks += 1;
     }
-
-    /// The higher of both.
-    pub(crate) fn or(self, other: Self) -> Self {
-        Self {
-            resident_bytes: self.resident_bytes.max(other.resident_bytes),
-            dirty_share: self.dirty_share.max(other.dirty_share),
-            log_share: self.log_share.max(other.log_share),
-            looks: self.looks + other.looks,
-        }
-    }
 }
 
 /// Looks until it is ended.
@@ -97,8 +87,6 @@ mod tests {
         let mut peaks = PeakResourceUse::default();
         peaks.see(5, &metrics(10, 900));
         peaks.see(3, &metrics(110, 100));
-        let later = PeakResourceUse { resident_bytes: 4, ..PeakResourceUse::default() };
-        let peaks = peaks.or(later);
         assert_eq!((peaks.resident_bytes, peaks.looks), (5, 2));
         assert!((peaks.dirty_share - 1.1).abs() < 1e-9 && (peaks.log_share - 0.9).abs() < 1e-9, "{peaks:?}");
     }

@@ -22,7 +22,7 @@ pub(crate) struct PostgresServer {
     psql: PathBuf,
     pub(crate) version: String,
     // Killed before its files go.
-    process: PeerProcess,
+    _process: PeerProcess,
     _dir: TempDir,
 }
 
@@ -49,14 +49,10 @@ impl PostgresServer {
         let mut command = as_user(&server, is_root);
         command.arg("-D").arg(&data).args(["-h", "127.0.0.1", "-p", &addr.port().to_string(), "-k", ""]);
         let process = PeerProcess::start(&command, dir.path(), addr).await?;
-        let mut postgres = Self { addr, psql, version: String::new(), process, _dir: dir };
+        let mut postgres = Self { addr, psql, version: String::new(), _process: process, _dir: dir };
         postgres.version = postgres.ask("SHOW server_version")?.0;
         postgres.fill(documents, twins)?;
         Ok(Some(postgres))
-    }
-
-    pub(crate) fn pid(&self) -> u32 {
-        self.process.pid()
     }
 
     fn fill(&self, documents: &ReportDocuments, twins: u64) -> anyhow::Result<()> {

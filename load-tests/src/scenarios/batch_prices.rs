@@ -9,8 +9,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use http::Method;
-use serde_json::json;
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 use twin_core::ids::TwinId;
@@ -37,35 +35,7 @@ const OTHER_DEVICES: u32 = 2_500;
 /// When attaching, or the change, counts as stuck.
 const PATIENCE: Duration = Duration::from_secs(600);
 
-/// The route by which the prices go in.
-#[derive(Clone, Copy)]
-pub(super) enum PriceChangeRoute {
-    /// `POST /twins:batchUpdate`, with a line for each twin.
-    Batch,
-    /// `POST /changes`, with a condition that all of them meet.
-    Change,
-}
-
-/// Measurements of one price change.
-pub(super) struct PriceChangeMeasurement {
-    /// Seconds until the last twin has applied it.
-    pub(super) applied_s: f64,
-    /// p99 of the other traffic meanwhile, in milliseconds.
-    pub(super) p99_ms: f64,
-    figures: Vec<MeasuredFigure>,
-}
-
 pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
-    let figures = change_prices(bench, PriceChangeRoute::Batch)?.figures;
-    bench.figures.extend(figures);
-    Ok(())
-}
-
-/// Changes all prices on a new node.
-pub(super) fn change_prices(
-    bench: &mut BenchmarkContext,
-    route: PriceChangeRoute,
-) -> anyhow::Result<PriceChangeMeasurement> {
     let documents = ReportDocuments::prepare(DOCUMENT_BYTES)?;
     let chain = bench.plan.changed;
     let mut spec = bench.node()?;
@@ -102,15 +72,8 @@ pub(super) fn change_prices(
     let watch = CpuTimeMeter::begin(&[stage.node()?.pid()])?;
     let (addr, token) = (stage.spec.http, stage.rest.token().to_owned());
     let begun = Instant::now();
-    if let PriceChangeRoute::Change = route {
-        let change = json!({"id": "prices", "where": format!("site != '{SITE}'"), "desired": {"price": 2.49}});
-        stage.rest.patient().insist(&Method::POST, "/api/v1/changes", |_| Some(change.clone()))?;
-    }
     let change = stores.spawn(async move {
-        let done = match route {
-            PriceChangeRoute::Batch => batch_update(addr, &token, lines(chain)).await?,
-            PriceChangeRoute::Change => twins,
-        };
+        let done = batch_update(addr, &token, lines(chain)).await?;
         anyhow::Ok((done, begun.elapsed().as_secs_f64()))
     });
     let finished = AtomicBool::new(false);
@@ -133,8 +96,7 @@ pub(super) fn change_prices(
     stores.shutdown_background();
 
     let StoreChainSize { stores, gateways, devices } = chain;
-    let mut figures = Vec::new();
-    let mut put = |figure: MeasuredFigure| figures.push(figure);
+    let mut put = |figure: MeasuredFigure| bench.figures.push(figure);
     let name = format!("{twins} desired changes, {} gateways, until the last is applied", stores * gateways);
     let figure = MeasuredFigure::once("D1", name, "s", applied_s);
     put(if twins >= TWINS { figure.target(FigureTarget::AtMost(SECONDS_MAX)) } else { figure });
@@ -161,8 +123,7 @@ pub(super) fn change_prices(
     put(MeasuredFigure::once("D1", "p99 of other traffic before", "ms", alone.ms(0.99)));
     put(MeasuredFigure::once("D1", "p99 of other traffic meanwhile", "ms", meanwhile.ms(0.99)));
     put(MeasuredFigure::once("D1", "p50 of other traffic meanwhile", "ms", meanwhile.ms(0.5)));
-    stage.end(bench)?;
-    Ok(PriceChangeMeasurement { applied_s, p99_ms: meanwhile.ms(0.99), figures })
+    stage.end(bench)
 }
 
 fn twins(chain: StoreChainSize) -> u64 {

@@ -43,17 +43,15 @@ pub(super) struct TemplateTwinRows {
     pub(super) rows: Vec<(TwinIdTemplate, TwinIdTemplate)>,
 }
 
-/// Copies the rows of twins `0..count` for the numbers `count..twins`, twin `n % count` being the model of twin `n`; says what
-/// it copied.
-pub(super) fn copy(file: &Path, count: u64, twins: u64) -> anyhow::Result<Vec<TemplateTwinRows>> {
+/// Copies the rows of twins `0..count` for the numbers `count..twins`, twin `n % count` being the model of twin `n`.
+pub(super) fn copy(file: &Path, count: u64, twins: u64) -> anyhow::Result<()> {
     let file = ChecksummedFile::at(file).context("the node's state file")?;
     let db = Database::builder().set_cache_size(CACHE_BYTES).create_with_backend(file)?;
     let templates = templates(&db, count)?;
     if templates.is_empty() {
         bail!("no row of the state file carries the id {}", seeded_id(0));
     }
-    let mut writing = templates.clone();
-    for template in &mut writing {
+    for mut template in templates {
         // One transaction: its pages are written while it goes on, and the disk is waited for once. The node does not run, so
         // half of it is of no use.
         let mut txn = db.begin_write()?;
@@ -69,7 +67,7 @@ pub(super) fn copy(file: &Path, count: u64, twins: u64) -> anyhow::Result<Vec<Te
         }
         txn.commit()?;
     }
-    Ok(templates)
+    Ok(())
 }
 
 fn templates(db: &Database, count: u64) -> anyhow::Result<Vec<TemplateTwinRows>> {

@@ -12,7 +12,7 @@ use twin_gateway::Credentials;
 use twin_transports::endpoint::client_endpoint;
 use twin_transports::frames::device::AttachItem;
 
-use super::copy::{RawRowTable, TemplateTwinRows, TwinIdTemplate, copy};
+use super::copy::copy;
 use super::reports::{ReportBodies, report};
 use super::{SeededPermutation, seeded_id};
 use crate::document::ReportDocuments;
@@ -25,15 +25,10 @@ pub(crate) const SEEDERS: u64 = 10;
 /// The stay of every seeded twin.
 pub(super) const STAY: Stay = Stay { boot: Boot::new(1), counter: 1 };
 
-/// The table with what a report writes.
-const HOT_TABLE: &str = "twin_hot";
-
 /// Twins that were seeded, and what it takes to report them.
 pub(crate) struct SeededTwins {
     /// The credentials of each gateway, by its number.
     pub(super) credentials: Vec<Credentials>,
-    /// The twins' hot rows as seeded.
-    hot: Vec<(TwinIdTemplate, TwinIdTemplate)>,
     /// By gateway: in which order its twins are reported, and the place of the next.
     orders: Vec<(SeededPermutation, AtomicU64)>,
 }
@@ -53,26 +48,6 @@ impl SeededTwins {
         let at = next.fetch_add(1, Ordering::Relaxed);
         // Its first report seeded it.
         (order.at(at) * SEEDERS + seeder, Seq::new(2 + at / order.len().max(1)))
-    }
-
-    /// The hot rows (key, value), as they were seeded, of the next twins of that order, sorted by key: for scenarios that write them
-    /// without a node.
-    pub(crate) fn next_hot_rows(&self, rows: usize) -> Vec<(Vec<u8>, Vec<u8>)> {
-        let mut hot = self.hot.clone();
-        let mut row = |at: usize| {
-            let (number, _) = self.next_of((at % self.orders.len()) as u64);
-            let id = seeded_id(number);
-            let (key, value) = &mut hot[(number % SEEDERS) as usize];
-            (key.to(&id).to_vec(), value.to(&id).to_vec())
-        };
-        let mut rows: Vec<_> = (0..rows).map(&mut row).collect();
-        rows.sort_unstable();
-        rows
-    }
-
-    /// The table of the hot rows.
-    pub(crate) fn hot_table() -> RawRowTable<'static> {
-        RawRowTable::new(HOT_TABLE)
     }
 }
 
@@ -113,12 +88,13 @@ pub(crate) fn seed(
         anyhow::ensure!(status == 200, "{status}: {answer}");
     }
     node.stop()?;
-    let copied = if twins > SEEDERS { copy(&spec.data_dir.join("state.redb"), SEEDERS, twins)? } else { Vec::new() };
-    let hot = copied.into_iter().find(|template| template.table == HOT_TABLE).map(|TemplateTwinRows { rows, .. }| rows);
+    if twins > SEEDERS {
+        copy(&spec.data_dir.join("state.redb"), SEEDERS, twins)?;
+    }
     // Each gateway its own order: neighbours on the disk must not come at the same time.
     let of_gateway = |seeder| SeededPermutation::of((twins + SEEDERS - 1 - seeder) / SEEDERS, seeder);
     let orders = (0..SEEDERS.min(twins)).map(|seeder| (of_gateway(seeder), AtomicU64::new(0))).collect();
-    Ok(SeededTwins { credentials, hot: hot.unwrap_or_default(), orders })
+    Ok(SeededTwins { credentials, orders })
 }
 
 /// Attaches and reports the gateway's first twin.

@@ -108,8 +108,8 @@ pub const BUDGET_RETRY_AFTER: Duration = Duration::from_millis(50);
 /// Memory that a dirty row costs besides key and value: tree slot and two reference-counted buffers.
 pub const DIRTY_ROW_OVERHEAD_BYTES: u64 = 160;
 
-/// Memory of a packed twin besides its rows: its slot, a reference count, and the allocator's rounding.
-pub const PACKED_OVERHEAD_BYTES: u64 = 200;
+/// Memory of a packed twin besides its rows: its slot, a reference count, and the allocator's rounding and gaps.
+pub const PACKED_OVERHEAD_BYTES: u64 = 240;
 /// A twin is packed only if its rows other than the hot one are this small, since a change of one copies them all.
 pub const PACKED_COLD_BYTES_MAX: u16 = 16 * 1024;
 /// Shards of a group's packed twins. One that grows is copied under the group's lock.
