@@ -48,7 +48,6 @@ pub(crate) fn write_slice_of(
     lasting: Duration,
 ) -> anyhow::Result<WriteLoadMeasurement> {
     let before = rest.metrics()?;
-    let serving = *pids.first().context("a node")?;
     let (mut watch, mut used) = (None, None);
     let mark = || match &watch {
         None => watch = CpuTimeMeter::begin(pids).ok(),

@@ -157,7 +157,6 @@ impl SteadyReporter {
         due: Instant,
         numbers: std::ops::Range<u64>,
     ) -> impl Future<Output = anyhow::Result<()>> + Send + 'static {
-        let count = numbers.end - numbers.start;
         let devices = self.member.devices.len() as u64;
         let report = |number: u64| {
             let device = self.member.devices[(number % devices) as usize].clone();

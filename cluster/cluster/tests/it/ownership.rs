@@ -89,35 +89,35 @@ async fn past_the_budget_commands_are_refused_with_a_time_to_come_back() {
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn grains_yield_to_packed_twins_which_follow_reports_and_end_with_the_leadership() {
     // Room for a third of the twins as grains.
-    let memory = twin_core::grain::GrainMemory::new(200 << 10);
+    let memory = twin_core::grain::GrainMemory::new(600 << 10);
     let world = World::with(ClusterOptions { grain_memory: memory.clone(), ..ClusterOptions::default() }).await;
     let context = world.cluster.feature_context();
     let budgets = context.reader().budgets();
     let gateway = sender("g");
-    let ids: Vec<String> = (0..400).map(|number| format!("s-{number}")).collect();
-    for lap in 1..=4 {
+    let ids: Vec<String> = (0..1200).map(|number| format!("s-{number}")).collect();
+    for lap in 1..=4_u8 {
         for some in ids.chunks(40) {
             let report = async |id: &String| {
                 if lap == 1 {
                     world.put(id).await;
                     world.attach(id, &gateway, 0).await.unwrap();
                 } else {
-                    assert_eq!(reported(&world.read(id).await.unwrap()), Some(&(lap - 1).into()));
+                    assert_eq!(reported(&world.read(id).await.unwrap()), Some(&i64::from(lap - 1).into()));
                 }
-                world.report(id, &gateway, lap, lap).await.unwrap();
+                world.report(id, &gateway, lap.into(), lap.into()).await.unwrap();
             };
             futures_util::future::join_all(some.iter().map(report)).await;
             twin_testkit::until("a checkpoint", || budgets.dirty_bytes() == 0).await;
         }
     }
-    assert!(world.cluster.stats().packed_twins > 380, "{:?}", world.cluster.stats());
+    assert!(world.cluster.stats().packed_twins > 1140, "{:?}", world.cluster.stats());
 
     // As the columns of a query do.
     let mut charge = twin_core::grain::MemoryCharge::new(&memory);
-    charge.set(150 << 10);
+    charge.set(550 << 10);
     twin_testkit::until("the budget holds", || memory.bytes() + budgets.packed_bytes() <= memory.shared_bytes_max())
         .await;
-    assert!((100..380).contains(&world.cluster.stats().packed_twins), "{:?}", world.cluster.stats());
+    assert!((300..1140).contains(&world.cluster.stats().packed_twins), "{:?}", world.cluster.stats());
     world.cluster.usurp().await;
     twin_testkit::until("no twin is packed", || budgets.packed_bytes() == 0).await;
 }

@@ -113,8 +113,8 @@ fn start_counters(world: &'static World) {
         boxes::start_gateway(world, store, &name, devices);
     }
     if world.plan.labels > 0 {
-        let labels = counters::create(testbed, &testbed.stores[0], "label-", world.plan.labels);
-        counters::start(testbed, "label-", Vec::from_iter(labels).leak());
+        let labels = counters::create(testbed, &testbed.stores[0], "shelf-label-", world.plan.labels);
+        counters::start(testbed, "shelf-label-", Vec::from_iter(labels).leak());
         boxes::start_gateway(world, &testbed.stores[0], "labels", labels);
     }
 }
