@@ -98,11 +98,11 @@ mod tests {
     #[test]
     fn scenarios_are_chosen_by_name_in_their_own_order() {
         let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
-        let chosen_names: Vec<_> = chosen(&names(&["b1", "W1"]), false).unwrap().iter().map(|s| s.name).collect();
-        assert_eq!(chosen_names, ["W1", "B1"]);
+        let chosen_names: Vec<_> = chosen(&names(&["x1", "W1"]), false).unwrap().iter().map(|s| s.name).collect();
+        assert_eq!(chosen_names, ["W1", "X1"]);
         assert_eq!(chosen(&[], true).unwrap().len(), SCENARIOS.len());
         assert!(chosen(&[], false).unwrap().iter().all(|scenario| scenario.is_quick()));
-        assert_eq!(chosen(&names(&["E1"]), false).unwrap().len(), 1);
+        assert_eq!(chosen(&names(&["X1"]), false).unwrap().len(), 1);
         assert!(chosen(&names(&["W1", "X9"]), false).is_err());
     }
 }

@@ -23,13 +23,13 @@ fn files_that_cannot_be_written_are_told_before_anything_is_measured() {
     let dir = tempfile::tempdir().unwrap();
     let (missing, file) = (dir.path().join("missing/figures.json"), dir.path().join("file"));
     File::create(&file).unwrap();
-    for command in [&["all", "--tiny", "--only", "B1"][..], &["idle"], &["soak"]] {
+    for command in [&["all", "--tiny", "--only", "X1"][..], &["idle"], &["soak"]] {
         let output = program(command).arg("--json").arg(&missing).output().unwrap();
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success() && said.contains("cannot write"), "{command:?}: {said}");
         assert!(output.stdout.is_empty(), "{command:?} began");
     }
-    let output = program(&["all", "--tiny", "--only", "B1", "--svg-dir"]).arg(&file).output().unwrap();
+    let output = program(&["all", "--tiny", "--only", "X1", "--svg-dir"]).arg(&file).output().unwrap();
     assert!(String::from_utf8_lossy(&output.stderr).contains("cannot make"), "{output:?}");
     assert!(output.stdout.is_empty());
 }
@@ -39,7 +39,7 @@ fn figures_are_written_also_where_nobody_reads_the_table() {
     let dir = tempfile::tempdir().unwrap();
     let json = dir.path().join("figures.json");
     let full = File::options().write(true).open("/dev/full").unwrap();
-    let mut command = program(&["all", "--tiny", "--no-peers", "--only", "B1", "--json"]);
+    let mut command = program(&["all", "--tiny", "--no-peers", "--only", "X1", "--json"]);
     let output = command.arg(&json).stdout(full).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     let figures: serde_json::Value = serde_json::from_str(&std::fs::read_to_string(json).unwrap()).unwrap();
