@@ -145,6 +145,8 @@ pub(crate) struct SeededTwinReporter {
     bodies: Arc<ReportBodies>,
     seeder: u64,
     batch: usize,
+    /// Held by the client that retries. The SDK's gateways wait for credit, so they do not keep a full node busy with refusals.
+    retrying: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// Clients for a closed loop of reports, uniformly random over all seeded twins: of each seeding gateway `in_flight` updates at a
@@ -159,6 +161,7 @@ pub(crate) async fn reporters(
     let bodies = ReportBodies::of(documents);
     let mut reporters = Vec::new();
     let batch = batch.min(in_flight);
+    let retrying = Arc::default();
     for seeder in 0..twins.credentials.len() as u64 {
         let uplink = SharedStateStream::open(spec.quic, twins, seeder).await?;
         reporters.extend((0..(in_flight / batch).max(1)).map(|_| SeededTwinReporter {
@@ -167,6 +170,7 @@ pub(crate) async fn reporters(
             bodies: Arc::clone(&bodies),
             seeder,
             batch: batch as usize,
+            retrying: Arc::clone(&retrying),
         }));
     }
     Ok(reporters)
@@ -183,6 +187,7 @@ impl ClosedLoopClient for SeededTwinReporter {
     async fn step(&mut self) -> anyhow::Result<u64> {
         let mut open: Vec<_> = (0..self.batch).map(|_| self.twins.next_of(self.seeder)).collect();
         let until = tokio::time::Instant::now() + PATIENCE;
+        let mut turn = None;
         while !open.is_empty() {
             let ack = self.uplink.send(&self.bodies, &open).await?;
             let mut again = Vec::new();
@@ -200,6 +205,9 @@ impl ClosedLoopClient for SeededTwinReporter {
             open = again;
             if !open.is_empty() {
                 tokio::time::sleep(pause).await;
+                if turn.is_none() {
+                    turn = Some(self.retrying.lock().await);
+                }
             }
         }
         Ok(self.batch as u64)
