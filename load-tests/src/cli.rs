@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use twin_cluster::PlantedBug;
@@ -157,8 +158,14 @@ pub(crate) struct AuditArgs {
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=64))]
     pub(crate) gateways: u32,
     /// Devices of each gateway
-    #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(crate) devices: u32,
+    /// Time between the reports of a device; 0 for as fast as possible
+    #[arg(long, value_name = "MS", default_value_t = 0)]
+    pub(crate) every_ms: u16,
+    /// Size of each twin's tags, for a fleet that exceeds the nodes' memory
+    #[arg(long, value_name = "KB", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=8))]
+    pub(crate) tags_kb: u8,
     /// Parent of the data directories; by default a temporary directory, which is kept after a failure
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,
@@ -167,7 +174,13 @@ pub(crate) struct AuditArgs {
 impl AuditArgs {
     /// The configuration of each gateway.
     pub(crate) fn kind(&self) -> GatewayProcessConfig {
-        GatewayProcessConfig { devices: self.devices, can_be_cut: self.nodes > 1, ..GatewayProcessConfig::default() }
+        GatewayProcessConfig {
+            devices: self.devices,
+            every: Duration::from_millis(self.every_ms.into()),
+            on_lan: false,
+            can_be_cut: self.nodes > 1,
+            tags_kb: self.tags_kb,
+        }
     }
 }
 

@@ -12,6 +12,7 @@ use anyhow::{Context as _, bail, ensure};
 use indicatif::{ProgressBar, ProgressStyle};
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
+use serde_json::{Map, json};
 use twin_workloads::ledger::{self, Deadline, Report, Settings, now};
 use twin_workloads::{Device, Office, Testbed, counters};
 
@@ -118,10 +119,14 @@ impl Audit {
         count: u32,
         config: GatewayProcessConfig,
     ) -> anyhow::Result<&'static [&'static Device]> {
+        let office = &self.testbed.office;
+        let tags: Map<_, _> = (0..config.tags_kb).map(|kb| (format!("t{kb}"), json!("x".repeat(1000)))).collect();
+        let twin = json!({ "site": SITE, "tags": tags });
         for number in 0..count {
             let name = format!("gateway-{number}");
             let prefix = format!("{PREFIX}{name}-");
-            let devices = counters::create(self.testbed, SITE, &prefix, config.devices as usize);
+            let devices = counters::named(&prefix, config.devices as usize);
+            counters::register(devices, |device| office.put(&device.path(), twin.clone()));
             let links = config.can_be_cut.then(|| GatewayNodeLinks::to(&self.nodes.quic_addrs())).transpose()?;
             let addresses = links.as_ref().map_or_else(|| self.nodes.quic(), GatewayNodeLinks::addresses);
             let dir = self.dir.join(&name);

@@ -25,6 +25,8 @@ pub(crate) struct GatewayProcessConfig {
     pub(crate) on_lan: bool,
     /// The gateway reaches the nodes over links that can be cut.
     pub(crate) can_be_cut: bool,
+    /// The size of each twin's tags.
+    pub(crate) tags_kb: u8,
 }
 
 /// A gateway of the audit, running or killed.

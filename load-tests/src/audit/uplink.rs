@@ -22,7 +22,7 @@ const COMMAND: &str = "uplink";
 const LAST_S_MAX: f64 = 2.5;
 /// Each gateway has some devices that report this often.
 const KIND: GatewayProcessConfig =
-    GatewayProcessConfig { devices: 5, every: Duration::from_millis(50), on_lan: true, can_be_cut: false };
+    GatewayProcessConfig { devices: 5, every: Duration::from_millis(50), on_lan: true, can_be_cut: false, tags_kb: 0 };
 /// Acks that were not yet noted when the holder ends are noted within this time.
 const NOTED_WITHIN: Duration = Duration::from_millis(20);
 /// Pause between two ends: gateways whose sessions are shorter wait longer before they connect again.

@@ -58,7 +58,7 @@ pub fn named(prefix: &str, count: usize) -> &'static [Device] {
 }
 
 /// Sends a request for each device, several at a time, and returns the responses in order.
-pub(crate) fn register(devices: &[Device], request: impl Fn(&Device) -> Value + Sync) -> Vec<Value> {
+pub fn register(devices: &[Device], request: impl Fn(&Device) -> Value + Sync) -> Vec<Value> {
     std::thread::scope(|scope| {
         let shares = devices.chunks(devices.len().div_ceil(REGISTRARS));
         let registrars: Vec<_> =

@@ -101,7 +101,8 @@ impl Device {
         }
     }
 
-    pub(crate) fn path(&self) -> String {
+    /// The twin's path in the API.
+    pub fn path(&self) -> String {
         format!("twins/{}", self.id)
     }
 
