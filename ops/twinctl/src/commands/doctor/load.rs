@@ -44,7 +44,14 @@ pub(super) fn look(findings: &mut DoctorFindings, metrics: &MetricSums) -> Resul
         findings.fine("uptime", &format!("{:.1} h", uptime_s / 3600.0))?;
     }
     disk(findings, metrics)?;
-    memory(findings, metrics)?;
+    if let Some(found) = memory_shortage(metrics) {
+        findings.add(
+            FindingSeverity::Warning,
+            "memory",
+            &found,
+            "restart twind with a larger --memory, or add cells",
+        )?;
+    }
     let mut pressed = false;
     for (what, used, budget, remedy) in [
         (
@@ -106,8 +113,8 @@ pub(super) fn look(findings: &mut DoctorFindings, metrics: &MetricSums) -> Resul
     }
 }
 
-/// Warns if the twins that are in use do not fit the budget: it is full, and many commands had to load their twin.
-fn memory(findings: &mut DoctorFindings, metrics: &MetricSums) -> Result<(), CommandError> {
+/// Describes a budget that is too small for the twins in use: it is full, and many commands had to load their twin.
+fn memory_shortage(metrics: &MetricSums) -> Option<String> {
     let get = |name| metrics.get(name).unwrap_or(0.0);
     let budget = get("twinmesh_grain_bytes_max");
     let resident = get("twinmesh_grains_active").max(get("twinmesh_packed_twins"));
@@ -117,10 +124,9 @@ fn memory(findings: &mut DoctorFindings, metrics: &MetricSums) -> Result<(), Com
     let used = get("twinmesh_grain_bytes") + get("twinmesh_packed_twin_bytes") + get("twinmesh_dirty_bytes");
     let is_full = budget > 0.0 && used > BUDGET_SHARE_MAX * budget;
     if !is_full || evicted <= EVICTED_SHARE_MAX * get("twinmesh_commands_total") {
-        return Ok(());
+        return None;
     }
-    let found = format!("only {resident:.0} twins fit into memory, and {evicted:.0} were evicted since startup");
-    findings.add(FindingSeverity::Warning, "memory", &found, "restart twind with a larger --memory, or add cells")
+    Some(format!("only {resident:.0} twins fit into memory, and {evicted:.0} were evicted since startup"))
 }
 
 fn disk(findings: &mut DoctorFindings, metrics: &MetricSums) -> Result<(), CommandError> {
@@ -137,5 +143,24 @@ fn disk(findings: &mut DoctorFindings, metrics: &MetricSums) -> Result<(), Comma
         Some(free) => findings.fine("disk", &format!("{:.1} GB free", free / 1e9)),
         // The node does not say.
         None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn memory_is_short_only_if_evicted_twins_are_read_from_disk_again() {
+        let shortage = |packed: &str| {
+            memory_shortage(&MetricSums::read(&format!(
+                "twinmesh_grain_bytes_max 100\ntwinmesh_grain_bytes 90\ntwinmesh_grains_active 5\n\
+                 twinmesh_commands_total 1000\ntwinmesh_grain_passivations_total 900\n{packed}"
+            )))
+        };
+        assert!(shortage("").unwrap().contains("only 5 twins"));
+        assert_eq!(shortage("twinmesh_packed_twins 200\ntwinmesh_packed_twin_misses_total 200"), None);
+        let found = shortage("twinmesh_packed_twins 200\ntwinmesh_packed_twin_misses_total 700").unwrap();
+        assert!(found.contains("only 200 twins") && found.contains("500 were evicted"), "{found}");
     }
 }
