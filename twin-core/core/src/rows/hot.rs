@@ -35,16 +35,20 @@ impl HotRow {
 
     /// Decodes a stored row. `reported` shares the row's memory.
     pub fn decode(row: &Bytes) -> Result<Self, RowError> {
+        Self::decode_with(row, false)
+    }
+
+    /// Decodes a row. With `is_checked`, its `reported` is known to be valid.
+    pub(crate) fn decode_with(row: &Bytes, is_checked: bool) -> Result<Self, RowError> {
         match row.first() {
             None => Err(RowError::Empty { row: RowKind::Hot }),
-            Some(&FORMAT) => {
-                Self::read(&row.slice(1..)).map_err(|source| RowError::Damaged { row: RowKind::Hot, source })
-            }
+            Some(&FORMAT) => Self::read(&row.slice(1..), is_checked)
+                .map_err(|source| RowError::Damaged { row: RowKind::Hot, source }),
             Some(&found) => Err(RowError::Format { row: RowKind::Hot, found }),
         }
     }
 
-    fn read(body: &Bytes) -> Result<Self, rmp_serde::decode::Error> {
+    fn read(body: &Bytes, is_checked: bool) -> Result<Self, rmp_serde::decode::Error> {
         let wrong = |error: MalformedMsgpack| rmp_serde::decode::Error::custom(format_args!("HotRow: {error}"));
         let mut reader = MsgpackReader::new(body);
         if reader.array().map_err(wrong)? < 4 {
@@ -55,7 +59,9 @@ impl HotRow {
         let mark = Option::<HighWaterMark>::deserialize(&mut rmp_serde::Deserializer::from_read_ref(
             reader.raw().map_err(wrong)?,
         ))?;
-        let (reported, _) = PackedReported::read(&body.slice(reader.at()..))?;
+        let section = body.slice(reader.at()..);
+        let reported =
+            if is_checked { PackedReported::read_checked(&section)? } else { PackedReported::read(&section)?.0 };
         Ok(Self { attachment, attached, mark, reported })
     }
 }

@@ -76,21 +76,21 @@ impl PackedReported {
     /// Reads the section from its stored form, `[version, updated, root]`, which is checked, by building the tree if need
     /// be. Returns how many bytes it took, too.
     pub fn read(bytes: &Bytes) -> Result<(Self, usize), rmp_serde::decode::Error> {
-        use serde::de::Error as _;
-        let wrong = |error: MalformedMsgpack| {
-            rmp_serde::decode::Error::custom(format_args!("stored reported section: {error}"))
-        };
-        let mut reader = MsgpackReader::new(bytes);
-        let whole = reader.raw().map_err(wrong)?;
+        let whole = MsgpackReader::new(bytes).raw().map_err(unreadable)?;
         if !is_sound(whole) {
             rmp_serde::from_slice::<Reported>(whole)?;
         }
-        let mut inside = MsgpackReader::new(whole);
-        inside.array().map_err(wrong)?;
-        let version = Version::new(inside.unsigned().map_err(wrong)?);
-        let updated = WallTime::new(inside.integer().map_err(wrong)?);
-        let root = bytes.slice_ref(inside.raw().map_err(wrong)?);
-        Ok((Self { version, updated, root: PackedRoot::Kept(root) }, reader.at()))
+        Ok((Self::read_checked(bytes)?, whole.len()))
+    }
+
+    /// Reads a stored form that is known to be valid.
+    pub(crate) fn read_checked(bytes: &Bytes) -> Result<Self, rmp_serde::decode::Error> {
+        let mut reader = MsgpackReader::new(bytes);
+        reader.array().map_err(unreadable)?;
+        let version = Version::new(reader.unsigned().map_err(unreadable)?);
+        let updated = WallTime::new(reader.integer().map_err(unreadable)?);
+        let root = bytes.slice_ref(reader.raw().map_err(unreadable)?);
+        Ok(Self { version, updated, root: PackedRoot::Kept(root) })
     }
 
     /// Appends the section's stored form.
@@ -201,6 +201,10 @@ impl From<&Reported> for PackedReported {
         let root = PackedRoot::Kept(Bytes::from(stored).slice(head.len()..));
         Self { version: section.version(), updated: section.updated(), root }
     }
+}
+
+fn unreadable(error: MalformedMsgpack) -> rmp_serde::decode::Error {
+    serde::de::Error::custom(format_args!("stored reported section: {error}"))
 }
 
 fn write_head(out: &mut impl std::io::Write, version: Version, updated: WallTime) {

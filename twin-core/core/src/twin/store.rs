@@ -23,7 +23,7 @@ impl Twin {
         Self::decode(id, &rows, false)
     }
 
-    /// Loads rows that [`Self::load`] has accepted before, or that a twin has encoded. `tags` and `desired` stay packed and unchecked, so their
+    /// Loads rows that [`Self::load`] has accepted before, or that a twin has encoded. The sections stay packed and unchecked, so their
     /// first use panics if they are corrupt.
     pub fn reload(id: TwinId, rows: TwinRows) -> Result<Self, RowError> {
         Self::decode(id, &rows, true)
@@ -42,7 +42,7 @@ impl Twin {
             return Err(RowError::Torn { home: home.incarnation, head: head.incarnation });
         }
         let life = ExistingTwin {
-            hot: HotRow::decode(row(RowKind::Hot)?)?,
+            hot: HotRow::decode_with(row(RowKind::Hot)?, is_checked)?,
             head,
             desired: match &row(RowKind::Desired)?[..] {
                 [FORMAT, record @ ..] if is_checked => Packed::from_checked(record),
