@@ -196,7 +196,7 @@ pub const EVICTION_CANDIDATES: usize = 16;
 /// Most grains that are evicted for a twin that is loaded: it may be several times their size.
 pub const EVICTIONS_PER_LOAD_MAX: usize = 4;
 /// Where memory is short, one grain stays for this many packed twins, so that the busiest twins still take their turns in place.
-pub const PACKED_TWINS_PER_GRAIN: usize = 32;
+pub const PACKED_TWINS_PER_GRAIN: usize = 128;
 /// Packed twins that a trim evicts at once. No entry is applied meanwhile, which takes about a millisecond.
 pub const PACKED_EVICTIONS_MAX: usize = 1024;
 /// Interval at which each cell evicts its share of the grains that exceed the budget.

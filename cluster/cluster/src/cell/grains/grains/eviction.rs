@@ -30,7 +30,7 @@ impl<O: GrainOwner> GrainTable<O> {
         for twin in twins {
             for _ in 0..EVICTIONS_PER_LOAD_MAX {
                 let excess = self.excess(owner, 0);
-                let has_too_many = excess.grains > 0 || excess.shared > 0 && self.active() > grains_min;
+                let has_too_many = excess.grains > 0 || self.is_crowded(owner) && self.active() > grains_min;
                 if !(has_too_many && self.evict(self.shard(twin), owner)) {
                     packed += if excess.shared > 0 { EVICTIONS_PER_LOAD_MAX } else { 0 };
                     break;
@@ -68,6 +68,14 @@ impl<O: GrainOwner> GrainTable<O> {
         for done in (0..count).step_by(PACKED_EVICTIONS_MAX) {
             reader.evict_packed(PACKED_EVICTIONS_MAX.min(count - done), bytes);
         }
+    }
+
+    /// Are grains in the way of rows? Once rows fill half of the node's memory, grains get only half of the rest: they must go early, since
+    /// the allocator reuses a page for another size only once it is empty.
+    fn is_crowded(&self, owner: &O) -> bool {
+        let rows = row_bytes(owner);
+        let weight = if rows > self.memory.bytes_max() { 2 } else { 1 };
+        rows + weight * self.memory.bytes() > self.memory.shared_bytes_max()
     }
 
     fn margin_bytes(&self) -> u64 {
