@@ -121,15 +121,20 @@ impl NodeOptions {
         }
     }
 
-    /// Divides a memory budget, less a reserve: seven eighths for grains, packed twins and dirty rows together, and a sixteenth for the page cache.
-    /// The rest is for the gaps that the allocator leaves when the first three trade places.
+    /// Divides a memory budget, less a reserve: seven eighths for grains, packed twins and dirty rows together. The rest is for the page cache,
+    /// and for the gaps that the allocator leaves when those three trade places.
     pub fn set_memory(&mut self, bytes: u64) {
-        /// For what a node under load needs whatever its budget is: the log's buffers, and requests in flight.
-        const RESERVE_BYTES_MAX: u64 = 32 << 20;
-        let bytes = bytes - RESERVE_BYTES_MAX.min(bytes / 8);
+        /// What a saturated node needs whatever its budget is: the log's buffers, requests in flight, and freed pages.
+        const OVERHEAD_BYTES: u64 = 112 << 20;
+        const RESERVE_BYTES_MIN: u64 = 32 << 20;
+        /// About the branch pages of a million twins. A larger cache scatters a checkpoint's writes, and packed twins use the memory better.
+        const CACHE_BYTES: u64 = 20 << 20;
+        // Half of the last eighth counts towards the overhead.
+        let reserve = OVERHEAD_BYTES.saturating_sub(bytes / 16).max(RESERVE_BYTES_MIN);
+        let bytes = bytes - reserve.min(bytes / 8 * 3);
         self.cluster.grain_memory = GrainMemory::new(bytes / 2);
-        self.dirty_bytes_max = bytes / 8 * 3;
-        self.state_cache_bytes = usize::try_from(bytes / 16).unwrap_or(usize::MAX);
+        self.dirty_bytes_max = bytes / 2;
+        self.state_cache_bytes = usize::try_from(CACHE_BYTES.clamp(bytes / 64, bytes / 16)).unwrap_or(usize::MAX);
     }
 
     /// The limit of connected gateways, which grows with the memory budget from about 6 GiB on.
@@ -179,6 +184,16 @@ impl NodeOptions {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_small_budget_keeps_a_larger_reserve() {
+        let mut options = NodeOptions::local("data");
+        let shared_mib = [64, 256, 1280].map(|mib| {
+            options.set_memory(mib << 20);
+            options.cluster.grain_memory.shared_bytes_max() >> 20
+        });
+        assert_eq!(shared_mib, [35, 140, 1092]);
+    }
 
     #[test]
     fn the_limit_of_connections_follows_a_large_memory_budget() {

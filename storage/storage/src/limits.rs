@@ -27,7 +27,7 @@ pub const LOG_ROUND_GAP: Duration = Duration::from_millis(1);
 /// place, are written in well under a millisecond.
 pub const STEADY_WRITE_BYTES: u64 = 64 * 1024;
 /// Most bytes of a checkpoint that the disk is given at once while the checkpoint hurries, see `pace.rs`.
-pub const HASTY_WRITE_BYTES: u64 = 512 * 1024;
+pub const HASTY_WRITE_BYTES: u64 = 2 * 1024 * 1024;
 /// Rows that a checkpoint puts into the file's tree between two rests: about half a millisecond.
 pub const PACE_ROWS: u64 = 256;
 /// Longest rest after a step: one that took longer was held up itself.
@@ -70,7 +70,7 @@ pub const DIRTY_BYTES_MAX: u64 = 128 * 1024 * 1024;
 /// Shards of a group's dirty hot rows. A map that grows is rehashed under the group's lock, so each must stay small.
 pub const DIRTY_HOT_SHARDS: usize = 32;
 /// A checkpoint starts when dirty rows reach this share of their budget, in thousandths.
-pub const DIRTY_CHECKPOINT_PERMILLE: u64 = 333;
+pub const DIRTY_CHECKPOINT_PERMILLE: u64 = 400;
 /// A checkpoint under way hurries from this share on, which lies below the one at which gateways are slowed down.
 pub const DIRTY_HURRY_PERMILLE: u64 = 500;
 /// A checkpoint starts when the log that none covers reaches this share of the log's budget: a start after a kill applies that log.

@@ -116,7 +116,7 @@ fn options(
     options.cluster.controller_speedup = plan.controller_speedup;
     if plan.small_budgets {
         // Room for about 50 grains, and for as many packed twins while few rows are dirty.
-        options.set_memory(224 << 10);
+        options.set_memory(314 << 10);
         options.state_cache_bytes = 256 << 10;
         options.dirty_bytes_max = 256 << 10;
         options.cluster.admitted_bytes_max = 256 << 10;
