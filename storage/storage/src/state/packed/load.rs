@@ -155,3 +155,29 @@ impl GroupReader {
 fn id_of(twin: &TwinId) -> &[u8] {
     twin.as_str().as_bytes()
 }
+
+#[cfg(test)]
+mod tests {
+    use twin_core::numbers::CellId;
+
+    use super::*;
+    use crate::{Storage, StorageOptions};
+
+    #[tokio::test]
+    async fn rows_that_were_read_before_a_checkpoint_are_not_packed() {
+        let directory = tempfile::tempdir().unwrap();
+        let storage = Storage::open(StorageOptions::in_directory(directory.path())).unwrap();
+        let cell = CellId::new(1);
+        let _stores = storage.group(cell);
+        let reader = storage.reader().group(cell).unwrap();
+        let rows: Rows<Bytes> = std::array::from_fn(|_| Some("1".into()));
+        let (before, _) = reader.base();
+        reader.group.view.write().changed = true;
+        storage.checkpoint().await.unwrap();
+        let (after, _) = reader.base();
+        for (base, count) in [(before, 0), (after, 1)] {
+            reader.pack(&base, std::iter::once((&b"a"[..], &rows)));
+            assert_eq!(reader.packed_count(), count);
+        }
+    }
+}
