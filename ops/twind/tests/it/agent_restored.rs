@@ -1,5 +1,6 @@
 //! A box whose twins were restored from an older backup, or have left during an outage.
 
+use std::path::Path;
 use std::process::Stdio;
 
 use serde_json::{Value, json};
@@ -113,20 +114,25 @@ fn a_waiting_reading_is_no_value_of_the_twin_that_the_box_creates_again() {
     replace_during_an_outage("open");
 }
 
+/// Starts a node that watches these fridges, and writes the credentials of their box.
+fn start_with_fridges(folder: &Path, quic: &str, enrolment: &str, ids: &[String]) -> Twind {
+    let node = Twind::start_program(program(), &folder.join("data"), quic, &[], Stdio::null());
+    let put = |route: &str, body| assert_eq!(node.request("PUT", route, Some(body)).0, 201);
+    let fridges = "tags.kind = 'fridge'";
+    put("sites/store", json!({ "enrolment": enrolment }));
+    put("rules/warm", json!({"where": fridges, "when": "properties.reported.temperature > 8", "alarm": {}}));
+    put("series/t", json!({"where": fridges, "path": "properties.reported.temperature", "keep": "P30D"}));
+    for id in ids {
+        put(&format!("twins/{id}"), json!({"site": "store", "tags": {"kind": "fridge"}}));
+    }
+    std::fs::write(folder.join("box.json"), node.client().add_gateway("store", "box").unwrap()).unwrap();
+    node
+}
+
 fn replace_during_an_outage(enrolment: &str) {
     let folder = tempfile::tempdir().unwrap();
     let quic = free_local().to_string();
-    let node = Twind::start_program(program(), &folder.path().join("data"), &quic, &[], Stdio::null());
-    let fridges = "tags.kind = 'fridge'";
-    for (route, body) in [
-        ("sites/store", json!({ "enrolment": enrolment })),
-        ("rules/warm", json!({"where": fridges, "when": "properties.reported.temperature > 8", "alarm": {}})),
-        ("series/t", json!({"where": fridges, "path": "properties.reported.temperature", "keep": "P30D"})),
-        ("twins/fridge", json!({"site": "store", "tags": {"kind": "fridge"}})),
-    ] {
-        assert_eq!(node.request("PUT", route, Some(body)).0, 201);
-    }
-    std::fs::write(folder.path().join("box.json"), node.client().add_gateway("store", "box").unwrap()).unwrap();
+    let node = start_with_fridges(folder.path(), &quic, enrolment, &["fridge".to_owned()]);
     let measured_at = rfc3339(SystemClock::new().wall().minus_ms(60_000));
     Agent::start(&built("twin-agent"), folder.path(), &free_local().to_string())
         .ask(&format!("PATCH /v1/twins/fridge/reported?at={measured_at}"), r#"{"temperature": 14}"#);
@@ -138,4 +144,28 @@ fn replace_during_an_outage(enrolment: &str) {
     assert_eq!([&place["deviceId"], &place["alarms"][0]["ending"]], ["new", "past"]);
     assert_eq!(node.request("GET", "twins/fridge", None).1["properties"]["reported"]["temperature"], Value::Null);
     wait_for("its removal", || agent.ask("GET /v1/status", "").json(), |status| status["deadLetters"] == 0);
+}
+
+#[test]
+fn a_report_that_is_read_while_late_readings_arrive_shows_none_without_its_alarm() {
+    let folder = tempfile::tempdir().unwrap();
+    let quic = free_local().to_string();
+    let ids: Vec<_> = (0..100).map(|number| format!("fridge-{number}")).collect();
+    let node = start_with_fridges(folder.path(), &quic, "registered", &ids);
+    let measured_at = rfc3339(SystemClock::new().wall().minus_ms(600_000));
+    let offline = Agent::start(&built("twin-agent"), folder.path(), &free_local().to_string());
+    for id in &ids {
+        offline.ask(&format!("PATCH /v1/twins/{id}/reported?at={measured_at}"), r#"{"temperature": 14}"#);
+        assert_eq!(node.request("DELETE", &format!("twins/{id}"), None).0, 204);
+    }
+    drop(offline);
+
+    let _agent = Agent::start(&built("twin-agent"), folder.path(), &quic);
+    let count_warm = || {
+        let report = node.request("GET", "sites/store/reports/t", None).1;
+        let places = report["devices"].as_array().unwrap().iter();
+        let warm = places.filter(|place| place["days"].to_string().contains("[14.0,14.0]"));
+        warm.inspect(|place| assert_eq!(place["alarms"][0]["ending"], "past", "{place}")).count()
+    };
+    wait_for("all readings", count_warm, |count| *count == ids.len());
 }

@@ -18,6 +18,7 @@ use twin_storage::families::{Family, RowType, site_twin};
 
 use super::place::{DeviceReport, Entries, SiteFacts};
 use super::readings::{Period, Readings};
+use crate::departures::DEPARTURE_KIND;
 use crate::feature::Automation;
 use crate::keys::{self, FAMILY, broken};
 use crate::limits::{REPORT_DAYS_MAX, REPORT_ROWS_MAX};
@@ -135,12 +136,14 @@ fn gather(
     };
     // The current steps come first: one that is completed meanwhile is then in its block.
     let present = site.read_twins(definitions)?;
-    site.read_record(kept_from)?;
+    site.read_departures(kept_from)?;
     for (twin, description, points) in present {
         site.timelines.entry(twin.clone()).or_default().0.push(description);
         site.add_points(&twin, points)?;
     }
     site.read_blocks()?;
+    // Alarms come last, so that no reading is reported without the alarm that was committed with it.
+    site.read_entries()?;
     let of_site = site.entries.remove(&None).unwrap_or_default();
     let alarms: Vec<Alarm> = of_site.alarms().collect();
     let removals = site.removals()?;
@@ -269,8 +272,24 @@ impl SiteRows<'_> {
         })
     }
 
+    fn read_departures(&mut self, kept_from: WallTime) -> Result<(), Refusal> {
+        keys::each(self.cell.reader(), (FAMILY, &keys::of_site(&RowType::RECORD, self.site)), |key, value| {
+            if key.ends_with(&[DEPARTURE_KIND])
+                && let Some(twin) = keys::twin_of_alarm(key)
+                && let RecordEntry::Departure(departure) = keys::parse::<RecordRow>(value)?.entry
+            {
+                let timeline = &mut self.timelines.entry(twin.clone()).or_default().0;
+                if let Some(point) = departure.last_step(self.series, kept_from) {
+                    self.readings.entry((twin, timeline.len())).or_default().add(self.period, [point]);
+                }
+                timeline.push(*departure);
+            }
+            Ok(())
+        })
+    }
+
     /// Reads open alarms first, so that one that clears meanwhile is not missed. The latest cleared ones may be older than the record.
-    fn read_record(&mut self, kept_from: WallTime) -> Result<(), Refusal> {
+    fn read_entries(&mut self) -> Result<(), Refusal> {
         for row_type in [RowType::OPEN_ALARM, RowType::CLEARED_ALARM] {
             keys::each(self.cell.reader(), (FAMILY, &keys::of_site(&row_type, self.site)), |key, value| {
                 self.add_alarm(keys::twin_of_alarm(key), keys::parse(value)?);
@@ -280,18 +299,11 @@ impl SiteRows<'_> {
         keys::each(self.cell.reader(), (FAMILY, &keys::of_site(&RowType::RECORD, self.site)), |key, value| {
             let twin = keys::twin_of_alarm(key);
             let own = self.entries.entry(twin.clone()).or_default();
-            match (keys::parse::<RecordRow>(value)?.entry, twin) {
-                (RecordEntry::Alarm(alarm), twin) => self.add_alarm(twin, *alarm),
-                (RecordEntry::Notes(notes), _) => drop(own.notes.insert(keys::parse_record(key), notes)),
-                (RecordEntry::Dropped(count, until), _) if until >= self.time.start => own.dropped = count,
-                (RecordEntry::Departure(departure), Some(twin)) => {
-                    let timeline = &mut self.timelines.entry(twin.clone()).or_default().0;
-                    if let Some(point) = departure.last_step(self.series, kept_from) {
-                        self.readings.entry((twin, timeline.len())).or_default().add(self.period, [point]);
-                    }
-                    timeline.push(*departure);
-                }
-                (RecordEntry::Dropped(..) | RecordEntry::Departure(_), _) => {}
+            match keys::parse::<RecordRow>(value)?.entry {
+                RecordEntry::Alarm(alarm) => self.add_alarm(twin, *alarm),
+                RecordEntry::Notes(notes) => drop(own.notes.insert(keys::parse_record(key), notes)),
+                RecordEntry::Dropped(count, until) if until >= self.time.start => own.dropped = count,
+                RecordEntry::Dropped(..) | RecordEntry::Departure(_) => {}
             }
             Ok(())
         })
