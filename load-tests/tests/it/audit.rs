@@ -37,6 +37,15 @@ fn twenty_kills_of_node_and_gateways_lose_double_and_turn_back_nothing() {
 
 #[test]
 #[ignore = "an audit: `.ci/run long` runs it"]
+fn large_twins_that_report_rarely_lose_nothing() {
+    let fleet = ["--gateways", "1", "--devices", "500", "--tags-kb", "8", "--every-ms", "3000"];
+    let output = audit(&[&fleet[..], &["--kills", "2", "--who", "node"]].concat());
+    assert!(counts(&output)("acked") >= 500, "each device reports");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+}
+
+#[test]
+#[ignore = "an audit: `.ci/run long` runs it"]
 fn a_node_that_acks_before_it_commits_is_found() {
     // One of them must fall between an ack and its commit, which is soon after.
     let output = audit(&["--kills", "12", "--seed", "6", "--who", "node", "--plant", "ack-before-commit"]);

@@ -13,12 +13,10 @@ use twin_gateway::{Gateway, NotAcked, Options, Receipt, TwinId};
 
 use crate::agent::Agent;
 use crate::device::{Device, Step};
-use crate::testbed::Testbed;
+use crate::testbed::{PAUSE_STEP, Testbed};
 
 /// The reports of a device that may wait for their acknowledgement. Enough to have whole batches in flight at a kill.
 const WINDOW: usize = 64;
-/// A long pause looks this often whether the load has ended.
-const PAUSE_STEP: Duration = Duration::from_secs(1);
 const REPORTS_PER_EVENT: u64 = 4;
 
 /// How a device reports.

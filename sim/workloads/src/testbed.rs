@@ -9,6 +9,9 @@ use rand::seq::IndexedRandom as _;
 
 use crate::office::Office;
 
+/// A long pause looks this often whether the load has ended.
+pub(crate) const PAUSE_STEP: Duration = Duration::from_secs(1);
+
 /// Checks a restored backup, through the office of the restored node.
 pub type RestoreCheck = Box<dyn FnOnce(&Office) + Send>;
 
@@ -54,7 +57,11 @@ impl Testbed {
     pub fn repeat(&'static self, pause_ms: u64, mut step: impl FnMut() + Send + 'static) {
         self.clients.lock().push(std::thread::spawn(move || {
             loop {
-                std::thread::sleep(Duration::from_millis(rand::random_range(0..=2 * pause_ms)));
+                let mut left = Duration::from_millis(rand::random_range(0..=2 * pause_ms));
+                while !left.is_zero() && self.has_load() {
+                    std::thread::sleep(left.min(PAUSE_STEP));
+                    left = left.saturating_sub(PAUSE_STEP);
+                }
                 if !self.has_load() {
                     return;
                 }
