@@ -9,7 +9,7 @@ use std::hash::BuildHasher as _;
 use parking_lot::Mutex;
 use twin_core::ids::TwinId;
 
-use super::{GrainOwner, GrainShard, GrainTable, is_quiet};
+use super::{GrainMemory, GrainOwner, GrainShard, GrainTable, is_quiet};
 use crate::limits::{
     EVICTION_CANDIDATES, EVICTIONS_PER_LOAD_MAX, GRAIN_MARGIN_PART, GRAIN_SHARDS, PACKED_EVICTIONS_MAX,
     PACKED_TWINS_PER_GRAIN,
@@ -30,7 +30,8 @@ impl<O: GrainOwner> GrainTable<O> {
         for twin in twins {
             for _ in 0..EVICTIONS_PER_LOAD_MAX {
                 let excess = self.excess(owner, 0);
-                let has_too_many = excess.grains > 0 || self.is_crowded(owner) && self.active() > grains_min;
+                let is_crowded = is_crowded(&self.memory, self.memory.bytes(), row_bytes(owner));
+                let has_too_many = excess.grains > 0 || is_crowded && self.active() > grains_min;
                 if !(has_too_many && self.evict(self.shard(twin), owner)) {
                     packed += if excess.shared > 0 { EVICTIONS_PER_LOAD_MAX } else { 0 };
                     break;
@@ -68,14 +69,6 @@ impl<O: GrainOwner> GrainTable<O> {
         for done in (0..count).step_by(PACKED_EVICTIONS_MAX) {
             reader.evict_packed(PACKED_EVICTIONS_MAX.min(count - done), bytes);
         }
-    }
-
-    /// Are grains in the way of rows? Once rows fill half of the node's memory, grains get only half of the rest: they must go early, since
-    /// the allocator reuses a page for another size only once it is empty.
-    fn is_crowded(&self, owner: &O) -> bool {
-        let rows = row_bytes(owner);
-        let weight = if rows > self.memory.bytes_max() { 2 } else { 1 };
-        rows + weight * self.memory.bytes() > self.memory.shared_bytes_max()
     }
 
     fn margin_bytes(&self) -> u64 {
@@ -116,4 +109,23 @@ impl<O: GrainOwner> GrainTable<O> {
 fn row_bytes(owner: &impl GrainOwner) -> u64 {
     let budgets = owner.reader().budgets();
     budgets.packed_bytes() + budgets.dirty_bytes()
+}
+
+/// Are grains in the way of rows? Once rows fill half of the node's memory, grains get only half of the rest: they must go early, since
+/// the allocator reuses a page for another size only once it is empty.
+fn is_crowded(budget: &GrainMemory, grain_bytes: u64, row_bytes: u64) -> bool {
+    let weight = if row_bytes > budget.bytes_max() { 2 } else { 1 };
+    row_bytes + weight * grain_bytes > budget.shared_bytes_max()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn grains_get_half_of_the_rest_once_rows_fill_half_of_the_memory() {
+        let budget = GrainMemory::new(400);
+        let room = |row_bytes| (0..).take_while(|grain_bytes| !is_crowded(&budget, *grain_bytes, row_bytes)).last();
+        assert_eq!([400, 500, 701].map(room), [Some(300), Some(100), None]);
+    }
 }
