@@ -47,7 +47,7 @@ const listed = (names, word = 'and') => names.join(', ').replace(/, (?=[^,]*$)/,
  */
 function verdict(node, nodes, cells) {
   if (node.state === 'away' && node.needed) return ['away', 'Offline, and the cluster may need this node for a quorum. Start it if it is down; do not stop it if it is running.'];
-  if (node.state === 'away') return ['away', 'Offline. Start this node to restore fault tolerance.'];
+  if (node.state === 'away') return ['away', 'Offline. Start this node, or replace or delete it if it will not return.'];
   if (nodes.length === 1) return ['cut', 'The service is unavailable until the node is back. No data is lost.'];
   if (node.needed) return ['cut', 'Writes stop until the node is back, because the other voters have no quorum.'];
   const stores = (/** @type {import('./types.d.ts').Cell[]} */ some) => listed(some.map(cell => `cell ${cell.name} (${many(cell.sites, 'store')})`));

@@ -1,7 +1,8 @@
 //! The order of the controller's rules.
 
-use super::model::{ClusterModel, Fitness, Step};
+use super::model::{ClusterModel, Fitness, NodeModel, Step};
 use super::{leaders, replicas, sites};
+use crate::limits::VOTERS_MAX;
 
 /// Chooses the next step. `Ok(None)`: the cluster is balanced. `Err`: the reason to wait, for people.
 pub(super) fn next_step(cluster: &ClusterModel) -> Result<Option<Step>, String> {
@@ -32,13 +33,7 @@ fn balance(cluster: &ClusterModel) -> Result<Option<Step>, String> {
     if let Some(cell) = cluster.further_cells().iter().find(|cell| !cell.is_steady()) {
         return Err(format!("waiting for cell {} to report a leader and its voters", cell.name()));
     }
-    let unready = cluster.nodes.iter().filter_map(|node| match node.fitness {
-        Fitness::Ready => None,
-        Fitness::Settling => Some((node, "has only recently started, or has a slow disk")),
-        Fitness::Unfit => Some((node, "is drained, catching up or unable to write")),
-        Fitness::Offline | Fitness::Lost => Some((node, "is offline")),
-    });
-    let unready = unready.map(|(node, why)| format!("waiting for {}, which {why}", node.name)).next();
+    let unready = cluster.nodes.iter().find_map(|node| reason_to_wait(cluster, node));
     // A new cell comes first, because it fills a new node without copying anything.
     let added = if unready.is_none() { sites::add_cell(cluster) } else { None };
     if let Some(step) = added.or_else(|| replicas::even_out(cluster)) {
@@ -51,4 +46,23 @@ fn balance(cluster: &ClusterModel) -> Result<Option<Step>, String> {
         (None, Some(cell)) => Err(format!("waiting for the new leader of cell {} to settle", cell.name())),
         (step, _) => Ok(step),
     }
+}
+
+fn reason_to_wait(cluster: &ClusterModel, node: &NodeModel) -> Option<String> {
+    let name = &node.name;
+    let has_replicas = cluster.replica_count(node.replica) > 0;
+    let has_spare = cluster.nodes.len() > VOTERS_MAX;
+    let why = match node.fitness {
+        Fitness::Ready => return None,
+        Fitness::Settling => "has only recently started, or has a slow disk",
+        Fitness::Unfit => "is drained, catching up or unable to write",
+        Fitness::Offline if has_spare && has_replicas && cluster.moves_replicas => {
+            "is offline; its cells are repaired if it stays away"
+        }
+        Fitness::Lost if has_spare && !has_replicas => {
+            &format!("is offline; if it will not return, run `twinctl node delete {name}`")
+        }
+        Fitness::Offline | Fitness::Lost => "is offline",
+    };
+    Some(format!("waiting for {name}, which {why}"))
 }

@@ -28,7 +28,10 @@ pub(super) fn add_cell(cluster: &ClusterModel) -> Option<Step> {
     let rank = |node: &&NodeModel| {
         let cells_in_zone = cells.iter().filter(|cell| cell.row.zone == node.zone).count();
         let nodes_in_zone = cluster.nodes.iter().filter(|other| other.zone == node.zone).count();
-        (cells_in_zone / nodes_in_zone, cluster.led_by(node.replica).count(), cluster.replica_count(node.replica))
+        // The active node comes last, or the first cell would leave it before the other nodes have their cells.
+        let is_active = cluster.cells.first().and_then(CellModel::leader) == Some(node.replica);
+        let led = cluster.led_by(node.replica).count();
+        (cells_in_zone / nodes_in_zone, led, is_active, cluster.replica_count(node.replica))
     };
     let near = cluster.nodes.iter().min_by_key(rank)?.name.clone();
     let name = (1..=CELLS_MAX)

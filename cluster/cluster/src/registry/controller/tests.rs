@@ -153,7 +153,7 @@ fn a_lost_node_is_replaced_only_where_that_is_allowed_and_safe() {
 
 #[test]
 fn a_move_whose_target_fails_is_withdrawn_unless_the_target_votes() {
-    for voters in [[2, 1, 3], [2, 1, 4]] {
+    for (voters, outlook) in [([2, 1, 3], ""), ([2, 1, 4], "; its cells are repaired if it stays away")] {
         let mut cluster = cluster(&[""; 4], &[[2, 1, 3]]);
         cluster.cells[1].row.voters.push(4);
         cluster.cells[1].row.leaving = Some(3);
@@ -161,9 +161,26 @@ fn a_move_whose_target_fails_is_withdrawn_unless_the_target_votes() {
         cluster.nodes[3].fitness = Fitness::Offline;
         cluster.cells[1].is_overdue = true;
         report(&mut cluster, 2).voters = voters.into();
-        assert_eq!(settle(&mut cluster).unwrap_err(), "waiting for n4, which is offline");
+        assert_eq!(settle(&mut cluster).unwrap_err(), format!("waiting for n4, which is offline{outlook}"));
         assert_eq!(cluster.cells[1].row.voters, voters);
     }
+}
+
+#[test]
+fn a_lost_node_may_be_deleted_once_it_is_replaced() {
+    let reason = |nodes| {
+        let mut cluster = cluster(&vec![""; nodes], &[[2, 1, 3]]);
+        cluster.nodes[2].fitness = Fitness::Lost;
+        settle(&mut cluster).unwrap_err()
+    };
+    assert!(reason(3).contains("add a node"));
+    assert!(reason(4).ends_with("run `twinctl node delete n3`"));
+}
+
+#[test]
+fn the_active_node_gets_its_cell_last() {
+    let mut cluster = ClusterModel { balances: true, ..cluster(&[""; 3], &[]) };
+    assert_eq!(settle(&mut cluster).unwrap_err(), "adding cell auto-1 on n2, for the number of nodes");
 }
 
 #[test]
