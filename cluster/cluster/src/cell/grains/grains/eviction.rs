@@ -125,7 +125,7 @@ mod tests {
     #[test]
     fn grains_get_half_of_the_rest_once_rows_fill_half_of_the_memory() {
         let budget = GrainMemory::new(400);
-        let room = |row_bytes| (0..).take_while(|grain_bytes| !is_crowded(&budget, *grain_bytes, row_bytes)).last();
+        let room = |row_bytes| (0..=700).take_while(|grains| !is_crowded(&budget, *grains, row_bytes)).last();
         assert_eq!([400, 500, 701].map(room), [Some(300), Some(100), None]);
     }
 }
