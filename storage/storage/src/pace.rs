@@ -29,14 +29,19 @@ impl CheckpointPacer {
         self.is_calm.store(true, Ordering::Relaxed);
     }
 
+    /// Does the thread take rests?
+    pub(crate) fn is_calm(&self) -> bool {
+        self.is_calm.load(Ordering::Relaxed)
+    }
+
     /// Bytes that the disk is given at once.
     pub(crate) fn write_bytes(&self) -> u64 {
-        if self.is_calm.load(Ordering::Relaxed) { STEADY_WRITE_BYTES } else { HASTY_WRITE_BYTES }
+        if self.is_calm() { STEADY_WRITE_BYTES } else { HASTY_WRITE_BYTES }
     }
 
     /// Blocks, after a step that took so long.
     pub(crate) fn rest(&self, worked: Duration) {
-        if self.is_calm.load(Ordering::Relaxed) {
+        if self.is_calm() {
             std::thread::sleep(worked.min(PACE_REST_MAX));
         }
     }

@@ -3,11 +3,15 @@
 //! The log is on the same disk. What a checkpoint wrote lay in memory until its sync gave all of it, tens of megabytes, to the disk, and a
 //! round of the log, with those who waited for its ack, stood behind it: 15 ms where its own sync takes 0.3. Now it stands behind
 //! [`crate::limits::STEADY_WRITE_BYTES`] at the most, and has the disk for itself while the checkpoint rests.
+//!
+//! A checkpoint that hurries does not wait for these syncs: it prepares the next pages while another thread syncs the previous ones.
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread::JoinHandle;
 
+use parking_lot::Mutex;
 use redb::StorageBackend;
 
 use crate::pace::CheckpointPacer;
@@ -16,16 +20,39 @@ use crate::stopwatch::Stopwatch;
 /// Wrapper that paces the writes to the state file.
 #[derive(Debug)]
 pub(crate) struct PacedFile<F> {
-    inner: F,
+    inner: Arc<F>,
+    /// The sync that runs in the background, or whose result is still to be taken.
+    syncing: Mutex<Option<JoinHandle<io::Result<()>>>>,
     /// Written since the last sync.
     behind_bytes: AtomicU64,
     pace: Arc<CheckpointPacer>,
 }
 
-impl<F> PacedFile<F> {
+impl<F: StorageBackend> PacedFile<F> {
     pub(crate) fn new(inner: F, pace: Arc<CheckpointPacer>) -> Self {
-        Self { inner, behind_bytes: AtomicU64::new(0), pace }
+        Self { inner: Arc::new(inner), syncing: Mutex::default(), behind_bytes: AtomicU64::new(0), pace }
     }
+
+    /// Starts a sync in the background, once the previous one has ended.
+    fn start_sync(&self) -> io::Result<()> {
+        let mut syncing = self.syncing.lock();
+        join(&mut syncing)?;
+        self.behind_bytes.store(0, Ordering::Relaxed);
+        let inner = Arc::clone(&self.inner);
+        match std::thread::Builder::new().name("twin-sync".to_owned()).spawn(move || inner.sync_data()) {
+            Ok(thread) => *syncing = Some(thread),
+            Err(_) => self.inner.sync_data()?,
+        }
+        Ok(())
+    }
+}
+
+/// Waits for the background sync, if there is one.
+///
+/// **Invariant:** its error reaches the writer before a commit ends. The kernel reports a failed write to one sync only.
+fn join(syncing: &mut Option<JoinHandle<io::Result<()>>>) -> io::Result<()> {
+    let Some(thread) = syncing.take() else { return Ok(()) };
+    thread.join().unwrap_or_else(|_| Err(io::Error::other("the sync thread panicked")))
 }
 
 impl<F: StorageBackend> StorageBackend for PacedFile<F> {
@@ -42,6 +69,7 @@ impl<F: StorageBackend> StorageBackend for PacedFile<F> {
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        join(&mut self.syncing.lock())?;
         self.behind_bytes.store(0, Ordering::Relaxed);
         self.inner.sync_data()
     }
@@ -50,6 +78,9 @@ impl<F: StorageBackend> StorageBackend for PacedFile<F> {
         self.inner.write(offset, data)?;
         let bytes = data.len() as u64;
         if self.behind_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes >= self.pace.write_bytes() {
+            if !self.pace.is_calm() {
+                return self.start_sync();
+            }
             let watch = Stopwatch::start();
             self.sync_data()?;
             self.pace.rest(watch.elapsed());
@@ -58,7 +89,8 @@ impl<F: StorageBackend> StorageBackend for PacedFile<F> {
     }
 
     fn close(&self) -> io::Result<()> {
-        self.inner.close()
+        let synced = join(&mut self.syncing.lock());
+        self.inner.close().and(synced)
     }
 
     twin_waiting_file::hand_on_locks!(self.inner);
@@ -66,6 +98,8 @@ impl<F: StorageBackend> StorageBackend for PacedFile<F> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::AtomicBool;
+
     use redb::backends::InMemoryBackend;
 
     use super::*;
@@ -77,6 +111,7 @@ mod tests {
         memory: InMemoryBackend,
         written: AtomicU64,
         most: AtomicU64,
+        fails_once: AtomicBool,
     }
 
     impl StorageBackend for Noting {
@@ -94,7 +129,7 @@ mod tests {
 
         fn sync_data(&self) -> io::Result<()> {
             self.written.store(0, Ordering::Relaxed);
-            Ok(())
+            if self.fails_once.swap(false, Ordering::Relaxed) { Err(io::Error::other("lost write")) } else { Ok(()) }
         }
 
         fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
@@ -105,8 +140,16 @@ mod tests {
     }
 
     #[test]
+    fn a_failed_background_sync_fails_the_commit() {
+        let file = PacedFile::new(Noting { fails_once: true.into(), ..Noting::default() }, Arc::default());
+        file.set_len(HASTY_WRITE_BYTES).unwrap();
+        file.write(0, &vec![7; HASTY_WRITE_BYTES as usize]).unwrap();
+        assert_eq!(file.sync_data().unwrap_err().to_string(), "lost write");
+    }
+
+    #[test]
     fn no_sync_of_a_large_commit_finds_much_to_write() {
-        const PAGES: u64 = 1_000;
+        const PAGES: u64 = 3 * HASTY_WRITE_BYTES / 4096;
         let pace = Arc::<CheckpointPacer>::default();
         let file = PacedFile::new(Noting::default(), Arc::clone(&pace));
         file.set_len(PAGES * 4096).unwrap();
@@ -117,7 +160,8 @@ mod tests {
             file.sync_data().unwrap();
             file.inner.most.swap(0, Ordering::Relaxed)
         };
-        assert_eq!(most_at_once(), HASTY_WRITE_BYTES);
+        // One step is written while the previous one is synced.
+        assert!((HASTY_WRITE_BYTES..=2 * HASTY_WRITE_BYTES).contains(&most_at_once()));
         pace.calm();
         assert_eq!(most_at_once(), STEADY_WRITE_BYTES);
     }
