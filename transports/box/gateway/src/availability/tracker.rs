@@ -64,7 +64,9 @@ impl Device {
         let is_held = is_flapping
             && current.is_some_and(DeviceAvailability::is_offline)
             && now < self.wanted_since + FLAPPING_HOLD;
-        if is_held || current == Some(&self.wanted) {
+        // The twin may know of an outage that a power cut has made the gateway forget, and an empty declaration would end it.
+        let awaits_first_poll = current.is_none() && self.lease_until.is_some() && self.wanted.is_empty();
+        if is_held || awaits_first_poll || current == Some(&self.wanted) {
             return false;
         }
         if self.confirmed.take().is_some() {
@@ -94,7 +96,7 @@ impl Tracker {
 
     pub(super) fn is_pending(&self, twin: &TwinId) -> bool {
         self.devices.get(twin).is_some_and(|device| {
-            device.confirmed.is_none() || device.changes.last().is_some_and(|sent| sent.availability != device.wanted)
+            device.changes.last().is_some_and(|sent| device.confirmed.is_none() || sent.availability != device.wanted)
         })
     }
 
@@ -220,6 +222,15 @@ mod tests {
         declare(&mut tracker, AvailabilityState::Polled, 20);
         assert_eq!(send(&mut tracker, 1, 49), [("polled", 49, 49)]);
         assert_eq!(send(&mut tracker, 1, 50), [("offline", 0, 0)]);
+    }
+
+    #[test]
+    fn a_restarted_gateway_declares_nothing_until_a_poll_or_the_end_of_the_lease() {
+        let mut tracker = Tracker::default();
+        assert!(!tracker.declare(&twin(), DeviceAvailability::default(), Some(s(30)), s(0)));
+        assert!(!tracker.is_pending(&twin()));
+        assert_eq!(send(&mut tracker, 1, 29), []);
+        assert_eq!(send(&mut tracker, 1, 30), [("offline", 0, 0)]);
     }
 
     #[test]
