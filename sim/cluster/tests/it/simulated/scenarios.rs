@@ -176,3 +176,29 @@ fn a_fleet_ten_times_larger_than_the_memory_loses_no_report() {
     });
     assert!(report().faults.sum() > 0);
 }
+
+#[twin_sim_kernel::test]
+fn a_dead_device_stays_offline_if_its_box_loses_power_just_after_noticing() {
+    scenario(Plan { nodes: 1, ..Plan::default() }, |world| {
+        let agent = start_agent(world, "store-1", "cold-room");
+        let machine = *world.machines().last().unwrap();
+        // The box tells the cluster and its own disk on different ticks, so several phases are tried.
+        for phase in 0..4 {
+            let path = format!("twins/sensor-{phase}");
+            world.office.put(&path, json!({"site": "store-1"}));
+            retry("serving", || agent.serve(&format!("sensor-{phase}")));
+            sleep(Duration::from_millis(250 * phase));
+            agent
+                .call(&format!("PUT /v1/{path}/availability"), Some(&json!({"state": "polled", "leaseSeconds": 3})))
+                .unwrap();
+            let is_offline = |pause_ms| {
+                sleep(Duration::from_millis(pause_ms));
+                world.office.get(&path)["availability"]["state"] == "offline"
+            };
+            assert!((0..300).any(|_| is_offline(20)), "phase {phase}");
+            machine.cut_power();
+            machine.restart();
+            assert!((0..10).all(|_| is_offline(400)), "phase {phase}");
+        }
+    });
+}
