@@ -9,6 +9,7 @@ use twin_gateway::TwinId;
 use super::block::{Block, blocks};
 use super::register::Register;
 use super::settings::LinkSettings;
+use crate::calibration::Offsets;
 use crate::limits::MODBUS_EVERY;
 use crate::maps::{duration, member};
 use crate::twins::Object;
@@ -56,6 +57,8 @@ struct UnitBody {
     every: Option<String>,
     #[serde(rename = "maxRegisters")]
     width_max: Option<u16>,
+    #[serde(default)]
+    offset: Offsets,
 }
 
 pub(crate) fn parse_maps(body: Object, site: &str) -> Result<Vec<Bus>, String> {
@@ -96,7 +99,14 @@ pub(crate) fn parse_maps(body: Object, site: &str) -> Result<Vec<Bus>, String> {
         if !(widest..=BLOCK_WIDTH_MAX).contains(&width_max) {
             return Err(invalid(format!("maxRegisters must be from {widest} to {BLOCK_WIDTH_MAX}, not {width_max}")));
         }
-        bus.units.push(Unit { name, twin, address: unit.unit, blocks: blocks(model.clone(), every, width_max) });
+        let mut registers = model.clone();
+        for (property, offset) in &unit.offset {
+            let register = registers.iter_mut().find(|register| register.property == *property);
+            let register =
+                register.ok_or_else(|| invalid(format!("offset: model {} has no {property}", unit.model)))?;
+            register.set_calibration(*offset).map_err(invalid)?;
+        }
+        bus.units.push(Unit { name, twin, address: unit.unit, blocks: blocks(registers, every, width_max) });
     }
     buses.retain(|bus| !bus.units.is_empty());
     Ok(buses)
@@ -149,5 +159,19 @@ mod tests {
             Maps::parse(&maps(&second), "s").is_ok()
         };
         assert_eq!([1, 2, 125, 126].map(is_valid), [false, true, true, false]);
+    }
+
+    #[test]
+    fn an_offset_is_added_after_the_validity_check_and_only_to_a_read_only_register() {
+        let parse = |property: &str| {
+            let unit = json!({"twin": "a", "bus": "b", "unit": 1, "model": "m", "offset": {property: -0.4}});
+            let model = json!({"t": "holding 0 i16 scale=0.1 valid=4..9", "set": "holding 1 i16 write"});
+            let map = json!({"buses": {"b": "tcp://127.0.0.1:502"}, "models": {"m": model}, "units": {"a": unit}});
+            super::parse_maps(map.as_object().unwrap().clone(), "s")
+        };
+        let buses = parse("t").unwrap();
+        let register = buses[0].units[0].registers().find(|register| register.property == "t").unwrap();
+        assert_eq!([41, 92].map(|raw| register.decode(&[raw]).ok()), [Some(json!(3.7)), None]);
+        assert!(parse("set").unwrap_err().contains("writable") && parse("typo").unwrap_err().contains("has no typo"));
     }
 }

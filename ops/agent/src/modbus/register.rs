@@ -74,6 +74,8 @@ pub(crate) struct Register {
     swaps_bytes: bool,
     scale: Decimal,
     offset: Decimal,
+    /// The unit's own offset.
+    calibration: Option<f64>,
     min: f64,
     max: f64,
 }
@@ -125,6 +127,7 @@ impl Register {
             swaps_bytes: false,
             scale: Decimal::ONE,
             offset: Decimal::ZERO,
+            calibration: None,
             min: f64::MIN,
             max: f64::MAX,
         };
@@ -182,9 +185,20 @@ impl Register {
 
     /// Converts `width` registers to a value. The error says why they hold no valid one.
     pub(super) fn decode(&self, words: &[u16]) -> Result<Value, String> {
-        let value = self.convert(words)?;
+        let mut value = self.convert(words)?;
         self.validity.check(self.bits(words), &value, self.format, self.width)?;
+        if let Some(offset) = self.calibration {
+            crate::calibration::calibrate(&mut value, offset);
+        }
         Ok(value)
+    }
+
+    pub(super) fn set_calibration(&mut self, offset: f64) -> Result<(), String> {
+        if self.is_writable || matches!(self.format, Format::Bit(_)) {
+            return Err(format!("{} takes no offset, because it is writable or a single bit", self.property));
+        }
+        self.calibration = Some(offset);
+        Ok(())
     }
 
     fn bits(&self, words: &[u16]) -> u64 {

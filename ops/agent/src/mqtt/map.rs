@@ -11,13 +11,14 @@ use twin_mapping::{NetworkServer, Template, ValueMap, check_pointer, check_prope
 use super::bridges::Bridge;
 use super::rule::Rule;
 use super::topic::TopicPattern;
+use crate::calibration::Offsets;
 use crate::maps::member;
 use crate::subscriptions::TwinPatterns;
 use crate::twins::Object;
 
 /// The members that a preset passes on to each of its maps.
-const PRESET_OPTIONS: [&str; 10] =
-    ["twin", "only", "readOnly", "expect", "sleeps", "enforce", "invalid", "valid", "time", "shared"];
+const PRESET_OPTIONS: [&str; 11] =
+    ["twin", "only", "readOnly", "expect", "sleeps", "enforce", "invalid", "valid", "time", "shared", "offsets"];
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
@@ -50,6 +51,8 @@ struct MapBody {
     renamed: BTreeMap<String, String>,
     sleeps: Option<Selection>,
     enforce: Option<Selection>,
+    #[serde(default)]
+    offsets: BTreeMap<String, Offsets>,
 }
 
 #[derive(Deserialize)]
@@ -172,6 +175,8 @@ fn rule(map: &str, index: usize, (body, values): (MapBody, ValueMap), site: &str
             return Err(format!(
                 "{property} has a command, but is missing from `reported`: add it there, so that the device can confirm a new value"
             ));
+        } else if body.offsets.values().any(|offsets| offsets.contains_key(property)) {
+            return Err(format!("{property} takes no offset, because it has a command"));
         }
         commands.insert(property.clone(), command);
     }
@@ -201,6 +206,7 @@ fn rule(map: &str, index: usize, (body, values): (MapBody, ValueMap), site: &str
         bridge,
         sleeps: patterns(body.sleeps).in_site(site),
         enforce: patterns(body.enforce),
+        offsets: body.offsets,
     })
 }
 
@@ -214,5 +220,30 @@ fn check_named_properties(rules: &[Rule], writable: &[String]) -> Result<(), Str
     match first.enforce.0.iter().find(|name| !is_writable(name)) {
         Some(name) => Err(format!("`enforce` needs a command for {name}")),
         None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use twin_mqtt_client::Message;
+
+    use super::*;
+
+    #[test]
+    fn an_offset_applies_to_its_own_twin() {
+        let map =
+            json!({"topic": "t/{name}", "twin": "{name}", "reported": {"t": "/t"}, "offsets": {"a": {"t": -0.4}}});
+        let rules = parse_map("m", map, "s").unwrap();
+        let read = |topic: &str| {
+            let message = Message {
+                topic: topic.to_owned(),
+                payload: Some(r#"{"t": 4.1}"#.into()),
+                is_retained: false,
+                id: None,
+            };
+            rules[0].read(&message).unwrap().unwrap().sample.values["t"].clone()
+        };
+        assert_eq!(["t/a", "t/b"].map(read), [3.7, 4.1]);
     }
 }

@@ -9,6 +9,7 @@ use twin_mqtt_client::Message;
 
 use super::bridges::Bridge;
 use super::topic::TopicPattern;
+use crate::calibration::{Offsets, calibrate};
 use crate::subscriptions::TwinPatterns;
 use crate::twins::{LocalTwin, Object, Placeholders, is_same};
 
@@ -55,6 +56,8 @@ pub(crate) struct Rule {
     pub(super) sleeps: TwinPatterns,
     /// The properties that are written whenever they differ.
     pub(super) enforce: TwinPatterns,
+    /// By twin id.
+    pub(super) offsets: BTreeMap<String, Offsets>,
 }
 
 /// What a message says about a twin.
@@ -161,6 +164,10 @@ impl Rule {
             Ok(payload) => self.extract(&mut reading, &payload, message.is_retained),
             Err(error) => self.extract_unreadable(&mut reading, error),
         };
+        for (property, offset) in self.offsets.get(reading.twin.as_str()).into_iter().flatten() {
+            let samples = reading.earlier.iter_mut().chain([&mut reading.sample]);
+            samples.filter_map(|sample| sample.values.get_mut(property)).for_each(|value| calibrate(value, *offset));
+        }
         if self.is_tentative && reading.notice.is_none() {
             return None;
         } else if self.twin.placeholders().all(|name| name != "property") {
@@ -178,7 +185,11 @@ impl Rule {
         reported: &Object,
         placeholders: &Placeholders,
     ) -> Option<(String, String)> {
-        let is_known = reported.contains_key(property) && !property.contains(['/', '+', '#']);
+        let offsets = self.twin_of(placeholders).ok().and_then(|twin| self.offsets.get(twin.as_str()));
+        // The device could never confirm a value that has an offset.
+        let is_known = offsets.is_none_or(|offsets| !offsets.contains_key(property))
+            && reported.contains_key(property)
+            && !property.contains(['/', '+', '#']);
         let topic = self.commands.get(property).or_else(|| self.commands.get("*").filter(|_| is_known))?;
         let topic = topic
             .render(|name| if name == "property" { Some(property.to_owned()) } else { placeholders.get(name).cloned() })
