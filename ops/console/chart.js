@@ -43,9 +43,11 @@ function layout({ step, points }, periodMs, included) {
 export const sparkline = (series, label) => series.points.length > 0
   && s('svg', { class: 'sparkline', viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: 'none', role: 'img', 'aria-label': label }, layout(series, DAY_MS, []).band);
 
-/** The numbers with which rules compare a series' property. @param {Series} series @param {Record<string, string>} conditions */
-const limitsOf = ({ path }, conditions) => Object.entries(conditions).flatMap(([rule, condition]) =>
-  [...condition.matchAll(/([\w.]+)\s*[<>]=?\s*(-?\d+(?:\.\d+)?)/g)].filter(([, field]) => field === path).map(([, , value]) => ({ rule, value: Number(value) })));
+/** The numbers and own limits with which rules compare a series' property. @param {Series} series @param {Record<string, string>} conditions @param {import('./types.d.ts').PropertyDescription} description */
+const limitsOf = ({ path }, conditions, { min, max, minTag, maxTag }) => Object.entries(conditions).flatMap(([rule, condition]) =>
+  [...condition.matchAll(/([\w.]+)\s*[<>]=?\s*(?:(-?\d+(?:\.\d+)?)|tags\.(\w+)\s*([+-]\s*[\d.]+)?)/g)].filter(([, field]) => field === path)
+    .map(([, , value, tag, margin = '']) => ({ rule, value: Number(value ?? (tag === maxTag ? max : tag === minTag ? min : NaN)) + Number(margin.replace(/\s/g, '')) }))
+    .filter(({ value }) => !Number.isNaN(value)));
 
 /**
  * @param {Series} series @param {number} periodMs As for `layout`.
@@ -54,7 +56,7 @@ const limitsOf = ({ path }, conditions) => Object.entries(conditions).flatMap(([
 export function chart(series, periodMs, described, alarms) {
   const description = described.properties[propertyOf(series)] ?? {}, title = description.title ?? series.name, { points, approximate } = series;
   if (!points.length) return section(title, h('p', { class: 'soft' }, 'No value was reported in this period.'));
-  const limits = limitsOf(series, described.alarmConditions), text = (/** @type {number} */ value) => formatted(Number(value.toPrecision(6)), description);
+  const limits = limitsOf(series, described.alarmConditions, description), text = (/** @type {number} */ value) => formatted(Number(value.toPrecision(6)), description);
   const { stepMs, steps, from, until, low, high, x, y, gaps, band } = layout(series, periodMs, [...limits.map(one => one.value), ...[description.min, description.max].flatMap(bound => bound ?? [])]);
   const least = Math.min(...steps.map(one => one.min)), most = Math.max(...steps.map(one => one.max));
   const alarmed = alarms.filter(alarm => limits.some(({ rule }) => rule === alarm.name))

@@ -69,7 +69,7 @@ export const device = {
         twin.lastActivityTime ? `, last active ${when(twin.lastActivityTime)}.` : ', no activity yet.'),
       may('steer', twin.site) && folded('actions', 'Actions', h('div', { class: 'even' }, section('Edit desired properties as JSON', editor(visit)), section('Invoke a method', caller(visit))), swapSections(visit)),
       offlineNotice(twin),
-      valueTiles(twin, data.description.properties),
+      valueTiles(twin, data.description.properties, visit.again),
       data.openAlarms.length > 0 && section('Open alarms', alarmTable(data.openAlarms, visit.again)),
       muting(twin.site, id, data.mutes, visit.again),
       ...charts(data, visit.again),
@@ -87,7 +87,7 @@ export const device = {
           ['Last error', data.behaviour.lastErrorAt ? `${data.behaviour.lastError} (${when(data.behaviour.lastErrorAt)})` : 'None'],
         ])),
         data.reminders.length > 0 && section('Reminders', facts(data.reminders.map(({ name, dueAt, every }) => [name, `due ${when(dueAt)}`, every && `, every ${every.replace(/[PT]/g, '').toLowerCase()}`]))),
-        section('Tags', Object.keys(tags).length ? facts([...properties(tags)].map(([pointer, value]) => [pointer.slice(1), typeof value === 'string' ? value : JSON.stringify(value)])) : h('p', { class: 'soft' }, 'None.'))),
+        section('Tags', Object.keys(tags).length ? facts([...properties(tags)].filter(([pointer]) => !pointer.startsWith('/lastApplied/')).map(([pointer, value]) => [pointer.slice(1), typeof value === 'string' ? value : JSON.stringify(value)])) : h('p', { class: 'soft' }, 'None.'))),
       data.history && historySection(data.history),
     ];
   },

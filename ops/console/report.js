@@ -8,7 +8,7 @@ import { h, link, many, notice, say, stacking, table, to } from './parts.js';
 /** @typedef {{ from: string, until?: string | null, what: Child, done?: Child }} Entry */
 
 /** @type {Record<string, string>} */
-const CAUSES = { outage: 'outage', fault: 'device or sensor fault', expiry: 'no longer kept', restore: 'lost in a restore', excluded: 'not in the series', unknown: 'cause unknown' };
+const CAUSES = { outage: 'outage', fault: 'device or sensor fault', expiry: 'no longer kept', restore: 'lost in a restore', excluded: 'not in the series', closed: 'store closed', unknown: 'cause unknown' };
 const dayName = new Intl.DateTimeFormat('en-GB', { day: 'numeric', month: 'short', timeZone: 'UTC' });
 const number = new Intl.NumberFormat('en', { maximumFractionDigits: 2 });
 
@@ -34,9 +34,10 @@ export const report = {
     const download = () => get(`${address(id, series, query)}&format=csv`).then(text => saveCsv(`${id}-${series}-${first}-${last}.csv`, [text]), refusal => say(refusal.message));
     const mutes = (/** @type {(string | null)[]} */ ids) => report.mutes.filter(mute => ids.includes(mute.deviceId))
       .map(({ from, until, by, reason }) => ({ from, until, what: 'Notifications muted', done: [by, ': ', reason] }));
-    const removals = (report.removals ?? []).map(({ deviceId, at, by, text }) => ({ from: at, what: [deviceId, ': ', text], done: by }));
+    const removals = [...report.removals ?? [], ...report.adjustments ?? []].map(({ deviceId, at, by, text }) => ({ from: at, what: [deviceId, ': ', text], done: by }));
     const restores = (report.restores ?? []).map(({ from, until }) => ({ from, until, what: 'A backup was restored: readings, alarms and notes may be missing' }));
-    const ofStore = [...restores, ...alarmEntries(report, first), ...mutes([null]), ...removals];
+    const closures = (report.closures ?? []).map(({ state, from, until, off, by }) => ({ from, until, what: [state === 'planned' ? 'Not open yet' : 'Closed', off && ['; notifications muted for ', off]], done: by }));
+    const ofStore = [...restores, ...closures, ...alarmEntries(report, first), ...mutes([null]), ...removals];
     return [
       h('h1', 'Record of ', series, ' in ', link(to('store', id), report.title || id)),
       h('p', { class: 'lead' }, `${first} to ${local(report.until)}, time zone ${report.timeZone}, ${many(devices.length, 'device')}. `,
@@ -72,7 +73,8 @@ const alarmEntries = ({ alarms, dropped }, first) => [
 ];
 
 /** @param {Device} device @returns {Entry[]} */
-const otherEntries = ({ gaps, swaps, leftAt, installedAt, formerTitles = [] }) => [
+const otherEntries = ({ gaps, swaps, leftAt, installedAt, formerTitles = [], limits = [] }) => [
+  ...limits.map(({ from, until, min, max }) => ({ from, until, what: `Limit: ${[min !== null && `at least ${min}`, max !== null && `at most ${max}`].filter(Boolean).join(', ')}` })),
   ...installedAt ? [{ from: installedAt, what: 'Start of the record' }] : [],
   ...formerTitles.map(({ title, until }) => ({ from: until, what: ['Renamed from ', title] })),
   ...gaps.map(({ from, until, cause }) => ({ from, until, what: `No readings: ${CAUSES[cause] ?? cause}` })),

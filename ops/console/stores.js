@@ -26,15 +26,17 @@ export const stores = {
   },
   draw({ data: { sites: all, at, countedAt, boxes, missingCells = [] }, query, again }) {
     // Every cluster has `default` from the beginning.
-    const sites = all.filter(site => site.id !== 'default' || site.gateways || site.twins?.total).sort((a, b) => byName.compare(name(a), name(b)));
+    const known = all.filter(site => site.id !== 'default' || site.gateways || site.twins?.total).sort((a, b) => byName.compare(name(a), name(b)));
+    const sites = known.filter(site => site.problems?.[0]?.kind !== 'archived');
     const unknown = missingCells.reduce((sum, cell) => sum + cell.sites, 0);
     const missing = missingNotice(missingCells, 'The affected stores are not listed below.');
-    if (!sites.length && !missing) {
+    if (!known.length && !missing) {
       return [h('h1', 'No stores yet'), firstSteps(), waitingBoxes(boxes, again)];
     }
-    const found = new Map(sites.map(site => [site, troubles(site)])), troubled = sites.filter(site => found.get(site)?.length);
+    const found = new Map(known.map(site => [site, troubles(site)]));
+    const resting = new Set(sites.filter(site => kinds[found.get(site)?.[0]?.kind ?? '']?.isState)), troubled = sites.filter(site => found.get(site)?.length && !resting.has(site));
     // A store is listed under each of its troubles: one with an alarm may be late as well.
-    const having = (/** @type {string | null} */ kind) => troubled.flatMap(site => {
+    const having = (/** @type {string | null} */ kind) => (kinds[kind ?? '']?.isState ? known : troubled).flatMap(site => {
       const all = found.get(site) ?? [], first = all.find(one => !kind || one.kind === kind);
       return first ? [{ site, first, others: all.filter(one => one !== first) }] : [];
     });
@@ -51,7 +53,7 @@ export const stores = {
       first.since ? when(first.since) : '–',
     ]);
     return [
-      h('h1', missing ? `Status unknown for ${many(unknown, 'store')}` : fine.length < sites.length && !troubled.length ? 'Checking stores…' : sites.length === 1 ? `The store ${troubled.length ? 'needs attention' : 'is healthy'}` : troubled.length ? `${count(troubled.length)} of ${many(sites.length, 'store')} ${troubled.length === 1 ? 'needs' : 'need'} attention` : `All ${count(sites.length)} stores are healthy`),
+      h('h1', missing ? `Status unknown for ${many(unknown, 'store')}` : fine.length + resting.size < sites.length && !troubled.length ? 'Checking stores…' : !troubled.length && (resting.size || !sites.length) ? 'No store needs attention' : sites.length === 1 ? `The store ${troubled.length ? 'needs attention' : 'is healthy'}` : troubled.length ? `${count(troubled.length)} of ${many(sites.length, 'store')} ${troubled.length === 1 ? 'needs' : 'need'} attention` : `All ${count(sites.length)} stores are healthy`),
       h('p', { class: 'lead' }, countedAt === null ? 'Counting devices… ' : devices ? `${percent(complete, devices)} of ${many(devices, 'device')} in sync. ` : 'No devices yet. ', `Updated ${when(at)}.`),
       missing,
       h('ul', { class: 'legend' }, Object.entries(kinds).map(([kind, { name }]) => {

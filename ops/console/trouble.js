@@ -3,8 +3,9 @@ import { get } from './node.js';
 import { link, to } from './parts.js';
 
 /**
- * The kinds of the node's problems, the worst first. `only` is the filter that lists the affected devices.
- * @type {Record<string, { problem: string, name: string, only?: string }>}
+ * The kinds of the node's problems, the worst first. `only` is the filter that lists the affected devices. A store whose first problem
+ * `isState` needs no attention.
+ * @type {Record<string, { problem: string, name: string, only?: string, isState?: boolean }>}
  */
 export const kinds = {
   cut: { problem: 'offline', name: 'offline' },
@@ -20,6 +21,9 @@ export const kinds = {
   unregistered: { problem: 'refused-devices', name: 'with unregistered devices' },
   backlog: { problem: 'backlog', name: 'with a backlog' },
   unknown: { problem: '', name: 'with other problems' },
+  planned: { problem: 'planned', name: 'being installed', isState: true },
+  closed: { problem: 'closed', name: 'closed', isState: true },
+  archived: { problem: 'archived', name: 'archived', isState: true },
 };
 const order = Object.keys(kinds);
 /** Puts a store with a critical alarm before those with many minor ones. */

@@ -60,11 +60,14 @@ type ReportAlarm = Pick<AlarmOccurrence, 'name' | 'severity' | 'openedAt' | 'ack
 export type ReportDevice = {
   deviceId: string; title: string | null; leftAt: string | null; swaps: { deviceId: string; at: string }[]; days: ([number, number] | null)[];
   gaps: { from: string; until: string; cause: string }[]; alarms: ReportAlarm[]; dropped: number;
+  limits?: { from: string; until: string; min: number | null; max: number | null }[];
   installedAt?: string | null; approximate?: string[]; formerTitles?: { title: string; until: string }[];
 };
 export type Report = {
   title: string; series: string; timeZone: string; until: string; days: string[]; devices: ReportDevice[]; alarms: ReportAlarm[]; dropped: number; mutes: Mute[];
   restores?: { from: string; until: string }[];
+  closures?: { state: string; from: string; until: string; off: string | null; by: string }[];
+  adjustments?: Report['removals'];
   removals?: { deviceId: string; at: string; by: string; text: string }[];
 };
 /** The most severe first. */
@@ -76,7 +79,7 @@ export type Device = {
   twin: Twin; alarms: Alarm[]; history: HistoryEntry[] | null; openAlarms: AlarmOccurrence[]; series: Series[]; reminders: Reminder[];
   behaviour: TwinBehaviour; mutes: Mute[]; description: TwinDescription; clearedAlarms: AlarmOccurrence[];
 };
-export type PropertyDescription = { title?: string; unit?: string; decimals?: number; min?: number; max?: number; labels?: Record<string, string>; list?: boolean };
+export type PropertyDescription = { title?: string; unit?: string; decimals?: number; min?: number; max?: number; minTag?: string; maxTag?: string; limitRange?: [number, number]; labels?: Record<string, string>; list?: boolean };
 export type TwinDescription = { properties: Record<string, PropertyDescription>; alarmConditions: Record<string, string> };
 /** A template with a title, with its first devices in a store and their series. */
 export type DeviceKind = {

@@ -1,7 +1,8 @@
 // A device's values as people read them, with the titles and units that its templates give them.
 import { isOnline, unknownValue } from './availability.js';
 import { valueOf } from './columns.js';
-import { age, h, mark } from './parts.js';
+import { ask, may, path } from './node.js';
+import { age, dialog, h, mark } from './parts.js';
 import { plain } from './progress.js';
 
 /** @typedef {import('./types.d.ts').Twin} Twin @typedef {import('./types.d.ts').PropertyDescription} Description */
@@ -17,9 +18,29 @@ export function formatted(value, { decimals, unit, labels = {} } = {}) {
   return unit ? `${number}\u00a0${unit}` : number;
 }
 
+/** @param {Twin} twin @param {string} [tag] */
+function ownLimit({ tags }, tag) {
+  const limit = tag && tags[tag];
+  return typeof limit === 'number' ? limit : undefined;
+}
+
+/** A device's own limits of a property, each with the button that changes it. @param {Twin} twin @param {Description} description @param {() => void} reload */
+const limitLines = (twin, description, reload) => [['Lower limit', description.minTag], ['Upper limit', description.maxTag]].map(([label = '', tag]) => {
+  if (!tag) return null;
+  const limit = ownLimit(twin, tag), [min, max] = description.limitRange ?? [];
+  const onclick = () => {
+    const field = h('input', { type: 'number', step: 'any', required: true, value: limit, min, max });
+    dialog('Change this device’s limit', [[min === undefined ? label : `${label}, from ${min} to ${max}`, field]], 'Save',
+      () => ask('PATCH', path`/twins/${twin.deviceId}`, { tags: { [tag]: Number(field.value) } }).then(reload));
+  };
+  return h('small', `${label}: ${limit === undefined ? 'none' : formatted(limit, description)} `,
+    may(min === undefined ? 'operate' : 'steer', twin.site) && h('button', { onclick, 'aria-label': `Change the ${label.toLowerCase()}` }, 'Change'));
+});
+
 /** A property's reported value. A desired one that the device has not reported says so. @param {Twin} twin @param {string} name @param {Description} description */
 export function shownValue(twin, name, description) {
-  const value = valueOf(twin, `reported.${name}`), wanted = valueOf(twin, `desired.${name}`), { min = -Infinity, max = Infinity } = description;
+  const value = valueOf(twin, `reported.${name}`), wanted = valueOf(twin, `desired.${name}`);
+  const min = ownLimit(twin, description.minTag) ?? description.min ?? -Infinity, max = ownLimit(twin, description.maxTag) ?? description.max ?? Infinity;
   const outside = typeof value === 'number' && (value > max ? 'too high' : value < min && 'too low');
   return [
     unknownValue(twin, `/${name.replaceAll('.', '/')}`) ?? (value === undefined ? h('span', { class: 'soft' }, '–')
@@ -33,11 +54,11 @@ export function shownValue(twin, name, description) {
 export const freshness = (twin, now) => h('span', { class: 'state' }, !isOnline(twin) && mark('dead'),
   h('span', !isOnline(twin) && 'offline, ', twin.lastActivityTime ? age(twin.lastActivityTime, now) : 'never heard'));
 
-/** The tiles with which a device's page begins. @param {Twin} twin @param {Record<string, Description>} described */
-export function valueTiles(twin, described) {
+/** The tiles with which a device's page begins. @param {Twin} twin @param {Record<string, Description>} described @param {() => void} reload */
+export function valueTiles(twin, described, reload) {
   const simple = Object.entries(plain(twin.properties.reported)).filter(([, value]) => typeof value !== 'object').slice(0, UNDESCRIBED_MAX);
   /** @type {[string, Description][]} */
   const all = Object.keys(described).length ? Object.entries(described) : simple.map(([name]) => [name, {}]);
   return all.length > 0 && h('dl', { class: 'tiles' }, all.sort(([, a], [, b]) => Number(b.list ?? 0) - Number(a.list ?? 0))
-    .map(([name, description]) => h('div', h('dt', description.title ?? name), h('dd', shownValue(twin, name, description)))));
+    .map(([name, description]) => h('div', h('dt', description.title ?? name), h('dd', shownValue(twin, name, description), limitLines(twin, description, reload)))));
 }

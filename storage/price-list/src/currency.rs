@@ -5,7 +5,7 @@ const CURRENCIES: &str = "EUR USD GBP CHF CAD AUD NZD JPY CNY HKD SGD INR KRW SE
     ZAR BRL MXN Euro Fr SFr kr Kr zł Kč Ft lei лв грн руб TL Rs RM 円 元";
 
 /// Is this the sign or the name of a currency?
-pub(crate) fn is_currency(text: &str) -> bool {
+pub fn is_currency(text: &str) -> bool {
     let is_sign = |c| matches!(c, '£' | '¥' | '฿' | '￥' | '\u{20a0}'..='\u{20c0}');
     // A country may precede the dollar sign, as in `US$` and `R$`.
     let is_country = |letters: &str| letters.len() <= 2 && letters.bytes().all(|byte| byte.is_ascii_uppercase());

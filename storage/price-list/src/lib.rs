@@ -30,6 +30,7 @@ mod workbook;
 
 pub use child::{SUBCOMMAND, UnpackedFile, child_main};
 pub use columns::{ListField, ListKeys};
+pub use currency::is_currency;
 pub use held::HeldValues;
 pub use list::{PriceList, RowPatches};
 pub use options::{ColumnType, ListOptions};

@@ -106,6 +106,8 @@ impl ClusterFeature {
     pub const MANY_REMINDERS: Self = Self::named("many-reminders");
     /// Templates with `create`.
     pub const TEMPLATE_CREATE: Self = Self::named("template-create");
+    /// Templates with site tags or a device's own limit, and the calendars of sites.
+    pub const CHAIN_EXCEPTIONS: Self = Self::named("chain-exceptions");
     /// Policies with `except`.
     pub const POLICY_EXCEPT: Self = Self::named("policy-except");
 

@@ -1,4 +1,4 @@
-//! The end of a **tenure**: the time for which a twin had one place, one title and the same kept series.
+//! The end of a **tenure**: the time for which a twin had one place, one title, and the same limits and kept series.
 //!
 //! A departure keeps what the twin was, so that reports of that time do not change, and late readings of it can still be judged.
 
@@ -16,9 +16,9 @@ use twin_core::view::Scalar;
 
 use crate::agenda::Agenda;
 use crate::alarm::{Alarm, AlarmSource, Stamp};
-use crate::definitions::{Definitions, Rule};
+use crate::definitions::{Definitions, OwnLimits, Rule, draft};
 use crate::ending::Ending;
-use crate::fields::TwinFields;
+use crate::fields::{Selector, TwinFields};
 use crate::limits::{HISTORY_GAP_MS, TITLE_BYTES_MAX};
 use crate::phase::{PhaseStep, RulePhase};
 use crate::points::Point;
@@ -57,6 +57,8 @@ record! {
         spells: Vec<Spell> = Vec::new(),
         /// The latest values that alarm rules read, since a report may carry only some of them.
         values: Vec<Op> = Vec::new(),
+        /// The twin's own limits, by series.
+        pub limits: Vec<(u64, OwnLimits)> = Vec::new(),
     }
 }
 
@@ -114,7 +116,30 @@ impl Departure {
             TwinFields::Site(_) | TwinFields::Local(_) => None,
         };
         let title = twin.title().map(clip);
-        Self { at, title, replaces: twin.replaces(), incarnation: Some(0), series, tagged_at, ..Self::default() }
+        let limits = definitions.series_limits(twin);
+        Self {
+            at,
+            title,
+            replaces: twin.replaces(),
+            incarnation: Some(0),
+            series,
+            tagged_at,
+            limits,
+            ..Self::default()
+        }
+    }
+
+    /// Adds the tags of a twin that is in a series, for [`Self::was_selected`].
+    #[must_use]
+    pub fn with_tags(self, twin: TwinFields<'_>) -> Self {
+        let tags = (!self.series.is_empty()).then(|| twin.tags()).flatten();
+        Self { sections: tags.map(|tags| (tags, Value::empty_object())), ..self }
+    }
+
+    /// Does a condition hold for the twin as it was?
+    pub fn was_selected(&self, selector: &Selector, site: &SiteId, id: &TwinId) -> bool {
+        let tags = self.sections.as_ref().and_then(|(tags, _)| tags.as_object()).cloned().unwrap_or_default();
+        selector.selects(TwinFields::Live(&draft(id, site, &tags)))
     }
 
     /// The end of a tenure that has not ended, and of which little is known.

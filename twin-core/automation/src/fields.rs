@@ -8,7 +8,7 @@ use twin_core::ids::{SiteId, TwinId};
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::section::SectionKind;
-use twin_core::site::SiteProfile;
+use twin_core::site::{Closure, SiteProfile};
 use twin_core::twin::Twin;
 use twin_core::value::Value;
 use twin_core::view::{Scalar, StoredTwin};
@@ -54,6 +54,14 @@ impl<'a> TwinFields<'a> {
 
     pub(crate) fn predecessor(self) -> Option<crate::departure::Predecessor> {
         Some((self.replaces()?, self.text_tag("replacesIncarnation").and_then(|text| text.parse().ok())))
+    }
+
+    pub(crate) fn id(self) -> Option<TwinId> {
+        match self {
+            Self::Live(twin) => Some(twin.id().clone()),
+            Self::Stored(id, _) | Self::Local(LocalFields { twin: id, .. }) => id.parse().ok(),
+            Self::Site(_) => None,
+        }
     }
 
     pub(crate) fn site(self) -> Option<SiteId> {
@@ -233,6 +241,15 @@ impl Selector {
     /// Parses the member `where`.
     pub fn parse(body: &Body<'_>) -> Result<Self, Refusal> {
         Condition::parse(body, "where", &[SectionKind::Tags]).map(Self)
+    }
+
+    /// Parses the `off` of a closure.
+    pub fn of_closure(off: &str) -> Result<Self, Refusal> {
+        if off == Closure::ALL {
+            return Ok(Self(None));
+        }
+        let body = Value::Object([("off".into(), off.into())].into());
+        Condition::parse(&Body::new(&body, Path::root(), "a closure", &["off"])?, "off", &[SectionKind::Tags]).map(Self)
     }
 
     /// Gives the condition the tags of sites. Without this call, they are missing.

@@ -1,12 +1,14 @@
 //! The entries of a site's record: what an inspector asks for besides the readings.
 
 use serde::{Deserialize, Serialize};
+use twin_core::history::Author;
 use twin_core::numbers::WallTime;
 use twin_core::record;
 
 use crate::alarm::Alarm;
 use crate::definitions::Definitions;
 use crate::departure::Departure;
+use crate::limits::NOTE_CHARS_MAX;
 
 record! {
     /// A person's or a token's action on an alarm or a twin.
@@ -22,6 +24,11 @@ record! {
 }
 
 impl Note {
+    pub(crate) fn of_write(author: &Author, at: WallTime, text: &str) -> Self {
+        let by = [&author.person, &author.parent, &author.token, &author.policy].into_iter().find_map(Option::as_deref);
+        Self { at, by: by.unwrap_or_default().to_owned(), text: text.chars().take(NOTE_CHARS_MAX).collect() }
+    }
+
     /// Does the note belong in the record? One without text shows who acted, which matters only if it was an action.
     pub fn is_kept(&self, is_action: bool, definitions: &Definitions) -> bool {
         !self.text.is_empty() || is_action && definitions.keeps_record()
@@ -34,7 +41,7 @@ pub enum RecordEntry {
     /// A cleared alarm.
     #[serde(rename = "a")]
     Alarm(Box<Alarm>),
-    /// The notes of an alarm, oldest first. Under the number 0, which no alarm has, they tell of a twin's removal from alarm rules.
+    /// The notes of an alarm, oldest first. Under two numbers that no alarm has, they tell of a twin's removal from alarm rules, or its adjustment.
     #[serde(rename = "n")]
     Notes(Vec<Note>),
     /// The end of a twin's tenure.

@@ -49,6 +49,8 @@ crate::record! {
         pub person: Option<Box<str>> = None,
         /// Names of the templates that gave a new twin its values.
         pub template: Option<Box<str>> = None,
+        /// The author has the scope `operate`, or the change only copies another twin's values.
+        pub may_operate: bool = false,
     }
 }
 

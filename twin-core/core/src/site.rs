@@ -1,9 +1,11 @@
 //! A site's tags and time zone, and sets of sites.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::ids::SiteId;
+use crate::numbers::WallTime;
 use crate::value::Members;
 
 crate::record! {
@@ -18,6 +20,46 @@ crate::record! {
         pub revision: u64,
         /// The idempotency keys of the latest edits.
         pub keys: Vec<String>,
+        /// When the site opens or is closed.
+        pub calendar: SiteCalendar = SiteCalendar::default(),
+    }
+}
+
+crate::record! {
+    /// Whether a site is planned, closed or archived.
+    #[derive(Clone, Debug, Default, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub struct SiteCalendar {
+        /// The members `opens`, `closed`, `off`, `archived` and `fromFolder` that are set, as text.
+        pub settings: BTreeMap<String, String>,
+        /// The periods of these settings, and the past ones of earlier settings.
+        pub closures: Vec<Closure>,
+    }
+}
+
+crate::record! {
+    /// A period in which a site is closed, or has not opened yet.
+    #[derive(Clone, Debug, Default, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub struct Closure {
+        /// The beginning and the end.
+        pub time: Range<WallTime>,
+        /// The site has not opened yet.
+        pub is_planned: bool,
+        /// The devices whose alarms notify nobody: a condition, or [`Self::ALL`].
+        pub off: Option<String>,
+        /// The name of the person or token.
+        pub by: String,
+    }
+}
+
+impl Closure {
+    /// The `off` of all devices, and of the site's own alarms.
+    pub const ALL: &str = "all";
+
+    /// Is the whole site silenced?
+    pub fn silences_all(&self) -> bool {
+        self.off.as_deref() == Some(Self::ALL)
     }
 }
 

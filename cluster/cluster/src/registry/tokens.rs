@@ -118,7 +118,8 @@ impl RegistryHandle {
         if row.as_ref().is_some_and(|row| row.policy.is_some()) {
             return Author { policy: Some(name.into()), ..Author::default() };
         }
+        let may_operate = row.as_ref().is_some_and(|row| row.scope >= crate::tokens::TokenScope::Operate);
         let parent = row.and_then(|row| row.parent).map(|parent| parent.name.as_str().into());
-        Author { token: Some(name.into()), parent, ..Author::default() }
+        Author { token: Some(name.into()), parent, may_operate, ..Author::default() }
     }
 }

@@ -91,6 +91,7 @@ pub(crate) struct TurnRows {
     departure: Option<Box<Departure>>,
     former_readings: Vec<FormerReading>,
     removal: Option<Box<Note>>,
+    adjustment: Option<Box<Note>>,
     /// Encoded items, each with its class and its sinks.
     items: Vec<(Bytes, ItemClass, Vec<u64>)>,
     offline_gateways: Vec<OfflineGateway>,
@@ -119,6 +120,7 @@ impl TurnRows {
             departure,
             former_readings,
             removal,
+            adjustment,
             points,
             items,
             offline_gateways,
@@ -153,6 +155,7 @@ impl TurnRows {
             departure,
             former_readings,
             removal,
+            adjustment,
             items: items.collect(),
             offline_gateways,
             outages,
@@ -175,7 +178,7 @@ impl TurnRows {
             + items
             + alarms
             + notes
-            + self.removal.as_ref().map_or(0, |note| ALARM_ROW_BYTES + note.text.len())
+            + self.removal.iter().chain(&self.adjustment).map(|note| ALARM_ROW_BYTES + note.text.len()).sum::<usize>()
             + series
             + self.departure.as_ref().map_or(0, |departure| 2 * encode(departure).len())
             + edit
@@ -234,6 +237,7 @@ impl<'a> Batch<'a> {
             departure,
             former_readings,
             removal,
+            adjustment,
             items,
             offline_gateways,
             outages,
@@ -262,9 +266,7 @@ impl<'a> Batch<'a> {
         if let Some((alarm, note)) = note.map(|note| *note) {
             self.record_note(&site, Some(&twin), &alarm, note);
         }
-        if let Some(removal) = removal {
-            self.record_removal(&site, &twin, *removal);
-        }
+        self.record_retag(&site, &twin, removal, adjustment);
         if let Some(departure) = departure {
             self.record_departure(&site, &twin, departure);
         }

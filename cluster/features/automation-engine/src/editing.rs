@@ -114,6 +114,9 @@ impl Automation {
         if tried.definition.has_member("create") {
             self.cell.require(ClusterFeature::TEMPLATE_CREATE).await?;
         }
+        if tried.definition.has_exceptions() {
+            self.cell.require(ClusterFeature::CHAIN_EXCEPTIONS).await?;
+        }
         if tried.definition.has_member("except") {
             self.cell.require(ClusterFeature::POLICY_EXCEPT).await?;
         }

@@ -104,6 +104,7 @@ impl Feature for Automation {
         ClusterFeature::MANY_REMINDERS,
         ClusterFeature::POLICY_EXCEPT,
         ClusterFeature::TEMPLATE_CREATE,
+        ClusterFeature::CHAIN_EXCEPTIONS,
     ];
     const REQUEST_NAME: &'static str = FEATURE_NAME;
     const REQUEST_TIMEOUT: Duration = REQUEST_TIMEOUT;

@@ -191,3 +191,9 @@ pub const NODES_TOO_OLD_KEPT: Duration = Duration::from_secs(5);
 pub const ROUND_WAIT_MAX: Duration = Duration::from_millis(100);
 /// Longest wait for a twin to be created for a message. Below [`CELL_TIMEOUT`], so that the sender gets the receipts of its other messages.
 pub const CREATION_TIMEOUT: Duration = Duration::from_secs(2);
+/// Days of a site's closure, and until its opening: a mistyped year must not silence a store.
+pub const CLOSURE_DAYS_MAX: i64 = 92;
+/// Closures that a site keeps for its report.
+pub const CLOSURES_MAX: usize = 32;
+/// The condition of a closure. All closures are in the site's profile, which conditions read.
+pub const CLOSURE_OFF_BYTES_MAX: usize = 512;

@@ -26,6 +26,8 @@ use crate::limits::{EXPIRY_INTERVAL, NOTES_MAX, PAGE, RECORD_BYTES_MAX, RECORD_K
 
 /// A twin's removal from alarm rules is a note under this number. No alarm has it, so earlier releases skip the entry.
 pub(crate) const REMOVAL_NUMBER: u64 = 0;
+/// Likewise for a change of a twin's limit, offset or site.
+pub(crate) const ADJUSTMENT_NUMBER: u64 = u64::MAX;
 
 record! {
     pub(crate) struct RecordRow {
@@ -72,8 +74,18 @@ impl Batch<'_> {
         self.add_note(site, notes_key(site, twin, alarm), note);
     }
 
-    pub(crate) fn record_removal(&mut self, site: &SiteId, twin: &TwinId, note: Note) {
-        self.add_note(site, keys::record(site, Some(twin), (note.at, REMOVAL_NUMBER), b'n'), note);
+    pub(crate) fn record_retag(
+        &mut self,
+        site: &SiteId,
+        twin: &TwinId,
+        removal: Option<Box<Note>>,
+        adjustment: Option<Box<Note>>,
+    ) {
+        for (number, note) in [(REMOVAL_NUMBER, removal), (ADJUSTMENT_NUMBER, adjustment)] {
+            if let Some(note) = note {
+                self.add_note(site, keys::record(site, Some(twin), (note.at, number), b'n'), *note);
+            }
+        }
     }
 
     /// Adds a note, unless it repeats the last one, as a retry does. A full list keeps its first notes and the latest.

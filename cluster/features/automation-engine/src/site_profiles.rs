@@ -1,4 +1,4 @@
-//! Edits the tags and the time zone of a site.
+//! Edits the tags, the time zone and the calendar of a site.
 //!
 //! An edit raises the revision of the definitions. So twins select their definitions anew, the site is swept, and nodes find new rights.
 
@@ -7,6 +7,7 @@ use twin_automation::{beyond, invalid};
 use twin_cluster::rows::encode;
 use twin_cluster::{FIRST_CELL, FeatureError};
 use twin_core::ids::SiteId;
+use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
 use twin_core::site::SiteProfile;
 use twin_core::value::{Members, Value};
@@ -16,16 +17,20 @@ use twin_storage::{ClusterFeature, RowChange};
 use crate::feature::{Automation, Request};
 use crate::keys::{self, FAMILY};
 use crate::limits::{PROFILE_KEYS_MAX, SITE_TAG_NAME_BYTES_MAX, SITE_TAG_TEXT_BYTES_MAX, SITE_TAGS_MAX};
+use crate::site_calendar::CalendarChange;
 use crate::zone::SiteZone;
 
 /// A valid edit of a site's profile. A member that is `None` stays as it is.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ProfileChange {
     tags: Option<Members>,
     /// Empty: the site has no zone of its own.
     time_zone: Option<String>,
     /// With the same key again, the edit changes nothing.
     key: Option<String>,
+    /// Absent for earlier releases, which refuse a further field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    calendar: Option<CalendarChange>,
 }
 
 impl ProfileChange {
@@ -33,7 +38,7 @@ impl ProfileChange {
     pub fn parse(site: &Members) -> Result<Option<Self>, Refusal> {
         let tags = site.get("tags").map(tags).transpose()?;
         let time_zone = site.get("timeZone").map(time_zone).transpose()?;
-        Ok((tags.is_some() || time_zone.is_some()).then_some(Self { tags, time_zone, key: None }))
+        Ok((tags.is_some() || time_zone.is_some()).then_some(Self { tags, time_zone, ..Self::default() }))
     }
 
     /// The members `tags` and `timeZone` that were given, as a site shows them afterwards.
@@ -48,7 +53,12 @@ impl ProfileChange {
         Self { key, ..self }
     }
 
-    fn apply(self, mut profile: SiteProfile) -> SiteProfile {
+    /// Adds an edit of the calendar.
+    pub fn with_calendar(self, calendar: CalendarChange) -> Self {
+        Self { calendar: Some(calendar), ..self }
+    }
+
+    fn apply(self, mut profile: SiteProfile, now: WallTime) -> SiteProfile {
         if self.key.as_ref().is_some_and(|key| profile.keys.contains(key)) {
             return profile;
         }
@@ -56,6 +66,8 @@ impl ProfileChange {
         profile.keys.drain(..profile.keys.len().saturating_sub(PROFILE_KEYS_MAX));
         profile.tags = self.tags.unwrap_or(profile.tags);
         profile.time_zone = self.time_zone.or(profile.time_zone).filter(|name| !name.is_empty());
+        let zone = SiteZone::of(&profile);
+        self.calendar.unwrap_or_default().apply(&mut profile.calendar, &zone, now);
         profile
     }
 }
@@ -100,7 +112,10 @@ fn time_zone(given: &Value) -> Result<String, Refusal> {
 
 impl Automation {
     /// Begins the use of sites' profiles, unless it has begun. Call it before a request changes anything else.
-    pub async fn require_site_profiles(&self) -> Result<(), FeatureError> {
+    pub async fn require_site_profiles(&self, change: &ProfileChange) -> Result<(), FeatureError> {
+        if change.calendar.is_some() {
+            self.cell.require(ClusterFeature::CHAIN_EXCEPTIONS).await?;
+        }
         self.cell.require(ClusterFeature::SITE_PROFILES).await?;
         self.cell.require(ClusterFeature::AUTOMATION).await
     }
@@ -114,7 +129,7 @@ impl Automation {
         self.edit_with_rows(None, |set, rows| {
             self.cell.cell_of_site(&site)?.ok_or_else(|| Refusal::SiteNotFound { site: site.clone() })?;
             let stored = self.cell.site_profiles().of(&site)?;
-            let profile = change.apply(stored.clone());
+            let profile = change.apply(stored.clone(), self.cell.clock().wall());
             if profile != stored {
                 set.revision += 1;
                 let value = encode(&SiteProfile { revision: set.revision, ..profile });

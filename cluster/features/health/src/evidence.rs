@@ -67,7 +67,14 @@ impl Auditor {
 
     /// `None`: the twin is in none of the sites, or its rows are damaged, which is a problem of its own. Blocks.
     pub(crate) fn judge(&self, rows: &SameKeyRows) -> Option<TwinCoverage> {
-        self.evidence(rows).map(|twin| TwinCoverage { pairs: twin.pairs(), site: twin.site.id.clone(), twin: twin.id })
+        self.judge_with_head(rows, None)
+    }
+
+    /// Like [`Self::judge`], with a planned head row in place of the stored one.
+    pub(crate) fn judge_with_head(&self, rows: &SameKeyRows, head: Option<&[u8]>) -> Option<TwinCoverage> {
+        let mut twin = self.evidence(rows)?;
+        twin.stored.head = head.or(twin.stored.head);
+        Some(TwinCoverage { pairs: twin.pairs(), site: twin.site.id.clone(), twin: twin.id })
     }
 
     /// `None` as for [`Self::judge`].

@@ -60,9 +60,11 @@ impl Health {
                 counts.and_then(|counts| counts.of(site)).map(|own| (&own.twins, &*own.lapses)).unzip();
             let counted = counts.filter(|_| alarms.is_none()).and_then(|counts| counted_alarms(&site.id, counts));
             let alarms = alarms.and_then(|alarms| alarms.get(&site.id)).or(counted.as_ref());
-            problems(SiteFacts { site, counts, lapses, box_faults: &box_faults, alarms }, now)
+            let mut found = problems(SiteFacts { site, counts, lapses, box_faults: &box_faults, alarms }, now);
+            crate::calendar::add_states(&mut found, &self.cell.site_profiles().of(&site.id)?, now);
+            Ok(found)
         };
-        Ok(sites.iter().zip(self.box_faults(sites).await?).map(assess).collect())
+        sites.iter().zip(self.box_faults(sites).await?).map(assess).collect()
     }
 
     /// Counts the open alarms of one site, or of all in this cell. `None`: they cannot be read now.

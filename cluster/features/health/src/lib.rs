@@ -12,6 +12,7 @@
 //! retained values count as heard, marks of approximate times are lost, and a site's `systemAlarms` returns to `on`.
 
 mod audit;
+mod calendar;
 mod counts;
 mod direct;
 mod evidence;
@@ -23,6 +24,7 @@ mod lapse_timers;
 mod lapses;
 mod limits;
 mod openings;
+mod planned;
 mod preview;
 mod verdict;
 mod watch;
@@ -33,5 +35,6 @@ pub use evidence::TwinCoverage;
 pub use facts::OpenAlarms;
 pub use feature::Health;
 pub use lapses::{LapseCount, SiteLapses};
+pub use planned::PlannedTwins;
 pub use preview::{CoverageDraft, CoveragePreview};
 pub use verdict::{Problem, ProblemKind};

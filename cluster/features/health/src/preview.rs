@@ -14,15 +14,17 @@ use twin_cluster::run_blocking;
 use twin_core::ids::{DefinitionName, GatewayId, SiteId, TwinId};
 use twin_core::refusal::Refusal;
 use twin_core::site::SiteProfile;
-use twin_core::value::Members;
+use twin_core::value::{Members, Value};
 use twin_core::view::StoredTwin;
 use twin_notification::AlarmReach;
 use twin_people::{AddressBook, People};
+use twin_storage::families::twin_head;
 
 use crate::evidence::{Auditor, Sites, TWIN_ROWS};
 use crate::feature::Health;
 use crate::limits::AUDIT_PAGE;
 use crate::openings::Openings;
+use crate::planned::{PlannedTwins, patched_head};
 
 /// A configuration that is not stored.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -35,6 +37,8 @@ pub struct CoverageDraft {
     pub removed_gateways: Vec<GatewayId>,
     /// In place of all that, coverage would be turned on, so that the present lapses open their alarms.
     pub enables_coverage: bool,
+    /// The changes of twins that come with the draft.
+    pub twins: PlannedTwins,
 }
 
 /// The effects of a draft on coverage.
@@ -114,7 +118,8 @@ impl Health {
         }
         let is_loss = !warnings.is_empty() || sum.by_kind.keys().any(|kind| kind.is_loss);
         warnings.extend(sum.by_kind.iter().map(|(kind, affected)| describe(kind, affected)));
-        let idle = sum.idle_rules.into_iter().flatten();
+        let is_whole = draft.twins.after.is_none() && draft.twins.through.is_none();
+        let idle = sum.idle_rules.filter(|_| is_whole).into_iter().flatten();
         warnings
             .extend(idle.map(|rule| format!("rule {rule} would judge no twin: check its `where` and its properties")));
         warnings.extend(sum.policies);
@@ -122,7 +127,7 @@ impl Health {
         Ok(CoveragePreview { warnings, is_loss })
     }
 
-    pub(crate) async fn own_preview(&self, draft: CoverageDraft) -> Result<Effects, Refusal> {
+    pub(crate) async fn own_preview(&self, mut draft: CoverageDraft) -> Result<Effects, Refusal> {
         self.cell.confirm_committed().await?;
         let _permit = self.cell.scan_permit().await?;
         if draft.enables_coverage {
@@ -133,7 +138,8 @@ impl Health {
         run_blocking(move || {
             let mut current = Auditor { ignores_outages: true, ..Auditor::current(cell.clone(), sites.clone())? };
             current.reach.rejected.clear();
-            scan(&current, &draft_auditor(cell, sites, draft, current.needs_routes)?)
+            let planned = std::mem::take(&mut draft.twins);
+            scan(&current, &draft_auditor(cell, sites, draft, current.needs_routes)?, &planned)
         })
         .await
     }
@@ -170,35 +176,43 @@ fn draft_auditor(
 }
 
 /// Blocks.
-fn scan(current: &Auditor, draft: &Auditor) -> Result<Effects, Refusal> {
+fn scan(current: &Auditor, draft: &Auditor, planned: &PlannedTwins) -> Result<Effects, Refusal> {
     let policies = &BTreeSet::from_iter(draft.reach.warnings()) - &BTreeSet::from_iter(current.reach.warnings());
     let mut effects = Effects { policies, ..Effects::default() };
     if !current.definitions.has_monitoring() && !draft.definitions.has_monitoring() {
         return Ok(effects);
     }
     // A person waits for the result, so two threads take pages in turn.
-    let cursor = Mutex::new(Cursor::default());
+    let cursor = Mutex::new(Cursor { after: planned.after.as_ref().map(twin_head::key), is_at_end: false });
     let (own, other) = std::thread::scope(|scope| {
-        let other = scope.spawn(|| scan_pages(current, draft, &cursor));
-        (scan_pages(current, draft, &cursor), other.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+        let other = scope.spawn(|| scan_pages(current, draft, planned, &cursor));
+        (
+            scan_pages(current, draft, planned, &cursor),
+            other.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
+        )
     });
     effects.merge(own?);
     effects.merge(other?);
     Ok(effects)
 }
 
-#[derive(Default)]
 struct Cursor {
     after: Option<Bytes>,
     is_at_end: bool,
 }
 
-fn scan_pages(current: &Auditor, draft: &Auditor, cursor: &Mutex<Cursor>) -> Result<Effects, Refusal> {
+fn scan_pages(
+    current: &Auditor,
+    draft: &Auditor,
+    planned: &PlannedTwins,
+    cursor: &Mutex<Cursor>,
+) -> Result<Effects, Refusal> {
     let mut effects = Effects::default();
     let edited =
         draft.definitions.rules.iter().filter(|rule| rule.is_audited() && rule.revision > current.definitions.revision);
     let mut idle: BTreeSet<_> = edited.map(|rule| rule.name.clone()).collect();
     let mut has_devices = false;
+    let is_in_range = |key: &[u8]| planned.through.as_ref().is_none_or(|last| key <= last.as_str().as_bytes());
     loop {
         let mut cursor = cursor.blocking_lock();
         if cursor.is_at_end {
@@ -206,16 +220,23 @@ fn scan_pages(current: &Auditor, draft: &Auditor, cursor: &Mutex<Cursor>) -> Res
         }
         let page = current.cell.reader().join(&TWIN_ROWS, &[], cursor.after.as_deref(), AUDIT_PAGE);
         let page = page.map_err(|error| unreadable("twins", error))?;
-        *cursor = Cursor { is_at_end: page.next.is_none(), after: page.next };
+        *cursor = Cursor { is_at_end: !page.next.as_deref().is_some_and(is_in_range), after: page.next };
         drop(cursor);
-        for rows in &page.rows {
-            let Some((before, after)) = current.judge(rows).zip(draft.judge(rows)) else { continue };
+        for rows in page.rows.iter().filter(|rows| is_in_range(&rows.key)) {
+            let Some(before) = current.judge(rows) else { continue };
+            let head = match planned.tags.get(&before.twin) {
+                Some(Value::Null) => continue,
+                patch => rows.value(0).zip(patch).and_then(|(head, patch)| patched_head(head, patch)),
+            };
+            let Some(after) = draft.judge_with_head(rows, head.as_deref()) else { continue };
             let twin = &before.twin;
             has_devices = has_devices || !after.pairs.is_empty() || !twin.is_of_box_in(&before.site);
             idle.retain(|rule| !after.pairs.iter().any(|pair| pair.severity.is_some() && pair.name == *rule));
             for (kind, reason) in compare(&before.pairs, &after.pairs, current.needs_routes) {
-                let fields =
-                    TwinFields::Stored(twin.as_str(), StoredTwin { head: rows.value(0), ..StoredTwin::default() });
+                let fields = TwinFields::Stored(
+                    twin.as_str(),
+                    StoredTwin { head: head.as_deref().or(rows.value(0)), ..StoredTwin::default() },
+                );
                 let keeps = |rule: &Rule| rule.name == kind.name && rule.has_alarm() && rule.selects(fields);
                 let ends_alarm = !kind.is_series
                     && !draft.definitions.rules.iter().any(keeps)

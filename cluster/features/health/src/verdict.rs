@@ -41,11 +41,17 @@ pub enum ProblemKind {
     RenamedDevices,
     /// Messages have been waiting in gateways for long.
     Backlog,
+    /// The site has not opened yet.
+    Planned,
+    /// The site is closed for some days.
+    Closed,
+    /// The site is archived.
+    Archived,
 }
 
 impl ProblemKind {
     /// All kinds, the worst first.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 17] = [
         Self::Offline,
         Self::Alarms,
         Self::Unwatched,
@@ -60,6 +66,9 @@ impl ProblemKind {
         Self::RefusedDevices,
         Self::RenamedDevices,
         Self::Backlog,
+        Self::Planned,
+        Self::Closed,
+        Self::Archived,
     ];
 
     /// The kind's name in JSON and in metrics.
@@ -79,6 +88,9 @@ impl ProblemKind {
             Self::RefusedDevices => "refused-devices",
             Self::RenamedDevices => "renamed-devices",
             Self::Backlog => "backlog",
+            Self::Planned => "planned",
+            Self::Closed => "closed",
+            Self::Archived => "archived",
         }
     }
 }
@@ -103,7 +115,7 @@ pub struct Problem {
 }
 
 impl Problem {
-    fn new(kind: ProblemKind, count: u64, message: String, remedy: &str) -> Self {
+    pub(crate) fn new(kind: ProblemKind, count: u64, message: String, remedy: &str) -> Self {
         Self { kind, count, since: None, twin: None, severity: None, message, remedy: remedy.to_owned() }
     }
 }

@@ -2,8 +2,10 @@
 //!
 //! **Invariant:** a mute ends with its twin. It never silences a later twin of the same id.
 
+use std::ops::Range;
+
 use bytes::Bytes;
-use twin_automation::{Body, TwinFields, invalid};
+use twin_automation::{Body, Selector, TwinFields, invalid};
 use twin_automation_engine::limits::{PAGE, RECORD_KEEP_MS};
 use twin_automation_engine::{AlarmRows, each_row};
 use twin_cluster::feature::FeatureContext;
@@ -18,7 +20,7 @@ use twin_core::refusal::Refusal;
 use twin_core::time_text::parse_time;
 use twin_core::value::Value;
 use twin_storage::ClusterFeature;
-use twin_storage::families::RowType;
+use twin_storage::families::{Family, RowType, site_twin};
 
 use crate::feature::Notification;
 use crate::limits::{MUTE_MS_MAX, REASON_CHARS_MAX, RECENT_MUTES_MAX};
@@ -131,6 +133,28 @@ fn recent_mutes(cell: &FeatureContext, site: &SiteId) -> Result<Vec<Mute>, Refus
     page.map_err(|error| unreadable("mutes", error))?.rows.iter().map(|(_, row)| parse(row)).collect()
 }
 
+/// The mutes that follow from the site's calendar now. They are not stored. Blocks.
+fn closure_mutes(cell: &FeatureContext, site: &SiteId, now: WallTime) -> Result<Vec<Mute>, Refusal> {
+    let mut mutes = Vec::new();
+    for closure in cell.site_profiles().of(site)?.calendar.closures.iter().filter(|closure| closure.time.contains(&now))
+    {
+        let Range { start: from, end: until } = closure.time;
+        let mute = |twin| Mute { twin, from, until, by: String::new(), reason: String::new(), incarnation: None };
+        if closure.silences_all() {
+            mutes.push(mute(None));
+        } else if let Some(off) = closure.off.as_deref().map(Selector::of_closure).transpose()? {
+            each_row(cell.reader(), (Family::SiteTwin, &site_twin::prefix(site)), |key, _| {
+                let (_, twin) = site_twin::decode(key).map_err(|error| unreadable("twins", error))?;
+                if with_owner(cell, site, Some(&twin), |owner| off.selects(owner))? {
+                    mutes.push(mute(Some(twin)));
+                }
+                Ok(())
+            })?;
+        }
+    }
+    Ok(mutes)
+}
+
 impl Notification {
     /// The mutes that are in force in an open site. Stores the end of those whose twins are gone.
     pub async fn active_mutes(&self, site: &SiteId) -> Result<Vec<Mute>, Refusal> {
@@ -139,9 +163,10 @@ impl Notification {
         let now = cell.clock().wall();
         let follow = move || {
             let pair = |stored: Mute| Ok((stored.clone().follow_twin(&cell, &own_site, now)?, stored));
-            recent_mutes(&cell, &own_site)?.into_iter().map(pair).collect::<Result<Vec<_>, Refusal>>()
+            let mutes = recent_mutes(&cell, &own_site)?.into_iter().map(pair).collect::<Result<Vec<_>, Refusal>>()?;
+            closure_mutes(&cell, &own_site, now).map(|of_closures| (mutes, of_closures))
         };
-        let mutes = run_blocking(follow).await?;
+        let (mutes, of_closures) = run_blocking(follow).await?;
         let changed: Vec<_> = mutes.iter().filter(|(mute, stored)| mute != stored).collect();
         for page in changed.chunks(PAGE) {
             let write = |rows: &mut AlarmRows<'_, '_>| {
@@ -153,7 +178,7 @@ impl Notification {
             };
             self.automation.write_alarm_rows(write).await?;
         }
-        Ok(mutes.into_iter().map(|(mute, _)| mute).filter(|mute| mute.is_active(now)).collect())
+        Ok(mutes.into_iter().map(|(mute, _)| mute).filter(|mute| mute.is_active(now)).chain(of_closures).collect())
     }
 
     /// The mutes of a site that were in force at some time from `from` on, oldest first. On the leader of the site's cell.

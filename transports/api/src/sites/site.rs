@@ -17,6 +17,25 @@ pub struct Sites {
     pub missing: Vec<MissingCell>,
 }
 
+/// Whether a site is planned, closed or archived. Dates are local.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct SiteCalendar {
+    /// Until this day, such as `2027-03-01`, the site's alarms notify nobody.
+    pub opens: Option<String>,
+    /// The first and the last day of a closure, such as `2027-08-02..2027-08-15`.
+    pub closed: Option<String>,
+    /// The devices whose alarms notify nobody during the closure: a condition, or `all`.
+    pub off: Option<String>,
+    /// The site leaves the overview while it has no problem. This silences nothing.
+    #[serde(default)]
+    pub archived: bool,
+    /// `twinctl config apply` made the latest edit, and undoes it if the folder does.
+    #[serde(default)]
+    pub from_folder: bool,
+}
+
 /// A site.
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -32,6 +51,10 @@ pub struct Site {
     /// The IANA time zone. Absent if the site has none, and uses UTC.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub time_zone: Option<String>,
+    /// Absent if nothing is set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub calendar: Option<SiteCalendar>,
     #[serde(default)]
     #[cfg_attr(feature = "openapi", schema(value_type = Enrolment, required))]
     pub enrolment: String,
@@ -143,7 +166,8 @@ pub enum UplinkMode {
 #[serde(rename_all = "camelCase")]
 pub struct SiteProblem {
     /// `offline`, `alarms`, `unwatched`, `devices-offline`, `sensor-faults`, `box-faults`, `damaged-twins`, `rejected`, `late`, `partly-offline`,
-    /// `held`, `refused-devices`, `renamed-devices` or `backlog`. Later releases may add kinds.
+    /// `held`, `refused-devices`, `renamed-devices` or `backlog`. Later releases may add kinds. A site whose first kind is `planned`, `closed` or
+    /// `archived` needs no attention.
     pub kind: String,
     /// Number of affected gateways, devices, alarms or messages.
     #[serde(default)]

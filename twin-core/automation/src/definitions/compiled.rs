@@ -42,6 +42,7 @@ pub struct Definitions {
     pub(crate) filters: Vec<Filter>,
     pub(crate) series: Vec<Series>,
     pub(crate) templates: Vec<Template>,
+    pub(super) sites: Option<SiteLookup>,
     /// The definitions that boxes get, each with the `where` of its definition.
     pub(crate) for_stores: Vec<(Selector, StoreDefinition)>,
 }
@@ -86,7 +87,7 @@ impl Definitions {
         Ok(all)
     }
 
-    /// Gives each `where` the tags of sites.
+    /// Gives templates and each `where` the tags of sites.
     pub fn with_sites(mut self, sites: &SiteLookup) -> Self {
         let selectors = self.rules.iter_mut().map(|rule| &mut rule.selector);
         selectors
@@ -97,6 +98,7 @@ impl Definitions {
             .chain(self.templates.iter_mut().map(|template| &mut template.selector))
             .chain(self.for_stores.iter_mut().map(|(selector, _)| selector))
             .for_each(|selector| selector.bind(sites));
+        self.sites = Some(sites.clone());
         self
     }
 

@@ -28,4 +28,6 @@ pub use sink::{Sink, SinkFormat, SinkOAuth, SinkTarget, SinkTls};
 pub use stored::Coverage;
 pub use stored::{DefinitionKind, DefinitionSet, PAUSED_BY_BACKUP, PAUSED_BY_RESTORE, StoredDefinition};
 pub(crate) use template::draft;
-pub use template::{Admission, DeviceKind, InitialValues, TwinDescription};
+pub use template::{
+    APPLIED_TAG, Admission, DeviceKind, InitialValues, LimitTag, OwnLimits, SITE_TAG_PREFIX, TwinDescription,
+};

@@ -1,6 +1,8 @@
 //! Templates, which give new twins their values, describe them for people, and admit devices.
 
 mod creation;
+mod own_limits;
+mod site_tags;
 
 use std::collections::BTreeSet;
 
@@ -16,7 +18,9 @@ use twin_core::section::SectionKind;
 use twin_core::twin::{StepContext, Twin};
 use twin_core::value::{Members, Number, Value};
 
-use super::{Definitions, MessageMap, StoredDefinition};
+pub use self::own_limits::{APPLIED_TAG, LimitTag, OwnLimits};
+pub use self::site_tags::SITE_TAG_PREFIX;
+use super::{DefinitionKind, Definitions, MessageMap, StoredDefinition};
 use crate::body::Body;
 use crate::fields::{Selector, TwinFields};
 use crate::limits::{ADMITTED_MAX, SERIES_DECIMALS_MAX, TITLE_CHARS_MAX};
@@ -36,6 +40,9 @@ pub(crate) struct Template {
     creates: bool,
     title: Option<String>,
     properties: Members,
+    limit_tags: Vec<LimitTag>,
+    /// A value has `{site.tags.NAME}`.
+    reads_site_tags: bool,
     pub(crate) messages: Option<MessageMap>,
 }
 
@@ -49,6 +56,8 @@ pub struct InitialValues {
     pub desired: Members,
     /// The templates that select the twin and have values.
     pub templates: Vec<DefinitionName>,
+    /// A tag that a value names and the site lacks. Its placeholder stays in the value.
+    pub missing_site_tag: Option<String>,
 }
 
 /// The terms on which a template admits a device.
@@ -114,9 +123,10 @@ impl Template {
             );
         }
         let properties = body.read("properties", "an object", Value::as_object)?.cloned().unwrap_or_default();
-        properties
-            .iter()
-            .try_for_each(|(name, value)| check_description(value, body.path("properties").child(name)))?;
+        let mut limit_tags = Vec::new();
+        for (name, value) in &properties {
+            limit_tags.extend(LimitTag::parse(name, &description(value, body.path("properties").child(name))?)?);
+        }
         Ok(Self {
             name: stored.name.clone(),
             pattern,
@@ -128,6 +138,8 @@ impl Template {
             creates,
             title: short_text(&body, "title")?.map(str::to_owned),
             properties,
+            limit_tags,
+            reads_site_tags: ["tags", "desired"].into_iter().filter_map(|name| body.get(name)).any(site_tags::are_in),
             messages: MessageMap::parse(&stored.name, &body)?,
         })
     }
@@ -139,6 +151,14 @@ impl Template {
     fn selects_fields(&self, id: &TwinId, twin: TwinFields<'_>) -> bool {
         twin.site().is_some_and(|site| id_pattern::selects(self.pattern.as_ref(), id, &site))
             && self.selector.selects(twin)
+    }
+}
+
+impl StoredDefinition {
+    /// Is this a template that reads its site's tags, or a device's own limit?
+    pub fn has_exceptions(&self) -> bool {
+        self.kind == DefinitionKind::Template
+            && Template::parse(self).is_ok_and(|template| template.reads_site_tags || !template.limit_tags.is_empty())
     }
 }
 
@@ -159,12 +179,13 @@ fn short_text<'a>(body: &Body<'a>, member: &str) -> Result<Option<&'a str>, Refu
     })
 }
 
-fn check_description(value: &Value, at: Path) -> Result<(), Refusal> {
+/// Checks a property's description.
+fn description(value: &Value, at: Path) -> Result<Body<'_>, Refusal> {
     let body = Body::new(
         value,
         at,
         "a property's description",
-        &["title", "unit", "decimals", "min", "max", "labels", "list"],
+        &["title", "unit", "decimals", "min", "max", "minTag", "maxTag", "limitRange", "labels", "list"],
     )?;
     short_text(&body, "title")?;
     short_text(&body, "unit")?;
@@ -175,17 +196,11 @@ fn check_description(value: &Value, at: Path) -> Result<(), Refusal> {
     body.read("labels", "an object with a short text for each value", |value| {
         value.as_object()?.values().all(|label| label.as_str().is_some_and(is_short)).then_some(())
     })?;
-    let number = |member| {
-        body.read(member, "a number", |value| match value {
-            Value::Number(Number::Integer(number)) => Some(*number as f64),
-            Value::Number(Number::Float(number)) => Some(*number),
-            _ => None,
-        })
-    };
+    let number = |member| body.read(member, "a number", |value| own_limits::number(value.into()));
     if number("min")?.zip(number("max")?).is_some_and(|(min, max)| min > max) {
         return Err(body.invalid("min", "min must not be greater than max"));
     }
-    Ok(())
+    Ok(body)
 }
 
 /// A twin with these tags, for conditions to read. It does not exist if the tags break a document rule.
@@ -249,11 +264,17 @@ impl Definitions {
             let twin = draft(id, site, &tags);
             selected.extend((0..self.templates.len()).filter(|at| self.templates[*at].selects(&twin)));
             values = InitialValues::default();
+            let mut reads_site_tags = false;
             let templates = selected.iter().map(|at| &self.templates[*at]);
             for template in templates.filter(|template| !template.tags.is_empty() || !template.desired.is_empty()) {
                 InitialValues::fill(&mut values.tags, &template.tags);
                 InitialValues::fill(&mut values.desired, &template.desired);
                 values.templates.push(template.name.clone());
+                reads_site_tags |= template.reads_site_tags;
+            }
+            if reads_site_tags {
+                values.missing_site_tag =
+                    self.insert_site_tags(site, values.tags.values_mut().chain(values.desired.values_mut()));
             }
             if values.tags.is_empty() {
                 break;
@@ -293,6 +314,9 @@ impl Definitions {
             self.templates.iter().filter(|template| !template.tags.is_empty() && template.selects_fields(id, twin))
         {
             InitialValues::fill(&mut tags, &template.tags);
+            if template.reads_site_tags {
+                self.insert_site_tags(&twin.site()?, tags.values_mut());
+            }
         }
         if tags.is_empty() {
             return None;
@@ -357,6 +381,13 @@ impl Definitions {
         let mut properties = Members::new();
         for template in self.templates.iter().filter(|template| template.selects(&twin)) {
             InitialValues::fill(&mut properties, &template.properties);
+        }
+        for limit in self.limit_tags(id, TwinFields::Live(&twin)) {
+            if let Some((Value::Object(description), own @ Value::Number(_))) =
+                properties.get_mut(&*limit.property).zip(tags.get(&*limit.tag))
+            {
+                description.insert(if limit.is_max { "max" } else { "min" }.into(), own.clone());
+            }
         }
         let rules = self.rules.iter().filter(|rule| rule.severity.is_some() && rule.selects(TwinFields::Live(&twin)));
         TwinDescription {

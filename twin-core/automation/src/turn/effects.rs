@@ -155,6 +155,8 @@ pub struct Effects {
     pub departure: Option<Box<Departure>>,
     /// The alarm rules that the twin has left, for the record.
     pub removal: Option<Box<Note>>,
+    /// A change of the twin's limits, calibration or site, for the record.
+    pub adjustment: Option<Box<Note>>,
     /// The turn's counts, for metrics.
     pub counts: TurnCounts,
 }
@@ -170,6 +172,7 @@ impl Effects {
             && self.outages.is_empty()
             && self.note.is_none()
             && self.removal.is_none()
+            && self.adjustment.is_none()
             && self.departure.is_none()
             && self.former_readings.is_empty()
     }

@@ -3,6 +3,7 @@
 //! **Invariant:** all effects are committed in the entry of the command that caused them, so each happens once. Only a filter can refuse a
 //! command, and never a report.
 
+mod adjustments;
 mod alarms;
 mod availability;
 mod behaviour;

@@ -1,20 +1,15 @@
 //! Finds the alarm rules out of which a retag or a deletion takes a twin, for the site's record.
 
-use std::sync::Arc;
-
-use twin_core::command::TwinCommand;
 use twin_core::history::Author;
 use twin_core::numbers::Version;
 use twin_core::twin::{HookedTurn, Twin};
 
 use crate::definitions::{Definitions, Rule, Selection};
 use crate::fields::TwinFields;
-use crate::limits::NOTE_CHARS_MAX;
 use crate::record::Note;
 
 /// A twin's alarm rules before a command.
 pub(super) struct RulesBefore {
-    author: Option<Arc<Author>>,
     tags_version: Option<Version>,
     /// Each rule's index, and whether its condition was known.
     rules: Vec<(usize, bool)>,
@@ -26,21 +21,19 @@ fn is_known(rule: &Rule, twin: &Twin) -> bool {
 
 impl RulesBefore {
     /// A rule without `where` counts only for a twin that has its values or a fault: not for every shelf label.
-    pub(super) fn of(definitions: &Definitions, selection: &Selection, twin: &Twin, command: &TwinCommand) -> Self {
+    pub(super) fn of(definitions: &Definitions, selection: &Selection, twin: &Twin) -> Self {
         let has_fault = twin.availability().is_some_and(|stored| !stored.declared.unknown.is_empty());
         let judging = selection.rules.iter().filter_map(|at| {
             let rule = Some(&definitions.rules[*at]).filter(|rule| rule.has_alarm())?;
             let is_known = is_known(rule, twin);
             (is_known || has_fault || rule.selector.is_some() || rule.required == Some(true)).then_some((*at, is_known))
         });
-        let author = if let TwinCommand::By(authored) = command { Some(authored.author.clone()) } else { None };
-        Self { author, tags_version: twin.tags_version(), rules: judging.collect() }
+        Self { tags_version: twin.tags_version(), rules: judging.collect() }
     }
 
-    /// The entry about the rules that the command has taken away. The deletion of a whole site or gateway has no author, and no entry.
-    pub(super) fn removal(&self, definitions: &Definitions, hooked: &HookedTurn<'_>) -> Option<Note> {
+    /// The entry about the rules that the command has taken away.
+    pub(super) fn removal(&self, definitions: &Definitions, hooked: &HookedTurn<'_>, author: &Author) -> Option<Note> {
         let twin = Some(hooked.twin()).filter(|twin| twin.tags_version() != self.tags_version)?;
-        let author = self.author.as_deref().or_else(|| Some(&hooked.step().history.as_ref()?.entry.by))?;
         let lost = self.rules.iter().filter_map(|(at, was_known)| {
             let rule = &definitions.rules[*at];
             let is_kept = twin.exists() && rule.selects(TwinFields::Live(twin)) && (!was_known || is_known(rule, twin));
@@ -49,11 +42,6 @@ impl RulesBefore {
         let lost = Some(lost.collect::<Vec<_>>()).filter(|lost| !lost.is_empty())?;
         let cause = if twin.exists() { "a change of tags" } else { "a deletion, replacement or move" };
         let text = format!("{cause} took the device out of rule {}", lost.join(", "));
-        let by = [&author.person, &author.parent, &author.token, &author.policy].into_iter().find_map(Option::as_deref);
-        Some(Note {
-            at: hooked.now(),
-            by: by.unwrap_or_default().to_owned(),
-            text: text.chars().take(NOTE_CHARS_MAX).collect(),
-        })
+        Some(Note::of_write(author, hooked.now(), &text))
     }
 }

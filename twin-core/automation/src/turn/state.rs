@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use twin_core::command::{CommandAnswer, StateBody, TwinCommand};
 use twin_core::fleet_change::FleetChangeAction;
+use twin_core::history::Author;
 use twin_core::ids::{DefinitionName, SiteId};
 use twin_core::json::JsonText;
 use twin_core::numbers::{Version, WallTime};
@@ -17,6 +18,7 @@ use twin_core::twin::{HookedTurn, Twin, WriteCheck};
 use twin_core::value::Members;
 use twin_core::will::{WillChange, WillMessage};
 
+use super::adjustments;
 use super::availability::{DeclaredTimes, is_polled};
 use super::effects::{Effects, Environment};
 use super::held::{held_values, record_released, revert_to_rules};
@@ -31,6 +33,7 @@ use crate::agenda::Agenda;
 use crate::behaviour::CauseKind;
 use crate::definitions::{Definitions, Rule, Selection};
 use crate::limits::MAILBOX_REFUSE_BYTES;
+use crate::record::Note;
 use crate::request::{Ingested, TwinRequest, TwinResponse};
 
 /// The automation of one active twin.
@@ -139,8 +142,8 @@ impl TwinAutomation {
         let is_recorded = self.definitions.keeps_record() && (is_delete || may_write_tags(&command));
         let before = is_recorded.then(|| hooked.twin().clone());
         let may_remove = is_recorded && self.select(hooked.twin()).is_some();
-        let rules_before =
-            may_remove.then(|| RulesBefore::of(&self.definitions, &self.selection, hooked.twin(), &command));
+        let rules_before = may_remove.then(|| RulesBefore::of(&self.definitions, &self.selection, hooked.twin()));
+        let author = is_recorded.then(|| author_of(&command).cloned()).flatten();
         let mut command = self.without_retained_rule_values(command);
         let mut is_late = false;
         if let TwinCommand::Report { report, .. } = &mut command {
@@ -181,12 +184,17 @@ impl TwinAutomation {
         let Selection { rules, series, sinks, behaviour, messages } = &self.selection;
         let is_unselected =
             rules.is_empty() && series.is_empty() && sinks.is_empty() && behaviour.is_none() && messages.is_none();
-        let removal = rules_before.and_then(|before| before.removal(&self.definitions, hooked));
+        // The deletion of a whole site or gateway has no author, and no entry.
+        let author = author.as_deref().or_else(|| Some(&hooked.step().history.as_ref()?.entry.by));
+        let removal = rules_before.and_then(|before| before.removal(&self.definitions, hooked, author?));
+        let adjustment =
+            before.as_ref().and_then(|before| adjustments::describe(before, hooked.twin(), &self.definitions));
+        let adjustment = adjustment.and_then(|text| Some(Note::of_write(author?, hooked.now(), &text)));
         let departure = before.and_then(|before| {
             tenures::departure((&before, hooked.twin()), &self.agenda, &self.definitions, environment, hooked.now())
         });
         self.in_tenure_at.take_if(|_| is_recorded);
-        let is_for_record = removal.is_some() || departure.is_some() || is_late;
+        let is_for_record = removal.is_some() || adjustment.is_some() || departure.is_some() || is_late;
         if !has_alarm && !is_for_record && cause.declared.is_none() && is_unselected && self.agenda.is_empty() {
             return None;
         }
@@ -194,6 +202,7 @@ impl TwinAutomation {
         let mut turn = Turn::new(hooked, &self.definitions, &self.selection, &mut self.agenda, environment, site);
         turn.in_tenure_at = self.in_tenure_at;
         turn.effects.removal = removal.map(Box::new);
+        turn.effects.adjustment = adjustment.map(Box::new);
         if let Some(departure) = departure {
             turn.depart(departure);
         }
@@ -370,10 +379,16 @@ impl TwinAutomation {
         let is_site_limited = hooked.is_site_limited();
         // A store that could delete a twin could create it again without the tags that a filter selects by.
         let is_checked = || is_filtered(&command) || is_site_limited && is_deletion(&command);
-        if self.definitions.filters.is_empty() || !is_checked() {
+        let guards_tags = !self.definitions.templates.is_empty()
+            && may_write_tags(&command)
+            && author_of(&command).is_none_or(|author| !author.may_operate);
+        if self.definitions.filters.is_empty() && !guards_tags || !is_checked() {
             return hooked.run(command, None);
         }
         let check: WriteCheck<'_> = &|before, after| {
+            if guards_tags {
+                self.definitions.check_operator_tags(before, after)?;
+            }
             let of_caller =
                 is_site_limited.then(|| self.definitions.check_tags_of_site_caller(before, own.unwrap_or(after)));
             of_caller
@@ -383,6 +398,10 @@ impl TwinAutomation {
         };
         hooked.run(command, Some(check));
     }
+}
+
+fn author_of(command: &TwinCommand) -> Option<&Arc<Author>> {
+    if let TwinCommand::By(authored) = command { Some(&authored.author) } else { None }
 }
 
 fn is_deletion(command: &TwinCommand) -> bool {

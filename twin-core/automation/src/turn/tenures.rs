@@ -1,4 +1,4 @@
-//! Ends a twin's tenure when its place, title or kept series change, and passes late readings to the tenure in which they were measured.
+//! Ends a twin's tenure when its place, title, limits or kept series change, and passes late readings to the tenure in which they were measured.
 
 use twin_core::numbers::WallTime;
 use twin_core::twin::Twin;
@@ -31,7 +31,11 @@ pub(super) fn departure(
     }
     let mut ended = Departure::of_live(before, agenda, definitions, now);
     let is_retitled = ended.title.is_some() && ended.title != next.title;
-    let differs = is_deletion || is_retitled || ended.series != next.series || ended.replaces != next.replaces;
+    let differs = is_deletion
+        || is_retitled
+        || ended.series != next.series
+        || ended.replaces != next.replaces
+        || ended.limits != next.limits;
     let is_in_record = || {
         !ended.series.is_empty()
             || is_deletion && !agenda.is_empty()

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use twin_automation::limits::OFFLINE_ALARM_MS;
-use twin_automation::{Alarm, Note, Place, Stamp, Tenure, Timeline};
-use twin_core::ids::TwinId;
+use twin_automation::{Alarm, Note, OwnLimits, Place, Selector, Stamp, Tenure, Timeline};
+use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::WallTime;
+use twin_core::site::Closure;
 
 use super::readings::{Gap, GapCause, Period, Readings, cause};
 
@@ -30,6 +31,8 @@ pub struct DeviceReport {
     pub days: Vec<Option<(f64, f64)>>,
     /// The indexes of the days whose minimum or maximum may have been measured on another.
     pub approximate: Vec<usize>,
+    /// The device's own limits, oldest first, each with the time in which it applied.
+    pub limits: Vec<(Range<WallTime>, OwnLimits)>,
     /// The gaps, oldest first.
     pub gaps: Vec<Gap>,
     /// The alarms that were open in the period, oldest first. Their notes include actions without a text.
@@ -57,6 +60,8 @@ impl Entries {
 
 /// The facts that all places of a report share.
 pub(super) struct SiteFacts<'a> {
+    pub(super) site: &'a SiteId,
+    pub(super) closures: &'a [Closure],
     pub(super) series: u64,
     /// The series has no `where`.
     pub(super) selects_all: bool,
@@ -112,7 +117,11 @@ impl DeviceReport {
             return None;
         }
         let lost = facts.restores.iter().map(|lost| (lost.clone(), GapCause::Restore));
-        let known: Vec<_> = excluded.into_iter().map(|time| (time, GapCause::Excluded)).chain(lost).collect();
+        let closed = facts.closures.iter().filter(|closure| was_off(place, facts.site, closure));
+        let closed = closed.map(|closure| (closure.time.clone(), GapCause::Closed));
+        let known: Vec<_> =
+            excluded.into_iter().map(|time| (time, GapCause::Excluded)).chain(lost).chain(closed).collect();
+        let limits = limits_of(place, facts.series, &within);
         let explain = |gap: &_| cause(gap, &alarms, facts.alarms, OFFLINE_ALARM_MS.cast_signed());
         let gaps = readings.gaps(period, (within, kept_from), &known, explain);
         let titled: Vec<_> =
@@ -128,11 +137,30 @@ impl DeviceReport {
             swaps: place.swaps(),
             approximate: readings.approximate_days(),
             days: readings.days,
+            limits,
             gaps,
             alarms,
             dropped,
         })
     }
+}
+
+/// Did a closure name the place's device?
+fn was_off(place: &Place<'_>, site: &SiteId, closure: &Closure) -> bool {
+    let tenure = place.0.iter().find(|tenure| closure.time.start < tenure.time.end);
+    let off = closure.off.as_deref().and_then(|off| Selector::of_closure(off).ok());
+    tenure.zip(off).is_some_and(|(tenure, off)| tenure.end.was_selected(&off, site, tenure.twin))
+}
+
+/// The limits that a place's tenures had within a time.
+fn limits_of(place: &Place<'_>, series: u64, within: &Range<WallTime>) -> Vec<(Range<WallTime>, OwnLimits)> {
+    let own =
+        |tenure: &Tenure<'_>| tenure.end.limits.iter().find(|(number, _)| *number == series).map(|(_, limits)| *limits);
+    let periods = place.0.chunk_by(|one, next| own(one) == own(next)).filter_map(|tenures| {
+        let time = tenures[0].time.start.max(within.start)..tenures.last()?.time.end.min(within.end);
+        Some(time).filter(|time| time.start <= time.end).zip(own(&tenures[0]))
+    });
+    periods.collect()
 }
 
 /// A place's alarms, and the number of its dropped entries. An alarm that a device has brought along begins with its arrival.

@@ -13,6 +13,7 @@ use twin_cluster::feature::FeatureContext;
 use twin_core::ids::{DefinitionName, SiteId, TwinId};
 use twin_core::numbers::WallTime;
 use twin_core::refusal::Refusal;
+use twin_core::site::Closure;
 use twin_core::view::StoredTwin;
 use twin_storage::families::{Family, RowType, site_twin};
 
@@ -22,7 +23,7 @@ use crate::departures::DEPARTURE_KIND;
 use crate::feature::Automation;
 use crate::keys::{self, FAMILY, broken};
 use crate::limits::{REPORT_DAYS_MAX, REPORT_ROWS_MAX};
-use crate::record::{REMOVAL_NUMBER, RecordRow};
+use crate::record::{ADJUSTMENT_NUMBER, REMOVAL_NUMBER, RecordRow};
 use crate::zone::SiteZone;
 
 /// The report to make.
@@ -56,6 +57,10 @@ pub struct Report {
     pub alarms: Vec<Alarm>,
     /// The retags and deletions that took twins out of alarm rules, oldest first.
     pub removals: Vec<(TwinId, Note)>,
+    /// The changes of limits and offsets, and the moves to and from other sites, oldest first.
+    pub adjustments: Vec<(TwinId, Note)>,
+    /// The periods in which the site was planned or closed.
+    pub closures: Vec<Closure>,
     /// The periods that restores have lost, oldest first.
     pub restores: Vec<Range<WallTime>>,
     /// The number of the site's own entries that the full record has dropped.
@@ -112,7 +117,8 @@ fn gather(
         return Ok(None);
     };
     let now = cell.clock().wall();
-    let zone = SiteZone::of(&cell.site_profiles().of(&request.site)?);
+    let profile = cell.site_profiles().of(&request.site)?;
+    let zone = SiteZone::of(&profile);
     let days = days(request, zone.date(now))?;
     let dates = days.iter().copied().chain(days.last().and_then(|last| last.tomorrow().ok()));
     let boundaries: Option<Vec<WallTime>> = dates.map(|date| zone.start_of(date)).collect();
@@ -146,7 +152,10 @@ fn gather(
     site.read_entries()?;
     let of_site = site.entries.remove(&None).unwrap_or_default();
     let alarms: Vec<Alarm> = of_site.alarms().collect();
-    let removals = site.removals()?;
+    let removals = site.notes(REMOVAL_NUMBER)?;
+    let adjustments = site.notes(ADJUSTMENT_NUMBER)?;
+    let mut closures = profile.calendar.closures;
+    closures.retain(|closure| closure.time.start <= time.end && time.start < closure.time.end);
     let restores = cell.backup_history()?.restores.into_iter().map(|restore| restore.backup_at..restore.at);
     let restores: Vec<_> = restores.filter(|lost| lost.start < time.end && time.start < lost.end).collect();
     let facts = SiteFacts {
@@ -157,6 +166,8 @@ fn gather(
         kept_from,
         alarms: &alarms,
         restores: &restores,
+        site: &request.site,
+        closures: &closures,
         timelines: &site.timelines,
         entries: &site.entries,
     };
@@ -166,7 +177,18 @@ fn gather(
         devices.iter().map(|device| device.alarms.len() + if device.days.is_empty() { days.len() } else { 0 }).sum(),
     )?;
     let days = days.iter().map(ToString::to_string).collect();
-    Ok(Some(Report { zone, days, time, devices, alarms, removals, restores, dropped: of_site.dropped }))
+    Ok(Some(Report {
+        zone,
+        days,
+        time,
+        devices,
+        alarms,
+        removals,
+        adjustments,
+        closures,
+        restores,
+        dropped: of_site.dropped,
+    }))
 }
 
 struct SiteRows<'a> {
@@ -220,7 +242,8 @@ impl SiteRows<'_> {
             let head = read(Family::TwinHead)?;
             let hot = read(Family::TwinHot)?;
             let stored = StoredTwin { head: head.as_deref(), hot: hot.as_deref(), desired: None };
-            let mut description = Departure::of(TwinFields::Stored(twin.as_str(), stored), definitions, Timeline::OPEN);
+            let fields = TwinFields::Stored(twin.as_str(), stored);
+            let mut description = Departure::of(fields, definitions, Timeline::OPEN).with_tags(fields);
             let agenda: Option<Agenda> = keys::read(reader, &RowType::AGENDA.twin_key(&twin))?;
             let mut points = Vec::new();
             if let Some(current) = agenda.and_then(|agenda| agenda.step_of(self.series)) {
@@ -309,16 +332,18 @@ impl SiteRows<'_> {
         })
     }
 
-    fn removals(&mut self) -> Result<Vec<(TwinId, Note)>, Refusal> {
-        let mut removals = Vec::new();
+    /// The twins' notes under a number that no alarm has.
+    fn notes(&mut self, wanted: u64) -> Result<Vec<(TwinId, Note)>, Refusal> {
+        let mut found = Vec::new();
         for (twin, own) in self.entries.iter().filter_map(|(twin, own)| Some((twin.as_ref()?, own))) {
-            let within = own.notes.iter().filter(|((at, number), _)| {
-                *number == REMOVAL_NUMBER && (self.time.start..=self.time.end).contains(at)
-            });
-            removals.extend(within.flat_map(|(_, notes)| notes).map(|note| (twin.clone(), note.clone())));
+            let within = own
+                .notes
+                .iter()
+                .filter(|((at, number), _)| *number == wanted && (self.time.start..=self.time.end).contains(at));
+            found.extend(within.flat_map(|(_, notes)| notes).map(|note| (twin.clone(), note.clone())));
         }
-        removals.sort_by_key(|(_, note)| note.at);
-        self.count(removals.len()).map(|()| removals)
+        found.sort_by_key(|(_, note)| note.at);
+        self.count(found.len()).map(|()| found)
     }
 
     fn add_alarm(&mut self, twin: Option<TwinId>, alarm: Alarm) {

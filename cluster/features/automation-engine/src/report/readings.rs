@@ -28,6 +28,8 @@ pub enum GapCause {
     Restore,
     /// The series did not select the device.
     Excluded,
+    /// The site was closed with the device switched off, or had not opened yet.
+    Closed,
     /// No alarm explains the gap.
     Unknown,
 }
@@ -41,6 +43,7 @@ impl GapCause {
             Self::Expiry => "expiry",
             Self::Restore => "restore",
             Self::Excluded => "excluded",
+            Self::Closed => "closed",
             Self::Unknown => "unknown",
         }
     }

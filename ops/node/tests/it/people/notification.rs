@@ -192,3 +192,63 @@ async fn a_policy_leaves_out_the_alarms_in_its_except() {
     assert_eq!(chain.told(2), ["manager Critical", "shop Critical"]);
     chain.store.world.node.shutdown().await;
 }
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn a_closure_silences_only_what_it_names_and_ends_by_itself() {
+    let chain = Chain::start().await;
+    let admin = &chain.store.client;
+    put(
+        admin,
+        "series/t",
+        &json!({"where": "IS_DEFINED(tags.title)", "path": "properties.reported.temperature", "keep": "P30D"}),
+    );
+    let record = || answered(|| admin.get("sites/store/reports/t"), &[200]);
+    let today = record()["days"][89].clone();
+    admin.put("sites/store", json!({"calendar": {"closed": today, "off": "IS_DEFINED(tags.title)"}})).expect(200);
+    for twin in ["fridge", "freezer"] {
+        report(&chain.store.gateway, twin, 11.0).await;
+    }
+    assert_eq!(chain.mails(1)[0].subject, "Critical: warm on freezer in Köln Harbour");
+    let problems = admin.get("sites:summary?site=store").json()["sites"][0]["problems"].clone();
+    assert_eq!([&problems[0]["kind"], &problems.as_array().unwrap().last().unwrap()["kind"]], ["alarms", "closed"]);
+    report(&chain.store.gateway, "freezer", 3.0).await;
+    chain.clock.0.advance(2 * MINUTE);
+    assert_eq!(chain.told(1), ["manager Cleared"]);
+    chain.clock.0.advance(25 * 60 * MINUTE);
+    assert!(chain.mails(1).iter().any(|mail| mail.text.contains("Critical: warm on Dairy")));
+    assert_eq!(record()["devices"][0]["gaps"][0]["cause"], "closed");
+    chain.store.world.node.shutdown().await;
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn a_manager_sets_a_limit_only_within_its_range_and_the_mail_names_it() {
+    let chain = Chain::start().await;
+    let admin = &chain.store.client;
+    let temperature = json!({"maxTag": "limit", "limitRange": [-25, -12]});
+    put(
+        admin,
+        "templates/ice",
+        &json!({"id": "ice-*", "tags": {"limit": -18}, "properties": {"temperature": temperature}}),
+    );
+    put(
+        admin,
+        "rules/thaw",
+        &json!({"when": "properties.reported.temperature > tags.limit", "alarm": {"severity": "critical"}}),
+    );
+    let manager = person(&chain.store.client, &chain.mailbox, "manager@chain.example");
+    manager.put("twins/ice-1", json!({"site": "store", "tags": {"limit": 18}})).expect(422);
+    manager.put("twins/ice-1", json!({"site": "store"})).expect(201);
+    for tags in
+        [json!({"limit": 18}), json!({"limit": "-15"}), json!({"limit": null}), json!({"lastApplied": {"was": "a"}})]
+    {
+        manager.patch("twins/ice-1", json!({"tags": tags})).expect(422);
+    }
+    manager.patch("twins/ice-1", json!({"tags": {"limit": -15}})).expect(200);
+    admin.patch("twins/ice-1", json!({"tags": {"limit": -5}})).expect(200);
+    manager.patch("twins/ice-1", json!({"tags": {"title": "Ice"}})).expect(200);
+    manager.post("twins/ice-1/replace", json!({"by": "ice-2"})).expect(200);
+    chain.clock.0.advance(2 * MINUTE);
+    report(&chain.store.gateway, "ice-2", -4.0).await;
+    assert!(chain.mails(1)[0].text.contains("limit then: -5"));
+    chain.store.world.node.shutdown().await;
+}

@@ -7,8 +7,9 @@ use actix_web::web::{Data, Payload};
 use actix_web::{HttpRequest, HttpResponse};
 use twin_api::automation::{ConfigTest, TestedItem};
 use twin_automation::{Body, DefinitionKind, DefinitionSet, Definitions, StoredDefinition, beyond, invalid};
-use twin_automation_engine::ProfileChange;
+use twin_automation_engine::{CalendarChange, ProfileChange};
 use twin_core::ids::{DefinitionName, GatewayId, SiteId};
+use twin_core::numbers::WallTime;
 use twin_core::path::Path;
 use twin_core::value::Value;
 use twin_health::{CoverageDraft, CoveragePreview, Health};
@@ -64,7 +65,8 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     let items =
         items.iter().enumerate().map(|(at, item)| definition(item, body.path("definitions").child(&at.to_string())));
     let items = items.collect::<Result<Vec<_>, _>>()?;
-    let sites = objects("sites")?.iter().map(|site| test_site(site).unwrap_or_else(refused)).collect();
+    let sites =
+        objects("sites")?.iter().map(|site| test_site(site, rest.clock.wall()).unwrap_or_else(refused)).collect();
 
     let mut draft = rest.cluster.automation().of_all_sites()?.definitions().await?;
     let before = Definitions::compile(&draft)?;
@@ -127,8 +129,12 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
 
 /// Reads the member `effects` into a draft without definitions, and removes those that it names from `definitions`.
 fn coverage_draft(effects: &Value, at: Path, definitions: &mut DefinitionSet) -> Result<CoverageDraft, HttpProblem> {
-    let body =
-        Body::new(effects, at, "effects", &["siteTags", "removedGateways", "removedDefinitions", "enableCoverage"])?;
+    let body = Body::new(
+        effects,
+        at,
+        "effects",
+        &["siteTags", "removedGateways", "removedDefinitions", "enableCoverage", "twins"],
+    )?;
     let definition = |text: &str| {
         let (collection, name) = text.split_once('/')?;
         Some((COLLECTIONS.into_iter().find(|(own, _)| *own == collection)?.1, name.parse::<DefinitionName>().ok()?))
@@ -155,7 +161,11 @@ fn coverage_draft(effects: &Value, at: Path, definitions: &mut DefinitionSet) ->
         Ok(GatewayId { site: parse_site(site)?, name: parse_gateway(name)? })
     };
     let removed = body.texts("removedGateways")?.into_iter().flatten().map(gateway);
+    let twins = body.read("twins", "an object with `tags`, a merge patch for each twin id", |twins| {
+        serde_json::from_value(json_value(twins)).ok().filter(|_| twins.as_object().is_some())
+    })?;
     Ok(CoverageDraft {
+        twins: twins.unwrap_or_default(),
         definitions: DefinitionSet::default(),
         site_tags: site_tags.unwrap_or_default(),
         removed_gateways: removed.collect::<Result<_, HttpProblem>>()?,
@@ -227,11 +237,13 @@ async fn test_definition(
     })
 }
 
-fn test_site(site: &Value) -> Result<TestedItem, HttpProblem> {
-    let given = members(site.clone(), &["site", "title", "tags", "timeZone", "serial", "gateway"], "a site")?;
+fn test_site(site: &Value, now: WallTime) -> Result<TestedItem, HttpProblem> {
+    let given =
+        members(site.clone(), &["site", "title", "tags", "timeZone", "calendar", "serial", "gateway"], "a site")?;
     let text = |member: &str| given.get(member).and_then(Value::as_str);
     let site = parse_site(text("site").unwrap_or_default())?;
     given.get("title").map(title).transpose()?;
+    given.get("calendar").map(|calendar| CalendarChange::parse(calendar, String::new(), now)).transpose()?;
     let profile = ProfileChange::parse(&given)?.map(ProfileChange::into_members).unwrap_or_default();
     if let Some(serial) = text("serial") {
         check_serial(serial).map_err(|rule| invalid("/serial", rule))?;

@@ -110,7 +110,7 @@ pub(super) struct TemplateInput {
     /// The heading under which the console lists the devices.
     #[schema(nullable = false, max_length = 64)]
     title: Option<String>,
-    /// By property: `title`, `unit`, `decimals`, `min`, `max`, `labels` and `list`, each optional.
+    /// By property: `title`, `unit`, `decimals`, `min`, `max`, `minTag`, `maxTag`, `limitRange`, `labels` and `list`, each optional.
     #[schema(nullable = false, value_type = Option<Object>)]
     properties: Option<()>,
 }
@@ -139,6 +139,9 @@ struct ConfigEffects {
     /// The tags of the sites that are new or whose tags change, by site.
     #[schema(nullable = false, value_type = Option<Object>)]
     site_tags: Option<()>,
+    /// `tags` has a merge patch by twin id, or null for a deleted twin. The ids `after` and `through` limit the audit to a range.
+    #[schema(nullable = false, value_type = Option<Object>)]
+    twins: Option<()>,
     /// The gateways that would be removed, each as `SITE/NAME`.
     #[schema(nullable = false)]
     removed_gateways: Option<Vec<String>>,

@@ -84,9 +84,36 @@ pub(super) struct ReportBody<'a> {
     /// The mutes in the period, oldest first.
     pub(super) mutes: Vec<api::Mute>,
     /// The retags, deletions, replacements and moves that took devices out of alarm rules, oldest first.
-    pub(super) removals: Vec<RemovalBody<'a>>,
+    pub(super) removals: Vec<DeviceNoteBody<'a>>,
+    /// The changes of limits and offsets, and the moves between sites, oldest first.
+    pub(super) adjustments: Vec<DeviceNoteBody<'a>>,
+    /// The periods in which the site was planned or closed.
+    pub(super) closures: Vec<ClosureBody<'a>>,
     /// The periods whose readings, alarms and notes were lost by restoring a backup, oldest first.
     pub(super) restores: Vec<GapBody>,
+}
+
+/// A period in which a site was planned or closed.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ReportClosure)]
+pub(super) struct ClosureBody<'a> {
+    /// `planned` or `closed`.
+    pub(super) state: &'static str,
+    pub(super) from: String,
+    pub(super) until: String,
+    /// The devices whose alarms notified nobody: a condition, or `all`.
+    pub(super) off: Option<&'a str>,
+    pub(super) by: &'a str,
+}
+
+/// A device's own limits during a period.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ReportLimit)]
+pub(super) struct LimitBody {
+    pub(super) from: String,
+    pub(super) until: String,
+    pub(super) min: Option<f64>,
+    pub(super) max: Option<f64>,
 }
 
 /// A title that a place had.
@@ -97,16 +124,16 @@ pub(super) struct FormerTitleBody<'a> {
     pub(super) until: String,
 }
 
-/// A device's removal from alarm rules.
+/// A device's removal from alarm rules, or its adjustment.
 #[derive(Serialize, ToSchema)]
-#[schema(as = ReportRemoval)]
+#[schema(as = ReportDeviceNote)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct RemovalBody<'a> {
+pub(super) struct DeviceNoteBody<'a> {
     pub(super) device_id: &'a str,
     pub(super) at: String,
     /// The person or token.
     pub(super) by: &'a str,
-    /// The action and the rules.
+    /// The action and its effect.
     pub(super) text: &'a str,
 }
 
@@ -131,6 +158,8 @@ pub(super) struct DeviceBody<'a> {
     /// The minimum and maximum for each of the report's days; null for a day without readings.
     #[schema(value_type = Vec<Option<Vec<f64>>>)]
     pub(super) days: Vec<Option<(f64, f64)>>,
+    /// The limits from the device's tags, oldest first.
+    pub(super) limits: Vec<LimitBody>,
     /// The gaps, oldest first.
     pub(super) gaps: Vec<GapBody>,
     /// The alarms that were open in the period, oldest first.
@@ -145,7 +174,7 @@ pub(super) struct DeviceBody<'a> {
 pub(super) struct GapBody {
     pub(super) from: String,
     pub(super) until: String,
-    /// `outage`, `fault`, `expiry`, `restore`, `excluded` or `unknown`.
+    /// `outage`, `fault`, `expiry`, `restore`, `excluded`, `closed` or `unknown`.
     pub(super) cause: &'static str,
 }
 
@@ -196,7 +225,14 @@ fn gap_body(time: &std::ops::Range<WallTime>, cause: GapCause, zone: &SiteZone) 
 fn device_body<'a>(device: &'a DeviceReport, zone: &SiteZone, days: &'a [String]) -> DeviceBody<'a> {
     let former_titles =
         device.former_titles.iter().map(|(title, at)| FormerTitleBody { title, until: zone.rfc3339(*at) });
+    let limits = device.limits.iter().map(|(time, [min, max])| LimitBody {
+        from: zone.rfc3339(time.start),
+        until: zone.rfc3339(time.end),
+        min: *min,
+        max: *max,
+    });
     DeviceBody {
+        limits: limits.collect(),
         device_id: device.id.as_str(),
         title: device.title.as_deref(),
         former_titles: former_titles.collect(),
@@ -250,11 +286,21 @@ async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
     let mutes = automation.notification(&site.id)?.mutes(&site.id, report.time.start).await?;
     let mutes = mutes.into_iter().filter(|mute| mute.from <= report.time.end);
     let zone = &report.zone;
-    let removals = report.removals.iter().map(|(twin, note)| RemovalBody {
-        device_id: twin.as_str(),
-        at: zone.rfc3339(note.at),
-        by: &note.by,
-        text: &note.text,
+    let [removals, adjustments] = [&report.removals, &report.adjustments].map(|notes| {
+        let bodies = notes.iter().map(|(twin, note)| DeviceNoteBody {
+            device_id: twin.as_str(),
+            at: zone.rfc3339(note.at),
+            by: &note.by,
+            text: &note.text,
+        });
+        bodies.collect()
+    });
+    let closures = report.closures.iter().map(|closure| ClosureBody {
+        state: if closure.is_planned { "planned" } else { "closed" },
+        from: zone.rfc3339(closure.time.start),
+        until: zone.rfc3339(closure.time.end),
+        off: closure.off.as_deref(),
+        by: &closure.by,
     });
     let body = ReportBody {
         site: site.id.as_str(),
@@ -268,7 +314,9 @@ async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
         alarms: alarm_bodies(&report.alarms, zone),
         dropped: report.dropped,
         mutes: mutes.map(|mute| mute_body(mute, |at| zone.rfc3339(at))).collect(),
-        removals: removals.collect(),
+        removals,
+        adjustments,
+        closures: closures.collect(),
         restores: report.restores.iter().map(|lost| gap_body(lost, GapCause::Restore, zone)).collect(),
     };
     if !is_csv {

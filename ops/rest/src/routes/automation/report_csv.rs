@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 
 use twin_table_file::csv_field;
 
-use super::report::{AlarmBody, ReportBody};
+use super::report::{AlarmBody, ClosureBody, ReportBody};
 
 /// With a byte order mark, without which Excel does not read UTF-8.
 const HEAD: &str = "\u{feff}type,device,title,from,until,min,max,name,by,note\r\n";
@@ -16,7 +16,7 @@ const HEAD: &str = "\u{feff}type,device,title,from,until,min,max,name,by,note\r\
 struct Row<'a> {
     from: &'a str,
     until: &'a str,
-    range: Option<(f64, f64)>,
+    range: (Option<f64>, Option<f64>),
     name: &'a str,
     by: &'a str,
     note: &'a str,
@@ -31,7 +31,8 @@ struct Table<'a> {
 impl Table<'_> {
     fn add(&mut self, kind: &str, row: &Row<'_>) {
         let [id, title, name, by, note] = [self.device[0], self.device[1], row.name, row.by, row.note].map(csv_field);
-        let range = row.range.map_or_else(|| ",".to_owned(), |(min, max)| format!("{min},{max}"));
+        let range =
+            [row.range.0, row.range.1].map(|bound| bound.map(|bound| bound.to_string()).unwrap_or_default()).join(",");
         // Writing to a string cannot fail.
         let _ = write!(self.text, "{kind},{id},{title},{},{},{range},{name},{by},{note}\r\n", row.from, row.until);
     }
@@ -65,11 +66,17 @@ pub(super) fn csv(report: &ReportBody<'_>) -> String {
             let note = if device.approximate.contains(&day.as_str()) { "approximate" } else { "" };
             // A time begins with its local day.
             if range.is_some() || device.installed_at.as_ref().is_none_or(|at| at < day || at.starts_with(day)) {
-                table.add("day", &Row { from: day, range: *range, note, ..Row::default() });
+                table.add("day", &Row { from: day, range: range.unzip(), note, ..Row::default() });
             }
         }
         if let Some(at) = &device.installed_at {
             table.add("installed", &Row { from: at, ..Row::default() });
+        }
+        for limit in &device.limits {
+            table.add(
+                "limit",
+                &Row { from: &limit.from, until: &limit.until, range: (limit.min, limit.max), ..Row::default() },
+            );
         }
         for former in &device.former_titles {
             table.add("renamed", &Row { from: &former.until, name: former.title, ..Row::default() });
@@ -91,6 +98,9 @@ pub(super) fn csv(report: &ReportBody<'_>) -> String {
         let note = "a backup was restored: readings, alarms and notes of this period may be missing";
         table.add("restore", &Row { from: &lost.from, until: &lost.until, note, ..Row::default() });
     }
+    for ClosureBody { state, from, until, off, by } in &report.closures {
+        table.add(state, &Row { from, until, by, note: off.unwrap_or_default(), ..Row::default() });
+    }
     for mute in &report.mutes {
         table.device = [mute.device_id.as_deref().unwrap_or_default(), ""];
         table.add(
@@ -98,9 +108,11 @@ pub(super) fn csv(report: &ReportBody<'_>) -> String {
             &Row { from: &mute.from, until: &mute.until, by: &mute.by, note: &mute.reason, ..Row::default() },
         );
     }
-    for removal in &report.removals {
-        table.device = [removal.device_id, ""];
-        table.add("removal", &Row { from: &removal.at, by: removal.by, note: removal.text, ..Row::default() });
+    for (kind, notes) in [("removal", &report.removals), ("adjustment", &report.adjustments)] {
+        for note in notes {
+            table.device = [note.device_id, ""];
+            table.add(kind, &Row { from: &note.at, by: note.by, note: note.text, ..Row::default() });
+        }
     }
     table.text
 }

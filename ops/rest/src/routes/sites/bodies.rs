@@ -27,6 +27,9 @@ pub(crate) struct PutBody {
     /// An IANA time zone; unchanged if absent. If null, the site has none, and uses UTC.
     #[schema(example = "Europe/Berlin")]
     time_zone: Option<String>,
+    /// A member that is absent stays, and null removes one. `closed` without `off` silences nothing.
+    #[schema(nullable = false)]
+    calendar: Option<api::SiteCalendar>,
     /// Unchanged if absent; `registered` for a new site.
     enrolment: Option<api::Enrolment>,
     /// Unchanged if absent; `replace` for a new site.
@@ -158,7 +161,16 @@ pub(super) fn site_body(rest: &RestState, site: SiteView) -> Result<api::Site, R
         ConflictPolicy::Replace => "replace",
         ConflictPolicy::DenyNew => "deny-new",
     };
+    let settings = &profile.calendar.settings;
+    let calendar = (!settings.is_empty()).then(|| api::SiteCalendar {
+        opens: settings.get("opens").cloned(),
+        closed: settings.get("closed").cloned(),
+        off: settings.get("off").cloned(),
+        archived: settings.contains_key("archived"),
+        from_folder: settings.contains_key("fromFolder"),
+    });
     Ok(api::Site {
+        calendar,
         id: site.id.to_string(),
         tags: tags.collect(),
         time_zone: profile.time_zone,

@@ -6,7 +6,7 @@ use actix_web::{HttpRequest, HttpResponse};
 use serde::Serialize;
 use tokio::time::{Instant, sleep_until};
 use twin_api::sites as api;
-use twin_automation_engine::ProfileChange;
+use twin_automation_engine::{CalendarChange, ProfileChange};
 use twin_cluster::{ConflictPolicy, DeletionHandle, EnrolmentPolicy, FIRST_CELL, SiteChange, SiteChangeOutcome};
 use twin_core::ids::{GatewayName, SiteId};
 use twin_core::numbers::CellId;
@@ -27,6 +27,7 @@ use crate::request::query::QueryParameters;
 use crate::request::segments::site_id;
 use crate::request::stale::{CONSISTENCY, StaleReadSource};
 use crate::route::routes;
+use crate::routing::auth::admitted;
 use crate::routing::guard::audit_detail;
 use crate::routing::of_cell::cell_named;
 
@@ -98,12 +99,27 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(
         body.value,
-        &["title", "tags", "timeZone", "enrolment", "credentialConflict", "systemAlarms", "uplink", "place"],
+        &[
+            "title",
+            "tags",
+            "timeZone",
+            "calendar",
+            "enrolment",
+            "credentialConflict",
+            "systemAlarms",
+            "uplink",
+            "place",
+        ],
         "a site",
     )?;
     let title = given.get("title").map(title).transpose()?;
     let place = place(given.get("place"))?;
-    let profile = ProfileChange::parse(&given)?;
+    let mut profile = ProfileChange::parse(&given)?;
+    if let Some(calendar) = given.get("calendar") {
+        let calendar =
+            CalendarChange::parse(calendar, rest.cluster.name_of(&admitted(&rest, &request)?), rest.clock.wall())?;
+        profile = Some(profile.unwrap_or_default().with_calendar(calendar));
+    }
     let uplink = match given.get("uplink") {
         None | Some(Value::Null) => Members::new(),
         Some(uplink) => members_at(&Path::root().child("uplink"), uplink.clone(), &["mode", "proxy"], "`uplink`")?,
@@ -140,8 +156,8 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
     let asked_cell =
         place.as_ref().and_then(|place| place.cell.as_ref()).map(|cell| cell_named(&rest, cell)).transpose()?;
     let automation = rest.cluster.automation().of_this_cell()?;
-    if profile.is_some() {
-        automation.require_site_profiles().await?;
+    if let Some(profile) = &profile {
+        automation.require_site_profiles(profile).await?;
     }
     is_placed(&rest, &id, asked_cell).await?;
     // While a site is on its way it takes no change but this one.
@@ -217,7 +233,7 @@ pub(crate) fn title(given: &Value) -> Result<String, HttpProblem> {
 }
 
 fn profile_in_words(given: &Members) -> impl Iterator<Item = String> {
-    ["tags", "timeZone"]
+    ["tags", "timeZone", "calendar"]
         .into_iter()
         .filter_map(|name| Some(format!("{name} {}", twin_core::json::to_compact(given.get(name)?))))
 }

@@ -1,6 +1,6 @@
 //! The caller's own token or session.
 
-use twin_cluster::tokens::{AuthenticatedAdmin, NewToken, TokenError, TokenView};
+use twin_cluster::tokens::{AuthenticatedAdmin, NewToken, TokenError, TokenScope, TokenView};
 use twin_core::history::Author;
 use twin_core::refusal::Refusal;
 use twin_people::People;
@@ -16,7 +16,7 @@ impl ClusterAccess {
     }
 
     pub(crate) fn author(&self, caller: &Caller) -> Author {
-        self.cell.registry().author(caller.name())
+        Author { may_operate: caller.scope() >= TokenScope::Operate, ..self.cell.registry().author(caller.name()) }
     }
 
     /// The name for people to read. That of a console token would mean nothing after its session, so its parent's stands for it.

@@ -10,6 +10,7 @@ use twin_cluster::feature::DryRun;
 use twin_cluster::rows::{decode, encode};
 use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
 use twin_core::credentials::DeviceCredentials;
+use twin_core::history::Author;
 use twin_core::ids::{ChangeId, SiteId, TwinId};
 use twin_core::numbers::CellId;
 use twin_core::record;
@@ -134,7 +135,8 @@ impl ClusterStore<'_> {
 
     fn authored(&self, command: TwinCommand) -> TwinCommand {
         if command.may_steer() || matches!(command, TwinCommand::Delete { .. }) {
-            command.by(author(self.request))
+            // A swap copies tags, also those that only an operator may set.
+            command.by(Author { may_operate: true, ..(*author(self.request)).clone() }.into())
         } else {
             command
         }

@@ -1,0 +1,30 @@
+//! The tags that twins would get together with a draft of the configuration.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use twin_core::ids::TwinId;
+use twin_core::merge::ops_of_patch;
+use twin_core::numbers::WallTime;
+use twin_core::rows::{HeadRow, RowKind, decode, encode};
+use twin_core::value::Value;
+
+/// The planned changes of twins. A plan that outgrows one request is previewed in ranges of ids.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct PlannedTwins {
+    /// A merge patch for each twin; null for one that is deleted.
+    pub(crate) tags: BTreeMap<TwinId, Value>,
+    /// Only later ids are audited.
+    pub(crate) after: Option<TwinId>,
+    /// No later ids are audited.
+    pub(crate) through: Option<TwinId>,
+}
+
+/// A head row with patched tags; `None`: the row is unreadable, or the patch breaks a document rule.
+pub(crate) fn patched_head(head: &[u8], patch: &Value) -> Option<Bytes> {
+    let mut head: HeadRow = decode(RowKind::Head, head).ok()?;
+    head.tags.apply(ops_of_patch(patch.clone()), WallTime::default()).ok()?;
+    Some(encode(&head))
+}

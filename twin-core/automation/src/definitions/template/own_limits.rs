@@ -1,0 +1,147 @@
+//! A device's own limit: the tag that a property's description names as `minTag` or `maxTag`.
+//!
+//! **Invariant:** without the scope `operate`, a limit stays within its `limitRange`. 18 typed for -18 would end an alarm for good.
+
+use std::ops::RangeInclusive;
+
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::path::Path;
+use twin_core::refusal::Refusal;
+use twin_core::section::SectionKind;
+use twin_core::twin::Twin;
+use twin_core::value::{Members, Value};
+use twin_core::view::Scalar;
+
+use super::{Definitions, draft};
+use crate::body::{Body, invalid};
+use crate::fields::{TwinFields, dotted};
+
+/// The tag in which `twinctl config apply` keeps its state.
+pub const APPLIED_TAG: &str = "lastApplied";
+
+/// A twin's own minimum and maximum of a property.
+pub type OwnLimits = [Option<f64>; 2];
+
+/// A tag that holds a limit of a property.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct LimitTag {
+    /// The reported property.
+    pub property: String,
+    /// The tag's name.
+    pub tag: String,
+    /// The limit is a maximum.
+    pub is_max: bool,
+    /// The values that need no operator.
+    pub range: Option<RangeInclusive<f64>>,
+}
+
+pub(super) const fn number(value: Scalar<'_>) -> Option<f64> {
+    match value {
+        Scalar::Integer(number) => Some(number as f64),
+        Scalar::Float(number) => Some(number),
+        _ => None,
+    }
+}
+
+impl LimitTag {
+    pub(super) fn parse(property: &str, description: &Body<'_>) -> Result<Vec<Self>, Refusal> {
+        let range =
+            description.read("limitRange", "the lowest and the highest limit, such as [-25, -12]", |value| {
+                let Value::Array(bounds) = value else { return None };
+                let [low, high] = &bounds[..] else { return None };
+                Some(number(low.into())?..=number(high.into())?).filter(|range| !range.is_empty())
+            })?;
+        let mut limits = Vec::new();
+        for (member, is_max) in [("minTag", false), ("maxTag", true)] {
+            let tag = description.read(member, "a tag's name without `tags.`, such as limit", |value| {
+                value.as_str().filter(|name| !name.is_empty() && !name.contains(['.', '$', ' ']))
+            })?;
+            limits.extend(tag.map(|tag| Self {
+                property: property.to_owned(),
+                tag: tag.to_owned(),
+                is_max,
+                range: range.clone(),
+            }));
+        }
+        if range.is_some() && limits.is_empty() {
+            return Err(description.invalid("limitRange", "limitRange needs minTag or maxTag"));
+        }
+        Ok(limits)
+    }
+
+    /// The twin's limit; `None`: its tag is missing, or is no number.
+    pub(crate) fn of(&self, twin: TwinFields<'_>) -> Option<f64> {
+        number(twin.section(SectionKind::Tags, &Path::root().child(&self.tag))?)
+    }
+
+    fn refusal(&self) -> Refusal {
+        let rule = match &self.range {
+            Some(range) => format!("it must be a number from {} to {}", range.start(), range.end()),
+            None => "it cannot be changed, because its template has no limitRange".to_owned(),
+        };
+        let message = format!("tags.{} is the limit of {}: without the scope operate, {rule}", self.tag, self.property);
+        invalid(format!("/tags/{}", self.tag), message)
+    }
+}
+
+impl Definitions {
+    pub(crate) fn limit_tags(&self, id: &TwinId, twin: TwinFields<'_>) -> Vec<&LimitTag> {
+        let mut limits: Vec<&LimitTag> = Vec::new();
+        let templates = self
+            .templates
+            .iter()
+            .filter(|template| !template.limit_tags.is_empty() && template.selects_fields(id, twin));
+        for limit in templates.flat_map(|template| &template.limit_tags) {
+            // As in descriptions, the first template wins.
+            if !limits.iter().any(|first| first.property == limit.property && first.is_max == limit.is_max) {
+                limits.push(limit);
+            }
+        }
+        limits
+    }
+
+    /// The tags that hold the limits of a twin with these tags.
+    pub fn limits_of(&self, id: &TwinId, site: &SiteId, tags: &Members) -> Vec<&LimitTag> {
+        self.limit_tags(id, TwinFields::Live(&draft(id, site, tags)))
+    }
+
+    /// A twin's own limits of the kept series, by their numbers.
+    pub(crate) fn series_limits(&self, twin: TwinFields<'_>) -> Vec<(u64, OwnLimits)> {
+        let tags = twin.id().map(|id| self.limit_tags(&id, twin)).unwrap_or_default();
+        let kept = self.series.iter().filter(|series| series.blocks.is_some() && !tags.is_empty());
+        let limits = kept.map(|series| {
+            let property = dotted(&series.path);
+            let limit = |is_max| tags.iter().find(|tag| tag.property == property && tag.is_max == is_max)?.of(twin);
+            (series.number, [false, true].map(limit))
+        });
+        limits.filter(|(_, limits)| limits.iter().any(Option::is_some)).collect()
+    }
+
+    /// Refuses the changes of tags that need the scope `operate`.
+    pub(crate) fn check_operator_tags(&self, before: &Twin, after: &Twin) -> Result<(), Refusal> {
+        let Some((site, tags)) = after.site().zip(after.tags()) else { return Ok(()) };
+        let applied = |twin: &Twin| twin.tags()?.get(&Path::root().child(APPLIED_TAG));
+        if matches!(applied(after), Some(Value::Object(_))) && applied(after) != applied(before) {
+            let message = format!("tags.{APPLIED_TAG} belongs to `twinctl config apply`, and needs the scope operate");
+            return Err(invalid(format!("/tags/{APPLIED_TAG}"), message));
+        }
+        let id = after.id();
+        let former = self.limit_tags(id, TwinFields::Live(before));
+        for limit in self.limit_tags(id, TwinFields::Live(after)) {
+            let value = limit.of(TwinFields::Live(after));
+            let is_in_range = value.zip(limit.range.as_ref()).is_some_and(|(value, range)| range.contains(&value));
+            // A twin that comes under a template may have that one's limit, or none yet.
+            let is_initial = || {
+                let own = tags.to_value().as_object().cloned().unwrap_or_default();
+                value.is_none() || self.initial_values(id, site, &own).tags.get(&*limit.tag) == own.get(&*limit.tag)
+            };
+            let is_unchanged =
+                if former.contains(&limit) { value == limit.of(TwinFields::Live(before)) } else { is_initial() };
+            if !is_in_range && !is_unchanged {
+                return Err(limit.refusal());
+            }
+        }
+        Ok(())
+    }
+}
