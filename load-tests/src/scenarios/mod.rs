@@ -125,6 +125,10 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         run: agent::run,
     },
     Scenario { name: "F1", about: "twin-agent: a store rule after a restart offline, in 1970", run: offline_rule::run },
-    Scenario { name: "P2", about: "twinctl config apply of the example chain with 500 stores", run: chain_folder::run },
+    Scenario {
+        name: "P2",
+        about: "twinctl config apply with 50,000 and 500,000 listed devices",
+        run: chain_folder::run,
+    },
     Scenario { name: "V1", about: "W1 and U1 of the two builds given with --twinds", run: two_builds::run },
 ];

@@ -161,3 +161,21 @@ pub(crate) const PREPARE_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) const PREPARE_RESTART_CHECKS: u32 = 10;
 /// Checks for which `cluster prepare` waits for each removal, which may copy several large cells.
 pub(crate) const PREPARE_REMOVAL_CHECKS: u32 = 3600;
+/// Desired properties in `[converge]`, each of which is a column of one query.
+pub(crate) const CONVERGE_PROPERTIES_MAX: usize = 48;
+/// Waves in `[converge]`. A change has 16, with a pilot before these and the rest after them.
+pub(crate) const CONVERGE_WAVES_MAX: usize = 14;
+/// The default wait for a wave's connected devices. A box answers within seconds.
+pub(crate) const CONVERGE_SETTLE: &str = "5m";
+/// Different values of one property that a plan shows, and devices that it names for a closure.
+pub(crate) const CONVERGE_LINES_MAX: usize = 20;
+/// Writes of one stage, all of which are in memory.
+pub(crate) const CONVERGE_WRITES_MAX: usize = 5_000_000;
+/// Requests at a time, which share the node's commits.
+pub(crate) const CONVERGE_WRITERS: usize = 8;
+/// Surveys until all stages are done: one for each, and some for twins that change meanwhile.
+pub(crate) const CONVERGE_ROUNDS_MAX: usize = 16;
+/// Planned tags in one preview, which leaves half of a request to the definitions.
+pub(crate) const PREVIEW_TAGS_BYTES_MAX: usize = 512 * 1024;
+/// A larger offset is more likely a typing error than a calibration.
+pub(crate) const OFFSET_USUAL_MAX: f64 = 5.0;

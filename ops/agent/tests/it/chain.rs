@@ -1,4 +1,4 @@
-//! The example chain, from its folder to the e-mail about a warm fridge.
+//! The example chain, from its folder to the e-mail about a warm fridge, and on to a bad map and a move.
 
 use std::fs;
 use std::net::TcpStream;
@@ -36,15 +36,24 @@ fn three_boxes_boot_from_one_invitation_and_a_warm_fridge_sends_its_e_mail() {
         dir,
     };
     let bus = format!("tcp://127.0.0.1:{}", fridge.port);
-    let apply = |folder: &Path| {
+    let folder = chain.dir.path().join("chain");
+    fs::create_dir(&folder).unwrap();
+    for file in fs::read_dir(EXAMPLE).unwrap().flatten() {
+        fs::copy(file.path(), folder.join(file.file_name())).unwrap();
+    }
+    let edit = |name: &str, old: &str, new: &str| {
+        let text = fs::read_to_string(folder.join(name)).unwrap();
+        assert!(text.contains(old), "{old}");
+        fs::write(folder.join(name), text.replace(old, new)).unwrap();
+    };
+    (5020..=5022).for_each(|port| edit("sites.csv", &format!("tcp://127.0.0.1:{port},"), &format!("{bus},")));
+    let apply = |code| {
         let mut command = chain.twinctl("config apply --yes");
-        let ran = command
-            .arg(folder)
-            .env("MAIL_URL", format!("smtp://{}", mailbox.addr))
-            .env("FRIDGE_BUS", &bus)
-            .output()
-            .unwrap();
-        assert!(ran.status.success() && ran.stderr.is_empty(), "{ran:?}");
+        let ran = command.arg(&folder).env("MAIL_URL", format!("smtp://{}", mailbox.addr)).output().unwrap();
+        assert!(
+            ran.status.code() == Some(code) && !String::from_utf8_lossy(&ran.stderr).contains("warning"),
+            "{ran:?}"
+        );
         String::from_utf8(ran.stdout).unwrap()
     };
     let boot = |number: u32| {
@@ -66,7 +75,7 @@ fn three_boxes_boot_from_one_invitation_and_a_warm_fridge_sends_its_e_mail() {
         )
     };
 
-    apply(Path::new(EXAMPLE));
+    apply(0);
     chain.run("gateway invite --count 4 --out invite.json");
     let _boxes = [1, 2, 3].map(boot);
     let mut publish = Command::new("mosquitto_pub");
@@ -93,13 +102,24 @@ fn three_boxes_boot_from_one_invitation_and_a_warm_fridge_sends_its_e_mail() {
     };
     wait_for("each manager's e-mail", told, |managers| *managers == 3);
 
-    let copy = chain.dir.path().join("chain");
-    fs::create_dir(&copy).unwrap();
-    for file in fs::read_dir(EXAMPLE).unwrap().flatten() {
-        let line = if file.file_name() == "sites.csv" { "store-4,Nice,Europe/Paris,south,SN-0004,bs-1\n" } else { "" };
-        fs::write(copy.join(file.file_name()), fs::read_to_string(file.path()).unwrap() + line).unwrap();
-    }
-    assert_eq!(apply(&copy), "+ site store-4\n+ box SN-0004 as gateway store-4/bs-1\n2 changes applied\n");
+    // No box allows this bus, and only the first is asked.
+    edit("boxes.toml", "{site.tags.bus}", "rtu:ttyUSB9");
+    assert!(apply(1).contains("paused") && apply(1).contains("wait for its end"));
+    let has_it = |store| chain.run(&format!("--json twin get bs-1@store-{store}")).contains("ttyUSB9");
+    assert_eq!([1, 2, 3].map(has_it), [true, false, false]);
+    edit("boxes.toml", "rtu:ttyUSB9", "{site.tags.bus}");
+    assert!(apply(0).contains("cancel it"));
+
+    edit("sites.csv", "store-3,", &format!("store-4,Nice,Europe/Paris,south,{bus},SN-0004,bs-1,,,\nstore-3,"));
+    edit(
+        "devices.csv",
+        "store-2,fridge-1,Fish fridge,5,cold,3,fridge,,",
+        "store-4,fridge-1,Fish fridge,5,cold,3,fridge,-0.4,store-2-fridge-1",
+    );
+    assert!(apply(0).starts_with("+ site store-4\n+ box SN-0004 as gateway store-4/bs-1\n"));
     let _fourth = boot(4);
     chain.until_shown("alarm list --site store-4", "very-warm");
+    chain.until_shown("--json twin get store-4-fridge-1", r#""temperature":13.1"#);
+    assert!(!chain.run("twin list --site store-2").contains("fridge"));
+    assert_eq!(apply(0), "the cluster matches the folder\n");
 }

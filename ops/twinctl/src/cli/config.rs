@@ -24,16 +24,19 @@ pub(crate) struct ConfigApplyArgs {
     /// Only validate, and show the differences.
     #[arg(long, conflicts_with = "yes")]
     pub(crate) dry_run: bool,
-    /// Also delete the definitions and the boxes that the folder lacks. Sites and twins are never deleted.
+    /// Also delete the definitions, the boxes and the formerly listed devices that the folder lacks. Sites are never deleted.
     #[arg(long)]
     pub(crate) prune: bool,
     /// Allow the steps that discard this. Repeatable.
     #[arg(long, value_name = "WHAT", value_delimiter = ',')]
     pub(crate) discard: Vec<Discard>,
+    /// Give this twin the folder's values in place of those set by hand. One * stands for any text. Repeatable.
+    #[arg(long, value_name = "TWIN")]
+    pub(crate) overwrite: Vec<String>,
 }
 
 /// The data that a step may lose.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Discard {
     /// The points of a series.
     Readings,
@@ -43,8 +46,10 @@ pub(crate) enum Discard {
     Queues,
     /// The key of a box, which disconnects it.
     Keys,
-    /// The alarm rule or the series that watches a value. Needed only after `twinctl coverage enable`.
+    /// The watch over a value. For an alarm rule or a series, this is needed only after `twinctl coverage enable`.
     Coverage,
+    /// The twins of removed rows, and the twins and boxes of an archived site.
+    Devices,
 }
 
 impl Discard {
@@ -56,6 +61,7 @@ impl Discard {
             Self::Queues => "queues",
             Self::Keys => "keys",
             Self::Coverage => "coverage",
+            Self::Devices => "devices",
         }
     }
 }

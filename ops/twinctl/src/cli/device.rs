@@ -59,6 +59,9 @@ pub(crate) enum DeviceSwapCommand {
         /// The new site.
         #[arg(long)]
         site: String,
+        /// The device's id in the new site, if ids name their site.
+        #[arg(long = "as", value_name = "ID")]
+        new_id: Option<String>,
         /// The desired properties in the new site: JSON, @FILE, or - for standard input.
         #[arg(long, value_name = "JSON")]
         desired: Option<String>,

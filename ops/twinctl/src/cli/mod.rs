@@ -36,9 +36,10 @@ pub(crate) use gateway::{AcceptArgs, GatewayCertificate, GatewayCommand};
 pub(crate) use people::{MuteCommand, MuteOwner, PersonCommand, SignInCommand};
 pub(crate) use readings::{CoverageArgs, CoverageCommand, MessagesCommand};
 pub(crate) use site::{
-    ContentRate, EditPolicyArgs, EnrolmentMode, GatewayConflictPolicy, ReportArgs, SiteCommand, SiteMoveArgs,
-    UplinkMode,
+    CalendarArgs, ContentRate, EditPolicyArgs, EnrolmentMode, GatewayConflictPolicy, ReportArgs, SiteCommand,
+    SiteMoveArgs, UplinkMode,
 };
+pub(crate) use time::seconds;
 pub(crate) use token::{TokenCommand, TokenScope};
 pub(crate) use top::{CellCommand, Cli, ClusterCommand, Command, ConnectionArgs, ExportArgs, NodeCommand};
 pub(crate) use twin::{PreconditionArgs, TwinCommand, TwinPathArgs, TwinWriteArgs, WaitCondition};

@@ -60,6 +60,8 @@ pub(crate) enum SiteCommand {
         content_rate: Option<ContentRate>,
         #[command(flatten)]
         edits: EditPolicyArgs,
+        #[command(flatten)]
+        calendar: Box<CalendarArgs>,
     },
     /// Print the record of a series as CSV: daily minimum and maximum, gaps, alarms, notes and mutes.
     Report(ReportArgs),
@@ -193,4 +195,18 @@ pub(crate) struct ReportArgs {
     /// Show a time without readings as a gap only if it is longer than this; by default 30m.
     #[arg(long, value_name = "TIME", value_parser = seconds)]
     pub(crate) gap: Option<u64>,
+}
+
+/// When a site opens, and when it is closed.
+#[derive(Args, Debug)]
+pub(crate) struct CalendarArgs {
+    /// The local day on which the site opens, such as 2027-03-01. Until then its alarms notify nobody; "" removes it.
+    #[arg(long, value_name = "DAY")]
+    pub(crate) opens: Option<String>,
+    /// The local days of a closure, such as 2027-08-02..2027-08-15; "" ends it. Without --off, all devices are still watched.
+    #[arg(long, value_name = "FIRST..LAST")]
+    pub(crate) closed: Option<String>,
+    /// The devices whose alarms notify nobody during the closure: a condition such as "tags.kind = 'oven'", or `all`.
+    #[arg(long, value_name = "CONDITION", requires = "closed")]
+    pub(crate) off: Option<String>,
 }

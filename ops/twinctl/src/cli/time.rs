@@ -1,7 +1,7 @@
 //! Times as they are typed.
 
 /// `90s`, `30m`, `12h`, `7d` or `PT30M`, in seconds.
-pub(super) fn seconds(text: &str) -> Result<u64, String> {
+pub(crate) fn seconds(text: &str) -> Result<u64, String> {
     if let Some(ms) = twin_core::duration_text::parse(text) {
         return Ok(ms / 1000);
     }

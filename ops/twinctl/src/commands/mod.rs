@@ -37,6 +37,7 @@ mod release;
 mod remote;
 mod removal;
 mod site;
+mod site_calendar;
 mod site_content;
 mod site_edits;
 mod site_explain;

@@ -25,6 +25,28 @@ struct QueryResultPage {
     next: Option<String>,
 }
 
+/// Visits the rows of all pages of a query.
+pub(super) fn each_item<T: serde::de::DeserializeOwned>(
+    client: &Client,
+    query: &str,
+    mut visit: impl FnMut(T) -> Result<(), CommandError>,
+) -> Result<(), CommandError> {
+    let mut cursor = None;
+    loop {
+        let request = Request::new(Method::POST, ApiPath::new("query"))
+            .json(json!({"query": query, "cursor": cursor, "limit": 1000}));
+        let response = client.ask(request.only_reads().wait_longer(QUESTION_TIMEOUT))?;
+        let page: QueryResultPage = response.read()?;
+        for item in page.items {
+            visit(serde_json::from_str(item.get()).map_err(|error| response.not_understood(error.to_string()))?)?;
+        }
+        cursor = page.next;
+        if cursor.is_none() {
+            return Ok(());
+        }
+    }
+}
+
 /// Output of rows.
 enum QueryRowWriter {
     Json,

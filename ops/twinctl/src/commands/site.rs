@@ -118,9 +118,10 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: SiteCommand) 
             cell,
             content_rate,
             edits,
+            calendar,
         } => {
             let ask = Request::new(Method::PUT, ApiPath::new("sites").segment(&id)?);
-            let mut body = super::site_profile::body(&tags, time_zone)?;
+            let mut body = super::site_profile::body(&tags, time_zone, *calendar)?;
             super::site_profile::preview(client, output, &id, &body)?;
             if let Some(title) = title {
                 body["title"] = title.into();

@@ -1,16 +1,17 @@
-//! The tags and the time zone of a site.
+//! The tags, the time zone and the calendar of a site.
 
 use serde_json::{Map, Value, json};
-use twin_api::sites::Site;
+use twin_api::sites::{Site, SiteCalendar};
 use twin_client::ApiPath;
 
+use crate::cli::CalendarArgs;
 use crate::client::Client;
 use crate::failure::CommandError;
 use crate::output::ResultPrinter;
 use crate::table::printable;
 
-/// The members of a site's body for `--tag` and `--time-zone`.
-pub(super) fn body(tags: &[String], time_zone: Option<String>) -> Result<Value, CommandError> {
+/// The members of a site's body for `--tag`, `--time-zone` and the calendar's flags.
+pub(super) fn body(tags: &[String], time_zone: Option<String>, calendar: CalendarArgs) -> Result<Value, CommandError> {
     let mut body = json!({});
     let mut members = Map::new();
     for tag in tags.iter().filter(|tag| !tag.is_empty()) {
@@ -27,6 +28,9 @@ pub(super) fn body(tags: &[String], time_zone: Option<String>) -> Result<Value, 
     if let Some(zone) = time_zone {
         body["timeZone"] = (!zone.is_empty()).then_some(zone).into();
     }
+    if let Some(calendar) = super::site_calendar::of_flags(calendar) {
+        body["calendar"] = calendar;
+    }
     Ok(body)
 }
 
@@ -36,6 +40,10 @@ pub(super) fn preview(client: &Client, output: ResultPrinter, id: &str, body: &V
         && let Ok(tested) = super::config::test(client, json!({"sites": [{"site": id, "timeZone": zone}]}))
     {
         super::preview::warn(&tested.warnings, false)?;
+    }
+    if let Ok(calendar) = serde_json::from_value(body["calendar"].clone()) {
+        let losses = super::site_calendar::losses(client, id, &<_>::default(), &calendar)?;
+        super::preview::warn(&losses, !losses.is_empty() && !output.json)?;
     }
     let Some(tags) = body.get("tags") else { return Ok(()) };
     match client.get(ApiPath::new("sites").segment(id)?).and_then(|response| response.read::<Site>()) {
@@ -47,9 +55,13 @@ pub(super) fn preview(client: &Client, output: ResultPrinter, id: &str, body: &V
     }
 }
 
-/// Empty for a site that has neither.
+/// Empty for a site that has none of them.
 pub(super) fn in_words(site: &Site) -> String {
     let zone = site.time_zone.iter().map(|zone| format!("  time zone {zone}"));
     let tags = (!site.tags.is_empty()).then(|| format!("  tags {}", json!(site.tags)));
-    printable(&zone.chain(tags).collect::<String>())
+    let SiteCalendar { opens, closed, off, archived, .. } = site.calendar.clone().unwrap_or_default();
+    let dates = [("opens", opens), ("closed", closed), ("off", off)]
+        .into_iter()
+        .filter_map(|(name, text)| Some(format!("  {name} {}", text?)));
+    printable(&zone.chain(tags).chain(dates).chain(archived.then(|| "  archived".to_owned())).collect::<String>())
 }

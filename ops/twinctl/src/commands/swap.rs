@@ -40,7 +40,7 @@ pub(super) fn run(client: &Client, output: ResultPrinter, command: DeviceSwapCom
                 ))
             })
         }
-        DeviceSwapCommand::Move { id, site, desired, keep_desired } => {
+        DeviceSwapCommand::Move { mut id, site, new_id, desired, keep_desired } => {
             if desired.is_none() && !keep_desired {
                 return Err(CommandError::Usage(
                     "a move needs --desired JSON for the new site, or --keep-desired to keep the old site's properties"
@@ -56,6 +56,12 @@ pub(super) fn run(client: &Client, output: ResultPrinter, command: DeviceSwapCom
                 ));
             }
             let body = format!(r#"{{"site":{},"desired":{desired},"keepDesired":{keep_desired}}}"#, json!(site));
+            if let Some(new_id) = new_id.filter(|new_id| *new_id != id) {
+                // The device takes its new id first, because both requests can then be repeated.
+                client.get(ApiPath::new("sites").segment(&site)?)?;
+                post(&id, "replace", json!({"by": new_id, "sameModel": true}).to_string())?;
+                id = new_id;
+            }
             let answer = post(&id, "move", body)?;
             if output.json {
                 return output.document(&answer.body);

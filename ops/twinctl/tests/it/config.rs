@@ -10,13 +10,18 @@ use crate::live_node::LiveNode;
 
 pub(crate) const APPLY: &str = "config apply chain --yes";
 
-/// A node that allows the example's mail server, beside a copy of the example. No test here sends an e-mail.
+/// A node beside a folder without `[converge]`.
 pub(crate) fn with_example() -> LiveNode {
+    with_folder("tests/chain-without-convergence")
+}
+
+/// A node that allows the example's mail server, beside a copy of a folder. No test here sends an e-mail.
+pub(crate) fn with_folder(folder: &str) -> LiveNode {
     let sink_hosts = vec!["127.0.0.1:2525".parse().unwrap()];
     let node =
         LiveNode::start_with(|options| NodeOptions { sink_hosts, runner: RunnerCommand::on_thread(), ..options });
     fs::create_dir(node.operator.path("chain")).unwrap();
-    for file in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/chain")).unwrap().flatten() {
+    for file in fs::read_dir(format!("{}/{folder}", env!("CARGO_MANIFEST_DIR"))).unwrap().flatten() {
         fs::copy(file.path(), node.operator.path("chain").join(file.file_name())).unwrap();
     }
     node

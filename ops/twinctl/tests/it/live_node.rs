@@ -54,6 +54,15 @@ impl LiveNode {
         client_of(&self.node).post(path, body).expect(200).json()
     }
 
+    /// Patches a resource below `/api/v1/`.
+    pub(crate) fn patch(&self, path: &str, body: Value) {
+        client_of(&self.node).patch(path, body).expect(200);
+    }
+
+    pub(crate) fn url(&self) -> &str {
+        self.node.http_url()
+    }
+
     /// Reads a resource below `/api/v1/`.
     pub(crate) fn read(&self, path: &str) -> Value {
         client_of(&self.node).get(path).expect(200).json()

@@ -8,6 +8,7 @@ mod changes;
 mod config;
 mod config_effects;
 mod content;
+mod converge;
 mod credentials;
 mod damaged;
 mod doctor;

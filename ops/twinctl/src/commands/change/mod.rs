@@ -18,6 +18,7 @@ use resume::Release;
 use twin_api::changes::Change;
 use twin_client::{ApiPath, Method, Request};
 use view::describe;
+pub(super) use {start::read_wave, template::send_list, watch::run as watch};
 
 /// Carries out `twinctl change ...`.
 pub(crate) fn run(client: &Client, output: ResultPrinter, command: ChangeCommand) -> Result<(), CommandError> {

@@ -238,7 +238,7 @@ fn json_text(given: &str) -> Result<Box<RawValue>, CommandError> {
 }
 
 /// `store-1,store-2` or `10%`.
-fn read_wave(text: &str) -> Result<Value, CommandError> {
+pub(in crate::commands) fn read_wave(text: &str) -> Result<Value, CommandError> {
     if let Some(percent) = text.strip_suffix('%') {
         let wrong = |_| CommandError::Usage(format!("--wave {text}: expected a percentage such as 10%"));
         return Ok(json!({"percent": percent.trim().parse::<f64>().map_err(wrong)?}));

@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, HashMap};
 
 use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use twin_api::changes::{Change, ChangeListed};
-use twin_client::limits::QUESTION_TIMEOUT;
-use twin_client::{ApiPath, Definition, DefinitionKind, Method, Request};
+use twin_client::{Definition, DefinitionKind, Method, Request};
 use twin_core::id_pattern::{IdPattern, selects};
 use twin_core::ids::{SiteId, TwinId};
 
@@ -35,7 +34,6 @@ pub(super) struct TemplateDifferences {
 #[derive(Deserialize)]
 struct Page<T> {
     items: Vec<T>,
-    next: Option<String>,
 }
 
 /// Visits the twins that a template selects, with these columns.
@@ -49,18 +47,13 @@ fn each_twin(
     let pattern = text("id").map(IdPattern::parse).transpose().map_err(CommandError::Usage)?;
     let by_id = pattern.as_ref().map_or_else(|| "IS_DEFINED(deviceId)".to_owned(), IdPattern::wide_condition);
     let query = format!("SELECT {columns} FROM devices WHERE {by_id} AND ({})", text("where").unwrap_or(&by_id));
-    let mut cursor = None;
     let mut count = 0;
-    loop {
-        let request = Request::new(Method::POST, ApiPath::new("query")).json(json!({"query": query, "cursor": cursor}));
-        let page: Page<Value> = client.ask(request.only_reads().wait_longer(QUESTION_TIMEOUT))?.read()?;
-        for twin in &page.items {
-            let id = twin["deviceId"].as_str().and_then(|id| TwinId::new(id).ok());
-            let site = twin["site"].as_str().and_then(|site| SiteId::new(site).ok());
-            if let Some((id, _)) = id.zip(site).filter(|(id, site)| selects(pattern.as_ref(), id, site)) {
-                count += 1;
-                visit(id.as_str(), twin);
-            }
+    crate::commands::query::each_item(client, &query, |twin: Value| {
+        let id = twin["deviceId"].as_str().and_then(|id| TwinId::new(id).ok());
+        let site = twin["site"].as_str().and_then(|site| SiteId::new(site).ok());
+        if let Some((id, _)) = id.zip(site).filter(|(id, site)| selects(pattern.as_ref(), id, site)) {
+            count += 1;
+            visit(id.as_str(), &twin);
         }
         if count > TEMPLATE_TWINS_MAX {
             return Err(CommandError::Usage(format!(
@@ -68,11 +61,8 @@ fn each_twin(
                 template.name
             )));
         }
-        cursor = page.next;
-        if cursor.is_none() {
-            return Ok(());
-        }
-    }
+        Ok(())
+    })
 }
 
 /// The values of `wanted` that differ from `present`, and that no `earlier` template sets. Calls `note` with each one's path, old and new value.
@@ -111,6 +101,11 @@ impl TemplateDifferences {
         let at = templates.iter().position(|template| template.name == name);
         let at = at.ok_or_else(|| CommandError::NotFound { noun: "template", name: name.to_owned() })?;
         let values: Vec<Value> = templates.iter().map(|template| Value::Object(template.body.clone())).collect();
+        if values[at].to_string().contains(twin_automation::SITE_TAG_PREFIX) {
+            return Err(CommandError::Usage(format!(
+                "template {name} reads site tags: roll it out with [converge] and `twinctl config apply`"
+            )));
+        }
         let overlaps = |other: &Value| {
             SECTIONS.iter().any(|section| {
                 other[section].as_object().into_iter().flatten().any(|(key, _)| !values[at][section][key].is_null())
@@ -168,28 +163,39 @@ impl TemplateDifferences {
     /// Gives the list to a change that waits for it.
     pub(super) fn send(&self, client: &Client, output: ResultPrinter, change: &Change) -> Result<(), CommandError> {
         let id = printable(&change.id);
-        if change.state != "listing" {
-            return Err(CommandError::ChangeStopped {
-                change: format!("{} already, so nothing was started; use a new id", describe(change)),
-            });
-        }
-        let request = Request::new(Method::PUT, path_of(&change.id)?.segment("twins")?).wait_longer(LIST_TIMEOUT);
-        let response = client.ask(request.body("application/x-ndjson", self.lines.join("\n").into_bytes()))?;
-        let ChangeListed { change, refused, faults, .. } = response.read()?;
-        for fault in faults.iter().take(BULK_FAILURES_SHOWN_MAX as usize) {
-            eprintln!("{}", printable(&format!("{}: {}", fault.device_id.as_deref().unwrap_or("-"), fault.detail)));
-        }
-        if refused > 0 {
-            let change = format!(
-                "change {id} is held: {} cannot be changed; skip them with `twinctl change resume {id}`",
-                counted(refused, "twin")
-            );
-            return Err(CommandError::ChangeStopped { change });
-        }
+        let (change, response) = send_list(client, change, &self.lines)?;
         output::line(&if output.json {
-            response.body
+            response
         } else {
             format!("{}; follow its progress with `twinctl change watch {id}`", describe(&change))
         })
     }
+}
+
+/// Gives lines of JSON to a change that waits for them. Returns the change, and the whole response.
+pub(in crate::commands) fn send_list(
+    client: &Client,
+    change: &Change,
+    lines: &[String],
+) -> Result<(Change, String), CommandError> {
+    let id = printable(&change.id);
+    if change.state != "listing" {
+        return Err(CommandError::ChangeStopped {
+            change: format!("{} already, so nothing was started; use a new id", describe(change)),
+        });
+    }
+    let request = Request::new(Method::PUT, path_of(&change.id)?.segment("twins")?).wait_longer(LIST_TIMEOUT);
+    let response = client.ask(request.body("application/x-ndjson", lines.join("\n").into_bytes()))?;
+    let ChangeListed { change, refused, faults, .. } = response.read()?;
+    for fault in faults.iter().take(BULK_FAILURES_SHOWN_MAX as usize) {
+        eprintln!("{}", printable(&format!("{}: {}", fault.device_id.as_deref().unwrap_or("-"), fault.detail)));
+    }
+    if refused > 0 {
+        let change = format!(
+            "change {id} is held: {} cannot be changed; skip them with `twinctl change resume {id}`",
+            counted(refused, "twin")
+        );
+        return Err(CommandError::ChangeStopped { change });
+    }
+    Ok((change, response.body))
 }

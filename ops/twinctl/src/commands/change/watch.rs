@@ -15,7 +15,7 @@ use crate::limits::{CHANGE_LOOK_INTERVAL, QUESTION_TIMEOUT};
 use crate::output::{self, ResultPrinter};
 
 /// Follows a change until it has ended, or waits for somebody.
-pub(super) fn run(client: &Client, output: ResultPrinter, id: &str) -> Result<(), CommandError> {
+pub(in crate::commands) fn run(client: &Client, output: ResultPrinter, id: &str) -> Result<(), CommandError> {
     let bar = ProgressBar::with_draw_target(Some(0), ProgressDrawTarget::stderr());
     if let Ok(style) = ProgressStyle::with_template("{bar:30} {percent:>3}% of {len} twins {msg} {elapsed}") {
         bar.set_style(style);

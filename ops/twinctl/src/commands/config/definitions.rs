@@ -5,7 +5,7 @@ use twin_api::automation::{ConfigTest, TestedItem};
 use twin_client::{ApiPath, Method, Request};
 use twin_core::duration_text;
 
-use super::folder::{Place, Problems};
+use super::folder::{Folder, Place, Problems};
 use super::steps::{Action, Plan, Step, differences, test};
 use super::toml_file::{FolderDefinition, KINDS, Kind};
 use crate::cli::Discard;
@@ -19,14 +19,14 @@ fn path((_, collection): Kind, name: &str) -> Result<ApiPath, CommandError> {
 /// Adds the steps that create and change definitions to a plan. Returns each definition with its item for a test of the whole folder.
 pub(super) fn puts<'a>(
     client: &Client,
-    all: &'a [FolderDefinition],
+    folder: &'a Folder,
     prunes: bool,
     plan: &mut Plan,
     problems: &mut Problems,
 ) -> Result<Vec<(&'a FolderDefinition, Value)>, CommandError> {
     // The code of one behaviour may fill a request.
     let is_behaviour = |one: &&FolderDefinition| one.kind.0 == "behaviour";
-    let (behaviours, others): (Vec<_>, Vec<_>) = all.iter().partition(is_behaviour);
+    let (behaviours, others): (Vec<_>, Vec<_>) = folder.definitions.iter().partition(is_behaviour);
     let item = |one: &FolderDefinition, body: &Value| json!({"kind": one.kind.1, "name": one.name, "definition": body});
     let mut items = Vec::new();
     for group in std::iter::once(&others[..]).chain(behaviours.chunks(1)) {
@@ -47,7 +47,7 @@ pub(super) fn puts<'a>(
             plan.kept.extend(kept.map(|member| {
                 format!("{title} keeps its stored {member}; to remove that, delete {title} and apply again")
             }));
-            plan.steps.extend(put(definition, tested)?);
+            plan.steps.extend(put(definition, tested, folder.converge.is_some())?);
         }
     }
     Ok(items)
@@ -67,7 +67,7 @@ fn short_keep(series: &Value) -> Option<String> {
     ))
 }
 
-fn put(definition: &FolderDefinition, tested: TestedItem) -> Result<Option<Step>, CommandError> {
+fn put(definition: &FolderDefinition, tested: TestedItem, converges: bool) -> Result<Option<Step>, CommandError> {
     let TestedItem { mut before, mut after, changes_secrets, .. } = tested;
     for body in [&mut before, &mut after].into_iter().filter_map(Value::as_object_mut) {
         body.remove("previous");
@@ -79,7 +79,7 @@ fn put(definition: &FolderDefinition, tested: TestedItem) -> Result<Option<Step>
     }
     let has_new_values =
         !before.is_null() && ["tags", "desired"].iter().any(|section| before[section] != after[section]);
-    if definition.kind.0 == "template" && has_new_values {
+    if definition.kind.0 == "template" && has_new_values && !converges {
         details.push(format!(
             "existing twins stay as they are; see `twinctl change start ID --template {} --dry-run`",
             definition.name
@@ -90,7 +90,7 @@ fn put(definition: &FolderDefinition, tested: TestedItem) -> Result<Option<Step>
         subject: definition.title(),
         details,
         discards: discarded_by_edit(definition.kind, &before, &after),
-        request: Request::new(Method::PUT, path(definition.kind, &definition.name)?).json(&definition.body),
+        request: Some(Request::new(Method::PUT, path(definition.kind, &definition.name)?).json(&definition.body)),
     }))
 }
 
@@ -133,7 +133,7 @@ pub(super) fn deletions(client: &Client, all: &[FolderDefinition]) -> Result<Vec
                     "sink" => Some(Discard::Queues),
                     _ => None,
                 },
-                request: Request::new(Method::DELETE, path(kind, name)?),
+                request: Some(Request::new(Method::DELETE, path(kind, name)?)),
             });
         }
     }

@@ -1,8 +1,11 @@
 //! Has the node test the folder as a whole, and audit the twins' coverage under it.
 
-use serde_json::Value;
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
 use twin_api::automation::Coverage;
 use twin_client::ApiPath;
+use twin_core::ids::TwinId;
 
 use super::definitions::problem_of;
 use super::folder::Problems;
@@ -11,12 +14,14 @@ use super::toml_file::FolderDefinition;
 use crate::client::Client;
 use crate::commands::preview::audit;
 use crate::failure::CommandError;
+use crate::limits::PREVIEW_TAGS_BYTES_MAX;
 
 /// Adds the effects on existing twins to a plan. `items` are the definitions as the node has accepted each by itself, in the order of the steps.
 pub(super) fn preview(
     client: &Client,
     items: &[(&FolderDefinition, Value)],
     mut request: Value,
+    planned_tags: &BTreeMap<TwinId, String>,
     plan: &mut Plan,
     problems: &mut Problems,
 ) -> Result<(), CommandError> {
@@ -26,17 +31,38 @@ pub(super) fn preview(
         response => response?.read()?,
     };
     request["definitions"] = items.iter().map(|(_, item)| item.clone()).collect();
-    match audit(client, request) {
-        Ok(tested) => {
-            problems
-                .extend(items.iter().zip(&tested.definitions).filter_map(|((one, _), tested)| problem_of(one, tested)));
-            plan.warnings.extend(tested.warnings);
-            plan.discards_coverage = tested.loses_coverage && coverage.explicit;
+    let mut planned = planned_tags.iter().peekable();
+    let mut after = None;
+    loop {
+        let mut bytes = 0;
+        let mut fits = |(id, patch): &(&TwinId, &String)| {
+            bytes += id.as_str().len() + patch.len() + 4;
+            bytes <= PREVIEW_TAGS_BYTES_MAX
+        };
+        let part = std::iter::from_fn(|| planned.next_if(&mut fits));
+        let tags: BTreeMap<_, Value> = part.map(|(id, patch)| (id, patch.parse().unwrap_or_default())).collect();
+        let through = planned.peek().and(tags.keys().next_back().copied());
+        if !tags.is_empty() {
+            request["effects"]["twins"] = json!({"tags": tags, "after": after, "through": through});
         }
-        Err(error) => {
-            plan.warnings.push(format!("the twins were not checked for a loss of coverage: {error}"));
-            plan.discards_coverage = coverage.explicit;
+        match audit(client, request.clone()) {
+            Ok(mut tested) => {
+                problems.extend(
+                    items.iter().zip(&tested.definitions).filter_map(|((one, _), tested)| problem_of(one, tested)),
+                );
+                tested.warnings.retain(|warning| !plan.warnings.contains(warning));
+                plan.warnings.extend(tested.warnings);
+                plan.discards_coverage |= tested.loses_coverage && coverage.explicit;
+            }
+            Err(error) => {
+                plan.warnings.push(format!("the twins were not checked for a loss of coverage: {error}"));
+                plan.discards_coverage = coverage.explicit;
+                return Ok(());
+            }
+        }
+        after = through;
+        if after.is_none() || !problems.is_empty() {
+            return Ok(());
         }
     }
-    Ok(())
 }

@@ -20,6 +20,10 @@ pub(super) fn check(definitions: &[FolderDefinition], problems: &mut Problems) {
             continue;
         }
         fill(&mut maps, &all);
+        // Such maps are checked for each box.
+        if maps.values().any(|map| map.to_string().contains(twin_automation::SITE_TAG_PREFIX)) {
+            continue;
+        }
         if let Err(why) = twin_agent::check_maps(&maps) {
             let member = why.split([':', ' ']).next().unwrap_or_default().replace('.', "/");
             problems.push((template.place(&format!("/desired/{member}")), format!("{}: {why}", template.title())));

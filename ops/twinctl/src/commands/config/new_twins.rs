@@ -11,7 +11,7 @@ use twin_core::ids::{DefinitionName, SiteId, TwinId};
 use twin_core::site::SiteProfile;
 use twin_core::value::Members;
 
-use super::folder::Folder;
+use super::folder::{Folder, Problems};
 use super::sites::Chain;
 use crate::client::Client;
 use crate::commands::change::counted;
@@ -22,25 +22,46 @@ const KINDS: [(DefinitionKind, &str); 3] =
     [(DefinitionKind::Template, "templates"), (DefinitionKind::Filter, "filters"), (DefinitionKind::Rule, "rules")];
 
 /// Definitions by kind and name.
-type Bodies = BTreeMap<(DefinitionKind, String), Value>;
+pub(super) type Bodies = BTreeMap<(DefinitionKind, String), Value>;
 
-/// Returns the warnings. The cluster accepts all of these mistakes, so none is refused.
+/// Returns the warnings. Only a site without a tag that its templates read is a problem.
 pub(super) fn check(
     client: &Client,
     folder: &Folder,
     chain: &Chain,
     prunes: bool,
+    problems: &mut Problems,
 ) -> Result<Vec<String>, CommandError> {
     let stored = stored_bodies(client)?;
+    let future = future_bodies(&stored, folder, prunes);
+    let templates = folder.definitions.iter().filter(|one| one.kind.0 == "template").map(|one| &one.body);
+    let sites =
+        folder.rows.iter().map(|row| (row.site.as_str(), row.listed_box.as_ref().map(|(_, name)| name.as_str())));
+    let sites = sites.filter(|(site, _)| !chain.archived.contains(*site));
+    let patterns = patterns(templates);
+    if let Some(definitions) = compile(future.clone(), chain) {
+        for row in folder.rows.iter().filter(|row| !chain.archived.contains(&row.site)) {
+            let Ok(site) = SiteId::new(&row.site) else { continue };
+            let ids = patterns.iter().map(|pattern| example_id(pattern, &row.site));
+            let mut ids = ids.chain(row.listed_box.iter().map(|(_, name)| format!("{name}@{site}")));
+            let missing = ids
+                .find_map(|id| definitions.initial_values(&id.parse().ok()?, &site, &Members::new()).missing_site_tag);
+            problems.extend(
+                missing.map(|tag| (row.place.clone(), format!("site {site} lacks tags.{tag}, which a template needs"))),
+            );
+        }
+    }
+    Ok(compare([stored, future], chain, &patterns, &sites.collect::<Vec<_>>()))
+}
+
+/// The definitions once the folder is applied.
+pub(super) fn future_bodies(stored: &Bodies, folder: &Folder, prunes: bool) -> Bodies {
     let mut future = if prunes { Bodies::new() } else { stored.clone() };
     for (kind, collection) in KINDS {
         let own = folder.definitions.iter().filter(|one| one.kind.1 == collection);
         future.extend(own.map(|one| ((kind, one.name.clone()), one.body.clone())));
     }
-    let templates = folder.definitions.iter().filter(|one| one.kind.0 == "template").map(|one| &one.body);
-    let sites =
-        folder.rows.iter().map(|row| (row.site.as_str(), row.listed_box.as_ref().map(|(_, name)| name.as_str())));
-    Ok(compare([stored, future], chain, &patterns(templates), &sites.collect::<Vec<_>>()))
+    future
 }
 
 /// Like [`check`], for one template's new body; `None`: it is deleted.
@@ -65,6 +86,10 @@ pub(in crate::commands) fn check_template(
 /// The templates' patterns for the ids of devices.
 fn patterns<'a>(templates: impl Iterator<Item = &'a Value>) -> Vec<&'a str> {
     templates.filter_map(|body| body["id"].as_str()).filter(|id| !id.ends_with("@{site}")).collect()
+}
+
+fn example_id(pattern: &str, site: &str) -> String {
+    pattern.replace("{site}", site).replace('*', "1")
 }
 
 /// `sites` are each with the name of a listed box.
@@ -118,7 +143,7 @@ fn try_in_sites(
         };
         let mut warn = |warning| sites_by_warning.entry(warning).or_default().push(site_name);
         for pattern in patterns {
-            let Ok(id) = TwinId::new(&pattern.replace("{site}", site_name).replace('*', "1")) else { continue };
+            let Ok(id) = TwinId::new(&example_id(pattern, site_name)) else { continue };
             if let Some(Err(refusal)) = create(&id) {
                 warn(format!("a new device {pattern} would get no values from its templates: {refusal}"));
             }
@@ -147,7 +172,7 @@ fn try_in_sites(
     sites_by_warning.into_iter().map(line).collect()
 }
 
-fn stored_bodies(client: &Client) -> Result<Bodies, CommandError> {
+pub(super) fn stored_bodies(client: &Client) -> Result<Bodies, CommandError> {
     let mut bodies = Bodies::new();
     for (kind, collection) in KINDS {
         let stored: Value = client.get(ApiPath::new(collection))?.read()?;
@@ -160,7 +185,7 @@ fn stored_bodies(client: &Client) -> Result<Bodies, CommandError> {
     Ok(bodies)
 }
 
-fn compile(bodies: Bodies, chain: &Chain) -> Option<Definitions> {
+pub(super) fn compile(bodies: Bodies, chain: &Chain) -> Option<Definitions> {
     let mut set = DefinitionSet::first();
     for ((kind, name), body) in bodies {
         set.put(kind, name.parse().ok()?, twin_core::value::Value::deserialize(body).ok()?, None).ok()?;

@@ -8,7 +8,7 @@ use twin_table_file::cell;
 
 use super::folder::{Folder, Place, Problems};
 
-const COLUMNS: [&str; 5] = ["site", "title", "timeZone", "serial", "gateway"];
+const COLUMNS: [&str; 9] = ["site", "title", "timeZone", "serial", "gateway", "opens", "closed", "off", "archived"];
 
 /// A row of a table.
 #[derive(Debug)]
@@ -52,13 +52,20 @@ pub(super) fn read(
     let ((line, headers), rows) = rows.split_first().ok_or_else(|| (0, no_header()))?;
     let has = |name: &str| headers.iter().filter(|header| header.eq_ignore_ascii_case(name)).count();
     for header in headers.iter().filter(|header| !header.is_empty()) {
-        column(header).map_err(|why| (*line, why))?;
+        if has("device") == 0 {
+            column(header).map_err(|why| (*line, why))?;
+        }
         if has(header) > 1 {
             return Err((*line, format!("more than one column is named {header:?}")));
         }
     }
     if has("site") == 0 {
         return Err((*line, no_header()));
+    }
+    if has("device") > 0 {
+        return super::device_table::read(file, headers, rows, folder, problems).map_err(|why| (*line, why));
+    } else if has("archived") > 0 && folder.converge.is_none() {
+        return Err((*line, "the column `archived` needs the table [converge] in a .toml file".to_owned()));
     }
     folder.lists_boxes |= has("serial") > 0;
     for (line, cells) in rows {
@@ -76,10 +83,18 @@ fn read_row(place: Place, headers: &[String], cells: &[String]) -> Result<SiteRo
     for (at, text) in cells.iter().enumerate() {
         let value = json!((!text.is_empty()).then_some(text));
         match headers.get(at).filter(|header| !header.is_empty()).map(|header| column(header)).transpose()? {
-            None if text.is_empty() => {}
+            None | Some(Column::Known("opens" | "closed" | "off" | "archived")) if text.is_empty() => {}
             None => return Err(format!("{text:?} is in a column without a header")),
             Some(Column::Known("site" | "serial")) if cell::is_rounded_id(text) => {
                 return Err(format!("a spreadsheet rounded {text:?}: format the column as text, and enter it again"));
+            }
+            Some(Column::Known(name @ ("opens" | "closed" | "off"))) => {
+                settings.entry("calendar").or_insert(Value::Null)[name] = value;
+            }
+            Some(Column::Known(name @ "archived")) => {
+                let flag = super::cell_types::boolean(text).or(text.eq_ignore_ascii_case("yes").then_some(true));
+                settings.entry("calendar").or_insert(Value::Null)[name] =
+                    flag.ok_or("archived must be true, false or empty")?.into();
             }
             Some(Column::Known(name)) => drop(settings.insert(name.to_owned(), value)),
             Some(Column::Tag(name)) => settings.entry("tags").or_insert(Value::Null)[name] = value,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use serde_json::{Map, Value, json};
 use twin_api::fleet::AcceptedBoxes;
-use twin_api::sites::{Site, Sites};
+use twin_api::sites::{Site, SiteCalendar, Sites};
 use twin_client::{ApiPath, Method, Request};
 
 use super::folder::{Folder, Problems};
@@ -13,6 +13,7 @@ use super::steps::{Action, Plan, Step, differences, test};
 use crate::cli::Discard;
 use crate::client::Client;
 use crate::commands::change::counted;
+use crate::commands::site_calendar::losses;
 use crate::commands::site_list::page_path;
 use crate::failure::CommandError;
 use crate::limits::CONFIG_SITES_PER_TEST;
@@ -21,6 +22,7 @@ use crate::limits::CONFIG_SITES_PER_TEST;
 type GatewayKey = (String, String);
 
 /// The cluster's sites and boxes.
+#[derive(Default)]
 pub(super) struct Chain {
     sites: HashMap<String, Site>,
     /// The gateway of each accepted serial number.
@@ -29,12 +31,13 @@ pub(super) struct Chain {
     new_tags: BTreeMap<String, Value>,
     /// The time zones of the folder's sites.
     zones: BTreeSet<String>,
+    /// The sites that the folder archives.
+    pub(super) archived: BTreeSet<String>,
 }
 
 impl Chain {
     pub(super) fn read(client: &Client) -> Result<Self, CommandError> {
-        let mut chain =
-            Self { sites: HashMap::new(), serials: BTreeMap::new(), new_tags: BTreeMap::new(), zones: BTreeSet::new() };
+        let mut chain = Self::default();
         let mut cursor = None;
         loop {
             let page: Sites = client.get(page_path(cursor.as_deref()))?.read()?;
@@ -119,7 +122,8 @@ impl Chain {
         }
         let notes = self.kept(&wanted);
         let mut steps = Vec::new();
-        for (id, settings) in wanted {
+        for (id, mut settings) in wanted {
+            let calendar = settings.remove("calendar").and_then(|given| serde_json::from_value(given).ok());
             let after = Value::Object(without_empty_tags(settings));
             let (action, details) = self.sites.get(id).map_or((Action::Create, Vec::new()), |site| {
                 let mut before = json!({"title": site.title, "timeZone": site.time_zone, "tags": site.tags});
@@ -136,17 +140,67 @@ impl Chain {
             }
             if action == Action::Create || !details.is_empty() {
                 let request = Request::new(Method::PUT, ApiPath::new("sites").segment(id)?).json(after);
-                steps.push(Step { action, subject: format!("site {id}"), details, discards: None, request });
+                steps.push(Step {
+                    action,
+                    subject: format!("site {id}"),
+                    details,
+                    discards: None,
+                    request: Some(request),
+                });
             }
+            steps.extend(self.calendar_step(client, id, calendar.unwrap_or_default())?);
         }
         Ok(Plan { steps, notes, ..Plan::default() })
+    }
+
+    /// Dates that were set by hand stay, unless the folder has its own.
+    fn calendar_step(
+        &mut self,
+        client: &Client,
+        id: &str,
+        mut new: SiteCalendar,
+    ) -> Result<Option<Step>, CommandError> {
+        self.archived.extend(new.archived.then(|| id.to_owned()));
+        let site = self.sites.get(id);
+        let mut old = site.and_then(|site| site.calendar.clone()).unwrap_or_default();
+        let own = new.clone();
+        if !std::mem::take(&mut old.from_folder) {
+            new.opens = new.opens.or(old.opens.clone());
+            if new.closed.is_none() {
+                new.closed.clone_from(&old.closed);
+                new.off.clone_from(&old.off);
+            }
+        }
+        if new == old {
+            return Ok(None);
+        }
+        let losses = if site.is_some() { losses(client, id, &old, &new)? } else { Vec::new() };
+        let discards = (!losses.is_empty()).then_some(Discard::Coverage);
+        let details = [differences(&json!(old), &json!(new)), losses].concat();
+        new.from_folder = new == own && new != SiteCalendar::default();
+        let request = Request::new(Method::PUT, ApiPath::new("sites").segment(id)?).json(json!({"calendar": new}));
+        Ok(Some(Step {
+            action: Action::Update,
+            subject: format!("calendar of site {id}"),
+            details,
+            discards,
+            request: Some(request),
+        }))
+    }
+
+    /// The steps that revoke the gateways of archived sites.
+    pub(super) fn archive_steps(&self) -> Result<Vec<Step>, CommandError> {
+        let sites = self.archived.iter().filter_map(|id| self.sites.get(id));
+        let gateways = sites.flat_map(|site| site.gateways.iter().map(|gateway| (&site.id, &gateway.name)));
+        gateways.map(|(site, name)| gateway_deletion(site, name, "gateway", Discard::Devices)).collect()
     }
 
     /// The steps that accept boxes.
     pub(super) fn box_steps(&self, rows: &[SiteRow], problems: &mut Problems) -> Vec<Step> {
         let mut places = HashMap::new();
         let mut steps = Vec::new();
-        for (row, (serial, name)) in rows.iter().filter_map(|row| Some((row, row.listed_box.as_ref()?))) {
+        let rows = rows.iter().filter(|row| !self.archived.contains(&row.site));
+        for (row, (serial, name)) in rows.filter_map(|row| Some((row, row.listed_box.as_ref()?))) {
             let gateway = (row.site.clone(), name.clone());
             for unique in [format!("box {serial}"), format!("gateway {}/{name}", row.site)] {
                 if let Some(first) = places.insert(unique.clone(), &row.place) {
@@ -170,7 +224,7 @@ impl Chain {
                 subject: format!("box {serial} as gateway {}/{name}", row.site),
                 discards: conflict.as_ref().map(|_| Discard::Keys),
                 details: conflict.into_iter().collect(),
-                request: Request::new(Method::POST, ApiPath::new("gateways:accept")).json(body),
+                request: Some(Request::new(Method::POST, ApiPath::new("gateways:accept")).json(body)),
             });
         }
         steps
@@ -181,24 +235,30 @@ impl Chain {
         let listed: HashSet<_> =
             folder.rows.iter().filter_map(|row| Some((&row.site, &row.listed_box.as_ref()?.1))).collect();
         let accepted = self.serials.iter().filter(|(_, gateway)| folder.lists_boxes && self.has_gateway(gateway));
-        accepted.filter(|(_, (site, name))| !listed.contains(&(site, name))).collect()
+        accepted.filter(|(_, (site, name))| !listed.contains(&(site, name)) && !self.archived.contains(site)).collect()
     }
 
     /// The steps that remove the gateways of these boxes. Their twins stay.
     pub(super) fn box_deletions(&self, folder: &Folder) -> Result<Vec<Step>, CommandError> {
-        let mut steps = Vec::new();
-        for (serial, (site, name)) in self.unlisted_boxes(folder) {
-            let path = ApiPath::new("sites").segment(site)?.segment("gateways")?.segment(name)?;
-            steps.push(Step {
-                action: Action::Delete,
-                subject: format!("box {serial} as gateway {site}/{name}"),
-                details: Vec::new(),
-                discards: Some(Discard::Keys),
-                request: Request::new(Method::DELETE, path),
-            });
-        }
-        Ok(steps)
+        let unlisted = self.unlisted_boxes(folder).into_iter();
+        unlisted
+            .map(|(serial, (site, name))| {
+                gateway_deletion(site, name, &format!("box {serial} as gateway"), Discard::Keys)
+            })
+            .collect()
     }
+}
+
+fn gateway_deletion(site: &str, name: &str, noun: &str, discards: Discard) -> Result<Step, CommandError> {
+    let path = ApiPath::new("sites").segment(site)?.segment("gateways")?.segment(name)?;
+    let request = Some(Request::new(Method::DELETE, path));
+    Ok(Step {
+        action: Action::Delete,
+        subject: format!("{noun} {site}/{name}"),
+        details: Vec::new(),
+        discards: Some(discards),
+        request,
+    })
 }
 
 fn without_empty_tags(mut settings: Map<String, Value>) -> Map<String, Value> {

@@ -6,6 +6,7 @@ use twin_api::automation::ConfigTest;
 use twin_client::limits::QUESTION_TIMEOUT;
 use twin_client::{ApiPath, Method, Request};
 
+use super::converge::{Convergence, Stage};
 use super::folder::{Folder, Problems};
 use super::sites::Chain;
 use super::{definitions, effects, new_twins};
@@ -16,7 +17,9 @@ use crate::failure::CommandError;
 use crate::output::{self, ResultPrinter};
 use crate::table::printable;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+const UNCHANGED: &str = "nothing was changed";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Action {
     Create,
     Update,
@@ -31,7 +34,8 @@ pub(super) struct Step {
     /// The lines of its diff, without secrets.
     pub(super) details: Vec<String>,
     pub(super) discards: Option<Discard>,
-    pub(super) request: Request,
+    /// `None`: the step sums up the convergence's writes.
+    pub(super) request: Option<Request>,
 }
 
 /// The steps, and what people should know before they agree to them.
@@ -41,8 +45,10 @@ pub(super) struct Plan {
     pub(super) warnings: Vec<String>,
     /// The definitions, boxes and sites that stay although the folder lacks them.
     pub(super) notes: Vec<String>,
-    /// The secrets that stay in use although the folder's definitions lack them.
+    /// The secrets and devices that stay in use although the folder lacks them.
     pub(super) kept: Vec<String>,
+    /// The twins' values that stay, because they were set by hand.
+    pub(super) exceptions: Vec<String>,
     /// The steps need `--discard coverage`.
     pub(super) discards_coverage: bool,
 }
@@ -82,86 +88,153 @@ pub(in crate::commands) fn apply(
     output: ResultPrinter,
     arguments: &ConfigApplyArgs,
 ) -> Result<(), CommandError> {
-    let Plan { steps, warnings, notes, kept, discards_coverage } = plan(client, arguments)?;
-    steps.iter().try_for_each(|step| step.show(output))?;
-    for note in notes.iter().chain(&kept) {
-        eprintln!("note: {}", printable(note));
+    let mut problems = Problems::new();
+    let folder = Folder::read(&arguments.folder, &mut problems)?;
+    if folder.converge.is_none() && !arguments.overwrite.is_empty() {
+        return Err(CommandError::Usage("--overwrite needs the table [converge] in the folder".to_owned()));
     }
-    for warning in &warnings {
-        eprintln!("warning: {}", printable(warning));
-    }
-    let size = counted(steps.len() as u64, "change");
+    let (shown, mut convergence) = plan(client, arguments, &folder, problems)?;
+    shown.show(output)?;
+    let size = counted(shown.steps.len() as u64, "change");
     let tell = |text: &str| if output.json { Ok(()) } else { output::line(text) };
-    if steps.is_empty() {
-        return tell(if kept.is_empty() { "the cluster matches the folder" } else { "no changes to apply" });
+    if shown.steps.is_empty() {
+        let is_equal = shown.kept.is_empty() && shown.exceptions.is_empty();
+        return tell(if is_equal { "the cluster matches the folder" } else { "no changes to apply" });
     }
-    let mut lacking: Vec<&str> = steps
-        .iter()
-        .filter_map(|step| step.discards)
-        .chain(discards_coverage.then_some(Discard::Coverage))
-        .filter(|what| !arguments.discard.contains(what))
-        .map(Discard::word)
-        .collect();
-    lacking.sort_unstable();
-    lacking.dedup();
-    if !lacking.is_empty() {
-        let why =
-            if lacking == [Discard::Coverage.word()] { "twins could go unwatched" } else { "data would be discarded" };
-        return Err(CommandError::NotApplied(format!(
-            "nothing was changed, because {why}: to allow that, add --discard {}",
-            lacking.join(",")
-        )));
-    }
+    shown.check_discards(&arguments.discard, UNCHANGED)?;
     if arguments.dry_run {
         return tell(&format!("{size} to apply"));
     } else if !arguments.yes {
         confirm(&format!("Apply {size}?"))?;
+        if convergence.is_some() {
+            let (again, fresh) = plan(client, arguments, &folder, Problems::new())?;
+            if !again.steps.iter().map(Step::lines).eq(shown.steps.iter().map(Step::lines)) {
+                return Err(CommandError::NotApplied(format!(
+                    "{UNCHANGED}, because the plan has changed meanwhile: run the command again"
+                )));
+            }
+            convergence = fresh;
+        }
     }
-    let progress = ProgressBar::new(steps.len() as u64);
-    for (done, Step { subject, request, .. }) in steps.into_iter().enumerate() {
-        let response = client.ask(request.repeatable()).inspect_err(|_| {
-            progress.finish_and_clear();
-            eprintln!("stopped at {}, after {done} of {size}; run the command again to continue", printable(&subject));
-        })?;
-        progress.suspend(|| tell_of_response(output, &subject, &response.read().unwrap_or_default(), &warnings))?;
-        progress.inc(1);
-    }
-    progress.finish_and_clear();
+    carry_out(client, output, shown, convergence)?;
     tell(&format!("{size} applied"))
 }
 
+fn carry_out(
+    client: &Client,
+    output: ResultPrinter,
+    plan: Plan,
+    mut convergence: Option<Convergence<'_>>,
+) -> Result<(), CommandError> {
+    let size = counted(plan.steps.len() as u64, "change");
+    // An outdated change ends, and filters allow the new tags, before twins get them. Their hashes are stored before sites and templates change.
+    let is_early =
+        |step: &Step| convergence.is_some() && ["change ", "filter "].iter().any(|noun| step.subject.starts_with(noun));
+    let (early, late): (Vec<_>, Vec<_>) = plan.steps.into_iter().partition(is_early);
+    let mut done = 0;
+    for (steps, through) in [(early, Stage::Replacements), (late, Stage::MoveEnds)] {
+        let progress = ProgressBar::new(steps.len() as u64);
+        for (subject, request) in steps.into_iter().filter_map(|step| Some((step.subject, step.request?))) {
+            let response = client.ask(request.repeatable()).inspect_err(|_| {
+                progress.finish_and_clear();
+                eprintln!(
+                    "stopped at {}, after {done} of {size}; run the command again to continue",
+                    printable(&subject)
+                );
+            })?;
+            progress
+                .suspend(|| tell_of_response(output, &subject, &response.read().unwrap_or_default(), &plan.warnings))?;
+            progress.inc(1);
+            done += 1;
+        }
+        progress.finish_and_clear();
+        convergence.iter_mut().try_for_each(|convergence| convergence.run(client, output, through))?;
+    }
+    Ok(())
+}
+
 /// Templates come before boxes, so that a new box's twin gets its maps.
-fn plan(client: &Client, arguments: &ConfigApplyArgs) -> Result<Plan, CommandError> {
-    let mut problems = Problems::new();
-    let folder = Folder::read(&arguments.folder, &mut problems)?;
+fn plan<'a>(
+    client: &Client,
+    arguments: &'a ConfigApplyArgs,
+    folder: &'a Folder,
+    mut problems: Problems,
+) -> Result<(Plan, Option<Convergence<'a>>), CommandError> {
     super::maps::check(&folder.definitions, &mut problems);
     let mut chain = Chain::read(client)?;
     let mut plan = chain.site_steps(client, &folder.rows, &mut problems)?;
-    let items = definitions::puts(client, &folder.definitions, arguments.prune, &mut plan, &mut problems)?;
+    let items = definitions::puts(client, folder, arguments.prune, &mut plan, &mut problems)?;
     let mut deletions = definitions::deletions(client, &folder.definitions)?;
-    deletions.extend(chain.box_deletions(&folder)?);
+    deletions.extend(chain.box_deletions(folder)?);
     if arguments.prune {
         plan.steps.append(&mut deletions);
     }
+    plan.steps.extend(chain.archive_steps()?);
     plan.steps.extend(chain.box_steps(&folder.rows, &mut problems));
     if problems.is_empty() && !plan.steps.is_empty() {
-        plan.warnings.extend(new_twins::check(client, &folder, &chain, arguments.prune)?);
-        let request = chain.effects(&folder, arguments.prune);
-        effects::preview(client, &items, request, &mut plan, &mut problems)?;
+        plan.warnings.extend(new_twins::check(client, folder, &chain, arguments.prune, &mut problems)?);
     }
-    if !problems.is_empty() {
-        problems.sort();
-        for (place, why) in &problems {
-            eprintln!("{}", printable(&format!("{place}: {why}")));
-        }
-        return Err(CommandError::NotApplied(format!(
-            "nothing was changed, because the folder has {}",
-            counted(problems.len() as u64, "problem")
-        )));
+    let settings = folder.converge.as_ref().filter(|_| problems.is_empty());
+    let planned = settings
+        .map(|settings| Convergence::plan(client, (folder, settings), &chain, arguments, &mut plan, &mut problems));
+    let (convergence, tags) = planned.transpose()?.unzip();
+    if problems.is_empty() && !plan.steps.is_empty() {
+        let request = chain.effects(folder, arguments.prune);
+        effects::preview(client, &items, request, &tags.unwrap_or_default(), &mut plan, &mut problems)?;
     }
+    check_problems(problems, UNCHANGED)?;
     plan.notes
         .extend(deletions.iter().map(|step| format!("{} is not in the folder; --prune deletes it", step.subject)));
-    Ok(plan)
+    Ok((plan, convergence))
+}
+
+/// Prints the problems, and fails if there are any.
+pub(super) fn check_problems(mut problems: Problems, outcome: &str) -> Result<(), CommandError> {
+    problems.sort();
+    for (place, why) in &problems {
+        eprintln!("{}", printable(&format!("{place}: {why}")));
+    }
+    let count = counted(problems.len() as u64, "problem");
+    if problems.is_empty() {
+        Ok(())
+    } else {
+        Err(CommandError::NotApplied(format!("{outcome}, because the folder has {count}")))
+    }
+}
+
+impl Plan {
+    fn show(&self, output: ResultPrinter) -> Result<(), CommandError> {
+        self.steps.iter().try_for_each(|step| step.show(output))?;
+        for subject in &self.exceptions {
+            let item = json!({"action": "keep", "subject": subject, "details": [], "discards": null});
+            output::line(&if output.json { item.to_string() } else { printable(&format!("= {subject}")) })?;
+        }
+        for note in self.notes.iter().chain(&self.kept) {
+            eprintln!("note: {}", printable(note));
+        }
+        crate::commands::preview::warn(&self.warnings, false)
+    }
+
+    /// Fails if a step would lose something that is not `allowed`.
+    pub(super) fn check_discards(&self, allowed: &[Discard], outcome: &str) -> Result<(), CommandError> {
+        let needed = self
+            .steps
+            .iter()
+            .filter_map(|step| step.discards)
+            .chain(self.discards_coverage.then_some(Discard::Coverage));
+        let mut lacking: Vec<&str> = needed.filter(|what| !allowed.contains(what)).map(Discard::word).collect();
+        lacking.sort_unstable();
+        lacking.dedup();
+        if lacking.is_empty() {
+            return Ok(());
+        }
+        let why =
+            if lacking == [Discard::Coverage.word()] { "twins could go unwatched" } else { "data would be discarded" };
+        Err(CommandError::NotApplied(format!(
+            "{outcome}, because {why}: to allow that, add --discard {}",
+            lacking.join(",")
+        )))
+    }
 }
 
 fn tell_of_response(
@@ -185,6 +258,10 @@ fn tell_of_response(
 }
 
 impl Step {
+    fn lines(&self) -> (&str, &[String]) {
+        (&self.subject, &self.details)
+    }
+
     fn show(&self, output: ResultPrinter) -> Result<(), CommandError> {
         let (sign, action) = match self.action {
             Action::Create => ('+', "create"),

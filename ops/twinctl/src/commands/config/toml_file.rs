@@ -29,6 +29,9 @@ pub(super) const KINDS: [Kind; 9] = [
     ("template", "templates"),
 ];
 
+/// The settings of convergence, which are no definition.
+pub(super) const CONVERGE: Kind = ("converge", "");
+
 /// A line, and what is wrong in it.
 type Mistake = (u64, String);
 
@@ -118,12 +121,12 @@ pub(super) fn read(
         .map_err(|error| (error.span().map_or(0, |span| starts.line(span.start)), error.message().to_owned()))?;
     for (table, value) in root.get_ref() {
         let line = starts.line(table.span().start);
-        let kind = KINDS.into_iter().find(|(noun, _)| noun == table.get_ref());
+        let kind = KINDS.into_iter().chain([CONVERGE]).find(|(noun, _)| noun == table.get_ref());
         let unknown = || {
             (
                 line,
                 format!(
-                    "unknown table {:?}; valid ones are {}",
+                    "unknown table {:?}; valid ones are {}, converge",
                     table.get_ref(),
                     KINDS.map(|(noun, _)| noun).join(", ")
                 ),
@@ -131,7 +134,7 @@ pub(super) fn read(
         };
         let kind = kind.ok_or_else(unknown)?;
         let named: Vec<(&str, &Spanned<DeValue<'_>>)> = match value.get_ref() {
-            DeValue::Table(_) if kind.0 == "sign-in" => vec![("", value)],
+            DeValue::Table(_) if kind.0 == "sign-in" || kind == CONVERGE => vec![("", value)],
             DeValue::Table(all) if all.values().all(|one| one.get_ref().is_table()) => {
                 all.iter().map(|(name, one)| (&**name.get_ref(), one)).collect()
             }

@@ -13,7 +13,9 @@ pub(super) fn look(findings: &mut DoctorFindings, client: &Client) -> Result<(),
     let Some(sites) = site_health::read(client, None) else { return Ok(()) };
     let mut by_kind = BTreeMap::new();
     for site in &sites {
-        for of_kind in site.problems.chunk_by(|one, other| one.kind == other.kind) {
+        // Problems after one of these states are silenced on purpose.
+        let kinds = site.problems.chunk_by(|one, other| one.kind == other.kind);
+        for of_kind in kinds.take_while(|of_kind| !["planned", "closed", "archived"].contains(&&*of_kind[0].kind)) {
             by_kind.entry(&of_kind[0].kind).or_insert((&site.id, &of_kind[0], 0)).2 += 1;
         }
     }

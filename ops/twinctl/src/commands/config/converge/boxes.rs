@@ -1,0 +1,156 @@
+//! Puts the units and offsets of listed devices into their boxes' maps, and checks the finished maps. No I/O.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize as _;
+use serde_json::{Value, json};
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::value::Members;
+
+use super::summary::Effect;
+use super::survey::Survey;
+use super::twin::Twin;
+use crate::commands::config::device_table::{DeviceRow, Field};
+use crate::commands::config::maps::maps_in;
+
+impl Survey<'_> {
+    /// Finds each site's boxes: those in the folder, or else those that have a twin.
+    pub(super) fn find_boxes(&mut self) {
+        for row in self.target.folder.rows.iter().filter(|row| !self.target.archived.contains(&row.site)) {
+            let id = row.listed_box.as_ref().and_then(|(_, name)| TwinId::new(&format!("{name}@{}", row.site)).ok());
+            let Some((id, site)) = id.zip(SiteId::new(&row.site).ok()) else { continue };
+            self.boxes.entry(site.clone()).or_default().push(id.clone());
+            self.deferred.entry(id.clone()).or_insert_with(|| Twin::absent(id, site));
+        }
+        let is_unlisted = |twin: &&Twin| {
+            twin.is_box() && !self.boxes.contains_key(&twin.site) && !self.target.archived.contains(twin.site.as_str())
+        };
+        for twin in self.deferred.values().filter(is_unlisted).collect::<Vec<_>>() {
+            self.boxes.entry(twin.site.clone()).or_default().push(twin.id.clone());
+        }
+    }
+
+    pub(super) fn offline_box(&self, site: &SiteId) -> Option<TwinId> {
+        let mut boxes = self.boxes.get(site)?.iter().filter_map(|id| self.deferred.get(id));
+        boxes.find(|twin| twin.is_installed && !twin.is_connected).map(|twin| twin.id.clone())
+    }
+
+    fn box_of(&self, row: &DeviceRow) -> Result<&TwinId, String> {
+        let site = &row.site;
+        match (&row.gateway, self.boxes.get(site).map_or(&[][..], Vec::as_slice)) {
+            (Some(name), boxes) => boxes
+                .iter()
+                .find(|id| id.as_str() == format!("{name}@{site}"))
+                .ok_or_else(|| format!("site {site} has no box {name}")),
+            (None, [only]) => Ok(only),
+            (None, []) => Err(format!("site {site} has no box: give it a serial and a gateway in the table of sites")),
+            (None, _) => Err(format!("site {site} has several boxes: name one in the column `gateway`")),
+        }
+    }
+
+    pub(super) fn compare_boxes(&mut self) {
+        let target = self.target;
+        for row in
+            target.folder.devices.values().filter(|row| row.needs_box() && !target.archived.contains(row.site.as_str()))
+        {
+            let problem = self.box_of(row).err();
+            self.found.problems.extend(problem.map(|why| (row.place.clone(), why)));
+        }
+        for twin in std::mem::take(&mut self.deferred).into_values().filter(Twin::is_box) {
+            if !self.archives(&twin) {
+                self.compare(&twin, self.pinned(&twin), None);
+            }
+        }
+    }
+
+    /// Adds a box's rows to the maps of its templates.
+    pub(super) fn complete_maps(&mut self, twin: &Twin, desired: &mut Members) {
+        let target = self.target;
+        let mut maps = json!(desired);
+        let mut places = BTreeMap::new();
+        for (row, id) in self.listed.get(&twin.site).into_iter().flatten() {
+            let row = &target.folder.devices[*row];
+            if row.needs_box() && self.box_of(row) == Ok(&twin.id) {
+                places.insert(row.name(), &row.place);
+                let added = add_row(&mut maps, row, id).and_then(|part| {
+                    target
+                        .settings
+                        .lists(part)
+                        .then_some(())
+                        .ok_or_else(|| format!("add \"{part}\" to `desired` in [converge]"))
+                });
+                self.found.problems.extend(added.err().map(|why| (row.place.clone(), why)));
+            }
+        }
+        *desired = Members::deserialize(&maps).unwrap_or_default();
+        if twin.values.desired == *desired {
+            return;
+        }
+        if let Err(why) = twin_agent::check_maps(&maps_in(&maps)).and_then(|()| check_addresses(&maps)) {
+            let unit = why.strip_prefix("modbus.units.").and_then(|rest| places.get(rest.split([':', ' ']).next()?));
+            self.found.problems.push((
+                unit.copied().unwrap_or(&target.settings.place).clone(),
+                format!("box {} would reject its maps: {why}", twin.id),
+            ));
+        }
+        let listed = self.listed.get(&twin.site);
+        let polled = |maps: &Value| -> Vec<TwinId> {
+            let ids = units(maps).filter_map(|(name, unit)| {
+                Some(unit["twin"].as_str()?.replace("{site}", twin.site.as_str()).replace("{name}", name))
+            });
+            ids.filter_map(|id| id.parse().ok()).collect()
+        };
+        // A listed device may go to another box, or may have been replaced by hand.
+        let has_unit = |id: &TwinId| {
+            listed.is_some_and(|rows| rows.contains_key(id))
+                && !target.folder.devices[id].members(Field::Modbus).is_empty()
+        };
+        let kept = polled(&maps);
+        let is_rewritten = twin.is_installed && (self.pinned(twin).is_as_applied("modbus") || target.overwrites(twin));
+        for id in polled(&json!(twin.values.desired)).iter().filter(|_| is_rewritten) {
+            if !kept.contains(id) && !self.leaving.contains(id) && !has_unit(id) {
+                self.found.summary.count(Effect::LOSS, id, "its box would stop polling it");
+            }
+        }
+    }
+}
+
+fn units(maps: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    maps["modbus"]["units"].as_object().into_iter().flatten()
+}
+
+/// Returns the part of the maps that has changed.
+fn add_row(maps: &mut Value, row: &DeviceRow, id: &TwinId) -> Result<&'static str, String> {
+    let mut unit = row.members(Field::Modbus);
+    let offset = row.members(Field::Offset);
+    if unit.is_empty() && maps["modbus"]["units"][row.name()].is_null() {
+        let mqtt = maps.get_mut("mqtt").and_then(Value::as_object_mut).filter(|all| !all.is_empty());
+        for map in mqtt.ok_or("an offset needs a Modbus unit, or an MQTT map on the site's box")?.values_mut() {
+            *member(member(map, "offsets")?, id.as_str())? = json!(offset);
+        }
+        return Ok("mqtt");
+    }
+    unit.insert("twin".into(), id.as_str().into());
+    unit.extend((!offset.is_empty()).then(|| ("offset".into(), twin_core::value::Value::Object(offset))));
+    let own = member(member(member(maps, "modbus")?, "units")?, row.name())?;
+    for (name, value) in unit {
+        *member(own, &name)? = json!(value);
+    }
+    Ok("modbus")
+}
+
+fn member<'a>(object: &'a mut Value, name: &str) -> Result<&'a mut Value, String> {
+    let members = object.as_object_mut().ok_or_else(|| format!("the box's template has no table around {name}"))?;
+    Ok(members.entry(name).or_insert_with(|| json!({})))
+}
+
+/// Two devices with one address would show the same readings. Different models may read different probes of one controller.
+fn check_addresses(maps: &Value) -> Result<(), String> {
+    let mut seen = BTreeMap::new();
+    for (name, unit) in units(maps) {
+        if let Some(other) = seen.insert((unit["bus"].as_str(), unit["unit"].as_u64(), unit["model"].as_str()), name) {
+            return Err(format!("modbus.units.{name} has the same bus and unit address as {other}"));
+        }
+    }
+    Ok(())
+}

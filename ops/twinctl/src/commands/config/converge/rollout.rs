@@ -1,0 +1,114 @@
+//! Sends desired values to the connected twins as one change in waves. Its id tells which state of the folder it is from.
+
+use std::collections::BTreeSet;
+
+use ring::digest::{SHA256, digest};
+use serde_json::{Value, json};
+use twin_api::changes::{Change, Changes};
+use twin_client::{ApiPath, Method, Request};
+
+use super::settings::Settings;
+use super::survey::Write;
+use super::target::Target;
+use super::values::short;
+use crate::client::Client;
+use crate::commands::change::{read_wave, send_list, watch};
+use crate::failure::CommandError;
+use crate::output::ResultPrinter;
+
+const ID_PREFIX: &str = "config-apply-";
+
+/// The latest change that an apply has started.
+pub(super) struct Latest {
+    pub(super) change: Change,
+    /// The folder has not been edited since.
+    pub(super) is_current: bool,
+}
+
+fn own_prefix(target: &Target<'_>) -> String {
+    format!("{ID_PREFIX}{}-", short(digest(&SHA256, &target.folder.hashes)))
+}
+
+impl Latest {
+    pub(super) fn read(client: &Client, target: &Target<'_>) -> Result<Option<Self>, CommandError> {
+        let Changes { changes } = client.get(ApiPath::new("changes"))?.read()?;
+        let change = changes.into_iter().find(|change| change.id.starts_with(ID_PREFIX) && change.reverts.is_none());
+        Ok(change.map(|change| Self {
+            is_current: change.id.starts_with(&own_prefix(target)) && change.state != "listing",
+            change,
+        }))
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        !["completed", "cancelled"].contains(&self.change.state.as_str())
+    }
+}
+
+/// The waves for the connected twins among some. The first is always of named sites.
+pub(super) fn waves(settings: &Settings, writes: &[Write]) -> Vec<Value> {
+    let mut left: BTreeSet<&str> =
+        writes.iter().filter(|write| write.is_connected).map(|write| write.site.as_str()).collect();
+    let mut waves = Vec::new();
+    for wave in
+        settings.waves.iter().map(String::as_str).chain(settings.waves.is_empty().then_some("10%")).chain(["100%"])
+    {
+        if wave.ends_with('%') {
+            if waves.is_empty() {
+                waves.extend(left.pop_first().map(|site| json!({"sites": [site]})));
+            }
+            waves.extend(read_wave(wave).ok().filter(|_| !left.is_empty()));
+        } else {
+            let sites: Vec<&str> = wave.split(',').map(str::trim).filter(|site| left.remove(site)).collect();
+            waves.extend((!sites.is_empty()).then(|| json!({"sites": sites})));
+        }
+    }
+    // The last wave takes all that are left.
+    if let Some(last) = waves.last_mut() {
+        *last = json!({"percent": 100});
+    }
+    waves
+}
+
+/// Starts the change, and follows it to its end.
+pub(super) fn run(
+    client: &Client,
+    output: ResultPrinter,
+    target: &Target<'_>,
+    writes: &[Write],
+) -> Result<(), CommandError> {
+    // Each id derives from the previous one and the twins' versions, so none repeats.
+    let previous = Latest::read(client, target)?.map(|latest| latest.change.id);
+    let state: String = writes.iter().filter_map(|write| write.etag.as_deref()).chain(previous.as_deref()).collect();
+    let id = own_prefix(target) + &short(digest(&SHA256, state.as_bytes()))[..6];
+    let body = json!({
+        "id": id, "list": true, "waves": waves(target.settings, writes), "settle": target.settings.settle,
+        "next": {"appliedPercent": 100}, "halt": {"rejectedPercent": 0},
+    });
+    let change: Change =
+        client.ask(Request::new(Method::POST, ApiPath::new("changes")).json(body).repeatable())?.read()?;
+    let connected = writes.iter().filter(|write| write.is_connected);
+    let lines: Vec<_> = connected.map(|write| format!("{{\"id\":{},{}", json!(write.id), &write.body[1..])).collect();
+    send_list(client, &change, &lines)?;
+    follow(client, output, &id)
+}
+
+pub(super) fn follow(client: &Client, output: ResultPrinter, id: &str) -> Result<(), CommandError> {
+    watch(client, output, id).inspect_err(|_| {
+        eprintln!("`twinctl change get {id}` names the devices. Correct or revert the folder, or run `twinctl change resume {id}`; then apply again");
+    })
+}
+
+/// Offline twins get their values last, and those of several sites only after a connected one has applied its own.
+pub(super) fn check_evidence(client: &Client, target: &Target<'_>, writes: &[Write]) -> Result<(), CommandError> {
+    let sites: BTreeSet<_> = writes.iter().filter(|write| write.is_installed).map(|write| &write.site).collect();
+    if sites.len() < 2
+        || Latest::read(client, target)?.is_some_and(|latest| latest.is_current && latest.change.state == "completed")
+    {
+        return Ok(());
+    }
+    let change = format!(
+        "the desired values were not sent, because the devices in all {} affected sites are offline: apply again when one can try them",
+        sites.len()
+    );
+    Err(CommandError::ChangeStopped { change })
+}

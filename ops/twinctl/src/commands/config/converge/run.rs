@@ -1,0 +1,193 @@
+//! Adds a survey to the plan, and carries out its stages.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use indicatif::ProgressBar;
+use twin_client::{ApiPath, Method, Request};
+use twin_core::ids::TwinId;
+
+use super::rollout::{self, Latest};
+use super::survey::{Findings, Survey, Write};
+use super::target::Target;
+use super::values::Stage;
+use super::{Settings, twin};
+use crate::cli::{ConfigApplyArgs, Discard};
+use crate::client::Client;
+use crate::commands::change::counted;
+use crate::commands::config::folder::{Folder, Problems};
+use crate::commands::config::new_twins::{Bodies, compile, future_bodies, stored_bodies};
+use crate::commands::config::sites::Chain;
+use crate::commands::config::steps::{Action, Plan, Step, check_problems};
+use crate::failure::CommandError;
+use crate::limits::{CONVERGE_ROUNDS_MAX, CONVERGE_WRITERS, CONVERGE_WRITES_MAX};
+use crate::output::ResultPrinter;
+use crate::table::printable;
+
+/// The work on twins that a plan includes.
+pub(in crate::commands::config) struct Convergence<'a> {
+    target: Target<'a>,
+    allowed: &'a [Discard],
+    /// The plan's own survey, until a stage has been carried out.
+    first: Option<Findings>,
+    /// The unfinished change of an earlier run.
+    followed: Option<String>,
+    /// The notes that the plan has shown.
+    shown: Vec<String>,
+}
+
+fn definitions(bodies: Bodies, chain: &Chain) -> Result<twin_automation::Definitions, CommandError> {
+    compile(bodies, chain).ok_or_else(|| {
+        CommandError::NotApplied(
+            "the cluster has definitions that this twinctl cannot read: use that of the nodes' release".to_owned(),
+        )
+    })
+}
+
+fn survey(client: &Client, target: &Target<'_>) -> Result<Findings, CommandError> {
+    let stored = definitions(stored_bodies(client)?, &Chain::read(client)?)?;
+    let mut survey = Survey::new(target, &stored);
+    twin::each(client, &target.settings.desired, |twin| {
+        survey.visit(twin);
+        if survey.found.writes.values().any(|writes| writes.len() > CONVERGE_WRITES_MAX) {
+            return Err(CommandError::NotApplied(format!(
+                "the folder changes more than {CONVERGE_WRITES_MAX} twins: apply the edit in parts, by `where`"
+            )));
+        }
+        Ok(())
+    })?;
+    Ok(survey.finish())
+}
+
+impl<'a> Convergence<'a> {
+    /// Adds the effects on twins to a plan. Also returns their planned tags.
+    pub(in crate::commands::config) fn plan(
+        client: &Client,
+        (folder, settings): (&'a Folder, &'a Settings),
+        chain: &Chain,
+        arguments: &'a ConfigApplyArgs,
+        plan: &mut Plan,
+        problems: &mut Problems,
+    ) -> Result<(Self, BTreeMap<TwinId, String>), CommandError> {
+        let future = future_bodies(&stored_bodies(client)?, folder, arguments.prune);
+        let definitions = definitions(future.clone(), chain)?;
+        let target = Target {
+            folder,
+            settings,
+            definitions,
+            archived: chain.archived.clone(),
+            prunes: arguments.prune,
+            overwrite: &arguments.overwrite,
+        };
+        target.check(&future, chain, problems);
+        let mut found = if problems.is_empty() { survey(client, &target)? } else { Findings::default() };
+        problems.append(&mut found.problems);
+        std::mem::take(&mut found.summary).add_to(plan);
+        let mut followed = None;
+        if let Some(Latest { change, is_current }) = Latest::read(client, &target)?.filter(Latest::is_open) {
+            let subject = format!(
+                "change {}: {}",
+                change.id,
+                if is_current { "wait for its end" } else { "cancel it, since the folder was edited" }
+            );
+            let cancel = Request::new(Method::POST, ApiPath::new("changes").segment(&change.id)?.segment("cancel")?);
+            plan.steps.insert(
+                0,
+                Step {
+                    action: Action::Update,
+                    subject,
+                    details: Vec::new(),
+                    discards: None,
+                    request: (!is_current).then_some(cancel),
+                },
+            );
+            followed = is_current.then_some(change.id);
+        }
+        if let Some(writes) =
+            found.writes.get(&Stage::Desired).filter(|writes| writes.iter().any(|write| write.is_connected))
+        {
+            let waves = counted(rollout::waves(settings, writes).len() as u64, "wave");
+            plan.notes.push(format!("desired values go to the connected twins in {waves}, and then to offline ones"));
+        }
+        let planned = std::mem::take(&mut found.planned_tags);
+        Ok((
+            Self { target, allowed: &arguments.discard, first: Some(found), followed, shown: plan.kept.clone() },
+            planned,
+        ))
+    }
+
+    /// Carries out all stages up to one, until a survey finds nothing left of them.
+    pub(in crate::commands::config) fn run(
+        &mut self,
+        client: &Client,
+        output: ResultPrinter,
+        through: Stage,
+    ) -> Result<(), CommandError> {
+        if let Some(id) = self.followed.take_if(|_| through >= Stage::Desired) {
+            rollout::follow(client, output, &id)?;
+        }
+        for _ in 0..CONVERGE_ROUNDS_MAX {
+            let mut found = self.first.take().map_or_else(|| survey(client, &self.target), Ok)?;
+            check_problems(found.problems, "the run has stopped")?;
+            let mut rest = Plan::default();
+            found.summary.add_to(&mut rest);
+            let Some((stage, writes)) = found.writes.pop_first().filter(|(stage, _)| *stage <= through) else {
+                rest.kept
+                    .iter()
+                    .filter(|note| through == Stage::MoveEnds && !self.shown.contains(note))
+                    .for_each(|note| eprintln!("note: {}", printable(note)));
+                return Ok(());
+            };
+            if stage == Stage::Deletions {
+                // A deletion that waited for a box was not in the plan.
+                rest.check_discards(self.allowed, "the run has stopped")?;
+            } else if stage == Stage::Desired && writes.iter().any(|write| write.is_connected) {
+                rollout::run(client, output, &self.target, &writes)?;
+                continue;
+            } else if stage == Stage::Desired {
+                rollout::check_evidence(client, &self.target, &writes)?;
+            }
+            write_all(client, stage, &writes)?;
+        }
+        Err(CommandError::NotApplied(
+            "the twins keep changing while they are compared: run the command again to continue".to_owned(),
+        ))
+    }
+}
+
+fn request(stage: Stage, write: &Write) -> Result<Request, CommandError> {
+    let path = ApiPath::new("twins").segment(write.id.as_str())?;
+    let etag = format!("\"{}\"", write.etag.as_deref().unwrap_or_default());
+    Ok(match stage {
+        Stage::Replacements => Request::new(Method::POST, path.segment("replace")?).json(&write.body),
+        Stage::Creations => Request::new(Method::PUT, path).header("if-none-match", "*").json(&write.body),
+        Stage::Deletions => Request::new(Method::DELETE, path).header("if-match", etag),
+        _ => Request::new(Method::PATCH, path).header("if-match", etag).json(&write.body),
+    })
+}
+
+/// A twin that has changed since the survey is left to the next one.
+fn write_all(client: &Client, stage: Stage, writes: &[Write]) -> Result<(), CommandError> {
+    let progress = ProgressBar::new(writes.len() as u64);
+    let next = AtomicUsize::new(0);
+    let work = || {
+        while let Some(write) = writes.get(next.fetch_add(1, Ordering::Relaxed)) {
+            match client.ask(request(stage, write)?.repeatable()) {
+                Err(CommandError::Refused(problem)) if problem.status == 412 || problem.is("twin-not-found") => {}
+                Ok(_) => progress.inc(1),
+                Err(error) => {
+                    next.store(writes.len(), Ordering::Relaxed);
+                    progress.suspend(|| eprintln!("stopped at twin {}; run the command again to continue", write.id));
+                    return Err(error);
+                }
+            }
+        }
+        Ok(())
+    };
+    std::thread::scope(|scope| {
+        let writers: Vec<_> = (0..CONVERGE_WRITERS.min(writes.len())).map(|_| scope.spawn(work)).collect();
+        writers
+            .into_iter()
+            .try_for_each(|writer| writer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    })
+}

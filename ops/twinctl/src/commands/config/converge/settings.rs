@@ -1,0 +1,56 @@
+//! The table `[converge]`.
+
+use serde::Deserialize;
+use twin_core::duration_text;
+
+use crate::commands::change::read_wave;
+use crate::commands::config::folder::Place;
+use crate::commands::config::toml_file::FolderDefinition;
+use crate::limits::{CONVERGE_PROPERTIES_MAX, CONVERGE_SETTLE, CONVERGE_WAVES_MAX};
+
+/// What converges besides tags, and how it is rolled out.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(in crate::commands::config) struct Settings {
+    /// Top-level desired properties.
+    pub(super) desired: Vec<String>,
+    /// Each is a percentage, or sites with commas between them.
+    pub(super) waves: Vec<String>,
+    /// The longest wait for a wave's devices.
+    pub(super) settle: Option<String>,
+    #[serde(skip)]
+    pub(super) place: Place,
+}
+
+impl Settings {
+    pub(in crate::commands::config) fn parse(table: &FolderDefinition) -> Result<Self, String> {
+        let settings = Self::deserialize(&table.body).map_err(|error| error.to_string())?;
+        if settings.desired.len() > CONVERGE_PROPERTIES_MAX || settings.waves.len() > CONVERGE_WAVES_MAX {
+            return Err(format!(
+                "it takes at most {CONVERGE_PROPERTIES_MAX} properties and {CONVERGE_WAVES_MAX} waves"
+            ));
+        }
+        if let Some(name) = settings.desired.iter().find(|name| name.is_empty() || name.contains(['.', '$', ' ', ']']))
+        {
+            return Err(format!("{name:?} is not the name of a top-level property, such as setpoint"));
+        }
+        let mut reached = 0.0;
+        for wave in settings.waves.iter().filter(|wave| wave.ends_with('%')) {
+            let percent = read_wave(wave).ok().and_then(|wave| wave["percent"].as_f64());
+            reached = percent
+                .filter(|percent| reached < *percent && *percent < 100.0)
+                .ok_or("the waves' percentages must rise, and stay below 100%")?;
+        }
+        let settle = settings.settle.as_deref().unwrap_or(CONVERGE_SETTLE);
+        let settle_s = crate::cli::seconds(settle).map_err(|why| format!("settle: {why}"))?;
+        Ok(Self {
+            settle: Some(duration_text::write(settle_s.saturating_mul(1000))),
+            place: table.place(""),
+            ..settings
+        })
+    }
+
+    pub(in crate::commands::config) fn lists(&self, property: &str) -> bool {
+        self.desired.iter().any(|name| name == property)
+    }
+}

@@ -1,0 +1,212 @@
+//! Compares a twin's values with those last applied and those that the folder wants. No I/O.
+//!
+//! **Invariant:** a value and its hash are written in one patch, so an applied value never looks as if it was set by hand.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ring::digest::{Context, Digest, SHA256};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use twin_automation::APPLIED_TAG;
+use twin_core::ids::TwinId;
+use twin_core::json::to_compact;
+use twin_core::section::SectionKind;
+use twin_core::value::{Members, Number, Value};
+
+/// The order of writes. Sites and definitions are stored after `Replacements`, so no rule reads a tag that twins lack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::commands::config) enum Stage {
+    Tags,
+    Replacements,
+    Creations,
+    Desired,
+    TagRemovals,
+    Deletions,
+    MoveEnds,
+}
+
+/// The stages that patch a twin.
+pub(super) const PATCH_STAGES: [Stage; 3] = [Stage::Tags, Stage::Desired, Stage::TagRemovals];
+
+/// The hashes of top-level values. That of an absent value is empty.
+type Hashes = BTreeMap<Box<str>, String>;
+
+/// The tag `lastApplied`. The node reads `was`, `isMoving`, `movedTo` and `offset` for the record.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Applied {
+    pub(super) tags: Hashes,
+    pub(super) desired: Hashes,
+    /// The id under which a table lists the device. A replacement inherits it.
+    pub(super) row: Option<TwinId>,
+    /// The device's former id.
+    pub(super) was: Option<TwinId>,
+    /// Set while the twin of `was` is still to be deleted.
+    pub(super) is_moving: Option<bool>,
+    /// Set on the former twin before a move.
+    pub(super) moved_to: Option<TwinId>,
+    pub(super) offset: Option<Members>,
+}
+
+/// A twin's tags and converging desired properties.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Values {
+    /// Without `lastApplied`.
+    pub(super) tags: Members,
+    pub(super) desired: Members,
+    pub(super) applied: Applied,
+}
+
+/// A value that is not the folder's.
+#[derive(Debug, PartialEq)]
+pub(super) struct Difference {
+    pub(super) kind: SectionKind,
+    pub(super) name: Box<str>,
+    pub(super) outcome: Outcome,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Written,
+    /// The value was set by hand.
+    Kept,
+    /// Likewise, and the folder's has changed too.
+    Contested,
+}
+
+/// 48 bits, in which 3 equals 3.0.
+fn hash(value: Option<&Value>) -> String {
+    fn feed(context: &mut Context, value: &Value) {
+        match value {
+            Value::Object(members) => {
+                for (name, member) in members {
+                    context.update(format!("{{{name} ").as_bytes());
+                    feed(context, member);
+                }
+            }
+            Value::Array(items) => {
+                context.update(b"[");
+                for item in items {
+                    feed(context, item);
+                }
+            }
+            Value::Number(Number::Integer(number)) => context.update(&(*number as f64).to_be_bytes()),
+            Value::Number(Number::Float(number)) => context.update(&(number + 0.0).to_be_bytes()),
+            other => context.update(to_compact(other).as_bytes()),
+        }
+        context.update(b";");
+    }
+    let Some(value) = value else { return String::new() };
+    let mut context = Context::new(&SHA256);
+    feed(&mut context, value);
+    short(context.finish())
+}
+
+pub(super) fn short(hash: Digest) -> String {
+    format!("{:012x}", hash.as_ref()[..6].iter().fold(0_u64, |sum, byte| sum << 8 | u64::from(*byte)))
+}
+
+/// The merge patch that leads from one object to another.
+pub(super) fn patch(old: &Members, new: &Members) -> Members {
+    let removed = old.keys().filter(|name| !new.contains_key(*name)).map(|name| (name.clone(), Value::Null));
+    let changed = new.iter().filter(|(name, value)| old.get(*name) != Some(*value)).map(|(name, value)| {
+        match (old.get(name), value) {
+            (Some(Value::Object(old)), Value::Object(new)) => (name.clone(), Value::Object(patch(old, new))),
+            _ => (name.clone(), value.clone()),
+        }
+    });
+    removed.chain(changed).collect()
+}
+
+impl Values {
+    pub(super) fn section(&self, kind: SectionKind) -> &Members {
+        if kind == SectionKind::Tags { &self.tags } else { &self.desired }
+    }
+
+    fn section_mut(&mut self, kind: SectionKind) -> (&mut Members, &mut Hashes) {
+        if kind == SectionKind::Tags {
+            (&mut self.tags, &mut self.applied.tags)
+        } else {
+            (&mut self.desired, &mut self.applied.desired)
+        }
+    }
+
+    /// Records the stored templates' values as last applied where there is no hash, before the templates change.
+    pub(super) fn pin(&mut self, stored: &Self) {
+        for kind in [SectionKind::Tags, SectionKind::Desired] {
+            for (name, value) in stored.section(kind) {
+                self.section_mut(kind).1.entry(name.clone()).or_insert_with(|| hash(Some(value)));
+            }
+        }
+    }
+
+    /// The twin after each of the [`PATCH_STAGES`], and its differences from `wanted`. Only the `listed` desired properties count.
+    pub(super) fn converge(
+        mut self,
+        wanted: &Self,
+        listed: &[String],
+        overwrites: bool,
+    ) -> ([Self; 3], Vec<Difference>) {
+        let mut differences = Vec::new();
+        for kind in [SectionKind::Tags, SectionKind::Desired] {
+            let (present, hashes) = self.section_mut(kind);
+            let names: BTreeSet<_> = hashes.keys().chain(wanted.section(kind).keys()).cloned().collect();
+            for name in
+                names.into_iter().filter(|name| kind == SectionKind::Tags || listed.iter().any(|one| **one == **name))
+            {
+                let new = wanted.section(kind).get(&name);
+                let new_hash = hash(new);
+                let last = hashes.entry(name.clone()).or_default();
+                let is_unmanaged = last.is_empty() && new.is_none();
+                if present.get(&name) == new || is_unmanaged {
+                    *last = new_hash;
+                } else if overwrites || hash(present.get(&name)) == *last {
+                    differences.push(Difference { kind, name, outcome: Outcome::Written });
+                } else {
+                    let outcome = if *last == new_hash { Outcome::Kept } else { Outcome::Contested };
+                    *last = new_hash;
+                    differences.push(Difference { kind, name, outcome });
+                }
+            }
+        }
+        let stages = PATCH_STAGES.map(|stage| {
+            for Difference { kind, name, .. } in differences.iter().filter(|one| one.outcome == Outcome::Written) {
+                let new = wanted.section(*kind).get(name);
+                let due = match (kind, new) {
+                    (SectionKind::Tags, Some(_)) => Stage::Tags,
+                    (SectionKind::Tags, None) => Stage::TagRemovals,
+                    _ => Stage::Desired,
+                };
+                if due == stage {
+                    let (values, hashes) = self.section_mut(*kind);
+                    hashes.insert(name.clone(), hash(new));
+                    values.remove(name);
+                    values.extend(new.map(|new| (name.clone(), new.clone())));
+                }
+            }
+            self.clone()
+        });
+        (stages, differences)
+    }
+
+    /// Is a desired property as it was last applied?
+    pub(super) fn is_as_applied(&self, name: &str) -> bool {
+        self.applied.desired.get(name) == Some(&hash(self.desired.get(name)))
+    }
+
+    /// The tags as the twin stores them.
+    pub(super) fn all_tags(&self) -> Members {
+        let mut applied = Members::deserialize(json!(self.applied)).unwrap_or_default();
+        applied.retain(|_, value| *value != Value::Null && *value != Value::empty_object());
+        let mut tags = self.tags.clone();
+        tags.extend((!applied.is_empty()).then(|| (APPLIED_TAG.into(), Value::Object(applied))));
+        tags
+    }
+
+    /// The body of the request that leads to other values.
+    pub(super) fn patch_to(&self, new: &Self) -> serde_json::Value {
+        let sections =
+            [("tags", patch(&self.all_tags(), &new.all_tags())), ("desired", patch(&self.desired, &new.desired))];
+        sections.into_iter().filter(|(_, patch)| !patch.is_empty()).map(|(name, patch)| (name, json!(patch))).collect()
+    }
+}

@@ -1,0 +1,244 @@
+//! `twinctl config apply` with `[converge]`, against a real node.
+
+use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use serde_json::{Value, json};
+
+use crate::config::{APPLY, edit, with_folder, write};
+use crate::live_node::LiveNode;
+
+const APPLY_ALL: &str = "config apply chain --yes --prune --discard devices,keys";
+const FISH: &str = "store-2,fridge-1,Fish fridge,5,cold,3,fridge,,";
+
+/// The applied example, whose fish fridge has posted a reading.
+fn applied() -> LiveNode {
+    let node = with_folder("../../examples/chain");
+    write(&node, "probes.toml", "[template.probe]\nmessages = { twin = '{/id}', reported.temperature = '/t' }\n");
+    node.succeed(APPLY);
+    assert_eq!(node.succeed(APPLY), "the cluster matches the folder\n");
+    assert_eq!(node.post("templates/probe/messages", json!({"id": "store-2-fridge-1", "t": 4}))["taken"], 1);
+    node
+}
+
+fn limit(node: &LiveNode, twin: &str) -> Value {
+    node.read(&format!("twins/{twin}/description"))["properties"]["temperature"]["max"].clone()
+}
+
+#[test]
+fn an_edit_reaches_all_twins_but_a_value_set_by_hand_stays_or_conflicts() {
+    let node = applied();
+    node.succeed("twin put store-1-fridge-7 --site store-1");
+    assert_eq!(node.succeed(APPLY), "the cluster matches the folder\n");
+    node.patch("twins/store-3-fridge-1", json!({"tags": {"limit": 9}}));
+    edit(&node, "devices.toml", "limit = 8", "limit = 7");
+    let plan = node.succeed(APPLY);
+    assert!(plan.contains("~ 2 twins, such as store-1-fridge-1: tags.limit: 8 -> 7\n"), "{plan}");
+    assert!(
+        plan.contains("= twin store-3-fridge-1: keeps tags.limit 9, set by hand and looser than the folder's 7"),
+        "{plan}"
+    );
+    assert_eq!(["store-1-fridge-7", "store-2-fridge-1", "store-3-fridge-1"].map(|twin| limit(&node, twin)), [7, 5, 9]);
+
+    edit(&node, "devices.csv", "Cheese fridge,,", "Cheese fridge,6,");
+    node.fail(APPLY, 1, "devices.csv:5: conflict: tags.limit of twin store-3-fridge-1");
+    assert_eq!(limit(&node, "store-3-fridge-1"), 9);
+    node.succeed(&format!("{APPLY} --overwrite store-3-*"));
+    assert_eq!(limit(&node, "store-3-fridge-1"), 6);
+}
+
+#[test]
+fn careless_edits_change_nothing() {
+    let node = applied();
+    node.succeed("coverage enable");
+    let moved = |was: &str| format!("store-3,fridge-2,Fish,5,cold,4,fridge,,{was}");
+    for (file, old, new, message) in [
+        (
+            "boxes.toml",
+            "\"mqtt\"]",
+            "\"mqtt\", 'unitPrice']",
+            "desired.unitPrice cannot converge, because it holds a price",
+        ),
+        ("boxes.toml", "\"mqtt\"]", "\"mqtt\", 'tag']\n[template.a]\ndesired.tag.PRICE = 1", "it holds a price"),
+        (
+            "boxes.toml",
+            "\"mqtt\"]",
+            "\"mqtt\", 'fee']\n[template.a]\nproperties.fee.unit = '€/kg'",
+            "its unit is a currency",
+        ),
+        ("sites.csv", "tcp://127.0.0.1:5021,SN", ",SN", "sites.csv:3: site store-2 lacks tags.bus"),
+        ("sites.csv", "0002,bs-1,,,", "0002,bs-1,2099-01-01..2099-01-14,all,", "add --discard coverage"),
+        ("sites.csv", "0002,bs-1,,,", "0002,bs-1,,,true", "add --discard devices"),
+        ("devices.csv", "freezer,,cold,4", "freezer,,cold,3", "has the same bus and unit address"),
+        ("devices.csv", "freezer,,cold", "freezer,18,cold", "add --discard coverage"),
+        ("devices.csv", "4,fridge,,", "4,fridge,-40,", "add --discard coverage"),
+        ("devices.csv", "store-3,", "store-9,", "devices.csv:5: there is no site"),
+        ("devices.csv", FISH, &moved("store-1-fridge-1"), "which is still listed"),
+        ("devices.csv", FISH, &moved("fridge-1"), "`was` takes a whole id"),
+        ("devices.toml", "kind = \"fridge\"", "kind = 'frige'", "would lose rule warm"),
+    ] {
+        let original = fs::read_to_string(node.operator.path("chain").join(file)).unwrap();
+        edit(&node, file, old, new);
+        node.fail(APPLY, 1, message);
+        write(&node, file, &original);
+    }
+    assert_eq!(node.succeed(APPLY), "the cluster matches the folder\n");
+    // A rule may read a tag that the same run gives.
+    edit(&node, "devices.toml", "limit = ", "margin = 4, limit = ");
+    edit(&node, "devices.toml", "+ 4", "+ tags.margin");
+    node.succeed(APPLY);
+}
+
+#[test]
+fn the_record_keeps_each_limit_and_names_a_move_in_both_sites() {
+    let node = applied();
+    node.patch("twins/store-2-fridge-1", json!({"tags": {"limit": 6}}));
+    edit(&node, "devices.csv", FISH, "store-3,fridge-2,Fish fridge,5,cold,4,fridge,-0.4,store-2-fridge-1");
+    node.succeed(APPLY);
+    assert_eq!(limit(&node, "store-3-fridge-2"), 6);
+    node.fail("twin get store-2-fridge-1", 1, "twin-not-found");
+    edit(&node, "sites.csv", "0002,bs-1,,,", "0002,bs-1,,,true");
+    node.succeed(APPLY_ALL);
+    assert_eq!(node.read("twins?site=store-2")["twins"], json!([]));
+
+    let report = node.read("sites/store-2/reports/temperature");
+    assert_eq!(
+        [0, 1].map(|at| &report["devices"][0]["limits"][at]["max"]),
+        [5, 6].map(|max| json!(f64::from(max))).each_ref()
+    );
+    let old = node.succeed("site report store-2 temperature");
+    assert!(
+        old.contains("admin,the upper limit of temperature changed from 5 to 6")
+            && old.contains("moved to store-3-fridge-2"),
+        "{old}"
+    );
+    let new = node.succeed("site report store-3 temperature");
+    assert!(new.contains("moved from store-2-fridge-1; the offset changed from none to temperature -0.4"), "{new}");
+}
+
+#[test]
+fn a_row_follows_a_replacement_and_a_closure_by_hand_stays() {
+    let node = applied();
+    node.succeed("device replace store-2-fridge-1 store-2-fridge-9");
+    node.succeed("site put store-2 --closed 2099-01-01 --off all");
+    node.fail(APPLY, 0, "it has replaced store-2-fridge-1: update chain/devices.csv:4");
+    assert_eq!(node.read("twins/bs-1@store-2/desired/modbus/units/fridge-1/twin"), "store-2-fridge-9");
+    assert_eq!(node.read("sites/store-2")["calendar"]["off"], "all");
+    node.succeed(r#"twin put store-1-door-1 --site store-1 {"tags":{"title":"Back"}}"#);
+    for _ in 0..2 {
+        node.succeed("device move store-1-door-1 --site store-3 --as store-3-door-1 --keep-desired");
+    }
+    let door = node.read("twins/store-3-door-1");
+    assert_eq!([&door["site"], &door["tags"]["title"]], ["store-3", "Back"]);
+}
+
+/// Returns the URL of a proxy that refuses writes once the budget is used up.
+fn interrupting_proxy(node: &LiveNode, budget: Arc<AtomicI64>) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let address = node.url().replace("http://", "");
+    let relay = move |mut client: TcpStream| -> std::io::Result<()> {
+        let mut upstream = TcpStream::connect(&address)?;
+        [&client, &upstream].into_iter().try_for_each(|stream| stream.set_nodelay(true))?;
+        let [mut from, mut to] = [upstream.try_clone()?, client.try_clone()?];
+        std::thread::spawn(move || std::io::copy(&mut from, &mut to));
+        let mut buffer = [0; 8192];
+        while let Ok(length @ 1..) = client.read(&mut buffer) {
+            let writes = ["PUT /", "PATCH /", "DELETE /", "POST /api/v1/twins", "POST /api/v1/gateways"];
+            if writes.iter().any(|start| buffer[..length].starts_with(start.as_bytes()))
+                && budget.fetch_sub(1, Ordering::SeqCst) <= 0
+            {
+                client.write_all(b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-length: 0\r\n\r\n")?;
+                std::io::copy(&mut client, &mut std::io::sink())?;
+                break;
+            }
+            upstream.write_all(&buffer[..length])?;
+        }
+        upstream.shutdown(Shutdown::Both)
+    };
+    std::thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let relay = relay.clone();
+            std::thread::spawn(move || relay(client));
+        }
+    });
+    url
+}
+
+/// All tags and desired values without the bookkeeping, and the version of the price.
+fn state(node: &LiveNode) -> Value {
+    let mut all = json!({"price": node.read("twins/store-1-label-1")["properties"]["desired"]["$version"]});
+    for mut twin in node.read("twins")["twins"].as_array().unwrap().clone() {
+        twin["tags"].as_object_mut().unwrap().retain(|name, _| name != "lastApplied" && !name.starts_with("replaces"));
+        twin["properties"]["desired"].as_object_mut().unwrap().retain(|name, _| !name.starts_with('$'));
+        all[twin["deviceId"].as_str().unwrap()] = json!([twin["tags"], twin["properties"]["desired"]]);
+    }
+    all
+}
+
+#[test]
+fn going_back_restores_all_values_wherever_either_run_is_interrupted() {
+    let node = applied();
+    for unused in ["people.toml", "probes.toml"] {
+        write(&node, unused, "");
+    }
+    edit(&node, "boxes.toml", "\"mqtt\"]", "\"mqtt\", 'setpoint']");
+    node.succeed(APPLY_ALL);
+    node.succeed(r#"twin put store-1-label-1 --site store-1 {"desired":{"price":1.99}}"#);
+    node.patch("twins/store-1-freezer-1", json!({"tags": {"limit": -15, "asset": "A7"}, "desired": {"setpoint": -21}}));
+    node.patch("twins/store-3-fridge-1", json!({"tags": {"limit": null}}));
+    let edits = [
+        ("devices.toml", "limit = 8 }", "limit = 7, door = 'glass' }\ndesired.setpoint = 4"),
+        ("devices.toml", "limit = -18", "limit = -19"),
+        ("devices.toml", "tags = { kind = \"label\" }", "desired.price = 5"),
+        ("sites.csv", ":5021", ":5029"),
+        (
+            "devices.csv",
+            "store-1,freezer-1,Pizza freezer,,cold,4,fridge,,",
+            "store-2,freezer-5,Ice,,cold,4,fridge,,store-1-freezer-1",
+        ),
+        (
+            "devices.csv",
+            "store-1,fridge-1,Dairy fridge,,cold,3,fridge,,",
+            "store-1,fridge-2,Milk,3,cold,8,fridge,0.5,store-1-fridge-1\nstore-1,door-1,Back,,,,,,",
+        ),
+    ];
+    let budget = Arc::new(AtomicI64::new(0));
+    let proxy = interrupting_proxy(&node, Arc::clone(&budget));
+    let apply = |writes: i64| {
+        budget.store(writes, Ordering::SeqCst);
+        let ran = node.operator.run(&proxy, &APPLY_ALL.split(' ').collect::<Vec<_>>());
+        assert_eq!(ran.code == 0, budget.load(Ordering::SeqCst) >= 0, "after {writes} writes: {ran:?}");
+        ran.code == 0
+    };
+    let mut second = None;
+    for writes in 1..100 {
+        // An admitted device has no hashes yet.
+        node.run("twin delete store-2-fridge-7");
+        node.succeed("twin put store-2-fridge-7 --site store-2");
+        let first = state(&node);
+        for (file, old, new) in edits {
+            edit(&node, file, old, new);
+        }
+        let is_whole = apply(writes);
+        if is_whole || writes % 3 == 0 {
+            node.succeed(APPLY_ALL);
+            let now = state(&node);
+            assert_eq!([&now["store-2-freezer-5"][0]["limit"], &now["store-2-fridge-7"][1]["setpoint"]], [-15, 4]);
+            assert_eq!(*second.get_or_insert(now.clone()), now, "after {writes} writes");
+        }
+        for (file, old, new) in edits {
+            edit(&node, file, new, old);
+        }
+        apply(writes * 7 % 23);
+        node.succeed(APPLY_ALL);
+        assert_eq!(state(&node), first, "after {writes} writes");
+        if is_whole {
+            return assert!(writes > 20, "{writes}");
+        }
+    }
+    panic!("no run has ended");
+}
