@@ -45,6 +45,9 @@ pub(super) fn losses(
             ids.extend(twin["deviceId"].as_str().map(str::to_owned));
             Ok(())
         })?;
+        if ids.is_empty() && off != Closure::ALL {
+            super::preview::warn(&[format!("in site {site}, no device that has been heard has {off}")], false)?;
+        }
         let count = counted(ids.len() as u64, "device");
         if ids.len() > CONVERGE_LINES_MAX {
             ids.splice(CONVERGE_LINES_MAX.., ["and more".to_owned()]);

@@ -42,6 +42,10 @@ pub(super) fn preview(client: &Client, output: ResultPrinter, id: &str, body: &V
         super::preview::warn(&tested.warnings, false)?;
     }
     if let Ok(calendar) = serde_json::from_value(body["calendar"].clone()) {
+        let tested = super::config::test(client, json!({"sites": [{"site": id, "calendar": body["calendar"]}]}))?;
+        if let Some(problem) = tested.sites.into_iter().find_map(|site| site.problem) {
+            return Err(CommandError::Usage(problem));
+        }
         let losses = super::site_calendar::losses(client, id, &<_>::default(), &calendar)?;
         super::preview::warn(&losses, !losses.is_empty() && !output.json)?;
     }

@@ -77,6 +77,7 @@ fn careless_edits_change_nothing() {
         ("devices.csv", "4,fridge,,", "4,fridge,-40,", "add --discard coverage"),
         ("devices.csv", "store-3,", "store-9,", "devices.csv:5: there is no site"),
         ("devices.csv", FISH, &moved("store-1-fridge-1"), "which is still listed"),
+        ("devices.csv", FISH, "store-2,frige-2,Fish,5,cold,3,fridge,,store-2-fridge-1", "add --discard coverage"),
         ("devices.csv", FISH, &moved("fridge-1"), "`was` takes a whole id"),
         ("devices.toml", "kind = \"fridge\"", "kind = 'frige'", "would lose rule warm"),
     ] {
@@ -127,6 +128,7 @@ fn a_row_follows_a_replacement_and_a_closure_by_hand_stays() {
     node.fail(APPLY, 0, "it has replaced store-2-fridge-1: update chain/devices.csv:4");
     assert_eq!(node.read("twins/bs-1@store-2/desired/modbus/units/fridge-1/twin"), "store-2-fridge-9");
     assert_eq!(node.read("sites/store-2")["calendar"]["off"], "all");
+    assert!(node.succeed(APPLY).contains(r#"= site store-2: keeps closed "2099-01-01", off "all", set by hand"#));
     node.succeed(r#"twin put store-1-door-1 --site store-1 {"tags":{"title":"Back"}}"#);
     for _ in 0..2 {
         node.succeed("device move store-1-door-1 --site store-3 --as store-3-door-1 --keep-desired");
@@ -241,4 +243,19 @@ fn going_back_restores_all_values_wherever_either_run_is_interrupted() {
         }
     }
     panic!("no run has ended");
+}
+
+#[test]
+fn a_plan_that_outgrows_one_request_is_previewed_whole() {
+    let node = applied();
+    node.succeed("coverage enable");
+    let rows: Vec<_> = (10..99).map(|number| format!("store-1,fridge-{number}\n")).collect();
+    write(&node, "more.csv", &format!("site,device\n{}", rows.concat()));
+    node.succeed(APPLY);
+    // The only fridge with a reading is in the second request.
+    edit(&node, "devices.toml", "limit = ", &format!("note = '{}', margin = 4, limit = ", "x".repeat(7000)));
+    edit(&node, "devices.toml", "+ 4", "+ tags.margin");
+    assert_eq!(node.run("config apply chain --dry-run").stderr, "");
+    edit(&node, "devices.toml", "margin = 4", "margin = 'four'");
+    node.fail(APPLY, 1, "1 twin would lose rule very-warm");
 }

@@ -122,6 +122,7 @@ impl Chain {
         }
         let notes = self.kept(&wanted);
         let mut steps = Vec::new();
+        let mut exceptions = Vec::new();
         for (id, mut settings) in wanted {
             let calendar = settings.remove("calendar").and_then(|given| serde_json::from_value(given).ok());
             let after = Value::Object(without_empty_tags(settings));
@@ -148,9 +149,9 @@ impl Chain {
                     request: Some(request),
                 });
             }
-            steps.extend(self.calendar_step(client, id, calendar.unwrap_or_default())?);
+            steps.extend(self.calendar_step(client, id, calendar.unwrap_or_default(), &mut exceptions)?);
         }
-        Ok(Plan { steps, notes, ..Plan::default() })
+        Ok(Plan { steps, notes, exceptions, ..Plan::default() })
     }
 
     /// Dates that were set by hand stay, unless the folder has its own.
@@ -159,6 +160,7 @@ impl Chain {
         client: &Client,
         id: &str,
         mut new: SiteCalendar,
+        exceptions: &mut Vec<String>,
     ) -> Result<Option<Step>, CommandError> {
         self.archived.extend(new.archived.then(|| id.to_owned()));
         let site = self.sites.get(id);
@@ -171,6 +173,8 @@ impl Chain {
                 new.off.clone_from(&old.off);
             }
         }
+        let kept = differences(&json!(own), &json!(new)).join(", ").replace(": none ->", "");
+        exceptions.extend((new != own).then(|| format!("site {id}: keeps {kept}, set by hand")));
         if new == old {
             return Ok(None);
         }

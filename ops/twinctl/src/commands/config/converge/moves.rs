@@ -108,7 +108,15 @@ impl<'a> Survey<'a> {
             // A later twin with that id is another device.
             start.applied.was = Some(was.clone());
         }
-        self.compare(&twin, start, Some(row));
+        let tags = self.compare(&twin, start, Some(row));
+        if let Some(old) = &old {
+            // The node's preview knows only twins that keep their ids.
+            let rules = |twin: &Twin, tags| self.target.definitions.describe(&twin.id, &twin.site, tags).rules;
+            let kept = rules(&twin, &tags);
+            for (rule, _) in rules(old, &old.values.tags).into_iter().filter(|rule| !kept.contains(rule)) {
+                self.found.summary.name(Effect::LOSS, &old.id, format!("as {}, it would lose rule {rule}", twin.id));
+            }
+        }
         // A replacement overwrites the twin, and the next survey converges it.
         if old.is_some_and(|old| old.site == twin.site) {
             self.found.writes.values_mut().for_each(|writes| drop(writes.pop_if(|write| write.id == twin.id)));
@@ -169,7 +177,11 @@ impl<'a> Survey<'a> {
         } else if start.applied.row.is_some() && self.target.prunes {
             return self.delete(twin, Some(Discard::Devices), "no longer in the folder");
         } else if start.applied.row.is_some() {
-            self.found.summary.count(Effect::Note, &twin.id, "no longer in the folder; --prune deletes it");
+            self.found.summary.count(
+                Effect::Note,
+                &twin.id,
+                "no longer in the folder; --prune --discard devices deletes it",
+            );
         }
         self.compare(twin, start, None);
     }

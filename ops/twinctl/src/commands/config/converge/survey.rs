@@ -9,7 +9,7 @@ use twin_core::json::to_compact;
 use twin_core::refusal::Refusal;
 use twin_core::rules::check_section;
 use twin_core::section::SectionKind;
-use twin_core::value::Value;
+use twin_core::value::{Members, Value};
 
 use super::summary::{Effect, Summary};
 use super::target::{Target, refusal, why_excluded};
@@ -126,8 +126,8 @@ impl<'a> Survey<'a> {
         values
     }
 
-    /// Plans the writes of a twin. `start` has its pinned values, or those of the twin that it continues.
-    pub(super) fn compare(&mut self, twin: &Twin, mut start: Values, row: Option<&'a DeviceRow>) {
+    /// Plans the writes of a twin, and returns its future tags. `start` has its pinned values, or those of the twin that it continues.
+    pub(super) fn compare(&mut self, twin: &Twin, mut start: Values, row: Option<&'a DeviceRow>) -> Members {
         let target = self.target;
         let place = row.map_or(&target.settings.place, |row| &row.place);
         let cells = |field| row.map(|row| row.members(field)).unwrap_or_default();
@@ -136,7 +136,8 @@ impl<'a> Survey<'a> {
         let mut initial = target.wanted(twin, &start, &cells);
         if let Some(tag) = &initial.missing_site_tag {
             let why = format!("site {} lacks tags.{tag}, which a template of twin {} needs", twin.site, twin.id);
-            return self.found.problems.push((place.clone(), why));
+            self.found.problems.push((place.clone(), why));
+            return start.tags;
         } else if twin.is_box() {
             self.complete_maps(twin, &mut initial.desired);
         } else if let Some(row) = row {
@@ -169,6 +170,7 @@ impl<'a> Survey<'a> {
         if !(needs_no_hashes && stages[2] == start) && stages.iter().any(|stage| *stage != twin.values) {
             self.plan_writes(twin, &stages, place);
         }
+        std::mem::take(&mut stages[2].tags)
     }
 
     fn plan_writes(&mut self, twin: &Twin, stages: &[Values; 3], place: &Place) {
@@ -200,6 +202,9 @@ impl<'a> Survey<'a> {
     fn describe_creation(&mut self, twin: &Twin, initial: &InitialValues, start: &Values, place: &Place) {
         if let Err(refusal) = self.target.definitions.check_initial_values(&twin.id, &twin.site, initial) {
             self.found.problems.push((place.clone(), format!("twin {}: {refusal}", twin.id)));
+        }
+        if initial.templates.is_empty() && !twin.is_box() {
+            self.found.summary.count(Effect::Warning, &twin.id, "no template gives it values: check its name");
         }
         // A moved device has a line of its own.
         if start.applied.is_moving.is_some() || twin.is_box() && initial.templates.is_empty() {
