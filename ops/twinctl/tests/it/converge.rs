@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::config::{APPLY, edit, with_folder, write};
 use crate::live_node::LiveNode;
 
-const APPLY_ALL: &str = "config apply chain --yes --prune --discard devices,keys";
+const APPLY_ALL: &str = "config apply chain --yes --prune --discard devices,keys,queues";
 const FISH: &str = "store-2,fridge-1,Fish fridge,5,cold,3,fridge,,";
 
 /// The applied example, whose fish fridge has posted a reading.
