@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
-use twin_api::changes::{Change, Changes};
+use twin_api::changes::{Change, ChangeCounts, Changes};
 use twin_client::{ApiPath, Method, Request};
 
 use super::settings::Settings;
@@ -101,14 +101,36 @@ pub(super) fn follow(client: &Client, output: ResultPrinter, id: &str) -> Result
 /// Offline twins get their values last, and those of several sites only after a connected one has applied its own.
 pub(super) fn check_evidence(client: &Client, target: &Target<'_>, writes: &[Write]) -> Result<(), CommandError> {
     let sites: BTreeSet<_> = writes.iter().filter(|write| write.is_installed).map(|write| &write.site).collect();
-    if sites.len() < 2
-        || Latest::read(client, target)?.is_some_and(|latest| latest.is_current && latest.change.state == "completed")
-    {
+    if sites.len() < 2 {
         return Ok(());
+    } else if let Some(latest) = Latest::read(client, target)?.filter(|latest| latest.is_current) {
+        // The counts in the list of changes may be minutes old.
+        let change: Change = client.get(ApiPath::new("changes").segment(&latest.change.id)?)?.read()?;
+        if is_evidence(&change.state, &change.counts.unwrap_or_default()) {
+            return Ok(());
+        }
     }
     let change = format!(
-        "the desired values were not sent, because the devices in all {} affected sites are offline: apply again when one can try them",
+        "the desired values were not sent to the offline devices of {} sites, because no device has applied them yet: apply again when one can try them",
         sites.len()
     );
     Err(CommandError::ChangeStopped { change })
+}
+
+/// A change also completes when its last wave times out, which proves nothing.
+fn is_evidence(state: &str, counts: &ChangeCounts) -> bool {
+    state == "completed" && counts.applied > 0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_completed_change_that_a_device_has_applied_is_evidence() {
+        let mut counts = ChangeCounts::default();
+        assert!(!is_evidence("completed", &counts));
+        counts.applied = 1;
+        assert!(is_evidence("completed", &counts) && !is_evidence("cancelled", &counts));
+    }
 }
