@@ -41,6 +41,10 @@ pub(super) fn preview(client: &Client, output: ResultPrinter, id: &str, body: &V
     {
         super::preview::warn(&tested.warnings, false)?;
     }
+    if body["calendar"]["closed"].is_string() {
+        // A mistyped id would create a site, and leave the real one open.
+        client.get(ApiPath::new("sites").segment(id)?)?;
+    }
     if let Ok(calendar) = serde_json::from_value(body["calendar"].clone()) {
         let tested = super::config::test(client, json!({"sites": [{"site": id, "calendar": body["calendar"]}]}))?;
         if let Some(problem) = tested.sites.into_iter().find_map(|site| site.problem) {

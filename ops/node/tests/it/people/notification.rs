@@ -247,6 +247,8 @@ async fn a_manager_sets_a_limit_only_within_its_range_and_the_mail_names_it() {
     admin.patch("twins/ice-1", json!({"tags": {"limit": -5}})).expect(200);
     manager.patch("twins/ice-1", json!({"tags": {"title": "Ice"}})).expect(200);
     manager.post("twins/ice-1/replace", json!({"by": "ice-2"})).expect(200);
+    manager.put("twins/milk", json!({"site": "store", "tags": {"limit": 8}})).expect(201);
+    manager.post("twins/milk/replace", json!({"by": "ice-2"})).expect(422);
     chain.clock.0.advance(2 * MINUTE);
     report(&chain.store.gateway, "ice-2", -4.0).await;
     assert!(chain.mails(1)[0].text.contains("limit then: -5"));

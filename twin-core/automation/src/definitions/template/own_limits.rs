@@ -75,6 +75,10 @@ impl LimitTag {
         number(twin.section(SectionKind::Tags, &Path::root().child(&self.tag))?)
     }
 
+    fn allows(&self, value: Option<f64>) -> bool {
+        value.zip(self.range.as_ref()).is_some_and(|(value, range)| range.contains(&value))
+    }
+
     fn refusal(&self) -> Refusal {
         let rule = match &self.range {
             Some(range) => format!("it must be a number from {} to {}", range.start(), range.end()),
@@ -118,6 +122,20 @@ impl Definitions {
         limits.filter(|(_, limits)| limits.iter().any(Option::is_some)).collect()
     }
 
+    /// Refuses a replacement whose copied tags would be limits of another template, beyond their range.
+    pub fn check_copied_limits(&self, [old, new]: [&TwinId; 2], site: &SiteId, tags: &Members) -> Result<(), Refusal> {
+        let former = self.limits_of(old, site, tags);
+        let initial = self.initial_values(new, site, tags).tags;
+        let is_allowed = |limit: &&LimitTag| {
+            let value = tags.get(&*limit.tag).filter(|value| Some(*value) != initial.get(&*limit.tag));
+            former.contains(limit) || value.is_none_or(|value| limit.allows(number(value.into())))
+        };
+        self.limits_of(new, site, tags)
+            .into_iter()
+            .find(|limit| !is_allowed(limit))
+            .map_or(Ok(()), |limit| Err(limit.refusal()))
+    }
+
     /// Refuses the changes of tags that need the scope `operate`.
     pub(crate) fn check_operator_tags(&self, before: &Twin, after: &Twin) -> Result<(), Refusal> {
         let Some((site, tags)) = after.site().zip(after.tags()) else { return Ok(()) };
@@ -130,7 +148,6 @@ impl Definitions {
         let former = self.limit_tags(id, TwinFields::Live(before));
         for limit in self.limit_tags(id, TwinFields::Live(after)) {
             let value = limit.of(TwinFields::Live(after));
-            let is_in_range = value.zip(limit.range.as_ref()).is_some_and(|(value, range)| range.contains(&value));
             // A twin that comes under a template may have that one's limit, or none yet.
             let is_initial = || {
                 let own = tags.to_value().as_object().cloned().unwrap_or_default();
@@ -138,7 +155,7 @@ impl Definitions {
             };
             let is_unchanged =
                 if former.contains(&limit) { value == limit.of(TwinFields::Live(before)) } else { is_initial() };
-            if !is_in_range && !is_unchanged {
+            if !limit.allows(value) && !is_unchanged {
                 return Err(limit.refusal());
             }
         }

@@ -189,6 +189,17 @@ impl TwinStore for ClusterStore<'_> {
         Ok(Box::pin(self.rest.cluster.pending_change(&twin.site, &twin.id)).await?)
     }
 
+    fn check_limits(&self, old: &Snapshot, new: &TwinId, tags: &Members) -> Result<(), HttpProblem> {
+        if author(self.request).may_operate {
+            return Ok(());
+        }
+        Ok(self.rest.cluster.automation().definitions_for(&old.site)?.check_copied_limits(
+            [&old.id, new],
+            &old.site,
+            tags,
+        )?)
+    }
+
     fn check_creation(&self, twin: &TwinId, command: TwinCommand) -> Result<(), HttpProblem> {
         Ok(DryRun(&self.rest.cluster.cell()?.feature_context()).create(twin, command)?)
     }

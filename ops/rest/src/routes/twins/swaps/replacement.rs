@@ -52,6 +52,7 @@ impl Replacement {
                 self.check_is_spare(&old, new)?;
             }
             let (tags, desired, omitted) = self.copy_of(&old, new.as_ref())?;
+            store.check_limits(&old, &self.new, &tags)?;
             self.check_changes(store, &old).await?;
             let copy = put(&old.site, tags, desired, new.as_ref());
             let is_copied = if new.is_some() {

@@ -117,6 +117,9 @@ pub(super) trait TwinStore {
     /// Refuses if the filters or the document rules would refuse the command that creates a twin.
     fn check_creation(&self, twin: &TwinId, command: TwinCommand) -> Result<(), HttpProblem>;
 
+    /// Refuses if the caller may not give a replacement the limits in these tags.
+    fn check_limits(&self, old: &Snapshot, new: &TwinId, tags: &Members) -> Result<(), HttpProblem>;
+
     /// Reads a twin of any cell. Refuses if its credentials keep it from moving to site `to` of this one.
     async fn read_movable(&self, twin: &TwinId, to: &SiteId) -> Result<Option<Snapshot>, HttpProblem>;
 

@@ -130,6 +130,10 @@ impl TwinStore for Memory {
         self.step(|| Ok(None)).await
     }
 
+    fn check_limits(&self, _: &Snapshot, _: &TwinId, _: &twin_core::value::Members) -> Result<(), HttpProblem> {
+        Ok(())
+    }
+
     fn check_creation(&self, _: &TwinId, _: TwinCommand) -> Result<(), HttpProblem> {
         Ok(())
     }

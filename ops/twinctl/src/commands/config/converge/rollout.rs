@@ -12,7 +12,7 @@ use super::survey::Write;
 use super::target::Target;
 use super::values::short;
 use crate::client::Client;
-use crate::commands::change::{read_wave, send_list, watch};
+use crate::commands::change::{counted, read_wave, send_list, watch};
 use crate::failure::CommandError;
 use crate::output::ResultPrinter;
 
@@ -93,9 +93,23 @@ pub(super) fn run(
 }
 
 pub(super) fn follow(client: &Client, output: ResultPrinter, id: &str) -> Result<(), CommandError> {
-    watch(client, output, id).inspect_err(|_| {
-        eprintln!("`twinctl change get {id}` names the devices. Correct or revert the folder, or run `twinctl change resume {id}`; then apply again");
+    let check = |()| {
+        let change: Change = client.get(ApiPath::new("changes").segment(id)?)?.read()?;
+        match unconfirmed(&change.counts.unwrap_or_default()) {
+            0 => Ok(()),
+            devices => Err(CommandError::ChangeStopped {
+                change: format!("change {id} ended, but {} did not apply it", counted(devices, "connected device")),
+            }),
+        }
+    };
+    watch(client, output, id).and_then(check).inspect_err(|_| {
+        eprintln!("`twinctl change get {id}` names the devices. Correct or revert the folder, or run `twinctl change resume {id}` if it is paused; then apply again");
     })
+}
+
+/// The connected devices that have let the last wave time out.
+const fn unconfirmed(counts: &ChangeCounts) -> u64 {
+    (counts.pending + counts.delivered).saturating_sub(counts.away)
 }
 
 /// Offline twins get their values last, and those of several sites only after a connected one has applied its own.
@@ -125,6 +139,12 @@ fn is_evidence(state: &str, counts: &ChangeCounts) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_timeout_fails_the_run_unless_its_devices_are_offline() {
+        let counts = |away| serde_json::from_value(json!({"applied": 5, "pending": 1, "delivered": 1, "away": away}));
+        assert_eq!([0, 2].map(|away| unconfirmed(&counts(away).unwrap())), [2, 0]);
+    }
 
     #[test]
     fn only_a_completed_change_that_a_device_has_applied_is_evidence() {
