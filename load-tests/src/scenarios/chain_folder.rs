@@ -11,6 +11,8 @@ use crate::bench::BenchmarkContext;
 use crate::measure::procfs;
 use crate::output::{FigureTarget, MeasuredFigure};
 
+const ROUNDS: usize = 3;
+const UNCHANGED: &str = "matches the folder\n";
 const FILES: [(&str, &str); 3] = [
     ("boxes.toml", include_str!("../../../examples/chain/boxes.toml")),
     ("devices.toml", include_str!("../../../examples/chain/devices.toml")),
@@ -19,17 +21,48 @@ const FILES: [(&str, &str); 3] = [
 
 pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
     let stores = if bench.plan.name == "tiny" { 1 } else { 500 };
-    let usual_s = plan_cpu_s(bench, stores, 10.0)?;
-    let ratio = plan_cpu_s(bench, 10 * stores, 120.0)? / usual_s;
-    let figure = MeasuredFigure::new("P2", "CPU of a plan, ten times the stores / usual", "x", vec![ratio]);
-    bench.figures.push(figure.target(FigureTarget::AtMost(12.0)));
+    let mailbox = Mailbox::start()?;
+    let mut chains = [chain(bench, &mailbox, stores)?, chain(bench, &mailbox, 10 * stores)?];
+    bench.doing("applying the folders");
+    let mut first_s = Vec::new();
+    for apply in &mut chains {
+        first_s.push(apply("changes applied\n")?.wall_s);
+    }
+    bench.doing("planning, in turn");
+    let mut plans = Vec::new();
+    for _ in 0..ROUNDS {
+        plans.push([chains[0](UNCHANGED)?, chains[1](UNCHANGED)?]);
+    }
+    let mut add = |what: String, unit, values, goal| {
+        bench.figures.push(MeasuredFigure::new("P2", what, unit, values).target(FigureTarget::AtMost(goal)));
+    };
+    for (at, (stores, goal_s)) in [(stores, 10.0), (10 * stores, 120.0)].into_iter().enumerate() {
+        add(format!("applying the folder, {stores} stores"), "s", vec![first_s[at]], 10.0 * goal_s);
+        add(
+            format!("applying it again, {stores} stores"),
+            "s",
+            plans.iter().map(|both| both[at].wall_s).collect(),
+            goal_s,
+        );
+    }
+    let ratios = plans.iter().map(|[usual, large]| large.cpu_s / usual.cpu_s).collect();
+    add("CPU of a plan, ten times the stores / usual".to_owned(), "x", ratios, 12.0);
     Ok(())
 }
 
-/// Returns the CPU time of `twinctl` and the node for a plan without changes.
-fn plan_cpu_s(bench: &mut BenchmarkContext, stores: usize, goal_s: f64) -> anyhow::Result<f64> {
+struct Cost {
+    wall_s: f64,
+    /// Of `twinctl` and the node.
+    cpu_s: f64,
+}
+
+/// Starts a node and writes its folder. Returns the function that applies the folder, and checks the end of the output.
+fn chain(
+    bench: &mut BenchmarkContext,
+    mailbox: &Mailbox,
+    stores: usize,
+) -> anyhow::Result<impl FnMut(&str) -> anyhow::Result<Cost> + use<>> {
     let twinctl = std::env::current_exe()?.with_file_name("twinctl");
-    let mailbox = Mailbox::start()?;
     let mut spec = bench.node()?;
     spec.sink_host = Some(mailbox.addr);
     let node = spec.start()?;
@@ -58,22 +91,14 @@ fn plan_cpu_s(bench: &mut BenchmarkContext, stores: usize, goal_s: f64) -> anyho
         "--url",
         &format!("http://{}", spec.http),
     ]);
-    command.current_dir(folder.path()).env_clear().env("MAIL_URL", format!("smtp://{}", mailbox.addr));
-    let used_s = || anyhow::Ok(procfs::children_cpu_s(std::process::id())? + procfs::cpu_s(node.pid())?);
-    let mut before_s = 0.0;
-    for (what, end, goal_s) in [
-        ("applying the folder", "changes applied\n", 10.0 * goal_s),
-        ("applying it again", "matches the folder\n", goal_s),
-    ] {
-        before_s = used_s()?;
-        bench.doing(what);
+    command.env_clear().env("MAIL_URL", format!("smtp://{}", mailbox.addr));
+    let used_s = move || anyhow::Ok(procfs::children_cpu_s(std::process::id())? + procfs::cpu_s(node.pid())?);
+    Ok(move |end: &str| {
+        let before_s = used_s()?;
         let begun = Instant::now();
-        let ran = command.output().with_context(|| format!("cannot run {}: build twinctl too", twinctl.display()))?;
-        let seconds = begun.elapsed().as_secs_f64();
+        let ran = command.current_dir(folder.path()).output();
+        let ran = ran.with_context(|| format!("cannot run {}: build twinctl too", twinctl.display()))?;
         ensure!(ran.stdout.ends_with(end.as_bytes()), "{}", String::from_utf8_lossy(&ran.stderr));
-        let figure = MeasuredFigure::new("P2", format!("{what}, {stores} stores"), "s", vec![seconds]);
-        bench.figures.push(figure.target(FigureTarget::AtMost(goal_s)));
-    }
-    let plan_s = used_s()? - before_s;
-    node.kill().map(|()| plan_s)
+        Ok(Cost { wall_s: begun.elapsed().as_secs_f64(), cpu_s: used_s()? - before_s })
+    })
 }
