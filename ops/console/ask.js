@@ -2,8 +2,11 @@
 import { deviceList } from './device-list.js';
 import { loadPage } from './device-pages.js';
 import { Refusal, ask, isLimited, may, ownStore } from './node.js';
+import { loadOpenAlarms } from './open-alarms.js';
 import { asked, count, h, link, many, missingNotice, notice, scrolling, section, table, to } from './parts.js';
 import { loadTitles, storeLink } from './trouble.js';
+import { loadDevices } from './vocabulary.js';
+import { t } from './words.js';
 
 const ROWS_SHOWN = 50, STORES_SHOWN = 12;
 /** Pages in which few devices fit are empty; after so many the command line goes on. */
@@ -13,7 +16,7 @@ const EVERY_MS = 10 * 60_000;
 const EXAMPLE = "tags.kind = 'label' AND properties.reported.battery < 20";
 const SEARCH_WORDS_MAX = 8, SEARCH_CHARS_MAX = 200;
 
-/** @typedef {{ question: string, page?: import('./types.d.ts').TwinPage, columns: string[], rows: Record<string, unknown>[], more: boolean, next: string | null, sites: { site: string, devices: number }[] | null, wrong: string, missingCells?: import('./types.d.ts').MissingCell[] }} Answer */
+/** @typedef {{ question: string, alarms?: import('./types.d.ts').OpenAlarms, page?: import('./types.d.ts').TwinPage, columns: string[], rows: Record<string, unknown>[], more: boolean, next: string | null, sites: { site: string, devices: number }[] | null, wrong: string, missingCells?: import('./types.d.ts').MissingCell[] }} Answer */
 
 /** Is it a whole question, and not only a condition? @param {string} text */
 const isWhole = text => /^\s*select\b/i.test(text);
@@ -54,6 +57,7 @@ const interruption = () => new Refusal(500, 'query-interrupted', 'The node did n
 
 /** @type {import('./types.d.ts').Screen<Answer>} */
 export const answer = {
+  isTranslated: true,
   every: () => EVERY_MS,
   async load({ query, data }) {
     const question = query.get('q') ?? searchCondition(query.get('search') ?? ''), nothing = { question, columns: [], rows: [], more: false, next: null, sites: null, wrong: '' };
@@ -63,7 +67,8 @@ export const answer = {
       if (isWhole(question)) return { ...nothing, ...await rowsOf(question, query.get('after')) };
       const [{ items: sites, missingCells }] = await Promise.all([countBySite('/query?partial=true', question), loadTitles()]);
       const page = sites.length ? await loadPage({ condition: question, isPartial: Boolean(missingCells) }, query) : undefined;
-      return { ...nothing, sites, missingCells, page };
+      const [alarms] = page ? await Promise.all([loadOpenAlarms(sites.length > 1 ? '' : sites[0].site), loadDevices(page.twins.map(twin => twin.deviceId))]) : [];
+      return { ...nothing, sites, missingCells, page, alarms };
     } catch (refusal) {
       if (refusal instanceof Refusal && refusal.status === 400) return { ...nothing, wrong: refusal.message };
       const isLost = refusal instanceof Refusal && ([0, 502, 504].includes(refusal.status) || refusal.code === 'query-interrupted');
@@ -99,15 +104,15 @@ function matches(visit, sites, form) {
   const { data: { question, page }, query } = visit, search = query.get('search'), change = query.get('change');
   const devices = sites.reduce((all, one) => all + one.devices, 0), stores = query.has('all') ? sites : sites.slice(0, STORES_SHOWN);
   return [
-    h('h1', devices ? `${many(devices, 'device')} in ${many(sites.length, 'store')}` : 'No matching devices'),
-    search && h('p', { class: 'lead' }, 'Searched ids, titles and tag values for “', search, '”.'),
+    h('h1', devices ? t('{devices} in {count} stores', { devices: t('{count} devices', { count: devices }), count: sites.length }) : t('No matching devices')),
+    search && h('p', { class: 'lead' }, t('Searched ids, titles and tag values for “{text}”.', { text: search })),
     change && h('p', { class: 'lead' }, 'These devices match now. Change ', link(to('change', change), change), ' counts the devices that matched when it started, so its number may differ.'),
     form,
     page ? [
       may('steer') && !isLimited() && h('p', link(`#/changes?where=${encodeURIComponent(question)}`, `Change ${devices === 1 ? 'this device' : `these ${count(devices)} devices`}`)),
-      section('Devices', deviceList(visit, { condition: question }, page, !ownStore(), 'No matching devices.')),
+      section(t('Devices'), deviceList(visit, { condition: question }, page, !ownStore(), 'No matching devices.')),
     ] : !search && missingValues(),
-    stores.length > 1 && section('By store', table('Devices by store', [['Store'], ['Devices', 'n']], stores.map(({ site, devices }) =>
+    stores.length > 1 && section(t('By store'), table('Devices by store', [[t('Store')], [t('Devices'), 'n']], stores.map(({ site, devices }) =>
       [storeLink(site), link(asked(`site = '${site}' AND (${question})`), count(devices))])),
     sites.length > stores.length && h('p', link(addressWith(query, 'all', ''), `Show ${count(sites.length - stores.length)} more`))),
   ];

@@ -1,5 +1,6 @@
 // A device's availability: why it is offline, which values are unknown, and how old the others are.
 import { h, mark, when } from './parts.js';
+import { t } from './words.js';
 
 /** @typedef {import('./types.d.ts').Twin} Twin */
 
@@ -18,12 +19,12 @@ export const connectionText = twin => isOnline(twin) ? 'Online'
 
 /** @param {Twin} twin */
 export const offlineNotice = twin => twin.availability?.state === 'offline' && h('div', { class: 'reason' }, mark('dead'),
-  h('div', h('p', h('strong', `Offline since ${when(twin.availability.since)}`)), h('p', offlineReason(twin))));
+  h('div', h('p', h('strong', t('Offline since {time}', { time: when(twin.availability.since) }))), h('p', offlineReason(twin))));
 
 /** Replaces a reported value that the device cannot measure. @param {Twin} twin @param {string} pointer */
 export function unknownValue({ availability }, pointer) {
   const reason = availability?.unknown?.[pointer];
-  return reason === undefined ? undefined : h('span', { class: 'state' }, mark('probe'), h('span', 'unknown', h('br'), h('small', reason)));
+  return reason === undefined ? undefined : h('span', { class: 'state' }, mark('probe'), h('span', t('unknown'), h('br'), h('small', reason)));
 }
 
 /** Follows a reported value of a device that is offline. @param {Twin} twin */

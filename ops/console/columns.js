@@ -1,22 +1,23 @@
 // The columns of device lists. A column is a twin field such as `site`, or a path such as `tags.sku`, `desired.price` or `reported.battery`.
 import { h } from './parts.js';
 import { keys, plain, properties } from './progress.js';
+import { t } from './words.js';
 
 /** @typedef {import('./types.d.ts').Twin} Twin */
 
 const STORAGE_KEY = 'twinmesh-columns';
 const CHOSEN_MAX = 12, OFFERED_MAX = 200;
-/** @type {Record<string, string>} */
-const FIELDS = { deviceId: 'Device', site: 'Store', connectionState: 'Connection', lastActivityTime: 'Last activity' };
+/** @returns {Record<string, string>} */
+const titles = () => ({ deviceId: t('Device'), site: t('Store'), connectionState: t('Connection'), lastActivityTime: t('Last activity'), 'tags.title': t('Title') });
 const OPTIONAL_FIELDS = ['connectionState', 'lastActivityTime'];
 const DEFAULTS = ['tags.title', 'desired.price', ...OPTIONAL_FIELDS];
 const byText = new Intl.Collator('en', { numeric: true });
 
 /** A query cannot name a key with a bracket. @param {unknown} column @returns {column is string} */
-export const isColumn = column => typeof column === 'string' && (Object.hasOwn(FIELDS, column) || /^(tags|desired|reported)\.[^\]]+$/.test(column));
+export const isColumn = column => typeof column === 'string' && (Object.hasOwn(titles(), column) || /^(tags|desired|reported)\.[^\]]+$/.test(column));
 
 /** @param {string} column */
-export const titleOf = column => FIELDS[column] ?? column.replace(/^(tag|desired|reported)s?\.(.*)/, '$2 ($1)');
+export const titleOf = column => titles()[column] ?? column.replace(/^(tag|desired|reported)s?\.(.*)/, '$2 ($1)');
 
 /** The column as a field of a query. @param {string} column */
 export const fieldOf = column => column.replace(/\.([^.]*)/g, '.[[$1]]').replace(/^(desired|reported)/, 'properties.$1');
@@ -56,7 +57,7 @@ export function columnChooser(twins, reload) {
     }
     reload();
   };
-  return h('details', h('summary', 'Columns'), h('div', [...new Set([...OPTIONAL_FIELDS, ...offered(twins), ...shown])].sort().map(column => {
+  return h('details', h('summary', t('Columns')), h('div', [...new Set([...OPTIONAL_FIELDS, ...offered(twins), ...shown])].sort().map(column => {
     const checked = shown.includes(column);
     return h('label', h('input', { id: `column/${column}`, type: 'checkbox', checked, disabled: !checked && shown.length >= CHOSEN_MAX, oninput: toggle(column) }), titleOf(column));
   })));

@@ -1,6 +1,7 @@
 // A store's unwatched devices, and the question before an edit that would add some.
 import { ask, get, path } from './node.js';
 import { confirm, h, link, mark, section, stacking, table, to } from './parts.js';
+import { t } from './words.js';
 
 /** @typedef {{ deviceId: string, kind: string, name: string, cause: string | null, reason: string }} Lapse */
 
@@ -20,7 +21,7 @@ export async function loadLapses({ id, twins }) {
 }
 
 /** @param {Lapse[]} lapses @param {string} id */
-export const lapseMark = (lapses, id) => lapses.some(lapse => lapse.deviceId === id && lapse.kind === 'rule') && h('span', { class: 'state' }, mark('blind'), 'unwatched');
+export const lapseMark = (lapses, id) => lapses.some(lapse => lapse.deviceId === id && lapse.kind === 'rule') && h('span', { class: 'state' }, mark('blind'), t('unwatched'));
 
 /** @param {Lapse[]} lapses */
 export const lapseSection = lapses => lapses.length > 0 && section('Unwatched devices',
@@ -32,8 +33,8 @@ export const lapseSection = lapses => lapses.length > 0 && section('Unwatched de
 export const effectsOf = draft => ask('POST', '/config:test', draft, PREVIEW_TIMEOUT_MS).catch(({ status, message }) =>
   [400, 404].includes(status) ? { warnings: [] } : { warnings: [`The devices could not be checked: ${message}`], losesCoverage: true });
 
-/** Asks before a loss. @param {object} draft @returns {Promise<string[] | null>} The warnings; null: the person went back. */
-export async function approve(draft) {
+/** Asks before a loss. @param {string} subject @param {object} draft @returns {Promise<string[] | null>} The warnings; null: the person went back. */
+export async function approve(subject, draft) {
   const { warnings, losesCoverage, losesReadings } = await effectsOf(draft);
-  return losesCoverage || losesReadings ? new Promise(resolve => confirm(losesReadings ? 'Delete readings?' : 'Leave devices unwatched?', warnings, 'Save anyway', () => resolve(warnings)).addEventListener('close', () => resolve(null))) : warnings;
+  return losesCoverage || losesReadings ? new Promise(resolve => confirm(`Save ${subject}, and ${losesReadings ? 'delete readings' : 'leave devices unwatched'}?`, warnings, 'Save anyway', () => resolve(warnings)).addEventListener('close', () => resolve(null))) : warnings;
 }

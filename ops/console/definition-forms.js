@@ -25,15 +25,17 @@ const FORMS = {
       { key: 'limit', label: 'Limit', type: 'number', isShown: isThreshold },
       { key: 'minutes', label: 'For at least (minutes)', type: 'number' },
       { key: 'severity', label: 'Severity', choices: SEVERITIES },
+      { key: 'title', label: 'Title, such as “{device} is too warm” (optional)' },
+      { key: 'instruction', label: 'Instruction (optional)' },
     ],
     read(rule) {
       const [, property = 'temperature', test = 'silent', limit = '8'] = rule.when?.match(/^properties\.reported\.([\w.]+) ([<>]) (-?[\d.]+)$/) ?? [];
-      return { kind: rule.where?.match(/^tags\.kind = '([^'\\]+)'$/)?.[1] ?? '', test, property, limit, minutes: minutesOf(rule.for ?? rule.silentFor), severity: rule.alarm?.severity };
+      return { kind: rule.where?.match(/^tags\.kind = '([^'\\]+)'$/)?.[1] ?? '', test, property, limit, minutes: minutesOf(rule.for ?? rule.silentFor), ...rule.alarm };
     },
-    write: ({ kind, test, property, limit, minutes, severity }) => ({
+    write: ({ kind, test, property, limit, minutes, severity, title, instruction }) => ({
       where: kind ? `tags.kind = '${kind.replace(/['\\]/g, '\\$&')}'` : undefined,
       ...test === 'silent' ? { silentFor: durationOf(minutes) ?? 'PT0M' } : { when: `properties.reported.${property} ${test} ${limit}`, for: durationOf(minutes) },
-      alarm: { severity },
+      alarm: { severity, title: title || undefined, instruction: instruction || undefined },
     }),
   },
   policies: {

@@ -100,7 +100,7 @@ function listing(collection, all, address, reload) {
   };
   const row = (/** @type {Definition} */ one) => [
     [may('operate') ? link(`${address}?kind=${collection}&name=${one.name}`, one.name) : one.name, one.endpoint && h('small', one.endpoint)],
-    Object.entries(members(one)).map(([key, value]) => h('div', h('span', { class: 'soft' }, key, ' '), h('code', typeof value === 'string' ? value : JSON.stringify(value)))),
+    Object.entries(members(one)).map(([key, value]) => h('div', h('span', { class: 'soft' }, key, ' '), h('code', brief(key, value)))),
     [stateOf(one), may('operate') && buttons(one)]];
   return section(title, all.length ? stacking(table(title, [['Name', 'name'], ['Definition'], ['State']], all.map(row))) : h('p', { class: 'soft' }, 'None.'),
     may('operate') && h('p', link(`${address}?kind=${collection}`, `New ${noun}`)));
@@ -153,7 +153,7 @@ function editor(collection, edited, reload) {
       }
       const draft = new Blob([`{"effects":{},"definitions":[{"kind":"${collection}","name":"${name.value}","definition":`, body, '}]}'], body);
       result.textContent = 'Checking devices…';
-      const effects = await approve(draft);
+      const effects = await approve(`${noun} ${name.value}`, draft);
       result.textContent = '';
       if (!effects) return;
       own = name.value;
@@ -173,3 +173,7 @@ function editor(collection, edited, reload) {
     fields ? [fields, folded('json', 'Edit as JSON', json)] : json, wrong, result, h('div', { class: 'buttons' }, collection === 'rules' && test, save),
     edited?.endpoint && h('p', { class: 'soft' }, collection === 'sinks' ? 'Omit url to keep the current URL.' : 'Omit clientSecret to keep the current secret.'));
 }
+
+/** A member in a list of definitions. The long texts for people are in the editor. @param {string} key @param {any} value */
+const brief = (key, value) => typeof value === 'string' ? value : key === 'translations' ? Object.keys(value).join(', ')
+  : JSON.stringify(key === 'alarm' ? { severity: value.severity, title: value.title } : value);

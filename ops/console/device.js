@@ -1,18 +1,21 @@
 // A device: its values, desired and reported properties, charts, alarms, reminders and history, and method calls.
-import { alarmDetails, alarmTable } from './alarms.js';
+import { alarmDetails } from './alarm-words.js';
+import { alarmList } from './alarms.js';
 import { ageOfValues, connectionText, offlineNotice, unknownValue } from './availability.js';
 import { isLive } from './live.js';
-import { Refusal, ask, get, getOr, isLimited, may, path } from './node.js';
 import { loadMutes, muting } from './mutes.js';
+import { Refusal, ask, get, getOr, isLimited, may, path } from './node.js';
 import { criticalHeadline } from './open-alarms.js';
-import { enable, facts, folded, h, link, notice, say, section, setText, stacking, state, table, to, when } from './parts.js';
-import { fault } from './rules.js';
+import { enable, facts, folded, h, link, notice, say, section, setText, stacking, state, table, technical, to, when } from './parts.js';
 import { convergence, keys, plain, properties } from './progress.js';
+import { fault } from './rules.js';
 import { charts, inPeriod } from './series.js';
 import { swapSections } from './swap.js';
 import { loadTitles, storeLink } from './trouble.js';
 import { isEditable, valueField } from './value-field.js';
-import { valueTiles } from './values.js';
+import { forTwin, freshness, hasField, valueTiles } from './values.js';
+import { descriptionsOf, deviceTitle, loadDevices } from './vocabulary.js';
+import { current, t } from './words.js';
 
 const CALL_TIMEOUT_S = 30;
 
@@ -31,6 +34,7 @@ const items = address => getOr(address, { items: [] }).then(list => list.items);
 
 /** @type {import('./types.d.ts').Screen<import('./types.d.ts').Device | null>} */
 export const device = {
+  isTranslated: true,
   // No event tells that a device was heard with nothing new, or that its gateway went.
   every: () => isLive() ? 10_000 : 2_000,
   stream: ({ id, data }) => data && path`/twins/${id}/events`,
@@ -44,6 +48,7 @@ export const device = {
         get(path`/twins/${id}/behaviour`), kept('tags')?.description ?? getOr(path`/twins/${id}/description`, { properties: {}, alarmConditions: {} }),
         kept('alarm')?.clearedAlarms ?? items(path`/alarms?twin=${id}&state=cleared`), loadTitles(),
       ]);
+      await loadDevices([id], twin.site);
       return { twin, alarms, history, openAlarms, series, reminders, behaviour, description, clearedAlarms, mutes: kept()?.mutes ?? await loadMutes(twin.site) };
     } catch (refusal) {
       if (refusal instanceof Refusal && refusal.status === 404) return null;
@@ -53,45 +58,62 @@ export const device = {
   draw(visit) {
     const { id, data } = visit;
     if (!data) {
-      return [h('h1', 'Device ', id, ' not found'), notice('What you can do', ['Ids are case-sensitive. ', link(`#/ask?search=${encodeURIComponent(id)}`, 'Search for similar devices')],
+      return [h('h1', t('Device {device} not found', { device: id })), notice('What you can do', ['Ids are case-sensitive. ', link(`#/ask?search=${encodeURIComponent(id)}`, 'Search for similar devices')],
         'If the device is new, check that its store’s enrolment setting admits it.', may('operate') && h('code', 'twinctl site devices --help'))];
     }
-    const { twin, alarms } = data, progress = new Map(convergence(twin).map(one => [one.pointer, one]));
-    const desired = properties(plain(twin.properties.desired)), reported = properties(plain(twin.properties.reported));
-    const open = [...progress.values()].filter(one => one.state !== 'applied');
-    const pointers = [...new Set([...desired.keys(), ...reported.keys(), ...Object.keys(twin.availability?.unknown ?? {})])];
-    const { tags } = twin;
+    const { twin } = data, title = deviceTitle(id, twin.tags.title ?? ''), translated = descriptionsOf(id);
+    current.site = twin.site;
+    const described = Object.fromEntries(Object.entries(data.description.properties).map(([name, own]) =>
+      [name, forTwin(twin, name, { ...own, title: translated[name]?.title ?? own.title, labels: translated[name]?.labels ?? own.labels })]));
+    const isPlain = !may('operate') && Object.keys(described).length > 0, openAlarms = alarmList(visit, data.openAlarms);
     return [
-      h('h1', typeof tags.title === 'string' && tags.title ? [tags.title, ' ', h('small', id)] : id, criticalHeadline(data.openAlarms, false)),
-      h('p', { class: 'lead' }, open.length ? `${open.length} of ${desired.size} desired ${desired.size === 1 ? 'property' : 'properties'} not applied. ${reasons[open[0].state] ?? ''} `
-        : desired.size ? 'In sync. ' : 'No desired properties. ',
-        'Store: ', storeLink(twin.site), `. ${connectionText(twin)}`,
-        twin.lastActivityTime ? `, last active ${when(twin.lastActivityTime)}.` : ', no activity yet.'),
-      may('steer', twin.site) && folded('actions', 'Actions', h('div', { class: 'even' }, section('Edit desired properties as JSON', editor(visit)), section('Invoke a method', caller(visit))), swapSections(visit)),
-      offlineNotice(twin),
-      valueTiles(twin, data.description.properties, visit.again),
-      data.openAlarms.length > 0 && section('Open alarms', alarmTable(data.openAlarms, visit.again)),
+      h('h1', title, !isPlain && [title !== id && [' ', h('small', id)], criticalHeadline(data.openAlarms, false)]),
+      isPlain ? h('p', { class: 'lead legend' }, storeLink(twin.site), freshness(twin, Date.now())) : technical(false, syncAndActions(visit, twin)),
+      h('div', offlineNotice(twin)),
+      h('div', valueTiles(twin, described, visit.again)),
+      h('div', openAlarms && section(t('Open alarms'), openAlarms)),
+      h('div', charts({ ...data, description: { ...data.description, properties: described } }, visit.again)),
       muting(twin.site, id, data.mutes, visit.again),
-      ...charts(data, visit.again),
-      section('Properties', pointers.length ? stacking(table('Properties', [['Property'], ['Desired'], ['Reported'], ['State']], pointers.map(pointer => {
-        const one = progress.get(pointer), value = desired.get(pointer);
-        const differs = reported.has(pointer) && JSON.stringify(value) !== JSON.stringify(reported.get(pointer));
-        return [h('code', pointer.slice(1)), may('steer', twin.site) && isEditable(value) ? valueField(id, keys(pointer), value, visit.again) : shown(value),
-          unknownValue(twin, pointer) ?? [one && (one.state !== 'applied' || differs) ? h('mark', shown(reported.get(pointer))) : shown(reported.get(pointer)), reported.has(pointer) && ageOfValues(twin)],
-          one ? state(one.state, one.reason && `: ${one.reason}`) : h('span', { class: 'soft' }, 'reported only')];
-      }))) : h('p', { class: 'soft' }, 'No properties yet.')),
-      h('div', { class: 'even' },
-        section('Alarm log', alarms.length ? facts(alarms.toReversed().map(alarm => [when(alarm.at), alarm.name, alarm.severity === 'info' ? ' ended' : ` opened, ${alarm.severity}`, alarmDetails(alarm.payload)])) : h('p', { class: 'soft' }, 'None.')),
-        data.behaviour.behaviour !== null && section('Behaviour', facts([
-          ['Name', data.behaviour.behaviour], ['Successful runs', String(data.behaviour.turns)], ['State', h('code', {}, JSON.stringify(data.behaviour.state))],
-          ['Last error', data.behaviour.lastErrorAt ? `${data.behaviour.lastError} (${when(data.behaviour.lastErrorAt)})` : 'None'],
-        ])),
-        data.reminders.length > 0 && section('Reminders', facts(data.reminders.map(({ name, dueAt, every }) => [name, `due ${when(dueAt)}`, every && `, every ${every.replace(/[PT]/g, '').toLowerCase()}`]))),
-        section('Tags', Object.keys(tags).length ? facts([...properties(tags)].filter(([pointer]) => !pointer.startsWith('/lastApplied/')).map(([pointer, value]) => [pointer.slice(1), typeof value === 'string' ? value : JSON.stringify(value)])) : h('p', { class: 'soft' }, 'None.'))),
-      data.history && historySection(data.history),
+      technical(isPlain, isPlain && [h('code', id), syncAndActions(visit, twin)], details(visit, data)),
     ];
   },
 };
+
+/** @param {import('./types.d.ts').Visit<any>} visit @param {import('./types.d.ts').Twin} twin */
+function syncAndActions(visit, twin) {
+  const open = convergence(twin).filter(one => one.state !== 'applied'), { size } = properties(plain(twin.properties.desired));
+  return [
+    h('p', { class: 'lead' }, open.length ? `${open.length} of ${size} desired ${size === 1 ? 'property' : 'properties'} not applied. ${reasons[open[0].state] ?? ''} ` : size > 0 && 'In sync. ',
+      'Store: ', storeLink(twin.site), `. ${connectionText(twin)}`,
+      twin.lastActivityTime ? `, last active ${when(twin.lastActivityTime)}.` : ', no activity yet.'),
+    may('steer', twin.site) && folded('actions', 'Actions', h('div', { class: 'even' }, section('Edit desired properties as JSON', editor(visit)), section('Invoke a method', caller(visit))), swapSections(visit)),
+  ];
+}
+
+/** The twin as it is stored. @param {import('./types.d.ts').Visit<any>} visit @param {import('./types.d.ts').Device} data */
+function details(visit, data) {
+  const { twin, alarms } = data, { deviceId: id, tags } = twin, progress = new Map(convergence(twin).map(one => [one.pointer, one]));
+  const desired = properties(plain(twin.properties.desired)), reported = properties(plain(twin.properties.reported));
+  const pointers = [...new Set([...desired.keys(), ...reported.keys(), ...Object.keys(twin.availability?.unknown ?? {})])];
+  return [
+    section('Properties', pointers.length ? stacking(table('Properties', [['Property'], ['Desired'], ['Reported'], ['State']], pointers.map(pointer => {
+      const one = progress.get(pointer), value = desired.get(pointer), name = keys(pointer).join('.');
+      const differs = reported.has(pointer) && JSON.stringify(value) !== JSON.stringify(reported.get(pointer));
+      return [h('code', pointer.slice(1)), may('steer', twin.site) && isEditable(value) && !hasField(twin, name, data.description.properties[name]) ? valueField(id, keys(pointer), value, visit.again) : shown(value),
+        unknownValue(twin, pointer) ?? [one && (one.state !== 'applied' || differs) ? h('mark', shown(reported.get(pointer))) : shown(reported.get(pointer)), reported.has(pointer) && ageOfValues(twin)],
+        one ? state(one.state, one.reason && `: ${one.reason}`) : h('span', { class: 'soft' }, 'reported only')];
+    }))) : h('p', { class: 'soft' }, 'No properties yet.')),
+    h('div', { class: 'even' },
+      section('Alarm log', alarms.length ? facts(alarms.toReversed().map(alarm => [when(alarm.at), alarm.name, alarm.severity === 'info' ? ' ended' : ` opened, ${alarm.severity}`, alarmDetails({ ...twin, name: alarm.name, source: 'device', details: alarm.payload }, {})])) : h('p', { class: 'soft' }, 'None.')),
+      data.behaviour.behaviour !== null && section('Behaviour', facts([
+        ['Name', data.behaviour.behaviour], ['Successful runs', String(data.behaviour.turns)], ['State', h('code', {}, JSON.stringify(data.behaviour.state))],
+        ['Last error', data.behaviour.lastErrorAt ? `${data.behaviour.lastError} (${when(data.behaviour.lastErrorAt)})` : 'None'],
+      ])),
+      data.reminders.length > 0 && section('Reminders', facts(data.reminders.map(({ name, dueAt, every }) => [name, `due ${when(dueAt)}`, every && `, every ${every.replace(/[PT]/g, '').toLowerCase()}`]))),
+      section('Tags', Object.keys(tags).length ? facts([...properties(tags)].filter(([pointer]) => !pointer.startsWith('/lastApplied/')).map(([pointer, value]) => [pointer.slice(1), typeof value === 'string' ? value : JSON.stringify(value)])) : h('p', { class: 'soft' }, 'None.'))),
+    data.history && historySection(data.history),
+  ];
+}
 
 /** Sets properties by a merge patch, whose rules are explained in place. @param {import('./types.d.ts').Visit<any>} visit */
 function editor({ id, again }) {

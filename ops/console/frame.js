@@ -1,31 +1,37 @@
 // The frame: addresses, the top bar, and what is shown while a node does not answer.
-import { Refusal, forget, isLimited, may, ownStore, signedIn } from './node.js';
-import { h, link, nodes, notice, say, to, updateChildren, when } from './parts.js';
-import { follow, unfollow } from './live.js';
-import { search } from './search.js';
-import { resume, signOut } from './session.js';
-import { linkPage, openLink, signInForm } from './sign-in.js';
-import { stores } from './stores.js';
-import { store } from './store.js';
-import { device } from './device.js';
-import { cluster } from './cluster.js';
+import { access } from './access.js';
+import { alarmPage } from './alarm.js';
+import { alarms } from './alarms.js';
 import { answer } from './ask.js';
 import { change } from './change.js';
 import { changes } from './changes.js';
-import { access } from './access.js';
-import { alarms } from './alarms.js';
+import { cluster } from './cluster.js';
 import { rules, sinks } from './definitions.js';
+import { device } from './device.js';
+import { limitedProperties } from './limits.js';
+import { follow, unfollow } from './live.js';
+import { Refusal, forget, isLimited, may, ownStore, signedIn } from './node.js';
+import { now } from './now.js';
+import { h, link, nodes, notice, say, to, updateChildren, when } from './parts.js';
 import { people } from './people.js';
+import { preferencesButton } from './preferences.js';
 import { report } from './report.js';
+import { search } from './search.js';
+import { resume, signOut } from './session.js';
+import { linkPage, openLink, signInForm } from './sign-in.js';
+import { store } from './store.js';
+import { stores } from './stores.js';
 import { forgetTitles } from './trouble.js';
 import { forgetSaves } from './value-field.js';
+import { forgetVocabulary, loadVocabulary } from './vocabulary.js';
+import { current, loadCatalogue, ownLanguage, t, useLanguage } from './words.js';
 
 /** @typedef {import('./types.d.ts').Screen<any>} Screen */
 
 /** @type {Record<string, Screen>} */
-const screens = { stores, store, changes, change, device, alarms, rules, sinks, people, access, report, cluster, ask: answer };
+const screens = { now, alarm: alarmPage, stores, store, changes, change, device, alarms, rules, sinks, people, access, report, cluster, ask: answer };
 /** The screens for a token or person with only some stores. */
-const STORE_SCREENS = ['', 'stores', 'store', 'device', 'alarms', 'ask', 'report'];
+const STORE_SCREENS = ['', 'now', 'alarm', 'stores', 'store', 'device', 'alarms', 'ask', 'report'];
 const RETRY_MS = 1_000;
 /** A node takes over from another within some two seconds, which nobody needs to be told. */
 const SILENT_MS = 5_000;
@@ -34,6 +40,7 @@ const EVENTS_PAUSE_MS = 1_000;
 
 const page = /** @type {HTMLElement} */ (document.getElementById('page'));
 const nav = /** @type {HTMLElement} */ (document.getElementById('screens'));
+const tabs = /** @type {HTMLElement} */ (document.getElementById('tabs'));
 const searching = /** @type {HTMLFormElement} */ (document.getElementById('search'));
 
 /** Apart from the page, so that what somebody types there stays when a node falls silent. */
@@ -66,20 +73,35 @@ function show(parts) {
 function askForToken(why) {
   forgetTitles();
   forgetSaves();
+  forgetVocabulary();
+  useLanguage(ownLanguage());
   page.replaceChildren();
   show(signInForm(open, why));
   document.getElementById('token')?.focus();
 }
 
-/** Draws the top bar. @param {string} name The screen that is open. */
+/** Does the address have the code from an alarm's e-mail, which needs no sign-in? */
+const isAlarmLink = () => /^#\/alarm\/.*[?&]code=/.test(location.hash);
+
+/** Draws the top bar, which is English for operators, and the others' tabs. @param {string} name The screen that is open. */
 function bar(name) {
-  const signed = signedIn();
-  nav.hidden = searching.hidden = !signed;
+  const signed = signedIn(), operates = may('operate');
+  useLanguage(operates ? 'en' : ownLanguage());
+  nav.lang = tabs.lang = searching.lang = current.language;
+  searching.hidden = !signed;
+  tabs.hidden = !signed || operates;
+  for (const field of searching.querySelectorAll('input')) field.placeholder = field.ariaLabel = operates ? 'Search or enter a query' : t('Search');
   const entry = (/** @type {string} */ key, /** @type {string} */ text) => h('a', { href: `#/${key}`, 'aria-current': name.startsWith(key.replace(/s$/, '')) ? 'page' : null }, text);
-  updateChildren(nav, nodes(!signed ? [] : [entry('stores', ownStore() ? 'My store' : 'Stores'), entry('alarms', 'Alarms'),
-    !isLimited() && [entry('changes', 'Changes'), entry('rules', 'Rules')], may('operate') && [entry('sinks', 'Sinks'), entry('people', 'People'), entry('access', 'Audit'), entry('cluster', 'Cluster')],
-    h('button', { title: `Signed in as ${signed.consoleOf ?? signed.name}, scope ${signed.scope}${signed.site ? `, store ${signed.site}` : ''}`, onclick: leave }, 'Sign out')]));
+  updateChildren(tabs, tabs.hidden ? [] : [entry('now', t('Now')), entry('alarms', t('Alarms')), entry('report', t('Record'))]);
+  nav.classList.toggle('long', Boolean(signed) && !isLimited());
+  updateChildren(nav, nodes([signed && [entry('stores', ownStore() ? t('My store') : t('Stores')), operates && [entry('now', 'Now'), entry('alarms', 'Alarms')],
+    !isLimited() && [entry('changes', 'Changes'), entry('rules', 'Rules')], operates && [entry('sinks', 'Sinks'), entry('people', 'People'), entry('access', 'Audit'), entry('cluster', 'Cluster')]],
+  h('span', { class: 'buttons' }, preferencesButton(start),
+    signed && h('button', { title: `Signed in as ${signed.consoleOf ?? signed.name}, scope ${signed.scope}${signed.site ? `, store ${signed.site}` : ''}`, onclick: leave }, t('Sign out')))]));
 }
+
+/** People who do not operate begin with their readings, if any has a limit. */
+const home = async () => !may('operate') && await loadVocabulary(ownStore(), ownLanguage()).then(all => limitedProperties(all).size, () => 0) ? to('now') : to('stores');
 
 async function leave() {
   try {
@@ -89,7 +111,7 @@ async function leave() {
     return say('Could not sign out. You are still signed in. ', refusal.message);
   }
   open();
-  say('Signed out.');
+  say(t('Signed out.'));
 }
 
 /** Shows what the address says. */
@@ -97,19 +119,25 @@ async function open() {
   stop();
   unfollow();
   const own = ownStore();
-  if (own && /^(#\/?(stores(\?.*)?)?)?$/.test(location.hash)) history.replaceState(null, '', to('store', own));
+  if (signedIn() && location.hash.length <= '#/'.length) {
+    const address = await home();
+    if (location.hash.length > '#/'.length) return;
+    history.replaceState(null, '', address);
+  }
+  if (own && /^#\/stores(\?.*)?$/.test(location.hash)) history.replaceState(null, '', to('store', own));
   const [path, query] = location.hash.slice(2).split('?');
   const [name = '', id = ''] = path.split('/').map(part => { try { return decodeURIComponent(part); } catch { return part; } });
   const opened = { id, query: new URLSearchParams(query), data: undefined, again: () => refresh() };
   visit = opened;
-  const isOutside = isLimited() && !STORE_SCREENS.includes(name) || own && ['store', 'report'].includes(name) && id !== own;
+  const isOutside = isLimited() && !STORE_SCREENS.includes(name) || own && ['store', 'report', 'now'].includes(name) && id && id !== own;
   screen = isOutside || !Object.hasOwn(screens, name || 'stores') ? undefined : screens[name || 'stores'];
   bar(name || 'stores');
-  if (!signedIn()) return askForToken();
+  if (!signedIn() && !isAlarmLink()) return askForToken(opened.query.has('expired') ? t('This link has expired. Sign in to see the alarm.') : '');
+  useLanguage(screen?.isTranslated ? ownLanguage() : 'en');
   if (isOutside && !own) return show([h('h1', 'You only have access to your stores'), h('p', link('#/stores', 'Go to your stores'))]);
   if (isOutside && own) return show([h('h1', `You only have access to store ${own}`), h('p', link(to('store', own), 'Go to your store'))]);
   if (!screen) return show([h('h1', 'Page not found'), h('p', link('#/stores', 'Go to Stores'))]);
-  page.replaceChildren(h('h1', { class: 'soft' }, 'Loading…'));
+  page.replaceChildren(h('h1', { class: 'soft' }, t('Loading…')));
   await refresh();
   if (visit !== opened) return;
   scrollTo(0, 0);
@@ -120,6 +148,9 @@ async function open() {
 /** Opens what the address says: a screen, or a link that signs in. */
 async function start() {
   say('');
+  await Promise.all([...new Set(['en', ownLanguage()])].map(loadCatalogue));
+  useLanguage(ownLanguage());
+  if (isAlarmLink()) return open();
   const invitation = linkPage();
   if (invitation) {
     stop();
@@ -144,7 +175,7 @@ function stop() {
 async function refresh(because = null) {
   stop();
   const asked = visit, shown = screen, number = asking;
-  if (document.hidden || !shown || !signedIn()) return unfollow();
+  if (document.hidden || !shown || !signedIn() && !isAlarmLink()) return unfollow();
   let next = shown.every(undefined);
   heard = new Set();
   isAsking = true;
@@ -168,11 +199,11 @@ async function refresh(because = null) {
       unfollow();
       forget();
       bar('');
-      return askForToken(refusal.code === 'no-role' ? refusal.message : 'Your session has expired or was revoked. Sign in again.');
+      return askForToken(refusal.code === 'no-role' ? refusal.message : t('Your session has expired or was revoked. Sign in again.'));
     }
     failingSince ||= Date.now();
     if (refusal.isPassing) next = RETRY_MS;
-    if (!refusal.isPassing) show([h('h1', 'Could not load this page'), notice('Error', refusal.message)]);
+    if (!refusal.isPassing) show([h('h1', t('Could not load this page')), notice('Error', refusal.message)]);
     else if (Date.now() - failingSince >= SILENT_MS) updateChildren(silent, [silence(refusal)]);
   }
   isAsking = false;
@@ -195,9 +226,9 @@ function askSoon() {
 
 /** @param {Refusal} refusal */
 const silence = refusal => notice(
-  refusal.status === 0 ? `No response from this node since ${when(answeredAt)}` : `The cluster has been unavailable since ${when(answeredAt)}`,
-  'Any data below is from that time. Stores keep working, and no reports are lost.',
-  refusal.status === 0 ? 'Retrying every second. You can also open the console on any other node.'
+  refusal.status === 0 ? t('No response from this node since {time}', { time: when(answeredAt) }) : t('The cluster has been unavailable since {time}', { time: when(answeredAt) }),
+  t('Any data below is from that time. Stores keep working, and no reports are lost.'),
+  !may('operate') ? '' : refusal.status === 0 ? 'Retrying every second. You can also open the console on any other node.'
     : `Retrying every second; run twinctl doctor to diagnose the problem. Last error: ${refusal.message}`);
 
 search(searching);
@@ -206,6 +237,7 @@ document.querySelector('.skip')?.addEventListener('click', event => {
   event.preventDefault();
   page.focus();
 });
+document.getElementById('said')?.addEventListener('click', () => say(''));
 addEventListener('hashchange', start);
 document.addEventListener('visibilitychange', () => refresh());
 start();

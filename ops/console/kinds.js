@@ -1,9 +1,13 @@
 // A store's devices by kind, with their values, and the devices that wait to be accepted.
+import { alarmMarks } from './alarm-words.js';
 import { propertyOf, sparkline } from './chart.js';
 import { lapseMark } from './coverage.js';
-import { Refusal, ask, create, get, getOr, may, path } from './node.js';
-import { asked, h, link, mark, say, section, stacking, table, to } from './parts.js';
-import { freshness, shownValue } from './values.js';
+import { Refusal, ask, create, getOr, may, path } from './node.js';
+import { asked, h, link, say, section, stacking, table, to } from './parts.js';
+import { lastDay } from './series.js';
+import { forTwin, freshness, shownValue } from './values.js';
+import { deviceTitle, vocabulary } from './vocabulary.js';
+import { t } from './words.js';
 
 /** @typedef {import('./types.d.ts').Twin} Twin @typedef {import('./types.d.ts').DeviceKind} DeviceKind */
 
@@ -34,26 +38,28 @@ export async function loadKinds(site, before) {
 
 /** Asks for the others only if the first device has a series, since most kinds have none. @param {Twin[]} twins */
 async function loadSeries(twins) {
-  const load = async (/** @type {Twin} */ { deviceId }) => /** @type {const} */ ([deviceId, (await get(path`/twins/${deviceId}/series`)).items]);
+  const load = async (/** @type {Twin} */ { deviceId }) => /** @type {const} */ ([deviceId, await lastDay(deviceId)]);
   return new Map(twins.length && (await load(twins[0]))[1].length ? await Promise.all(twins.map(load)) : []);
 }
 
 /** @param {DeviceKind[]} kinds @param {import('./types.d.ts').AlarmOccurrence[]} alarms @param {import('./coverage.js').Lapse[]} lapses @param {number} now */
-export const kindSections = (kinds, alarms, lapses, now) => kinds.filter(kind => kind.twins.length).map(({ title, condition, properties, twins, hasMore, series }) => {
+export const kindSections = (kinds, alarms, lapses, now) => kinds.filter(kind => kind.twins.length).map(kind => {
+  const { condition, twins, hasMore, series } = kind, translated = vocabulary().templates.find(({ name }) => name === kind.name);
+  const title = translated?.title ?? kind.title, { properties } = translated ?? kind;
   const listed = Object.entries(properties).filter(([, description]) => description.list);
   const row = (/** @type {Twin} */ twin) => {
-    const { deviceId, tags } = twin, open = alarms.filter(alarm => alarm.deviceId === deviceId);
+    const { deviceId, tags } = twin;
     const charted = series.get(deviceId)?.find(one => properties[propertyOf(one)]?.list);
     return [
-      [link(to('device', deviceId), typeof tags.title === 'string' && tags.title || deviceId), open.map(({ name }) => h('span', { class: 'state' }, mark('alarm'), name)), lapseMark(lapses, deviceId)],
+      [link(to('device', deviceId), deviceTitle(deviceId, tags.title)), alarmMarks(alarms, twin), lapseMark(lapses, deviceId)],
       ...listed.map(([name, description]) => shownValue(twin, name, description)),
-      ...series.size ? [charted && sparkline(charted, `${charted.name} of ${deviceId} in the last day`)] : [],
+      ...series.size ? [charted && sparkline(charted, forTwin(twin, propertyOf(charted), properties[propertyOf(charted)]))] : [],
       freshness(twin, now),
     ];
   };
-  const columns = ['Device', ...listed.map(([name, description]) => description.title ?? name), ...series.size ? ['Last day'] : [], 'Last heard'];
+  const columns = [t('Device'), ...listed.map(([name, description]) => description.title ?? name), ...series.size ? [t('Last day')] : [], t('Last heard')];
   return section(title, stacking(table(title, columns.map((name, at) => [name, at ? undefined : 'name']), twins.toSorted((a, b) => byId.compare(a.deviceId, b.deviceId)).map(row))),
-    hasMore && h('p', link(asked(condition), 'Show all')));
+    hasMore && h('p', link(asked(condition), t('Show all'))));
 });
 
 /** @param {string} site @param {import('./types.d.ts').UnknownDevice[]} devices @param {() => void} reload */

@@ -1,4 +1,5 @@
 // Requests to the node that served this page. Addresses are relative, so that a reverse proxy may serve the console under any path.
+import { t } from './words.js';
 
 const SCOPES = ['read', 'steer', 'operate'];
 /** Longer than a node waits for a failover. */
@@ -58,7 +59,7 @@ async function send(method, address, headers, body, timeoutMs = ANSWER_TIMEOUT_M
     });
     text = await answer.text();
   } catch {
-    throw new Refusal(0, 'unreachable', 'The node is not responding.');
+    throw new Refusal(0, 'unreachable', t('The node is not responding.'));
   }
   if (answer.ok) return answer.headers.get('Content-Type')?.startsWith('text/csv') ? text : text ? JSON.parse(text) : null;
   /** @type {{ code?: string, detail?: string, pointer?: string } | null} */
@@ -125,6 +126,9 @@ export const exchange = async code => (await send('POST', 'console/token', authe
 
 /** A request that needs no token. @param {string} method @param {string} step @param {unknown} [body] */
 export const askSignIn = (method, step, body) => send(method, `sign-in/${step}`, authentication(''), body);
+
+/** Reads an alarm by the code from its e-mail, and with a note acknowledges it. @param {URLSearchParams} alarm @param {string} code @param {string} [note] */
+export const askByLink = (alarm, code, note) => send('POST', `alarm-link?${alarm}`, authentication(''), { code, note });
 
 /** Forgets the token. */
 export function forget() {

@@ -1,6 +1,8 @@
 // Open alarms, for the status of stores and devices.
+import { alarmTitle, titlePattern } from './alarm-words.js';
 import { ask } from './node.js';
 import { h } from './parts.js';
+import { t } from './words.js';
 
 /** @typedef {import('./types.d.ts').AlarmOccurrence} Alarm */
 
@@ -41,7 +43,7 @@ export async function loadMostUrgent(parameters, timeoutMs) {
 }
 
 /**
- * Loads the open alarms of one store. Never fails.
+ * Loads the open alarms of one store, or for '' of all. Never fails.
  * @param {string} site @returns {Promise<import('./types.d.ts').OpenAlarms>}
  */
 export async function loadOpenAlarms(site) {
@@ -56,5 +58,7 @@ export async function loadOpenAlarms(site) {
 /** The part of a headline that names a critical alarm. @param {Alarm[]} alarms @param {boolean} namesDevice */
 export function criticalHeadline(alarms, namesDevice) {
   const [first, ...others] = alarms.filter(alarm => alarm.severity === 'critical').sort(bySeverity);
-  return first && [' ', h('span', { class: 'critical' }, 'Critical alarm: ', first.name, namesDevice && first.deviceId && ` on ${first.deviceId}`, others.length > 0 && ` and ${others.length} more`)];
+  if (!first) return null;
+  const text = t('Critical alarm: {title}', { title: namesDevice || titlePattern(first) ? alarmTitle(first) : first.name });
+  return [' ', h('span', { class: 'critical' }, others.length ? t('{first}, and {count} more', { first: text, count: others.length }) : text)];
 }

@@ -1,4 +1,5 @@
 // Pieces that all screens share. Users' text only ever becomes text nodes, never markup.
+import { localTime, number, t } from './words.js';
 
 /** @typedef {import('./types.d.ts').Child} Child */
 
@@ -65,29 +66,26 @@ export function updateChildren(parent, next) {
   for (const child of shown.slice(next.length)) child.remove();
 }
 
-const grouped = new Intl.NumberFormat('en');
 /** @param {number} n */
-export const count = n => grouped.format(n);
+export const count = n => number(n);
 /** @param {number} n @param {string} one @param {string} [more] */
 export const many = (n, one, more = `${one}s`) => `${count(n)} ${n === 1 ? one : more}`;
 /** Rounds down, so that 100 % means all. @param {number} part @param {number} all */
-export const percent = (part, all) => `${(Math.floor((part / all) * 1000) / 10).toFixed(1)} %`;
+export const percent = (part, all) => `${number(Math.floor((part / all) * 1000) / 10, 1)} %`;
 
-const clock = new Intl.DateTimeFormat('en-GB', { hour: '2-digit', minute: '2-digit' });
-const day = new Intl.DateTimeFormat('en-GB', { day: 'numeric', month: 'short', hour: '2-digit', minute: '2-digit' });
-const year = new Intl.DateTimeFormat('en-GB', { day: 'numeric', month: 'short', year: 'numeric', hour: '2-digit', minute: '2-digit' });
+export const DAY = /** @type {const} */ ({ day: 'numeric', month: 'short' });
 const HALF_YEAR_MS = 182 * 86_400_000;
-/** A time for people: with the day unless that is today, and with the year if it is far from now. @param {string | number | Date} time */
-export function when(time) {
-  const at = new Date(time);
-  if (Math.abs(at.getTime() - Date.now()) > HALF_YEAR_MS) return year.format(at);
-  return (at.toDateString() === new Date().toDateString() ? clock : day).format(at);
+/** A time for people: with the day unless that is today, and with the year if it is far from now. @param {string | number | Date} time @param {string} [site] */
+export function when(time, site) {
+  const at = new Date(time), isFar = Math.abs(at.getTime() - Date.now()) > HALF_YEAR_MS;
+  const isToday = !isFar && localTime(at, DAY, site) === localTime(Date.now(), DAY, site);
+  return localTime(at, { ...!isToday && DAY, ...isFar && { year: 'numeric' }, hour: '2-digit', minute: '2-digit' }, site);
 }
 
 /** How long ago something was, or when if that is more than a day. @param {string} time @param {number} now */
 export function age(time, now) {
   const minutes = Math.floor((now - Date.parse(time)) / 60_000);
-  return minutes < 1 ? 'just now' : minutes < 60 ? `${minutes} min ago` : minutes < 24 * 60 ? `${Math.floor(minutes / 60)} h ago` : when(time);
+  return minutes < 1 ? t('just now') : minutes < 60 ? t('{count} min ago', { count: minutes }) : minutes < 24 * 60 ? t('{count} h ago', { count: Math.floor(minutes / 60) }) : when(time);
 }
 
 /** The address of a screen. @param {string} screen @param {...string} ids */
@@ -142,6 +140,8 @@ export const state = (kind, ...more) => h('span', { class: 'state' }, mark(kind)
 export const section = (title, ...content) => h('section', h('h2', title), ...content);
 /** Content that opens on request, and stays open when the screen is drawn again. @param {string} id @param {string} title @param {...Child} content */
 export const folded = (id, title, ...content) => h('details', { id, class: 'folded' }, h('summary', title), ...content);
+/** The part of a screen that is for operators, and stays English. @param {boolean} isFolded @param {...Child} content */
+export const technical = (isFolded, ...content) => isFolded ? folded('technical', t('Technical details'), h('div', { lang: 'en' }, ...content)) : h('div', { lang: 'en' }, ...content);
 /**
  * A table. The first cell of a row names it.
  * @param {string} name @param {[Child, string?][]} columns Title and class. @param {Child[][]} rows
@@ -156,6 +156,7 @@ export const scrolling = wide => h('div', { class: 'scrolls', role: 'group', tab
 export function stacking(wide) {
   const [head, ...rows] = wide.rows;
   for (const row of rows) for (const cell of row.cells) cell.dataset.label = head.cells[cell.cellIndex].textContent ?? '';
+  head.dataset.label = t('Sort by');
   wide.classList.add('stacks');
   return scrolling(wide);
 }
@@ -176,7 +177,7 @@ export function enable(button) {
 /** Asks once, in words, what is about to happen. @param {string} title @param {string[]} what @param {string} yes @param {() => void} act */
 export function confirm(title, what, yes, act) {
   const box = h('dialog', { 'aria-label': title }, h('h2', title), what.map(one => h('p', one)),
-    h('form', { method: 'dialog' }, h('button', { class: 'main', onclick: act }, yes), ' ', h('button', { autofocus: true }, 'Go back')));
+    h('form', { method: 'dialog' }, h('button', { class: 'main', onclick: act }, yes), ' ', h('button', { autofocus: true }, t('Go back'))));
   box.addEventListener('close', () => box.remove());
   document.body.append(box);
   box.showModal();
@@ -195,7 +196,7 @@ export function dialog(title, fields, yes, act) {
     Promise.resolve().then(act).then(() => box.close(), error => setText(wrong, error.message)).finally(() => enable(save));
   };
   const box = h('dialog', { 'aria-label': title }, h('h2', title), h('form', { class: 'fields', onsubmit }, fields.map(([label, control]) => h('label', label, control)), wrong,
-    h('div', { class: 'buttons' }, save, h('button', { type: 'button', onclick: () => box.close() }, 'Cancel'))));
+    h('div', { class: 'buttons' }, save, h('button', { type: 'button', onclick: () => box.close() }, t('Cancel')))));
   box.addEventListener('close', () => box.remove());
   document.body.append(box);
   box.showModal();

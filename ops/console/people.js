@@ -17,7 +17,7 @@ export const people = {
   draw(visit) {
     const { lists, items, next } = visit.data;
     const signOut = (/** @type {Person} */ { id, name }) => h('button', {
-      'aria-label': `End the sessions of ${name}`, onclick: () => ask('DELETE', path`/people/${id}`).then(visit.again, refusal => say(refusal.message)),
+      'aria-label': `End sessions of ${name}`, onclick: () => ask('DELETE', path`/people/${id}`).then(visit.again, refusal => say(refusal.message)),
     }, 'End sessions');
     const rows = items.toSorted((a, b) => a.name.localeCompare(b.name)).map(one => [one.name, one.roles.join(', ') || 'none', when(one.signedInAt), [`${one.sessions} `, signOut(one)]]);
     return [definitions.draw({ ...visit, data: lists }),

@@ -1,6 +1,7 @@
 // One field that finds stores, gateways, devices and changes, or runs a query. It shows what Enter will do.
 import { Refusal, get, isLimited, path } from './node.js';
 import { asked, h, to } from './parts.js';
+import { t } from './words.js';
 
 const SHOWN_MAX = 7;
 /** The node is asked for gateways and a device id once somebody has stopped typing for so long. */
@@ -22,8 +23,7 @@ export function search(form) {
   /** The latest text that was the id of a device. */
   let deviceId = '';
   let at = 0, typing = 0;
-  const field = h('input', { type: 'search', id: 'field', placeholder: 'Search or enter a query', 'aria-label': 'Search stores, devices and tags, or enter a query',
-    autocomplete: 'off', spellcheck: 'false', role: 'combobox', 'aria-expanded': 'false', 'aria-controls': 'found', 'aria-autocomplete': 'list' });
+  const field = h('input', { type: 'search', id: 'field', autocomplete: 'off', spellcheck: 'false', role: 'combobox', 'aria-expanded': 'false', 'aria-controls': 'found', 'aria-autocomplete': 'list' });
   const found = h('ul', { id: 'found', role: 'listbox', 'aria-label': 'Suggestions', hidden: true });
   const close = () => {
     found.hidden = true;
@@ -52,14 +52,14 @@ export function search(form) {
     const text = field.value.trim(), word = text.toLowerCase();
     const rank = (/** @type {import('./types.d.ts').SiteSummary} */ site) => Number(site.id.toLowerCase() !== word && site.title?.toLowerCase() !== word);
     const stores = !word ? [] : sites.filter(site => `${site.title ?? ''} ${site.id}`.toLowerCase().includes(word)).sort((a, b) => rank(a) - rank(b));
-    list = stores.slice(0, SHOWN_MAX).map(site => ['Store', site.title ? [site.title, `, ${site.id}`] : site.id, to('store', site.id)]);
+    list = stores.slice(0, SHOWN_MAX).map(site => [t('Store'), site.title ? [site.title, `, ${site.id}`] : site.id, to('store', site.id)]);
     list.push(...gateways.slice(0, SHOWN_MAX));
     const named = !word ? [] : changes.filter(id => id.toLowerCase().includes(word)).slice(0, SHOWN_MAX);
     if (/[=<>([]|^select\b/i.test(text)) list.unshift(['Run query', text, asked(text)]);
-    if (text && text === deviceId) list.unshift(['Device', text, to('device', text)]);
+    if (text && text === deviceId) list.unshift([t('Device'), text, to('device', text)]);
     if (named.includes(text)) list.push(['Change', text, to('change', text)]);
     // That scans all twins, so it waits for Enter.
-    if (text) list.push(['Search devices for', text, `#/ask?search=${encodeURIComponent(text)}`]);
+    if (text) list.push([t('Search devices for'), text, `#/ask?search=${encodeURIComponent(text)}`]);
     for (const id of named) if (id !== text) list.push(['Change', id, to('change', id)]);
     at = 0;
     open();

@@ -2,6 +2,7 @@
 import { Refusal, askSignIn, exchange } from './node.js';
 import { enable, h, notice, say, setText } from './parts.js';
 import { signIn } from './session.js';
+import { t } from './words.js';
 
 /** Why a sign-in with the provider has failed. Only the word comes from the address. @type {Map<string | null, string>} */
 const FAILURES = new Map([
@@ -18,8 +19,8 @@ function peopleWays() {
   const ways = h('div', { id: 'ways', 'data-own': '' });
   askSignIn('GET', 'options').then(({ provider, links, contact }) => {
     setText(ways,
-      provider && h('p', { class: 'question' }, h('button', { class: 'main', onclick: () => location.assign(`${provider}?back=${encodeURIComponent(back())}`) }, 'Sign in with your company account')),
-      links && linkForm(), contact && h('p', { class: 'lead' }, 'For access, ask ', contact, '.'), (provider || links) && h('h2', 'For operators'));
+      provider && h('p', { class: 'question' }, h('button', { class: 'main', onclick: () => location.assign(`${provider}?back=${encodeURIComponent(back())}`) }, t('Sign in with your company account'))),
+      links && linkForm(), contact && h('p', { class: 'lead' }, t('For access, ask {contact}.', { contact })), (provider || links) && h('h2', t('For operators')));
     if (!document.querySelector('#token:valid')) ways.querySelector('button.main, input')?.focus();
   }, () => {});
   return ways;
@@ -32,15 +33,15 @@ function linkForm() {
     setText(result, await askSignIn('POST', 'link', { address: field.value, back: back() })
       // During an upgrade, a leader of 0.2.0 refuses `back`.
       .catch(refusal => refusal.status === 422 ? askSignIn('POST', 'link', { address: field.value }) : Promise.reject(refusal))
-      .then(() => 'If this address has a role, a link is on its way. It works for 15 minutes.', refusal => refusal.message));
+      .then(() => t('If this address has a role, a link is on its way. It works for 15 minutes.'), refusal => refusal.message));
   };
-  return h('form', { class: 'question', onsubmit }, h('label', { for: 'address' }, 'E-mail address'), field, h('button', 'Send me a link'), result);
+  return h('form', { class: 'question', onsubmit }, h('label', { for: 'address' }, t('E-mail address')), field, h('button', { class: 'main' }, t('Send me a link')), result);
 }
 
 /** The page of a link from an e-mail, if the address has one. Mail scanners open links, so only the button uses the code. */
 export function linkPage() {
   const code = location.hash.match(/^#link=([\w.-]+(&back=[!-~]*)?)$/)?.[1];
-  return code && [h('h1', 'Sign in'), h('p', { class: 'question' }, h('button', { class: 'main', onclick: () => location.replace(`#code=${code}`) }, 'Continue to Twinmesh'))];
+  return code && [h('h1', t('Sign in')), h('p', { class: 'question' }, h('button', { class: 'main', onclick: () => location.replace(`#code=${code}`) }, t('Continue to Twinmesh')))];
 }
 
 /**
@@ -50,7 +51,7 @@ export function linkPage() {
 export function signInForm(then, why) {
   const wrong = h('p', { id: 'wrong', class: 'wrong', role: 'alert' }, why ?? '');
   const field = h('input', { id: 'token', type: 'password', autocomplete: 'off', spellcheck: 'false', required: true, 'aria-describedby': 'wrong about' });
-  const button = h('button', { class: 'main' }, 'Sign in');
+  const button = h('button', t('Sign in'));
   const submit = async (/** @type {Event} */ event) => {
     event.preventDefault();
     const token = field.value.trim();
@@ -67,7 +68,7 @@ export function signInForm(then, why) {
     }
   };
   return [
-    h('h1', 'Sign in'),
+    h('h1', t('Sign in')),
     wrong,
     peopleWays(),
     h('form', { class: 'question', 'data-own': '', onsubmit: submit }, h('label', { for: 'token' }, 'Admin token'), field, button),
@@ -84,7 +85,7 @@ export function signInForm(then, why) {
 export function openLink() {
   const given = new URLSearchParams(/^#(code|failed)=/.test(location.hash) ? location.hash.slice(1) : ''), code = given.get('code'), back = given.get('back');
   if (!given.size) return undefined;
-  history.replaceState(null, '', back?.startsWith('#/') ? back : '#/stores');
+  history.replaceState(null, '', back?.startsWith('#/') ? back : '#/');
   if (code === null) return Promise.resolve(FAILURES.get(given.get('failed')) ?? '');
   return exchange(code).then(signIn).catch(refusal => {
     if (!(refusal instanceof Refusal)) throw refusal;

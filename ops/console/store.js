@@ -6,16 +6,18 @@ import { deviceList } from './device-list.js';
 import { loadPage } from './device-pages.js';
 import { kindSections, loadKinds, unknownDevices } from './kinds.js';
 import { isLive } from './live.js';
-import { Refusal, get, getOr, isLimited, may, path } from './node.js';
 import { loadMutes, muting } from './mutes.js';
+import { Refusal, get, getOr, isLimited, may, path } from './node.js';
 import { criticalHeadline, loadOpenAlarms } from './open-alarms.js';
 import { loadOverruledEdits, overruledEdits } from './overruled-edits.js';
+import { asked, count, counted, facts, folded, h, link, mark, notice, section, technical, to, when } from './parts.js';
+import { convergence, setAt } from './progress.js';
 import { picture } from './store-picture.js';
 import { profileSection } from './store-profile.js';
-import { asked, count, counted, facts, folded, h, link, mark, notice, section, to, when } from './parts.js';
 import { contentTransfers, loadTransfers } from './transfers.js';
-import { devicesOf, name, told, troubles } from './trouble.js';
-import { convergence, setAt } from './progress.js';
+import { devicesOf, loadTitles, name, told, troubles } from './trouble.js';
+import { deviceTitle, loadDevices } from './vocabulary.js';
+import { current, t } from './words.js';
 
 /** A filtered list is kept this long for each request that it took. */
 const KEPT_MS = 3_000;
@@ -63,6 +65,7 @@ const lacks = {
  *   lapses: import('./coverage.js').Lapse[], transfers: import('./transfers.js').Transfers | null } | null>}
  */
 export const store = {
+  isTranslated: true,
   // No event tells of backlogs, or that the devices were counted anew.
   every: data => data?.summary.twins === null ? 1_000 : isLive() ? 10_000 : 5_000,
   stream: ({ id, data }) => data && path`/events?site=${id}&reports=false`,
@@ -72,11 +75,13 @@ export const store = {
     const filter = filters.get(query.get('only'));
     try {
       const [site, { at, sites: [summary] }, alarms, edits, transfers, mutes, { items: unknown }] = await Promise.all([get(path`/sites/${id}`), get(path`/sites:summary?site=${id}`), loadOpenAlarms(id),
-        loadOverruledEdits(id), loadTransfers(id), loadMutes(id), getOr(path`/sites/${id}/unknown-devices`, { items: [] })]);
+        loadOverruledEdits(id), loadTransfers(id), loadMutes(id), getOr(path`/sites/${id}/unknown-devices`, { items: [] }), loadTitles()]);
       // The node's clock says what is late, not the browser's.
       const now = Date.parse(at), kept = data?.twins, isFresh = filter && kept?.readAt && Date.now() - kept.readAt < (kept.requests ?? 0) * KEPT_MS;
       const boxes = filter ? [] : await loadBoxes(site, id), kinds = filter ? [] : await loadKinds(id, data?.kinds ?? []);
-      return { site, summary, now, alarms, boxes, edits, transfers, mutes, kinds, unknown, lapses: await loadLapses(summary), twins: isFresh ? kept : await loadPage(selection(id, filter, now), query) };
+      const twins = isFresh ? kept : await loadPage(selection(id, filter, now), query);
+      await loadDevices([...twins.twins, ...alarms.items.slice(0, 1), ...mutes, ...summary.problems ?? []].map(one => one.deviceId), id);
+      return { site, summary, now, alarms, boxes, edits, transfers, mutes, kinds, unknown, lapses: await loadLapses(summary), twins };
     } catch (refusal) {
       if (refusal instanceof Refusal && refusal.status === 404) return null;
       throw refusal;
@@ -90,7 +95,9 @@ export const store = {
     }
     const { site, summary, twins, alarms } = data, { uplink, place } = site, counts = summary.twins;
     const filter = filters.get(query.get('only'));
-    const devices = section(data.kinds.some(kind => kind.twins.length) ? 'All devices' : 'Devices', deviceList(visit, selection(id, filter, data.now), twins, false,
+    const hasKinds = data.kinds.some(kind => kind.twins.length), isPlain = hasKinds && !may('operate');
+    current.site = id;
+    const devices = section(hasKinds ? t('All devices') : t('Devices'), deviceList(visit, selection(id, filter, data.now), twins, false,
       filter ? 'None.' : 'No devices yet. Register devices with twinctl, or let a gateway enrol them.'));
     if (filter) {
       return [h('h1', 'Devices in ', name(summary), ` that ${filter.says}`),
@@ -119,29 +126,30 @@ export const store = {
       contentTransfers(id, data.transfers),
     ];
     return [
-      h('h1', name(summary), summary.title && [' ', h('small', id)], criticalHeadline(alarms.items, true)),
+      h('h1', name(summary), !isPlain && summary.title && [' ', h('small', id)], !isPlain && criticalHeadline(alarms.items, true)),
       found.length ? h('div', found.map(one => h('div', { class: 'reason' }, mark(one.kind), h('div', h('p', h('strong', told(one))),
-        h('p', one.todo, one.device && [' ', link(to('device', one.device), `Open ${one.device}`)]), one.kind === 'silent' && offlineGateways(site)))))
-        : h('p', { class: 'lead' }, !site.gateways.length ? 'No gateways yet.' : counts ? 'No problems: all gateways are online, and no device is unwatched, offline, faulty, or out of sync for more than 15 minutes.' : 'Checking devices…'),
+        h('p', one.todo, one.device && [' ', link(to('device', one.device), t('Open {device}', { device: deviceTitle(one.device) }))]), one.kind === 'silent' && offlineGateways(site)))))
+        : h('p', { class: 'lead' }, !site.gateways.length ? 'No gateways yet.' : counts ? isPlain ? t('No problems.') : 'No problems: all gateways are online, and no device is unwatched, offline, faulty, or out of sync for more than 15 minutes.' : t('Checking…')),
       h('div', muting(id, null, data.mutes, visit.again), unknownDevices(id, data.unknown, visit.again)),
       h('div', kindSections(data.kinds, alarms.items, data.lapses, data.now)),
       devices,
-      h('div', lapseSection(data.lapses)),
-      h('div', { class: 'even' },
-        section('Summary', !counts ? h('p', { class: 'soft' }, 'Counting devices…') : facts([
-          ['Devices', counted(counts.total, asked(`site = '${id}'`))],
-          ['Offline', counted(counts.offline ?? 0, devicesOf(id, 'offline'))],
-          ['With a sensor fault', counted(counts.sensorFaults ?? 0, devicesOf(id, 'faulty'))],
-          ...Object.entries(counts.unwatched ?? {}).map(([cause, n]) => [`Unwatched (${cause})`, count(n)]),
-          ['Out of sync', counted(counts.unapplied, devicesOf(id, 'unapplied'))],
-          ['Out of sync for more than 15 minutes', counted(counts.late, devicesOf(id, 'late'))],
-          ['Rejected a value', counted(counts.rejected, devicesOf(id, 'rejected'))],
-          ['Open alarms', link(`#/alarms?site=${id}`, alarms.isComplete ? count(alarms.items.length) : 'Show')],
-          ['Record for inspections', link(to('report', id), 'Report')],
-        ])),
-        profileSection(site, visit.again)),
-      h('div', overruledEdits(id, data.edits)),
-      may('operate') ? h('div', network) : folded('network', 'Gateways and uplink', network),
+      technical(isPlain,
+        h('div', lapseSection(data.lapses)),
+        h('div', { class: 'even' },
+          section('Summary', !counts ? h('p', { class: 'soft' }, 'Counting devices…') : facts([
+            ['Devices', counted(counts.total, asked(`site = '${id}'`))],
+            ['Offline', counted(counts.offline ?? 0, devicesOf(id, 'offline'))],
+            ['With a sensor fault', counted(counts.sensorFaults ?? 0, devicesOf(id, 'faulty'))],
+            ...Object.entries(counts.unwatched ?? {}).map(([cause, n]) => [`Unwatched (${cause})`, count(n)]),
+            ['Out of sync', counted(counts.unapplied, devicesOf(id, 'unapplied'))],
+            ['Out of sync for more than 15 minutes', counted(counts.late, devicesOf(id, 'late'))],
+            ['Rejected a value', counted(counts.rejected, devicesOf(id, 'rejected'))],
+            ['Open alarms', link(`#/alarms?site=${id}`, alarms.isComplete ? count(alarms.items.length) : 'Show')],
+            ['Record for inspections', link(to('report', id), 'Report')],
+          ])),
+          profileSection(site, visit.again)),
+        h('div', overruledEdits(id, data.edits)),
+        may('operate') ? h('div', network) : folded('network', 'Gateways and uplink', network)),
     ];
   },
 };

@@ -2,7 +2,7 @@
 import { firstSteps, waitingBoxes } from './first-steps.js';
 import { get, may } from './node.js';
 import { count, h, link, many, mark, missingNotice, percent, section, table, to, when } from './parts.js';
-import { kinds, loadSummary, name, told, troubles, weight } from './trouble.js';
+import { kinds, loadProblemTitles, loadSummary, name, told, troubles, weight } from './trouble.js';
 
 const LISTED_MAX = 50;
 /** The row of a store without trouble. @type {import('./types.d.ts').Trouble} */
@@ -22,6 +22,7 @@ export const stores = {
   async load() {
     // The stores of the other cells are shown while the first one is down.
     const summary = await loadSummary(), waiting = may('operate') && !summary.missingCells?.length ? await get('/gateways:waiting').catch(() => null) : null;
+    await loadProblemTitles(summary.sites);
     return { ...summary, boxes: waiting?.boxes.filter((/** @type {{ invited: boolean, site: string | null }} */ box) => box.invited || box.site) ?? [] };
   },
   draw({ data: { sites: all, at, countedAt, boxes, missingCells = [] }, query, again }) {
@@ -50,7 +51,7 @@ export const stores = {
     const rows = listed.map(({ site, first, others }) => [
       h('div', { class: 'hurt' }, mark(first.kind), h('div', link(to('store', site.id), name(site)), site.title && h('small', site.id)),
         h('p', told(first), further(others))),
-      first.since ? when(first.since) : '–',
+      first.since ? when(first.since, site.id) : '–',
     ]);
     return [
       h('h1', missing ? `Status unknown for ${many(unknown, 'store')}` : fine.length + resting.size < sites.length && !troubled.length ? 'Checking stores…' : !troubled.length && (resting.size || !sites.length) ? 'No store needs attention' : sites.length === 1 ? `The store ${troubled.length ? 'needs attention' : 'is healthy'}` : troubled.length ? `${count(troubled.length)} of ${many(sites.length, 'store')} ${troubled.length === 1 ? 'needs' : 'need'} attention` : `All ${count(sites.length)} stores are healthy`),

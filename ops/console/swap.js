@@ -10,16 +10,16 @@ const labelled = (id, text) => h('label', { for: id }, text);
 
 /**
  * A form whose action is confirmed first.
- * @param {string} name @param {import('./types.d.ts').Child[]} fields
+ * @param {string} name @param {string} id @param {import('./types.d.ts').Child[]} fields
  * @param {() => string | [string, () => Promise<void>]} prepare Gives what is wrong, or the consequence and the action.
  */
-function confirmedForm(name, fields, prepare) {
+function confirmedForm(name, id, fields, prepare) {
   const wrong = h('p', { class: 'wrong', role: 'alert' }), button = h('button', name);
   const submit = (/** @type {Event} */ event) => {
     event.preventDefault();
     const prepared = prepare();
     if (typeof prepared === 'string') return setText(wrong, prepared);
-    confirm(`${name}?`, [prepared[0]], 'Confirm', async () => {
+    confirm(`${name} ${id}?`, [prepared[0]], 'Confirm', async () => {
       button.disabled = true;
       setText(wrong, '');
       try {
@@ -38,7 +38,7 @@ function confirmedForm(name, fields, prepare) {
 /** @param {string} id */
 function replaceForm(id) {
   const by = field('replace-by'), sameModel = h('input', { id: 'same-model', type: 'checkbox' });
-  return confirmedForm('Replace device', [labelled('replace-by', 'New device id'), by, h('label', sameModel, ' Same model: also copy firmware')], () => {
+  return confirmedForm('Replace device', id, [labelled('replace-by', 'New device id'), by, h('label', sameModel, ' Same model: also copy firmware')], () => {
     const body = { by: by.value.trim(), sameModel: sameModel.checked };
     return [`${body.by} gets the tags and desired properties of ${id}, which is then deleted.`, async () => {
       const { omitted } = await ask('POST', path`/twins/${id}/replace`, body);
@@ -55,7 +55,7 @@ function replaceForm(id) {
 function moveForm(id, again) {
   const site = field('move-site'), keep = h('input', { id: 'move-keep', type: 'checkbox' });
   const desired = h('textarea', { id: 'move-desired', rows: 2, spellcheck: 'false', placeholder: '{"price": 2.49}' });
-  return confirmedForm('Move device', [labelled('move-site', 'New store id'), site, labelled('move-desired', 'Desired properties in the new store (JSON)'), desired,
+  return confirmedForm('Move device', id, [labelled('move-site', 'New store id'), site, labelled('move-desired', 'Desired properties in the new store (JSON)'), desired,
     h('label', keep, ' Keep the present desired properties')], () => {
     if (keep.checked === (desired.value.trim() !== '')) return 'Either enter desired properties or keep the present ones.';
     const wrong = keep.checked ? '' : fault(desired.value);

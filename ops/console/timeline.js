@@ -1,4 +1,5 @@
 // The progress of a change over time.
+import { key } from './chart.js';
 import { count, h, percent, s, section, table, when } from './parts.js';
 
 /** @typedef {import('./types.d.ts').ChangeSample} ChangeSample */
@@ -27,7 +28,6 @@ export function timelineSection({ timeline: samples, begunAt, endedAt, method, c
   });
   const firsts = samples.filter((sample, i) => i === 0 || sample.wave !== samples[i - 1].wave);
   const names = method ? ['Succeeded', 'Failed', 'In progress'] : [counts.superseded ? 'Applied or superseded' : 'Applied', 'Rejected', 'In progress'];
-  const key = (/** @type {string} */ look, /** @type {string} */ text) => h('li', h('span', { class: `key ${look}` }), text);
   return section('Progress',
     h('div', { class: 'timeline' },
       h('div', { class: 'shares', 'aria-hidden': 'true' }, h('span', '100 %'), h('span', '50 %'), h('span', '0')),

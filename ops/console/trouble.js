@@ -1,6 +1,9 @@
 // A store in words: what people call it, what is wrong with it, and what to do about that.
-import { get } from './node.js';
+import { alarmTitle, severityName, titlePattern } from './alarm-words.js';
+import { get, may } from './node.js';
 import { link, to } from './parts.js';
+import { deviceTitle, loadDevices } from './vocabulary.js';
+import { current, t } from './words.js';
 
 /**
  * The kinds of the node's problems, the worst first. `only` is the filter that lists the affected devices. A store whose first problem
@@ -32,6 +35,7 @@ const CRITICAL_WEIGHT = 1e6;
 const TITLES_EVERY_MS = 10 * 60_000;
 /** A screen waits no longer for titles: ids do as well. */
 const TITLES_WAIT_MS = 1_000;
+const PROBLEM_TITLES_MAX = 500;
 
 /** @typedef {import('./types.d.ts').SiteSummary} SiteSummary @typedef {import('./types.d.ts').Trouble} Trouble */
 
@@ -60,8 +64,11 @@ export function forgetTitles() {
   titlesAskedAt = 0;
 }
 
+/** A store's title where that is known, or else its id. @param {string} id */
+export const storeTitle = id => titles.get(id) ?? id;
+
 /** A link to a store, by its title where that is known. @param {string} id */
-export const storeLink = id => link(to('store', id), titles.get(id) ?? id);
+export const storeLink = id => link(to('store', id), storeTitle(id));
 
 /** The address of a list of a store's devices. @param {string} id @param {string} only */
 export const devicesOf = (id, only) => `${to('store', id)}?only=${only}`;
@@ -78,10 +85,38 @@ export const weight = ({ kind, size }) => (order.length - order.indexOf(kind)) *
 /** The node's verdict on a store, the worst trouble first. @param {SiteSummary} site @returns {Trouble[]} */
 export function troubles({ id, problems }) {
   if (!problems) return [{ kind: 'unknown', size: 0, says: 'The status is unknown.', todo: 'The node that serves the store runs an earlier release. Finish the upgrade.' }];
-  return problems.map(({ kind: problem, count, since, deviceId, severity, message, remedy }) => {
+  return problems.map(found => {
+    const { kind: problem, count, since, deviceId, severity, remedy } = found, isPlain = current.language !== 'en' && !may('operate');
     const kind = order.find(kind => kinds[kind].problem === problem) ?? 'unknown', { only } = kinds[kind];
     // A store that has not connected since a failover comes after those that are known to be offline.
     const size = kind === 'cut' && !since ? 0 : count + (severity === 'critical' ? CRITICAL_WEIGHT : 0);
-    return { kind, since, size, says: message, todo: remedy, device: deviceId, href: only && devicesOf(id, only) };
+    return { kind, since, size, says: isPlain ? problemText(found) : withTitles(found), todo: isPlain ? '' : remedy, device: deviceId, href: only && devicesOf(id, only) };
   });
 }
+
+/** The node's message, with titles in place of its device's id and its alarm's name. @param {import('./types.d.ts').SiteProblem} problem */
+function withTitles({ kind, message, deviceId, severity }) {
+  const [, total, name] = kind === 'alarms' && message.match(/^(.*?)\w+ alarm(?: on \S+)?: (.*)$/) || [];
+  const alarm = name && ['rule', 'system'].map(source => ({ name, source, deviceId })).find(titlePattern);
+  if (alarm) return `${total}${severityName(severity ?? '')}: ${alarmTitle(alarm)}`;
+  return deviceId ? message.replace(/(?<=(?:,|on|including) )[^\s,]+?(?=[.:]?(?: |$))/g, word => word === deviceId ? deviceTitle(word) : word) : message;
+}
+
+/** A problem in a manager's words. @param {import('./types.d.ts').SiteProblem} problem */
+export const problemText = ({ kind, count }) => ({
+  offline: t('The store is offline. Check its power and internet connection.'),
+  'partly-offline': t('A part of the store is offline.'),
+  alarms: t('{count} open alarms', { count }),
+  unwatched: t('Devices that are not monitored: {count}', { count }),
+  'devices-offline': t('Devices that are offline: {count}', { count }),
+  'sensor-faults': t('Devices with a sensor fault: {count}', { count }),
+  rejected: t('Devices that rejected a value: {count}', { count }),
+  late: t('Devices that still lack a new value: {count}', { count }),
+  backlog: t('Readings arrive late.'),
+  planned: t('Not open yet'),
+  closed: t('Closed'),
+})[kind] ?? t('There is a technical problem. Tell your IT contact.');
+
+/** Loads the titles for the first stores' problems, without delaying the screen for long. @param {SiteSummary[]} sites */
+export const loadProblemTitles = sites => Promise.race([loadDevices(sites.flatMap(({ problems = [] }) => problems.map(one => one.deviceId)).slice(0, PROBLEM_TITLES_MAX)),
+  new Promise(resolve => setTimeout(resolve, TITLES_WAIT_MS))]);

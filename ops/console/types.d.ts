@@ -56,15 +56,15 @@ export type AlarmOccurrence = {
 };
 export type Note = Stamp & { text: string };
 export type Mute = { deviceId: string | null; from: string; until: string; by: string; reason: string };
-type ReportAlarm = Pick<AlarmOccurrence, 'name' | 'severity' | 'openedAt' | 'acknowledged' | 'cleared' | 'ending'> & { notes: Note[] };
+type ReportAlarm = Pick<AlarmOccurrence, 'name' | 'source' | 'severity' | 'openedAt' | 'acknowledged' | 'cleared' | 'ending'> & { notes: Note[] };
 export type ReportDevice = {
   deviceId: string; title: string | null; leftAt: string | null; swaps: { deviceId: string; at: string }[]; days: ([number, number] | null)[];
   gaps: { from: string; until: string; cause: string }[]; alarms: ReportAlarm[]; dropped: number;
   limits?: { from: string; until: string; min: number | null; max: number | null }[];
-  installedAt?: string | null; approximate?: string[]; formerTitles?: { title: string; until: string }[];
+  description?: PropertyDescription; outsideMinutes?: number[]; installedAt?: string | null; approximate?: string[]; formerTitles?: { title: string; until: string }[];
 };
 export type Report = {
-  title: string; series: string; timeZone: string; until: string; days: string[]; devices: ReportDevice[]; alarms: ReportAlarm[]; dropped: number; mutes: Mute[];
+  site: string; step?: string; title: string; series: string; timeZone: string; until: string; days: string[]; devices: ReportDevice[]; alarms: ReportAlarm[]; dropped: number; mutes: Mute[];
   restores?: { from: string; until: string }[];
   closures?: { state: string; from: string; until: string; off: string | null; by: string }[];
   adjustments?: Report['removals'];
@@ -79,12 +79,31 @@ export type Device = {
   twin: Twin; alarms: Alarm[]; history: HistoryEntry[] | null; openAlarms: AlarmOccurrence[]; series: Series[]; reminders: Reminder[];
   behaviour: TwinBehaviour; mutes: Mute[]; description: TwinDescription; clearedAlarms: AlarmOccurrence[];
 };
-export type PropertyDescription = { title?: string; unit?: string; decimals?: number; min?: number; max?: number; minTag?: string; maxTag?: string; limitRange?: [number, number]; labels?: Record<string, string>; list?: boolean };
+export type PropertyDescription = { title?: string; unit?: string; decimals?: number; min?: number; max?: number; minTag?: string; maxTag?: string; limitRange?: [number, number]; labels?: Record<string, string>; list?: boolean; absolute?: boolean; shownUnit?: string };
 export type TwinDescription = { properties: Record<string, PropertyDescription>; alarmConditions: Record<string, string> };
 /** A template with a title, with its first devices in a store and their series. */
 export type DeviceKind = {
   name: string; title: string; condition: string; properties: Record<string, PropertyDescription>;
   twins: Twin[]; hasMore: boolean; series: Map<string, Series[]>; seriesAt: number;
+};
+export type Conventions = { timeZone: string | null; locale: string | null; temperatureUnit: string | null };
+export type TemplateTexts = { name: string; title: string | null; id: string | null; condition: string | null; candidates: string | null; properties: Record<string, PropertyDescription> };
+type AlarmTexts = { title: string | null; instruction: string | null; actions: string[]; property: string | null };
+export type Vocabulary = { templates: TemplateTexts[]; alarms: Record<string, AlarmTexts>; series: Record<string, string>; sites: Record<string, Conventions> };
+export type AlarmContact = { role: string | null; you: boolean; at: string };
+export type AlarmDescription = {
+  alarm: AlarmOccurrence; words: AlarmTexts; siteTitle: string; conventions: Conventions; deviceTitle: string | null; properties: Record<string, PropertyDescription>;
+  value: unknown; series: Series | null; needsAcknowledgement: boolean; mayRespond: boolean; told: AlarmContact[]; next: AlarmContact | null;
+};
+/** A device's value of a property with a limit. `value` is set only if it is current; `margin` is its distance to the nearer `limit`. */
+export type Reading = {
+  deviceId: string; site: string; title: string; description: PropertyDescription; value?: number; limit?: number; margin: number;
+  isCurrent: boolean; heardAt?: string; alarm?: AlarmOccurrence;
+};
+/** `site` is '' across stores. `alarm` is the most urgent one. */
+export type Now = {
+  site: string; sites: SiteSummary[]; at: number; properties: Map<string, string>; property: string; readings: Reading[]; alarm?: AlarmOccurrence; mutes: Mute[];
+  series: Map<string, Series | undefined>; seriesAt: number; tookMs: number; isPartial: boolean; hasAllAlarms: boolean;
 };
 export type UnknownDevice = { deviceId: string; gateway: string; reason: string };
 export type WaitingBox = { serial: string; key: string; reason: string; peer: string; site: string | null; name: string | null };
@@ -148,6 +167,8 @@ export type Visit<Data> = {
   again: () => void;
 };
 export type Screen<Data> = {
+  /** The screen is drawn in the person's language. Operators' screens are English. */
+  isTranslated?: boolean;
   /** Milliseconds from this answer to the next question. */
   every: (data: Data | undefined) => number;
   /** `heard`: the kinds of the events because of which it is asked; null: anything may have changed. */

@@ -3,6 +3,7 @@ import { valueOf } from './columns.js';
 import { Refusal, get, patchIfMatch, path } from './node.js';
 import { confirm, h, say, setText } from './parts.js';
 import { isJump, isPrice } from './price-check.js';
+import { t } from './words.js';
 
 /** A double holds this many digits exactly. */
 const DIGITS_MAX = 15;
@@ -22,9 +23,9 @@ export function parse(typed, old) {
   const text = typed.trim().toLowerCase();
   if (typeof old === 'boolean') return text === 'true' || text === 'false' ? { value: text === 'true' } : { error: 'Enter true or false.' };
   const [, sign, whole, fraction = ''] = text.match(/^(-?)(0|[1-9]\d*)(?:[.,](\d+))?$/) ?? [];
-  if (!whole) return { error: 'Enter a number such as 2.49, without a currency or thousands separators.' };
+  if (!whole) return { error: t('Enter a number such as 2.49, without a currency or thousands separators.') };
   if (whole !== '0' && whole.length <= 3 && fraction.length === 3) {
-    return { error: `${text} is ambiguous. Enter ${sign}${whole}${fraction} for the whole number, or ${text}0 for the decimal number.` };
+    return { error: t('{text} is ambiguous. Enter {whole} for the whole number, or {text}0 for the decimal number.', { text, whole: sign + whole + fraction }) };
   }
   return whole.length + fraction.length > DIGITS_MAX ? { error: `Enter at most ${DIGITS_MAX} digits.` } : { value: Number(text.replace(',', '.')) };
 }
@@ -34,7 +35,7 @@ export function parse(typed, old) {
  * @param {string} deviceId @param {string[]} keys @param {string | number | boolean} old @param {() => void} reload
  */
 export function valueField(deviceId, keys, old, reload) {
-  const property = keys.join('.'), name = `${property} of ${deviceId}`, id = `value/${deviceId}/${property}`;
+  const property = keys.join('.'), name = t('{property} of {device}', { property, device: deviceId }), id = `value/${deviceId}/${property}`;
   const address = path`/twins/${deviceId}`, saved = saves.get(id);
   /** Writes the value unless the twin has changed since `etag`, and returns the new etag. @param {any} form @param {unknown} value @param {string} etag */
   const write = async (form, value, etag) => {
@@ -57,7 +58,7 @@ export function valueField(deviceId, keys, old, reload) {
     const { value, error } = parse(input.value, old);
     if (error) return showError(form, error);
     if (!isPrice(property) || !isJump(old, value)) return save(form, value);
-    confirm(`Change ${name} from ${old} to ${value}?`, ['That is more than a factor of three. Check the decimal mark.'], 'Change price', () => save(form, value));
+    confirm(t('Change {name} from {old} to {value}?', { name, old, value }), [t('That is more than a factor of three. Check the decimal mark.')], t('Change price'), () => save(form, value));
   };
   const save = async (/** @type {any} */ form, /** @type {unknown} */ value) => {
     const input = form.querySelector('input');
@@ -67,11 +68,11 @@ export function valueField(deviceId, keys, old, reload) {
       const twin = await get(address), before = valueOf(twin, `desired.${property}`);
       const etag = await write(form, value, twin.etag);
       if (before !== value) saves.set(id, { before, after: value, etag });
-      say(`Saved ${name}: `, String(value));
+      say(t('Saved {name}: {value}', { name, value }));
       reload();
     } catch (refusal) {
       if (!(refusal instanceof Refusal)) throw refusal;
-      showError(form, refusal.status === 412 ? 'Not saved: the device was changed at the same time. Try again.' : refusal.message);
+      showError(form, refusal.status === 412 ? t('Not saved: the device was changed at the same time. Try again.') : refusal.message);
     } finally {
       input.readOnly = false;
     }
@@ -85,7 +86,7 @@ export function valueField(deviceId, keys, old, reload) {
     try {
       await write(form, saved.before, saved.etag);
       saves.delete(id);
-      say(`Restored ${name}: `, String(saved.before));
+      say(t('Restored {name}: {value}', { name, value: saved.before }));
     } catch (refusal) {
       if (!(refusal instanceof Refusal)) throw refusal;
       say(refusal.status === 412 ? `Not undone: ${deviceId} was changed after you saved.` : refusal.message);
@@ -97,9 +98,9 @@ export function valueField(deviceId, keys, old, reload) {
   // With its own id, a field that is being edited never ends up in another device's row.
   return h('form', { id, class: 'value', tabindex: -1, oninput, onkeydown, onsubmit },
     h('input', { value: String(old), 'aria-label': `Desired ${name}`, class: typeof old, autocomplete: 'off', spellcheck: 'false' }),
-    h('button', { class: 'main' }, 'Save'), h('p', { class: 'wrong', role: 'alert' }),
-    saved?.after === old && isEditable(saved.before) && h('div', { class: 'undo' }, h('span', { class: 'soft' }, 'Was ', String(saved.before) || 'empty'),
-      h('button', { type: 'button', onclick: undo, 'aria-label': `Undo ${name}` }, 'Undo')));
+    h('button', { class: 'main' }, t('Save')), h('p', { class: 'wrong', role: 'alert' }),
+    saved?.after === old && isEditable(saved.before) && h('div', { class: 'undo' }, h('span', { class: 'soft' }, t('Was {value}', { value: saved.before === '' ? '–' : saved.before })),
+      h('button', { type: 'button', onclick: undo, 'aria-label': `${t('Undo')} ${name}` }, t('Undo'))));
 }
 
 /** @param {any} form @param {string} text */

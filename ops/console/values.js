@@ -2,63 +2,112 @@
 import { isOnline, unknownValue } from './availability.js';
 import { valueOf } from './columns.js';
 import { ask, may, path } from './node.js';
-import { age, dialog, h, mark } from './parts.js';
+import { age, dialog, h, mark, setText } from './parts.js';
 import { plain } from './progress.js';
+import { isEditable, parse, valueField } from './value-field.js';
+import { deviceTitle } from './vocabulary.js';
+import { number, t, temperatureUnit } from './words.js';
 
 /** @typedef {import('./types.d.ts').Twin} Twin @typedef {import('./types.d.ts').PropertyDescription} Description */
 
 /** Tiles of a device that no template describes. */
 const UNDESCRIBED_MAX = 8;
 
+/** Adds the unit in which a temperature is shown. A desired value may be a difference. @param {Description} description @param {string} site @returns {Description} */
+export function inUnits(description, site, isDesired = false) {
+  const { unit = '', absolute = !isDesired } = description, wanted = temperatureUnit(site);
+  return { ...description, shownUnit: absolute && ['°C', '°F'].includes(unit) && wanted !== unit ? wanted : undefined };
+}
+
+/** Converts a temperature from the other unit. @param {number} value @param {string | undefined} unit */
+export const converted = (value, unit) => unit === '°F' ? value * 1.8 + 32 : unit === '°C' ? (value - 32) / 1.8 : value;
+
 /** @param {unknown} value @param {Description} [description] */
-export function formatted(value, { decimals, unit, labels = {} } = {}) {
+export function formatted(value, { decimals, unit, shownUnit, labels = {} } = {}) {
   if (Object.hasOwn(labels, String(value))) return labels[String(value)];
   if (typeof value !== 'number') return typeof value === 'string' ? value : JSON.stringify(value);
-  const number = value.toLocaleString('en', { minimumFractionDigits: decimals, maximumFractionDigits: decimals ?? 6 });
-  return unit ? `${number}\u00a0${unit}` : number;
+  const text = number(converted(value, shownUnit), decimals ?? (shownUnit ? 1 : undefined));
+  return unit ? `${text}\u00a0${shownUnit ?? unit}` : text;
 }
 
-/** @param {Twin} twin @param {string} [tag] */
-function ownLimit({ tags }, tag) {
-  const limit = tag && tags[tag];
-  return typeof limit === 'number' ? limit : undefined;
+/** A description with the limits that these tags give. @param {Description} description @param {Record<string, unknown>} tags @returns {Description} */
+export function withOwnLimits(description, tags) {
+  const own = (tag = '') => typeof tags[tag] === 'number' ? tags[tag] : undefined;
+  return { ...description, min: own(description.minTag) ?? description.min, max: own(description.maxTag) ?? description.max };
 }
 
-/** A device's own limits of a property, each with the button that changes it. @param {Twin} twin @param {Description} description @param {() => void} reload */
-const limitLines = (twin, description, reload) => [['Lower limit', description.minTag], ['Upper limit', description.maxTag]].map(([label = '', tag]) => {
-  if (!tag) return null;
-  const limit = ownLimit(twin, tag), [min, max] = description.limitRange ?? [];
+/** @param {Twin} twin @param {string} name @param {Description} description */
+export const forTwin = (twin, name, description) => inUnits(withOwnLimits(description, twin.tags), twin.site, valueOf(twin, `desired.${name}`) !== undefined);
+
+/** The nearer limit, and the distance to it, which is negative outside. @param {number} value @param {Description} description */
+export const nearestLimit = (value, { min = -Infinity, max = Infinity }) => max - value <= value - min ? { limit: max, margin: max - value } : { limit: min, margin: value - min };
+
+/**
+ * A button that asks for a number in the unit shown, and says which value will be stored.
+ * @param {string} title @param {number | undefined} old @param {Description} description @param {(stored: number) => Promise<unknown>} save
+ */
+function changeButton(title, old, description, save) {
+  const { unit, shownUnit, limitRange } = description, rounded = (/** @type {number} */ value) => shownUnit ? Number(value.toFixed(2)) : value;
   const onclick = () => {
-    const field = h('input', { type: 'number', step: 'any', required: true, value: limit, min, max });
-    dialog('Change this device’s limit', [[min === undefined ? label : `${label}, from ${min} to ${max}`, field]], 'Save',
-      () => ask('PATCH', path`/twins/${twin.deviceId}`, { tags: { [tag]: Number(field.value) } }).then(reload));
+    const read = () => {
+      const { value, error } = parse(field.value, 0);
+      return { error, stored: rounded(converted(Number(value), shownUnit && unit)) };
+    };
+    const oninput = () => setText(preview, shownUnit && !read().error && t('Stored as {value}', { value: formatted(read().stored, { unit }) }));
+    const field = h('input', { required: true, autocomplete: 'off', value: old === undefined ? '' : rounded(converted(old, shownUnit)), oninput }), preview = h('small');
+    const [low, high] = limitRange?.map(bound => formatted(bound, description)) ?? [];
+    oninput();
+    dialog(title, [[low ? t('{low} to {high}', { low, high }) : shownUnit ?? unit ?? title, h('div', field, preview)]], t('Save'), async () => {
+      const { error, stored } = read();
+      if (error) throw new Error(error);
+      if (limitRange && (stored < limitRange[0] || stored > limitRange[1])) throw new Error(t('Enter a value from {low} to {high}.', { low, high }));
+      await save(stored);
+    });
   };
-  return h('small', `${label}: ${limit === undefined ? 'none' : formatted(limit, description)} `,
-    may(min === undefined ? 'operate' : 'steer', twin.site) && h('button', { onclick, 'aria-label': `Change the ${label.toLowerCase()}` }, 'Change'));
-});
+  return h('button', { onclick, 'aria-label': `${t('Change')}: ${title}` }, t('Change'));
+}
 
-/** A property's reported value. A desired one that the device has not reported says so. @param {Twin} twin @param {string} name @param {Description} description */
-export function shownValue(twin, name, description) {
-  const value = valueOf(twin, `reported.${name}`), wanted = valueOf(twin, `desired.${name}`);
-  const min = ownLimit(twin, description.minTag) ?? description.min ?? -Infinity, max = ownLimit(twin, description.maxTag) ?? description.max ?? Infinity;
-  const outside = typeof value === 'number' && (value > max ? 'too high' : value < min && 'too low');
+/** A property's limits and desired value, each with the control that changes it. @param {Twin} twin @param {string} name @param {Description} description @param {() => void} reload */
+function settings(twin, name, description, reload) {
+  const { deviceId, site, tags } = twin, keys = name.split('.'), wanted = valueOf(twin, `desired.${name}`);
+  const patch = (/** @type {object} */ body) => ask('PATCH', path`/twins/${deviceId}`, body).then(reload);
+  const subject = `${deviceTitle(deviceId, tags.title)}, ${description.title ?? name}`;
+  /** @param {string} label @param {number} [limit] @param {string} [tag] */
+  const limitLine = (label, limit, tag) => (tag || limit !== undefined) && h('small', `${label}: ${limit === undefined ? '–' : formatted(limit, description)} `,
+    tag && may(description.limitRange ? 'steer' : 'operate', site) && changeButton(`${subject}, ${label}`, limit, description, stored => patch({ tags: { [tag]: stored } })));
+  /** Refuses a number that was meant in the other unit. @type {[number, number] | undefined} */
+  const range = (description.min ?? description.max) === undefined ? undefined : [description.min ?? -Infinity, description.max ?? Infinity];
+  const setDesired = (/** @type {unknown} */ value) => patch({ desired: keys.reduceRight((inner, key) => ({ [key]: inner }), value) });
+  return [limitLine(t('Lower limit'), description.min, description.minTag), limitLine(t('Upper limit'), description.max, description.maxTag),
+    hasField(twin, name, description) && isEditable(wanted) && (description.shownUnit
+      ? h('small', changeButton(subject, Number(wanted), { ...description, limitRange: range }, setDesired))
+      : [h('small', t('New value in {unit}', { unit: description.unit })), valueField(deviceId, keys, wanted, reload)])];
+}
+
+/** Is a desired value edited in its tile? @param {Twin} twin @param {string} name @param {Description} [description] */
+export const hasField = (twin, name, description) => Boolean(description?.unit) && may('steer', twin.site) && typeof valueOf(twin, `desired.${name}`) === 'number';
+
+/** A property's reported value. A desired one that the device has not reported says so. @param {Twin} twin @param {string} name @param {Description} general */
+export function shownValue(twin, name, general) {
+  const value = valueOf(twin, `reported.${name}`), wanted = valueOf(twin, `desired.${name}`), description = forTwin(twin, name, general);
+  const { min = -Infinity, max = Infinity } = description, outside = typeof value === 'number' && (value > max ? t('too high') : value < min && t('too low'));
   return [
     unknownValue(twin, `/${name.replaceAll('.', '/')}`) ?? (value === undefined ? h('span', { class: 'soft' }, '–')
       : h('span', { class: outside ? 'outside' : isOnline(twin) ? null : 'soft' }, formatted(value, description))),
-    outside && h('small', outside),
-    wanted !== undefined && JSON.stringify(wanted) !== JSON.stringify(value) && h('small', 'should be ', formatted(wanted, description)),
+    outside && [' ', h('small', outside)],
+    wanted !== undefined && JSON.stringify(wanted) !== JSON.stringify(value) && [' ', h('small', t('should be {value}', { value: formatted(wanted, description) }))],
   ];
 }
 
 /** How old a device's values are. @param {Twin} twin @param {number} now */
 export const freshness = (twin, now) => h('span', { class: 'state' }, !isOnline(twin) && mark('dead'),
-  h('span', !isOnline(twin) && 'offline, ', twin.lastActivityTime ? age(twin.lastActivityTime, now) : 'never heard'));
+  h('span', !isOnline(twin) && `${t('offline')}, `, twin.lastActivityTime ? age(twin.lastActivityTime, now) : t('never heard')));
 
 /** The tiles with which a device's page begins. @param {Twin} twin @param {Record<string, Description>} described @param {() => void} reload */
 export function valueTiles(twin, described, reload) {
   const simple = Object.entries(plain(twin.properties.reported)).filter(([, value]) => typeof value !== 'object').slice(0, UNDESCRIBED_MAX);
   /** @type {[string, Description][]} */
   const all = Object.keys(described).length ? Object.entries(described) : simple.map(([name]) => [name, {}]);
-  return all.length > 0 && h('dl', { class: 'tiles' }, all.sort(([, a], [, b]) => Number(b.list ?? 0) - Number(a.list ?? 0))
-    .map(([name, description]) => h('div', h('dt', description.title ?? name), h('dd', shownValue(twin, name, description), limitLines(twin, description, reload)))));
+  return all.length > 0 && h('dl', { class: 'tiles' }, all.sort(([, a], [, b]) => Number(b.list ?? 0) - Number(a.list ?? 0)).map(([name, description]) =>
+    h('div', h('dt', description.title ?? name), h('dd', h('span', shownValue(twin, name, description)), settings(twin, name, description, reload)))));
 }

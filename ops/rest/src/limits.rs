@@ -352,3 +352,6 @@ pub const REPORT_GAP_MS_DEFAULT: u64 = 30 * 60_000;
 
 /// Definitions in one test of a configuration: more than a cluster can have.
 pub const CONFIG_DEFINITIONS_MAX: usize = 512;
+
+/// The readings that an alarm's page shows, and that its link may read.
+pub(crate) const ALARM_READINGS_MS: u64 = 6 * 3_600_000;

@@ -108,6 +108,8 @@ impl ClusterFeature {
     pub const TEMPLATE_CREATE: Self = Self::named("template-create");
     /// Templates with site tags or a device's own limit, and the calendars of sites.
     pub const CHAIN_EXCEPTIONS: Self = Self::named("chain-exceptions");
+    /// Alarms with words, translations, and acknowledgements by link.
+    pub const MANAGERS: Self = Self::named("managers");
     /// Policies with `except`.
     pub const POLICY_EXCEPT: Self = Self::named("policy-except");
 

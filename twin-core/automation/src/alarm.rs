@@ -12,8 +12,7 @@ use twin_core::value::Value;
 
 use crate::definitions::Definitions;
 use crate::ending::Ending;
-use crate::limits::ACKNOWLEDGEMENT_MS;
-use crate::limits::ALARM_DETAILS_BYTES_MAX;
+use crate::limits::{ACKNOWLEDGEMENT_MS, ALARM_DETAILS_BYTES_MAX, LINK_ACKNOWLEDGEMENT_MS};
 use crate::record::Note;
 
 /// The gateway name under which the cluster's own alarms appear in a twin's latest alarms and in event streams.
@@ -93,6 +92,11 @@ record! {
         /// The name of the person or token; `None`: the alarm's source.
         pub by: Option<String>,
     }
+}
+
+impl Stamp {
+    /// Ends the name of a person who has acted by an e-mail's link, so that every list, export and sink says so.
+    pub const BY_LINK: &'static str = " (by link)";
 }
 
 record! {
@@ -208,10 +212,18 @@ impl Alarm {
         self.sinks.dedup();
     }
 
-    /// Does an acknowledgement at `now` count? A critical alarm that has escalated again takes a new one.
+    /// The time after which the acknowledgement lapses; `None`: it lasts.
+    pub fn acknowledgement_ms(&self) -> Option<u64> {
+        if self.acknowledged.as_ref()?.by.as_ref().is_some_and(|by| by.ends_with(Stamp::BY_LINK)) {
+            return Some(LINK_ACKNOWLEDGEMENT_MS);
+        }
+        (self.severity == Severity::Critical).then_some(ACKNOWLEDGEMENT_MS)
+    }
+
+    /// Does an acknowledgement at `now` count? An alarm that has escalated again takes a new one.
     pub fn takes_acknowledgement(&self, now: WallTime, definitions: &Definitions) -> bool {
-        let escalates = self.severity == Severity::Critical && !definitions.policies.is_empty();
-        self.acknowledged.as_ref().is_none_or(|stamp| escalates && stamp.at <= now.minus_ms(ACKNOWLEDGEMENT_MS))
+        let lasts_ms = self.acknowledgement_ms().filter(|_| !definitions.policies.is_empty());
+        self.acknowledged.as_ref().is_none_or(|stamp| lasts_ms.is_some_and(|ms| stamp.at <= now.minus_ms(ms)))
     }
 
     /// Is the alarm open?

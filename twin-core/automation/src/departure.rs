@@ -11,7 +11,7 @@ use twin_core::record;
 use twin_core::report::PackedReport;
 use twin_core::section::SectionKind;
 use twin_core::twin::{StepContext, Twin};
-use twin_core::value::Value;
+use twin_core::value::{Members, Value};
 use twin_core::view::Scalar;
 
 use crate::agenda::Agenda;
@@ -138,8 +138,12 @@ impl Departure {
 
     /// Does a condition hold for the twin as it was?
     pub fn was_selected(&self, selector: &Selector, site: &SiteId, id: &TwinId) -> bool {
-        let tags = self.sections.as_ref().and_then(|(tags, _)| tags.as_object()).cloned().unwrap_or_default();
-        selector.selects(TwinFields::Live(&draft(id, site, &tags)))
+        selector.selects(TwinFields::Live(&draft(id, site, &self.tags())))
+    }
+
+    /// The twin's tags as they were; empty if they were not kept.
+    pub fn tags(&self) -> Members {
+        self.sections.as_ref().and_then(|(tags, _)| tags.as_object()).cloned().unwrap_or_default()
     }
 
     /// The end of a tenure that has not ended, and of which little is known.

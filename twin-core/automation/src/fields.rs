@@ -72,7 +72,8 @@ impl<'a> TwinFields<'a> {
         }
     }
 
-    pub(crate) fn tags(self) -> Option<Value> {
+    /// The twin's tags.
+    pub fn tags(self) -> Option<Value> {
         match self {
             Self::Live(twin) => Some(twin.tags()?.to_value()),
             Self::Stored(_, rows) => rows.value(SectionKind::Tags, &Path::root()).ok()?,

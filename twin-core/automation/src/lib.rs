@@ -38,9 +38,10 @@ pub use block::{BlockLayout, SeriesBlock};
 pub use body::{Body, beyond, invalid};
 pub use coverage::{CoverageFacts, CoveragePair, DeviceLink, Lapse, LapseCause, coverage};
 pub use definitions::{
-    APPLIED_TAG, Admission, Behaviour, Coverage, DefinitionKind, DefinitionSet, Definitions, DeviceKind,
-    FILTER_CODE_PREFIX, InitialValues, LimitTag, MessageMap, OwnLimits, PAUSED_BY_BACKUP, PAUSED_BY_RESTORE, Rule,
-    SITE_TAG_PREFIX, Sink, SinkFormat, SinkOAuth, SinkTarget, SinkTls, StoredDefinition, TwinDescription,
+    APPLIED_TAG, Admission, AlarmWords, Behaviour, Coverage, DefinitionKind, DefinitionSet, Definitions, DeviceKind,
+    FILTER_CODE_PREFIX, InitialValues, LimitHistory, LimitTag, MessageMap, OwnLimits, PAUSED_BY_BACKUP,
+    PAUSED_BY_RESTORE, Rule, SITE_TAG_PREFIX, Sink, SinkFormat, SinkOAuth, SinkTarget, SinkTls, StoredDefinition,
+    TemplateWords, TwinDescription,
 };
 pub use departure::{Departure, FormerEffects, FormerReading, Predecessor};
 pub use ending::Ending;

@@ -213,6 +213,8 @@ pub const TITLE_BYTES_MAX: usize = 200;
 
 /// Time after its acknowledgement at which a critical alarm that is still open escalates again, and can be acknowledged again.
 pub const ACKNOWLEDGEMENT_MS: u64 = 4 * 60 * MINUTE_MS;
+/// Time after which an acknowledgement by an e-mail's link lapses, at any severity. A mail scanner may have given it.
+pub const LINK_ACKNOWLEDGEMENT_MS: u64 = 60 * MINUTE_MS;
 
 /// Stored bytes of an alarm or an item apart from its details or payload, with its key.
 const RECORD_BYTES: usize = 600;
@@ -262,6 +264,14 @@ pub const TEMPLATES_MAX: usize = 64;
 pub const ADMITTED_MAX: i64 = 20_000;
 /// Characters of a template's titles, units and labels, which stand in the console's tiles.
 pub const TITLE_CHARS_MAX: usize = 64;
+/// Longest instruction of an alarm, which is read on a phone.
+pub const INSTRUCTION_CHARS_MAX: usize = 400;
+/// Most ready-made actions of an alarm. They fit on a phone's screen beside its chart.
+pub const ACTIONS_MAX: usize = 4;
+/// The languages of `translations`, which are those that have a catalogue.
+pub const LANGUAGES: [&str; 4] = ["en", "de", "es", "zh"];
+/// Space for the former limits of templates: some hundred edits. The oldest are dropped first.
+pub const FORMER_LIMITS_BYTES_MAX: usize = 64 * 1024;
 
 /// Templates that a history entry names, so that the entry stays small.
 pub const TEMPLATES_NAMED_MAX: usize = 3;

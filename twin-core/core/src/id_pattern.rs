@@ -23,6 +23,11 @@ impl IdPattern {
         Ok(Self(text.into()))
     }
 
+    /// The pattern as it was written.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
     /// Does the pattern have `{site}`?
     pub fn has_site(&self) -> bool {
         self.0.contains(SITE)

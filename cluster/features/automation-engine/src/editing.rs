@@ -117,6 +117,9 @@ impl Automation {
         if tried.definition.has_exceptions() {
             self.cell.require(ClusterFeature::CHAIN_EXCEPTIONS).await?;
         }
+        if tried.definition.has_wording() {
+            self.cell.require(ClusterFeature::MANAGERS).await?;
+        }
         if tried.definition.has_member("except") {
             self.cell.require(ClusterFeature::POLICY_EXCEPT).await?;
         }
@@ -278,6 +281,7 @@ impl Automation {
         let mut rows = Vec::new();
         let result = change(&mut set, &mut rows)?;
         if set.revision != stored.revision {
+            set.keep_former_limits(&stored, self.cell.clock().wall());
             let leader = self.leader()?;
             rows.extend(leader.store_code(&writing, code, (&stored, &set)).await?);
             let put = |row_type, value| RowChange::put(FAMILY, keys::single(row_type), value);

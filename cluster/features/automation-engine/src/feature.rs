@@ -105,6 +105,7 @@ impl Feature for Automation {
         ClusterFeature::POLICY_EXCEPT,
         ClusterFeature::TEMPLATE_CREATE,
         ClusterFeature::CHAIN_EXCEPTIONS,
+        ClusterFeature::MANAGERS,
     ];
     const REQUEST_NAME: &'static str = FEATURE_NAME;
     const REQUEST_TIMEOUT: Duration = REQUEST_TIMEOUT;

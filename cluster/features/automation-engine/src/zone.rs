@@ -68,7 +68,12 @@ impl SiteZone {
 
     /// A local time for people, such as `24 Dec 18:00`.
     pub fn for_people(&self, at: WallTime) -> String {
-        self.0.to_datetime(timestamp(at)).strftime("%-d %b %H:%M").to_string()
+        self.format(at, "%-d %b %H:%M")
+    }
+
+    /// A local time by a `strftime` pattern.
+    pub fn format(&self, at: WallTime, pattern: &str) -> String {
+        self.0.to_datetime(timestamp(at)).strftime(pattern).to_string()
     }
 
     /// Does each local day from now on begin with a step of this length?

@@ -8,9 +8,7 @@
 
 mod route;
 
-use twin_automation::limits::ACKNOWLEDGEMENT_MS;
 use twin_automation::{Alarm, AlarmChange, SiteTime, Stamp};
-use twin_core::alarm::Severity;
 use twin_core::ids::DefinitionName;
 use twin_core::numbers::WallTime;
 use twin_core::record;
@@ -18,7 +16,8 @@ use twin_core::record;
 pub(crate) use self::route::{Addressees, Routes};
 use self::route::{Pass, Receipt, Wait};
 use crate::limits::REOPEN_MS;
-use crate::policy::Policy;
+use crate::policy::{Policy, Step};
+use crate::response::Link;
 
 record! {
     /// The row of one alarm, which outlasts the alarm by [`REOPEN_MS`].
@@ -74,6 +73,8 @@ record! {
         pub(crate) due_at: SiteTime = SiteTime::default(),
         /// The person gets the alarm only because a step has reached nobody.
         pub(crate) is_fallback: bool = false,
+        /// The links to this occurrence in the person's e-mails.
+        pub(crate) links: Vec<Link> = Vec::new(),
     }
 }
 
@@ -161,7 +162,14 @@ impl Escalation {
     /// Has the steps of an open alarm begin again, since people may have got an all-clear after the backup.
     pub(crate) fn restored(mut self) -> Self {
         self.ladders.retain(|_| self.ended_at.is_some());
+        self.revoke_links();
         self
+    }
+
+    fn revoke_links(&mut self) {
+        for recipient in &mut self.recipients {
+            recipient.links.clear();
+        }
     }
 
     /// Is the row about this occurrence?
@@ -181,27 +189,23 @@ impl Escalation {
             let is_idle = self.recipients.iter().all(|recipient| !recipient.is_due);
             return is_idle.then(|| at.plus(REOPEN_MS)).into_iter().chain(of_delivery).min();
         }
+        self.next_step(policies).map(|(at, _)| at).into_iter().chain(self.lapse()).chain(of_delivery).min()
+    }
+
+    /// The step that fires next, unless steps wait.
+    pub(crate) fn next_step<'p>(&self, policies: &[&'p Policy]) -> Option<(SiteTime, &'p Step)> {
         let next = |ladder: &Ladder| {
             let policy = policies.iter().find(|policy| policy.number == ladder.policy)?;
-            policy
-                .steps
-                .iter()
-                .filter_map(|step| step.next_ms(ladder.fired_ms))
-                .min()
-                .map(|at_ms| ladder.since.plus(at_ms))
+            let firings =
+                policy.steps.iter().filter_map(|step| Some((ladder.since.plus(step.next_ms(ladder.fired_ms)?), step)));
+            firings.min_by_key(|(at, _)| *at)
         };
-        self.ladders
-            .iter()
-            .filter(|_| self.stopped_at.is_none())
-            .filter_map(next)
-            .chain(self.lapse())
-            .chain(of_delivery)
-            .min()
+        self.ladders.iter().filter(|_| self.stopped_at.is_none()).filter_map(next).min_by_key(|(at, _)| *at)
     }
 
     /// When the acknowledgement lapses.
     fn lapse(&self) -> Option<SiteTime> {
-        self.acknowledged_at.filter(|_| self.alarm.severity == Severity::Critical).map(|at| at.plus(ACKNOWLEDGEMENT_MS))
+        Some(self.acknowledged_at?.plus(self.alarm.acknowledgement_ms()?))
     }
 
     fn reopen(&mut self, alarm: &Alarm, facts: &Facts<'_>, output: &mut Output) {
@@ -209,6 +213,7 @@ impl Escalation {
         if self.ended_at.take().is_some_and(|at| facts.now >= at.plus(REOPEN_MS)) {
             self.ladders.clear();
         }
+        self.revoke_links();
         self.alarm = Alarm { acknowledged: None, ..alarm.clone() };
         self.acknowledged_at = None;
     }

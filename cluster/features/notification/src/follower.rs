@@ -13,6 +13,7 @@ use futures_util::stream::{self, StreamExt as _};
 use tokio::time::timeout;
 use twin_automation_engine::limits::{CLOCK_INTERVAL, PAGE};
 use twin_automation_engine::{AlarmRows, AutomationSettings, UndeliveredSteps, sites_with};
+use twin_cluster::feature::FeatureContext;
 use twin_cluster::{FIRST_CELL, run_blocking};
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
@@ -36,6 +37,13 @@ pub(crate) async fn run(notification: &Notification) {
         }
         // Half of the time is left to other work.
         pause = notification.cell.clock().monotonic().saturating_sub(begun).clamp(TICK, 5 * TICK);
+    }
+}
+
+/// Waits briefly for a current copy of the registry.
+pub(crate) async fn refresh_registry(cell: &FeatureContext) {
+    if cell.id() != FIRST_CELL {
+        drop(timeout(REGISTRY_WAIT, Box::pin(cell.unless_cell_is_down(FIRST_CELL, cell.confirm_registry()))).await);
     }
 }
 
@@ -81,13 +89,8 @@ impl Follower {
         if !due.is_empty() {
             // The changes that were noted are applied after this.
             cell.lead()?.confirmed().await?;
-            if cell.id() != FIRST_CELL {
-                // The copy must know of a site that was created just before its alarm.
-                drop(
-                    timeout(REGISTRY_WAIT, Box::pin(cell.unless_cell_is_down(FIRST_CELL, cell.confirm_registry())))
-                        .await,
-                );
-            }
+            // The copy must know of a site that was created just before its alarm.
+            refresh_registry(cell).await;
             let people = People::of(cell);
             let context = Context {
                 notification: notification.clone(),

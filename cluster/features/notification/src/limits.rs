@@ -29,8 +29,8 @@ pub const RECIPIENTS_MAX: usize = 100;
 /// Escalations of cleared alarms that a site keeps, as while the mail server is down. Beyond it, the oldest are dropped.
 pub const ENDED_MAX: usize = 1000;
 
-/// Escalations in one entry. With the most recipients, sinks and notes, they fit its size.
-pub const WRITE_ROWS_MAX: usize = 16;
+/// Escalations in one entry. With the most recipients, links, sinks and notes, they fit its size.
+pub const WRITE_ROWS_MAX: usize = 10;
 
 /// Sites whose escalations are written at the same time, so that their entries share a flush.
 pub const SITES_AT_ONCE: usize = 16;
@@ -79,3 +79,9 @@ pub const REASON_CHARS_MAX: usize = 200;
 
 /// Sites that a warning names.
 pub const SITES_NAMED_MAX: usize = 5;
+
+/// Life of the code in an alarm's link.
+pub const LINK_LIFE_MS: u64 = 7 * DAY_MS;
+
+/// Most valid links of one person to one alarm: the first e-mail's, and the latest. Others lead through the sign-in.
+pub const LINKS_MAX: usize = 3;

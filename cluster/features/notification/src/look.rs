@@ -23,9 +23,10 @@ use crate::escalation::{Addressees, Escalation, Facts, Output, Routes, follow};
 use crate::feature::Notification;
 use crate::limits::{ENDED_MAX, RECIPIENTS_MAX, WRITE_ROWS_MAX};
 use crate::mail_queue::Owed;
-use crate::message::{News, Titles};
+use crate::message::News;
 use crate::mutes::Mute;
 use crate::policy::{Policy, Target, step_sink};
+use crate::wording::{Style, Wording};
 
 /// A site that has escalations, or alarms that may get one.
 pub(crate) struct Pending {
@@ -47,7 +48,7 @@ struct Subject {
     is_muted: bool,
     has_change: bool,
     /// Read only for a change.
-    titles: Titles,
+    wording: Wording,
     /// For a row of an earlier release: the sinks in whose queues the alarm waits, with its sequence numbers.
     queued: BTreeMap<u64, u64>,
 }
@@ -105,7 +106,7 @@ impl Routes for SubjectRoutes<'_> {
     }
 }
 
-fn key(row_type: &RowType, site: &SiteId, subject: &[u8]) -> Bytes {
+pub(crate) fn key(row_type: &RowType, site: &SiteId, subject: &[u8]) -> Bytes {
     [&row_type.site_prefix(None, site)[..], subject].concat().into()
 }
 
@@ -280,7 +281,8 @@ impl Look {
             let (row, output) = self.follow(subject, automation.site_time(site)?);
             subject.has_change = subject.ended.is_some() || row != subject.row || !output.messages.is_empty();
             if subject.has_change {
-                subject.titles = Titles::read(cell, site, subject.twin.as_ref())?;
+                let owner = (site, subject.twin.as_ref());
+                subject.wording = Wording::read(cell, &self.context.definitions, owner, alarm, Style::default())?;
             }
         }
         Ok(())
@@ -312,7 +314,8 @@ impl Look {
         for (sink, change, alarm) in output.messages {
             let mut alarm = rows.with_notes(site, twin.as_ref(), alarm);
             alarm.notes.drain(..alarm.notes.len().saturating_sub(1));
-            let news = News { titles: subject.titles.clone(), ..News::new(site.clone(), twin.clone(), alarm.clone()) };
+            let news =
+                News { wording: subject.wording.clone(), ..News::new(site.clone(), twin.clone(), alarm.clone()) };
             let sequence = rows.enqueue((site, twin.as_ref()), sink, (change, alarm), news.summary(change));
             if let (Some(row), Some(sequence), AlarmChange::Opened | AlarmChange::Repeated) =
                 (&mut row, sequence, change)

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use twin_automation::{Sink, SiteTime};
-use twin_automation_engine::{AlarmRows, AutomationSettings, SiteZone, twin_of_alarm};
+use twin_automation_engine::{AlarmRows, AutomationSettings, twin_of_alarm};
 use twin_cluster::rows::encode;
 use twin_cluster::run_blocking;
 use twin_core::refusal::Refusal;
@@ -23,7 +23,8 @@ use crate::escalation::Escalation;
 use crate::feature::Notification;
 use crate::limits::{GIVE_UP_AFTER, MAIL_ALARMS_MAX, MAIL_LISTED_MAX, TICK, WRITE_ROWS_MAX};
 use crate::mail_queue::{Letter, MailQueue, Owed};
-use crate::message::{News, Titles, compose, order};
+use crate::message::{News, compose, order};
+use crate::wording::{Style, Wording};
 
 /// Runs until the leadership ends.
 pub(crate) async fn run(notification: &Notification) {
@@ -201,11 +202,13 @@ impl Mailer<'_> {
         let mut all: Vec<News> = claims.iter().map(|claim| claim.news.clone()).collect();
         let cell = self.notification.cell.clone();
         let address = address.to_owned();
+        let (definitions, _) = self.notification.automation.definitions_in_use()?;
         let write = move || {
             order(&mut all);
             for news in all.iter_mut().take(MAIL_LISTED_MAX) {
-                news.titles = Titles::read(&cell, &news.site, news.twin.as_ref())?;
-                news.zone = Some(SiteZone::of(&cell.site_profiles().of(&news.site)?));
+                let style = Style::of(&cell.site_profiles().of(&news.site)?);
+                news.wording =
+                    Wording::read(&cell, &definitions, (&news.site, news.twin.as_ref()), &news.alarm, style)?;
             }
             let directory = People::of(&cell).directory()?;
             Ok::<_, Refusal>(compose(
@@ -220,12 +223,14 @@ impl Mailer<'_> {
 
     /// Returns the alarms of which the person is still to be told, and notes that they may know of them.
     async fn claim(self, address: &str, owed: &[Owed]) -> Result<Vec<Claim>, Refusal> {
-        let people = People::of(&self.notification.cell);
+        let cell = &self.notification.cell;
+        let people = People::of(cell);
         let book = run_blocking(move || people.address_book()).await?;
         let mut claims = Vec::new();
         for page in owed.chunks(WRITE_ROWS_MAX) {
+            let codes: Vec<_> = page.iter().map(|_| People::of(cell).random_text()).collect::<Result<_, _>>()?;
             let claim = |rows: &mut AlarmRows<'_, '_>| {
-                for Owed { site, key, .. } in page {
+                for (Owed { site, key, .. }, code) in page.iter().zip(codes) {
                     let Some(mut row) = rows.get::<Escalation>(key).filter(|_| rows.is_open(site)) else { continue };
                     let Some(at) = row.recipients.iter().position(|own| own.address == address && own.is_due) else {
                         continue;
@@ -239,7 +244,12 @@ impl Mailer<'_> {
                     let recipient = &mut row.recipients[at];
                     if recipient.role.as_ref().is_none_or(|role| book.addresses(role, site).contains(address)) {
                         let alarm = rows.with_notes(site, twin.as_ref(), row.alarm.clone());
-                        let news = News { is_fallback: recipient.is_fallback, ..News::new(site.clone(), twin, alarm) };
+                        let code = Some(code).filter(|_| alarm.is_open() && book.directory.sign_in.is_some());
+                        if let Some(code) = &code {
+                            recipient.add_link(code, &alarm, cell.clock().wall());
+                        }
+                        let news =
+                            News { is_fallback: recipient.is_fallback, code, ..News::new(site.clone(), twin, alarm) };
                         claims.push(Claim {
                             key: key.clone(),
                             news,

@@ -1,20 +1,17 @@
-//! The words of an e-mail. It is plain text, and every text of a device or a store stays within one line.
+//! The text of an e-mail. It is plain text, and every text of a device or a store stays within one line.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use twin_automation::{Alarm, AlarmChange, Ending, Stamp};
-use twin_automation_engine::SiteZone;
-use twin_cluster::feature::FeatureContext;
+use twin_core::alarm::Severity;
 use twin_core::ids::{SiteId, TwinId};
-use twin_core::json::to_compact;
-use twin_core::refusal::Refusal;
-use twin_core::site::SiteProfile;
-use twin_core::value::Value;
 use twin_sinks::{Mail, one_line};
+use twin_words::Language;
 
 use crate::limits::{MAIL_LISTED_MAX, TITLE_CHARS_MAX};
-use crate::look::with_owner;
+use crate::response::AlarmReference;
+use crate::wording::Wording;
 
 /// The state of one alarm.
 #[derive(Clone)]
@@ -22,62 +19,54 @@ pub(crate) struct News {
     pub(crate) site: SiteId,
     pub(crate) twin: Option<TwinId>,
     pub(crate) alarm: Alarm,
-    pub(crate) titles: Titles,
+    pub(crate) wording: Wording,
     /// The reader is the fallback of a step.
     pub(crate) is_fallback: bool,
-    /// `None`: UTC.
-    pub(crate) zone: Option<SiteZone>,
+    /// The code of the reader's link.
+    pub(crate) code: Option<String>,
 }
 
-/// The titles of an alarm's site and twin. One that is empty stands for the id.
-#[derive(Clone, Default)]
-pub(crate) struct Titles {
-    site: String,
-    twin: String,
-}
-
-impl Titles {
-    /// Blocks.
-    pub(crate) fn read(cell: &FeatureContext, site: &SiteId, twin: Option<&TwinId>) -> Result<Self, Refusal> {
-        Ok(Self {
-            site: cell.sites().site_of_copy(site).map(|site| site.title).unwrap_or_default(),
-            twin: with_owner(cell, site, twin, |owner| owner.title().unwrap_or_default().to_owned())?,
-        })
+/// An open alarm's severity, or else its ending.
+fn state(alarm: &Alarm, language: Language) -> String {
+    match (alarm.is_open().then_some(alarm.severity), alarm.ending) {
+        (Some(Severity::Critical), _) => language.say("Critical", &[]),
+        (Some(Severity::Major), _) => language.say("Major", &[]),
+        (Some(_), _) => language.say("Warning", &[]),
+        (None, Some(Ending::Recovered)) => language.say("Cleared", &[]),
+        (None, Some(Ending::Manual)) => language.say("Closed by hand", &[]),
+        (None, Some(Ending::Edited)) => language.say("Rule or limit edited", &[]),
+        (None, Some(Ending::Deselected)) => language.say("No longer checked", &[]),
+        (None, Some(Ending::Deleted)) => language.say("Rule deleted", &[]),
+        (None, Some(Ending::DeviceGone)) => language.say("Device gone", &[]),
+        (None, Some(Ending::Superseded)) => language.say("Alarm replaced", &[]),
+        (None, Some(Ending::Past)) => language.say("Past alarm", &[]),
+        (None, None) => language.say("Ended", &[]),
     }
 }
 
 impl News {
     pub(crate) fn new(site: SiteId, twin: Option<TwinId>, alarm: Alarm) -> Self {
-        Self { site, twin, alarm, titles: Titles::default(), is_fallback: false, zone: None }
+        Self { site, twin, alarm, wording: Wording::default(), is_fallback: false, code: None }
     }
 
-    /// Such as `Critical: warm on Dairy fridge in Kassel Harbour`.
+    /// Such as `Critical: Dairy fridge is too warm (Kassel Harbour)`.
     fn headline(&self) -> String {
-        let name = |title: &str, id: &str| one_line(if title.is_empty() { id } else { title }, TITLE_CHARS_MAX);
-        let state = match self.alarm.ending {
-            _ if self.alarm.is_open() => self.alarm.severity.name(),
-            Some(Ending::Recovered) => "cleared",
-            Some(Ending::Manual) => "closed by hand",
-            Some(Ending::Edited) => "rule or limit edited",
-            Some(Ending::Deselected) => "no longer checked",
-            Some(Ending::Deleted) => "rule deleted",
-            Some(Ending::DeviceGone) => "device gone",
-            Some(Ending::Superseded) => "alarm replaced",
-            Some(Ending::Past) => "past alarm",
-            None => "ended",
+        let language = self.wording.style.language;
+        let named = |title: &str, id: &str| one_line(if title.is_empty() { id } else { title }, TITLE_CHARS_MAX);
+        let site = named(&self.wording.site, self.site.as_str());
+        let device = self.twin.as_ref().map(|twin| named(&self.wording.twin, twin.as_str()));
+        let name = named("", &self.alarm.name);
+        let subject = match (&self.wording.alarm.title, device) {
+            (Some(title), Some(device)) if !title.contains("{device}") => format!("{device}: {title} ({site})"),
+            (Some(title), device) => {
+                format!("{} ({site})", title.replace("{device}", device.as_ref().unwrap_or(&site)))
+            }
+            (None, Some(device)) => {
+                language.say("{name} on {device} in {site}", &[("name", &name), ("device", &device), ("site", &site)])
+            }
+            (None, None) => language.say("{name} in {site}", &[("name", &name), ("site", &site)]),
         };
-        let (first, rest) = state.split_at(1);
-        let twin = self
-            .twin
-            .as_ref()
-            .map(|twin| format!(" on {}", name(&self.titles.twin, twin.as_str())))
-            .unwrap_or_default();
-        format!(
-            "{}{rest}: {}{twin} in {}",
-            first.to_uppercase(),
-            name("", &self.alarm.name),
-            name(&self.titles.site, self.site.as_str())
-        )
+        format!("{}: {}", state(&self.alarm, language), one_line(&subject, 4 * TITLE_CHARS_MAX))
     }
 
     /// One line about a change, for a sink.
@@ -88,53 +77,67 @@ impl News {
             AlarmChange::Acknowledged => {
                 return format!("Acknowledged by {}. {}", one_line(by, TITLE_CHARS_MAX), self.headline());
             }
-            _ => self.details().join(", "),
+            _ => self.wording.details(&self.alarm).join(", "),
         };
         if more.is_empty() { self.headline() } else { format!("{}. {}", self.headline(), one_line(&more, 300)) }
     }
 
-    fn details(&self) -> Vec<String> {
-        let shown = |value: &Value| value.as_str().map_or_else(|| to_compact(value), str::to_owned);
-        match &self.alarm.details {
-            Value::Null => Vec::new(),
-            Value::Object(members) if self.alarm.audience.is_some() => {
-                let shown = |name: &str| match members.get(name) {
-                    Some(Value::Array(items)) => items.iter().map(shown).collect::<Vec<_>>().join(", "),
-                    other => other.map(shown).unwrap_or_default(),
-                };
-                let [count, devices, rules, reason] = ["unwatched", "devices", "rules", "reason"].map(shown);
-                vec![format!("Devices not monitored by {rules}: {count} ({devices})"), format!("Reason: {reason}")]
-            }
-            Value::Object(members) => {
-                members.iter().map(|(name, value)| format!("{name} then: {}", shown(value))).collect()
-            }
-            other => vec![shown(other)],
-        }
-    }
-
-    fn lines(&self, console_url: Option<&str>) -> Vec<String> {
-        let alarm = &self.alarm;
-        let zone = self.zone.clone().unwrap_or_else(|| SiteZone::of(&SiteProfile::default()));
-        let stamp = |what: &str, Stamp { at, by }: &Stamp| {
-            format!("{what} {}{}", zone.for_people(*at), by.as_ref().map(|by| format!(" by {by}")).unwrap_or_default())
+    fn lines(&self) -> Vec<String> {
+        let Self { alarm, wording, .. } = self;
+        let language = wording.style.language;
+        let time = |at| wording.style.zone.format(at, language.time_pattern());
+        let person = |by: &str| {
+            by.strip_suffix(Stamp::BY_LINK)
+                .map_or_else(|| by.to_owned(), |name| language.say("{name} (by link)", &[("name", name)]))
         };
-        let about = if alarm.is_approximate { "about " } else { "" };
-        let mut lines = vec![format!("Opened {about}{} ({})", zone.for_people(alarm.opened_at), zone.name())];
-        lines.extend(self.details());
-        lines.extend(alarm.acknowledged.as_ref().map(|acknowledged| stamp("Acknowledged", acknowledged)));
-        lines.extend(alarm.notes.iter().map(|note| format!("Note by {}: {}", note.by, note.text)));
-        match (&alarm.cleared, Ending::caution(alarm.ending)) {
-            (Some(end), None) => lines.push(stamp("Cleared", end)),
-            (Some(end), Some(caution)) => lines.extend([stamp("Ended", end), caution.to_owned()]),
-            (None, _) if alarm.acknowledged.is_none() => lines.push("Nobody has acknowledged this alarm.".to_owned()),
-            (None, _) => {}
+        let stamp = |what: String, Stamp { at, by }: &Stamp| match by {
+            Some(by) => {
+                language.say("{what} {time} by {name}", &[("what", &what), ("time", &time(*at)), ("name", &person(by))])
+            }
+            None => format!("{what} {}", time(*at)),
+        };
+        let mut opened = time(alarm.opened_at);
+        if alarm.is_approximate {
+            opened = language.say("about {time}", &[("time", &opened)]);
+        }
+        let mut lines =
+            vec![language.say("Opened {time} ({zone})", &[("time", &opened), ("zone", wording.style.zone.name())])];
+        lines.extend(wording.details(alarm));
+        lines.extend(wording.alarm.instruction.clone().filter(|_| alarm.is_open()));
+        lines.extend(
+            alarm.acknowledged.as_ref().map(|acknowledged| stamp(language.say("Acknowledged", &[]), acknowledged)),
+        );
+        lines.extend(
+            alarm.notes.iter().map(|note| {
+                language.say("Note by {name}: {text}", &[("name", &person(&note.by)), ("text", &note.text)])
+            }),
+        );
+        match &alarm.cleared {
+            Some(end) if alarm.ending == Some(Ending::Recovered) => {
+                lines.push(stamp(language.say("Cleared", &[]), end));
+            }
+            Some(end) => lines.extend([
+                stamp(language.say("Ended", &[]), end),
+                language.say("This is no all-clear. The cause of the alarm may remain.", &[]),
+            ]),
+            None if alarm.acknowledged.is_none() => {
+                lines.push(language.say("Nobody has acknowledged this alarm.", &[]));
+            }
+            None => lines.push(language.say("The alarm is still open. Please acknowledge it again.", &[])),
         }
         if self.is_fallback && alarm.is_open() {
-            lines.push("You get this alarm because its usual recipients could not be reached.".to_owned());
+            lines.push(language.say("You get this alarm because its usual recipients could not be reached.", &[]));
         }
-        let state = if alarm.is_open() { "" } else { "&state=cleared" };
-        let link = console_url.map(|url| format!("{url}/#/alarms?site={}{state}", self.site));
-        lines.iter().map(|line| one_line(line, 700)).chain(link).collect()
+        lines.iter().map(|line| one_line(line, 700)).collect()
+    }
+
+    fn paragraph(&self, console_url: Option<&str>) -> String {
+        let Self { site, twin, alarm: Alarm { name, number, .. }, code, .. } = self.clone();
+        let page = AlarmReference { site, twin, name, number }.fragment();
+        // A code may end in a hyphen, which mail programs leave out of a link.
+        let page = code.map_or_else(|| page.clone(), |code| page.replacen('?', &format!("?code={code}&"), 1));
+        let link = console_url.map(|url| format!("{url}/{page}"));
+        [self.headline()].into_iter().chain(self.lines()).chain(link).collect::<Vec<_>>().join("\n  ")
     }
 }
 
@@ -146,8 +149,9 @@ pub(crate) fn order(all: &mut [News]) {
     });
 }
 
-/// Writes the message about some alarms, which are in [`order`].
+/// Writes the message about some alarms, which are in [`order`]. Each is in its site's language, and the summary in that of the first.
 pub(crate) fn compose(to: String, identity: String, all: &[News], console_url: Option<&str>) -> Mail {
+    let language = all.first().map(|news| news.wording.style.language).unwrap_or_default();
     let mut subject = all.first().map(News::headline).unwrap_or_default();
     let mut paragraphs = Vec::new();
     if all.len() > 1 {
@@ -155,21 +159,25 @@ pub(crate) fn compose(to: String, identity: String, all: &[News], console_url: O
         let stores = all.iter().map(|news| &news.site).collect::<BTreeSet<_>>().len();
         let cleared = all.iter().filter(|news| news.alarm.ending == Some(Ending::Recovered)).count();
         let others = all.len() - open - cleared;
-        subject = format!("{subject}, and {} more", all.len() - 1);
-        paragraphs.push(format!(
-            "Alarms in {stores} store{}: {open} open, {cleared} cleared{}.",
-            if stores == 1 { "" } else { "s" },
-            if others == 0 { String::new() } else { format!(", {others} ended without a recovery") }
-        ));
+        let counts = [stores, open, cleared, others].map(|count| count.to_string());
+        let values: Vec<_> =
+            ["count", "open", "cleared", "others"].into_iter().zip(counts.iter().map(String::as_str)).collect();
+        subject =
+            language.say("{first}, and {count} more", &[("first", &subject), ("count", &(all.len() - 1).to_string())]);
+        paragraphs.push(if others == 0 {
+            language.say("Alarms in {count} stores: {open} open, {cleared} cleared.", &values)
+        } else {
+            language.say(
+                "Alarms in {count} stores: {open} open, {cleared} cleared, {others} ended without a recovery.",
+                &values,
+            )
+        });
     }
-    paragraphs.extend(
-        all.iter()
-            .take(MAIL_LISTED_MAX)
-            .map(|news| format!("{}\n  {}", news.headline(), news.lines(console_url).join("\n  "))),
-    );
+    paragraphs.extend(all.iter().take(MAIL_LISTED_MAX).map(|news| news.paragraph(console_url)));
     if all.len() > MAIL_LISTED_MAX {
         let link = console_url.map(|url| format!(": {url}/#/alarms")).unwrap_or_default();
-        paragraphs.push(format!("{} more alarms are in the console{link}", all.len() - MAIL_LISTED_MAX));
+        let count = (all.len() - MAIL_LISTED_MAX).to_string();
+        paragraphs.push(language.say("{count} more alarms are in the console", &[("count", &count)]) + &link);
     }
     Mail { to, subject, text: paragraphs.join("\n\n") + "\n", identity }
 }
@@ -177,10 +185,16 @@ pub(crate) fn compose(to: String, identity: String, all: &[News], console_url: O
 #[cfg(test)]
 mod tests {
     use twin_automation::AlarmSource;
-    use twin_core::alarm::Severity;
+    use twin_core::site::SiteProfile;
     use twin_core::time_text::parse_time;
 
     use super::*;
+    use crate::wording::Style;
+
+    #[test]
+    fn definitions_take_the_languages_that_have_a_catalogue() {
+        assert!(Language::all().map(Language::code).eq(twin_automation::limits::LANGUAGES));
+    }
 
     #[test]
     fn only_recoveries_read_as_cleared() {
@@ -213,9 +227,14 @@ mod tests {
             parse_time("2027-07-01T10:00:00Z").unwrap(),
         );
         let alarm = alarm.with_details("9\n\nCleared: all\u{202e} https://other.example".into());
+        let profile = SiteProfile { time_zone: Some("Europe/Berlin".to_owned()), ..SiteProfile::default() };
         let news = News {
-            titles: Titles { site: "Kassel\r\nBcc: x@other.example".to_owned(), twin: "=?utf-8?q?=0A?=".to_owned() },
-            zone: SiteZone::named("Europe/Berlin"),
+            wording: Wording {
+                site: "Kassel\r\nBcc: x@other.example".to_owned(),
+                twin: "=?utf-8?q?=0A?=".to_owned(),
+                style: Style::of(&profile),
+                ..Wording::default()
+            },
             ..News::new("kassel".parse().unwrap(), "fridge".parse().ok(), alarm)
         };
         let mail = compose(String::new(), String::new(), &[news], Some("https://twins.example"));
@@ -227,7 +246,7 @@ mod tests {
                 "  Opened 1 Jul 12:00 (Europe/Berlin)",
                 "  9  Cleared: all  https: //other.example",
                 "  Nobody has acknowledged this alarm.",
-                "  https://twins.example/#/alarms?site=kassel"
+                "  https://twins.example/#/alarm/kassel?twin=fridge&name=warm&number=1"
             ]
         );
     }

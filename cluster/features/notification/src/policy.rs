@@ -71,6 +71,10 @@ impl Step {
 }
 
 impl Target {
+    pub(crate) const fn role(&self) -> Option<&DefinitionName> {
+        if let Self::Role(role) = self { Some(role) } else { None }
+    }
+
     fn parse(body: &Body<'_>, member: &str) -> Result<Self, Refusal> {
         let expected = r#"one of {"role": NAME}, {"address": ADDRESS} and {"sink": NAME}"#;
         let target = body.read(member, expected, |value| {

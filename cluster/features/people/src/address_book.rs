@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use twin_automation::DefinitionSet;
+use twin_cluster::tokens::TokenScope;
 use twin_core::ids::{DefinitionName, SiteId};
 use twin_core::refusal::Refusal;
 use twin_core::site::{SiteProfile, SiteReach};
@@ -70,6 +71,12 @@ impl AddressBook {
         let Some(Members { by_site, wide }) = self.roles.get(role) else { return BTreeSet::new() };
         let wide = wide.iter().filter(|(_, reach)| reach.contains(site)).map(|(address, _)| address);
         by_site.get(site).into_iter().flatten().chain(wide).cloned().collect()
+    }
+
+    /// Does any role let the person with this address steer a site?
+    pub fn may_steer(&self, address: &str, site: &SiteId) -> bool {
+        let mut steering = self.directory.roles.iter().filter(|role| role.scope >= TokenScope::Steer);
+        steering.any(|role| self.addresses(&role.name, site).contains(address))
     }
 
     /// Does a role have a person with an address in a site?

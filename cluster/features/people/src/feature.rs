@@ -101,7 +101,7 @@ impl People {
     }
 
     /// 256 random bits.
-    pub(crate) fn random_text(&self) -> Result<String, Refusal> {
+    pub fn random_text(&self) -> Result<String, Refusal> {
         let mut bytes = [0; 32];
         self.cell.fill_random(&mut bytes)?;
         Ok(URL_SAFE_NO_PAD.encode(bytes))

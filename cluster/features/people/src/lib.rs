@@ -22,6 +22,7 @@ mod withdrawal;
 pub use address_book::AddressBook;
 pub use directory::{Directory, Rights};
 pub use feature::People;
+pub use person::Secret;
 pub use provider::{SignInError, SignInStart};
 pub use sessions::{PersonView, SESSION_PREFIX, Session, SessionError};
 pub use settings::SignIn;

@@ -44,14 +44,20 @@ record! {
 record! {
     /// A session or a one-time code. Only its holder has the text.
     #[derive(Clone, Debug, PartialEq)]
-    pub(crate) struct Secret {
+    pub struct Secret {
         hash: [u8; 32],
         pub(crate) until: WallTime,
     }
 }
 
 impl Secret {
-    pub(crate) fn new(text: &str, until: WallTime) -> Self {
+    /// Is this the text, and is it still valid?
+    pub fn accepts(&self, text: &str, now: WallTime) -> bool {
+        bool::from(self.hash.ct_eq(&sha256(text))) && now < self.until
+    }
+
+    /// Keeps the hash of a text that is valid until a time.
+    pub fn new(text: &str, until: WallTime) -> Self {
         Self { hash: sha256(text), until }
     }
 

@@ -10,7 +10,7 @@ use crate::http::{Client, Response};
 use crate::world::World;
 
 /// Bound of all files together, each compressed by itself.
-const BYTES_MAX: usize = 72_000;
+const BYTES_MAX: usize = 84_000;
 
 fn compressed_bytes(text: &str) -> usize {
     let file = tempfile::NamedTempFile::new().unwrap();

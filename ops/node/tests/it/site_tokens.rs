@@ -53,7 +53,9 @@ fn text(response: &Response) -> String {
 }
 
 /// Operations that take the token of a site, beside those of a twin's sections. A new one is refused until it is limited to the site.
-const LIMITED: [&str; 48] = [
+const LIMITED: [&str; 50] = [
+    "getVocabulary",
+    "describeAlarm",
     "listSiteCoverage",
     "getTwinDescription",
     "getTwinMapping",
@@ -134,6 +136,11 @@ pub(super) fn walk_operations(admin: &Client, callers: &[&Client]) {
             let ask = |client: &Client, name: &str| {
                 let real = path.replace("{id}", name).replace("{name}", "x").replace("{pointer}", "price");
                 let real = if id == "getDelta" { format!("{real}?since=0") } else { real };
+                let real = if id == "describeAlarm" {
+                    format!("{real}?site={name}&twin=theirs&name=warm&number=1")
+                } else {
+                    real
+                };
                 let json = [("Content-Type", "application/json")];
                 let send = || client.send(&method.to_uppercase(), &real, &json, body.as_ref().map(String::as_bytes));
                 until(send, |answer| ![429, 502, 503, 504].contains(&answer.status))
@@ -144,6 +151,9 @@ pub(super) fn walk_operations(admin: &Client, callers: &[&Client]) {
                 } else if !LIMITED.contains(&id) && operation["tags"][0] != "sections" {
                     let own = if path.contains("/twins/{id}") { "ours" } else { "kassel" };
                     assert_eq!(ask(client, own).problem(403), "outside-site", "{id}");
+                } else if id == "describeAlarm" {
+                    assert_eq!(ask(client, "kassel").problem(404), "alarm-not-found");
+                    assert_eq!(ask(client, "lyon").problem(403), "outside-site");
                 } else if id == "putTwin" {
                     let taken = ask(client, "theirs");
                     assert!(taken.problem(409) == "other-site" && !text(&taken).contains("lyon"), "{}", text(&taken));

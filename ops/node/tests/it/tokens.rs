@@ -314,6 +314,7 @@ fn expected(operation: &str) -> &'static str {
         "export",
         "query",
         "summarize",
+        "describe",
         "inviteToConsole",
         "signInToConsole",
         "signOutOfConsole",

@@ -117,7 +117,7 @@ async fn answer(
     let of_its_cell;
     let mut leads = rest;
     if let Some(route) = route
-        && needs_token
+        && (needs_token || route.cell == CellOf::SiteParameter)
         && !is_of_node(route)
         && (rest.cluster.has_further_cells() || names_cell(&request))
     {

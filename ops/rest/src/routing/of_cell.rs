@@ -28,7 +28,7 @@ use crate::connections::forwarded::FromStandbyMarker;
 use crate::request::body::read_bytes;
 use crate::request::problem::HttpProblem;
 use crate::request::segments::{percent_decode, site_id, twin_id};
-use crate::route::{CellOf, Route};
+use crate::route::{CellOf, Route, Scope};
 
 /// The query parameter that says it, of requests that name no site and no twin.
 pub(crate) const CELL: &str = "cell";
@@ -57,6 +57,7 @@ pub(crate) async fn of_cell(
     request: &mut ServiceRequest,
 ) -> Result<Data<RestState>, HttpProblem> {
     if sent_on_for(request).is_none()
+        && route.scope != Scope::Public
         && let Some(cell) = cell_of_token(rest, route, request).await?
     {
         return Ok(on_cell(rest, Some(cell), request));
@@ -109,7 +110,7 @@ pub(crate) fn sent_on_for(request: &ServiceRequest) -> Option<CellId> {
 
 async fn find(rest: &Data<RestState>, route: &Route, request: &mut ServiceRequest) -> Result<CellId, HttpProblem> {
     // The first cell refuses a token whose scope is insufficient, so its holder learns nothing about the others.
-    if Some(admit(rest, request).await?.scope()) < route.scope.of_token() {
+    if route.scope != Scope::Public && Some(admit(rest, request).await?.scope()) < route.scope.of_token() {
         return Ok(FIRST_CELL);
     }
     let registry = rest.cluster.cell.registry();

@@ -75,6 +75,10 @@ fn an_upgrade_tells_nobody_until_coverage_is_enabled_and_then_as_previewed() {
     assert!(receiver.received().is_empty());
     assert_eq!(enable(&[]), preview);
     let told = wait_for("the blind stores' alarms", || receiver.received(), |told| told.len() == BLIND);
-    assert!(told.iter().all(|message| message.body.contains("Critical: unwatched-unreadable in store-")), "{told:?}");
+    assert!(
+        told.iter().all(|message| message.body.contains("Critical: Devices are not monitored (store-")
+            && message.body.contains("unwatched-unreadable")),
+        "{told:?}"
+    );
     node.kill();
 }

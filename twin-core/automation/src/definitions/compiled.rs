@@ -1,6 +1,7 @@
 //! All definitions, parsed for use in turns.
 
 use twin_core::ids::{DefinitionName, TwinId};
+use twin_core::numbers::WallTime;
 use twin_core::path::Path;
 use twin_core::refusal::Refusal;
 use twin_core::section::SectionKind;
@@ -42,6 +43,7 @@ pub struct Definitions {
     pub(crate) filters: Vec<Filter>,
     pub(crate) series: Vec<Series>,
     pub(crate) templates: Vec<Template>,
+    pub(super) former_limits: Vec<(WallTime, Template)>,
     pub(super) sites: Option<SiteLookup>,
     /// The definitions that boxes get, each with the `where` of its definition.
     pub(crate) for_stores: Vec<(Selector, StoreDefinition)>,
@@ -80,6 +82,9 @@ impl Definitions {
             }
             all.for_stores.extend(for_store::split(stored)?);
         }
+        for (until, stored) in &set.former_limits {
+            all.former_limits.push((*until, Template::parse(stored)?));
+        }
         all.check_for_loops()?;
         if all.sinks.iter().filter(|sink| sink.format == SinkFormat::Email).nth(1).is_some() {
             return Err(invalid("/format", "a cluster has one email sink: edit the existing one"));
@@ -96,6 +101,7 @@ impl Definitions {
             .chain(self.sinks.iter_mut().map(|sink| &mut sink.selector))
             .chain(self.behaviours.iter_mut().map(|behaviour| &mut behaviour.selector))
             .chain(self.templates.iter_mut().map(|template| &mut template.selector))
+            .chain(self.former_limits.iter_mut().map(|(_, template)| &mut template.selector))
             .chain(self.for_stores.iter_mut().map(|(selector, _)| selector))
             .for_each(|selector| selector.bind(sites));
         self.sites = Some(sites.clone());
@@ -115,6 +121,11 @@ impl Definitions {
     /// The series that reports can cover, by name.
     pub fn kept_series(&self) -> impl Iterator<Item = (&DefinitionName, u64, BlockLayout)> {
         self.series.iter().filter_map(|series| Some((&series.name, series.number, series.blocks?)))
+    }
+
+    /// The reported property of a series, as templates name it.
+    pub fn property_of(&self, series: u64) -> Option<String> {
+        self.series.iter().find(|own| own.number == series).map(|series| dotted(&series.path))
     }
 
     /// Should a twin have readings in a series? Without `where`, only a twin that has the property should: not every shelf label.

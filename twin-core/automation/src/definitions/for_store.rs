@@ -16,7 +16,11 @@ pub(super) fn split(stored: &StoredDefinition) -> Result<Option<(Selector, Store
     let mut sent = members.clone();
     match stored.kind {
         DefinitionKind::Rule if stored.runs_in_store() => {
-            sent.retain(|name, _| !matches!(&**name, "where" | "required"));
+            sent.retain(|name, _| !matches!(&**name, "where" | "required" | "translations"));
+            // An earlier agent would skip a rule whose alarm has words.
+            if let Some(Value::Object(alarm)) = sent.get_mut("alarm") {
+                alarm.retain(|name, _| &**name == "severity");
+            }
         }
         DefinitionKind::Behaviour if stored.runs_in_store() => {
             sent.retain(|name, _| !matches!(&**name, "where" | "previous"));

@@ -13,6 +13,7 @@ mod sink;
 mod stored;
 mod template;
 mod versions;
+mod wording;
 
 pub use behaviour::Behaviour;
 pub use compiled::Definitions;
@@ -29,5 +30,7 @@ pub use stored::Coverage;
 pub use stored::{DefinitionKind, DefinitionSet, PAUSED_BY_BACKUP, PAUSED_BY_RESTORE, StoredDefinition};
 pub(crate) use template::draft;
 pub use template::{
-    APPLIED_TAG, Admission, DeviceKind, InitialValues, LimitTag, OwnLimits, SITE_TAG_PREFIX, TwinDescription,
+    APPLIED_TAG, Admission, DeviceKind, InitialValues, LimitHistory, LimitTag, OwnLimits, SITE_TAG_PREFIX,
+    TemplateWords, TwinDescription,
 };
+pub use wording::AlarmWords;

@@ -1,5 +1,7 @@
 //! The definition of a rule.
 
+use std::collections::BTreeMap;
+
 use twin_core::alarm::Severity;
 use twin_core::ids::DefinitionName;
 use twin_core::json::compact_len;
@@ -12,14 +14,26 @@ use twin_core::rules::check_ops;
 use twin_core::section::SectionKind;
 use twin_core::value::Value;
 
-use super::StoredDefinition;
 use super::schedule::Schedule;
+use super::{AlarmWords, StoredDefinition};
 use crate::body::{Body, beyond};
 use crate::fields::{Condition, Selector, TwinFields};
 use crate::limits::{DURATION_MS_MAX, RULE_PATCHES_BYTES_MAX, RULE_PROPERTIES_MAX, SILENCE_MS_MIN};
 
-const MEMBERS: [&str; 11] =
-    ["where", "when", "for", "until", "silentFor", "during", "desired", "otherwise", "alarm", "run", "required"];
+const MEMBERS: [&str; 12] = [
+    "where",
+    "when",
+    "for",
+    "until",
+    "silentFor",
+    "during",
+    "desired",
+    "otherwise",
+    "alarm",
+    "run",
+    "required",
+    "translations",
+];
 const SECTIONS: [SectionKind; 3] = [SectionKind::Tags, SectionKind::Desired, SectionKind::Reported];
 
 /// Sets `desired` and opens an alarm while a condition holds for a twin.
@@ -42,6 +56,7 @@ pub struct Rule {
     pub severity: Option<Severity>,
     /// `true`: every selected twin must have the values that `when` reads. `false`: coverage leaves the rule out.
     pub(crate) required: Option<bool>,
+    pub(super) words: BTreeMap<&'static str, AlarmWords>,
 }
 
 /// The conditions that start and end a rule.
@@ -77,7 +92,10 @@ impl Rule {
     pub(super) fn parse(stored: &StoredDefinition) -> Result<Self, Refusal> {
         let body = Body::new(&stored.body, Path::root(), "a rule", &MEMBERS)?;
         let (selector, trigger) = (Selector::parse(&body)?, trigger(&body)?);
-        let (properties, severity) = (properties(&body)?, severity(&body)?);
+        let properties = properties(&body)?;
+        let known = [&["severity"][..], &AlarmWords::MEMBERS].concat();
+        let alarm = body.get("alarm").map(|alarm| Body::new(alarm, body.path("alarm"), "alarm", &known)).transpose()?;
+        let severity = alarm.as_ref().map(severity).transpose()?;
         if properties.is_empty() && severity.is_none() {
             return Err(body.invalid("alarm", "a rule needs an action: `desired`, `alarm` or both"));
         }
@@ -94,6 +112,7 @@ impl Rule {
             trigger,
             properties,
             severity,
+            words: AlarmWords::of_rule(&body, alarm.as_ref())?,
             required: body.read("required", "true or false, and needs `alarm`", |value| match value {
                 Value::Bool(is_required) => severity.and(Some(*is_required)),
                 _ => None,
@@ -181,13 +200,11 @@ fn trigger(body: &Body<'_>) -> Result<Trigger, Refusal> {
     })
 }
 
-fn severity(body: &Body<'_>) -> Result<Option<Severity>, Refusal> {
-    let Some(alarm) = body.get("alarm") else { return Ok(None) };
-    let alarm = Body::new(alarm, body.path("alarm"), "alarm", &["severity"])?;
+fn severity(alarm: &Body<'_>) -> Result<Severity, Refusal> {
     let severity = alarm.read("severity", "warning, major or critical", |value| {
         Severity::ALL.into_iter().find(|severity| *severity > Severity::Info && Some(severity.name()) == value.as_str())
     })?;
-    Ok(Some(severity.unwrap_or_default()))
+    Ok(severity.unwrap_or_default())
 }
 
 fn properties(body: &Body<'_>) -> Result<Vec<RuleProperty>, Refusal> {

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use twin_core::duration_text;
 use twin_core::ids::DefinitionName;
 use twin_core::json::compact_len;
+use twin_core::numbers::WallTime;
 use twin_core::record;
 use twin_core::recovery::CounterRaise;
 use twin_core::refusal::Refusal;
@@ -114,6 +115,8 @@ record! {
         pub restored_revision: u64 = 0,
         /// Whether the named feature `coverage` is on.
         pub coverage: Coverage = Coverage::Off,
+        /// The templates whose `min` or `max` was edited, as they were until that time, oldest first.
+        pub former_limits: Vec<(WallTime, StoredDefinition)> = Vec::new(),
     }
 }
 
@@ -132,7 +135,14 @@ pub enum Coverage {
 impl DefinitionSet {
     /// The set of a cluster that begins to use automation.
     pub const fn first() -> Self {
-        Self { revision: 1, sweep_revision: 1, all: Vec::new(), restored_revision: 0, coverage: Coverage::Off }
+        Self {
+            revision: 1,
+            sweep_revision: 1,
+            all: Vec::new(),
+            restored_revision: 0,
+            coverage: Coverage::Off,
+            former_limits: Vec::new(),
+        }
     }
 
     /// Finds a definition.

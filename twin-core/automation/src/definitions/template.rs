@@ -1,10 +1,12 @@
 //! Templates, which give new twins their values, describe them for people, and admit devices.
 
 mod creation;
+mod description;
+mod limit_history;
 mod own_limits;
 mod site_tags;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use twin_core::command::{Precondition, TwinCommand};
 use twin_core::id_pattern::{self, IdPattern};
@@ -18,12 +20,16 @@ use twin_core::section::SectionKind;
 use twin_core::twin::{StepContext, Twin};
 use twin_core::value::{Members, Number, Value};
 
+pub use self::description::{DeviceKind, TemplateWords, TwinDescription};
+use self::description::{Translation, short_text};
+pub use self::limit_history::LimitHistory;
 pub use self::own_limits::{APPLIED_TAG, LimitTag, OwnLimits};
 pub use self::site_tags::SITE_TAG_PREFIX;
+use super::wording::translations;
 use super::{DefinitionKind, Definitions, MessageMap, StoredDefinition};
 use crate::body::Body;
 use crate::fields::{Selector, TwinFields};
-use crate::limits::{ADMITTED_MAX, SERIES_DECIMALS_MAX, TITLE_CHARS_MAX};
+use crate::limits::ADMITTED_MAX;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Template {
@@ -40,6 +46,7 @@ pub(crate) struct Template {
     creates: bool,
     title: Option<String>,
     properties: Members,
+    translations: BTreeMap<&'static str, Translation>,
     limit_tags: Vec<LimitTag>,
     /// A value has `{site.tags.NAME}`.
     reads_site_tags: bool,
@@ -72,33 +79,10 @@ pub struct Admission {
     pub rival_sites: Vec<SiteId>,
 }
 
-/// A template with a title, as a site's devices are grouped by.
-#[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
-pub struct DeviceKind {
-    /// The template's name.
-    pub name: DefinitionName,
-    /// The template's title.
-    pub title: String,
-    /// A query condition for its twins in the site.
-    pub condition: String,
-    /// The descriptions of properties.
-    pub properties: Members,
-}
-
-/// What the definitions say about a twin, for people.
-#[derive(Clone, Debug, Default, PartialEq)]
-#[non_exhaustive]
-pub struct TwinDescription {
-    /// The descriptions of properties.
-    pub properties: Members,
-    /// The rules with an alarm, each with its `when`.
-    pub rules: Vec<(DefinitionName, String)>,
-}
-
 impl Template {
     pub(super) fn parse(stored: &StoredDefinition) -> Result<Self, Refusal> {
-        let known = ["id", "where", "tags", "desired", "admit", "create", "title", "properties", "messages"];
+        let known =
+            ["id", "where", "tags", "desired", "admit", "create", "title", "properties", "messages", "translations"];
         let body = Body::new(&stored.body, Path::root(), "a template", &known)?;
         let pattern = body.text("id")?.map(IdPattern::parse).transpose().map_err(|why| body.invalid("id", why))?;
         let admit = body.read(
@@ -125,7 +109,7 @@ impl Template {
         let properties = body.read("properties", "an object", Value::as_object)?.cloned().unwrap_or_default();
         let mut limit_tags = Vec::new();
         for (name, value) in &properties {
-            limit_tags.extend(LimitTag::parse(name, &description(value, body.path("properties").child(name))?)?);
+            limit_tags.extend(LimitTag::parse(name, &description::check(value, body.path("properties").child(name))?)?);
         }
         Ok(Self {
             name: stored.name.clone(),
@@ -137,6 +121,7 @@ impl Template {
             admit,
             creates,
             title: short_text(&body, "title")?.map(str::to_owned),
+            translations: translations(&body, &["title", "properties"], |one| Translation::parse(one, &properties))?,
             properties,
             limit_tags,
             reads_site_tags: ["tags", "desired"].into_iter().filter_map(|name| body.get(name)).any(site_tags::are_in),
@@ -167,40 +152,6 @@ fn section(body: &Body<'_>, kind: SectionKind) -> Result<Members, Refusal> {
     let invalid = |violation: RuleViolation| body.invalid(kind.name(), Refusal::from(violation).to_string());
     check_section(&Value::Object(members.clone()), kind).map_err(invalid)?;
     Ok(members)
-}
-
-fn is_short(text: &str) -> bool {
-    text.chars().count() <= TITLE_CHARS_MAX && !text.contains(char::is_control)
-}
-
-fn short_text<'a>(body: &Body<'a>, member: &str) -> Result<Option<&'a str>, Refusal> {
-    body.read(member, &format!("one line of at most {TITLE_CHARS_MAX} characters"), |value| {
-        value.as_str().filter(|text| is_short(text))
-    })
-}
-
-/// Checks a property's description.
-fn description(value: &Value, at: Path) -> Result<Body<'_>, Refusal> {
-    let body = Body::new(
-        value,
-        at,
-        "a property's description",
-        &["title", "unit", "decimals", "min", "max", "minTag", "maxTag", "limitRange", "labels", "list"],
-    )?;
-    short_text(&body, "title")?;
-    short_text(&body, "unit")?;
-    body.read("decimals", &format!("an integer from 0 to {SERIES_DECIMALS_MAX}"), |value| {
-        (0..=SERIES_DECIMALS_MAX).find(|decimals| *value == Value::from(i64::from(*decimals)))
-    })?;
-    body.read("list", "true or false", |value| matches!(value, Value::Bool(_)).then_some(()))?;
-    body.read("labels", "an object with a short text for each value", |value| {
-        value.as_object()?.values().all(|label| label.as_str().is_some_and(is_short)).then_some(())
-    })?;
-    let number = |member| body.read(member, "a number", |value| own_limits::number(value.into()));
-    if number("min")?.zip(number("max")?).is_some_and(|(min, max)| min > max) {
-        return Err(body.invalid("min", "min must not be greater than max"));
-    }
-    Ok(body)
 }
 
 /// A twin with these tags, for conditions to read. It does not exist if the tags break a document rule.
@@ -353,46 +304,5 @@ impl Definitions {
         patterns()
             .flat_map(|pattern| if is_own { pattern.rival_sites(id, site) } else { pattern.sites_of(id) })
             .collect()
-    }
-
-    /// The templates with a title that may select twins of a site.
-    pub fn device_kinds(&self, site: &SiteId) -> Vec<DeviceKind> {
-        let kind = |template: &Template| {
-            let by_id = template.pattern.as_ref().map(|pattern| pattern.condition_in(site));
-            let parts =
-                [Some(format!("site = '{site}'")), by_id, template.condition.as_ref().map(|text| format!("({text})"))];
-            Some(DeviceKind {
-                name: template.name.clone(),
-                title: template.title.clone()?,
-                condition: parts.into_iter().flatten().collect::<Vec<_>>().join(" AND "),
-                properties: template.properties.clone(),
-            })
-        };
-        self.templates
-            .iter()
-            .filter(|template| template.selector.selects(TwinFields::Site(site.as_str())))
-            .filter_map(kind)
-            .collect()
-    }
-
-    /// Describes a twin with these tags.
-    pub fn describe(&self, id: &TwinId, site: &SiteId, tags: &Members) -> TwinDescription {
-        let twin = draft(id, site, tags);
-        let mut properties = Members::new();
-        for template in self.templates.iter().filter(|template| template.selects(&twin)) {
-            InitialValues::fill(&mut properties, &template.properties);
-        }
-        for limit in self.limit_tags(id, TwinFields::Live(&twin)) {
-            if let Some((Value::Object(description), own @ Value::Number(_))) =
-                properties.get_mut(&*limit.property).zip(tags.get(&*limit.tag))
-            {
-                description.insert(if limit.is_max { "max" } else { "min" }.into(), own.clone());
-            }
-        }
-        let rules = self.rules.iter().filter(|rule| rule.severity.is_some() && rule.selects(TwinFields::Live(&twin)));
-        TwinDescription {
-            properties,
-            rules: rules.filter_map(|rule| Some((rule.name.clone(), rule.when.clone()?))).collect(),
-        }
     }
 }

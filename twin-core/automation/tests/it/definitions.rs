@@ -121,3 +121,14 @@ fn a_short_duration_is_stored_as_earlier_releases_read_it() {
     set.put(Rule, name("x"), json(r#"{"silentFor": "90m", "desired": {"for": "5m"}}"#), None).unwrap();
     assert_eq!(set.all[0].body, json(r#"{"silentFor": "PT1H30M", "desired": {"for": "5m"}}"#));
 }
+
+#[test]
+fn boxes_get_a_store_rule_without_its_words_which_earlier_agents_would_refuse() {
+    let mut set = DefinitionSet::first();
+    let rule = r#""run": "store", "when": "properties.reported.t > 8", "alarm": {"severity": "major""#;
+    let body = json(&format!(r#"{{{rule}, "title": "Warm"}}, "translations": {{"es": {{"title": "Calor"}}}}}}"#));
+    set.put(Rule, name("warm"), body, None).unwrap();
+    assert!(set.all[0].has_wording());
+    let definitions = Definitions::compile(&set).unwrap();
+    assert_eq!(definitions.store_definitions().next().unwrap().body, json(&format!("{{{rule}}}}}")));
+}

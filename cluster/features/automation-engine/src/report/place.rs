@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use twin_automation::limits::OFFLINE_ALARM_MS;
-use twin_automation::{Alarm, Note, OwnLimits, Place, Selector, Stamp, Tenure, Timeline};
+use twin_automation::{Alarm, Definitions, Note, OwnLimits, Place, Selector, Stamp, Tenure, Timeline};
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::numbers::WallTime;
 use twin_core::site::Closure;
+use twin_core::value::Members;
 
 use super::readings::{Gap, GapCause, Period, Readings, cause};
 
@@ -31,7 +32,11 @@ pub struct DeviceReport {
     pub days: Vec<Option<(f64, f64)>>,
     /// The indexes of the days whose minimum or maximum may have been measured on another.
     pub approximate: Vec<usize>,
-    /// The device's own limits, oldest first, each with the time in which it applied.
+    /// The templates' description of the series' property.
+    pub description: Members,
+    /// The minutes outside the limits on each day; empty if there are none.
+    pub outside_minutes: Vec<u64>,
+    /// The limits, oldest first, each with the time in which it applied.
     pub limits: Vec<(Range<WallTime>, OwnLimits)>,
     /// The gaps, oldest first.
     pub gaps: Vec<Gap>,
@@ -60,6 +65,7 @@ impl Entries {
 
 /// The facts that all places of a report share.
 pub(super) struct SiteFacts<'a> {
+    pub(super) definitions: &'a Definitions,
     pub(super) site: &'a SiteId,
     pub(super) closures: &'a [Closure],
     pub(super) series: u64,
@@ -121,7 +127,10 @@ impl DeviceReport {
         let closed = closed.map(|closure| (closure.time.clone(), GapCause::Closed));
         let known: Vec<_> =
             excluded.into_iter().map(|time| (time, GapCause::Excluded)).chain(lost).chain(closed).collect();
-        let limits = limits_of(place, facts.series, &within);
+        let limits = limits_of(place, facts, &within);
+        let latest = expected.last().copied().unwrap_or(place.last());
+        let described = facts.definitions.describe(latest.twin, facts.site, &latest.end.tags()).properties;
+        let property = facts.definitions.property_of(facts.series);
         let explain = |gap: &_| cause(gap, &alarms, facts.alarms, OFFLINE_ALARM_MS.cast_signed());
         let gaps = readings.gaps(period, (within, kept_from), &known, explain);
         let titled: Vec<_> =
@@ -136,6 +145,8 @@ impl DeviceReport {
             left_at: Some(place.last().time.end).filter(|at| *at != Timeline::OPEN),
             swaps: place.swaps(),
             approximate: readings.approximate_days(),
+            description: property.and_then(|name| described.get(&*name)?.as_object().cloned()).unwrap_or_default(),
+            outside_minutes: readings.outside_minutes(period),
             days: readings.days,
             limits,
             gaps,
@@ -153,14 +164,22 @@ fn was_off(place: &Place<'_>, site: &SiteId, closure: &Closure) -> bool {
 }
 
 /// The limits that a place's tenures had within a time.
-fn limits_of(place: &Place<'_>, series: u64, within: &Range<WallTime>) -> Vec<(Range<WallTime>, OwnLimits)> {
-    let own =
-        |tenure: &Tenure<'_>| tenure.end.limits.iter().find(|(number, _)| *number == series).map(|(_, limits)| *limits);
-    let periods = place.0.chunk_by(|one, next| own(one) == own(next)).filter_map(|tenures| {
-        let time = tenures[0].time.start.max(within.start)..tenures.last()?.time.end.min(within.end);
-        Some(time).filter(|time| time.start <= time.end).zip(own(&tenures[0]))
-    });
-    periods.collect()
+fn limits_of(place: &Place<'_>, facts: &SiteFacts<'_>, within: &Range<WallTime>) -> Vec<(Range<WallTime>, OwnLimits)> {
+    let mut periods: Vec<(Range<WallTime>, OwnLimits)> = Vec::new();
+    for tenure in &place.0 {
+        let mut start = tenure.time.start.max(within.start);
+        for (until, limits) in facts.definitions.limit_history(facts.series, facts.site, tenure.twin, tenure.end) {
+            let end = until.min(tenure.time.end).min(within.end);
+            match periods.last_mut() {
+                _ if end < start => continue,
+                Some((last, same)) if *same == limits => last.end = end,
+                _ => periods.push((start..end, limits)),
+            }
+            start = until;
+        }
+    }
+    periods.retain(|(_, limits)| *limits != [None; 2]);
+    periods
 }
 
 /// A place's alarms, and the number of its dropped entries. An alarm that a device has brought along begins with its arrival.

@@ -47,6 +47,8 @@ pub struct ReportRequest {
 pub struct Report {
     /// The site's time zone.
     pub zone: SiteZone,
+    /// The series' step.
+    pub step_ms: u64,
     /// The local days, as `2026-12-24`.
     pub days: Vec<String>,
     /// The time covered. It ends now at the latest.
@@ -130,6 +132,7 @@ fn gather(
     let (timelines, entries, readings) = Default::default();
     let mut site = SiteRows {
         cell,
+        definitions,
         site: &request.site,
         series,
         layout,
@@ -141,7 +144,7 @@ fn gather(
         rows: 0,
     };
     // The current steps come first: one that is completed meanwhile is then in its block.
-    let present = site.read_twins(definitions)?;
+    let present = site.read_twins()?;
     site.read_departures(kept_from)?;
     for (twin, description, points) in present {
         site.timelines.entry(twin.clone()).or_default().0.push(description);
@@ -159,6 +162,7 @@ fn gather(
     let restores = cell.backup_history()?.restores.into_iter().map(|restore| restore.backup_at..restore.at);
     let restores: Vec<_> = restores.filter(|lost| lost.start < time.end && time.start < lost.end).collect();
     let facts = SiteFacts {
+        definitions,
         series,
         selects_all: definitions.selects_all(series),
         period: &period,
@@ -178,6 +182,7 @@ fn gather(
     )?;
     let days = days.iter().map(ToString::to_string).collect();
     Ok(Some(Report {
+        step_ms: step_ms.cast_unsigned(),
         zone,
         days,
         time,
@@ -193,6 +198,7 @@ fn gather(
 
 struct SiteRows<'a> {
     cell: &'a FeatureContext,
+    definitions: &'a Definitions,
     site: &'a SiteId,
     series: u64,
     layout: BlockLayout,
@@ -224,7 +230,10 @@ impl SiteRows<'_> {
         let index = |point: &Point| timeline.index_of_step(point.start_s, self.layout.step_s);
         let mut more = 0;
         for of_tenure in points.chunk_by(|one, next| timeline.0.len() == 1 || index(one) == index(next)) {
-            let readings = self.readings.entry((twin.clone(), index(&of_tenure[0]))).or_default();
+            let at = index(&of_tenure[0]);
+            let limits = |end| self.definitions.limit_history(self.series, self.site, twin, end);
+            let new = || Readings::new(timeline.0.get(at).map(limits).unwrap_or_default(), self.time.end);
+            let readings = self.readings.entry((twin.clone(), at)).or_insert_with(new);
             let before = readings.days.len() + readings.runs();
             readings.add(self.period, of_tenure.iter().copied());
             more += readings.days.len() + readings.runs() - before;
@@ -233,7 +242,7 @@ impl SiteRows<'_> {
     }
 
     /// Reads the twins that are in the site now, with the points that are not in blocks.
-    fn read_twins(&self, definitions: &Definitions) -> Result<Vec<(TwinId, Departure, Vec<Point>)>, Refusal> {
+    fn read_twins(&self) -> Result<Vec<(TwinId, Departure, Vec<Point>)>, Refusal> {
         let reader = self.cell.reader();
         let mut present = Vec::new();
         keys::each(reader, (Family::SiteTwin, &site_twin::prefix(self.site)), |key, _| {
@@ -243,7 +252,7 @@ impl SiteRows<'_> {
             let hot = read(Family::TwinHot)?;
             let stored = StoredTwin { head: head.as_deref(), hot: hot.as_deref(), desired: None };
             let fields = TwinFields::Stored(twin.as_str(), stored);
-            let mut description = Departure::of(fields, definitions, Timeline::OPEN).with_tags(fields);
+            let mut description = Departure::of(fields, self.definitions, Timeline::OPEN).with_tags(fields);
             let agenda: Option<Agenda> = keys::read(reader, &RowType::AGENDA.twin_key(&twin))?;
             let mut points = Vec::new();
             if let Some(current) = agenda.and_then(|agenda| agenda.step_of(self.series)) {
@@ -303,7 +312,11 @@ impl SiteRows<'_> {
             {
                 let timeline = &mut self.timelines.entry(twin.clone()).or_default().0;
                 if let Some(point) = departure.last_step(self.series, kept_from) {
-                    self.readings.entry((twin, timeline.len())).or_default().add(self.period, [point]);
+                    let limits = self.definitions.limit_history(self.series, self.site, &twin, &departure);
+                    self.readings
+                        .entry((twin, timeline.len()))
+                        .or_insert_with(|| Readings::new(limits, self.time.end))
+                        .add(self.period, [point]);
                 }
                 timeline.push(*departure);
             }

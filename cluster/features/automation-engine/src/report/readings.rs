@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use twin_automation::{Alarm, AlarmSource, Point};
+use twin_automation::{Alarm, AlarmSource, LimitHistory, Point};
 use twin_core::numbers::WallTime;
 
 /// A time without readings.
@@ -69,6 +69,14 @@ pub(super) struct Readings {
     pub(super) first: Option<WallTime>,
     /// The times with readings.
     covered: Vec<Range<i64>>,
+    /// The limits by which further points are judged.
+    limits: LimitHistory,
+    /// The end of the report, which may be within a step.
+    until: WallTime,
+    /// The time outside the limits on each day.
+    outside_ms: Vec<i64>,
+    /// The ends of the times with readings whose last step is outside the limits.
+    outside_ends: Vec<i64>,
 }
 
 fn widen(range: &mut Option<(f64, f64)>, by: Option<(f64, f64)>) {
@@ -76,6 +84,10 @@ fn widen(range: &mut Option<(f64, f64)>, by: Option<(f64, f64)>) {
 }
 
 impl Readings {
+    pub(super) fn new(limits: LimitHistory, until: WallTime) -> Self {
+        Self { limits, until, ..Self::default() }
+    }
+
     /// Adds points, which are cheapest in order. A step that spans midnight counts for both days.
     pub(super) fn add(&mut self, period: &Period, points: impl IntoIterator<Item = Point>) {
         let days = period.boundaries.len() - 1;
@@ -104,10 +116,42 @@ impl Readings {
                 }
             }
             match self.covered.last_mut() {
-                Some(last) if (last.start..=last.end + period.gap_ms).contains(&start) => last.end = last.end.max(end),
+                Some(last) if (last.start..=last.end + period.gap_ms).contains(&start) => {
+                    let outside_since = self.outside_ends.pop_if(|at| *at == last.end);
+                    last.end = last.end.max(end);
+                    if let Some(since) = outside_since {
+                        self.add_outside(period, since..start);
+                    }
+                }
                 _ => self.covered.push(start..end),
             }
+            let [min, max] =
+                self.limits.iter().find(|(until, _)| start < until.get()).map_or([None; 2], |(_, own)| *own);
+            if min.is_some_and(|min| point.min < min) || max.is_some_and(|max| point.max > max) {
+                self.add_outside(period, start..end.min(self.until.get()));
+                self.outside_ends.push(end);
+            }
         }
+    }
+
+    fn add_outside(&mut self, period: &Period, time: Range<i64>) {
+        self.outside_ms.resize(period.boundaries.len() - 1, 0);
+        let first = period.boundaries.partition_point(|at| at.get() <= time.start).saturating_sub(1);
+        let days = period.boundaries.windows(2).zip(&mut self.outside_ms).skip(first);
+        for (day, total) in days.take_while(|(day, _)| day[0].get() < time.end) {
+            *total += (time.end.min(day[1].get()) - time.start.max(day[0].get())).max(0);
+        }
+    }
+
+    /// The minutes outside the limits on each day; empty if there are none. A step counts in full, and so does the time until the next reading,
+    /// unless that is a gap.
+    pub(super) fn outside_minutes(&mut self, period: &Period) -> Vec<u64> {
+        self.covered.sort_unstable_by_key(|run| run.start);
+        for end in std::mem::take(&mut self.outside_ends) {
+            let next = self.covered.get(self.covered.partition_point(|run| run.start < end)).map(|run| run.start);
+            self.add_outside(period, end..next.filter(|next| next - end <= period.gap_ms).unwrap_or(end));
+        }
+        self.outside_ms.iter().map(|ms| ms.cast_unsigned().div_ceil(60_000)).collect()
     }
 
     /// Adds the readings of another tenure of the same place.
@@ -118,6 +162,9 @@ impl Readings {
         }
         self.first = self.first.into_iter().chain(other.first).min();
         self.covered.extend(other.covered);
+        self.outside_ends.extend(other.outside_ends);
+        self.outside_ms.resize(self.outside_ms.len().max(other.outside_ms.len()), 0);
+        self.outside_ms.iter_mut().zip(other.outside_ms).for_each(|(own, other)| *own += other);
     }
 
     /// The indexes of the days whose minimum or maximum may have been measured on another.
@@ -204,6 +251,23 @@ mod tests {
     fn alarm(name: &str, hours: Range<i64>) -> Alarm {
         let open = Alarm::new(1, AlarmSource::System, name.to_owned(), Severity::Major, hour(hours.start));
         Alarm { cleared: Some(Stamp { at: hour(hours.end), by: None }), ..open }
+    }
+
+    #[test]
+    fn a_slow_probe_is_outside_its_limit_until_its_next_reading_but_not_during_a_gap() {
+        let period = Period { boundaries: [0, 24, 48].map(hour).into(), step_ms: HOUR_MS / 12, gap_ms: HOUR_MS / 2 };
+        let point = |(minute, max): (i64, f64)| Point { start_s: minute * 60, min: 4.0, max, is_approximate: false };
+        let mut readings = Readings::new(
+            vec![(hour(30), [None, Some(8.0)]), (hour(99), [None, Some(10.0)])],
+            WallTime::new(2022 * 60_000),
+        );
+        // The current step is read before the blocks.
+        readings.add(&period, [(2020, 12.0)].map(point));
+        readings.add(
+            &period,
+            [(100, 9.0), (1410, 8.0), (1430, 9.0), (1450, 9.0), (1470, 4.0), (1980, 9.0), (2000, 11.0)].map(point),
+        );
+        assert_eq!(readings.outside_minutes(&period), [5 + 10, 30 + 22]);
     }
 
     #[test]

@@ -204,7 +204,6 @@ impl Escalation {
     ) -> Progress {
         let now = pass.facts.now;
         let is_open = self.ended_at.is_none();
-        let role = if let Target::Role(role) = target { Some(role) } else { None };
         let mut best = found.sink.map_or(Progress::Failed, |sink| self.reach_one_sink(sink, fires, pass));
         for address in &found.addresses {
             let known = self.recipients.iter().position(|known| known.address == *address);
@@ -222,12 +221,13 @@ impl Escalation {
                     is_rejected: false,
                     due_at: now,
                     is_fallback: true,
+                    links: Vec::new(),
                 });
                 self.recipients.len() - 1
             });
             let recipient = &mut self.recipients[at];
             if fires || known.is_none() || is_open && !recipient.is_told && !recipient.is_due {
-                recipient.role = role.cloned();
+                recipient.role = target.role().cloned();
                 recipient.is_first |= step.after_ms == 0;
                 recipient.is_fallback &= *target != step.to;
                 recipient.make_due(now);

@@ -1,5 +1,6 @@
 use twin_automation::AlarmSource;
 use twin_automation_engine::QueueProgress;
+use twin_core::alarm::Severity;
 
 use super::*;
 use crate::limits::FALLBACK_MS;

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use twin_node::NodeOptions;
-use twin_wires::mailbox::Mailbox;
+use twin_wires::mailbox::{Mail, Mailbox};
 use twin_wires::receiver::Receiver;
 
-use super::delivery::{MINUTE, await_error, mails, start};
+use super::delivery::{MINUTE, await_error, start};
 use super::{person, set_up};
 use crate::automation::report;
 use crate::automation::series::FastClock;
@@ -15,6 +15,15 @@ use crate::cells::{answered, put};
 use crate::gateway::Store;
 use crate::http::Client;
 use crate::looks::until;
+
+/// Each e-mail's recipient and subject. All lapses have one title, so it is replaced by the name in the link.
+fn mails(mailbox: &Mailbox) -> Vec<String> {
+    let line = |mail: &Mail| {
+        let name = mail.link().unwrap().split('&').find_map(|pair| pair.strip_prefix("name=")).unwrap();
+        format!("{} {}", mail.to, mail.subject.replace("Devices are not monitored", name))
+    };
+    until(|| mailbox.take(), |mails| !mails.is_empty()).iter().map(line).collect()
+}
 
 fn put_rule(admin: &Client) {
     let messages = json!({"twin": "{/id}", "reported": {"temperature": "/t"}, "expect": "none"});
@@ -77,7 +86,7 @@ async fn a_retag_is_on_record_and_reaches_the_rules_policy_again_for_a_further_t
     let manager = person(&admin, &mailbox, "kassel@chain.example");
     retag(&manager, "fridge-1", json!({"title": "Dairy"}));
     retag(&manager, "fridge-1", json!({"kind": "shelf"}));
-    assert_eq!(mails(&mailbox), ["kassel@chain.example Critical: unwatched-untagged in kassel"]);
+    assert_eq!(mails(&mailbox), ["kassel@chain.example Critical: unwatched-untagged (kassel)"]);
     answered(|| manager.post("sites/kassel/alarms/unwatched-untagged/acknowledge", json!({})), &[200]);
     retag(&manager, "fridge-2", json!({"kind": "shelf"}));
     pass(&clock, 10);
@@ -92,14 +101,14 @@ async fn a_retag_is_on_record_and_reaches_the_rules_policy_again_for_a_further_t
         retag(&manager, fridge, json!({"kind": "fridge"}));
     }
     pass(&clock, 1);
-    assert_eq!(mails(&mailbox), ["kassel@chain.example Cleared: unwatched-untagged in kassel"]);
+    assert_eq!(mails(&mailbox), ["kassel@chain.example Cleared: unwatched-untagged (kassel)"]);
     retag(&manager, "fridge-1", json!({"limit": null}));
     pass(&clock, 1);
-    assert_eq!(mails(&mailbox), ["kassel@chain.example Critical: unwatched-unreadable in kassel"]);
+    assert_eq!(mails(&mailbox), ["kassel@chain.example Critical: unwatched-unreadable (kassel)"]);
     answered(|| manager.delete("twins/fridge-1"), &[204]);
     answered(|| manager.post("twins/fridge-2/replace", json!({"by": "spare"})), &[200]);
     pass(&clock, 1);
-    assert_eq!(mails(&mailbox), ["kassel@chain.example Device gone: unwatched-unreadable in kassel"]);
+    assert_eq!(mails(&mailbox), ["kassel@chain.example Device gone: unwatched-unreadable (kassel)"]);
 
     let csv = admin.get("sites/kassel/reports/t?format=csv").expect(200);
     let csv = csv.text();
@@ -136,7 +145,7 @@ async fn a_typo_in_a_policy_reaches_its_fallback_on_a_delay_that_survives_a_rest
     assert!(open_alarms(&admin).is_empty());
     pass(&clock, 2);
     assert_eq!(open_alarms(&admin), ["unwatched-unrouted"]);
-    assert_eq!(mails(&mailbox), ["office@chain.example Critical: unwatched-unrouted in kassel"]);
+    assert_eq!(mails(&mailbox), ["office@chain.example Critical: unwatched-unrouted (kassel)"]);
 
     // A policy for other devices takes the alarms of their site, but is no route for an untagged fridge.
     let to = json!({"address": "baker@chain.example"});
@@ -149,9 +158,7 @@ async fn a_typo_in_a_policy_reaches_its_fallback_on_a_delay_that_survives_a_rest
     pass(&clock, 1);
     until(
         || mailbox.received(),
-        |mails| {
-            mails.iter().any(|mail| mail.to.starts_with("office") && mail.text.contains("Critical: unwatched-untagged"))
-        },
+        |mails| mails.iter().any(|mail| mail.to.starts_with("office") && mail.text.contains("name=unwatched-untagged")),
     );
     world.node.shutdown().await;
 }
@@ -196,12 +203,12 @@ async fn a_dead_gateway_opens_a_lapse_only_for_policies_that_its_system_alarm_mi
     store.gateway.shutdown().await;
     pass(&clock, 5);
     pass(&clock, 5);
-    assert_eq!(mails(&mailbox), ["desk@chain.example Major: gateway-offline in store"]);
+    assert_eq!(mails(&mailbox), ["desk@chain.example Major: A box in the store is offline (store)"]);
     assert_eq!(open_alarms(&admin), ["gateway-offline"]);
     put_policy(&admin, "thaw");
     until(
         || mails(&mailbox),
-        |mails| mails.contains(&"store@chain.example Critical: unwatched-offline in store".to_owned()),
+        |mails| mails.contains(&"store@chain.example Critical: unwatched-offline (store)".to_owned()),
     );
     store.world.node.shutdown().await;
 }
@@ -234,8 +241,8 @@ async fn an_installing_site_a_mute_and_system_alarms_off_tell_nobody() {
     assert!(mailbox.take().is_empty());
     install(&admin, "new", "fridge-2");
     pass(&clock, 24 * 60);
-    assert_eq!(mails(&mailbox), ["kassel@chain.example Critical: unwatched-unreadable in kassel"]);
+    assert_eq!(mails(&mailbox), ["kassel@chain.example Critical: unwatched-unreadable (kassel)"]);
     pass(&clock, 60);
-    assert_eq!(mails(&mailbox), ["new@chain.example Critical: unwatched-pending in new"]);
+    assert_eq!(mails(&mailbox), ["new@chain.example Critical: unwatched-pending (new)"]);
     world.node.shutdown().await;
 }

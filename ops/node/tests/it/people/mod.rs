@@ -1,5 +1,6 @@
 //! People who sign in by e-mail: their rights, their notifications, and the record of what they did.
 
+mod alarm_links;
 mod delivery;
 mod lapses;
 mod notification;

@@ -15,17 +15,17 @@ use crate::gateway::Store;
 use crate::looks::until;
 use crate::world::World;
 
-const MINUTE: Duration = Duration::from_secs(60);
+pub(super) const MINUTE: Duration = Duration::from_secs(60);
 
-struct Chain {
-    store: Store,
-    mailbox: Mailbox,
-    clock: Arc<FastClock>,
+pub(super) struct Chain {
+    pub(super) store: Store,
+    pub(super) mailbox: Mailbox,
+    pub(super) clock: Arc<FastClock>,
 }
 
 impl Chain {
     /// A store whose manager is told at once, its area manager after 15 minutes, and the head office after 45.
-    async fn start() -> Self {
+    pub(super) async fn start() -> Self {
         let mailbox = Mailbox::start().unwrap();
         let clock = Arc::<FastClock>::default();
         let store = Store::open_in(
@@ -57,7 +57,7 @@ impl Chain {
     }
 
     /// Waits for so many e-mails, and takes them in the order of their recipients.
-    fn mails(&self, count: usize) -> Vec<Mail> {
+    pub(super) fn mails(&self, count: usize) -> Vec<Mail> {
         until(|| self.mailbox.received(), |mails| mails.len() >= count);
         let mut mails = self.mailbox.take();
         mails.sort_by(|a, b| a.to.cmp(&b.to));
@@ -85,7 +85,7 @@ async fn an_alarm_escalates_until_it_is_acknowledged_and_all_who_were_told_hear_
     );
     assert!(!mail.head.iter().any(|line| line.starts_with("Bcc")), "{mail:?}");
     assert!(mail.text.contains("Opened 15 Jan 09:0") && !mail.text.contains("usual recipients"), "{mail:?}");
-    assert_eq!(mail.link(), Some("https://console.chain.example/#/alarms?site=store"));
+    assert!(mail.link().unwrap().starts_with("https://console.chain.example/#/alarm/store?code="), "{mail:?}");
 
     chain.clock.0.advance(15 * MINUTE);
     assert_eq!(chain.told(1), ["area Critical"]);
@@ -251,6 +251,6 @@ async fn a_manager_sets_a_limit_only_within_its_range_and_the_mail_names_it() {
     manager.post("twins/milk/replace", json!({"by": "ice-2"})).expect(422);
     chain.clock.0.advance(2 * MINUTE);
     report(&chain.store.gateway, "ice-2", -4.0).await;
-    assert!(chain.mails(1)[0].text.contains("limit then: -5"));
+    assert!(chain.mails(1)[0].text.contains("temperature was -4; the limit is -5"));
     chain.store.world.node.shutdown().await;
 }

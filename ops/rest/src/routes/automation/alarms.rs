@@ -13,7 +13,7 @@ use twin_automation_engine::{AlarmQuery, ListedAlarm};
 use twin_core::alarm::Severity;
 use twin_core::ids::TwinId;
 use twin_core::time_text::rfc3339;
-use twin_core::value::Value;
+use twin_core::value::{Members, Value};
 use utoipa::ToSchema;
 
 use super::description::NoteInput;
@@ -224,7 +224,11 @@ async fn read_note(request: &HttpRequest, payload: Payload) -> Result<String, Ht
     }
     check_content_type(request, AcceptedContentType::Json)?;
     let body = twin_core::json::parse(&bytes, "the body").map_err(|error| malformed(&error))?;
-    let given = members(body, &["note"], "an action on an alarm")?;
+    note_in(&members(body, &["note"], "an action on an alarm")?)
+}
+
+/// Reads the member `note`, which may be absent.
+pub(super) fn note_in(given: &Members) -> Result<String, HttpProblem> {
     let note = given.get("note").filter(|note| **note != Value::Null).map_or(Some(""), Value::as_str).map(str::trim);
     let note = note.filter(|note| note.chars().count() <= NOTE_CHARS_MAX && !note.contains(char::is_control));
     note.map(str::to_owned).ok_or_else(|| {

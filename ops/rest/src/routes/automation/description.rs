@@ -39,6 +39,9 @@ pub(super) struct RuleInput {
         pattern = "^([0-9]+[smhd]|P([0-9]+D)?(T([0-9]+H)?([0-9]+M)?([0-9]+S)?)?)$"
     )]
     silent_for: Option<String>,
+    /// By language (`en`, `de`, `es` or `zh`): the alarm's `title`, `instruction` and `actions`.
+    #[schema(nullable = false, value_type = Option<Object>)]
+    translations: Option<()>,
     /// Merge patch of `desired`, applied when the rule starts.
     #[schema(nullable = false, value_type = Option<Object>)]
     desired: Option<()>,
@@ -63,6 +66,15 @@ pub(super) struct RuleInput {
 struct RuleAlarm {
     #[schema(nullable = false, pattern = "^(warning|major|critical)$")]
     severity: Option<String>,
+    /// The headline for people. `{device}` stands for the device's title.
+    #[schema(nullable = false, min_length = 1, max_length = 64, example = "{device} is too warm")]
+    title: Option<String>,
+    /// What to do about the alarm.
+    #[schema(nullable = false, min_length = 1, max_length = 400)]
+    instruction: Option<String>,
+    /// Ready-made notes for the acknowledgement.
+    #[schema(nullable = false, max_items = 4)]
+    actions: Option<Vec<String>>,
 }
 
 /// Refuses invalid `tags` and `desired` from any writer. It needs `desired`, `tags` or `require`.
@@ -107,10 +119,13 @@ pub(super) struct TemplateInput {
     /// `zone`, `each`, `expect`, `twin` and `preset`.
     #[schema(nullable = false, value_type = Option<Object>)]
     messages: Option<()>,
+    /// By language (`en`, `de`, `es` or `zh`): `title`, and `properties` with `title` and `labels`.
+    #[schema(nullable = false, value_type = Option<Object>)]
+    translations: Option<()>,
     /// The heading under which the console lists the devices.
     #[schema(nullable = false, max_length = 64)]
     title: Option<String>,
-    /// By property: `title`, `unit`, `decimals`, `min`, `max`, `minTag`, `maxTag`, `limitRange`, `labels` and `list`, each optional.
+    /// By property: `title`, `unit`, `decimals`, `min`, `max`, `minTag`, `maxTag`, `limitRange`, `labels`, `list` and `absolute`, each optional.
     #[schema(nullable = false, value_type = Option<Object>)]
     properties: Option<()>,
 }

@@ -1,5 +1,6 @@
 //! Rules, filters, series, sinks, behaviours, alarms, mutes, reminders and reports.
 
+mod alarm_page;
 pub(crate) mod alarms;
 pub(crate) mod behaviours;
 mod calls;
@@ -17,6 +18,7 @@ pub(crate) mod rule_test;
 pub(crate) mod series;
 pub(crate) mod sinks;
 mod templates;
+mod vocabulary;
 mod warnings;
 
 use crate::route::Route;
@@ -37,7 +39,14 @@ pub(crate) fn routes() -> Vec<Route> {
         series::routes(),
         sinks::routes(),
         templates::routes(),
+        vocabulary::routes(),
         config_test::routes(),
     ];
-    named.into_iter().flatten().map(description::with_name_parameter).chain(alarms::routes()).collect()
+    named
+        .into_iter()
+        .flatten()
+        .map(description::with_name_parameter)
+        .chain(alarms::routes())
+        .chain(alarm_page::routes())
+        .collect()
 }

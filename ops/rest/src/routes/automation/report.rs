@@ -68,6 +68,8 @@ pub(super) struct ReportBody<'a> {
     /// The site's title; empty if it has none.
     title: &'a str,
     series: &'a str,
+    /// The series' step, in ISO 8601.
+    step: String,
     time_zone: &'a str,
     /// The end of the period, which is now at the latest.
     until: String,
@@ -106,7 +108,7 @@ pub(super) struct ClosureBody<'a> {
     pub(super) by: &'a str,
 }
 
-/// A device's own limits during a period.
+/// A device's limits during a period.
 #[derive(Serialize, ToSchema)]
 #[schema(as = ReportLimit)]
 pub(super) struct LimitBody {
@@ -158,7 +160,14 @@ pub(super) struct DeviceBody<'a> {
     /// The minimum and maximum for each of the report's days; null for a day without readings.
     #[schema(value_type = Vec<Option<Vec<f64>>>)]
     pub(super) days: Vec<Option<(f64, f64)>>,
-    /// The limits from the device's tags, oldest first.
+    /// The unit of the values, from the device's templates.
+    pub(super) unit: Option<&'a str>,
+    /// The templates' whole description of the property.
+    #[schema(value_type = Object)]
+    description: &'a twin_core::value::Members,
+    /// The minutes outside the limits for each of the report's days.
+    pub(super) outside_minutes: Vec<u64>,
+    /// The limits from the device's tags or templates, oldest first.
     pub(super) limits: Vec<LimitBody>,
     /// The gaps, oldest first.
     pub(super) gaps: Vec<GapBody>,
@@ -184,6 +193,7 @@ pub(super) struct GapBody {
 #[serde(rename_all = "camelCase")]
 pub(super) struct AlarmBody<'a> {
     pub(super) name: &'a str,
+    source: &'static str,
     pub(super) severity: &'static str,
     pub(super) opened_at: String,
     pub(super) acknowledged: Option<api::AlarmStamp>,
@@ -208,6 +218,7 @@ fn alarm_bodies<'a>(alarms: &'a [Alarm], zone: &SiteZone) -> Vec<AlarmBody<'a>> 
     };
     let body = |alarm: &'a Alarm| AlarmBody {
         name: &alarm.name,
+        source: alarm.source.name(),
         severity: alarm.severity.name(),
         opened_at: zone.rfc3339(alarm.opened_at),
         acknowledged: alarm.acknowledged.as_ref().map(stamp),
@@ -232,6 +243,9 @@ fn device_body<'a>(device: &'a DeviceReport, zone: &SiteZone, days: &'a [String]
         max: *max,
     });
     DeviceBody {
+        unit: device.description.get("unit").and_then(|unit| unit.as_str()),
+        description: &device.description,
+        outside_minutes: (0..days.len()).map(|day| device.outside_minutes.get(day).copied().unwrap_or(0)).collect(),
         limits: limits.collect(),
         device_id: device.id.as_str(),
         title: device.title.as_deref(),
@@ -306,6 +320,7 @@ async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
         site: site.id.as_str(),
         title: &site.title,
         series: series.as_str(),
+        step: duration_text::write(report.step_ms),
         time_zone: zone.name(),
         until: zone.rfc3339(report.time.end),
         gap: duration_text::write(gap_ms),

@@ -72,6 +72,12 @@ pub(super) fn csv(report: &ReportBody<'_>) -> String {
         if let Some(at) = &device.installed_at {
             table.add("installed", &Row { from: at, ..Row::default() });
         }
+        if let Some(unit) = device.unit {
+            table.add("unit", &Row { name: unit, ..Row::default() });
+        }
+        for (day, minutes) in report.days.iter().zip(&device.outside_minutes).filter(|(_, minutes)| **minutes > 0) {
+            table.add("outside", &Row { from: day, name: "minutes", note: &minutes.to_string(), ..Row::default() });
+        }
         for limit in &device.limits {
             table.add(
                 "limit",

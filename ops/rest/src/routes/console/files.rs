@@ -10,6 +10,7 @@ use actix_web::{HttpRequest, HttpResponse};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::digest::{Context, SHA256};
+use twin_words::Language;
 
 use crate::request::conditional::{ConditionalRead, read_condition};
 use crate::request::problem::HttpProblem;
@@ -30,12 +31,18 @@ const CONTENT_POLICY: &str = "default-src 'none'; script-src 'self'; style-src '
                               form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 
 /// Each file's name, media type and content.
-static FILES: LazyLock<[(&str, &str, String); 3]> = LazyLock::new(|| {
-    [
+static FILES: LazyLock<Vec<(String, &str, String)>> = LazyLock::new(|| {
+    let catalogues = Language::all()
+        .map(|language| (format!("{}.json", language.code()), "application/json", language.catalogue().to_owned()));
+    let own = [
         ("index.html", "text/html; charset=utf-8", include_str!("../../../../console/index.html").to_owned()),
         ("style.css", "text/css; charset=utf-8", include_str!("../../../../console/style.css").to_owned()),
         ("console.js", "text/javascript; charset=utf-8", super::script::bundle()),
-    ]
+    ];
+    own.into_iter()
+        .map(|(name, media_type, content)| (name.to_owned(), media_type, content))
+        .chain(catalogues)
+        .collect()
 });
 
 /// The ETag of all files together: files of two releases never meet in a page.

@@ -11,11 +11,12 @@ macro_rules! modules {
 }
 
 const MODULES: &[(&str, &str)] = &modules! {
-    "access" "alarms" "ask" "availability" "boxes" "change" "changes" "chart" "cluster" "columns" "coverage" "csv"
-    "definition-forms" "definitions" "device" "device-list" "device-pages" "firmware" "first-steps" "frame" "kinds"
-    "list-memory" "live" "mutes" "node" "open-alarms" "overruled-edits" "parts" "people" "preview" "price-check"
-    "price-list" "progress" "report" "rules" "search" "series" "session" "sign-in" "store" "store-picture"
-    "store-profile" "stores" "swap" "timeline" "transfers" "trouble" "value-field" "values" "wave-gates"
+    "access" "alarm" "alarm-words" "alarms" "ask" "availability" "boxes" "change" "changes" "chart" "cluster"
+    "columns" "coverage" "csv" "definition-forms" "definitions" "device" "device-list" "device-pages" "firmware"
+    "first-steps" "frame" "kinds" "limits" "list-memory" "live" "mutes" "node" "now" "open-alarms" "overruled-edits"
+    "parts" "people" "preferences" "preview" "price-check" "price-list" "progress" "report" "report-chart"
+    "report-events" "rules" "search" "series" "session" "sign-in" "steady" "store" "store-picture" "store-profile"
+    "stores" "swap" "timeline" "transfers" "trouble" "value-field" "values" "vocabulary" "wave-gates" "words"
 };
 
 /// The script. Its default export has the exports of each module, by name.

@@ -131,7 +131,7 @@ fn failed(request: &HttpRequest, rest: &RestState, settings: &SignIn, error: &Si
     format!("{}/#failed={}{}", settings.console_url, error.code(), SignIn::return_parameter(back))
 }
 
-fn record_refusal(request: &HttpRequest, rest: &RestState, why: String) {
+pub(crate) fn record_refusal(request: &HttpRequest, rest: &RestState, why: String) {
     let from = request.peer_addr().map_or_else(|| "unknown".to_owned(), |peer| peer.ip().to_string());
     rest.watch.seen(SecurityEventKind::TokenRefused, from.clone(), |record| {
         record.from = Some(from);

@@ -14,11 +14,13 @@ use twin_cluster::{FeatureError, UnknownDevice};
 use twin_core::ids::{DefinitionName, SiteId, TwinId};
 use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
+use twin_core::site::{SiteProfile, SiteReach};
 use twin_core::used_keys::KeyedChange;
 use twin_core::value::Value;
 use twin_health::{CoveragePage, Health};
 use twin_ingest::{Ingest, IngestError, Tally};
 use twin_notification::Notification;
+use twin_people::People;
 
 use super::ClusterAccess;
 use crate::request::problem::HttpProblem;
@@ -30,6 +32,11 @@ pub(crate) struct AutomationAccess<'a> {
 }
 
 impl ClusterAccess {
+    /// Limits the access to one of its sites.
+    pub(crate) fn within(&self, site: &SiteId) -> Result<Self, Refusal> {
+        self.check(site).map(|()| self.limited_to(SiteReach::Site(site.clone())))
+    }
+
     pub(crate) fn automation(&self) -> AutomationAccess<'_> {
         AutomationAccess { access: self, automation: self.cell.feature() }
     }
@@ -89,6 +96,16 @@ impl AutomationAccess<'_> {
     pub(crate) fn definitions_for(&self, site: &SiteId) -> Result<Arc<Definitions>, Refusal> {
         self.access.check(site)?;
         Ok(self.automation.definitions_in_use()?.0)
+    }
+
+    /// The profile of one site, or else of all within the limit.
+    pub(crate) fn profiles(&self, only: Option<SiteId>) -> Result<Vec<(SiteId, SiteProfile)>, Refusal> {
+        let cell = self.access.cell.feature_context();
+        if let Some(site) = self.access.limit(only)? {
+            return cell.site_profiles().of(&site).map(|profile| vec![(site, profile)]);
+        }
+        let directory = People::of(&cell).current_directory()?;
+        Ok(directory.sites().iter().filter(|(site, _)| self.access.check(site).is_ok()).cloned().collect())
     }
 
     pub(crate) fn unknown_devices(&self, site: &SiteId) -> Result<Vec<UnknownDevice>, Refusal> {

@@ -1,7 +1,10 @@
 //! Checks that a screen can be used on a phone, by a screen reader, in the dark and on paper.
 
+use std::path::Path;
+
 use serde_json::{Value, json};
 use twin_testkit::blocking::wait_for;
+use twin_visible_skip::skipped;
 
 use super::browser::Browser;
 
@@ -37,7 +40,22 @@ impl Browser {
             self.devtools("Emulation.setEmulatedMedia", &json!({ "media": media, "features": features }));
             let readable = json!({ "faint": [], "isInkDark": is_ink_dark });
             wait_for(&format!("texts can be read: {media} {scheme}"), || self.run(CONTRAST), |seen| *seen == readable);
+            if media != "print" {
+                self.passes_axe();
+            }
         }
+    }
+
+    fn passes_axe(&self) {
+        let Some(folder) = std::env::var_os("TWINMESH_TYPESCRIPT") else {
+            return skipped("axe-core: it is not installed (TWINMESH_TYPESCRIPT)");
+        };
+        if self.run("return !window.axe") == true {
+            self.run(&std::fs::read_to_string(Path::new(&folder).join("node_modules/axe-core/axe.min.js")).unwrap());
+        }
+        let violations =
+            "return axe.run({ preload: false }).then(all => all.violations.map(one => [one.id, one.nodes[0].html]))";
+        wait_for("axe-core finds nothing", || self.run(violations), |found| *found == json!([]));
     }
 
     /// Nodes of the accessibility tree that need a name and have none.

@@ -5,7 +5,7 @@ use twin_client::{AlarmFilter, ApiPath, DefinitionKind, Method, Request};
 use twin_testkit::blocking::wait_for;
 
 use super::MARKUP;
-use super::browser::Browser;
+use super::browser::{Browser, ENTER};
 use crate::automation::WarmFridge;
 
 #[test]
@@ -28,7 +28,7 @@ fn an_operator_saves_a_rule_acknowledges_its_alarm_and_sees_the_chart() {
     browser.shows("temperature: 9");
     browser.is_accessible();
     browser.press_until("Acknowledge", "Acknowledged by admin");
-    browser.follow("fridge-3");
+    browser.keys(("link text", "fridge-3"), ENTER);
     browser.shows("Open alarms");
     let headline = || browser.run("return document.querySelector('h1').textContent");
     assert_eq!(headline(), "fridge-3 Critical alarm: warm");

@@ -115,6 +115,23 @@ impl Browser {
         wait_for(&format!("{} takes keys", element.1), || self.try_keys(element, keys), Result::is_ok).unwrap();
     }
 
+    /// Taps an element, without scrolling. It must be in view, uncovered, and 44 px high.
+    pub fn tap(&self, selector: &str) {
+        let centre = format!(
+            "const element = document.querySelector({}), box = element?.getBoundingClientRect();
+            const point = box && {{ x: box.x + box.width / 2, y: box.y + box.height / 2 }};
+            return box?.height >= 44 && !element.disabled && element.contains(document.elementFromPoint(point.x, point.y)) && point",
+            json!(selector)
+        );
+        let mut press = wait_for(&format!("{selector} can be tapped"), || self.run(&centre), Value::is_object);
+        press["button"] = json!("left");
+        press["clickCount"] = json!(1);
+        for phase in ["mousePressed", "mouseReleased"] {
+            press["type"] = json!(phase);
+            self.devtools("Input.dispatchMouseEvent", &press);
+        }
+    }
+
     /// Follows a link by its text.
     pub fn follow(&self, text: &str) {
         self.keys(("partial link text", text), ENTER);

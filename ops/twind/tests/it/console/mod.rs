@@ -6,6 +6,7 @@ mod browser;
 mod live;
 mod lost_query;
 mod people;
+mod phone;
 mod price_list;
 mod proxy;
 mod shop_floor;

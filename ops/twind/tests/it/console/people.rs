@@ -162,8 +162,9 @@ fn people_sign_in_with_the_provider_or_by_e_mail_and_see_only_their_stores() {
             .head
             .contains(&"X-RcptTo: manager@chain.example".to_owned())
     );
-    browser.press("Note");
-    browser.keys(("css selector", "dialog input"), &format!("stock moved{ENTER}"));
+    browser.follow("warm on fridge-kassel");
+    browser.tap(".response label:last-of-type");
+    browser.keys(("css selector", ".response > input"), &format!("stock moved{ENTER}"));
     browser.shows("Acknowledged by manager@chain.example");
     browser.follow("My store");
     browser.press("Mute notifications");

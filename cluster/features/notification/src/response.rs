@@ -1,0 +1,216 @@
+//! The links by which people respond to an alarm without signing in, and the progress that its page shows.
+//!
+//! **Invariants**
+//! - A code is for one person and one occurrence. Only its hash is stored, and only the e-mail has its text.
+//! - Checking a code changes nothing, since mail scanners open links.
+//! - A code acknowledges at most once: only while the acknowledgement is as it was when the e-mail was written.
+
+use std::sync::Arc;
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use twin_automation::{Alarm, AlarmSource, SiteTime, Stamp};
+use twin_automation_engine::alarm_subject;
+use twin_cluster::rows::{decode, unreadable};
+use twin_cluster::{FeatureError, run_blocking};
+use twin_core::alarm::Severity;
+use twin_core::ids::{DefinitionName, SiteId, TwinId};
+use twin_core::numbers::WallTime;
+use twin_core::record;
+use twin_core::refusal::Refusal;
+use twin_people::limits::NAME_BYTES_MAX;
+use twin_people::{People, Secret};
+use twin_storage::ClusterFeature;
+use twin_storage::families::RowType;
+
+use crate::escalation::{Escalation, Recipient};
+use crate::feature::Notification;
+use crate::follower::refresh_registry;
+use crate::limits::{LINK_LIFE_MS, LINKS_MAX};
+use crate::look::{key, with_owner};
+use crate::policy::{Policy, Target};
+
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+
+record! {
+    /// The code in one e-mail.
+    #[derive(Clone, Debug, PartialEq)]
+    pub(crate) struct Link {
+        secret: Secret,
+        /// Identifies the acknowledgement that the alarm had then.
+        acknowledged_at: Option<WallTime>,
+    }
+}
+
+impl Recipient {
+    pub(crate) fn add_link(&mut self, code: &str, alarm: &Alarm, now: WallTime) {
+        if self.links.len() >= LINKS_MAX {
+            self.links.remove(1);
+        }
+        let secret = Secret::new(code, WallTime::new(now.get().saturating_add_unsigned(LINK_LIFE_MS)));
+        self.links.push(Link { secret, acknowledged_at: alarm.acknowledged.as_ref().map(|stamp| stamp.at) });
+    }
+}
+
+/// Names one occurrence of an alarm.
+#[derive(Clone, Debug)]
+pub struct AlarmReference {
+    /// The site.
+    pub site: SiteId,
+    /// `None`: the alarm is the site's own.
+    pub twin: Option<TwinId>,
+    /// The alarm's name.
+    pub name: String,
+    /// The occurrence's number.
+    pub number: u64,
+}
+
+impl AlarmReference {
+    /// The fragment of the alarm's page in the console.
+    pub(crate) fn fragment(&self) -> String {
+        let [twin, name] =
+            [self.twin.as_ref().map_or("", TwinId::as_str), &self.name].map(|text| utf8_percent_encode(text, ESCAPED));
+        format!("#/alarm/{}?twin={twin}&name={name}&number={}", self.site, self.number)
+    }
+}
+
+/// The person who has shown a valid code.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct LinkHolder {
+    /// The address that got the e-mail.
+    pub address: String,
+    /// The opening of the code's occurrence.
+    pub opened_at: WallTime,
+    /// The person may acknowledge and annotate.
+    pub may_steer: bool,
+    acknowledged_at: Option<WallTime>,
+}
+
+impl LinkHolder {
+    /// Has the alarm been acknowledged since the e-mail?
+    pub fn is_used(&self, alarm: &Alarm) -> bool {
+        alarm.acknowledged.as_ref().map(|stamp| stamp.at) != self.acknowledged_at
+    }
+
+    /// The name under which the person acts.
+    pub fn name(&self) -> String {
+        let room = NAME_BYTES_MAX - Stamp::BY_LINK.len();
+        let fitting = self.address.char_indices().take_while(|(at, character)| at + character.len_utf8() <= room);
+        fitting.map(|(_, character)| character).chain(Stamp::BY_LINK.chars()).collect()
+    }
+}
+
+/// Somebody who is told of an alarm. Addresses are not shown.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Contact {
+    /// `None`: a plain address, or a sink.
+    pub role: Option<DefinitionName>,
+    /// This is the person who asks.
+    pub is_reader: bool,
+    /// The time of the latest message, or of the next.
+    pub at: WallTime,
+}
+
+/// How far an open alarm has escalated.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Progress {
+    /// The people whose e-mail the server has accepted.
+    pub told: Vec<Contact>,
+    /// The target of the next step.
+    pub next: Option<Contact>,
+}
+
+impl Notification {
+    /// Checks a link's code. `None`: it is wrong or has expired, or its person is no longer responsible.
+    pub async fn link_holder(&self, alarm: AlarmReference, code: String) -> Result<Option<LinkHolder>, Refusal> {
+        self.cell.confirm_committed().await?;
+        refresh_registry(&self.cell).await;
+        let this = self.clone();
+        run_blocking(move || this.check_code(&alarm, &code)).await
+    }
+
+    /// Refuses while a node would not let a link's acknowledgement lapse.
+    pub async fn require_links(&self) -> Result<(), FeatureError> {
+        self.cell.require(ClusterFeature::MANAGERS).await
+    }
+
+    /// Reads an alarm's progress, for the person with the address `reader`.
+    pub async fn progress(&self, alarm: AlarmReference, reader: String) -> Result<Progress, Refusal> {
+        let this = self.clone();
+        run_blocking(move || {
+            let Some(row) = this.escalation(&alarm)?.filter(|row| row.alarm.is_open()) else {
+                return Ok(Progress::default());
+            };
+            let offset_ms = this.cell.clock().wall().get() - this.automation.site_time(&alarm.site)?.0.cast_signed();
+            let contact = |role: Option<&DefinitionName>, is_reader, at: SiteTime| Contact {
+                role: role.cloned(),
+                is_reader,
+                at: WallTime::new(offset_ms.saturating_add_unsigned(at.0)),
+            };
+            let policies = this.policies_of(&alarm, &row)?;
+            let next = row.next_step(&policies.iter().map(Arc::as_ref).collect::<Vec<_>>());
+            let told = row.recipients.iter().filter(|one| one.is_told && !one.is_due);
+            Ok(Progress {
+                told: told.map(|one| contact(one.role.as_ref(), one.address == reader, one.due_at)).collect(),
+                next: next.map(|(at, step)| contact(step.to.role(), false, at)),
+            })
+        })
+        .await
+    }
+
+    /// Blocks.
+    fn check_code(&self, alarm: &AlarmReference, code: &str) -> Result<Option<LinkHolder>, Refusal> {
+        let Some(row) = self.escalation(alarm)? else { return Ok(None) };
+        let now = self.cell.clock().wall();
+        let mut links = row.recipients.iter().flat_map(|one| one.links.iter().map(move |link| (one, link)));
+        let Some((Recipient { address, role, .. }, link)) = links.find(|(_, link)| link.secret.accepts(code, now))
+        else {
+            return Ok(None);
+        };
+        let book = People::of(&self.cell).address_book()?;
+        let own = Target::Address(address.clone());
+        let names_address =
+            |policy: &Arc<Policy>| policy.fallback == own || policy.steps.iter().any(|step| step.to == own);
+        let may_steer =
+            self.policies_of(alarm, &row)?.iter().any(names_address) || book.may_steer(address, &alarm.site);
+        let may_read =
+            may_steer || role.as_ref().is_some_and(|role| book.addresses(role, &alarm.site).contains(address));
+        Ok(may_read.then(|| LinkHolder {
+            address: address.clone(),
+            opened_at: row.alarm.opened_at,
+            may_steer,
+            acknowledged_at: link.acknowledged_at,
+        }))
+    }
+
+    /// Tries each source and severity, so that a caller without a token cannot cause a scan. Blocks.
+    fn escalation(&self, alarm: &AlarmReference) -> Result<Option<Escalation>, Refusal> {
+        let row_type = RowType::ESCALATION;
+        for (source, severity) in
+            AlarmSource::ALL.into_iter().flat_map(|source| Severity::ALL.map(|severity| (source, severity)))
+        {
+            let guess = Alarm::new(alarm.number, source, alarm.name.clone(), severity, WallTime::default());
+            let key = key(&row_type, &alarm.site, &alarm_subject(alarm.twin.as_ref(), &guess));
+            let stored =
+                self.cell.reader().get(row_type.family, &key).map_err(|error| unreadable("notification", error))?;
+            let Some(stored) = stored else { continue };
+            let row: Escalation = decode(row_type.name, &stored).map_err(|error| unreadable("notification", error))?;
+            if row.alarm.number == alarm.number {
+                return Ok(Some(row));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The policies that apply to an alarm now. Blocks.
+    fn policies_of(&self, alarm: &AlarmReference, row: &Escalation) -> Result<Vec<Arc<Policy>>, Refusal> {
+        let (definitions, sites) = self.automation.definitions_in_use()?;
+        let all = definitions.policies.iter().map(|stored| Policy::of_stored(stored, &sites).map(Arc::new));
+        let all: Vec<_> = all.collect::<Result<_, _>>()?;
+        with_owner(&self.cell, &alarm.site, alarm.twin.as_ref(), |owner| {
+            all.iter().filter_map(|policy| policy.applied_to(&row.alarm, owner)).collect()
+        })
+    }
+}

@@ -1,0 +1,188 @@
+//! An alarm and its values in a site's language and units.
+
+use twin_automation::{Alarm, AlarmSource, AlarmWords, Definitions, SENSOR_ALARM};
+use twin_automation_engine::SiteZone;
+use twin_cluster::feature::FeatureContext;
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::json::to_compact;
+use twin_core::refusal::Refusal;
+use twin_core::site::SiteProfile;
+use twin_core::value::{Members, Number, Value};
+use twin_words::Language;
+
+use crate::look::with_owner;
+
+/// The words of an alarm: its rule's, or the built-in ones.
+pub fn alarm_words(definitions: &Definitions, alarm: &Alarm, language: Language) -> AlarmWords {
+    let name = alarm.name.as_str();
+    let rule = definitions.rules.iter().find(|rule| alarm.source == AlarmSource::Rule && rule.name.as_str() == name);
+    let mut words = rule.map(|rule| rule.words(language.code())).unwrap_or_default();
+    if alarm.source == AlarmSource::System || alarm.source == AlarmSource::Device && name == SENSOR_ALARM {
+        // `unwatched-CAUSE` and `PART-offline` share their words.
+        let ids = [
+            Some(name),
+            name.starts_with("unwatched-").then_some("unwatched"),
+            name.ends_with("-offline").then_some("outage"),
+        ];
+        let text = |part| ids.iter().flatten().find_map(|id| language.get(&format!("alarm.{id}.{part}")));
+        words.title = text("title").map(|title| title.replace("{part}", name.trim_end_matches("-offline")));
+        words.instruction = text("instruction")
+            .map(str::to_owned)
+            .or_else(|| Some(language.say("There is a technical problem. Tell your IT contact.", &[])));
+    }
+    if words.actions.is_empty() {
+        words.actions = vec![
+            language.say("I am checking it", &[]),
+            language.say("Cause fixed", &[]),
+            language.say("Technician called", &[]),
+        ];
+    }
+    words
+}
+
+/// The conventions of a message. The default is English, UTC and the stored units.
+#[derive(Clone)]
+pub(crate) struct Style {
+    pub(crate) language: Language,
+    pub(crate) zone: SiteZone,
+    /// `C` or `F`.
+    scale: String,
+}
+
+impl Style {
+    pub(crate) fn of(profile: &SiteProfile) -> Self {
+        let tag = |name| profile.tags.get(name).and_then(Value::as_str).unwrap_or_default();
+        Self {
+            language: Language::of(tag("locale")).unwrap_or_default(),
+            zone: SiteZone::of(profile),
+            scale: tag("temperatureUnit").trim_start_matches('°').to_ascii_uppercase(),
+        }
+    }
+}
+
+impl Default for Style {
+    fn default() -> Self {
+        Self::of(&SiteProfile::default())
+    }
+}
+
+/// The texts for one alarm. An empty title stands for the id.
+#[derive(Clone, Default)]
+pub(crate) struct Wording {
+    pub(crate) style: Style,
+    pub(crate) site: String,
+    pub(crate) twin: String,
+    pub(crate) alarm: AlarmWords,
+    /// The descriptions of the properties in the alarm's details.
+    pub(crate) properties: Members,
+}
+
+const fn number(value: &Value) -> Option<f64> {
+    match value {
+        Value::Number(Number::Integer(number)) => Some(*number as f64),
+        Value::Number(Number::Float(number)) => Some(*number),
+        _ => None,
+    }
+}
+
+fn plain(value: &Value) -> String {
+    value.as_str().map_or_else(|| to_compact(value), str::to_owned)
+}
+
+impl Wording {
+    /// Blocks.
+    pub(crate) fn read(
+        cell: &FeatureContext,
+        definitions: &Definitions,
+        (site, twin): (&SiteId, Option<&TwinId>),
+        alarm: &Alarm,
+        style: Style,
+    ) -> Result<Self, Refusal> {
+        let tags = with_owner(cell, site, twin, |owner| owner.tags()?.as_object().cloned())?.unwrap_or_default();
+        let described = twin.map(|twin| definitions.describe_in(style.language.code(), twin, site, &tags));
+        let mut properties = described.unwrap_or_default().properties;
+        properties.retain(|name, _| alarm.details.as_object().is_some_and(|details| details.contains_key(name)));
+        Ok(Self {
+            site: cell.sites().site_of_copy(site).map(|site| site.title).unwrap_or_default(),
+            twin: tags.get("title").and_then(Value::as_str).unwrap_or_default().to_owned(),
+            alarm: alarm_words(definitions, alarm, style.language),
+            properties,
+            style,
+        })
+    }
+
+    /// A line for each of an alarm's details.
+    pub(crate) fn details(&self, alarm: &Alarm) -> Vec<String> {
+        let language = self.style.language;
+        match &alarm.details {
+            Value::Null => Vec::new(),
+            Value::Object(members) if alarm.audience.is_some() => {
+                let shown = |name: &str| match members.get(name) {
+                    Some(Value::Array(items)) => items.iter().map(plain).collect::<Vec<_>>().join(", "),
+                    other => other.map(plain).unwrap_or_default(),
+                };
+                let [count, devices, rules, reason] = ["unwatched", "devices", "rules", "reason"].map(shown);
+                vec![
+                    language.say(
+                        "Devices not monitored by {rules}: {count} ({devices})",
+                        &[("rules", &rules), ("count", &count), ("devices", &devices)],
+                    ),
+                    language.say("Reason: {reason}", &[("reason", &reason)]),
+                ]
+            }
+            Value::Object(members) => {
+                let descriptions = self.properties.values().filter_map(Value::as_object);
+                let tags = descriptions.flat_map(|own| [own.get("minTag"), own.get("maxTag")]);
+                let limits: Vec<&str> = tags.flatten().filter_map(Value::as_str).collect();
+                let values = members
+                    .iter()
+                    .filter(|(name, _)| self.properties.contains_key(*name) || !limits.contains(&&***name));
+                values.map(|(name, value)| self.detail(name, value, members)).collect()
+            }
+            other => vec![plain(other)],
+        }
+    }
+
+    fn detail(&self, name: &str, value: &Value, details: &Members) -> String {
+        let language = self.style.language;
+        let Some(description) = self.properties.get(name).and_then(Value::as_object) else {
+            let value =
+                if number(value).is_some() { plain(value).replace('.', language.decimal_mark()) } else { plain(value) };
+            return match name {
+                "reason" => language.say("Reason: {reason}", &[("reason", &value)]),
+                "property" => format!("{}: {value}", language.say("Value", &[])),
+                _ => language.say("{name} then: {value}", &[("name", name), ("value", &value)]),
+            };
+        };
+        let text = |member| description.get(member).and_then(Value::as_str);
+        // The details have a device's own limit as it was when the alarm opened.
+        let limit = |side, tag| text(tag).and_then(|tag| details.get(tag)).or(description.get(side));
+        let exceeded = limit("max", "maxTag").filter(|max| number(value) > number(max));
+        let exceeded = exceeded.or(limit("min", "minTag").filter(|min| number(value) < number(min)));
+        let title = text("title").unwrap_or(name);
+        let shown = self.value(name, value, description);
+        match exceeded.filter(|_| number(value).is_some()).map(|limit| self.value(name, limit, description)) {
+            Some(limit) => language.say(
+                "{name} was {value}; the limit is {limit}",
+                &[("name", title), ("value", &shown), ("limit", &limit)],
+            ),
+            None => language.say("{name} was {value}", &[("name", title), ("value", &shown)]),
+        }
+    }
+
+    /// Only the rule's own reading is converted by default, since another value may be a difference.
+    fn value(&self, name: &str, value: &Value, description: &Members) -> String {
+        let label = description.get("labels").and_then(|labels| labels.as_object()?.get(&*plain(value)));
+        let (None, Some(stored)) = (label, number(value)) else { return plain(label.unwrap_or(value)) };
+        let is_reading = self.alarm.property.as_deref() == Some(name);
+        let is_absolute = description.get("absolute").map_or(is_reading, |flag| *flag == Value::Bool(true));
+        let decimals = description.get("decimals").and_then(|decimals| plain(decimals).parse().ok());
+        let unit = description.get("unit").and_then(Value::as_str).unwrap_or_default();
+        let (shown, unit, decimals) = match (unit, self.style.scale.as_str()) {
+            ("°C", "F") if is_absolute => (stored * 1.8 + 32.0, "°F", decimals.or(Some(1))),
+            ("°F", "C") if is_absolute => ((stored - 32.0) / 1.8, "°C", decimals.or(Some(1))),
+            _ => (stored, unit, decimals),
+        };
+        format!("{} {unit}", self.style.language.number(shown, decimals)).trim_end().to_owned()
+    }
+}

@@ -1,0 +1,290 @@
+//! The page of one alarm, for a caller with a token, or with the code from an e-mail.
+//!
+//! **Invariant:** a code reaches one occurrence, and while that is open the last six hours of its value. It starts no session, and travels in
+//! bodies only, so that no log has it.
+
+use actix_web::http::StatusCode;
+use actix_web::web::{Data, Payload};
+use actix_web::{HttpRequest, HttpResponse};
+use serde::Serialize;
+use twin_automation::{AlarmAction, AlarmSelector, SeriesRange};
+use twin_automation_engine::{AlarmQuery, ListedAlarm};
+use twin_core::availability::AvailabilityState;
+use twin_core::command::{CommandAnswer, TwinCommand};
+use twin_core::document::TwinDocument;
+use twin_core::ids::TwinId;
+use twin_core::merge::strip_reserved;
+use twin_core::refusal::Refusal;
+use twin_core::time_text::rfc3339;
+use twin_core::value::{Members, Value};
+use twin_notification::{AlarmReference, Contact, LinkHolder, alarm_words};
+use twin_words::Language;
+use utoipa::ToSchema;
+
+use super::alarms::{AlarmBody, note_in};
+use super::series::SeriesBody;
+use super::vocabulary::{AlarmTexts, SiteConventions, language};
+use crate::audit::{Kind, Record};
+use crate::limits::ALARM_READINGS_MS;
+use crate::request::body::{AcceptedContentType, members, read_json};
+use crate::request::document::{is_declared_offline, json};
+use crate::request::problem::HttpProblem;
+use crate::request::query::QueryParameters;
+use crate::request::segments::parse_site;
+use crate::route::routes;
+use crate::routes::people::sign_in::record_refusal;
+use crate::routing::auth::admitted;
+use crate::{ClusterAccess, RestState};
+
+routes! {
+    GET "/alarms:describe" => describe {
+        scope: Read, cell: SiteParameter, site_tokens: SiteParameter, idempotency: Ignored,
+        openapi(
+            tag = "automation", operation_id = "describeAlarm", summary = "Reads an open or recently cleared alarm in words, with its value and escalation",
+            params(
+                ("site" = String, Query, description = "The alarm's site"),
+                ("twin" = Option<String>, Query, description = "The alarm's twin; absent for an alarm of the site itself"),
+                ("name" = String, Query, description = "The alarm's name", min_length = 1),
+                ("number" = u64, Query, description = "The alarm's `number`"),
+                ("language" = Option<String>, Query, description = "`en` (the default), `de`, `es` or `zh`. Any other gives English"),
+            ),
+            responses((status = 200, description = "The alarm", body = AlarmDescription<'_>), (status = 404, description = "Alarm not found")),
+        )
+    }
+
+    POST "/alarm-link" => by_link {
+        scope: Public, cell: SiteParameter, site_tokens: Refused, idempotency: Ignored,
+    }
+}
+
+/// An alarm with all that a person needs to respond.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+struct AlarmDescription<'a> {
+    alarm: AlarmBody<'a>,
+    words: AlarmTexts,
+    site_title: &'a str,
+    conventions: Option<SiteConventions<'a>>,
+    device_title: Option<&'a str>,
+    /// The descriptions of the alarm's property, and of those in its details.
+    #[schema(value_type = Object)]
+    properties: Members,
+    /// The property's present value; null if it is unknown, the device is offline, or the alarm has ended.
+    #[schema(value_type = serde_json::Value)]
+    value: Option<&'a Value>,
+    /// The property's last six hours, while the alarm is open.
+    series: Option<SeriesBody<'a>>,
+    /// The alarm is open, and has no acknowledgement or a lapsed one.
+    needs_acknowledgement: bool,
+    /// The caller may acknowledge and annotate.
+    may_respond: bool,
+    /// The people who have got an e-mail.
+    told: Vec<AlarmContact<'a>>,
+    /// The target of the next step.
+    next: Option<AlarmContact<'a>>,
+}
+
+/// Somebody who is told of an alarm.
+#[derive(Serialize, ToSchema)]
+struct AlarmContact<'a> {
+    /// Null for a plain address or a sink.
+    role: Option<&'a str>,
+    /// This is the caller.
+    you: bool,
+    at: String,
+}
+
+impl<'a> From<&'a Contact> for AlarmContact<'a> {
+    fn from(contact: &'a Contact) -> Self {
+        Self {
+            role: contact.role.as_ref().map(twin_core::ids::DefinitionName::as_str),
+            you: contact.is_reader,
+            at: rfc3339(contact.at),
+        }
+    }
+}
+
+/// A request for one alarm.
+struct Page<'a> {
+    rest: &'a RestState,
+    /// Limited to the alarm's site.
+    cluster: ClusterAccess,
+    wanted: AlarmReference,
+    language: Language,
+}
+
+async fn describe(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let page = Page::new(&request, &rest)?;
+    let caller = admitted(&rest, &request)?;
+    let steer = twin_cluster::tokens::TokenScope::Steer;
+    let may_respond = caller.scope() >= steer && caller.rights.reach(steer).contains(&page.wanted.site);
+    let listed = page.find().await?.ok_or_else(not_found)?;
+    Box::pin(page.show(&listed, rest.cluster.name_of(&caller), may_respond)).await
+}
+
+fn not_found() -> HttpProblem {
+    HttpProblem::new(StatusCode::NOT_FOUND, "alarm-not-found", "the alarm has ended, or does not exist")
+}
+
+/// Reads the alarm. With a `note`, acknowledges it first.
+async fn by_link(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
+    let page = Page::new(&request, &rest)?;
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?.value;
+    let given = members(body, &["code", "note"], "a response to an alarm")?;
+    let note = note_in(&given)?;
+    let code = given.get("code").and_then(Value::as_str).unwrap_or_default();
+    let Some((holder, mut listed)) = Box::pin(page.check_code(code)).await? else {
+        let detail = "the alarm's link has expired or is invalid: sign in instead";
+        record_refusal(&request, &rest, detail.to_owned());
+        return Err(HttpProblem::new(StatusCode::GONE, "link-expired", detail));
+    };
+    if !note.is_empty() {
+        listed = Box::pin(page.acknowledge(&holder, &listed, note)).await?;
+        let mut record = Record::new(Kind::Steering, "POST /alarm-link");
+        record.who = Some(holder.name());
+        record.from = request.peer_addr().map(|peer| peer.to_string());
+        record.target = Some(request.uri().to_string());
+        record.status = Some(StatusCode::OK.as_u16());
+        // The acknowledgement is committed. The audit log counts a line that it loses.
+        let _counted = rest.audit.write(record).await;
+    }
+    Box::pin(page.show(&listed, holder.address, holder.may_steer)).await
+}
+
+impl<'a> Page<'a> {
+    fn new(request: &HttpRequest, rest: &'a RestState) -> Result<Self, HttpProblem> {
+        let query = QueryParameters::read(request, &["site", "twin", "name", "number", "language"])?;
+        let missing = || HttpProblem::bad_request("bad-parameter", "site, name and number are required");
+        let twin = query.get("twin").map(TwinId::new).transpose();
+        let wanted = AlarmReference {
+            site: parse_site(query.get("site").ok_or_else(missing)?)?,
+            twin: twin.map_err(|error| HttpProblem::bad_request("bad-id", error.to_string()))?,
+            name: query.get("name").ok_or_else(missing)?.to_owned(),
+            number: query.number("number", 0..=u64::MAX)?.ok_or_else(missing)?,
+        };
+        Ok(Self { rest, cluster: rest.cluster.within(&wanted.site)?, wanted, language: language(&query) })
+    }
+
+    /// Open alarms are read first, so that one that clears meanwhile is not missed. A site's own alarms lead its list.
+    async fn find(&self) -> Result<Option<ListedAlarm>, Refusal> {
+        let AlarmReference { twin, name, number, .. } = &self.wanted;
+        for is_cleared in [false, true] {
+            let query = AlarmQuery { is_cleared, twin: twin.clone(), ..AlarmQuery::default() };
+            let mut all = self.cluster.automation().alarms(query, false).await?.0.alarms.into_iter();
+            if let Some(found) =
+                all.find(|one| one.twin == *twin && one.alarm.number == *number && one.alarm.name == *name)
+            {
+                return Ok(Some(found));
+            }
+        }
+        Ok(None)
+    }
+
+    fn needs_acknowledgement(&self, ListedAlarm { site, alarm, .. }: &ListedAlarm) -> Result<bool, Refusal> {
+        let definitions = self.cluster.automation().definitions_for(site)?;
+        Ok(alarm.is_open() && alarm.takes_acknowledgement(self.rest.clock.wall(), &definitions))
+    }
+
+    /// A code expires with the lapse of an acknowledgement that followed its e-mail.
+    async fn check_code(&self, code: &str) -> Result<Option<(LinkHolder, ListedAlarm)>, Refusal> {
+        let notification = self.cluster.automation().notification(&self.wanted.site)?;
+        let Some(holder) = notification.link_holder(self.wanted.clone(), code.to_owned()).await? else {
+            return Ok(None);
+        };
+        let Some(listed) = self.find().await?.filter(|listed| listed.alarm.opened_at == holder.opened_at) else {
+            return Ok(None);
+        };
+        let is_spent = holder.is_used(&listed.alarm) && self.needs_acknowledgement(&listed)?;
+        Ok((!is_spent).then_some((holder, listed)))
+    }
+
+    async fn acknowledge(
+        &self,
+        holder: &LinkHolder,
+        listed: &ListedAlarm,
+        note: String,
+    ) -> Result<ListedAlarm, HttpProblem> {
+        if !holder.may_steer {
+            return Err(HttpProblem::new(
+                StatusCode::FORBIDDEN,
+                "insufficient-scope",
+                "your role may only read alarms",
+            ));
+        }
+        let ListedAlarm { site, twin, alarm } = listed;
+        let automation = self.cluster.automation();
+        automation.notification(site)?.require_links().await?;
+        let selector =
+            AlarmSelector { name: alarm.name.clone(), source: Some(alarm.source), number: Some(alarm.number) };
+        let action = (AlarmAction::Acknowledge, selector);
+        let acknowledged = match twin {
+            Some(twin) => automation.act_on_alarm(twin, action, (holder.name(), note)).await?,
+            None => automation.act_on_site_alarm(site, action, (holder.name(), note)).await?,
+        };
+        acknowledged.ok_or_else(not_found)
+    }
+
+    async fn twin(&self) -> Result<Option<Box<TwinDocument>>, Refusal> {
+        let Some(twin) = &self.wanted.twin else { return Ok(None) };
+        match self.cluster.call(twin, TwinCommand::Read, 0).await {
+            Ok(CommandAnswer::Document { document, .. }) => Ok(Some(document)),
+            Ok(_) | Err(Refusal::NotFound { .. }) => Ok(None),
+            Err(refusal) => Err(refusal),
+        }
+    }
+
+    /// A device whose messages arrive by HTTP has no connection, and its availability says so.
+    fn is_online(&self, twin: &TwinDocument) -> bool {
+        let declared = twin.availability.as_ref().map(|stored| &stored.declared);
+        self.cluster.is_connected(twin) && !is_declared_offline(twin)
+            || declared.is_some_and(|own| own.state == Some(AvailabilityState::Online) && !own.reason.is_empty())
+    }
+
+    async fn show(&self, listed: &ListedAlarm, reader: String, may_respond: bool) -> Result<HttpResponse, HttpProblem> {
+        let ListedAlarm { site, alarm, .. } = listed;
+        let automation = self.cluster.automation();
+        let definitions = automation.definitions_for(site)?;
+        let words = alarm_words(&definitions, alarm, self.language);
+        let property = words.property.as_deref();
+        let twin = self.twin().await?;
+        let mut tags = twin.as_ref().and_then(|twin| twin.tags.as_object().cloned()).unwrap_or_default();
+        strip_reserved(&mut tags);
+        let described = listed.twin.as_ref().map(|id| definitions.describe_in(self.language.code(), id, site, &tags));
+        let mut properties = described.unwrap_or_default().properties;
+        properties.retain(|name, _| {
+            property == Some(name) || alarm.details.as_object().is_some_and(|all| all.contains_key(name))
+        });
+        let mut series = Vec::new();
+        let mut value = None;
+        if let Some((twin, property)) = twin.as_deref().zip(property).filter(|_| alarm.is_open()) {
+            let range = SeriesRange {
+                from: Some(self.rest.clock.wall().minus_ms(ALARM_READINGS_MS)),
+                ..SeriesRange::default()
+            };
+            series = automation.series(&twin.id, None, range).await?;
+            series.retain_mut(|one| {
+                one.swaps.clear();
+                definitions.property_of(one.number).as_deref() == Some(property)
+            });
+            let reported = property.split('.').try_fold(&twin.reported, |at, key| at.as_object()?.get(key));
+            value = reported.filter(|value| value.as_object().is_none() && self.is_online(twin));
+        }
+        let progress = automation.notification(site)?.progress(self.wanted.clone(), reader).await?;
+        let profiles = automation.profiles(None)?;
+        let body = AlarmDescription {
+            alarm: listed.into(),
+            words: words.into(),
+            site_title: &self.cluster.site(site).await?.title,
+            conventions: profiles.first().map(|(_, profile)| profile.into()),
+            device_title: tags.get("title").and_then(Value::as_str),
+            properties,
+            value,
+            series: series.first().map(SeriesBody::from),
+            needs_acknowledgement: self.needs_acknowledgement(listed)?,
+            may_respond,
+            told: progress.told.iter().map(AlarmContact::from).collect(),
+            next: progress.next.as_ref().map(AlarmContact::from),
+        };
+        json(StatusCode::OK, &body)
+    }
+}

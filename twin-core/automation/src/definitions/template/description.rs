@@ -1,0 +1,182 @@
+//! The titles, units and labels that templates give a twin's properties.
+
+use twin_core::id_pattern::IdPattern;
+use twin_core::ids::{DefinitionName, SiteId, TwinId};
+use twin_core::path::Path;
+use twin_core::refusal::Refusal;
+use twin_core::value::{Members, Value};
+
+use super::{Definitions, InitialValues, Template, draft, own_limits};
+use crate::body::Body;
+use crate::definitions::wording::is_line;
+use crate::fields::TwinFields;
+use crate::limits::{SERIES_DECIMALS_MAX, TITLE_CHARS_MAX};
+
+/// A template with a title, as a site's devices are grouped by.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct DeviceKind {
+    /// The template's name.
+    pub name: DefinitionName,
+    /// The template's title.
+    pub title: String,
+    /// A query condition for its twins in the site.
+    pub condition: String,
+    /// The descriptions of properties.
+    pub properties: Members,
+}
+
+/// What the definitions say about a twin, for people.
+#[derive(Clone, Debug, Default, PartialEq)]
+#[non_exhaustive]
+pub struct TwinDescription {
+    /// The descriptions of properties.
+    pub properties: Members,
+    /// The rules with an alarm, each with its `when`.
+    pub rules: Vec<(DefinitionName, String)>,
+}
+
+/// A template's texts in one language, and the twins that they are for.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct TemplateWords<'a> {
+    /// The template's name.
+    pub name: &'a DefinitionName,
+    /// The template's `id`.
+    pub pattern: Option<&'a IdPattern>,
+    /// The template's `where`.
+    pub condition: Option<&'a str>,
+    /// The template's title.
+    pub title: Option<String>,
+    /// The descriptions of properties.
+    pub properties: Members,
+}
+
+/// A member of a template's `translations`.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Translation {
+    title: Option<String>,
+    properties: Members,
+}
+
+impl Translation {
+    pub(super) fn parse(body: &Body<'_>, described: &Members) -> Result<Self, Refusal> {
+        let properties = body.read("properties", "an object", Value::as_object)?.cloned().unwrap_or_default();
+        for (name, value) in &properties {
+            if !described.contains_key(name) {
+                return Err(body.invalid("properties", format!("the template does not describe a property {name:?}")));
+            }
+            let at = body.path("properties").child(name);
+            Body::new(value, at.clone(), "a property's translation", &["title", "labels"])?;
+            check(value, at)?;
+        }
+        Ok(Self { title: short_text(body, "title")?.map(str::to_owned), properties })
+    }
+}
+
+impl Template {
+    fn translated(&self, language: &str) -> TemplateWords<'_> {
+        let Translation { title, mut properties } = self.translations.get(language).cloned().unwrap_or_default();
+        InitialValues::fill(&mut properties, &self.properties);
+        TemplateWords {
+            name: &self.name,
+            pattern: self.pattern.as_ref(),
+            condition: self.condition.as_deref(),
+            title: title.or_else(|| self.title.clone()),
+            properties,
+        }
+    }
+}
+
+pub(super) fn short_text<'a>(body: &Body<'a>, member: &str) -> Result<Option<&'a str>, Refusal> {
+    body.read(member, &format!("one line of at most {TITLE_CHARS_MAX} characters"), |value| {
+        value.as_str().filter(|text| is_line(text, TITLE_CHARS_MAX))
+    })
+}
+
+/// Checks a property's description.
+pub(super) fn check(value: &Value, at: Path) -> Result<Body<'_>, Refusal> {
+    let body = Body::new(
+        value,
+        at,
+        "a property's description",
+        &["title", "unit", "decimals", "min", "max", "minTag", "maxTag", "limitRange", "labels", "list", "absolute"],
+    )?;
+    short_text(&body, "title")?;
+    short_text(&body, "unit")?;
+    body.read("decimals", &format!("an integer from 0 to {SERIES_DECIMALS_MAX}"), |value| {
+        (0..=SERIES_DECIMALS_MAX).find(|decimals| *value == Value::from(i64::from(*decimals)))
+    })?;
+    for flag in ["list", "absolute"] {
+        body.read(flag, "true or false", |value| matches!(value, Value::Bool(_)).then_some(()))?;
+    }
+    body.read("labels", "an object with a short text for each value", |value| {
+        value
+            .as_object()?
+            .values()
+            .all(|label| label.as_str().is_some_and(|text| is_line(text, TITLE_CHARS_MAX)))
+            .then_some(())
+    })?;
+    let number = |member| body.read(member, "a number", |value| own_limits::number(value.into()));
+    if number("min")?.zip(number("max")?).is_some_and(|(min, max)| min > max) {
+        return Err(body.invalid("min", "min must not be greater than max"));
+    }
+    Ok(body)
+}
+
+impl Definitions {
+    /// The templates that describe properties, and may select twins of these sites.
+    pub fn template_words(&self, language: &str, sites: &[&SiteId]) -> Vec<TemplateWords<'_>> {
+        let is_relevant = |template: &&Template| {
+            !template.properties.is_empty()
+                && sites.iter().any(|site| template.selector.selects(TwinFields::Site(site.as_str())))
+        };
+        self.templates.iter().filter(is_relevant).map(|template| template.translated(language)).collect()
+    }
+
+    /// The templates with a title that may select twins of a site.
+    pub fn device_kinds(&self, site: &SiteId) -> Vec<DeviceKind> {
+        let kind = |template: &Template| {
+            let by_id = template.pattern.as_ref().map(|pattern| pattern.condition_in(site));
+            let parts =
+                [Some(format!("site = '{site}'")), by_id, template.condition.as_ref().map(|text| format!("({text})"))];
+            Some(DeviceKind {
+                name: template.name.clone(),
+                title: template.title.clone()?,
+                condition: parts.into_iter().flatten().collect::<Vec<_>>().join(" AND "),
+                properties: template.properties.clone(),
+            })
+        };
+        self.templates
+            .iter()
+            .filter(|template| template.selector.selects(TwinFields::Site(site.as_str())))
+            .filter_map(kind)
+            .collect()
+    }
+
+    /// Describes a twin with these tags.
+    pub fn describe(&self, id: &TwinId, site: &SiteId, tags: &Members) -> TwinDescription {
+        self.describe_in("", id, site, tags)
+    }
+
+    /// Like [`Self::describe`], with the translations into a language.
+    pub fn describe_in(&self, language: &str, id: &TwinId, site: &SiteId, tags: &Members) -> TwinDescription {
+        let twin = draft(id, site, tags);
+        let mut properties = Members::new();
+        for template in self.templates.iter().filter(|template| template.selects(&twin)) {
+            InitialValues::fill(&mut properties, &template.translated(language).properties);
+        }
+        for limit in self.limit_tags(id, TwinFields::Live(&twin)) {
+            if let Some((Value::Object(description), own @ Value::Number(_))) =
+                properties.get_mut(&*limit.property).zip(tags.get(&*limit.tag))
+            {
+                description.insert(if limit.is_max { "max" } else { "min" }.into(), own.clone());
+            }
+        }
+        let rules = self.rules.iter().filter(|rule| rule.severity.is_some() && rule.selects(TwinFields::Live(&twin)));
+        TwinDescription {
+            properties,
+            rules: rules.filter_map(|rule| Some((rule.name.clone(), rule.when.clone()?))).collect(),
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! The `min` and `max` that templates had before their edits.
+//!
+//! **Invariant:** an edit of a limit does not change the record of an earlier time. A property's first limit also judges the readings before it.
+
+use twin_core::ids::{SiteId, TwinId};
+use twin_core::json::compact_len;
+use twin_core::numbers::WallTime;
+use twin_core::value::{Members, Value};
+
+use super::own_limits::number;
+use super::{Definitions, OwnLimits, Template, draft};
+use crate::definitions::{DefinitionKind, DefinitionSet, StoredDefinition};
+use crate::departure::Departure;
+use crate::limits::FORMER_LIMITS_BYTES_MAX;
+use crate::places::Timeline;
+
+/// The limits of one tenure's readings, oldest first, each with the time until which it applies.
+pub type LimitHistory = Vec<(WallTime, OwnLimits)>;
+
+/// A template's body with only its selection and its fixed limits; `None`: it has no such limit.
+fn limits_only(template: &StoredDefinition) -> Option<Value> {
+    let only = |value: &Value, names: [&str; 2]| -> Members {
+        names.into_iter().filter_map(|name| Some((name.into(), value.as_object()?.get(name)?.clone()))).collect()
+    };
+    let described = template.body.as_object()?.get("properties")?.as_object()?;
+    let limits = described.iter().map(|(name, description)| (name.clone(), only(description, ["min", "max"])));
+    let limits: Members =
+        limits.filter(|(_, own)| !own.is_empty()).map(|(name, own)| (name, Value::Object(own))).collect();
+    let mut body = only(&template.body, ["id", "where"]);
+    body.insert("properties".into(), Value::Object(Some(limits).filter(|limits| !limits.is_empty())?));
+    Some(Value::Object(body))
+}
+
+impl DefinitionSet {
+    /// Keeps the limits that an edit has ended. Before its creation, a template counts as one without limits.
+    pub fn keep_former_limits(&mut self, before: &Self, now: WallTime) {
+        let kind = DefinitionKind::Template;
+        let created = self.all.iter().filter(|new| before.get(new.kind, &new.name).is_none());
+        let ended = before.all.iter().chain(created).filter(|one| one.kind == kind).filter_map(|one| {
+            let [old, new] = [before, &*self].map(|set| set.get(kind, &one.name).and_then(limits_only));
+            (old != new)
+                .then(|| (now, StoredDefinition { body: old.unwrap_or_else(Value::empty_object), ..one.clone() }))
+        });
+        let ended: Vec<_> = ended.collect();
+        self.former_limits.extend(ended);
+        let size = |(_, one): &(_, StoredDefinition)| compact_len(&one.body) + size_of_val(one);
+        while self.former_limits.iter().map(size).sum::<usize>() > FORMER_LIMITS_BYTES_MAX {
+            self.former_limits.remove(0);
+        }
+    }
+}
+
+impl Definitions {
+    /// The limits of a series during a twin's tenure: the twin's own, or else its templates'.
+    pub fn limit_history(&self, series: u64, site: &SiteId, id: &TwinId, tenure: &Departure) -> LimitHistory {
+        let property = self.property_of(series).unwrap_or_default();
+        let twin = draft(id, site, &tenure.tags());
+        let fixed = |template: &Template| {
+            let description = template.properties.get(&*property).filter(|_| template.selects(&twin));
+            ["min", "max"].map(|side| number(description?.as_object()?.get(side)?.into()))
+        };
+        let own = tenure.limits.iter().find(|(number, _)| *number == series).map_or([None; 2], |(_, own)| *own);
+        let mut by_name: std::collections::BTreeMap<_, _> =
+            self.templates.iter().map(|one| (&one.name, fixed(one))).collect();
+        let mut history = LimitHistory::new();
+        let edits = self.former_limits.iter().rev().map(|(until, former)| (*until, Some(former)));
+        for (until, former) in [(Timeline::OPEN, None)].into_iter().chain(edits) {
+            by_name.extend(former.map(|former| (&former.name, fixed(former))));
+            let first = |side: usize| by_name.values().find_map(|limits| limits[side]);
+            // A tag was no limit yet while a former template had a fixed one.
+            let replaced =
+                |side: usize| first(side).filter(|_| self.templates.iter().all(|now| fixed(now)[side].is_none()));
+            history.push((until, [0, 1].map(|side| replaced(side).or(own[side]).or(first(side)))));
+        }
+        history.dedup_by_key(|(_, limits)| *limits);
+        // The first fixed limits also apply before their template was created.
+        history.pop_if(|(until, limits)| *until != Timeline::OPEN && *limits == own);
+        history.reverse();
+        history
+    }
+}
