@@ -1,5 +1,9 @@
 //! The program `twinctl`. It is a library too, so that simulations can run it.
 
+/// With the system's allocator, a large folder's plan spends 30 % of its time allocating.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> std::process::ExitCode {
     if std::env::args_os().skip(1).eq([twin_runner::SUBCOMMAND]) {
         return twin_runner::child_main();
