@@ -96,7 +96,7 @@ fn three_boxes_boot_from_one_invitation_and_a_warm_fridge_sends_its_e_mail() {
         let is_told = |store: &u8| {
             mails
                 .iter()
-                .any(|mail| mail.to == format!("store-{store}@chain.example") && mail.text.contains("very-warm"))
+                .any(|mail| mail.to == format!("store-{store}@chain.example") && mail.text.contains("is far too warm"))
         };
         (1..=3).filter(is_told).count()
     };

@@ -11,7 +11,7 @@ use twin_core::path::Path;
 use twin_core::value::{Number, Value};
 use twin_gateway::{Availability, Gateway, ReportError, Severity, UnknownValue};
 
-/// The step of the series `temperature`. All branches together send about ten reports a second.
+/// All branches together send about ten reports a second.
 const MEASURE_EVERY: Duration = Duration::from_secs(10);
 /// Outlasts a pause of the demo's machine.
 const POLL_LEASE: Duration = Duration::from_secs(300);
@@ -24,7 +24,7 @@ pub(crate) enum Scene {
     Healthy,
     /// The gateway stops soon after its start.
     Offline,
-    /// The first fridge is warm, and raises a critical alarm.
+    /// The first fridge has been warm for an hour.
     DoorOpen,
     /// The first fridge's controller answers no poll after the first.
     DeadController,
@@ -39,6 +39,8 @@ pub(crate) struct Branch {
     pub(crate) gateway: Gateway,
     pub(crate) fridges: Vec<TwinId>,
     pub(crate) scene: Scene,
+    /// The store was created in this run, so its fridges lack a history.
+    pub(crate) is_new: bool,
     pub(crate) seed: u64,
 }
 
@@ -78,11 +80,12 @@ impl Branch {
 
     async fn measure(&self) -> Result<(), ReportError> {
         let warm = self.fridges.first().filter(|_| self.scene == Scene::DoorOpen);
-        if let Some(fridge) = warm {
-            self.gateway.alarm(fridge, "door-open", Severity::Critical, &json!({"minutes": 25})).await?;
-        }
         let (mut rng, mut every) = (SmallRng::seed_from_u64(self.seed), tokio::time::interval(MEASURE_EVERY));
         every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        for fridge in self.fridges.iter().filter(|_| self.is_new) {
+            let day = super::history::day(fridge, warm == Some(fridge), rng.random());
+            self.gateway.report_observations(day.collect()).await?;
+        }
         let mut broken = None;
         loop {
             every.tick().await;

@@ -11,12 +11,12 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tokio_util::sync::CancellationToken;
 use twin_client::{ApiPath, Client, Method, Request, SiteSettings};
 use twin_core::ids::TwinId;
-use twin_gateway::{Gateway, Options};
+use twin_gateway::{Gateway, Options, ReportOrigin};
 use twin_sim::store::prepare;
 
-use super::SITE;
 use super::branch::{Branch, Scene};
 use super::catalog::{COFFEE_SKU, branch_twins, gateway_title, main_store_twins, store_title};
+use super::{SITE, history};
 
 const ROLLOUT: &str = "coffee-promotion";
 /// Lines of one import: few, because the main store's reports wait behind them in an unoptimised build.
@@ -34,6 +34,7 @@ pub(crate) struct Chain {
     /// Number of stores, including the main one.
     pub(crate) stores: usize,
     pub(crate) main_store_devices: usize,
+    pub(crate) main_fridge: Option<(TwinId, Gateway)>,
     pub(crate) seed: u64,
 }
 
@@ -42,7 +43,14 @@ impl Chain {
     pub(crate) async fn run(self, attached: CancellationToken, stop: CancellationToken) {
         stop.run_until_cancelled(attached.cancelled()).await;
         let mut branches = JoinSet::new();
-        self.retry(&stop, Self::set_up_main_store).await;
+        if self.retry(&stop, Self::set_up_main_store).await == Some(true)
+            && let Some((fridge, gateway)) = &self.main_fridge
+        {
+            let day = history::day(fridge, false, self.seed).map(|reading| reading.with_origin(ReportOrigin::History));
+            if let Some(Err(error)) = stop.run_until_cancelled(gateway.report_observations(day.collect())).await {
+                tracing::warn!(%error, "failed to report the history of the main store's fridge");
+            }
+        }
         for index in 1..self.stores {
             let Some(branch) = self.retry(&stop, move |chain| chain.open_branch(index)).await else { break };
             if branch.scene == Scene::Offline {
@@ -76,7 +84,8 @@ impl Chain {
         None
     }
 
-    fn set_up_main_store(&self) -> anyhow::Result<()> {
+    /// Returns whether the store is new.
+    fn set_up_main_store(&self) -> anyhow::Result<bool> {
         let gateways = self.rest.site(SITE)?.context("the main store no longer exists")?.gateways;
         // The titles are set last. If a gateway has one, the labels keep the prices of an earlier run.
         let is_new = gateways.iter().all(|gateway| gateway.title.is_none());
@@ -86,7 +95,7 @@ impl Chain {
             let title = json!({"title": gateway_title(index)});
             self.rest.send(&Request::new(Method::PATCH, path).json(title).repeatable())?;
         }
-        Ok(())
+        Ok(is_new)
     }
 
     fn open_branch(&self, index: usize) -> anyhow::Result<Branch> {
@@ -116,7 +125,13 @@ impl Chain {
             8 => Scene::BrokenProbe,
             _ => Scene::Healthy,
         };
-        Ok(Branch { gateway, fridges, scene, seed: self.seed.wrapping_add(index as u64) })
+        Ok(Branch {
+            gateway,
+            fridges,
+            scene,
+            is_new: site.gateways.is_empty(),
+            seed: self.seed.wrapping_add(index as u64),
+        })
     }
 
     fn import(&self, twins: &[Value]) -> anyhow::Result<()> {

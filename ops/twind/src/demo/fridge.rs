@@ -35,20 +35,23 @@ impl fmt::Display for FridgeState {
     }
 }
 
-/// Puts the rules and a series, unless an earlier run has. Blocks.
-pub(crate) fn define(rest: &Client) -> Result<(), twin_client::Error> {
+/// Puts the templates, the rules and a series, unless an earlier run has. Blocks.
+pub(crate) fn define(rest: &Client) -> anyhow::Result<()> {
+    let words: serde_json::Value = serde_json::from_str(include_str!("definitions.json"))?;
     let (selector, temperature) = (format!("deviceId = '{FRIDGE}'"), "properties.reported.temperature");
     let rule = json!({
         "where": selector, "when": format!("{temperature} > 8"), "for": "PT2S", "until": format!("{temperature} < 5"),
-        "desired": {"fan": true}, "otherwise": {"fan": false}, "alarm": {"severity": "critical"},
+        "desired": {"fan": true}, "otherwise": {"fan": false}, "alarm": words["alarm"], "translations": words["translations"],
     });
     let branches = json!({
         "where": format!("tags.kind = 'fridge' AND site != '{SITE}'"), "when": format!("{temperature} > 8"), "for": "PT30M",
-        "alarm": {"severity": "major"},
+        "alarm": words["alarm"], "translations": words["translations"],
     });
     let series =
-        json!({"where": "tags.kind = 'fridge'", "path": temperature, "step": "PT10S", "keep": "P7D", "decimals": 1});
+        json!({"where": "tags.kind = 'fridge'", "path": temperature, "step": "PT1M", "keep": "P40D", "decimals": 1});
     for (kind, name, body) in [
+        (DefinitionKind::Template, "fridge", words["fridge"].clone()),
+        (DefinitionKind::Template, "label", words["label"].clone()),
         (DefinitionKind::Rule, "warm", rule),
         (DefinitionKind::Rule, "warm-in-branch", branches),
         (DefinitionKind::Series, "temperature", series),

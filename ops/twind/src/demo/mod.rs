@@ -19,6 +19,7 @@ mod convergence;
 mod directory;
 mod firmware;
 mod fridge;
+mod history;
 mod intro;
 mod keys;
 mod loss;

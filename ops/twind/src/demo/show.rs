@@ -177,6 +177,7 @@ async fn show(
         quic: quic.clone(),
         folder: workplace.path().join("stores"),
         stores: args.stores as usize,
+        main_fridge: store.fridge(),
         main_store_devices: args.devices as usize,
         seed: args.seed,
     };

@@ -108,6 +108,12 @@ impl Store {
         self.placed.iter().filter(move |placed| placed.kind == kind).map(|placed| &placed.id)
     }
 
+    /// The fridge and its gateway, in a store that runs all its gateways.
+    pub fn fridge(&self) -> Option<(TwinId, Gateway)> {
+        let placed = self.placed.iter().find(|placed| placed.kind == Kind::Fridge)?;
+        Some((placed.id.clone(), self.gateways.get(placed.gateway)?.gateway().clone()))
+    }
+
     /// The gateway that the first one of these goes through, if it does.
     pub fn through(&self) -> Option<String> {
         self.gateways.first()?.gateway().status().through.map(|gateway| gateway.to_string())
