@@ -11,7 +11,7 @@ import pytest
 
 import twinmesh
 from harness import Cluster, free_address, take, take_event
-from twinmesh import Agent, Client, Event
+from twinmesh import AsyncAgent, AsyncClient, Client, Event
 
 
 @pytest.mark.parametrize("twin_id", ["50%#?'+", "a%2Fb", "%41", "*!(),:;=@$", "..."])
@@ -29,7 +29,10 @@ def test_odd_ids_address_their_own_twins(client: Client, twin_id: str) -> None:
 @pytest.mark.usefixtures("box")
 def test_keyed_routes_match_the_openapi_descriptions(cluster: Cluster) -> None:
     with httpx.Client(transport=httpx.HTTPTransport(uds=str(cluster.folder / "box/agent.sock"))) as local, httpx.Client(trust_env=False) as remote:
-        for keyed, description in [(Client._KEYED, remote.get(cluster.urls["n1"] + "/openapi.json")), (Agent._KEYED, local.get("http://agent/openapi.json"))]:
+        for keyed, description in [
+            (AsyncClient._KEYED, remote.get(cluster.urls["n1"] + "/openapi.json")),
+            (AsyncAgent._KEYED, local.get("http://agent/openapi.json")),
+        ]:
             for path, operations in description.json()["paths"].items():
                 for method, operation in operations.items():
                     route = f"{method.upper()} {re.sub('^(/api)?/v1', '', path)}"

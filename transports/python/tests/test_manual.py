@@ -1,3 +1,4 @@
+import importlib.metadata
 import re
 import subprocess
 import sys
@@ -12,6 +13,12 @@ from harness import ROOT, WAIT_SECONDS, Cluster
 def test_the_installed_package_is_tested() -> None:
     assert not Path(twinmesh.__file__).is_relative_to(ROOT / "transports")
     assert Path(twinmesh.__file__).with_name("py.typed").exists()
+
+
+def test_the_package_has_its_version_and_a_description() -> None:
+    metadata = importlib.metadata.metadata("twinmesh")
+    assert twinmesh.__version__ == metadata["Version"]
+    assert metadata["Summary"] and "AsyncClient" in metadata.json["description"]
 
 
 @pytest.mark.usefixtures("agent")

@@ -1,9 +1,14 @@
-"""Clients for Twinmesh: `Client` for a cluster's REST API, and `Agent` for the socket of twin-agent."""
+"""Clients for Twinmesh: `Client` for a cluster's REST API, and `Agent` for the socket of twin-agent.
 
-from ._agent import Agent
-from ._client import Client, Convergence, Properties, Twin
+`AsyncClient` and `AsyncAgent` have the same methods for asyncio.
+"""
+
+from ._agent import AsyncAgent
+from ._back_office import AsyncClient
+from ._blocking import Agent, Client, EventStream
 from ._errors import (
     CallRefused,
+    ChangeNotCompleted,
     Conflict,
     Forbidden,
     InvalidResponse,
@@ -16,11 +21,45 @@ from ._errors import (
     Unauthorized,
     Unreachable,
 )
-from ._events import Event, EventStream, Gap
+from ._events import AsyncEventStream, Event, Gap
+from ._types import (
+    Alarm,
+    AlarmNote,
+    AlarmStamp,
+    Change,
+    ChangeCounts,
+    ChangeLine,
+    ChangeListed,
+    ChangePlan,
+    ChangePreview,
+    Convergence,
+    Properties,
+    Series,
+    Site,
+    SiteProblem,
+    SiteSettings,
+    SiteSummary,
+    Twin,
+)
+
+__version__ = "0.2.0"
 
 __all__ = [
     "Agent",
+    "Alarm",
+    "AlarmNote",
+    "AlarmStamp",
+    "AsyncAgent",
+    "AsyncClient",
+    "AsyncEventStream",
     "CallRefused",
+    "Change",
+    "ChangeCounts",
+    "ChangeLine",
+    "ChangeListed",
+    "ChangeNotCompleted",
+    "ChangePlan",
+    "ChangePreview",
     "Client",
     "Conflict",
     "Convergence",
@@ -35,6 +74,11 @@ __all__ = [
     "PreconditionFailed",
     "Properties",
     "Refused",
+    "Series",
+    "Site",
+    "SiteProblem",
+    "SiteSettings",
+    "SiteSummary",
     "Twin",
     "TwinmeshError",
     "Unauthorized",

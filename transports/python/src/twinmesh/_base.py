@@ -6,8 +6,7 @@ import os
 import re
 import uuid
 from collections.abc import Mapping
-from contextlib import closing
-from json import dumps
+from functools import partial
 from pathlib import Path
 from typing import Any, ClassVar, TypeVar
 from urllib.parse import quote
@@ -15,9 +14,10 @@ from urllib.parse import quote
 import httpx
 
 from ._errors import InvalidResponse, Unreachable
-from ._transport import Request, Transport, decode
+from ._io import AsyncIo, Io
+from ._transport import Request, Transport, encode
 
-Self = TypeVar("Self", bound="Base")
+Self = TypeVar("Self", bound="AsyncBase")
 FilePath = str | os.PathLike[str]
 
 # Consecutive connections without a byte after which a download fails.
@@ -39,14 +39,15 @@ def given(**members: Any) -> dict[str, Any]:
     return {name: value for name, value in members.items() if value is not None}
 
 
-class Base:
-    """A connection pool. Threads may share it."""
+class AsyncBase:
+    """A connection pool. Tasks of one event loop may share it."""
 
     # Matches "METHOD /path" of the routes that take an idempotency key.
     _KEYED: ClassVar[re.Pattern[str]]
+    _IO: ClassVar[type[Io]] = AsyncIo
     _transport: Transport
 
-    def request(
+    async def request(
         self,
         method: str,
         path: str,
@@ -73,7 +74,7 @@ class Base:
         if json is not None:
             if content is not None:
                 raise ValueError("pass either json or content")
-            content = dumps(json, allow_nan=False, separators=(",", ":")).encode()
+            content = encode(json)
             all_headers.setdefault("content-type", "application/json")
         elif not isinstance(content, bytes | None):
             raise TypeError("content must be bytes, so that a retry can send it again")
@@ -84,13 +85,17 @@ class Base:
             request.safety = "keyed"
         elif repeatable:
             request.safety = "repeatable"
-        return self._transport.send(request)
+        return await self._transport.send(request)
 
-    def call(self, twin_id: str, name: str, payload: Any = None, *, key: str | None = None) -> Any:
+    async def _json(self, method: str, path: str, *names: str, **options: Any) -> Any:
+        """Like `request`, and returns the JSON body."""
+        return self._transport.decode(await self.request(method, path, *names, **options))
+
+    async def call(self, twin_id: str, name: str, payload: Any = None, *, key: str | None = None) -> Any:
         """Calls a twin's behaviour, and returns its reply. Raises `CallRefused` if the behaviour refuses."""
-        return decode(self.request("POST", "/twins/{}/calls/{}", twin_id, name, json={"payload": payload}, key=key))["reply"]
+        return (await self._json("POST", "/twins/{}/calls/{}", twin_id, name, json={"payload": payload}, key=key))["reply"]
 
-    def download(self, content: str, destination: FilePath) -> None:
+    async def download(self, content: str, destination: FilePath) -> None:
         """Streams a content, given by its hash or reference, to a file. The file is replaced only once the SHA-256 matches."""
         match = re.search(r"(?:^|content/)([0-9a-f]{64})(?![0-9a-f])", content)
         if not match:
@@ -98,37 +103,42 @@ class Base:
         target = Path(destination).resolve()
         if target.exists() and not target.is_file():
             raise ValueError(f"{target} is not a regular file")
-        partial, digest, stalls = target.with_name(f".{uuid.uuid4()}.part"), hashlib.sha256(), 0
+        io = self._transport.io
+        unfinished = target.with_name(f".{uuid.uuid4()}.part")
+        digest = hashlib.sha256()
+        stalls = 0
         try:
-            with partial.open("xb") as file:
+            with unfinished.open("xb") as file:
                 while True:
                     offset = file.tell()
                     headers = {"accept-encoding": "identity"} | ({"range": f"bytes={offset}-"} if offset else {})
+                    response = await self.request("GET", "/content/{}", match[1], headers=headers, stream=True)
                     try:
-                        with closing(self.request("GET", "/content/{}", match[1], headers=headers, stream=True)) as response:
-                            for chunk in response.iter_bytes():
-                                file.write(chunk)
-                                digest.update(chunk)
+                        async for chunk in io.chunks(response):
+                            await io.on_disk(partial(file.write, chunk))
+                            digest.update(chunk)
                         break
                     except httpx.RequestError as error:
                         self._transport.responded_at = -math.inf
                         stalls = stalls + 1 if file.tell() == offset else 0
                         if stalls == DOWNLOAD_STALLS_MAX:
                             raise Unreachable(f"the download of {match[1]} stalled at byte {offset}: {error!r}") from error
+                    finally:
+                        await io.discard(response)
                 file.flush()
-                os.fsync(file.fileno())
+                await io.on_disk(partial(os.fsync, file.fileno()))
             if digest.hexdigest() != match[1]:
                 raise InvalidResponse(f"the download of {match[1]} has the SHA-256 {digest.hexdigest()}")
-            partial.replace(target)
+            unfinished.replace(target)
         finally:
-            partial.unlink(missing_ok=True)
+            unfinished.unlink(missing_ok=True)
 
-    def close(self) -> None:
+    async def close(self) -> None:
         """Closes all connections."""
-        self._transport.http.close()
+        await self._transport.io.close()
 
-    def __enter__(self: Self) -> Self:
+    async def __aenter__(self: Self) -> Self:
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self.close()
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()

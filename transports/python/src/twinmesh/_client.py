@@ -1,23 +1,21 @@
-"""The client of a cluster's REST API."""
+"""The connection to a cluster's REST API, and its methods for twins, queries, events and contents."""
 
 import hashlib
 import ipaddress
-import json
 import os
 import re
 import ssl
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any, TypedDict, cast
+from typing import Any, cast
 from urllib.parse import urlsplit
 
-import httpx
-
-from ._base import Base, FilePath, fill, given
+from ._base import AsyncBase, FilePath, fill, given
 from ._errors import InvalidResponse, NotConverged
-from ._events import EventStream
-from ._transport import Request, Transport, decode
+from ._events import AsyncEventStream
+from ._transport import Request, Transport, encode
+from ._types import Convergence, Twin
 
 NODES_MAX = 16
 PAGE_ITEMS = 1000
@@ -27,43 +25,6 @@ QUERY_SECONDS = 120
 KEEP_ALIVE_SECONDS = 2
 POLL_FIRST_SECONDS = 0.02
 POLL_MAX_SECONDS = 1
-
-
-class _ConvergenceState(TypedDict):
-    state: str
-    version: int
-
-
-class Convergence(_ConvergenceState, total=False):
-    """How far the device has followed a desired property, and its reason if it rejected the property."""
-
-    reason: str | None
-
-
-class Properties(TypedDict):
-    """A twin's properties. Both sections also have `$version` and `$metadata`."""
-
-    desired: dict[str, Any]
-    reported: dict[str, Any]
-
-
-class _TwinMembers(TypedDict):
-    deviceId: str
-    site: str
-    etag: str
-    version: int
-    incarnation: int
-    connectionState: str
-    lastActivityTime: str | None
-    tags: dict[str, Any]
-    properties: Properties
-    convergence: dict[str, Convergence]
-
-
-class Twin(_TwinMembers, total=False):
-    """A twin as the REST API returns it: deviceId, site, etag, tags, properties (desired and reported), convergence and more."""
-
-    availability: dict[str, Any] | None
 
 
 def base_url(url: str) -> str:
@@ -89,13 +50,18 @@ def chunks(path: Path) -> Iterator[bytes]:
             yield chunk
 
 
-class Client(Base):
-    """A client of one cluster. Paths are relative to /api/v1.
+def digest_and_size(path: Path) -> tuple[str, int]:
+    """Returns a file's SHA-256 and its size in bytes."""
+    digest = hashlib.sha256()
+    size = 0
+    for chunk in chunks(path):
+        digest.update(chunk)
+        size += len(chunk)
+    return digest.hexdigest(), size
 
-    `url` has the nodes, as a list or separated by commas. It, `token_file` and `ca` default to TWINMESH_URL, TWINMESH_TOKEN_FILE and TWINMESH_CA;
-    without a CA, the system's are trusted. `timeout` bounds each wait for a node in seconds, and a fifth of it bounds connecting and
-    probing. Retries end `retry_for` seconds after the first failure.
-    """
+
+class AsyncTwinClient(AsyncBase):
+    """The part of `AsyncClient` that connects, and that handles twins."""
 
     _KEYED = re.compile(
         r"(PUT|PATCH) /twins/[^/]+|(PUT|PATCH|DELETE) /twins/[^/]+/(desired|tags)(/.+)?|POST /twins/[^/]+/(calls|messages|methods)/[^/]+"
@@ -111,6 +77,7 @@ class Client(Base):
         ca: FilePath | None = None,
         timeout: float = 15,
         retry_for: float = 30,
+        decimals: bool = False,
     ) -> None:
         url = os.environ.get("TWINMESH_URL") if url is None else url
         if not url:
@@ -134,14 +101,14 @@ class Client(Base):
         except OSError as error:
             raise ValueError(f"failed to read CA certificates from {ca}: {error}") from error
         # Ignores HTTP_PROXY, which would get the token of a loopback node unencrypted.
-        http = httpx.Client(headers={"authorization": f"Bearer {token.strip()}"}, verify=tls, trust_env=False)
-        self._transport = Transport(http, urls, None, timeout, retry_for)
+        io = self._IO(None, headers={"authorization": f"Bearer {token.strip()}"}, verify=tls, trust_env=False)
+        self._transport = Transport(io, urls, None, timeout, retry_for, decimals)
 
-    def get_twin(self, twin_id: str) -> Twin:
+    async def get_twin(self, twin_id: str) -> Twin:
         """Reads a twin. Raises `NotFound` if it does not exist."""
-        return cast(Twin, decode(self.request("GET", "/twins/{}", twin_id)))
+        return cast(Twin, await self._json("GET", "/twins/{}", twin_id))
 
-    def put_twin(
+    async def put_twin(
         self,
         twin_id: str,
         *,
@@ -153,9 +120,9 @@ class Client(Base):
     ) -> Twin:
         """Registers a twin, or replaces both its `desired` and its `tags`: an omitted one is emptied. `if_match` is the twin's `etag`."""
         body, headers = given(site=site, desired=desired, tags=tags), given(**{"if-match": if_match})
-        return cast(Twin, decode(self.request("PUT", "/twins/{}", twin_id, json=body, headers=headers, key=key)))
+        return cast(Twin, await self._json("PUT", "/twins/{}", twin_id, json=body, headers=headers, key=key))
 
-    def patch_twin(
+    async def patch_twin(
         self,
         twin_id: str,
         *,
@@ -166,13 +133,13 @@ class Client(Base):
     ) -> Twin:
         """Merges patches into an existing twin (RFC 7396): a value of None removes its property."""
         body, headers = given(desired=desired, tags=tags), given(**{"if-match": if_match})
-        return cast(Twin, decode(self.request("PATCH", "/twins/{}", twin_id, json=body, headers=headers, key=key)))
+        return cast(Twin, await self._json("PATCH", "/twins/{}", twin_id, json=body, headers=headers, key=key))
 
-    def delete_twin(self, twin_id: str) -> None:
+    async def delete_twin(self, twin_id: str) -> None:
         """Deletes a twin. The route takes no key, so a lost response raises `OutcomeUnknown`."""
-        self.request("DELETE", "/twins/{}", twin_id)
+        await self.request("DELETE", "/twins/{}", twin_id)
 
-    def wait_until_applied(self, twin: Twin, *paths: str, timeout: float = 30) -> Twin:
+    async def wait_until_applied(self, twin: Twin, *paths: str, timeout: float = 30) -> Twin:
         """Polls until the device has applied the desired values that `twin` shows at these JSON pointers, by default all of them.
 
         Returns the current twin. Raises `NotConverged` if one of them is rejected or superseded, or is not applied within `timeout` seconds.
@@ -185,7 +152,8 @@ class Client(Base):
                 raise ValueError(f"twin {twin['deviceId']} has no desired property at {root!r}; a path is a JSON pointer, such as /price")
         deadline, pause = time.monotonic() + timeout, POLL_FIRST_SECONDS
         while True:
-            current, is_applied = self.get_twin(twin["deviceId"]), True
+            current = await self.get_twin(twin["deviceId"])
+            is_applied = True
             left = deadline - time.monotonic()
             for path, version in awaited.items():
                 entry = current["convergence"].get(path)
@@ -197,42 +165,48 @@ class Client(Base):
                     raise NotConverged(f"{path} of twin {twin['deviceId']} is {state}" + (f": {reason}" if reason else ""), path, state, reason)
             if is_applied:
                 return current
-            time.sleep(min(pause, left))
+            await self._transport.io.sleep(min(pause, left))
             pause = min(pause * 2, POLL_MAX_SECONDS)
 
-    def invoke_method(self, twin_id: str, name: str, payload: Any = None, *, timeout: float = 30, key: str | None = None) -> dict[str, Any]:
+    async def invoke_method(self, twin_id: str, name: str, payload: Any = None, *, timeout: float = 30, key: str | None = None) -> dict[str, Any]:
         """Calls a method of the device at most once. Returns its `status` and `payload`; after a retry, `payloadCut` replaces a payload over 1 KiB."""
         body = {"payload": payload, "timeoutSeconds": timeout}
-        return dict(decode(self.request("POST", "/twins/{}/methods/{}", twin_id, name, json=body, key=key, extra_seconds=timeout)))
+        return dict(await self._json("POST", "/twins/{}/methods/{}", twin_id, name, json=body, key=key, extra_seconds=timeout))
 
-    def pages(self, path: str, *names: str, params: Mapping[str, Any] | None = None) -> Iterator[dict[str, Any]]:
+    async def pages(self, path: str, *names: str, params: Mapping[str, Any] | None = None) -> AsyncIterator[dict[str, Any]]:
         """Yields each page of a list, such as /sites, /alarms or /audit."""
         params = dict(params or {})
         member, parameter = "next", "after" if path.endswith("/devices") else "cursor"
         if path == "/audit":
             member, parameter = ("cursor", "cursor") if params.get("node") == "all" else ("next", "before")
         while True:
-            page = decode(self.request("GET", path, *names, params=params, extra_seconds=QUERY_SECONDS if params.get("where") else 0))
+            page = await self._json("GET", path, *names, params=params, extra_seconds=QUERY_SECONDS if params.get("where") else 0)
             yield page
             if not advance(params, parameter, page.get(member)):
                 return
 
-    def twins(self, *, site: str | None = None, where: str | None = None) -> Iterator[Twin]:
+    async def twins(self, *, site: str | None = None, where: str | None = None) -> AsyncIterator[Twin]:
         """Yields all twins, or those of a site or that match a query condition."""
-        for page in self.pages("/twins", params={"site": site, "where": where, "limit": PAGE_ITEMS}):
-            yield from page["twins"]
+        async for page in self.pages("/twins", params={"site": site, "where": where, "limit": PAGE_ITEMS}):
+            for twin in page["twins"]:
+                yield twin
 
-    def query(self, query: str) -> Iterator[dict[str, Any]]:
+    async def query(self, query: str) -> AsyncIterator[dict[str, Any]]:
         """Yields all rows of a query. If its node is lost, the query is not retried, since it may be the cause."""
         body = {"query": query, "limit": PAGE_ITEMS}
-        request = Request("POST", "/query", "query", {}, {"content-type": "application/json"}, lambda: json.dumps(body).encode(), extra_seconds=QUERY_SECONDS)
         while True:
-            page = decode(self._transport.send(request))
-            yield from page["items"]
+            page = await self._query("/query", body)
+            for row in page["items"]:
+                yield row
             if not advance(body, "cursor", page.get("next")):
                 return
 
-    def events(
+    async def _query(self, path: str, body: object) -> Any:
+        content = encode(body)
+        request = Request("POST", path, "query", {}, {"content-type": "application/json"}, lambda: content, extra_seconds=QUERY_SECONDS)
+        return self._transport.decode(await self._transport.send(request))
+
+    async def events(
         self,
         twin_id: str | None = None,
         *,
@@ -242,29 +216,27 @@ class Client(Base):
         path: str | None = None,
         reports: bool | None = None,
         after: str | None = None,
-    ) -> EventStream:
+    ) -> AsyncEventStream:
         """Streams the events of one twin, or all that pass the filters. `after` is the `last_id` of an earlier stream with the same filters.
 
         `path` begins with the section, as in "/reported/battery". A change has `deviceId` and `ops`, whose paths are within the section.
         """
         route = "/events" if twin_id is None else fill("/twins/{}/events", twin_id)
         params = {"site": site, "prefix": prefix, "where": where, "path": path, "reports": reports}
-        return EventStream(self._transport, Request("GET", route, "read", params, extra_seconds=KEEP_ALIVE_SECONDS), after)
+        return await AsyncEventStream(self._transport, Request("GET", route, "read", params, extra_seconds=KEEP_ALIVE_SECONDS), after)._connect()
 
-    def upload(self, source: FilePath, *, name: str | None = None, keep: bool | None = None, public: bool | None = None) -> str:
+    async def upload(self, source: FilePath, *, name: str | None = None, keep: bool | None = None, public: bool | None = None) -> str:
         """Streams a file to the cluster, by default under its own name. Returns the reference by which a twin names the content."""
-        path, digest, size = Path(source), hashlib.sha256(), 0
+        path = Path(source)
         if path.exists() and not path.is_file():
             raise ValueError(f"{path} is not a regular file")
-        for chunk in chunks(path):
-            digest.update(chunk)
-            size += len(chunk)
+        digest, size = await self._transport.io.on_disk(lambda: digest_and_size(path))
         params = {"name": path.name if name is None else name, "keep": keep, "public": public}
         headers = {"content-type": "application/octet-stream", "content-length": str(size)}
         # The time that a node allows for replicating the file.
         seconds = 300 + 4 * size / 1e6
-        request = Request("PUT", f"/content/{digest.hexdigest()}", "repeatable", params, headers, lambda: chunks(path), extra_seconds=seconds)
-        return str(decode(self._transport.send(request))["reference"])
+        request = Request("PUT", f"/content/{digest}", "repeatable", params, headers, lambda: chunks(path), extra_seconds=seconds)
+        return str(self._transport.decode(await self._transport.send(request))["reference"])
 
 
 def is_within(path: str, root: str) -> bool:

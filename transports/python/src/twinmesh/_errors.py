@@ -2,6 +2,8 @@
 
 from typing import Any
 
+from ._types import Change
+
 
 class TwinmeshError(Exception):
     """The base class of the package's exceptions."""
@@ -33,6 +35,14 @@ class NotConverged(TwinmeshError):
     def __init__(self, message: str, path: str, state: str, reason: str | None) -> None:
         super().__init__(message, path, state, reason)
         self.path, self.state, self.reason = path, state, reason
+
+
+class ChangeNotCompleted(TwinmeshError):
+    """A change is paused or cancelled, or has not completed in time. `change` is its latest state."""
+
+    def __init__(self, message: str, change: Change) -> None:
+        super().__init__(message, change)
+        self.change = change
 
 
 class Refused(TwinmeshError):

@@ -3,7 +3,7 @@
 import json
 import math
 import time
-from collections.abc import Iterable, Iterator
+from collections import deque
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -36,59 +36,66 @@ class Gap:
     events_follow: bool
 
 
-def parse(chunks: Iterable[bytes]) -> Iterator[dict[bytes, bytes]]:
-    """Yields the fields of each complete message. httpx's own line reader would also split at U+2028 within a JSON string."""
-    rest = b""
-    for chunk in chunks:
-        *messages, rest = (rest + chunk).split(b"\n\n")
-        for message in messages:
-            # Nodes and agents end lines with LF, and send a message's data on one line.
-            yield {name: value.removeprefix(b" ") for name, _, value in (line.partition(b":") for line in message.split(b"\n"))}
-        if len(rest) > EVENT_BYTES_MAX:
-            raise InvalidResponse(f"an event exceeds the limit of {EVENT_BYTES_MAX} bytes")
+def parse(message: bytes) -> dict[bytes, bytes]:
+    """Returns a message's fields. httpx's own line reader would also split at U+2028 within a JSON string."""
+    # Nodes and agents end lines with LF, and send a message's data on one line.
+    return {name: value.removeprefix(b" ") for name, _, value in (line.partition(b":") for line in message.split(b"\n"))}
 
 
-class EventStream:
-    """An iterator of `Event` and `Gap` for one thread. It is connected once it exists, and ends only when it is closed.
+class AsyncEventStream:
+    """An asynchronous iterator of `Event` and `Gap` for one task. It is connected once it exists, and ends only when it is closed.
 
     If reconnecting fails for `retry_for` seconds, the error is raised, and the next read tries again. `last_id` is the position after the
-    last returned item: store it to resume after a restart.
+    last returned item: store it to resume after a restart. After a cancelled read, the stream reconnects.
     """
 
     def __init__(self, transport: Transport, request: Request, after: str | None) -> None:
         self.last_id = after
-        self._transport, self._request = transport, request
+        self._transport = transport
+        self._request = request
         self._is_closed = False
-        self._connect()
 
-    def _connect(self) -> None:
+    async def _connect(self) -> "AsyncEventStream":
         headers = {"accept": "text/event-stream"} | ({"last-event-id": self.last_id} if self.last_id else {})
-        self._response = self._transport.send(replace(self._request, headers=headers, stream=True))
+        self._response = await self._transport.send(replace(self._request, headers=headers, stream=True))
         if not self._response.headers.get("content-type", "").startswith("text/event-stream"):
-            self._response.close()
+            await self._transport.io.discard(self._response)
             raise InvalidResponse(f"the response from {self._response.url} is not an event stream")
-        self._messages = parse(self._response.iter_bytes())
+        self._chunks = self._transport.io.chunks(self._response)
+        self._messages: deque[bytes] = deque()
+        self._rest = b""
+        return self
 
-    def get(self, timeout: float = math.inf) -> Event | Gap | None:
+    async def _next_message(self) -> dict[bytes, bytes]:
+        while not self._messages:
+            if len(self._rest) > EVENT_BYTES_MAX:
+                await self._transport.io.discard(self._response)
+                raise InvalidResponse(f"an event exceeds the limit of {EVENT_BYTES_MAX} bytes")
+            *messages, self._rest = (self._rest + await anext(self._chunks)).split(b"\n\n")
+            self._messages.extend(messages)
+        return parse(self._messages.popleft())
+
+    async def get(self, timeout: float = math.inf) -> Event | Gap | None:
         """Returns the next item, or None if the stream is closed or at the first keep-alive after `timeout` seconds."""
         deadline = time.monotonic() + timeout
         while not self._is_closed:
             if self._response.is_closed:
-                time.sleep(PAUSE_FIRST_SECONDS)
-                self._connect()
+                await self._transport.io.sleep(PAUSE_FIRST_SECONDS)
+                await self._connect()
                 if not self.last_id:
                     return Gap("no-position", False)
             try:
-                fields = next(self._messages)
-            except (StopIteration, httpx.RequestError) as error:
+                fields = await self._next_message()
+            except (StopAsyncIteration, httpx.RequestError) as error:
                 log.info("reconnecting the event stream: %r", error)
-                self._response.close()
+                await self._transport.io.discard(self._response)
                 self._transport.responded_at = -math.inf
                 fields = {}
             if b"id" in fields:
                 self.last_id = fields[b"id"].decode()
             if b"data" in fields:
-                kind, data = fields.get(b"event", b"").decode(), json.loads(fields[b"data"])
+                kind = fields.get(b"event", b"").decode()
+                data = json.loads(fields[b"data"], parse_float=self._transport.parse_float)
                 if kind == "reset":
                     return Gap(data["reason"], data.get("eventsFollow", False))
                 return Gap("lagged", True) if kind == "lagged" else Event(kind, data)
@@ -96,22 +103,22 @@ class EventStream:
                 break
         return None
 
-    def close(self) -> None:
+    async def close(self) -> None:
         """Disconnects, and ends the iteration."""
         self._is_closed = True
-        self._response.close()
+        await self._transport.io.discard(self._response)
 
-    def __iter__(self) -> "EventStream":
+    def __aiter__(self) -> "AsyncEventStream":
         return self
 
-    def __next__(self) -> Event | Gap:
-        item = self.get()
+    async def __anext__(self) -> Event | Gap:
+        item = await self.get()
         if item is None:
-            raise StopIteration
+            raise StopAsyncIteration
         return item
 
-    def __enter__(self) -> "EventStream":
+    async def __aenter__(self) -> "AsyncEventStream":
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self.close()
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()

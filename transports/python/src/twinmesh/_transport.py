@@ -9,11 +9,13 @@ import time
 import uuid
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
+from decimal import Decimal
 from typing import Any, Literal
 
 import httpx
 
 from ._errors import InvalidResponse, OutcomeUnknown, Refused, TwinmeshError, Unreachable, refusal
+from ._io import Io
 
 log = logging.getLogger("twinmesh")
 
@@ -61,17 +63,22 @@ class Failure:
     retry_after: float = 0
 
 
-def decode(response: httpx.Response) -> Any:
-    """Returns the JSON body."""
-    try:
-        return response.json()
-    except ValueError as error:
-        raise InvalidResponse(f"the response from {response.url} is not JSON: {response.text[:200]!r}") from error
+def exact(value: object) -> int | float:
+    """Converts a `Decimal` to the JSON number with the same digits. Twins store 64-bit floats, so refuses one that would be rounded."""
+    if not isinstance(value, Decimal):
+        raise TypeError(f"a value of type {type(value).__name__} cannot be sent as JSON")
+    if not value.is_finite() or Decimal(repr(float(value))) != value:
+        raise ValueError(f"a twin cannot store {value!r} exactly: round it to at most 15 digits with quantize(), or send it as a string")
+    return int(value) if value == value.to_integral_value() else float(value)
 
 
-def refused(response: httpx.Response) -> Failure:
-    """Reads and classifies an error response, which may be a proxy's."""
-    body = next(response.iter_bytes(PROBLEM_BYTES_MAX), b"")
+def encode(value: Any) -> bytes:
+    """Returns compact JSON."""
+    return json.dumps(value, allow_nan=False, separators=(",", ":"), default=exact).encode()
+
+
+def refused(response: httpx.Response, body: bytes) -> Failure:
+    """Classifies an error response, which may be a proxy's."""
     try:
         problem = dict(json.loads(body))
     except (ValueError, TypeError):
@@ -92,14 +99,26 @@ def is_untrusted(error: BaseException | None) -> bool:
 class Transport:
     """Sends requests to one of several equivalent base URLs. Threads may share it: a race on the current node costs at most an attempt."""
 
-    def __init__(self, http: httpx.Client, urls: list[str], name: str | None, timeout: float, retry_for: float) -> None:
+    def __init__(self, io: Io, urls: list[str], name: str | None, timeout: float, retry_for: float, decimals: bool) -> None:
         if not (0 < timeout < math.inf and retry_for >= 0):
             raise ValueError("timeout must be a positive number of seconds, and retry_for must not be negative")
-        self.http, self.urls, self.name, self.timeout, self.retry_for = http, urls, name, timeout, retry_for
+        self.io = io
+        self.urls = urls
+        self.name = name
+        self.timeout = timeout
+        self.retry_for = retry_for
+        self.parse_float = Decimal if decimals else None
         self.current = 0
         self.responded_at = -math.inf
 
-    def send(self, request: Request) -> httpx.Response:
+    def decode(self, response: httpx.Response) -> Any:
+        """Returns the JSON body."""
+        try:
+            return response.json(parse_float=self.parse_float)
+        except ValueError as error:
+            raise InvalidResponse(f"the response from {response.url} is not JSON: {response.text[:200]!r}") from error
+
+    async def send(self, request: Request) -> httpx.Response:
         """Returns the first successful response. Retries for `retry_for` seconds after the first failure, and tries each node at least once."""
         key = request.key or (str(uuid.uuid4()) if request.safety == "keyed" else None)
         started, deadline, pause = time.monotonic(), math.inf, PAUSE_FIRST_SECONDS
@@ -113,7 +132,7 @@ class Transport:
                 # An earlier process may have sent the caller's own key.
                 if in_doubt or request.key:
                     headers["idempotency-retry"] = "true"
-            failure = self.attempt(index, request, headers)
+            failure = await self.attempt(index, request, headers)
             if isinstance(failure, httpx.Response):
                 return failure
             error = failure.error
@@ -150,10 +169,10 @@ class Transport:
                 raise error
             log.log(logging.WARNING if attempts == len(self.urls) else logging.INFO, "retrying %s %s: %s", request.method, request.path, error)
             if delay:
-                time.sleep(delay)
+                await self.io.sleep(delay)
                 pause = min(pause * 2, PAUSE_MAX_SECONDS)
 
-    def attempt(self, index: int, request: Request, headers: httpx.Headers) -> httpx.Response | Failure:
+    async def attempt(self, index: int, request: Request, headers: httpx.Headers) -> httpx.Response | Failure:
         """Sends a request once, to one node."""
         url, connect_timeout = self.urls[index], self.timeout / 5
         timeout = httpx.Timeout(self.timeout, connect=connect_timeout, read=self.timeout + request.extra_seconds)
@@ -161,15 +180,14 @@ class Transport:
         was_sent, response = False, None
         try:
             if len(self.urls) > 1 and (index != self.current or time.monotonic() - self.responded_at > PROBE_AFTER_SECONDS):
-                self.http.get(httpx.URL(url).join("/healthz"), timeout=connect_timeout)
+                await self.io.read(await self.io.send("GET", httpx.URL(url).join("/healthz"), timeout=connect_timeout))
             was_sent = True
-            built = self.http.build_request(request.method, url + request.path, params=params, headers=headers, content=request.body(), timeout=timeout)
-            response = self.http.send(built, stream=True)
+            response = await self.io.send(request.method, url + request.path, request.body(), params=params, headers=headers, timeout=timeout)
             self.current, self.responded_at = index, time.monotonic()
             if not (response.is_success or response.status_code == 304):
-                return refused(response)
+                return refused(response, await anext(self.io.chunks(response, PROBLEM_BYTES_MAX), b""))
             if not request.stream:
-                response.read()
+                await self.io.read(response)
             result, response = response, None
             return result
         except httpx.LocalProtocolError as cause:
@@ -182,4 +200,4 @@ class Transport:
             return Failure(error, was_sent and not isinstance(cause, httpx.ConnectError | httpx.ConnectTimeout | httpx.PoolTimeout), not untrusted)
         finally:
             if response is not None:
-                response.close()
+                await self.io.discard(response)
