@@ -15,6 +15,7 @@ use crate::behaviour_code::CodeCache;
 use crate::behaviours::Behaviours;
 use crate::contents::Contents;
 use crate::edits::{self, EditSignals};
+use crate::external_drivers::ExternalDrivers;
 use crate::health::{Health, shortened};
 use crate::limits::{SAVE_REPORTED_EVERY, SAVE_TWINS_MAX, TICK};
 use crate::reporting::QueuedReports;
@@ -41,6 +42,7 @@ pub(crate) struct Agent {
     pub(crate) behaviours: Behaviours,
     pub(crate) subscriptions: Arc<Subscriptions>,
     pub(crate) health: Health,
+    pub(crate) drivers: ExternalDrivers,
     pub(crate) unregistered: Unregistered,
     pub(crate) watchdog: Watchdog,
     pub(crate) signals: EditSignals,
@@ -87,6 +89,7 @@ impl Agent {
             file: Arc::new(file),
             subscriptions,
             health,
+            drivers: ExternalDrivers::default(),
             unregistered: Unregistered::default(),
             watchdog: Watchdog::default(),
             signals: EditSignals::new(),

@@ -86,9 +86,11 @@ pub(crate) fn serve_again(agent: &Agent, twins: &mut LocalTwins, id: &TwinId) {
 /// Keeps the part of a declaration that outlasts a restart. Returns whether a save is due.
 fn remember(twin: &mut LocalTwin, availability: &Availability, unsettles: bool) -> bool {
     let had_lease = std::mem::replace(&mut twin.lease, availability.lease()).is_some();
+    let has_new_cause = twin.lapse_cause.as_deref() != availability.lapse_cause();
+    twin.lapse_cause = availability.lapse_cause().map(Box::from);
     let cause = (availability.state() == Some(AvailabilityState::Offline)).then(|| availability.cause());
     if twin.offline.as_ref().map(|(cause, _)| cause.as_str()) == cause {
-        return had_lease != twin.lease.is_some();
+        return has_new_cause || had_lease != twin.lease.is_some();
     }
     if unsettles && cause == Some("") {
         twin.settled.clear();
@@ -103,7 +105,9 @@ pub(crate) fn stored(twin: &LocalTwin) -> Availability {
         return Availability::offline_behind(cause, reason);
     }
     let renamed = twin.renamed_to.as_ref().map(Availability::renamed);
-    renamed.or(twin.lease.map(Availability::awaiting_poll)).unwrap_or_default()
+    let leased =
+        twin.lease.map(|lease| Availability::awaiting_poll(lease).with_lapse_cause(twin.lapse_cause.as_deref()));
+    renamed.or(leased).unwrap_or_default()
 }
 
 /// Declares the devices that were offline or polled when the agent stopped.

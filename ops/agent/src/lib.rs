@@ -9,7 +9,7 @@
 //! - `edits` shows edits and runs store rules, and `cell_link` has the cell judge them; `monitored` asks it whose readings matter;
 //! - `behaviours` runs the code that `behaviour_code` fetches, in a child process of this program;
 //! - `contents` caches the files that twins name, and serves them in the LAN, and `install` runs installers and updates the agent;
-//! - `own_twin` runs the drivers by the `maps` in the box's own twin, and reports `health` there;
+//! - `own_twin` runs the drivers by the `maps` in the box's own twin, passes theirs to `external_drivers`, and reports `health` there;
 //! - `enrolment` gets credentials by an invitation, and `remote` lets operators use `log_tail` and `tunnels`;
 //! - `program` parses the command line, `service` starts and stops the rest, `watchdog` detects hangs, and `trial` is `twin-agent try`.
 
@@ -25,6 +25,7 @@ mod contents;
 mod deletions;
 mod edits;
 mod enrolment;
+mod external_drivers;
 mod faults;
 mod former_readings;
 mod health;

@@ -16,6 +16,12 @@ pub(crate) const STREAMS_MAX: usize = 32;
 pub(crate) const STREAM_PING: Duration = Duration::from_secs(15);
 /// Longest lease of a polled device: a program that has hung vouches for its devices this long.
 pub(crate) const LEASE_SECONDS_MAX: u64 = 3600;
+/// External drivers of a box. Each has two event streams, which leaves half of them to other programs.
+pub(crate) const DRIVERS_MAX: usize = STREAMS_MAX / 4;
+/// Longest name of an external driver, which is part of its alarm's name.
+pub(crate) const DRIVER_NAME_BYTES_MAX: usize = 32;
+/// Devices in one batch of an external driver: one commit saves them all.
+pub(crate) const POLLS_MAX: usize = SAVE_TWINS_MAX;
 /// Patterns in a list of twins.
 pub(crate) const PATTERNS_MAX: usize = 256;
 

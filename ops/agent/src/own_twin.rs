@@ -19,7 +19,7 @@ use crate::maps::{LocalPermissions, Maps};
 use crate::mqtt::Broker;
 use crate::subscriptions::TwinPatterns;
 use crate::twins::{Object, ReportPatch};
-use crate::{availability, modbus, mqtt};
+use crate::{availability, external_drivers, modbus, mqtt};
 
 /// The running drivers.
 pub(crate) struct Drivers {
@@ -39,7 +39,7 @@ impl Drivers {
         broker: Option<Broker>,
     ) -> anyhow::Result<Self> {
         let stored = agent.file.maps()?;
-        let modbus = modbus::ServedTwins::default();
+        let modbus = agent.drivers.modbus.clone();
         let mut drivers = Self { agent, permissions, broker, maps: Object::new(), modbus, tasks: JoinSet::new() };
         let applied = drivers.apply(stored, Maps::parse_stored).await;
         drivers.agent.health.set("maps", applied.map(drop));
@@ -53,6 +53,7 @@ impl Drivers {
         loop {
             tokio::select! {
                 _ = subscriber.next() => {}
+                () = agent.drivers.answered.notified() => {}
                 Some(_) = self.tasks.join_next() => return,
             }
             let Some((mut maps, version)) = agent.reader.desired(&agent.own_id) else { continue };
@@ -61,34 +62,43 @@ impl Drivers {
                 self.report_maps().await;
                 continue;
             }
-            let id = &agent.own_id;
-            let version = Version::new(version);
-            let applied = self.apply(maps, Maps::parse).await;
-            let answer = match &applied {
-                Ok(is_new) => {
-                    if *is_new && let Err(error) = tokio::task::block_in_place(|| agent.file.save_maps(&self.maps)) {
-                        tracing::error!(%error, "failed to store the Modbus and MQTT configuration (maps)");
-                    }
-                    // An acknowledgement would also cover a file that is not installed yet.
-                    (!(self.report_maps().await && has_installed)).then_some(DeviceAnswer::Applied)
+            let applied = match external_drivers::take_maps(&mut maps) {
+                Ok(external) => {
+                    agent.drivers.follow(&agent.health, external, version);
+                    self.apply(maps, Maps::parse).await
                 }
-                Err(error) => Some(DeviceAnswer::Rejected(twin_gateway::Path::root(), shortened(error))),
+                Err(error) => Err(error),
             };
-            if let Some(answer) = answer
-                && crate::edits::send_answer(&agent.gateway, id, answer.clone(), version).await.is_err()
+            if applied == Ok(true)
+                && let Err(error) = tokio::task::block_in_place(|| agent.file.save_maps(&self.maps))
             {
-                crate::edits::send_soon(&agent.gateway, id, vec![(answer, version)]);
+                tracing::error!(%error, "failed to store the Modbus and MQTT configuration (maps)");
             }
+            let (mut answers, is_answered) = agent.drivers.rejections();
+            let fits = self.report_maps().await;
+            match &applied {
+                // An acknowledgement would also cover a file that is not installed yet, and a map that its driver has not seen.
+                Ok(_) if fits && has_installed || !is_answered => {}
+                Ok(_) => answers.push(DeviceAnswer::Applied),
+                Err(error) => answers.insert(0, DeviceAnswer::Rejected(twin_gateway::Path::root(), shortened(error))),
+            }
+            let answers = answers.into_iter().map(|answer| (answer, Version::new(version))).collect();
+            crate::edits::send_soon(&agent.gateway, &agent.own_id, answers);
             agent.health.set("maps", applied.map(drop));
         }
     }
 
     /// Reports the maps that run. Only that ends the rejection of a property which was not set again. Returns whether they fit.
     async fn report_maps(&self) -> bool {
-        let maps = Value::from(self.maps.clone());
+        let mut running = self.maps.clone();
+        running.extend(self.agent.drivers.running());
+        let maps = Value::from(running.clone());
         let fits = maps.to_string().len() <= REPORTED_MAPS_BYTES_MAX && members(&maps) <= REPORTED_MAPS_MEMBERS_MAX;
-        let running = if fits { self.maps.clone() } else { Object::new() };
-        let cleared = ["modbus", "mqtt"].into_iter().map(|name| (name.to_owned(), Value::Null)).collect();
+        let running = if fits { running } else { Object::new() };
+        let cleared = ["modbus", "mqtt", external_drivers::MEMBER]
+            .into_iter()
+            .map(|name| (name.to_owned(), Value::Null))
+            .collect();
         let reports = [cleared, running].into_iter().filter(|patch| !patch.is_empty());
         if let Err(error) =
             self.agent.report(reports.map(|patch| (self.agent.own_id.clone(), patch)).collect(), None).await
@@ -157,6 +167,7 @@ pub(crate) async fn report_health(agent: Arc<Agent>, state_dir: &Path) {
     agent.health.expect("node");
     loop {
         ticks.tick().await;
+        agent.drivers.review(&agent.health);
         let status = agent.gateway.status();
         if status.dead_letters > dead_letters {
             note_dead_letters(&agent, status.dead_letters - dead_letters);

@@ -109,10 +109,19 @@ impl Agent {
     ///
     /// # Errors
     /// The outbox cannot take reports at present. Some may have been taken, which a retry repeats without harm.
-    pub(crate) async fn report_from_driver(&self, mut reports: Vec<(TwinId, ReportPatch)>) -> Result<(), ReportError> {
+    pub(crate) async fn report_from_driver(&self, reports: Vec<(TwinId, ReportPatch)>) -> Result<(), ReportError> {
+        self.report_each(reports, |id, reason| self.health.unreadable(id.as_str(), reason)).await
+    }
+
+    /// Like [`Self::report_from_driver`], and passes each report that can never be taken to `refuse`, with the reason.
+    pub(crate) async fn report_each(
+        &self,
+        mut reports: Vec<(TwinId, ReportPatch)>,
+        mut refuse: impl FnMut(&TwinId, &str),
+    ) -> Result<(), ReportError> {
         reports.retain(|(id, patch)| {
             if self.unregistered.ignores(id) {
-                self.health.unreadable(id.as_str(), unregistered::TOO_MANY);
+                refuse(id, unregistered::TOO_MANY);
                 return false;
             }
             let waits = self.awaits_registration(id);
@@ -134,7 +143,7 @@ impl Agent {
         }
         for (id, patch) in reports {
             match self.report_patches(vec![(id.clone(), patch)], None).await {
-                Err(error) if is_permanent(&error) => self.health.unreadable(id.as_str(), &error.to_string()),
+                Err(error) if is_permanent(&error) => refuse(&id, &error.to_string()),
                 result => result?,
             }
         }

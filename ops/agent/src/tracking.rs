@@ -29,7 +29,7 @@ pub(crate) struct Tracking {
     /// The `listened_ms` of the program's latest current report.
     heard_ms: u64,
     is_silent: bool,
-    /// The properties that have left the Modbus maps, and have not been reported since.
+    /// The properties that have left the Modbus maps or an external driver's, and have not been reported since.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) unmapped: BTreeSet<String>,
 }

@@ -7,6 +7,7 @@ use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 
 use crate::cli::TryArgs;
+use crate::external_drivers::take_maps;
 use crate::health::shortened;
 use crate::limits::MAPS_BYTES_MAX;
 use crate::maps::Maps;
@@ -35,7 +36,10 @@ pub(crate) async fn run(args: TryArgs) -> anyhow::Result<bool> {
 
 fn read_maps(args: &TryArgs) -> anyhow::Result<Maps> {
     let text = twin_small_file::read_given_text(&args.file, MAPS_BYTES_MAX)?;
-    let desired = as_desired(&text).context("a node would refuse the file")?;
+    let mut desired = as_desired(&text).context("a node would refuse the file")?;
+    for name in take_maps(&mut desired).map_err(|error| anyhow!(error))?.keys() {
+        eprintln!("drivers.{name} is not tried: only its own program reads this map");
+    }
     let maps = Maps::parse(&desired, &args.site).map_err(|error| anyhow!(error))?;
     ensure!(!(maps.buses.is_empty() && maps.rules.is_empty()), "the file has neither Modbus units nor MQTT maps");
     Ok(maps)

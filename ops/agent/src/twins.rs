@@ -60,6 +60,12 @@ pub(crate) struct LocalTwin {
     /// The lease, while the device is declared polled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) lease: Option<Duration>,
+    /// The cause with which the device is offline once the lease has run out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) lapse_cause: Option<Box<str>>,
+    /// The external driver that polls the device.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) driver: Option<Box<str>>,
     /// Boxed, as most devices have none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) faults: Option<Box<Faults>>,

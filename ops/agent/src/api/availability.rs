@@ -23,26 +23,27 @@ use crate::twins::{LocalTwin, Object, ReportPatch, lookup};
 
 #[derive(Deserialize)]
 #[serde(tag = "state", rename_all = "camelCase", rename_all_fields = "camelCase", deny_unknown_fields)]
-enum AvailabilityBody {
-    Polled { lease_seconds: u64 },
+pub(super) enum AvailabilityBody {
+    Polled { lease_seconds: u64, cause: Option<String> },
     Online { expect: Option<Value> },
     Offline { reason: String, cause: Option<String> },
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct UnknownBody {
-    path: String,
-    reason: String,
+pub(super) struct UnknownBody {
+    pub(super) path: String,
+    pub(super) reason: String,
 }
 
 impl AvailabilityBody {
-    fn check(self) -> Result<Availability, Problem> {
+    pub(super) fn check(self) -> Result<Availability, Problem> {
         match self {
-            Self::Polled { lease_seconds: seconds @ 1..=LEASE_SECONDS_MAX } => {
-                Ok(Availability::polled(Duration::from_secs(seconds)))
+            Self::Polled { lease_seconds: seconds @ 1..=LEASE_SECONDS_MAX, cause } => {
+                cause.as_deref().map(|cause| check_text("cause", cause, AVAILABILITY_CAUSE_BYTES_MAX)).transpose()?;
+                Ok(Availability::polled(Duration::from_secs(seconds)).with_lapse_cause(cause.as_deref()))
             }
-            Self::Polled { lease_seconds } => {
+            Self::Polled { lease_seconds, .. } => {
                 Err(Problem::bad_request(format!("leaseSeconds must be 1 to {LEASE_SECONDS_MAX}, not {lease_seconds}")))
             }
             Self::Online { .. } => Ok(Availability::online()),
@@ -57,7 +58,7 @@ impl AvailabilityBody {
 
 impl UnknownBody {
     /// Returns the report that marks the value.
-    fn check(self, twin: Option<&LocalTwin>) -> Result<ReportPatch, Problem> {
+    pub(super) fn check(self, twin: Option<&LocalTwin>) -> Result<ReportPatch, Problem> {
         let path = Path::from_pointer(&self.path).map_err(Problem::bad_request)?;
         if !is_declarable(&path) {
             return Err(Problem::bad_request(format!(
@@ -167,7 +168,7 @@ pub(super) async fn unmark(agent: &Arc<Agent>, id: &TwinId) -> Result<Response, 
     saved(agent, StatusCode::NO_CONTENT).await
 }
 
-async fn saved(agent: &Arc<Agent>, status: StatusCode) -> Result<Response, Problem> {
+pub(super) async fn saved(agent: &Arc<Agent>, status: StatusCode) -> Result<Response, Problem> {
     agent.save(false).await.map_err(|error| Problem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", error))?;
     Ok(empty(status))
 }

@@ -6,6 +6,7 @@ mod availability;
 mod calls;
 mod client;
 mod content;
+mod drivers;
 mod edits;
 mod handhelds;
 mod problem;

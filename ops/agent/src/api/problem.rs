@@ -36,7 +36,7 @@ pub(super) fn empty(status: StatusCode) -> Response {
 pub(super) struct Problem {
     status: StatusCode,
     code: &'static str,
-    detail: String,
+    pub(super) detail: String,
     retry_after_s: Option<u64>,
     /// A behaviour's own code for refusing a call.
     rule: Option<String>,

@@ -10,14 +10,14 @@ use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use tokio::sync::{Semaphore, SetOnce};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SetOnce};
 use tokio::time::timeout;
 use twin_automation::store::{DeviceAnswer, EditAuthor};
 use twin_core::time_text::parse_time;
 use twin_gateway::{MethodAnswer, Path, Severity, SourcePosition, TwinId, TwinLink};
 
 use super::problem::{Problem, Response, empty, ok, response};
-use super::{availability, calls, edits};
+use super::{availability, calls, drivers, edits};
 use crate::agent::Agent;
 use crate::edits::{send_answer, take_answer};
 use crate::limits::{BODY_BYTES_MAX, PATTERNS_MAX, REQUEST_TIMEOUT, STREAMS_MAX};
@@ -108,6 +108,15 @@ impl Api {
         match (head.method.as_str(), &segments[..]) {
             ("GET", ["openapi.json"]) => {
                 return Ok(response(StatusCode::OK, "application/json", include_str!("openapi.json")));
+            }
+            ("GET", ["v1", "drivers", name, "events"]) => {
+                return Ok(super::stream::maps(agent, driver_name(name)?, self.stream_permit()?));
+            }
+            ("PUT", ["v1", "drivers", name, "status"]) => {
+                return drivers::status(agent, driver_name(name)?, body).await;
+            }
+            ("POST", ["v1", "drivers", name, "polls"]) => {
+                return drivers::polls(self, agent, driver_name(name)?, body).await;
             }
             ("GET", ["v1", "status"]) => return Ok(ok(&agent.status())),
             ("GET", ["v1", "sources", name]) => return Ok(ok(&json!({"position": gateway.position(name)}))),
@@ -221,15 +230,18 @@ impl Api {
                 "query parameter \"twins\" must have 1 to {PATTERNS_MAX} patterns, separated by commas"
             )));
         }
-        let permit = Arc::clone(&self.streams).try_acquire_owned();
-        let permit = permit.map_err(|_| {
+        let permit = self.stream_permit()?;
+        Ok(super::stream::events(self.reader.clone(), self.reader.subscribe(patterns, flag(query, "calls")?), permit))
+    }
+
+    fn stream_permit(&self) -> Result<OwnedSemaphorePermit, Problem> {
+        Arc::clone(&self.streams).try_acquire_owned().map_err(|_| {
             Problem::new(
                 StatusCode::TOO_MANY_REQUESTS,
                 "busy",
                 format!("the limit of {STREAMS_MAX} open event streams is reached; close a stream and retry"),
             )
-        })?;
-        Ok(super::stream::events(self.reader.clone(), self.reader.subscribe(patterns, flag(query, "calls")?), permit))
+        })
     }
 
     async fn read_twin(&self, id: &TwinId, is_fresh: bool) -> Result<Response, Problem> {
@@ -262,7 +274,7 @@ impl Api {
     }
 
     /// Parses the id of a twin that programs may write.
-    fn device(&self, id: &str) -> Result<TwinId, Problem> {
+    pub(super) fn device(&self, id: &str) -> Result<TwinId, Problem> {
         let own = || {
             Problem::new(
                 StatusCode::FORBIDDEN,
@@ -311,6 +323,10 @@ pub(super) fn not_served(id: &TwinId) -> Problem {
         "not-served",
         format!("this agent does not serve device {id}: add it with PUT, or send a report for it first"),
     )
+}
+
+fn driver_name(name: &str) -> Result<&str, Problem> {
+    crate::external_drivers::check_name(name).map(|()| name).map_err(Problem::bad_request)
 }
 
 fn twin_id(text: &str) -> Result<TwinId, Problem> {

@@ -1,8 +1,10 @@
-//! `GET /v1/events`: desired changes and method calls, as server-sent events.
+//! Server-sent events: desired changes and method calls, and the maps of external drivers.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::Stream;
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
@@ -11,6 +13,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
 use super::problem::Response;
+use crate::agent::Agent;
 use crate::limits::STREAM_PING;
 use crate::subscriptions::{Notice, Subscriber};
 use crate::twin_reader::TwinReader;
@@ -20,6 +23,28 @@ pub(super) fn events(reader: TwinReader, subscriber: Arc<Subscriber>, permit: Ow
         let event = timeout(STREAM_PING, next_event(&state.0, &state.1)).await.unwrap_or_else(|_| ":\n\n".to_owned());
         Some((Ok(Frame::data(Bytes::from(event))), state))
     });
+    respond(events)
+}
+
+/// Streams a driver's map, at first and with each revision of the box's `desired`.
+pub(super) fn maps(agent: &Agent, name: &str, permit: OwnedSemaphorePermit) -> Response {
+    let mut maps = agent.drivers.maps.subscribe();
+    maps.mark_changed();
+    let state = (maps, name.to_owned(), agent.site.clone(), permit);
+    respond(futures_util::stream::unfold(state, |(mut maps, name, site, permit)| async move {
+        let mut event = ":\n\n".to_owned();
+        if let Ok(changed) = timeout(STREAM_PING, maps.changed()).await {
+            changed.ok()?;
+            if let Some((all, revision)) = &*maps.borrow_and_update() {
+                let data = json!({"site": site.as_str(), "revision": revision, "map": all.get(&name)});
+                event = format!("event: map\ndata: {data}\n\n");
+            }
+        }
+        Some((Ok(Frame::data(Bytes::from(event))), (maps, name, site, permit)))
+    }))
+}
+
+fn respond(events: impl Stream<Item = Result<Frame<Bytes>, Infallible>> + Send + 'static) -> Response {
     let mut response = Response::new(StreamBody::new(events).boxed_unsync());
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
     response

@@ -96,6 +96,10 @@ impl ServedTwins {
         left
     }
 
+    pub(crate) fn contains(&self, id: &TwinId) -> bool {
+        self.0.lock().contains_key(id)
+    }
+
     /// A unit's reach under the previous maps, or before the agent restarted.
     pub(super) fn known_reach(&self, agent: &Agent, unit: &Unit) -> Option<Reach> {
         let is_shared = self.0.lock().get(&unit.twin)?.parts.len() > 1;

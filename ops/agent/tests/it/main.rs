@@ -6,6 +6,7 @@ mod calls;
 mod chain;
 mod content;
 mod declaring;
+mod drivers;
 mod examples;
 mod fleet;
 mod installers;

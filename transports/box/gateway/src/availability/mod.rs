@@ -22,24 +22,36 @@ use crate::gateway::Gateway;
 pub struct Availability {
     declared: DeviceAvailability,
     lease: Option<Duration>,
+    lapse_cause: Option<Box<str>>,
 }
 
 impl Availability {
     /// The device has just answered a poll, which confirms its unchanged values. Declare this again after each answer: once `lease` has
     /// passed without one, the device is offline, so that a hung program vouches for nothing.
     pub fn polled(lease: Duration) -> Self {
-        Self { declared: DeviceAvailability::new(Some(AvailabilityState::Polled), "", ""), lease: Some(lease) }
+        Self {
+            declared: DeviceAvailability::new(Some(AvailabilityState::Polled), "", ""),
+            lease: Some(lease),
+            lapse_cause: None,
+        }
     }
 
     /// Declares nothing yet, but the device is offline unless another declaration follows within `lease`. Use this after a restart, for a
     /// device that was polled before it.
     pub fn awaiting_poll(lease: Duration) -> Self {
-        Self { declared: DeviceAvailability::default(), lease: Some(lease) }
+        Self { declared: DeviceAvailability::default(), lease: Some(lease), lapse_cause: None }
+    }
+
+    /// Sets the cause with which the device is offline once its lease has run out, in place of `Polling`. Devices with the same cause share
+    /// one alarm, so name the program that polls them. The cause is cut to 96 bytes.
+    #[must_use]
+    pub fn with_lapse_cause(self, cause: Option<&str>) -> Self {
+        Self { lapse_cause: cause.map(Box::from), ..self }
     }
 
     /// The device is reachable, which says nothing about its values.
     pub fn online() -> Self {
-        Self { declared: DeviceAvailability::new(Some(AvailabilityState::Online), "", ""), lease: None }
+        Self { declared: DeviceAvailability::new(Some(AvailabilityState::Online), "", ""), ..Self::default() }
     }
 
     /// The device is unreachable because of a fault of its own. The reason is cut to 200 bytes.
@@ -50,12 +62,15 @@ impl Availability {
     /// The device is unreachable because a part that it shares with others has failed. `cause` names the part, such as `Modbus bus cold`,
     /// and is cut to 96 bytes. All devices with the same cause share one alarm.
     pub fn offline_behind(cause: &str, reason: &str) -> Self {
-        Self { declared: DeviceAvailability::new(Some(AvailabilityState::Offline), cause, reason), lease: None }
+        Self { declared: DeviceAvailability::new(Some(AvailabilityState::Offline), cause, reason), ..Self::default() }
     }
 
     /// The device reports to another twin from now on. Ends its offline alarm without a recovery; the site shows the new id.
     pub fn renamed(to: &TwinId) -> Self {
-        Self { declared: DeviceAvailability::new(None, "", &format!("the device now reports as {to}")), lease: None }
+        Self {
+            declared: DeviceAvailability::new(None, "", &format!("the device now reports as {to}")),
+            ..Self::default()
+        }
     }
 
     /// The declared state.
@@ -66,6 +81,11 @@ impl Availability {
     /// The time after which the device is offline, unless it is declared again.
     pub fn lease(&self) -> Option<Duration> {
         self.lease
+    }
+
+    /// The cause that [`Self::with_lapse_cause`] has set.
+    pub fn lapse_cause(&self) -> Option<&str> {
+        self.lapse_cause.as_deref()
     }
 
     /// The failed part that an offline device shares with others; empty if there is none.
@@ -87,8 +107,11 @@ impl Gateway {
     ///
     /// Declarations are kept in memory, so declare again after a restart. A node of an earlier release ignores them.
     pub fn declare(&self, twin: &TwinId, availability: Availability) -> Result<(), ReportError> {
-        let Availability { declared, lease } = availability;
-        self.change_declaration(twin, !declared.is_empty(), |tracker, now| tracker.declare(twin, declared, lease, now))
+        let Availability { declared, lease, lapse_cause } = availability;
+        self.change_declaration(twin, !declared.is_empty(), |tracker, now| {
+            tracker.set_lapse_cause(twin, lapse_cause);
+            tracker.declare(twin, declared, lease, now)
+        })
     }
 
     /// Returns the latest declaration about a device with the rest of its lease, or offline once that has run out.

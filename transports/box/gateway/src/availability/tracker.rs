@@ -11,7 +11,7 @@ use super::Availability;
 use crate::core::attaching::TwinLink;
 use crate::limits::{AVAILABILITY_CHANGES_MAX, FLAPPING_HOLD, FLAPPING_OUTAGES, FLAPPING_QUIET};
 
-/// The cause that devices share whose leases have run out.
+/// The cause that devices share whose leases have run out, unless they have their own.
 const LAPSED_CAUSE: &str = "Polling";
 
 #[derive(Debug)]
@@ -27,6 +27,7 @@ struct Device {
     wanted: DeviceAvailability,
     wanted_since: Duration,
     lease_until: Option<Duration>,
+    lapse_cause: Option<Box<str>>,
     /// The changes that the node lacks, and always the current one, which is last.
     changes: Vec<Change>,
     /// The session and the attachment in which the node has confirmed the current change.
@@ -57,7 +58,9 @@ impl Device {
     fn step(&mut self, last_number: &mut u64, now: Duration) -> bool {
         if self.lease_until.take_if(|until| *until <= now).is_some() {
             let reason = "the driver or program has stopped polling the device";
-            self.want(DeviceAvailability::new(Some(AvailabilityState::Offline), LAPSED_CAUSE, reason), now);
+            let cause = self.lapse_cause.take();
+            let cause = cause.as_deref().unwrap_or(LAPSED_CAUSE);
+            self.want(DeviceAvailability::new(Some(AvailabilityState::Offline), cause, reason), now);
         }
         let current = self.changes.last().map(|change| &change.availability);
         let is_flapping = self.outages > FLAPPING_OUTAGES && self.wanted.state.is_some();
@@ -100,6 +103,10 @@ impl Tracker {
         })
     }
 
+    pub(super) fn set_lapse_cause(&mut self, twin: &TwinId, cause: Option<Box<str>>) {
+        self.devices.entry(twin.clone()).or_default().lapse_cause = cause;
+    }
+
     /// Takes a device's state. Returns whether there is a change to send.
     pub(super) fn declare(
         &mut self,
@@ -119,7 +126,8 @@ impl Tracker {
         let Some(device) = self.devices.get_mut(twin) else { return Availability::default() };
         device.step(&mut self.last_number, now);
         let declared = DeviceAvailability::new(device.wanted.state, &device.wanted.cause, &device.wanted.reason);
-        Availability { declared, lease: device.lease_until.map(|until| until.saturating_sub(now)) }
+        let lease = device.lease_until.map(|until| until.saturating_sub(now));
+        Availability { declared, lease, lapse_cause: device.lapse_cause.clone() }
     }
 
     /// Takes a device's unknown values. Returns whether there is a change to send.
