@@ -1,3 +1,4 @@
+import itertools
 import os
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -5,10 +6,13 @@ from contextlib import ExitStack
 import pytest
 
 from harness import WAIT_SECONDS, Cluster, Program, Proxy, until
+from store import Store
 from twinmesh import Agent, Client
 
 for variable in [name for name in os.environ if name.startswith(("TWIND_", "TWINMESH_", "TWIN_AGENT_"))]:
     del os.environ[variable]
+
+site_numbers = itertools.count(1)
 
 COUNTER = """
 export function add({ call, state }) {
@@ -65,3 +69,10 @@ def proxy(cluster: Cluster) -> Iterator[Proxy]:
 def proxied(cluster: Cluster, proxy: Proxy) -> Iterator[Client]:
     with Client(proxy.url, token_file=cluster.token_file, retry_for=WAIT_SECONDS) as client:
         yield client
+
+
+@pytest.fixture
+def store(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Store]:
+    with ExitStack() as cleanup:
+        # A socket's path must be short.
+        yield Store(cluster, f"s{next(site_numbers)}", tmp_path_factory.mktemp("store"), cleanup)

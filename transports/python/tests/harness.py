@@ -54,13 +54,14 @@ def free_address() -> str:
 class Program:
     """A node or an agent, which can be killed and started again."""
 
-    def __init__(self, log: Path, *command: object) -> None:
+    def __init__(self, log: Path, *command: object, env: dict[str, str] | None = None) -> None:
         self.log, self.command = log, [str(word) for word in command]
+        self.env = os.environ | (env or {})
         self.start()
 
     def start(self) -> None:
         with self.log.open("w") as log:
-            self.process = subprocess.Popen(self.command, stdout=log, stderr=log)
+            self.process = subprocess.Popen(self.command, stdout=log, stderr=log, env=self.env)
 
     def wait_ready(self) -> None:
         until(lambda: '"event":"ready"' in self.log.read_text() or self.process.poll() is not None)

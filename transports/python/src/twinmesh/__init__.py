@@ -1,6 +1,6 @@
 """Clients for Twinmesh: `Client` for a cluster's REST API, and `Agent` for the socket of twin-agent.
 
-`AsyncClient` and `AsyncAgent` have the same methods for asyncio.
+`AsyncClient` and `AsyncAgent` have the same methods for asyncio. `twinmesh.driver` connects devices of further protocols.
 """
 
 from ._agent import AsyncAgent

@@ -1,0 +1,24 @@
+"""A driver for thermostats with `GET /state` and `PUT /state`. It uses only what the manual's page "Writing a driver" describes."""
+
+import httpx
+
+from twinmesh.driver import Device, Driver, Point, Rejected, Value, run
+
+http = httpx.AsyncClient(trust_env=False, timeout=None)
+
+
+class Thermostat(Driver):
+    name = "thermostat"
+
+    async def read(self, device: Device) -> dict[str, object]:
+        state = (await http.get(f"{device.address}/state")).raise_for_status().json()
+        return {point.name: state.get(point.source) for point in device.points}
+
+    async def write(self, device: Device, point: Point, value: Value) -> None:
+        response = await http.put(f"{device.address}/state", json={point.source: value})
+        if response.status_code == 400:
+            raise Rejected(response.text)
+        response.raise_for_status()
+
+
+run(Thermostat())
