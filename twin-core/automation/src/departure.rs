@@ -16,7 +16,7 @@ use twin_core::view::Scalar;
 
 use crate::agenda::Agenda;
 use crate::alarm::{Alarm, AlarmSource, Stamp};
-use crate::definitions::{Definitions, OwnLimits, Rule, draft};
+use crate::definitions::{Definitions, Rule, draft};
 use crate::ending::Ending;
 use crate::fields::{Selector, TwinFields};
 use crate::limits::{HISTORY_GAP_MS, TITLE_BYTES_MAX};
@@ -57,8 +57,6 @@ record! {
         spells: Vec<Spell> = Vec::new(),
         /// The latest values that alarm rules read, since a report may carry only some of them.
         values: Vec<Op> = Vec::new(),
-        /// The twin's own limits, by series.
-        pub limits: Vec<(u64, OwnLimits)> = Vec::new(),
     }
 }
 
@@ -116,20 +114,10 @@ impl Departure {
             TwinFields::Site(_) | TwinFields::Local(_) => None,
         };
         let title = twin.title().map(clip);
-        let limits = definitions.series_limits(twin);
-        Self {
-            at,
-            title,
-            replaces: twin.replaces(),
-            incarnation: Some(0),
-            series,
-            tagged_at,
-            limits,
-            ..Self::default()
-        }
+        Self { at, title, replaces: twin.replaces(), incarnation: Some(0), series, tagged_at, ..Self::default() }
     }
 
-    /// Adds the tags of a twin that is in a series, for [`Self::was_selected`].
+    /// Adds the tags of a twin that is in a series, for its limits and for [`Self::was_selected`].
     #[must_use]
     pub fn with_tags(self, twin: TwinFields<'_>) -> Self {
         let tags = (!self.series.is_empty()).then(|| twin.tags()).flatten();
@@ -160,7 +148,8 @@ impl Departure {
     pub(crate) fn of_live(twin: &Twin, agenda: &Agenda, definitions: &Definitions, at: WallTime) -> Self {
         let departure = Self::of(TwinFields::Live(twin), definitions, at);
         let fields = TwinFields::Live(twin);
-        let is_watched = !departure.series.is_empty() || definitions.monitors(fields, false);
+        let has_points = definitions.block_layouts().any(|(series, _)| agenda.step_of(series).is_some());
+        let is_watched = has_points || !departure.series.is_empty() || definitions.monitors(fields, false);
         let sections = twin.tags().zip(twin.desired()).filter(|_| is_watched);
         let reads_desired =
             definitions.rules.iter().flat_map(Rule::reads).any(|(kind, _)| kind == SectionKind::Desired);

@@ -56,14 +56,6 @@ impl<'a> TwinFields<'a> {
         Some((self.replaces()?, self.text_tag("replacesIncarnation").and_then(|text| text.parse().ok())))
     }
 
-    pub(crate) fn id(self) -> Option<TwinId> {
-        match self {
-            Self::Live(twin) => Some(twin.id().clone()),
-            Self::Stored(id, _) | Self::Local(LocalFields { twin: id, .. }) => id.parse().ok(),
-            Self::Site(_) => None,
-        }
-    }
-
     pub(crate) fn site(self) -> Option<SiteId> {
         match self {
             Self::Live(twin) => twin.site().cloned(),

@@ -160,7 +160,7 @@ pub const PROFILE_KEYS_MAX: usize = 8;
 /// Time for which a box is told its zone's offsets. It may stay offline for months.
 pub const OFFSETS_AHEAD: Duration = Duration::from_secs(400 * 86_400);
 
-/// Time for which the record keeps an entry: a year, and a month to ask for it.
+/// Least time for which the record keeps an entry: a year, and a month to ask for it.
 pub const RECORD_KEEP_MS: u64 = 400 * 86_400_000;
 
 /// Largest record of a site: about 80,000 alarms, or 200 a day.

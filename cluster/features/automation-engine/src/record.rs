@@ -147,16 +147,17 @@ pub(crate) async fn run(leader: &Leader) {
 async fn trim(leader: &Leader, site: &SiteId) -> Result<(), Refusal> {
     let Some(now) = leader.runtime.running_time(site).filter(|_| leader.is_open(site)) else { return Ok(()) };
     let prefix = keys::of_site(&RowType::RECORD, site);
-    // A departure says whose the points of a series are, so it outlasts them.
-    let points_ms = leader.runtime.definitions().block_layouts().map(|(_, layout)| layout.keep_ms).max().unwrap_or(0);
+    // Readings keep their alarms and actions. A departure says whose the points of a series are, so it outlasts them.
+    let points_ms = leader.runtime.definitions().longest_keep_ms();
     let read = move |leader: &Leader| {
         let mut expired = Vec::new();
         let mut owners: Vec<OwnerRows> = Vec::new();
         let mut owner = None;
         keys::each(leader.cell.reader(), (FAMILY, &prefix), |key, value| {
             let row: RecordRow = keys::parse(value)?;
-            let extra_ms = if matches!(row.entry, RecordEntry::Departure(_)) { points_ms } else { 0 };
-            if now.since(row.written) > RECORD_KEEP_MS + extra_ms {
+            let is_departure = matches!(row.entry, RecordEntry::Departure(_));
+            let keep_ms = if is_departure { RECORD_KEEP_MS + points_ms } else { RECORD_KEEP_MS.max(points_ms) };
+            if now.since(row.written) > keep_ms {
                 expired.push(Bytes::copy_from_slice(key));
             } else if !matches!(row.entry, RecordEntry::Dropped(..)) {
                 let twin = Some(keys::twin_of_alarm(key));

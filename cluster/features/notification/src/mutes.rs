@@ -234,7 +234,8 @@ impl Notification {
             });
         }
         let active: Vec<&Mute> = all.iter().filter(|mute| mute.twin.as_ref() == twin && mute.is_active(now)).collect();
-        let expired = all.iter().filter(|mute| new.is_some() && mute.until < now.minus_ms(RECORD_KEEP_MS)).take(PAGE);
+        let keep_ms = RECORD_KEEP_MS.max(self.automation.definitions_in_use()?.0.longest_keep_ms());
+        let expired = all.iter().filter(|mute| new.is_some() && mute.until < now.minus_ms(keep_ms)).take(PAGE);
         let write = |rows: &mut AlarmRows<'_, '_>| {
             self.cell.check_site_is_open(site)?;
             expired.for_each(|mute| rows.set(mute.key(site), None));

@@ -240,6 +240,11 @@ impl Definitions {
         self.series.iter().filter_map(|series| Some((series.number, series.blocks?)))
     }
 
+    /// The longest time for which a series keeps its points.
+    pub fn longest_keep_ms(&self) -> u64 {
+        self.block_layouts().map(|(_, layout)| layout.keep_ms).max().unwrap_or(0)
+    }
+
     /// Finds a sink by its number.
     pub fn sink(&self, number: u64) -> Option<&Sink> {
         self.sinks.iter().find(|sink| sink.number == number)

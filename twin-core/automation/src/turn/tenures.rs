@@ -35,7 +35,7 @@ pub(super) fn departure(
         || is_retitled
         || ended.series != next.series
         || ended.replaces != next.replaces
-        || ended.limits != next.limits;
+        || !ended.series.is_empty() && definitions.changes_limits(before, after);
     let is_in_record = || {
         !ended.series.is_empty()
             || is_deletion && !agenda.is_empty()

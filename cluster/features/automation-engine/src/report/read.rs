@@ -252,7 +252,7 @@ impl SiteRows<'_> {
             let hot = read(Family::TwinHot)?;
             let stored = StoredTwin { head: head.as_deref(), hot: hot.as_deref(), desired: None };
             let fields = TwinFields::Stored(twin.as_str(), stored);
-            let mut description = Departure::of(fields, self.definitions, Timeline::OPEN).with_tags(fields);
+            let mut description = Departure::of(fields, self.definitions, Timeline::OPEN);
             let agenda: Option<Agenda> = keys::read(reader, &RowType::AGENDA.twin_key(&twin))?;
             let mut points = Vec::new();
             if let Some(current) = agenda.and_then(|agenda| agenda.step_of(self.series)) {
@@ -260,6 +260,7 @@ impl SiteRows<'_> {
                 let row: SeriesPoints = keys::read(reader, &RowType::SERIES.twin_key(&twin))?.unwrap_or_default();
                 points.extend(row.of(self.series).iter().chain([&current]).map(|point| self.layout.rounded(*point)));
             }
+            let description = description.with_tags(fields);
             present.push((twin, description, points));
             Ok(())
         })?;

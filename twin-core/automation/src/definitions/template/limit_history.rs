@@ -1,32 +1,38 @@
-//! The `min` and `max` that templates had before their edits.
+//! The limits that templates had before their edits.
 //!
 //! **Invariant:** an edit of a limit does not change the record of an earlier time. A property's first limit also judges the readings before it.
+
+use std::collections::BTreeMap;
 
 use twin_core::ids::{SiteId, TwinId};
 use twin_core::json::compact_len;
 use twin_core::numbers::WallTime;
+use twin_core::twin::Twin;
 use twin_core::value::{Members, Value};
 
 use super::own_limits::number;
 use super::{Definitions, OwnLimits, Template, draft};
 use crate::definitions::{DefinitionKind, DefinitionSet, StoredDefinition};
 use crate::departure::Departure;
+use crate::fields::TwinFields;
 use crate::limits::FORMER_LIMITS_BYTES_MAX;
 use crate::places::Timeline;
 
 /// The limits of one tenure's readings, oldest first, each with the time until which it applies.
 pub type LimitHistory = Vec<(WallTime, OwnLimits)>;
 
-/// A template's body with only its selection and its fixed limits; `None`: it has no such limit.
+/// A template's body with only its selection and its limits; `None`: it has no limit.
 fn limits_only(template: &StoredDefinition) -> Option<Value> {
-    let only = |value: &Value, names: [&str; 2]| -> Members {
-        names.into_iter().filter_map(|name| Some((name.into(), value.as_object()?.get(name)?.clone()))).collect()
+    let only = |value: &Value, names: &[&str]| -> Members {
+        names.iter().filter_map(|name| Some(((*name).into(), value.as_object()?.get(*name)?.clone()))).collect()
     };
     let described = template.body.as_object()?.get("properties")?.as_object()?;
-    let limits = described.iter().map(|(name, description)| (name.clone(), only(description, ["min", "max"])));
+    let limits = described
+        .iter()
+        .map(|(name, description)| (name.clone(), only(description, &["min", "max", "minTag", "maxTag"])));
     let limits: Members =
         limits.filter(|(_, own)| !own.is_empty()).map(|(name, own)| (name, Value::Object(own))).collect();
-    let mut body = only(&template.body, ["id", "where"]);
+    let mut body = only(&template.body, &["id", "where"]);
     body.insert("properties".into(), Value::Object(Some(limits).filter(|limits| !limits.is_empty())?));
     Some(Value::Object(body))
 }
@@ -50,31 +56,50 @@ impl DefinitionSet {
     }
 }
 
+impl Template {
+    /// The limits of a twin's property: from its tags, and fixed. Those from tags are `None` where the template names no tag.
+    fn limits(&self, property: &str, twin: &Twin) -> ([Option<Option<f64>>; 2], OwnLimits) {
+        let Some(description) = self.properties.get(property).filter(|_| self.selects(twin)) else {
+            return Default::default();
+        };
+        let tagged = [false, true].map(|is_max| {
+            let tag = self.limit_tags.iter().find(|tag| tag.property == property && tag.is_max == is_max)?;
+            Some(tag.of(TwinFields::Live(twin)))
+        });
+        (tagged, ["min", "max"].map(|side| number(description.as_object()?.get(side)?.into())))
+    }
+}
+
 impl Definitions {
     /// The limits of a series during a twin's tenure: the twin's own, or else its templates'.
     pub fn limit_history(&self, series: u64, site: &SiteId, id: &TwinId, tenure: &Departure) -> LimitHistory {
+        self.limits_with_tags_of(series, &draft(id, site, &tenure.tags()))
+    }
+
+    /// Would a kept reading of any time be judged differently with the tags of `after`?
+    pub(crate) fn changes_limits(&self, before: &Twin, after: &Twin) -> bool {
+        self.block_layouts()
+            .any(|(series, _)| self.limits_with_tags_of(series, before) != self.limits_with_tags_of(series, after))
+    }
+
+    fn limits_with_tags_of(&self, series: u64, twin: &Twin) -> LimitHistory {
         let property = self.property_of(series).unwrap_or_default();
-        let twin = draft(id, site, &tenure.tags());
-        let fixed = |template: &Template| {
-            let description = template.properties.get(&*property).filter(|_| template.selects(&twin));
-            ["min", "max"].map(|side| number(description?.as_object()?.get(side)?.into()))
-        };
-        let own = tenure.limits.iter().find(|(number, _)| *number == series).map_or([None; 2], |(_, own)| *own);
-        let mut by_name: std::collections::BTreeMap<_, _> =
-            self.templates.iter().map(|one| (&one.name, fixed(one))).collect();
+        let mut by_name: BTreeMap<_, _> =
+            self.templates.iter().map(|one| (&one.name, one.limits(&property, twin))).collect();
         let mut history = LimitHistory::new();
         let edits = self.former_limits.iter().rev().map(|(until, former)| (*until, Some(former)));
         for (until, former) in [(Timeline::OPEN, None)].into_iter().chain(edits) {
-            by_name.extend(former.map(|former| (&former.name, fixed(former))));
-            let first = |side: usize| by_name.values().find_map(|limits| limits[side]);
-            // A tag was no limit yet while a former template had a fixed one.
-            let replaced =
-                |side: usize| first(side).filter(|_| self.templates.iter().all(|now| fixed(now)[side].is_none()));
-            history.push((until, [0, 1].map(|side| replaced(side).or(own[side]).or(first(side)))));
+            by_name.extend(former.map(|former| (&former.name, former.limits(&property, twin))));
+            // As in descriptions, the first template with a tag wins, and then the first with a fixed limit.
+            let limit = |side: usize| {
+                let own = by_name.values().find_map(|(tagged, _)| tagged[side]).flatten();
+                own.or_else(|| by_name.values().find_map(|(_, fixed)| fixed[side]))
+            };
+            history.push((until, [0, 1].map(limit)));
         }
         history.dedup_by_key(|(_, limits)| *limits);
-        // The first fixed limits also apply before their template was created.
-        history.pop_if(|(until, limits)| *until != Timeline::OPEN && *limits == own);
+        // The first limits also apply before their template was created.
+        history.pop_if(|(until, limits)| *until != Timeline::OPEN && *limits == [None; 2]);
         history.reverse();
         history
     }

@@ -14,7 +14,7 @@ use twin_core::view::Scalar;
 
 use super::{Definitions, draft};
 use crate::body::{Body, invalid};
-use crate::fields::{TwinFields, dotted};
+use crate::fields::TwinFields;
 
 /// The tag in which `twinctl config apply` keeps its state.
 pub const APPLIED_TAG: &str = "lastApplied";
@@ -108,18 +108,6 @@ impl Definitions {
     /// The tags that hold the limits of a twin with these tags.
     pub fn limits_of(&self, id: &TwinId, site: &SiteId, tags: &Members) -> Vec<&LimitTag> {
         self.limit_tags(id, TwinFields::Live(&draft(id, site, tags)))
-    }
-
-    /// A twin's own limits of the kept series, by their numbers.
-    pub(crate) fn series_limits(&self, twin: TwinFields<'_>) -> Vec<(u64, OwnLimits)> {
-        let tags = twin.id().map(|id| self.limit_tags(&id, twin)).unwrap_or_default();
-        let kept = self.series.iter().filter(|series| series.blocks.is_some() && !tags.is_empty());
-        let limits = kept.map(|series| {
-            let property = dotted(&series.path);
-            let limit = |is_max| tags.iter().find(|tag| tag.property == property && tag.is_max == is_max)?.of(twin);
-            (series.number, [false, true].map(limit))
-        });
-        limits.filter(|(_, limits)| limits.iter().any(Option::is_some)).collect()
     }
 
     /// Refuses a replacement whose copied tags would be limits of another template, beyond their range.
