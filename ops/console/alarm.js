@@ -2,6 +2,7 @@
 import { alarmDetails, alarmNotes, alarmState, alarmTitle, endingNote, openingTime, severityName } from './alarm-words.js';
 import { act } from './alarms.js';
 import { plot } from './chart.js';
+import { ageOfOld } from './limits.js';
 import { askByLink, get } from './node.js';
 import { dialog, enable, folded, h, link, mark, setText, to, when } from './parts.js';
 import { formatted, inUnits, nearestLimit } from './values.js';
@@ -46,6 +47,7 @@ export const alarmPage = {
     return [h('div', { class: 'narrow' },
       h('p', { class: 'soft' }, data.siteTitle || id, ` · ${severityName(alarm.severity)} · ${openingTime(alarm)}`),
       h('h1', alarm.cleared && `${isSettled ? t('Cleared') : t('Ended')}: `, title),
+      data.unwatchedDevices.length > 0 && h('p', h('strong', data.unwatchedDevices.join(', '))),
       h('div', words.property && !alarm.cleared && presentValue(data, description), !!series?.points.length && plot(series, PERIOD_MS, description, [], [])),
       h('p', { class: 'instruction' }, alarm.cleared ? !isSettled && t('This is no all-clear. The cause of the alarm may remain.') : words.instruction),
       h('div', !responses.get(visit) && form),
@@ -58,12 +60,12 @@ export const alarmPage = {
 };
 
 /** @param {Described} described @param {import('./types.d.ts').PropertyDescription} description */
-function presentValue({ value, series }, description) {
+function presentValue({ value, heardAt, series }, description) {
   if (typeof value !== 'number') return h('p', { class: 'present' }, value === null ? t('No current reading') : [description.title && `${description.title}: `, h('strong', formatted(value, description))]);
   const points = series?.points ?? [], all = points.flatMap(([, min, max]) => [min, max]), noise = TREND_SHARE * (Math.max(...all) - Math.min(...all));
   const [, low, high] = points.slice(0, -1).findLast(([start]) => Date.parse(start) <= Date.now() - TREND_MS) ?? ['', value, value];
   const trend = points.length > 1 && (value > high + noise ? `↗ ${t('rising')}` : value < low - noise && `↘ ${t('falling')}`);
-  return h('p', { class: 'present' }, h('strong', { class: nearestLimit(value, description).margin < 0 && 'outside' }, formatted(value, description)), ' ', trend);
+  return h('p', { class: 'present' }, h('strong', { class: nearestLimit(value, description).margin < 0 && 'outside' }, formatted(value, description)), ' ', ageOfOld(heardAt, Date.now()) || trend);
 }
 
 /** @param {Described} described */

@@ -86,7 +86,7 @@ export function chart(series, periodMs, described, alarms) {
  */
 export function plot(series, periodMs, description, limits, alarms) {
   const text = (/** @type {number} */ value) => formatted(Number(value.toPrecision(6)), description);
-  const lines = new Map([...limits.map(({ rule, value }) => /** @type {const} */ ([value, vocabulary().alarms[rule]?.title ? t('Alarm') : rule])),
+  const lines = new Map([...limits.map(({ rule, value }) => /** @type {const} */ ([value, vocabulary().alarms[rule]?.title?.replace('{device}', '…') ?? rule])),
     ...boundsOf(description).map(value => /** @type {const} */ ([value, value === description.max ? t('Upper limit') : t('Lower limit')]))]);
   const { reachMs, steps, from, until, low, high, x, y, gaps, band } = layout(series, periodMs, [...lines.keys()]);
   const tick = (/** @type {number} */ time) => until - from > 3 * DAY_MS ? localTime(time, DAY) : when(time);

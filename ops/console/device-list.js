@@ -10,7 +10,7 @@ import { enable, h, link, many, mark, say, stacking, state, table, to, when } fr
 import { convergence, keys } from './progress.js';
 import { storeLink } from './trouble.js';
 import { isEditable, valueField } from './value-field.js';
-import { forTwin, formatted, shownValue } from './values.js';
+import { desiredButton, forTwin, formatted, shownValue } from './values.js';
 import { descriptionsOf, deviceTitle } from './vocabulary.js';
 import { t } from './words.js';
 
@@ -81,10 +81,13 @@ function cell(twin, column, reload) {
   if (column === 'site') return storeLink(twin.site);
   if (column === 'connectionState') return isOnline(twin) ? t('online') : [t('offline'), offlineReason(twin) && h('small', offlineReason(twin))];
   if (column === 'lastActivityTime') return twin.lastActivityTime ? when(twin.lastActivityTime, twin.site) : t('never heard');
-  if (section === 'desired' && may('steer', twin.site) && isEditable(value)) return valueField(twin.deviceId, keys, value, reload);
   if (value === undefined) return section === 'reported' && unknownValue(twin, `/${keys.join('/')}`);
-  const description = descriptionsOf(twin.deviceId)[keys.join('.')];
-  return [section === 'tags' ? typeof value === 'string' ? value : JSON.stringify(value) : formatted(value, forTwin(twin, keys.join('.'), description ?? {})), section === 'reported' && ageOfValues(twin)];
+  const name = keys.join('.'), description = forTwin(twin, name, descriptionsOf(twin.deviceId)[name] ?? {});
+  if (section === 'desired' && may('steer', twin.site) && isEditable(value)) {
+    // A bare field would store a number that was meant in the unit shown beside it.
+    return description.shownUnit && typeof value === 'number' ? [formatted(value, description), ' ', desiredButton(twin, name, description, reload)] : valueField(twin.deviceId, keys, value, reload);
+  }
+  return [section === 'tags' ? typeof value === 'string' ? value : JSON.stringify(value) : formatted(value, description), section === 'reported' && ageOfValues(twin)];
 }
 
 /** The first property that is not applied, a rejected one before others. @param {Twin} twin @param {boolean} isPlain */

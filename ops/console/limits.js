@@ -2,6 +2,7 @@
 import { isOnline } from './availability.js';
 import { fieldOf } from './columns.js';
 import { Refusal, ask } from './node.js';
+import { age } from './parts.js';
 import { inUnits, nearestLimit, withOwnLimits } from './values.js';
 import { deviceTitle, matchesId } from './vocabulary.js';
 import { t } from './words.js';
@@ -11,8 +12,13 @@ import { t } from './words.js';
 
 /** A hundred probes in each of 1,000 stores. A ranking of only a part could miss the worst. */
 const ROWS_MAX = 100_000, PAGE = 1_000;
-/** As coverage counts a device that is not polled as silent. */
-const SILENT_MS = 25 * 3_600_000;
+/** The longest silence of a device whose gateway declares it online, as in coverage, and of one for which nobody vouches, as in charts. */
+const DECLARED_SILENT_MS = 25 * 3_600_000, SILENT_MS = 3 * 3_600_000;
+/** An older value is shown with its age. */
+const RECENT_MS = 30 * 60_000;
+
+/** The age of a value; false if it is recent. @param {string | null | undefined} heardAt @param {number} now */
+export const ageOfOld = (heardAt, now) => !!heardAt && now - Date.parse(heardAt) > RECENT_MS && t('Read {time}', { time: age(heardAt, now) });
 
 /** @param {Description} description */
 const hasLimit = ({ min, max, minTag, maxTag }) => (min ?? max ?? minTag ?? maxTag) !== undefined;
@@ -53,12 +59,13 @@ export async function loadReadings({ templates }, property, site, now) {
 function readingOf(row, tags, now) {
   const { deviceId, site, reading, state, lastActivityTime } = row;
   const description = inUnits(withOwnLimits(row.description, Object.fromEntries(tags.map((tag, at) => [tag, row[`tag${at}`]]))), site, row.wanted != null);
-  const isCurrent = isOnline({ ...row, availability: row }) && (state === 'polled' || now - Date.parse(lastActivityTime) < SILENT_MS);
+  const isCurrent = isOnline({ ...row, availability: row }) && (state === 'polled' || now - Date.parse(lastActivityTime) < (state === 'online' ? DECLARED_SILENT_MS : SILENT_MS));
   const value = isCurrent && typeof reading === 'number' ? reading : undefined, { limit, margin } = nearestLimit(value ?? 0, description);
   const lacksLimit = description.minTag && description.min === undefined || description.maxTag && description.max === undefined;
+  const heardAt = isCurrent && state === 'polled' ? new Date(now).toISOString() : lastActivityTime;
   return {
     deviceId, site, title: deviceTitle(deviceId, row.title ?? ''), description, value, limit: lacksLimit ? undefined : limit, isCurrent,
-    margin: value === undefined ? 0 : margin / (description.unit === '°F' ? 1.8 : 1), heardAt: isCurrent && state === 'polled' ? new Date(now).toISOString() : lastActivityTime,
+    margin: value === undefined ? 0 : margin / (description.unit === '°F' ? 1.8 : 1), heardAt, ageText: ageOfOld(heardAt, now),
   };
 }
 

@@ -98,6 +98,7 @@ function oneStore(visit) {
         alarm && h('a', { class: 'button', href: alarmAddress(alarm) }, t('Respond')))),
     propertyChoice(visit),
     h('ul', { class: 'lines' }, pageOf(steady(visit, readings, one => one.deviceId), query).map(one => deviceLine(one, series.get(one.deviceId)))),
+    h('p', { class: 'soft' }, !readings.length && data.properties.size > 0 && t('No device in this store has this value.')),
     pager(visit, readings.length),
     h('div', problems.map(text => h('p', { class: 'reason' }, mark('box'), link(to('store', site), text)))),
     h('div', mutes.length > 0 && muteLines),
@@ -115,9 +116,9 @@ function allStores(visit) {
   const rows = pageOf(sorted, query).flatMap(({ site, readings }) => [{ site, readings, deviceId: '' },
     ...readings.filter(urgency).slice(0, DEVICES_SHOWN_MAX).map(one => ({ site, readings: [one], deviceId: one.deviceId }))]);
   const lines = steady(visit, rows, ({ site, deviceId }) => `${site.id}/${deviceId}`).map(({ site, deviceId, readings: [former] }, at, all) => {
-    const store = stores.get(site.id) ?? { site, readings: [] };
-    if (!deviceId) return storeLine(store.site, store.readings, data.property);
-    const reading = store.readings.find(one => one.deviceId === deviceId) ?? { ...former, isGone: true };
+    const store = stores.get(site.id);
+    if (!deviceId) return store ? storeLine(store.site, store.readings, data.property) : unreachableLine(site, data.property);
+    const reading = store?.readings.find(one => one.deviceId === deviceId) ?? { ...former, isGone: true };
     // A device that joins the list while it is in use is not under its store's name.
     return deviceLine(all[at - 1]?.site.id === site.id ? reading : { ...reading, title: `${name(site)}: ${reading.title}` });
   });
@@ -129,6 +130,10 @@ function allStores(visit) {
   ];
 }
 
+/** A store that has left the summary while its row is in use. @param {Site} site @param {string} property */
+const unreachableLine = (site, property) => h('li', { class: 'store' }, link(address(site.id, property), mark('unknown'),
+  h('div', h('strong', name(site)), h('small', { class: 'one-line' }, t('No current reading')))));
+
 /** A healthy store folds to its closest reading. @param {Site} site @param {Reading[]} readings @param {string} property */
 function storeLine(site, readings, property) {
   const count = readings.filter(urgency).length, closest = count ? undefined : readings[0], problem = problemsOf(site).find(({ kind }) => !count || kind === 'offline');
@@ -139,8 +144,11 @@ function storeLine(site, readings, property) {
 }
 
 /** @param {Reading} reading */
-const limitText = ({ limit, description }) => limit === undefined ? t('No limit is set') : limit === description.max
-  ? t('at most {value}', { value: formatted(limit, description) }) : t('at least {value}', { value: formatted(limit, description) });
+function limitText({ limit, description, ageText, margin }) {
+  const [low, high] = [description.min, description.max].map(bound => bound === undefined ? '' : formatted(bound, description));
+  const range = low && high ? t('{low} to {high}', { low, high }) : high ? t('at most {value}', { value: high }) : t('at least {value}', { value: low });
+  return [ageText, margin < 0 && limit === description.min && t('too low'), limit === undefined ? t('No limit is set') : range].filter(Boolean).join(' · ');
+}
 
 /** @param {Reading & { isGone?: boolean }} reading @param {import('./types.d.ts').Series} [series] */
 function deviceLine(reading, series) {

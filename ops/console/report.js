@@ -58,7 +58,7 @@ export const report = {
       devices.map((device, at) => deviceSection(report, device, at)),
       ofStore && h('section', { class: 'record' }, h('h2', t('The whole store')), ofStore),
       h('section', { class: 'record soft' }, h('p', t('Each day shows its minimum and maximum. ! marks an alarm, * a gap in the readings, and ≈ a value that may be from another day.'), ' ',
-        t('Time outside the limit counts whole intervals, until the next reading.')),
+        t('Time outside the limit counts whole intervals, until the next reading. Gaps are not counted.')),
       h('p', t('Twinmesh is not a certified temperature recorder.'), current.language !== 'en' && [' ', t('German, Spanish and Chinese are machine-translated, not reviewed.')])),
     ];
   },
@@ -83,7 +83,7 @@ function deviceSection(report, device, index) {
     t('Alarms: {count}', { count: alarms.length }), t('Gaps: {count}', { count: gaps.length })];
   return h('section', { class: 'record' }, h('h2', title ? [title, ' ', h('small', deviceId)] : deviceId),
     h('details', { id: `device-${index}`, open: matchMedia('(min-width: 641px)').matches },
-      h('summary', h('span', { class: 'state' }, mark(outside || alarms.length ? 'alarm' : gaps.length || !hasReadings ? 'probe' : limit ? 'safe' : 'unknown'), summary.filter(Boolean).join(' · ')),
+      h('summary', h('span', { class: 'state' }, mark(outside || alarms.length ? 'alarm' : gaps.length || !hasReadings ? 'probe' : limit && report.alarms.every(alarm => alarm.cleared) ? 'safe' : 'unknown'), summary.filter(Boolean).join(' · ')),
         hasReadings && dailyChart(days, description), h('u', t('Days and actions'))),
       calendar(days, description), deviceEvents(report, device, description)));
 }

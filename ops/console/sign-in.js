@@ -89,6 +89,7 @@ export function openLink() {
   if (code === null) return Promise.resolve(FAILURES.get(given.get('failed')) ?? '');
   return exchange(code).then(signIn).catch(refusal => {
     if (!(refusal instanceof Refusal)) throw refusal;
-    return refusal.code === 'code-over' ? `This sign-in link has expired or was already used. ${code.includes('.') ? 'Ask' : 'Run twinctl console'} for a new link.` : refusal.message;
+    if (refusal.code !== 'code-over') return refusal.message;
+    return code.includes('.') ? t('This sign-in link has expired or was already used. Ask for a new link.') : 'This sign-in link has expired or was already used. Run twinctl console for a new link.';
   });
 }

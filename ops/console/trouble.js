@@ -86,11 +86,11 @@ export const weight = ({ kind, size }) => (order.length - order.indexOf(kind)) *
 export function troubles({ id, problems }) {
   if (!problems) return [{ kind: 'unknown', size: 0, says: 'The status is unknown.', todo: 'The node that serves the store runs an earlier release. Finish the upgrade.' }];
   return problems.map(found => {
-    const { kind: problem, count, since, deviceId, severity, remedy } = found, isPlain = current.language !== 'en' && !may('operate');
+    const { kind: problem, count, since, deviceId, severity, remedy } = found, isPlain = (current.language !== 'en' || problem === 'unwatched') && !may('operate');
     const kind = order.find(kind => kinds[kind].problem === problem) ?? 'unknown', { only } = kinds[kind];
     // A store that has not connected since a failover comes after those that are known to be offline.
     const size = kind === 'cut' && !since ? 0 : count + (severity === 'critical' ? CRITICAL_WEIGHT : 0);
-    return { kind, since, size, says: isPlain ? problemText(found) : withTitles(found), todo: isPlain ? '' : remedy, device: deviceId, href: only && devicesOf(id, only) };
+    return { kind, since, size, says: isPlain ? problemText(found) : withTitles(found), todo: !isPlain ? remedy : problem === 'unwatched' ? t('alarm.unwatched.instruction') : '', device: deviceId, href: only && devicesOf(id, only) };
   });
 }
 
@@ -107,7 +107,8 @@ export const problemText = ({ kind, count }) => ({
   offline: t('The store is offline. Check its power and internet connection.'),
   'partly-offline': t('A part of the store is offline.'),
   alarms: t('{count} open alarms', { count }),
-  unwatched: t('Devices that are not monitored: {count}', { count }),
+  // Without a count, since one device can be in several of these problems.
+  unwatched: t('alarm.unwatched.title'),
   'devices-offline': t('Devices that are offline: {count}', { count }),
   'sensor-faults': t('Devices with a sensor fault: {count}', { count }),
   rejected: t('Devices that rejected a value: {count}', { count }),

@@ -92,13 +92,13 @@ type AlarmTexts = { title: string | null; instruction: string | null; actions: s
 export type Vocabulary = { templates: TemplateTexts[]; alarms: Record<string, AlarmTexts>; series: Record<string, string>; sites: Record<string, Conventions> };
 export type AlarmContact = { role: string | null; you: boolean; at: string };
 export type AlarmDescription = {
-  alarm: AlarmOccurrence; words: AlarmTexts; siteTitle: string; conventions: Conventions; deviceTitle: string | null; properties: Record<string, PropertyDescription>;
-  value: unknown; series: Series | null; needsAcknowledgement: boolean; mayRespond: boolean; told: AlarmContact[]; next: AlarmContact | null;
+  alarm: AlarmOccurrence; words: AlarmTexts; siteTitle: string; conventions: Conventions; deviceTitle: string | null; unwatchedDevices: string[]; properties: Record<string, PropertyDescription>;
+  value: unknown; heardAt: string | null; series: Series | null; needsAcknowledgement: boolean; mayRespond: boolean; told: AlarmContact[]; next: AlarmContact | null;
 };
 /** A device's value of a property with a limit. `value` is set only if it is current; `margin` is its distance to the nearer `limit`. */
 export type Reading = {
   deviceId: string; site: string; title: string; description: PropertyDescription; value?: number; limit?: number; margin: number;
-  isCurrent: boolean; heardAt?: string; alarm?: AlarmOccurrence;
+  isCurrent: boolean; heardAt?: string; ageText: string | false; alarm?: AlarmOccurrence;
 };
 /** `site` is '' across stores. `alarm` is the most urgent one. */
 export type Now = {

@@ -67,20 +67,26 @@ function changeButton(title, old, description, save) {
   return h('button', { onclick, 'aria-label': `${t('Change')}: ${title}` }, t('Change'));
 }
 
+/** @param {Twin} twin @param {string} name @param {Description} description */
+const subjectOf = ({ deviceId, tags }, name, description) => `${deviceTitle(deviceId, tags.title)}, ${description.title ?? name}`;
+
+/** Changes a desired temperature in the unit shown. @param {Twin} twin @param {string} name @param {Description} description @param {() => void} reload */
+export function desiredButton(twin, name, description, reload) {
+  /** Refuses a number that was meant in the other unit. @type {[number, number] | undefined} */
+  const limitRange = (description.min ?? description.max) === undefined ? undefined : [description.min ?? -Infinity, description.max ?? Infinity];
+  const save = (/** @type {unknown} */ value) => ask('PATCH', path`/twins/${twin.deviceId}`, { desired: name.split('.').reduceRight((inner, key) => ({ [key]: inner }), value) }).then(reload);
+  return changeButton(subjectOf(twin, name, description), Number(valueOf(twin, `desired.${name}`)), { ...description, limitRange }, save);
+}
+
 /** A property's limits and desired value, each with the control that changes it. @param {Twin} twin @param {string} name @param {Description} description @param {() => void} reload */
 function settings(twin, name, description, reload) {
-  const { deviceId, site, tags } = twin, keys = name.split('.'), wanted = valueOf(twin, `desired.${name}`);
-  const patch = (/** @type {object} */ body) => ask('PATCH', path`/twins/${deviceId}`, body).then(reload);
-  const subject = `${deviceTitle(deviceId, tags.title)}, ${description.title ?? name}`;
+  const { deviceId, site } = twin, keys = name.split('.'), wanted = valueOf(twin, `desired.${name}`), subject = subjectOf(twin, name, description);
   /** @param {string} label @param {number} [limit] @param {string} [tag] */
   const limitLine = (label, limit, tag) => (tag || limit !== undefined) && h('small', `${label}: ${limit === undefined ? '–' : formatted(limit, description)} `,
-    tag && may(description.limitRange ? 'steer' : 'operate', site) && changeButton(`${subject}, ${label}`, limit, description, stored => patch({ tags: { [tag]: stored } })));
-  /** Refuses a number that was meant in the other unit. @type {[number, number] | undefined} */
-  const range = (description.min ?? description.max) === undefined ? undefined : [description.min ?? -Infinity, description.max ?? Infinity];
-  const setDesired = (/** @type {unknown} */ value) => patch({ desired: keys.reduceRight((inner, key) => ({ [key]: inner }), value) });
+    tag && may(description.limitRange ? 'steer' : 'operate', site) && changeButton(`${subject}, ${label}`, limit, description, stored => ask('PATCH', path`/twins/${deviceId}`, { tags: { [tag]: stored } }).then(reload)));
   return [limitLine(t('Lower limit'), description.min, description.minTag), limitLine(t('Upper limit'), description.max, description.maxTag),
     hasField(twin, name, description) && isEditable(wanted) && (description.shownUnit
-      ? h('small', changeButton(subject, Number(wanted), { ...description, limitRange: range }, setDesired))
+      ? h('small', desiredButton(twin, name, description, reload))
       : [h('small', t('New value in {unit}', { unit: description.unit })), valueField(deviceId, keys, wanted, reload)])];
 }
 
@@ -91,8 +97,9 @@ export const hasField = (twin, name, description) => Boolean(description?.unit) 
 export function shownValue(twin, name, general) {
   const value = valueOf(twin, `reported.${name}`), wanted = valueOf(twin, `desired.${name}`), description = forTwin(twin, name, general);
   const { min = -Infinity, max = Infinity } = description, outside = typeof value === 'number' && (value > max ? t('too high') : value < min && t('too low'));
+  const isLimited = wanted === undefined && (description.min ?? description.max) !== undefined;
   return [
-    unknownValue(twin, `/${name.replaceAll('.', '/')}`) ?? (value === undefined ? h('span', { class: 'soft' }, '–')
+    unknownValue(twin, `/${name.replaceAll('.', '/')}`) ?? (value === undefined ? isLimited ? h('span', { class: 'state' }, mark('probe'), h('small', t('No current reading'))) : h('span', { class: 'soft' }, '–')
       : h('span', { class: outside ? 'outside' : isOnline(twin) ? null : 'soft' }, formatted(value, description))),
     outside && [' ', h('small', outside)],
     wanted !== undefined && JSON.stringify(wanted) !== JSON.stringify(value) && [' ', h('small', t('should be {value}', { value: formatted(wanted, description) }))],

@@ -97,6 +97,10 @@ record! {
 impl Stamp {
     /// Ends the name of a person who has acted by an e-mail's link, so that every list, export and sink says so.
     pub const BY_LINK: &'static str = " (by link)";
+
+    fn is_by_link(&self) -> bool {
+        self.by.as_ref().is_some_and(|by| by.ends_with(Self::BY_LINK))
+    }
 }
 
 record! {
@@ -214,7 +218,7 @@ impl Alarm {
 
     /// The time after which the acknowledgement lapses; `None`: it lasts.
     pub fn acknowledgement_ms(&self) -> Option<u64> {
-        if self.acknowledged.as_ref()?.by.as_ref().is_some_and(|by| by.ends_with(Stamp::BY_LINK)) {
+        if self.acknowledged.as_ref()?.is_by_link() {
             return Some(LINK_ACKNOWLEDGEMENT_MS);
         }
         (self.severity == Severity::Critical).then_some(ACKNOWLEDGEMENT_MS)
@@ -224,6 +228,12 @@ impl Alarm {
     pub fn takes_acknowledgement(&self, now: WallTime, definitions: &Definitions) -> bool {
         let lasts_ms = self.acknowledgement_ms().filter(|_| !definitions.policies.is_empty());
         self.acknowledged.as_ref().is_none_or(|stamp| lasts_ms.is_some_and(|ms| stamp.at <= now.minus_ms(ms)))
+    }
+
+    /// Does this acknowledgement count? That of a signed-in person also replaces one by link, which would lapse.
+    pub fn takes_stamp(&self, stamp: &Stamp, definitions: &Definitions) -> bool {
+        let confirms_link = !stamp.is_by_link() && self.acknowledged.as_ref().is_some_and(Stamp::is_by_link);
+        confirms_link || self.takes_acknowledgement(stamp.at, definitions)
     }
 
     /// Is the alarm open?

@@ -127,7 +127,7 @@ impl Batch<'_> {
         let Some(at) = selector.find(&row.alarms)? else { return Ok(None) };
         let definitions = self.runtime.definitions();
         let stamp = Stamp { at: note.at, by: Some(note.by.clone()) };
-        let is_action = action == AlarmAction::Clear || row.alarms[at].takes_acknowledgement(note.at, &definitions);
+        let is_action = action == AlarmAction::Clear || row.alarms[at].takes_stamp(&stamp, &definitions);
         if note.is_kept(is_action, &definitions) {
             self.record_note(site, None, &row.alarms[at], note);
         }

@@ -56,7 +56,7 @@ record! {
 
 record! {
     /// A person whom a step has reached.
-    #[derive(Clone, Debug, PartialEq)]
+    #[derive(Clone, Debug, Default, PartialEq)]
     pub(crate) struct Recipient {
         pub(crate) address: String,
         /// The role that the person must still have when an e-mail is sent.
@@ -245,6 +245,7 @@ impl Escalation {
         if self.lapse().is_some_and(|at| at <= facts.now) {
             self.acknowledged_at = None;
             self.ladders.clear();
+            self.revoke_links();
         }
         if facts.is_muted || self.acknowledged_at.is_some() {
             return self.stop(facts.now);
@@ -333,6 +334,9 @@ impl Escalation {
             recipient.is_told = sent.is_open();
             recipient.is_due &= !is_current;
             recipient.is_rejected = false;
+            if is_current && sent.is_open() {
+                recipient.note_link_sent();
+            }
         }
     }
 

@@ -28,6 +28,7 @@ use crate::follower::refresh_registry;
 use crate::limits::{LINK_LIFE_MS, LINKS_MAX};
 use crate::look::{key, with_owner};
 use crate::policy::{Policy, Target};
+use crate::wording::unwatched_devices;
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
@@ -38,16 +39,27 @@ record! {
         secret: Secret,
         /// Identifies the acknowledgement that the alarm had then.
         acknowledged_at: Option<WallTime>,
+        /// The mail server has accepted the e-mail.
+        is_sent: bool,
     }
 }
 
 impl Recipient {
+    /// Adds the link of an attempt. Where room is short, the link of a failed attempt goes first, and the first e-mail's stays.
     pub(crate) fn add_link(&mut self, code: &str, alarm: &Alarm, now: WallTime) {
         if self.links.len() >= LINKS_MAX {
-            self.links.remove(1);
+            self.links.remove(self.links.iter().position(|link| !link.is_sent).unwrap_or(1));
         }
         let secret = Secret::new(code, WallTime::new(now.get().saturating_add_unsigned(LINK_LIFE_MS)));
-        self.links.push(Link { secret, acknowledged_at: alarm.acknowledged.as_ref().map(|stamp| stamp.at) });
+        let acknowledged_at = alarm.acknowledged.as_ref().map(|stamp| stamp.at);
+        self.links.push(Link { secret, acknowledged_at, is_sent: false });
+    }
+
+    /// Notes that the latest attempt has succeeded. An address has one attempt at a time.
+    pub(crate) fn note_link_sent(&mut self) {
+        if let Some(link) = self.links.last_mut() {
+            link.is_sent = true;
+        }
     }
 }
 
@@ -131,6 +143,12 @@ impl Notification {
         run_blocking(move || this.check_code(&alarm, &code)).await
     }
 
+    /// The titles of the devices that an alarm about unwatched devices names, as in its e-mail.
+    pub async fn unwatched_devices(&self, site: SiteId, alarm: Alarm) -> Result<Vec<String>, Refusal> {
+        let cell = self.cell.clone();
+        run_blocking(move || unwatched_devices(&cell, &site, &alarm)).await
+    }
+
     /// Refuses while a node would not let a link's acknowledgement lapse.
     pub async fn require_links(&self) -> Result<(), FeatureError> {
         self.cell.require(ClusterFeature::MANAGERS).await
@@ -212,5 +230,25 @@ impl Notification {
         with_owner(&self.cell, &alarm.site, alarm.twin.as_ref(), |owner| {
             all.iter().filter_map(|policy| policy.applied_to(&row.alarm, owner)).collect()
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failed_attempts_do_not_displace_a_delivered_link() {
+        let now = WallTime::default();
+        let alarm = Alarm::new(1, AlarmSource::Rule, "warm".to_owned(), Severity::Major, now);
+        let mut recipient = Recipient::default();
+        for code in ["failed-1", "sent-1", "failed-2", "failed-3", "failed-4", "sent-2", "sent-3", "sent-4"] {
+            recipient.add_link(code, &alarm, now);
+            if code.starts_with("sent") {
+                recipient.note_link_sent();
+            }
+        }
+        let is_valid = |code| recipient.links.iter().any(|link| link.secret.accepts(code, now));
+        assert_eq!(["sent-1", "sent-2", "sent-3", "sent-4"].map(is_valid), [true, false, true, true]);
     }
 }

@@ -72,6 +72,8 @@ pub(crate) struct Wording {
     pub(crate) style: Style,
     pub(crate) site: String,
     pub(crate) twin: String,
+    /// See [`unwatched_devices`].
+    pub(crate) unwatched: Vec<String>,
     pub(crate) alarm: AlarmWords,
     /// The descriptions of the properties in the alarm's details.
     pub(crate) properties: Members,
@@ -86,7 +88,23 @@ const fn number(value: &Value) -> Option<f64> {
 }
 
 fn plain(value: &Value) -> String {
-    value.as_str().map_or_else(|| to_compact(value), str::to_owned)
+    match value {
+        Value::Array(items) => items.iter().map(plain).collect::<Vec<_>>().join(", "),
+        _ => value.as_str().map_or_else(|| to_compact(value), str::to_owned),
+    }
+}
+
+/// The titles, or else the ids, of the devices that an alarm about unwatched devices names. Blocks.
+pub(crate) fn unwatched_devices(cell: &FeatureContext, site: &SiteId, alarm: &Alarm) -> Result<Vec<String>, Refusal> {
+    let details = alarm.details.as_object().filter(|_| alarm.audience.is_some());
+    let Some(Value::Array(ids)) = details.and_then(|details| details.get("devices")) else { return Ok(Vec::new()) };
+    let title = |id: &str| {
+        let Ok(twin) = TwinId::new(id) else { return Ok(id.to_owned()) };
+        let tags = with_owner(cell, site, Some(&twin), |owner| owner.tags())?;
+        let title = tags.as_ref().and_then(|tags| tags.as_object()?.get("title")?.as_str());
+        Ok(title.unwrap_or(id).to_owned())
+    };
+    ids.iter().filter_map(Value::as_str).map(title).collect()
 }
 
 impl Wording {
@@ -105,6 +123,7 @@ impl Wording {
         Ok(Self {
             site: cell.sites().site_of_copy(site).map(|site| site.title).unwrap_or_default(),
             twin: tags.get("title").and_then(Value::as_str).unwrap_or_default().to_owned(),
+            unwatched: unwatched_devices(cell, site, alarm)?,
             alarm: alarm_words(definitions, alarm, style.language),
             properties,
             style,
@@ -117,11 +136,9 @@ impl Wording {
         match &alarm.details {
             Value::Null => Vec::new(),
             Value::Object(members) if alarm.audience.is_some() => {
-                let shown = |name: &str| match members.get(name) {
-                    Some(Value::Array(items)) => items.iter().map(plain).collect::<Vec<_>>().join(", "),
-                    other => other.map(plain).unwrap_or_default(),
-                };
-                let [count, devices, rules, reason] = ["unwatched", "devices", "rules", "reason"].map(shown);
+                let shown = |name: &str| members.get(name).map(plain).unwrap_or_default();
+                let [count, rules, reason] = ["unwatched", "rules", "reason"].map(shown);
+                let devices = if self.unwatched.is_empty() { shown("devices") } else { self.unwatched.join(", ") };
                 vec![
                     language.say(
                         "Devices not monitored by {rules}: {count} ({devices})",

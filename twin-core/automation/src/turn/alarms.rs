@@ -100,8 +100,7 @@ impl Turn<'_, '_> {
     ) -> Result<TwinResponse, Refusal> {
         let Some(at) = selector.find(&self.agenda.alarms)? else { return Ok(TwinResponse::NotFound) };
         let stamp = Stamp { at: note.at, by: Some(note.by.clone()) };
-        let is_action =
-            action == AlarmAction::Clear || self.agenda.alarms[at].takes_acknowledgement(note.at, self.definitions);
+        let is_action = action == AlarmAction::Clear || self.agenda.alarms[at].takes_stamp(&stamp, self.definitions);
         let queued = self.effects.items.len();
         let alarm = match action {
             AlarmAction::Acknowledge if !is_action => self.agenda.alarms[at].clone(),

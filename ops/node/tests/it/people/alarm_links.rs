@@ -70,6 +70,7 @@ async fn a_code_reaches_one_alarm_and_six_hours_of_its_value_and_nothing_else() 
         json!([readings, page["next"]["role"], page["alarm"]["acknowledged"]]),
         json!([[4.0, 11.0], "area", null])
     );
+    assert!(page["heardAt"].is_string(), "{page}");
     assert!(!page.to_string().contains("secret") && !page.to_string().contains('@'), "{page}");
 
     chain.clock.0.advance(2 * MINUTE);
@@ -121,6 +122,9 @@ async fn a_links_acknowledgement_lapses_after_an_hour_and_needs_a_new_link() {
     first.send(admin, "Door closed").expect(410);
     let second = Link::of(&mails[0]);
     assert_ne!(stamp(&second, "Technician called"), acknowledged);
+    first.send(admin, "").expect(410);
+    let confirmed = admin.post("twins/fridge/alarms/warm/acknowledge", json!({})).expect(200).json();
+    assert_eq!(confirmed["acknowledged"]["by"], "admin");
 
     for celsius in [3.0, 11.0] {
         report(&chain.store.gateway, "fridge", celsius).await;
@@ -147,6 +151,39 @@ async fn the_record_judges_each_reading_by_the_templates_limit_of_its_time() {
     assert_eq!(json!([fridge["unit"], limits, fridge["outsideMinutes"][89]]), json!(["°C", [5.0, 7.0], 20]));
     admin.delete("templates/fridge").expect(204);
     assert!(admin.get("sites/store/reports/temperature?format=csv").text().contains(",minutes,,20\r\n"));
+    chain.store.world.node.shutdown().await;
+}
+
+#[twin_sim_kernel::test(flavor = "multi_thread")]
+async fn retags_and_edits_of_a_limits_source_leave_the_past_as_it_was() {
+    let chain = Chain::start().await;
+    let admin = &chain.store.client;
+    let limit = |kind: &str, description: Value| {
+        let body = json!({"where": format!("tags.class = '{kind}'"), "properties": {"temperature": description}});
+        put(admin, &format!("templates/{kind}"), &body);
+    };
+    let retag = |tags: Value| drop(admin.patch("twins/fridge", json!({"tags": tags})).expect(200));
+    limit("cold", json!({"max": 2}));
+    limit("cool", json!({"max": 7}));
+    put(admin, "series/temperature", &json!({"path": "properties.reported.temperature", "keep": "P90D"}));
+    retag(json!({"class": "cold", "own": 5}));
+    let edits: [&dyn Fn(); 6] = [
+        &|| retag(json!({"class": "cool"})),
+        &|| limit("cool", json!({"maxTag": "own"})),
+        &|| limit("cool", json!({"maxTag": "own", "min": 0})),
+        &|| limit("cool", json!({"max": 6})),
+        &|| retag(json!({"own": null})),
+        &|| drop(admin.delete("templates/cool").expect(204)),
+    ];
+    for edit in edits {
+        report(&chain.store.gateway, "fridge", 4.0).await;
+        chain.clock.0.advance(20 * MINUTE);
+        edit();
+    }
+    let fridge = admin.get("sites/store/reports/temperature").expect(200).json()["devices"][0].take();
+    let limits: Vec<_> = fridge["limits"].as_array().unwrap().iter().map(|one| [&one["min"], &one["max"]]).collect();
+    assert_eq!(json!(limits), json!([[null, 2.0], [null, 7.0], [null, 5.0], [0.0, 5.0], [null, 6.0]]));
+    assert!(admin.get("sites/store/reports/temperature?format=csv").text().contains("\r\ninterval,,,,,,,PT5M,"));
     chain.store.world.node.shutdown().await;
 }
 

@@ -87,13 +87,16 @@ async fn a_retag_is_on_record_and_reaches_the_rules_policy_again_for_a_further_t
     retag(&manager, "fridge-1", json!({"title": "Dairy"}));
     retag(&manager, "fridge-1", json!({"kind": "shelf"}));
     assert_eq!(mails(&mailbox), ["kassel@chain.example Critical: unwatched-untagged (kassel)"]);
+    let number = admin.get("alarms").json()["items"][0]["number"].take();
+    let page = manager.get(&format!("alarms:describe?site=kassel&name=unwatched-untagged&number={number}"));
+    assert_eq!(page.expect(200).json()["unwatchedDevices"], json!(["Dairy"]));
     answered(|| manager.post("sites/kassel/alarms/unwatched-untagged/acknowledge", json!({})), &[200]);
     retag(&manager, "fridge-2", json!({"kind": "shelf"}));
     pass(&clock, 10);
     assert!(mailbox.take().is_empty());
     clock.0.advance(5 * MINUTE);
     let again = until(|| mailbox.take(), |mails| !mails.is_empty());
-    assert!(again[0].text.contains("Devices not monitored by thaw: 2 (fridge-2, fridge-1)"), "{again:?}");
+    assert!(again[0].text.contains("Devices not monitored by thaw: 2 (fridge-2, Dairy)"), "{again:?}");
     let metrics = admin.send_bare("GET", "/metrics", &[("Authorization", &format!("Bearer {}", admin.token))], None);
     assert!(metrics.text().contains(r#"twinmesh_unwatched_twins{cause="untagged"} 2"#));
 

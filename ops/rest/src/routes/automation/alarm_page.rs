@@ -66,12 +66,16 @@ struct AlarmDescription<'a> {
     site_title: &'a str,
     conventions: Option<SiteConventions<'a>>,
     device_title: Option<&'a str>,
+    /// The titles of the devices in the details of an `unwatched-` alarm.
+    unwatched_devices: Vec<String>,
     /// The descriptions of the alarm's property, and of those in its details.
     #[schema(value_type = Object)]
     properties: Members,
     /// The property's present value; null if it is unknown, the device is offline, or the alarm has ended.
     #[schema(value_type = serde_json::Value)]
     value: Option<&'a Value>,
+    /// When the device was last heard; null without a `value`, and for a polled device, whose values are current.
+    heard_at: Option<String>,
     /// The property's last six hours, while the alarm is open.
     series: Option<SeriesBody<'a>>,
     /// The alarm is open, and has no acknowledgement or a lapsed one.
@@ -256,6 +260,7 @@ impl<'a> Page<'a> {
         });
         let mut series = Vec::new();
         let mut value = None;
+        let mut heard_at = None;
         if let Some((twin, property)) = twin.as_deref().zip(property).filter(|_| alarm.is_open()) {
             let range = SeriesRange {
                 from: Some(self.rest.clock.wall().minus_ms(ALARM_READINGS_MS)),
@@ -268,6 +273,9 @@ impl<'a> Page<'a> {
             });
             let reported = property.split('.').try_fold(&twin.reported, |at, key| at.as_object()?.get(key));
             value = reported.filter(|value| value.as_object().is_none() && self.is_online(twin));
+            let state = twin.availability.as_ref().and_then(|stored| stored.declared.state);
+            heard_at =
+                (value.is_some() && state != Some(AvailabilityState::Polled)).then(|| rfc3339(twin.last_activity));
         }
         let progress = automation.notification(site)?.progress(self.wanted.clone(), reader).await?;
         let profiles = automation.profiles(None)?;
@@ -277,8 +285,10 @@ impl<'a> Page<'a> {
             site_title: &self.cluster.site(site).await?.title,
             conventions: profiles.first().map(|(_, profile)| profile.into()),
             device_title: tags.get("title").and_then(Value::as_str),
+            unwatched_devices: automation.notification(site)?.unwatched_devices(site.clone(), alarm.clone()).await?,
             properties,
             value,
+            heard_at,
             series: series.first().map(SeriesBody::from),
             needs_acknowledgement: self.needs_acknowledgement(listed)?,
             may_respond,

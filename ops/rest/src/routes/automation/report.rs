@@ -69,7 +69,7 @@ pub(super) struct ReportBody<'a> {
     title: &'a str,
     series: &'a str,
     /// The series' step, in ISO 8601.
-    step: String,
+    pub(super) step: String,
     time_zone: &'a str,
     /// The end of the period, which is now at the latest.
     until: String,

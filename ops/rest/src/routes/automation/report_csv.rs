@@ -99,6 +99,8 @@ pub(super) fn csv(report: &ReportBody<'_>) -> String {
         }
     }
     table.device = [""; 2];
+    let note = "Twinmesh is not a certified temperature recorder";
+    table.add("interval", &Row { name: &report.step, note, ..Row::default() });
     table.add_alarms(&report.alarms, report.dropped);
     for lost in &report.restores {
         let note = "a backup was restored: readings, alarms and notes of this period may be missing";

@@ -41,10 +41,8 @@ impl Chain {
         );
         let temperature =
             json!({"unit": "°C", "decimals": 1, "maxTag": "limit", "limitRange": [-25, -12], "list": true});
-        put(
-            "templates/freezer",
-            json!({"id": "{site}-freezer-*", "tags": {"limit": -15}, "properties": {"temperature": temperature}}),
-        );
+        let properties = json!({"temperature": temperature, "setpoint": {"unit": "°C", "absolute": true}});
+        put("templates/freezer", json!({"id": "{site}-freezer-*", "tags": {"limit": -15}, "properties": properties}));
         put("series/temperature", json!({"path": "properties.reported.temperature", "keep": "P90D"}));
         let alarm = json!({"severity": "critical", "title": "{device} is too warm", "instruction": MARKUP});
         put("rules/warm", json!({"when": "properties.reported.temperature > tags.limit", "alarm": alarm}));
@@ -190,4 +188,10 @@ fn an_area_manager_sees_the_worst_first_in_rows_that_stay_and_sets_a_limit_in_fa
         || chain.node.request("GET", "twins/en-freezer-1/tags/limit", None).1,
         |limit| *limit == -17.78,
     );
+
+    assert_eq!(chain.node.request("PATCH", "twins/en-freezer-1", Some(json!({"desired": {"setpoint": -20}}))).0, 200);
+    go("store/en", "Columns");
+    browser.run("document.getElementById('column/desired.setpoint').click()");
+    browser.shows("-4.0\u{a0}°F Change");
+    assert_eq!(browser.run("return document.querySelectorAll('.devices td input').length"), 0);
 }
