@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::BuildHasher as _;
+use std::hint::black_box;
 use std::ops::Bound;
 
 use bytes::Bytes;
@@ -49,6 +50,21 @@ impl BufferOwnership {
 
 fn cost(key: &Bytes, value: Option<&Bytes>) -> u64 {
     (key.len() + value.map_or(0, Bytes::len)) as u64 + DIRTY_ROW_OVERHEAD_BYTES
+}
+
+/// Iterates over rows, and reads a few at a time ahead, so that their cache misses overlap.
+fn prefetching(rows: Vec<DirtyRow<'_>>) -> impl Iterator<Item = DirtyRow<'_>> {
+    const ROWS: usize = 16;
+    const CACHE_LINE_BYTES: usize = 64;
+    let touch = |bytes: &Bytes| bytes.iter().step_by(CACHE_LINE_BYTES).take(8).fold(0, |all, byte| all ^ byte);
+    (0..rows.len()).map(move |at| {
+        if at % ROWS == 0 {
+            let ahead = &rows[at..rows.len().min(at + ROWS)];
+            black_box(ahead.iter().fold(0, |all, (key, _)| all ^ touch(key)));
+            black_box(ahead.iter().fold(0, |all, (_, value)| all ^ value.as_ref().map_or(0, touch)));
+        }
+        rows[at]
+    })
 }
 
 impl DirtyRows {
@@ -125,7 +141,9 @@ impl DirtyRows {
                 let mut shards = Vec::new();
                 for shard in self.hot.iter().filter(|shard| !shard.is_empty()) {
                     let watch = Stopwatch::start();
-                    shards.push(shard.iter().sorted_unstable_by_key(|(key, _)| *key));
+                    let mut rows: Vec<DirtyRow<'a>> = shard.iter().collect();
+                    rows.sort_unstable_by_key(|(key, _)| *key);
+                    shards.push(prefetching(rows));
                     pace.rest(watch.elapsed());
                 }
                 Box::new(shards.into_iter().kmerge_by(|a: &DirtyRow<'a>, b: &DirtyRow<'a>| a.0 < b.0))

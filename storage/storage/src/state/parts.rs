@@ -20,6 +20,9 @@ impl Checkpointer {
     /// Writes the frozen rows in key order, table by table.
     pub(super) fn write(&self, frozen: &[FrozenRows]) -> Result<(), redb::Error> {
         let Some(file) = self.database.deferring() else { unreachable!("the state file has checksums") };
+        if frozen.iter().map(|group| group.rows.count()).sum::<u64>() * STATE_PAGE_BYTES > self.part_bytes {
+            self.free_replaced_pages()?;
+        }
         let mut write = self.database.begin_write()?;
         let mut key = Vec::new();
         let mut count = 0;
@@ -68,6 +71,15 @@ impl Checkpointer {
         self.shared.stats.checkpoint_rows.add(count);
         self.shared.stats.checkpoint_bytes.add(bytes);
         Ok(())
+    }
+
+    /// Frees the pages that the previous checkpoint has replaced. Its view still used them then, and only a durable commit frees them.
+    ///
+    /// Otherwise the file holds a third copy of those pages, and each part's commit scans the replaced pages of all parts before it.
+    fn free_replaced_pages(&self) -> Result<(), redb::Error> {
+        let mut write = self.database.begin_write()?;
+        write.set_quick_repair(true);
+        Ok(write.commit()?)
     }
 
     fn commit_last_part(&self, mut write: WriteTransaction, frozen: &[FrozenRows]) -> Result<(), redb::Error> {
