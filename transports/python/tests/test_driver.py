@@ -223,7 +223,8 @@ def test_mistakes_in_a_map_are_named(device: dict[str, Any], message: str) -> No
 def test_only_values_that_fit_are_read_and_written() -> None:
     for reading in (None, float("nan"), float("inf"), 2**53, "x" * 257, "\0", {"a": 1}):
         assert isinstance(judge(parse_point("p", "a", ()), reading), Unknown), reading
-    assert isinstance(judge(parse_point("p", "a valid=0..9", ()), "4"), Unknown)
+    for line in ("a valid=0..9", "a deadband=0.2"):
+        assert isinstance(judge(parse_point("p", line, ()), "4"), Unknown), line
     for options, allowed, refused in (("min=0 max=9", 1, True), ("min=0 max=9", 9, "4"), ("values=on,off", "on", "o"), ("", True, 1)):
         point = parse_point("p", f"a write {options}", ())
         assert write_refusal(point, allowed) is None and write_refusal(point, refused)

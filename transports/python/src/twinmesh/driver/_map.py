@@ -66,7 +66,7 @@ def judge(point: Point, reading: object) -> Value | Unknown:
     if not isinstance(value, bool | int | float | str):
         return Unknown(f"the driver returned a {type(value).__name__}, not a number, boolean or text")
     if isinstance(value, bool | str):
-        if point.valid or point.limits:
+        if point.valid or point.limits or point.deadband:
             return Unknown(f"{value!r} is not a number")
         if isinstance(value, str) and not (value.isprintable() and len(value.encode()) <= TEXT_BYTES_MAX):
             return Unknown(f"the text is not printable, or exceeds {TEXT_BYTES_MAX} bytes")
