@@ -1,6 +1,6 @@
 //! An alarm and its values in a site's language and units.
 
-use twin_automation::{Alarm, AlarmSource, AlarmWords, Definitions, SENSOR_ALARM};
+use twin_automation::{Alarm, AlarmSource, AlarmWords, Definitions, SENSOR_ALARM, TwinFields};
 use twin_automation_engine::SiteZone;
 use twin_cluster::feature::FeatureContext;
 use twin_core::ids::{SiteId, TwinId};
@@ -100,9 +100,8 @@ pub(crate) fn unwatched_devices(cell: &FeatureContext, site: &SiteId, alarm: &Al
     let Some(Value::Array(ids)) = details.and_then(|details| details.get("devices")) else { return Ok(Vec::new()) };
     let title = |id: &str| {
         let Ok(twin) = TwinId::new(id) else { return Ok(id.to_owned()) };
-        let tags = with_owner(cell, site, Some(&twin), |owner| owner.tags())?;
-        let title = tags.as_ref().and_then(|tags| tags.as_object()?.get("title")?.as_str());
-        Ok(title.unwrap_or(id).to_owned())
+        let title = |owner: TwinFields<'_>| owner.title().unwrap_or(id).to_owned();
+        with_owner(cell, site, Some(&twin), title)
     };
     ids.iter().filter_map(Value::as_str).map(title).collect()
 }

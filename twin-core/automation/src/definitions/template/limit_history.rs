@@ -11,7 +11,7 @@ use twin_core::twin::Twin;
 use twin_core::value::{Members, Value};
 
 use super::own_limits::number;
-use super::{Definitions, OwnLimits, Template, draft};
+use super::{Definitions, LimitTag, OwnLimits, Template, draft};
 use crate::definitions::{DefinitionKind, DefinitionSet, StoredDefinition};
 use crate::departure::Departure;
 use crate::fields::TwinFields;
@@ -57,16 +57,13 @@ impl DefinitionSet {
 }
 
 impl Template {
-    /// The limits of a twin's property: from its tags, and fixed. Those from tags are `None` where the template names no tag.
-    fn limits(&self, property: &str, twin: &Twin) -> ([Option<Option<f64>>; 2], OwnLimits) {
+    /// The tags that hold the limits of a twin's property, and its fixed limits.
+    fn limits(&self, property: &str, twin: &Twin) -> ([Option<&LimitTag>; 2], OwnLimits) {
         let Some(description) = self.properties.get(property).filter(|_| self.selects(twin)) else {
             return Default::default();
         };
-        let tagged = [false, true].map(|is_max| {
-            let tag = self.limit_tags.iter().find(|tag| tag.property == property && tag.is_max == is_max)?;
-            Some(tag.of(TwinFields::Live(twin)))
-        });
-        (tagged, ["min", "max"].map(|side| number(description.as_object()?.get(side)?.into())))
+        let tag = |is_max| self.limit_tags.iter().find(|tag| tag.property == property && tag.is_max == is_max);
+        ([false, true].map(tag), ["min", "max"].map(|side| number(description.as_object()?.get(side)?.into())))
     }
 }
 
@@ -92,7 +89,8 @@ impl Definitions {
             by_name.extend(former.map(|former| (&former.name, former.limits(&property, twin))));
             // As in descriptions, the first template with a tag wins, and then the first with a fixed limit.
             let limit = |side: usize| {
-                let own = by_name.values().find_map(|(tagged, _)| tagged[side]).flatten();
+                let tag = by_name.values().find_map(|(tags, _)| tags[side]);
+                let own = tag.and_then(|tag| tag.of(TwinFields::Live(twin)));
                 own.or_else(|| by_name.values().find_map(|(_, fixed)| fixed[side]))
             };
             history.push((until, [0, 1].map(limit)));
