@@ -34,7 +34,8 @@ pub(crate) fn run(args: &AllArgs) -> anyhow::Result<bool> {
     let mut failed = Vec::new();
     for scenario in wanted {
         bench.enter(scenario.name);
-        let (before, entered) = (bench.figures.len(), std::time::Instant::now());
+        let before = bench.figures.len();
+        let entered = std::time::Instant::now();
         if let Err(error) = (scenario.run)(&mut bench) {
             // The others still have something to say.
             failed.push(format!("{}: {error:#}", scenario.name));

@@ -59,7 +59,8 @@ struct IdleNodeFigures {
 pub(crate) fn run(args: &IdleArgs) -> anyhow::Result<bool> {
     check_files(args.json.as_deref(), None)?;
     let scratch = ScratchDirectory::new(args.dir.as_deref())?;
-    let (ticker, begun) = (MachineStallDetector::begin(), Instant::now());
+    let ticker = MachineStallDetector::begin();
+    let begun = Instant::now();
     let bar = ProgressBar::new(u64::from(args.starts) * 2);
     let mut empty = Vec::new();
     let mut idle_empty_bytes = 0.0;
@@ -92,7 +93,8 @@ pub(crate) fn run(args: &IdleArgs) -> anyhow::Result<bool> {
     drop(node);
     let (standby_bytes, standby_core) = standbys(args, &scratch)?;
     bar.finish_and_clear();
-    let (ready_empty_ms, ready_after_kill_ms) = (MedianWithRange::of(empty), MedianWithRange::of(full));
+    let ready_empty_ms = MedianWithRange::of(empty);
+    let ready_after_kill_ms = MedianWithRange::of(full);
     let met = ready_empty_ms.median < READY_MS_MAX
         && ready_after_kill_ms.median < READY_MS_MAX
         && idle_empty_bytes < IDLE_BYTES_MAX

@@ -59,7 +59,9 @@ fn disk_of(path: &Path) -> String {
     let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();
     let holds = mounts.lines().filter_map(|line| {
         let mut fields = line.split_whitespace();
-        let (device, mount, kind) = (fields.next()?, fields.next()?, fields.next()?);
+        let device = fields.next()?;
+        let mount = fields.next()?;
+        let kind = fields.next()?;
         path.starts_with(mount).then_some((mount.len(), format!("{device} ({kind})")))
     });
     // Of mounts over one another the last one counts.

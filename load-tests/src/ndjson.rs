@@ -48,7 +48,8 @@ pub(crate) async fn batch(
         anyhow::Ok(())
     };
     let read = async {
-        let (mut results, mut input) = (BatchResultReader::default(), Vec::new());
+        let mut results = BatchResultReader::default();
+        let mut input = Vec::new();
         while !results.ended {
             if recv.read_buf(&mut input).await? == 0 {
                 bail!("the node closed the connection after {} results", results.done);

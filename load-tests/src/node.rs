@@ -99,7 +99,8 @@ fn say_ready(node: &Node) -> anyhow::Result<()> {
 
 /// Takes memory and never gives it back, as a bug would: a soak must find it.
 fn leak(bytes_per_s: u64) {
-    let (begun, mut leaked) = (Instant::now(), 0);
+    let begun = Instant::now();
+    let mut leaked = 0;
     loop {
         let due = (bytes_per_s as f64 * begun.elapsed().as_secs_f64()) as usize;
         // Ones, because zeros that nobody wrote take no memory.

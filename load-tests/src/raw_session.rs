@@ -48,8 +48,8 @@ impl RawGatewaySession {
     ) -> anyhow::Result<Self> {
         let connection = connect(endpoint, node, credentials).await?;
         let (send, recv) = connection.open_bi().await?;
-        let (mut writer, mut reader) =
-            (FrameWriter::new(send, FRAME_BYTES_MAX), FrameReader::new(recv, FRAME_BYTES_MAX));
+        let mut writer = FrameWriter::new(send, FRAME_BYTES_MAX);
+        let mut reader = FrameReader::new(recv, FRAME_BYTES_MAX);
         let hello = Hello {
             protocol: PROTOCOL_VERSION,
             site: credentials.site.clone(),

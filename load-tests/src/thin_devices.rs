@@ -124,7 +124,8 @@ async fn attach(
             .await?;
         match down.next().await?.context("the node finished the control stream")? {
             Frame::AttachResults(answer) => {
-                let (mut attached, mut again) = (0, Vec::new());
+                let mut attached = 0;
+                let mut again = Vec::new();
                 for (id, result) in ids.into_iter().zip(answer.results) {
                     match result {
                         Ok(_) => attached += 1,

@@ -48,7 +48,8 @@ pub(crate) fn write_slice_of(
     lasting: Duration,
 ) -> anyhow::Result<WriteLoadMeasurement> {
     let before = rest.metrics()?;
-    let (mut watch, mut used) = (None, None);
+    let mut watch = None;
+    let mut used = None;
     let mark = || match &watch {
         None => watch = CpuTimeMeter::begin(pids).ok(),
         Some(watch) => used = watch.end().ok(),

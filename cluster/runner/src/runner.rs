@@ -65,7 +65,8 @@ impl Runner {
 
     /// Runs one turn on `input`, which must be JSON. Cancel-safe: after a dropped call, the next call starts a new child.
     pub async fn run(&mut self, code: &Code, input: &[u8]) -> Turn {
-        let (mut logs, begun) = (Vec::new(), Instant::now());
+        let mut logs = Vec::new();
+        let begun = Instant::now();
         let output = if input.len() > INPUT_BYTES_MAX {
             let message = format!("the behaviour's input has {} bytes; the limit is {INPUT_BYTES_MAX}", input.len());
             Err(Fault::new(FailureKind::Invalid, message))

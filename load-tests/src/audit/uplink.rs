@@ -108,7 +108,8 @@ fn wrong(Report { totals, violations, .. }: &Report) -> MeasuredFigure {
 /// The gateway that carries all others, if one does.
 fn carries_all(site: &Value, count: usize) -> Option<String> {
     let holder = site["uplink"]["holder"].as_str()?;
-    let (via, gateways) = (format!("via {holder}"), site["gateways"].as_array()?);
+    let via = format!("via {holder}");
+    let gateways = site["gateways"].as_array()?;
     let carried = gateways.iter().filter(|gateway| gateway["link"] == via.as_str()).count();
     (site["uplink"]["connections"] == 1 && carried == count - 1).then(|| holder.to_owned())
 }

@@ -53,7 +53,8 @@ impl SteadyLoad {
         let count = fleet.members.len();
         let calls = Arc::new(AckedCalls((0..count).map(|_| Mutex::default()).collect()));
         let (stop, stopped) = watch::channel(false);
-        let (mut reporting, begun) = (JoinSet::new(), Instant::now());
+        let mut reporting = JoinSet::new();
+        let begun = Instant::now();
         for (at, member) in fleet.members.iter().enumerate() {
             let gateway = SteadyReporter {
                 member: member.clone(),
@@ -130,7 +131,8 @@ impl SteadyReporter {
     /// Until it is stopped: its place, and how many reports it made.
     async fn run(self, mut stop: watch::Receiver<bool>) -> anyhow::Result<(usize, u64)> {
         let mut ticks = tokio::time::interval_at(self.begun.into(), TICK);
-        let (mut under_way, mut made) = (JoinSet::new(), 0);
+        let mut under_way = JoinSet::new();
+        let mut made = 0;
         loop {
             let due = tokio::select! {
                 due = ticks.tick() => due.into_std(),
@@ -164,7 +166,9 @@ impl SteadyReporter {
             report.set(&self.number, Value::from(number.cast_signed()))
         };
         let reports = numbers.map(report).collect();
-        let (gateway, calls, at) = (self.member.gateway.clone(), Arc::clone(&self.calls), self.at);
+        let gateway = self.member.gateway.clone();
+        let calls = Arc::clone(&self.calls);
+        let at = self.at;
         async move {
             match gateway.update_all(reports).await?.acked().await {
                 // Those are counted in the end.

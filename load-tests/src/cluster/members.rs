@@ -270,7 +270,8 @@ impl ClusterNodes {
 
     /// Replaces a wiped node by a new one with the same name and addresses, as an operator does.
     pub(crate) fn replace(&mut self, at: usize) -> anyhow::Result<()> {
-        let (other, begun) = ((at + 1) % self.specs.len(), Instant::now());
+        let other = (at + 1) % self.specs.len();
+        let begun = Instant::now();
         let body = json!({ "replace": name(at) });
         // The invitation is refused until the leader counts the node as offline.
         let invitation = loop {

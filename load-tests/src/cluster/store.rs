@@ -71,7 +71,8 @@ impl ReportingStore {
         bench.runtime.block_on(self.fleet.drained())?;
         let refused: u64 = self.fleet.members.iter().map(|member| member.gateway.status().dead_letters_ever).sum();
         let versions = rest.reported_versions(&self.site)?;
-        let (mut lost, mut doubled) = (0, 0);
+        let mut lost = 0;
+        let mut doubled = 0;
         for (member, reports) in self.fleet.members.iter().zip(reports.iter().copied()) {
             let effects = effects(member.devices.iter().map(TwinId::as_str), reports, &versions);
             (lost, doubled) = (lost + effects.0, doubled + effects.1);
@@ -97,8 +98,8 @@ pub(super) fn half_load(
     }
     let fleet = gateways(bench, members, SITE)?;
     bench.doing("what the nodes take, shortly");
-    let (runtime, reporters) =
-        (bench.runtime.handle(), fleet.reporters(BATCH, bench.plan.in_flight, ReportStyle::Documents));
+    let runtime = bench.runtime.handle();
+    let reporters = fleet.reporters(BATCH, bench.plan.in_flight, ReportStyle::Documents);
     let (loaded, _) = runtime.block_on(closed_loop(reporters, bench.plan.warm_up, bench.plan.write_slice, || {}))?;
     runtime.block_on(fleet.drained())?;
     fleet.check()?;

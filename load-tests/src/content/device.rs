@@ -63,12 +63,14 @@ impl Download<'_> {
     fn resume(&mut self) -> anyhow::Result<()> {
         let mut body = self.request()?;
         let original = File::open(&self.file.path)?;
-        let (mut received, mut expected) = (vec![0_u8; READ_BYTES], vec![0_u8; READ_BYTES]);
+        let mut received = vec![0_u8; READ_BYTES];
+        let mut expected = vec![0_u8; READ_BYTES];
         while self.offset < self.file.size_bytes {
             ensure!(Instant::now() < self.deadline, "the transfer is still running");
             let length = body.read(&mut received)?;
             ensure!(length > 0, "the response ended early");
-            let (received, expected) = (&received[..length], &mut expected[..length]);
+            let received = &received[..length];
+            let expected = &mut expected[..length];
             original.read_exact_at(expected, self.offset)?;
             if *received != *expected {
                 self.wrong_bytes += received.iter().zip(expected.iter()).filter(|(a, b)| a != b).count() as u64;

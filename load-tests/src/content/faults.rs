@@ -50,14 +50,16 @@ struct TransferOutcome {
 }
 
 pub(super) fn run(bench: &mut BenchmarkContext, args: &ContentArgs) -> anyhow::Result<()> {
-    let (runtime, timeout) = (bench.runtime.handle().clone(), args.timeout());
+    let runtime = bench.runtime.handle().clone();
+    let timeout = args.timeout();
     let mut faults = TransferFault::value_variants().to_vec();
     faults.retain(|fault| args.fault.is_empty() || args.fault.contains(fault));
     bench.doing("starting three nodes with three cells");
     let members = ClusterNodes::start(founder(bench)?, None)?;
     let cells = add_cells(&members)?;
     place(&members, SITE, json!({ "cell": cells[0] }))?;
-    let (rest, dir) = (members.rests()[0].clone(), bench.directory("files")?);
+    let rest = members.rests()[0].clone();
+    let dir = bench.directory("files")?;
     let files = upload_files(&rest, &dir, repeat_n(args.fault_bytes, faults.len() + 1), timeout)?;
     let (line, fronts) = line_to(&runtime, &members)?;
     let mut store = ContentStore::create(bench, (&rest, SITE), &fronts, (args.gateways, args.gateways))?;
@@ -99,7 +101,8 @@ impl FaultyStore {
     fn transfer(&mut self, file: &SourceFile, fault: Option<TransferFault>) -> anyhow::Result<TransferOutcome> {
         let mut running: Vec<usize> = (0..self.gateways.len()).filter(|at| self.gateways[*at].is_some()).collect();
         self.store.until_gateways_poll(running.len())?;
-        let (begun, before_bytes) = (Instant::now(), self.line.down_bytes());
+        let begun = Instant::now();
+        let before_bytes = self.line.down_bytes();
         running.iter().try_for_each(|screen| self.store.assign(*screen, &[file]))?;
         let fetcher = match fault {
             Some(TransferFault::FetcherKilled | TransferFault::FetcherRestarted) => Some(self.store.fetcher(file)?),
@@ -108,7 +111,8 @@ impl FaultyStore {
         if fault == Some(TransferFault::FetcherKilled) {
             running.retain(|at| Some(*at) != fetcher);
         }
-        let (deadline, mut before_fault_bytes) = (begun + self.timeout, 0);
+        let deadline = begun + self.timeout;
+        let mut before_fault_bytes = 0;
         let wrong_bytes = std::thread::scope(|scope| {
             let mut devices = Vec::new();
             for at in running {

@@ -35,8 +35,10 @@ impl SourceFile {
         let name = format!("{number}.bin");
         let path = dir.join(&name);
         let mut file = File::create(&path)?;
-        let (mut random, mut hash) = (SmallRng::seed_from_u64(number), Context::new(&SHA256));
-        let (mut block, mut left) = (Vec::new(), size_bytes);
+        let mut random = SmallRng::seed_from_u64(number);
+        let mut hash = Context::new(&SHA256);
+        let mut block = Vec::new();
+        let mut left = size_bytes;
         while left > 0 {
             block.resize(left.min(BLOCK_BYTES) as usize, 0_u8);
             for word in block.chunks_mut(size_of::<u64>()) {

@@ -42,7 +42,8 @@ impl CachingGateway {
         let gateway = Gateway::open(options)?;
         let cache = ContentCache::open(&gateway, content)?;
         let address = cache.address().with_context(|| format!("the gateway cannot listen on {}", args.listen))?;
-        let (changes, (price_sender, price)) = (gateway.desired(), watch::channel(0_u64));
+        let changes = gateway.desired();
+        let (price_sender, price) = watch::channel(0_u64);
         runtime.spawn(async move {
             while let Some(change) = changes.recv().await {
                 cache.follow(&change.twin, &change.desired);

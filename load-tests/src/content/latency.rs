@@ -33,7 +33,8 @@ const CONTENT_PERCENT_MIN: f64 = 85.0;
 const KINDS: [&str; 2] = ["alarms", "prices"];
 
 pub(super) fn run(bench: &mut BenchmarkContext, args: &ContentArgs) -> anyhow::Result<()> {
-    let (runtime, timeout) = (bench.runtime.handle().clone(), args.timeout());
+    let runtime = bench.runtime.handle().clone();
+    let timeout = args.timeout();
     let duration = Duration::from_secs(args.seconds);
     ensure!(
         (args.file_bytes * u64::from(args.gateways)) as f64 > LINE.bytes_per_s * duration.as_secs_f64(),
@@ -41,7 +42,8 @@ pub(super) fn run(bench: &mut BenchmarkContext, args: &ContentArgs) -> anyhow::R
     );
     bench.doing("opening a store");
     let members = ClusterNodes::found(founder(bench)?, None)?;
-    let (rest, dir) = (&members.rests()[0], bench.directory("files")?);
+    let rest = &members.rests()[0];
+    let dir = bench.directory("files")?;
     let files = upload_files(rest, &dir, repeat_n(args.file_bytes, args.gateways as usize), timeout)?;
     let (line, fronts) = line_to(&runtime, &members)?;
     let store = ContentStore::create(bench, (rest, SITE), &fronts, (args.gateways, args.gateways))?;
@@ -60,7 +62,8 @@ pub(super) fn run(bench: &mut BenchmarkContext, args: &ContentArgs) -> anyhow::R
         ensure!(store.payload_bytes()? > 0, "the node has sent nothing");
         Ok(())
     })?;
-    let (before_bytes, begun) = (store.payload_bytes()?, Instant::now());
+    let before_bytes = store.payload_bytes()?;
+    let begun = Instant::now();
     let busy = probes.measure(duration)?;
     let percent = percent_of_line(store.payload_bytes()?.saturating_sub(before_bytes), begun);
     show_latencies(bench, "during downloads", &busy);
@@ -84,7 +87,8 @@ pub(super) fn run(bench: &mut BenchmarkContext, args: &ContentArgs) -> anyhow::R
         ensure!(bytes as f64 >= LINE.bytes_per_s * LINE.queue.as_secs_f64(), "nginx has sent {bytes} bytes");
         Ok(())
     })?;
-    let (before_bytes, begun) = (line.tcp_payload_bytes(), Instant::now());
+    let before_bytes = line.tcp_payload_bytes();
+    let begun = Instant::now();
     let beside_curls = probes.measure(duration / 2)?;
     let percent = percent_of_line(line.tcp_payload_bytes() - before_bytes, begun);
     show_latencies(bench, "beside curls", &beside_curls);
@@ -99,7 +103,9 @@ fn percent_of_line(bytes: u64, since: Instant) -> f64 {
 fn show_latencies(bench: &mut BenchmarkContext, when: &str, latencies: &[LatencyHistogram; 2]) {
     for (kind, latencies) in KINDS.into_iter().zip(latencies) {
         let figure = MeasuredFigure::once(CASE, format!("p99 of {kind}, {when}"), "ms", latencies.ms(0.99));
-        let (count, median, longest) = (latencies.count(), latencies.ms(0.5), latencies.ms(1.0));
+        let count = latencies.count();
+        let median = latencies.ms(0.5);
+        let longest = latencies.ms(1.0);
         bench.figures.push(figure.note(format!("{count} samples, median {median:.0} ms, longest {longest:.0} ms")));
     }
 }
@@ -118,7 +124,9 @@ type Probe = JoinHandle<anyhow::Result<Duration>>;
 impl Probes<'_> {
     /// Times alarms from the call to the acknowledgement, and prices from the REST request to the gateway's application.
     fn measure(&mut self, duration: Duration) -> anyhow::Result<[LatencyHistogram; 2]> {
-        let (begun, mut alarms, mut prices) = (Instant::now(), Vec::new(), Vec::new());
+        let begun = Instant::now();
+        let mut alarms = Vec::new();
+        let mut prices = Vec::new();
         while begun.elapsed() < duration {
             let next_at = Instant::now() + PROBE_INTERVAL;
             self.number += 1;
@@ -131,8 +139,10 @@ impl Probes<'_> {
     }
 
     fn alarm(&self, at: usize) -> Probe {
-        let (gateway, twin) = (self.gateways[at].gateway.clone(), self.gateways[at].twins[0].clone());
-        let (payload, begun) = (json!({ "number": self.number }), Instant::now());
+        let gateway = self.gateways[at].gateway.clone();
+        let twin = self.gateways[at].twins[0].clone();
+        let payload = json!({ "number": self.number });
+        let begun = Instant::now();
         self.runtime.spawn(async move {
             let receipt = gateway.alarm(&twin, "too-warm", Severity::Major, &payload).await?;
             receipt.acked().await?;
@@ -141,7 +151,9 @@ impl Probes<'_> {
     }
 
     fn price(&self, at: usize) -> anyhow::Result<Probe> {
-        let (price, mut latest, begun) = (self.number, self.gateways[at].price.clone(), Instant::now());
+        let price = self.number;
+        let mut latest = self.gateways[at].price.clone();
+        let begun = Instant::now();
         let probe = self.runtime.spawn(async move {
             latest.wait_for(|latest| *latest >= price).await?;
             anyhow::Ok(begun.elapsed())
@@ -152,7 +164,8 @@ impl Probes<'_> {
     }
 
     fn collect(&self, probes: Vec<Probe>, what: &str) -> anyhow::Result<LatencyHistogram> {
-        let (deadline, mut latencies) = (tokio::time::Instant::now() + STEP_TIMEOUT, LatencyHistogram::default());
+        let deadline = tokio::time::Instant::now() + STEP_TIMEOUT;
+        let mut latencies = LatencyHistogram::default();
         for probe in probes {
             let ended = self.runtime.block_on(async move { tokio::time::timeout_at(deadline, probe).await });
             latencies.note(ended.with_context(|| format!("waited {STEP_TIMEOUT:?} for {what}"))???, 1);

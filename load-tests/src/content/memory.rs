@@ -44,7 +44,8 @@ pub(super) fn run(bench: &mut BenchmarkContext, args: &ContentArgs) -> anyhow::R
 
     bench.doing("delivering to a device");
     store.assign(0, &[&file])?;
-    let (address, deadline) = (store.gateways[0].listen, Instant::now() + timeout);
+    let address = store.gateways[0].listen;
+    let deadline = Instant::now() + timeout;
     let (wrong_bytes, delivery_s) =
         sampling(&mut [&mut of_node, &mut of_gateway], || download(address, &file, deadline))?;
     let megabytes = args.memory_bytes as f64 / 1e6;

@@ -36,8 +36,10 @@ impl Nginx {
             bench.notes.push(format!("{case}: nginx or curl is not installed, so the peer is left out"));
             return Ok(None);
         };
-        let (dir, addresses) = (bench.directory("nginx")?, [twin_ports::reserve()?, twin_ports::reserve()?]);
-        let (server, proxy) = (addresses[0], addresses[1]);
+        let dir = bench.directory("nginx")?;
+        let addresses = [twin_ports::reserve()?, twin_ports::reserve()?];
+        let server = addresses[0];
+        let proxy = addresses[1];
         let origin = line.relay_tcp(server)?;
         let file = dir.join("nginx.conf");
         std::fs::write(&file, configuration(files, server, origin, proxy))?;

@@ -19,10 +19,12 @@ pub(super) const CASE: &str = "one-file";
 const COPIES_MAX: f64 = 1.01;
 
 pub(super) fn run(bench: &mut BenchmarkContext, args: &ContentArgs) -> anyhow::Result<()> {
-    let (runtime, timeout) = (bench.runtime.handle().clone(), args.timeout());
+    let runtime = bench.runtime.handle().clone();
+    let timeout = args.timeout();
     bench.doing("opening a store");
     let members = ClusterNodes::found(founder(bench)?, None)?;
-    let (rest, dir) = (&members.rests()[0], bench.directory("files")?);
+    let rest = &members.rests()[0];
+    let dir = bench.directory("files")?;
     let file = SourceFile::generate(&dir, 0, args.file_bytes)?;
     file.upload(rest, timeout)?;
     let (line, fronts) = line_to(&runtime, &members)?;
@@ -38,10 +40,12 @@ pub(super) fn run(bench: &mut BenchmarkContext, args: &ContentArgs) -> anyhow::R
     let copies = |bytes: u64| bytes as f64 / args.file_bytes as f64;
     std::thread::scope(|scope| {
         let peer = curls.map(|curls| scope.spawn(move || curls.finish()));
-        let (begun, before_bytes) = (Instant::now(), line.down_bytes());
+        let begun = Instant::now();
+        let before_bytes = line.down_bytes();
         (0..gateways.len()).try_for_each(|screen| store.assign(screen, &[&file]))?;
         let wrong_bytes = download_all(&downloads, timeout)?;
-        let (seconds, ip_bytes) = (begun.elapsed().as_secs_f64(), line.down_bytes() - before_bytes);
+        let seconds = begun.elapsed().as_secs_f64();
+        let ip_bytes = line.down_bytes() - before_bytes;
         let payload_bytes = store.payload_bytes()?;
         bench.figures.extend([
             MeasuredFigure::once(CASE, "copies over the line", "x", copies(payload_bytes))

@@ -35,7 +35,8 @@ pub(super) fn founder(bench: &mut BenchmarkContext) -> anyhow::Result<NodeSpec> 
 
 /// Opens one line to all nodes of a [`founder`]'s cluster. Also returns the addresses for gateways, separated by commas.
 pub(super) fn line_to(runtime: &Handle, members: &ClusterNodes) -> anyhow::Result<(ShapedLine, String)> {
-    let (line, mut fronts) = (ShapedLine::open(runtime, LINE), Vec::new());
+    let line = ShapedLine::open(runtime, LINE);
+    let mut fronts = Vec::new();
     for node in members.quic_addrs() {
         fronts.push(line.relay_udp(SocketAddr::from((FRONT, node.port())), node)?.to_string());
     }
@@ -59,7 +60,8 @@ impl ContentStore {
         node: &str,
         (gateways, screens): (u32, u32),
     ) -> anyhow::Result<Self> {
-        let (dir, runtime) = (bench.directory(site)?, bench.runtime.handle().clone());
+        let dir = bench.directory(site)?;
+        let runtime = bench.runtime.handle().clone();
         rest.open_site(site)?;
         let mut store = Self { site: site.to_owned(), rest: rest.clone(), gateways: Vec::new(), runtime };
         for number in 0..gateways as usize {
@@ -67,7 +69,8 @@ impl ContentStore {
             let credentials = dir.join(format!("{name}.json"));
             rest.add_gateway(site, &name, &credentials)?;
             let twin = (number..screens as usize).step_by(gateways as usize).map(|at| store.screen(at)).collect();
-            let (state_dir, listen) = (dir.join(name), SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
+            let state_dir = dir.join(name);
+            let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
             store.gateways.push(ContentGatewayArgs { node: node.to_owned(), credentials, state_dir, listen, twin });
         }
         (0..screens as usize).try_for_each(|screen| store.assign(screen, &[]))?;

@@ -21,10 +21,12 @@ pub(super) const CASE: &str = "stores";
 const PAYLOAD_PERCENT_MAX: f64 = 20.6;
 
 pub(super) fn run(bench: &mut BenchmarkContext, args: &ContentArgs) -> anyhow::Result<()> {
-    let (runtime, timeout) = (bench.runtime.handle().clone(), args.timeout());
+    let runtime = bench.runtime.handle().clone();
+    let timeout = args.timeout();
     let mut spec = bench.node()?;
     let _node = spec.start()?;
-    let (rest, dir) = (spec.rest()?, bench.directory("files")?);
+    let rest = spec.rest()?;
+    let dir = bench.directory("files")?;
     bench.doing(format!("uploading {} files", args.screens + 1));
     let own_bytes = args.screen_bytes / 5;
     let sizes = once(args.screen_bytes - own_bytes).chain(repeat_n(own_bytes, args.screens as usize));
@@ -32,9 +34,11 @@ pub(super) fn run(bench: &mut BenchmarkContext, args: &ContentArgs) -> anyhow::R
     let screens: Vec<Vec<&SourceFile>> = files[1..].iter().map(|own| vec![&files[0], own]).collect();
 
     bench.doing(format!("opening {} stores", args.stores));
-    let (mut stores, mut downloads) = (Vec::new(), Vec::<GatewayDownloads<'_>>::new());
+    let mut stores = Vec::new();
+    let mut downloads = Vec::<GatewayDownloads<'_>>::new();
     for number in 1..=args.stores {
-        let (line, site) = (ShapedLine::open(&runtime, LINE), format!("store-{number}"));
+        let line = ShapedLine::open(&runtime, LINE);
+        let site = format!("store-{number}");
         let front = line.relay_udp(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), spec.quic)?.to_string();
         let store = ContentStore::create(bench, (&rest, site.as_str()), &front, (args.gateways, args.screens))?;
         let gateways = store.open_gateways()?;
@@ -60,9 +64,11 @@ pub(super) fn run(bench: &mut BenchmarkContext, args: &ContentArgs) -> anyhow::R
         }
         let wrong_bytes = download_all(&downloads, timeout)?;
         let seconds = begun.elapsed().as_secs_f64();
-        let (mut payload_bytes, mut ip_bytes) = (0, 0);
+        let mut payload_bytes = 0;
+        let mut ip_bytes = 0;
         for (store, _, line, before_bytes) in &stores {
-            let (payload, ip) = (store.payload_bytes()?, line.down_bytes() - before_bytes);
+            let payload = store.payload_bytes()?;
+            let ip = line.down_bytes() - before_bytes;
             ensure!(ip >= payload, "{} bypassed its line, which carried {ip} of {payload} bytes", store.site);
             (payload_bytes, ip_bytes) = (payload_bytes + payload, ip_bytes + ip);
         }

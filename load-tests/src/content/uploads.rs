@@ -27,7 +27,8 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) fn run(bench: &mut BenchmarkContext, args: &ContentArgs) -> anyhow::Result<()> {
     bench.doing("starting three nodes");
     let mut members = ClusterNodes::start(bench.node()?, None)?;
-    let (rests, dir) = (members.rests().to_vec(), bench.directory("files")?);
+    let rests = members.rests().to_vec();
+    let dir = bench.directory("files")?;
     let (acknowledged, attempted) = upload_with_kills(bench, args, &mut members, &dir)?;
     let name_of_count = format!("files acknowledged during {} kills", args.kills);
     let count = MeasuredFigure::once(CASE, name_of_count, "", acknowledged.len() as f64);
@@ -64,8 +65,10 @@ fn upload_with_kills(
     members: &mut ClusterNodes,
     dir: &Path,
 ) -> anyhow::Result<(Vec<SourceFile>, u64)> {
-    let (rests, mut random) = (members.rests().to_vec(), SmallRng::seed_from_u64(u64::from(args.kills)));
-    let (mut acknowledged, mut attempted) = (Vec::new(), 0_u64);
+    let rests = members.rests().to_vec();
+    let mut random = SmallRng::seed_from_u64(u64::from(args.kills));
+    let mut acknowledged = Vec::new();
+    let mut attempted = 0_u64;
     let mut generate = || {
         attempted += 1;
         SourceFile::generate(dir, attempted, args.upload_bytes)
@@ -73,7 +76,8 @@ fn upload_with_kills(
     // The first upload also enables the cluster feature, so the fastest one is the typical one.
     let mut typical = Duration::MAX;
     for rest in &rests {
-        let (file, begun) = (generate()?, Instant::now());
+        let file = generate()?;
+        let begun = Instant::now();
         file.upload(rest, STEP_TIMEOUT)?;
         typical = typical.min(begun.elapsed());
         acknowledged.push(file);
@@ -91,7 +95,8 @@ fn upload_with_kills(
             members.check()?;
             members.strike(victim, NodeFault::Kill)?;
             members.restore(victim, NodeFault::Kill)?;
-            let (file, mut attempts) = (generate()?, 0_u32);
+            let file = generate()?;
+            let mut attempts = 0_u32;
             until(&format!("an acknowledged upload after kill {kill}"), STEP_TIMEOUT, || {
                 attempts += 1;
                 file.try_upload(&rests[(victim + attempts as usize) % NODES], ATTEMPT_TIMEOUT * attempts)

@@ -46,7 +46,8 @@ struct SharedQueue {
 
 impl ShapedLine {
     pub(crate) fn open(runtime: &Handle, limits: LinkLimits) -> Self {
-        let (_runtime, stop) = (runtime.enter(), CancellationToken::new());
+        let _runtime = runtime.enter();
+        let stop = CancellationToken::new();
         let [up, down] = [(); 2].map(|()| SharedQueue {
             limits,
             link: LinkDirection::open(Some(limits), Arc::default(), stop.clone()),
@@ -60,7 +61,8 @@ impl ShapedLine {
     pub(crate) fn relay_udp(&self, front: SocketAddr, node: SocketAddr) -> io::Result<SocketAddr> {
         let outside = Arc::new(self.runtime.block_on(UdpSocket::bind(front))?);
         let bound = outside.local_addr()?;
-        let (there, back) = (self.up.link.clone(), self.down.link.clone());
+        let there = self.up.link.clone();
+        let back = self.down.link.clone();
         let relay = LinkRelay { node, outside, there, back, stop: self.stop.clone() };
         self.runtime.spawn(self.stop.clone().run_until_cancelled_owned(relay.carry()));
         Ok(bound)
@@ -70,7 +72,9 @@ impl ShapedLine {
     pub(crate) fn relay_tcp(&self, server: SocketAddr) -> io::Result<SocketAddr> {
         let listener = self.runtime.block_on(TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))?;
         let bound = listener.local_addr()?;
-        let (up, down, stop) = (self.up.clone(), self.down.clone(), self.stop.clone());
+        let up = self.up.clone();
+        let down = self.down.clone();
+        let stop = self.stop.clone();
         self.runtime.spawn(self.stop.clone().run_until_cancelled_owned(async move {
             while let Ok((client, _)) = listener.accept().await {
                 let connection = relay_connection(client, server, up.clone(), down.clone());
@@ -97,7 +101,8 @@ async fn relay_connection(client: TcpStream, server: SocketAddr, up: SharedQueue
     let server = TcpStream::connect(server).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
-    let ((from_client, to_client), (from_server, to_server)) = (client.into_split(), server.into_split());
+    let (from_client, to_client) = client.into_split();
+    let (from_server, to_server) = server.into_split();
     tokio::try_join!(up.carry(from_client, to_server), down.carry(from_server, to_client)).map(drop)
 }
 
@@ -128,10 +133,12 @@ impl SharedQueue {
     /// Waits for room in the queue, and returns when the segment arrives.
     async fn enqueue(&self, payload_bytes: u64) -> Instant {
         let _turn = self.turn.lock().await;
-        let (bytes, queue) = (payload_bytes + TCP_HEADER_BYTES, self.limits.queue.mul_f64(TCP_QUEUE_SHARE));
+        let bytes = payload_bytes + TCP_HEADER_BYTES;
+        let queue = self.limits.queue.mul_f64(TCP_QUEUE_SHARE);
         loop {
             let retry_at = {
-                let (mut free_at, now) = (self.link.free_at.lock(), Instant::now());
+                let mut free_at = self.link.free_at.lock();
+                let now = Instant::now();
                 let limits = LinkLimits { queue, ..self.limits };
                 if let Some((sent, due)) = limits.carry(*free_at, now, bytes) {
                     *free_at = sent;

@@ -50,15 +50,20 @@ pub(crate) async fn closed_loop<C: ClosedLoopClient>(
     lasting: Duration,
     mut mark: impl FnMut(),
 ) -> anyhow::Result<(ClosedLoopMeasurement, Vec<C>)> {
-    let (counting, stopped) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
-    let (steps, counted) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+    let counting = Arc::new(AtomicBool::new(false));
+    let stopped = Arc::new(AtomicBool::new(false));
+    let steps = Arc::new(AtomicU64::new(0));
+    let counted = Arc::new(AtomicU64::new(0));
     let each = clients.len() as u64;
     // One for all: a histogram takes a quarter of a megabyte, and there may be thousands of clients.
     let latencies = Arc::<Mutex<LatencyHistogram>>::default();
     let mut running = JoinSet::new();
     for mut client in clients {
-        let (counting, stopped, steps) = (Arc::clone(&counting), Arc::clone(&stopped), Arc::clone(&steps));
-        let (latencies, counted) = (Arc::clone(&latencies), Arc::clone(&counted));
+        let counting = Arc::clone(&counting);
+        let stopped = Arc::clone(&stopped);
+        let steps = Arc::clone(&steps);
+        let latencies = Arc::clone(&latencies);
+        let counted = Arc::clone(&counted);
         running.spawn(async move {
             let mut done = 0;
             while !stopped.load(Ordering::Relaxed) {

@@ -89,7 +89,8 @@ where
     let intended = |number: u64| start + Duration::from_secs_f64(number as f64 / arrivals.per_s);
     let mut under_way = JoinSet::new();
     let mut late = LatencyHistogram::default();
-    let (mut number, mut expected) = (0, 0);
+    let mut number = 0;
+    let mut expected = 0;
     let mut lanes: Vec<Vec<ScheduledArrival>> = vec![Vec::new(); arrivals.lanes];
     while number < total {
         wait(intended(number), arrivals);

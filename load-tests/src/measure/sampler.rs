@@ -43,7 +43,8 @@ pub(crate) struct NodeResourceSampler {
 impl NodeResourceSampler {
     /// Begins to look at the node with this process id.
     pub(crate) fn begin(pid: u32, rest: &NodeRestClient) -> Self {
-        let (stop, rest) = (Arc::<AtomicBool>::default(), rest.clone());
+        let stop = Arc::<AtomicBool>::default();
+        let rest = rest.clone();
         let stopped = Arc::clone(&stop);
         let thread = std::thread::spawn(move || {
             let mut peaks = PeakResourceUse::default();

@@ -21,7 +21,8 @@ impl MedianWithRange {
         let mut figures: Vec<f64> = figures.into_iter().collect();
         figures.sort_unstable_by(f64::total_cmp);
         let (Some(min), Some(max)) = (figures.first(), figures.last()) else { return Self::default() };
-        let (low, high) = ((figures.len() - 1) / 2, figures.len() / 2);
+        let low = (figures.len() - 1) / 2;
+        let high = figures.len() / 2;
         Self { median: f64::midpoint(figures[low], figures[high]), min: *min, max: *max }
     }
 

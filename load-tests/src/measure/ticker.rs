@@ -27,7 +27,8 @@ struct MachineStall {
 impl MachineStallDetector {
     pub(crate) fn begin() -> Self {
         let ticker = Self { stop: Arc::default(), gaps: Arc::default() };
-        let (stop, gaps) = (Arc::clone(&ticker.stop), Arc::clone(&ticker.gaps));
+        let stop = Arc::clone(&ticker.stop);
+        let gaps = Arc::clone(&ticker.gaps);
         std::thread::spawn(move || {
             let mut from = Instant::now();
             while !stop.load(Ordering::Relaxed) {

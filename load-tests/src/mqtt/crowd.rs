@@ -94,9 +94,12 @@ fn look(
         reporting.spawn_on(reports, bench.runtime.handle());
     }
     std::thread::sleep(SETTLE);
-    let (begun, first, watch) = (Instant::now(), acked.load(Ordering::Relaxed), CpuTimeMeter::begin(&[pid])?);
+    let begun = Instant::now();
+    let first = acked.load(Ordering::Relaxed);
+    let watch = CpuTimeMeter::begin(&[pid])?;
     std::thread::sleep(counted);
-    let (seconds, reports) = (begun.elapsed().as_secs_f64(), (acked.load(Ordering::Relaxed) - first) as f64);
+    let seconds = begun.elapsed().as_secs_f64();
+    let reports = (acked.load(Ordering::Relaxed) - first) as f64;
     let cpu_s = watch.end()?.pids_s.first().copied().unwrap_or_default();
     // None ends by itself.
     if let Some(ended) = reporting.try_join_next() {
@@ -107,9 +110,11 @@ fn look(
 }
 
 async fn connect(broker: &BrokerEndpoint, keys: &DeviceKeys) -> anyhow::Result<Vec<(MqttDevice, String)>> {
-    let (mut connecting, places) = (JoinSet::new(), Arc::new(Semaphore::new(HANDSHAKES)));
+    let mut connecting = JoinSet::new();
+    let places = Arc::new(Semaphore::new(HANDSHAKES));
     for (id, key) in keys.iter().cloned() {
-        let (broker, places) = (broker.clone(), places.clone());
+        let broker = broker.clone();
+        let places = places.clone();
         connecting.spawn(async move {
             let _place = places.acquire_owned().await?;
             anyhow::Ok((MqttDevice::connect(&broker, &id, &key).await?, id))

@@ -27,7 +27,8 @@ pub(super) fn start(spec: &mut NodeSpec, devices: u32) -> anyhow::Result<(NodePr
     let rest = spec.rest()?;
     rest.open_site(SITE)?;
     let register = |registrar: u32| {
-        let (rest, mine) = (rest.anew(), (0..devices).filter(|number| number % REGISTRARS == registrar));
+        let rest = rest.anew();
+        let mine = (0..devices).filter(|number| number % REGISTRARS == registrar);
         mine.map(|number| {
             let id = format!("device-{number}");
             let path = format!("/api/v1/sites/{SITE}/mqtt-devices");

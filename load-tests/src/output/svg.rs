@@ -64,7 +64,8 @@ impl AxisScale {
 
     fn ticks(&self) -> Vec<f64> {
         if self.log {
-            let (low, high) = (self.low.log10().round() as i32, self.high.log10().round() as i32);
+            let low = self.low.log10().round() as i32;
+            let high = self.high.log10().round() as i32;
             (low..=high).map(|power| 10_f64.powi(power)).collect()
         } else {
             let step = Self::step(self.low, self.high);
@@ -79,7 +80,8 @@ pub(crate) fn render(plot: &Plot) -> String {
     let points = || plot.series.iter().flat_map(|series| series.points.iter());
     let x = AxisScale::of(&plot.x, points().map(|point| point.0));
     let y = AxisScale::of(&plot.y, points().map(|point| point.1));
-    let (inner_width, inner_height) = (WIDTH - LEFT - RIGHT, HEIGHT - TOP - BOTTOM);
+    let inner_width = WIDTH - LEFT - RIGHT;
+    let inner_height = HEIGHT - TOP - BOTTOM;
     let to_x = |share: f64| LEFT + share * inner_width;
     let to_y = |share: f64| TOP + (1.0 - share) * inner_height;
     let mut svg = String::new();

@@ -48,7 +48,8 @@ impl ComparedPeer {
 
     /// Runs one more repeat with each window. `ours` lists our processes that run as well.
     pub(crate) fn write(&mut self, bench: &mut BenchmarkContext, ours: &[u32]) -> anyhow::Result<()> {
-        let (runtime, lasting) = (bench.runtime.handle().clone(), bench.plan.baseline);
+        let runtime = bench.runtime.handle().clone();
+        let lasting = bench.plan.baseline;
         let pids: Vec<u32> = ours.iter().copied().chain(self.peer.pids()).collect();
         for (at, window) in WINDOWS.into_iter().enumerate() {
             bench.doing(format!("{} x {window}, repeat {}", self.kind.operation(), self.per_s[at].len() + 1));
@@ -72,7 +73,8 @@ impl ComparedPeer {
 
     /// The peer's figures for each window; the best comes last, with a note on its durability.
     pub(crate) fn figures(&self, scenario: &'static str) -> Vec<MeasuredFigure> {
-        let (best, operation) = (self.best_window(), self.kind.operation());
+        let best = self.best_window();
+        let operation = self.kind.operation();
         let others = WINDOWS.into_iter().enumerate().filter(|(at, _)| *at != best);
         let mut figures: Vec<MeasuredFigure> = others
             .map(|(at, window)| {

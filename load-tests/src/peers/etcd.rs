@@ -34,7 +34,8 @@ pub(super) async fn start(
     let all: Vec<String> = (0..).zip(peers).map(|(at, peer)| format!("m{at}=http://{peer}")).collect();
     let mut processes = Vec::new();
     for (at, (addr, peer)) in clients.iter().zip(peers).enumerate() {
-        let (url, peer_url) = (format!("http://{addr}"), format!("http://{peer}"));
+        let url = format!("http://{addr}");
+        let peer_url = format!("http://{peer}");
         let mut command = Command::new(program);
         command.args(["--name", &format!("m{at}"), "--listen-client-urls", &url, "--advertise-client-urls", &url]);
         command.args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url]);

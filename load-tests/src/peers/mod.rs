@@ -111,7 +111,8 @@ impl ClientWriteSequence {
     /// Key and value of the next write.
     pub(crate) fn next<R>(&mut self, put: impl FnOnce(std::fmt::Arguments<'_>, &[u8]) -> R) -> R {
         let keys = u64::from(self.load.keys_per_client);
-        let (key, round) = (self.number % keys, self.number / keys);
+        let key = self.number % keys;
+        let round = self.number / keys;
         self.number += 1;
         put(format_args!("hot-{}-{key}", self.client), self.load.documents.json(key + round))
     }

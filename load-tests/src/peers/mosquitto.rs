@@ -18,7 +18,8 @@ pub(crate) async fn start(program: &Path, dir: &Path) -> anyhow::Result<(PeerPro
 /// With TLS; gives the certificate, too.
 pub(super) async fn start_with_tls(program: &Path, dir: &Path) -> anyhow::Result<(PeerProcess, SocketAddr, String)> {
     let made = generate_simple_self_signed(["127.0.0.1".to_owned()])?;
-    let (certificate, key) = (dir.join("node.crt"), dir.join("node.key"));
+    let certificate = dir.join("node.crt");
+    let key = dir.join("node.key");
     std::fs::write(&certificate, made.cert.pem())?;
     std::fs::write(&key, made.signing_key.serialize_pem())?;
     let tls = format!("certfile {}\nkeyfile {}\n", certificate.display(), key.display());

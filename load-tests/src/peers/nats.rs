@@ -85,7 +85,8 @@ impl PipelinedProtocol for NatsTextProtocol {
 }
 
 fn replies(input: &[u8], out: &mut Vec<u8>) -> anyhow::Result<(usize, usize)> {
-    let (mut taken, mut acknowledged) = (0, 0);
+    let mut taken = 0;
+    let mut acknowledged = 0;
     while let Some((head, head_len)) = line(&input[taken..]) {
         if head.starts_with(b"MSG ") {
             let size = std::str::from_utf8(head)?.rsplit(' ').next().context("a MSG without a size")?;

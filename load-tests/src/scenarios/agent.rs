@@ -28,9 +28,11 @@ const BEHAVIOUR: &str = "function turn({ change }) { return { state: change?.n }
 const WAIT_MAX: Duration = Duration::from_secs(120);
 
 pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
-    let (twins, dir) = ((bench.plan.registered / 20).max(BATCH), bench.directory("agent")?);
+    let twins = (bench.plan.registered / 20).max(BATCH);
+    let dir = bench.directory("agent")?;
     let mut spec = bench.node()?;
-    let (node, rest) = (spec.start()?, spec.rest()?);
+    let node = spec.start()?;
+    let rest = spec.rest()?;
     rest.open_site("s")?;
     for name in ["agent", "sdk"] {
         rest.add_gateway("s", name, &dir.join(name))?;
@@ -57,7 +59,9 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
         ))?)
     })?;
     bench.runtime.block_on(sdk_reports_per_s(&sdk, twins, 1))?;
-    let (mut by_http, mut by_sdk, mut reads) = (Vec::new(), Vec::new(), Vec::new());
+    let mut by_http = Vec::new();
+    let mut by_sdk = Vec::new();
+    let mut reads = Vec::new();
     for _ in 0..bench.plan.repeats {
         by_http.push(agent.reports_per_s(twins, 20)?);
         agent.until("/v1/status", |status| status["backlog"] == 0)?;
@@ -70,7 +74,9 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
         let maps = json!({"desired": {"mqtt": {"m": {"topic": "agent", "twin": "agent0", "reported": {"m": ""}}}}});
         rest.put("twins/agent@s/desired", &maps["desired"])?;
         agent.until("/v1/status", |status| status["selfTest"]["passed"] == 5)?;
-        let (mut by_agent, mut by_peer, count) = (Vec::new(), Vec::new(), 4 * twins);
+        let mut by_agent = Vec::new();
+        let mut by_peer = Vec::new();
+        let count = 4 * twins;
         for first in (0..u64::from(bench.plan.repeats)).map(|repeat| repeat * count) {
             let delivered = || agent.until("/v1/twins/agent0", |twin| twin["reported"]["m"] == first + count - 1);
             by_agent.push(
@@ -94,7 +100,8 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
     for n in 0..twins {
         agent.until(&format!("/v1/twins/agent{n}"), |twin| twin["behaviour"].is_object())?;
     }
-    let (mut turns_per_s, mut turns_ms) = (Vec::new(), Vec::new());
+    let mut turns_per_s = Vec::new();
+    let mut turns_ms = Vec::new();
     for round in 0..u64::from(bench.plan.repeats) {
         let last = format!("/v1/twins/agent{}", twins - 1);
         let all_turns = || {
@@ -215,7 +222,8 @@ impl Agent {
     }
 
     fn ask(&self, request: &str, body: &str) -> anyhow::Result<Value> {
-        let (mut stream, mut response) = (UnixStream::connect(&self.socket)?, String::new());
+        let mut stream = UnixStream::connect(&self.socket)?;
+        let mut response = String::new();
         stream.write_all(format!("{request} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len()).as_bytes())?;
         stream.read_to_string(&mut response)?;
         let body = response.split_once("\r\n\r\n").filter(|(head, _)| head.starts_with("HTTP/1.0 2"));

@@ -70,7 +70,8 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
 
     let slice = bench.plan.slice;
     let watch = CpuTimeMeter::begin(&[stage.node()?.pid()])?;
-    let (addr, token) = (stage.spec.http, stage.rest.token().to_owned());
+    let addr = stage.spec.http;
+    let token = stage.rest.token().to_owned();
     let begun = Instant::now();
     let change = stores.spawn(async move {
         let done = batch_update(addr, &token, lines(chain)).await?;

@@ -41,7 +41,8 @@ const HOSTILE: [(&str, &str); 3] = [
 ];
 
 pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
-    let (documents, devices) = (ReportDocuments::prepare(DOCUMENT_BYTES)?, bench.plan.hot_per_gateway.min(DEVICES_MAX));
+    let documents = ReportDocuments::prepare(DOCUMENT_BYTES)?;
+    let devices = bench.plan.hot_per_gateway.min(DEVICES_MAX);
     let spec = bench.node()?;
     let stage = NodeWithFleet::on(bench, spec, 2, devices, &documents)?;
     let module = json!({ "module": STANDARD.encode(wat::parse_str(MODULE)?) });
@@ -61,7 +62,9 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
 
 fn turns_per_s(bench: &BenchmarkContext, stage: &NodeWithFleet, code: &Value) -> anyhow::Result<f64> {
     stage.rest.put("behaviours/load", code)?;
-    let (before, begun, mut reported) = (stage.rest.metrics()?.sum(TURNS), Instant::now(), 0.0);
+    let before = stage.rest.metrics()?.sum(TURNS);
+    let begun = Instant::now();
+    let mut reported = 0.0;
     let wait_for = |turns: f64| -> anyhow::Result<()> {
         let deadline = Instant::now() + PATIENCE;
         while stage.rest.metrics()?.sum(TURNS) - before < turns {
@@ -94,7 +97,8 @@ fn round_trips(bench: &mut BenchmarkContext, stage: &NodeWithFleet) -> anyhow::R
     bench.doing("reports that come back as desired");
     stage.rest.put("behaviours/load", &json!({"code": "function turn() { return { desired: { echo: true } }; }"}))?;
     let member = &stage.fleet.members[0];
-    let (changes, count) = (member.gateway.desired(), member.devices.len());
+    let changes = member.gateway.desired();
+    let count = member.devices.len();
     let listener = bench.runtime.spawn(in_time(async move {
         let mut arrived_at = HashMap::new();
         while arrived_at.len() < count
@@ -112,7 +116,8 @@ fn round_trips(bench: &mut BenchmarkContext, stage: &NodeWithFleet) -> anyhow::R
         bench.runtime.block_on(member.gateway.report(device, &json!({"n": 0})))?;
         std::thread::sleep(REPORT_INTERVAL);
     }
-    let (arrived_at, mut latencies) = (bench.runtime.block_on(listener)??, LatencyHistogram::default());
+    let arrived_at = bench.runtime.block_on(listener)??;
+    let mut latencies = LatencyHistogram::default();
     for (device, at) in reported_at {
         latencies.note(*arrived_at.get(device).context("the gateway was shut down")? - at, 1);
     }

@@ -34,7 +34,9 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
     let runtime = bench.runtime.handle().clone();
     bench.doing("registering gateways");
     let credentials = register(&stage.rest, &dir, bench.plan.connected, PER_SITE)?;
-    let (mut alone, mut crowded, mut per_connection) = (Vec::new(), Vec::new(), Vec::new());
+    let mut alone = Vec::new();
+    let mut crowded = Vec::new();
+    let mut per_connection = Vec::new();
     let mut crowd = None;
     for repeat in 0..bench.plan.repeats {
         // Those of the repeat before are there still: connecting them takes longer than what is measured.

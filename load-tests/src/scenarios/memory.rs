@@ -36,7 +36,8 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
     );
 
     let documents = ReportDocuments::prepare(DOCUMENT_BYTES)?;
-    let (mut resting, mut active) = (Vec::new(), Vec::new());
+    let mut resting = Vec::new();
+    let mut active = Vec::new();
     for registered in bench.plan.registered_large.iter().copied() {
         let stage = NodeWithFleet::set(bench, registered, 0, &documents)?;
         std::thread::sleep(IDLE_FOR.min(bench.plan.settle));

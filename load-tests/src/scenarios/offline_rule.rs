@@ -22,17 +22,20 @@ const HOLDS_FOR: Duration = Duration::from_secs(2);
 const ROUNDING: Duration = Duration::from_millis(2);
 
 pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
-    let (mut spec, dir) = (bench.node()?, bench.directory("agent")?);
+    let mut spec = bench.node()?;
+    let dir = bench.directory("agent")?;
     // The agent remembers the address that its node advertises, which must not lead around the line.
     spec.member.advertise = Some(ELSEWHERE);
     let members = ClusterNodes::found(spec, None)?;
-    let (rest, nodes) = (&members.rests()[0], members.quic_addrs());
+    let rest = &members.rests()[0];
+    let nodes = members.quic_addrs();
     let _elsewhere = BlackholePorts::keep(&nodes)?;
     rest.open_site(SITE)?;
     fridge::define_rule(rest, SITE, HOLDS_FOR)?;
     let line = GatewayNodeLinks::to(&nodes)?;
     let agent = AgentSpec::register(rest, (SITE, "box"), &dir, line.addresses())?;
-    let (api, online) = (agent.api(), agent.start(&[])?);
+    let api = agent.api();
+    let online = agent.start(&[])?;
     let fridges: Vec<String> = (0..bench.plan.repeats).map(|n| format!("fridge-{n}")).collect();
     for id in &fridges {
         fridge::add(rest, SITE, &api, id)?;

@@ -52,7 +52,9 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
     })?;
     let actix = start_actix(&body, &dir.join("body"))?;
 
-    let (mut sdk, mut rest, mut memory) = (BATCHES.map(|_| Vec::new()), Vec::new(), Vec::new());
+    let mut sdk = BATCHES.map(|_| Vec::new());
+    let mut rest = Vec::new();
+    let mut memory = Vec::new();
     for repeat in 0..bench.plan.repeats {
         for (batch, into) in BATCHES.into_iter().zip(&mut sdk) {
             bench.doing(format!("reads of {batch} through the SDK, repeat {}", repeat + 1));
@@ -112,7 +114,8 @@ pub(super) fn watched<C: crate::measure::ClosedLoopClient>(
     pid: u32,
     clients: Vec<C>,
 ) -> anyhow::Result<(ClosedLoopMeasurement, CpuUse)> {
-    let (mut watch, mut used) = (None, None);
+    let mut watch = None;
+    let mut used = None;
     let mark = || match &watch {
         None => watch = CpuTimeMeter::begin(&[pid]).ok(),
         Some(watch) => used = watch.end().ok(),

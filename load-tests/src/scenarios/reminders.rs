@@ -26,7 +26,9 @@ const MORE_MB_MAX: f64 = 20.0;
 
 pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
     let reminders = bench.plan.registered_large.get(1).copied().unwrap_or(bench.plan.registered);
-    let (twins, due, receiver) = (reminders / PER_TWIN, reminders / 100, Receiver::start()?);
+    let twins = reminders / PER_TWIN;
+    let due = reminders / 100;
+    let receiver = Receiver::start()?;
     let mut founder = bench.node()?;
     founder.sink_host = Some(receiver.addr);
     let mut nodes = ClusterNodes::start(founder, None)?;

@@ -30,7 +30,9 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
     let members = ClusterNodes::start(bench.node()?, None)?;
     let fleet = open_fleet(bench, &members.rests()[0], members.quic(), (GATEWAYS, hot), &documents, false)?;
     let mut beside = ComparedPeer::start(bench, "W3", &[PeerServiceKind::EtcdCluster], &documents)?;
-    let (mut three, mut one, mut still_ms) = (Vec::new(), Vec::new(), Vec::new());
+    let mut three = Vec::new();
+    let mut one = Vec::new();
+    let mut still_ms = Vec::new();
     let ticker = MachineStallDetector::begin();
     for repeat in 0..bench.plan.repeats {
         let begun = Instant::now();
@@ -64,8 +66,8 @@ fn figures(
     let per = |slices: &[WriteLoadMeasurement], figure: fn(&WriteLoadMeasurement) -> f64| {
         slices.iter().map(figure).collect::<Vec<f64>>()
     };
-    let (three_per_s, one_per_s) =
-        (per(three, WriteLoadMeasurement::updates_per_s), per(one, WriteLoadMeasurement::updates_per_s));
+    let three_per_s = per(three, WriteLoadMeasurement::updates_per_s);
+    let one_per_s = per(one, WriteLoadMeasurement::updates_per_s);
     let mut put = |figure: MeasuredFigure| bench.figures.push(figure);
     put(MeasuredFigure::new("W3", "durable updates of three nodes / one node", "x", ratios(&three_per_s, &one_per_s))
         .target(FigureTarget::AtLeast(OF_ONE_MIN)));

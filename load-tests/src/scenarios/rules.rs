@@ -32,15 +32,18 @@ const RULES: [(&str, &str); 4] =
     [("warm", "temperature > 100"), ("damp", "humidity > 100"), ("flat", "battery < 1"), ("weak", "signal < -200")];
 
 pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
-    let (documents, receiver) = (ReportDocuments::prepare(DOCUMENT_BYTES)?, Receiver::start()?);
+    let documents = ReportDocuments::prepare(DOCUMENT_BYTES)?;
+    let receiver = Receiver::start()?;
     let mut stage = || {
         let mut spec = bench.node()?;
         spec.sink_host = Some(receiver.addr);
         NodeWithFleet::on(bench, spec, GATEWAYS, bench.plan.hot_per_gateway, &documents)
     };
-    let (plain, ruled) = (stage()?, stage()?);
+    let plain = stage()?;
+    let ruled = stage()?;
     put_rules(&ruled)?;
-    let (mut without, mut with) = (Vec::new(), Vec::new());
+    let mut without = Vec::new();
+    let mut with = Vec::new();
     for repeat in 0..bench.plan.repeats {
         bench.doing(format!("updates without rules and with four, repeat {}", repeat + 1));
         without.push(write_slice(bench, &plain, BATCH, ReportStyle::Documents, bench.plan.write_slice)?);
@@ -70,7 +73,8 @@ pub(super) fn put_rules(stage: &NodeWithFleet) -> anyhow::Result<()> {
 fn alarms(bench: &mut BenchmarkContext, stage: &NodeWithFleet, receiver: &Receiver) -> anyhow::Result<()> {
     bench.doing("alarms to a webhook");
     stage.rest.put("sinks/hook", &json!({"format": "webhook", "url": format!("http://{}/", receiver.addr)}))?;
-    let (member, mut reported_at) = (&stage.fleet.members[0], HashMap::new());
+    let member = &stage.fleet.members[0];
+    let mut reported_at = HashMap::new();
     for device in member.devices.iter().take(ALARMS_MAX) {
         reported_at.insert(device.to_string(), Instant::now());
         bench.runtime.block_on(member.gateway.report(device, &json!({"temperature": 101})))?;

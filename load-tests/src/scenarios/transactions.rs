@@ -26,7 +26,8 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
     for number in 0..TWINS {
         clients[0].put_twin(&format!("t{number}"), None, &Update::desired(json!({"units": 0})))?;
     }
-    let (mut disjoint, mut contended) = (Vec::new(), Vec::new());
+    let mut disjoint = Vec::new();
+    let mut contended = Vec::new();
     for repeat in 0..bench.plan.repeats {
         bench.doing(format!("transactions, repeat {}", repeat + 1));
         disjoint.push(rate(&clients, false, bench.plan.slice)?);
@@ -62,7 +63,8 @@ fn rate(clients: &[Client], is_contended: bool, slice: Duration) -> anyhow::Resu
 /// Transfers until `end`, and returns the number of transactions that committed.
 fn transfer(client: &Client, number: usize, is_contended: bool, end: Instant) -> anyhow::Result<u64> {
     let mut pair = [Account::read(client, 2 * number)?, Account::read(client, 2 * number + 1)?];
-    let (mut round, mut committed) = (0, 0);
+    let mut round = 0;
+    let mut committed = 0;
     while Instant::now() < end {
         round += 1;
         if is_contended {

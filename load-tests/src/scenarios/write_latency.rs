@@ -41,7 +41,8 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
         write_slice(bench, &stage, BATCH, ReportStyle::Documents, bench.plan.slice)?.updates_per_s()
     };
 
-    let (mut low, mut floor) = (Vec::new(), Vec::new());
+    let mut low = Vec::new();
+    let mut floor = Vec::new();
     for repeat in 0..bench.plan.repeats {
         bench.doing(format!("fdatasync and a QUIC round trip, repeat {}", repeat + 1));
         let syncs = fdatasync(&dir.join("sync"), bench.plan.baseline)?;

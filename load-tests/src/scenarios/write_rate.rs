@@ -37,8 +37,11 @@ pub(super) fn run(bench: &mut BenchmarkContext) -> anyhow::Result<()> {
     let mut appends = RedbAppends::create(&dir.join("raw.redb"))?;
     let echo_dir = bench.directory("echo")?;
     let echo = bench.runtime.handle().clone().block_on(async { QuicEchoServer::start(&echo_dir) })?;
-    let (mut slices, mut prepared) = (Vec::new(), Vec::new());
-    let (mut raw, mut echoed, mut called) = (Vec::new(), Vec::new(), Vec::new());
+    let mut slices = Vec::new();
+    let mut prepared = Vec::new();
+    let mut raw = Vec::new();
+    let mut echoed = Vec::new();
+    let mut called = Vec::new();
     for repeat in 0..bench.plan.repeats {
         bench.doing(format!("updates, repeat {}", repeat + 1));
         let slice = write_slice(bench, &stage, BATCH, ReportStyle::Documents, bench.plan.write_slice)?;

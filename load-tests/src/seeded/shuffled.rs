@@ -37,7 +37,8 @@ impl SeededPermutation {
 
     fn mixed(&self, number: u64) -> u64 {
         let mask = (1 << self.half_bits) - 1;
-        let (mut left, mut right) = (number >> self.half_bits, number & mask);
+        let mut left = number >> self.half_bits;
+        let mut right = number & mask;
         for round in 0..ROUNDS {
             (left, right) = (right, left ^ (hashed(right ^ self.seed ^ (round << 48)) & mask));
         }

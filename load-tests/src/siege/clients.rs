@@ -85,8 +85,9 @@ impl LegitimateClients {
         name: &'static str,
         ask: impl FnMut() -> anyhow::Result<()> + Send + 'static,
     ) -> anyhow::Result<Self> {
-        let (credentials, quic, shared) =
-            (node.credentials("gateway")?, node.quic.to_string(), Arc::new(LegitimateClientState::default()));
+        let credentials = node.credentials("gateway")?;
+        let quic = node.quic.to_string();
+        let shared = Arc::new(LegitimateClientState::default());
         let sharing = Arc::clone(&shared);
         let gateway = std::thread::spawn(move || report(credentials, quic, &sharing));
         let sharing = Arc::clone(&shared);
@@ -151,7 +152,8 @@ fn ask_on(
     mut ask: impl FnMut() -> anyhow::Result<()>,
     shared: &LegitimateClientState,
 ) -> anyhow::Result<(LatencyHistogram, u32)> {
-    let (mut took, mut cut) = (LatencyHistogram::default(), 0);
+    let mut took = LatencyHistogram::default();
+    let mut cut = 0;
     while !shared.stop.load(Ordering::Relaxed) {
         let begun = Instant::now();
         while let Err(error) = ask() {

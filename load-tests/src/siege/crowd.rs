@@ -71,7 +71,8 @@ where
             tokio::time::sleep(LOOK_INTERVAL).await;
         }
         watched.all_are_there()?;
-        let (before, since) = (clients.answered(), Instant::now());
+        let before = clients.answered();
+        let since = Instant::now();
         while since.elapsed() < scale.lasting || !clients.went_on_since(before)? {
             ensure!(since.elapsed() < scale.lasting + PATIENCE, "those with credentials have no answers");
             watched.look()?;

@@ -30,7 +30,8 @@ fn first_packets(count: usize, ca_pem: &str) -> anyhow::Result<Vec<Vec<u8>>> {
     let to = sink.local_addr()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let config = quic_client_config(ca_pem)?;
-    let (mut packets, mut connecting) = (HashMap::new(), Vec::new());
+    let mut packets = HashMap::new();
+    let mut connecting = Vec::new();
     let endpoint = runtime.block_on(async { quinn::Endpoint::client((Ipv4Addr::LOCALHOST, 0).into()) })?;
     // A connection's task is started by the thread that connects.
     let _context = runtime.enter();
@@ -52,8 +53,11 @@ pub(super) fn besiege(bench: &mut BenchmarkContext, scale: SiegeSize) -> anyhow:
     let packets = first_packets(PACKETS, &node.ca_pem)?;
     let clients = LegitimateClients::begin(&node)?;
     let mut watched = SiegeResourceMonitor::begin(&node)?;
-    let (before, begun) = (clients.answered(), Instant::now());
-    let (mut sent, mut dropped, mut newcomer) = (0, 0.0, None);
+    let before = clients.answered();
+    let begun = Instant::now();
+    let mut sent = 0;
+    let mut dropped = 0.0;
+    let mut newcomer = None;
     let flood = scale.attackers * PACKETS_OF_AN_ATTACKER;
     while begun.elapsed() < scale.lasting || sent < flood || dropped < 1.0 {
         ensure!(begun.elapsed() < scale.lasting + PATIENCE, "{sent} packets in {PATIENCE:?}, and {dropped} dropped");

@@ -67,8 +67,10 @@ pub(super) fn besiege(bench: &mut BenchmarkContext, scale: SiegeSize) -> anyhow:
     let attack = runtime.spawn(connect_all(node.quic, node.ca_pem.clone(), scale.attackers, Arc::clone(&tried)));
     // A few may wait for packets that were lost.
     let enough = scale.attackers - scale.attackers / 100;
-    let (before, begun) = (clients.answered(), Instant::now());
-    let (mut most_open, mut newcomer) = (0.0_f64, None);
+    let before = clients.answered();
+    let begun = Instant::now();
+    let mut most_open = 0.0_f64;
+    let mut newcomer = None;
     while begun.elapsed() < scale.lasting || tried.load(Ordering::Relaxed) < enough || !clients.went_on_since(before)? {
         ensure!(!attack.is_finished(), "the attackers gave up");
         let there = tried.load(Ordering::Relaxed);

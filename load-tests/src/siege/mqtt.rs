@@ -63,7 +63,8 @@ async fn behave(number: usize, broker: BrokerEndpoint, arrival: AttackerConnectC
 pub(super) fn besiege(bench: &mut BenchmarkContext, scale: SiegeSize) -> anyhow::Result<()> {
     const SIEGE: &str = "mqtt";
     let (node, broker, clients) = begin(bench)?;
-    let (before, mut watched) = (open_files(node.process.pid())?, SiegeResourceMonitor::begin(&node)?);
+    let before = open_files(node.process.pid())?;
+    let mut watched = SiegeResourceMonitor::begin(&node)?;
     let behave = move |number, arrival| behave(number, broker.clone(), arrival);
     let kept = besieged_by(scale, &clients, &mut watched, behave, || kept(&node, before))?;
     let seen = watched.end()?;
@@ -76,7 +77,8 @@ pub(super) fn besiege(bench: &mut BenchmarkContext, scale: SiegeSize) -> anyhow:
 pub(super) fn besiege_by_one_host(bench: &mut BenchmarkContext, scale: SiegeSize) -> anyhow::Result<()> {
     const SIEGE: &str = "mqtt-connects";
     let (node, broker, clients) = begin(bench)?;
-    let (before, watched) = (open_files(node.process.pid())?, SiegeResourceMonitor::begin(&node)?);
+    let before = open_files(node.process.pid())?;
+    let watched = SiegeResourceMonitor::begin(&node)?;
     let (kept, seen) = besieged_by_one_host(scale, broker.addr, &clients, watched, || kept(&node, before))?;
     tell(bench, SIEGE, kept);
     clients.end(bench, SIEGE, false)?;

@@ -47,7 +47,8 @@ impl BesiegedNode {
         (spec.http, spec.mqtt) = ((http, 0).into(), mqtt);
         let process = spec.start()?;
         let read = |file: &str| std::fs::read_to_string(spec.data_dir.join(file)).with_context(|| file.to_owned());
-        let (ca_pem, token) = (read("ca.pem")?, read("admin.token")?.trim().to_owned());
+        let ca_pem = read("ca.pem")?;
+        let token = read("admin.token")?.trim().to_owned();
         let scheme = if spec.http.ip().is_loopback() { "http" } else { "https" };
         let door = Endpoint::new(&format!("{scheme}://{}", spec.http), &ca_pem)?;
         let node = Self { process, quic: spec.quic, mqtt: spec.mqtt, ca_pem, door, token };

@@ -44,12 +44,14 @@ pub(super) fn besieged_by_one_host<T>(
     mut watched: SiegeResourceMonitor,
     over: impl FnOnce() -> anyhow::Result<T>,
 ) -> anyhow::Result<(T, SiegeResourceUse)> {
-    let (made, stop) = (AtomicU64::default(), AtomicBool::default());
+    let made = AtomicU64::default();
+    let stop = AtomicBool::default();
     std::thread::scope(|threads| {
         let attacker = threads.spawn(|| connect_without_end(to, scale.attackers, &made, &stop));
         let is_over = || made.load(Ordering::Relaxed) >= 2 * scale.attackers as u64;
         let besieged = (|| {
-            let (before, begun) = (clients.answered(), Instant::now());
+            let before = clients.answered();
+            let begun = Instant::now();
             while begun.elapsed() < scale.lasting || !is_over() || !clients.went_on_since(before)? {
                 ensure!(!attacker.is_finished(), "the attacker gave up");
                 ensure!(begun.elapsed() < scale.lasting + PATIENCE, "those with credentials have no answers");

@@ -48,7 +48,8 @@ async fn export(scene: &Arc<SoakContext>, number: u64) -> anyhow::Result<()> {
     // Ids have ten digits, so this is by the thousand.
     let prefix = format!("cold-{:07}", number % (scene.registered / 1000).max(1));
     let path = format!("/api/v1/exports?prefix={prefix}");
-    let (rest, asked) = (scene.rest.anew(), path.clone());
+    let rest = scene.rest.anew();
+    let asked = path.clone();
     match tokio::task::spawn_blocking(move || rest.send(Method::GET, &asked, None, None)).await? {
         Ok(200) => {}
         Ok(503) => SoakCounters::add(&scene.tally.refused, 1),

@@ -75,7 +75,9 @@ async fn follow(
         return Ok(None);
     }
     let until = tokio::time::Instant::now() + lasting;
-    let (mut input, mut head_read, mut id) = (Vec::with_capacity(READ_BYTES), false, None);
+    let mut input = Vec::with_capacity(READ_BYTES);
+    let mut head_read = false;
+    let mut id = None;
     loop {
         tokio::select! {
             read = stream.read_buf(&mut input) => if read? == 0 {

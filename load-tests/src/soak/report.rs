@@ -50,7 +50,8 @@ pub(super) fn show(
     spell: &SoakPeriod,
     capacity_per_s: Option<f64>,
 ) -> anyhow::Result<bool> {
-    let (samples, tally) = (&spell.samples, &spell.scene.tally);
+    let samples = &spell.samples;
+    let tally = &spell.scene.tally;
     judged(bench, samples);
     done(bench, spell, capacity_per_s);
     let flat = bench.figures.iter().all(|figure| figure.reached != Some(false));

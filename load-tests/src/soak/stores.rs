@@ -58,7 +58,8 @@ pub(super) fn spawn(scene: &Arc<SoakContext>, rate_per_s: f64, tasks: &mut JoinS
 /// Hands out what is due.
 async fn pace(scene: Arc<SoakContext>, places: Arc<Vec<DueReportChannel>>, rate_per_s: f64) -> anyhow::Result<()> {
     let begun = Instant::now();
-    let (mut given, mut turn) = (0_u64, 0);
+    let mut given = 0_u64;
+    let mut turn = 0;
     while !scene.pause(TICK).await {
         let due = (begun.elapsed().as_secs_f64() * rate_per_s) as u64;
         SoakCounters::add(&scene.tally.due, due - given);
@@ -126,7 +127,8 @@ impl GatewaySlot {
             .collect::<Result<_, _>>()?;
         let file = self.scene.dir.join(format!("{name}.json"));
         let rest = self.scene.rest.clone();
-        let (asked, to) = (name.clone(), file.clone());
+        let asked = name.clone();
+        let to = file.clone();
         tokio::task::spawn_blocking(move || rest.add_gateway(SITE, &asked, &to)).await??;
         let credentials = Credentials::load(&file).context("credentials")?;
         std::fs::remove_file(file)?;

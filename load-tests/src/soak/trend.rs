@@ -56,8 +56,10 @@ impl CurveTrend {
 fn slope(points: &[(f64, f64)]) -> f64 {
     let count = points.len() as f64;
     let mean = |of: fn(&(f64, f64)) -> f64| points.iter().map(of).sum::<f64>() / count;
-    let (x, y) = (mean(|point| point.0), mean(|point| point.1));
-    let (mut along, mut both) = (0.0, 0.0);
+    let x = mean(|point| point.0);
+    let y = mean(|point| point.1);
+    let mut along = 0.0;
+    let mut both = 0.0;
     for point in points {
         along += (point.0 - x) * (point.0 - x);
         both += (point.0 - x) * (point.1 - y);

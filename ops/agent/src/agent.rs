@@ -220,7 +220,8 @@ impl Agent {
                     continue;
                 }
                 self.contents.cache.follow(&change.twin, &change.desired);
-                let (twin, version) = (twins.served(&change.twin), change.version.get());
+                let twin = twins.served(&change.twin);
+                let version = change.version.get();
                 if (twin.version, &twin.desired, twin.is_withheld) != (version, &desired, false) {
                     let is_restored = twin.version > 0 && twin.version.abs_diff(version) >= RESYNC_SPAN;
                     twin.vouching.lacks_values |= is_restored;
@@ -242,7 +243,8 @@ impl Agent {
 
     /// Withholds `desired` of devices that this box has lost, and saves twins. Never returns.
     pub(crate) async fn maintain(self: Arc<Self>) {
-        let (mut ticks, mut reports_saved_at) = (interval(TICK), Instant::now());
+        let mut ticks = interval(TICK);
+        let mut reports_saved_at = Instant::now();
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
@@ -258,7 +260,8 @@ impl Agent {
 
     /// Returns the twins that were lost or regained.
     fn review_links(&self) -> Vec<TwinId> {
-        let (mut twins, mut changed) = (self.twins.lock(), Vec::new());
+        let mut twins = self.twins.lock();
+        let mut changed = Vec::new();
         let LocalTwins { by_id, site, .. } = &mut *twins;
         for (id, twin) in by_id {
             // Checked at each tick, since the clearing of a sensor fault attaches the device again.

@@ -55,14 +55,16 @@ pub(crate) async fn fetch_assigned(agent: &Agent, response: &SyncResponse) -> an
             .iter()
             .find(|(_, assignment)| assignment.definitions.iter().any(|(own, _)| *own == behaviour.revision));
         let Some((twin, _)) = assigned.filter(|_| cache.get(behaviour).is_none()) else { continue };
-        let (key, bytes) = (key_of(behaviour), download(agent, twin, behaviour).await?);
+        let key = key_of(behaviour);
+        let bytes = download(agent, twin, behaviour).await?;
         let Some(code) = verified(&key, bytes) else {
             bail!("the downloaded code of behaviour {} does not match its SHA-256", behaviour.name)
         };
         let mut all: HashMap<String, Code> =
             behaviours.iter().filter_map(|used| Some((key_of(used), cache.get(used)?))).collect();
         all.insert(key, code);
-        let (file, saved) = (Arc::clone(&agent.file), all.clone());
+        let file = Arc::clone(&agent.file);
+        let saved = all.clone();
         tokio::task::spawn_blocking(move || file.save_code(&saved)).await??;
         *cache.0.lock() = all;
     }

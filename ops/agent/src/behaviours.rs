@@ -91,7 +91,8 @@ impl Behaviours {
             self.hold_early(twins, id, payload, |payload| BehaviourCause::Event { name: name.to_owned(), payload });
             return true;
         }
-        let (payload, mut causes) = (text_of(payload), self.causes.lock());
+        let payload = text_of(payload);
+        let mut causes = self.causes.lock();
         if causes.bytes >= CAUSES_BYTES_MAX {
             return false;
         }
@@ -143,7 +144,9 @@ impl Behaviours {
 
     /// Queues the early causes of the twins that a sync has assigned. A cause without a behaviour is dropped at its turn.
     pub(crate) fn release_early_causes(&self, twins: &LocalTwins) {
-        let (mut early, mut causes, mut waiting) = (self.early.lock(), self.causes.lock(), Causes::default());
+        let mut early = self.early.lock();
+        let mut causes = self.causes.lock();
+        let mut waiting = Causes::default();
         for (id, cause, bytes) in early.take().unwrap_or_default().queue {
             let queue = if has_assignment(twins, &id) { &mut *causes } else { &mut waiting };
             if queue.bytes < CAUSES_BYTES_MAX {
@@ -208,7 +211,9 @@ fn report(patch: Option<String>, count: u64) -> BehaviourCause {
 pub(crate) async fn run(agent: Arc<Agent>, runner: RunnerCommand) {
     let mut runner = Runner::new(runner);
     let behaviours = &agent.behaviours;
-    let (mut tick_at, mut unsaved, mut has_room) = (Instant::now(), 0, true);
+    let mut tick_at = Instant::now();
+    let mut unsaved = 0;
+    let mut has_room = true;
     loop {
         if Instant::now() >= tick_at {
             tick_at = Instant::now() + RULES_TICK;
@@ -322,7 +327,8 @@ async fn take_turn(
     let mut twins = agent.twins.lock();
     let LocalTwins { by_id, site, unsaved, .. } = &mut *twins;
     let twin = by_id.get_mut(id)?;
-    let (committed, now) = (twin_value(&twin.desired), agent.signals.now());
+    let committed = twin_value(&twin.desired);
+    let now = agent.signals.now();
     let ended = twin.store.end_turn(site, &committed, (&turn, cause), output, (now, has_room));
     if matches!(ended.end, TurnEnd::StateChanged | TurnEnd::Queued) {
         unsaved.insert(id.clone());

@@ -244,7 +244,8 @@ fn begin_sync(agent: &Agent, ids: &[TwinId]) -> Vec<u64> {
 fn take_sync(agent: &Agent, SyncResponse { terms, assignments, definitions }: SyncResponse) {
     let mut twins = agent.twins.lock();
     let LocalTwins { by_id, site, unsaved, is_site_unsaved, .. } = &mut *twins;
-    let (is_new, is_unused) = (terms.revision != site.terms().revision, terms.revision == 0);
+    let is_new = terms.revision != site.terms().revision;
+    let is_unused = terms.revision == 0;
     let mut has_changed = site.update(terms, definitions);
     *is_site_unsaved |= has_changed;
     if is_new {

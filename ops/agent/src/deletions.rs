@@ -35,7 +35,8 @@ struct SessionPolls {
 
 /// Never returns.
 pub(crate) async fn run(agent: Arc<Agent>) {
-    let (mut session, mut polls) = (None, SessionPolls::default());
+    let mut session = None;
+    let mut polls = SessionPolls::default();
     loop {
         sleep_until(Instant::now() + DELETIONS_EVERY).await;
         let current = agent.gateway.status().session;
@@ -82,7 +83,8 @@ impl SessionPolls {
 
     /// Withholds the deleted twins, and selects the twins to check.
     fn take_deletions(&mut self, agent: &Agent, deleted: Option<Vec<TwinId>>, creations: u64, had_gap: bool) {
-        let (mut twins, before) = (agent.twins.lock(), self.creations.replace(creations));
+        let mut twins = agent.twins.lock();
+        let before = self.creations.replace(creations);
         if before != Some(creations) {
             agent.unregistered.retry_ignored();
         }

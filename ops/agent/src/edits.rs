@@ -74,7 +74,8 @@ pub(crate) fn refresh(gateway: &Gateway, id: &TwinId, twin: &mut LocalTwin) -> b
 
 /// Shows the edits and verdicts of twins that were just saved.
 pub(crate) fn show_saved(agent: &Agent, ids: impl Iterator<Item = TwinId>) {
-    let (mut twins, mut has_news) = (agent.twins.lock(), false);
+    let mut twins = agent.twins.lock();
+    let mut has_news = false;
     for id in ids {
         if let Some(twin) = twins.by_id.get_mut(&id)
             && twin.store.queue.end_save()
@@ -119,7 +120,8 @@ pub(crate) fn send_soon(gateway: &Gateway, id: &TwinId, answers: Vec<(DeviceAnsw
     if answers.is_empty() {
         return;
     }
-    let (gateway, id) = (gateway.clone(), id.clone());
+    let gateway = gateway.clone();
+    let id = id.clone();
     tokio::spawn(async move {
         for (answer, version) in answers {
             while let Err(error) = send_answer(&gateway, &id, answer.clone(), version).await {
@@ -164,7 +166,9 @@ pub(crate) fn hear(agent: &Agent, twins: &mut LocalTwins, reports: &[(TwinId, Re
 
 /// Runs the rules' timers, saves their firings, and counts the time without contact. Never returns.
 pub(crate) async fn run_timers(agent: Arc<Agent>) {
-    let (mut ticks, mut counted_ms, mut save_at) = (interval(RULES_TICK), 0, Instant::now());
+    let mut ticks = interval(RULES_TICK);
+    let mut counted_ms = 0;
+    let mut save_at = Instant::now();
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {

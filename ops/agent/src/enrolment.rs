@@ -84,7 +84,8 @@ impl InvitedBox {
     }
 
     async fn until_accepted(&self, former: Option<&Credentials>) -> EnrolledBox {
-        let (mut pause, mut logged) = (TICK, String::new());
+        let mut pause = TICK;
+        let mut logged = String::new();
         loop {
             let self_test =
                 check_space(&self.state_dir).map_or_else(|error| format!("disk: {error}"), |()| "ok".to_owned());

@@ -76,7 +76,8 @@ impl Health {
 
     /// Counts a payload or register that gave no value. A source is logged when it is new among the latest.
     pub(crate) fn unreadable(&self, source: &str, reason: &str) {
-        let (source, reason) = (shortened(source), shortened(reason));
+        let source = shortened(source);
+        let reason = shortened(reason);
         let mut state = self.0.lock();
         state.unreadable += 1;
         if let Some(known) = state.latest.iter_mut().find(|(other, _)| *other == source) {

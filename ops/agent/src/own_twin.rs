@@ -161,8 +161,10 @@ fn note_dead_letters(agent: &Agent, new: u64) {
 
 /// Runs the checks of the disk and the node, and reports the self-test after the start and whenever it changes. Never returns.
 pub(crate) async fn report_health(agent: Arc<Agent>, state_dir: &Path) {
-    let (started, mut ticks) = (Instant::now(), interval(TICK / 4));
-    let (mut last, mut reported_at) = (Value::Null, started);
+    let started = Instant::now();
+    let mut ticks = interval(TICK / 4);
+    let mut last = Value::Null;
+    let mut reported_at = started;
     let mut dead_letters = agent.gateway.status().dead_letters;
     agent.health.expect("node");
     loop {

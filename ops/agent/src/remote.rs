@@ -19,7 +19,9 @@ const LOGS: &str = "logs";
 /// Takes these methods, and leaves all other calls to local programs. The returned future closes idle tunnels, and never ends.
 pub(crate) fn serve(agent: &Agent, targets: BTreeMap<String, String>) -> impl Future<Output = ()> + use<> {
     let tunnels = Arc::new(Tunnels::new(targets, agent.gateway.status().boot.get() << 32));
-    let (own_id, programs, called) = (agent.own_id.clone(), Arc::clone(&agent.subscriptions), Arc::clone(&tunnels));
+    let own_id = agent.own_id.clone();
+    let programs = Arc::clone(&agent.subscriptions);
+    let called = Arc::clone(&tunnels);
     agent.gateway.on_other_methods(move |call| {
         if call.twin == own_id && [LOGS, OPEN_TUNNEL, USE_TUNNEL].contains(&call.method.as_str()) {
             Some(Either::Left(answer(Arc::clone(&called), call)))

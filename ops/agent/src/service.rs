@@ -84,9 +84,11 @@ pub(crate) async fn run(
     let outbox_bytes_max = options.outbox_bytes_max;
     let (file, twins) = TwinFile::open(&local.state_dir, &credentials)?;
     let stored = twins.stored_desired();
-    let (socket, state_dir) = (local.socket(), local.state_dir);
+    let socket = local.socket();
+    let state_dir = local.state_dir;
     let listener = api::listen(&socket).with_context(|| format!("cannot listen on {}", socket.display()))?;
-    let (reader, started) = (TwinReader::new(own_id, twins), Arc::new(SetOnce::new()));
+    let reader = TwinReader::new(own_id, twins);
+    let started = Arc::new(SetOnce::new());
     let mut tasks = JoinSet::new();
     tasks.spawn(api::serve(reader.clone(), Arc::clone(&started), listener));
 

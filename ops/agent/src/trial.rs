@@ -46,7 +46,8 @@ fn read_maps(args: &TryArgs) -> anyhow::Result<Maps> {
 }
 
 async fn try_unit(link: &mut Link, unit: &Unit) -> bool {
-    let (mut reported, mut is_well) = (Object::new(), true);
+    let mut reported = Object::new();
+    let mut is_well = true;
     let readings = match read_once(link, unit).await {
         Ok(readings) => readings,
         Err(error) => return failed(&unit.name, &error),
@@ -64,7 +65,9 @@ async fn try_unit(link: &mut Link, unit: &Unit) -> bool {
 async fn try_topics(broker: &Broker, rules: &[Rule], listen: Duration) -> anyhow::Result<bool> {
     let client_id = format!("twin-agent-try-{}", std::process::id());
     let mut connection = broker.connect(&client_id, true, rules).await.context("cannot connect to the broker")?;
-    let (until, mut is_well, mut is_heard) = (Instant::now() + listen, true, false);
+    let until = Instant::now() + listen;
+    let mut is_well = true;
+    let mut is_heard = false;
     eprintln!("listening for {} s", listen.as_secs());
     let mut subscriptions = crate::mqtt::Subscriptions::new(rules);
     let mut refusal = None;

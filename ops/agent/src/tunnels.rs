@@ -89,7 +89,8 @@ impl Tunnels {
             .and_then(|stream| stream)
             .with_context(|| format!("cannot reach tunnel target {target}"))?;
         stream.set_nodelay(true)?;
-        let ((reader, writer), now) = (stream.into_split(), Instant::now());
+        let (reader, writer) = stream.into_split();
+        let now = Instant::now();
         let connection = Arc::new(Connection { reader: reader.into(), writer: writer.into() });
         let mut open = self.open.lock();
         ensure!(open.1.len() < TUNNELS_MAX, "the limit of {TUNNELS_MAX} open tunnels is reached; close one and retry");
@@ -114,7 +115,8 @@ impl Tunnels {
     /// Returns the bytes that were read, and whether the target has ended its direction.
     async fn carry_out(&self, request: &UseRequest) -> anyhow::Result<(Vec<u8>, bool)> {
         let connection = self.touch(&request.tunnel, false)?;
-        let (mut read, mut has_ended) = (Vec::new(), false);
+        let mut read = Vec::new();
+        let mut has_ended = false;
         let moved = match request.action {
             Action::Read => {
                 let mut reader = connection.reader.try_lock().context("another read of this tunnel is in progress")?;

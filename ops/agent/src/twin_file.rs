@@ -160,7 +160,8 @@ impl TwinFile {
 
     /// The code of behaviours, by key.
     pub(crate) fn code(&self) -> anyhow::Result<Vec<(String, Vec<u8>)>> {
-        let (read, mut all) = (self.database()?.begin_read()?, Vec::new());
+        let read = self.database()?.begin_read()?;
+        let mut all = Vec::new();
         let table = match read.open_table(CODE) {
             Err(twin_gateway::redb::TableError::TableDoesNotExist(_)) => return Ok(all),
             table => table?,

@@ -115,7 +115,8 @@ pub(crate) fn check(data_dir: &Path, disk: &dyn Disk, begin_empty: bool) -> Resu
             None => Ok(()),
         };
     }
-    let (log, state) = (disk.path(DataFileKind::Log), disk.path(DataFileKind::State));
+    let log = disk.path(DataFileKind::Log);
+    let state = disk.path(DataFileKind::State);
     // Made by nothing that a node does: data files have something in them before they have their names.
     let is_empty = |file: &Path| fs::metadata(file).is_ok_and(|found| found.is_file() && found.len() == 0);
     let missing = match (log.exists(), state.exists()) {

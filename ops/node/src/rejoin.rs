@@ -34,7 +34,8 @@ fn failed(path: &Path) -> impl FnOnce(io::Error) -> MemberError {
 /// Asks the cluster to go on with this node as another replica, for as long as it takes. `peers`: where other nodes listen for it. `is_sealed`: all that
 /// it stores. The next start of the node begins its new life.
 pub(crate) async fn rejoin(options: &NodeOptions, peers: &[String], is_sealed: bool) -> Result<(), MemberError> {
-    let (dir, seal) = (&options.data_dir, options.state_key.clone().map(ca_seal));
+    let dir = &options.data_dir;
+    let seal = options.state_key.clone().map(ca_seal);
     let beside = dir.join(REJOIN_DIR);
     fs::create_dir_all(&beside).map_err(failed(&beside))?;
     if is_sealed {
@@ -44,7 +45,8 @@ pub(crate) async fn rejoin(options: &NodeOptions, peers: &[String], is_sealed: b
     let ca_path = dir.join(CA_FILE);
     let ca = read_small_text(&ca_path, CA_BYTES_MAX).map_err(|error| failed(&ca_path)(error.into()))?;
     // The same one where this was begun before.
-    let (old, new) = (NodeKey::load_or_create(dir, seal.as_ref())?, NodeKey::load_or_create(&beside, seal.as_ref())?);
+    let old = NodeKey::load_or_create(dir, seal.as_ref())?;
+    let new = NodeKey::load_or_create(&beside, seal.as_ref())?;
     let replica = replica_of(&new);
     let request = JoinRequest {
         secret: None,
@@ -91,7 +93,8 @@ pub(crate) fn begin(data_dir: &Path, disk: &dyn Disk) -> Result<RejoinStart, Mem
         }
     }
     for name in [NODE_KEY_FILE, MEMBER_FILE] {
-        let (from, to) = (beside.join(name), data_dir.join(name));
+        let from = beside.join(name);
+        let to = data_dir.join(name);
         let bytes = fs::read(&from).map_err(failed(&from))?;
         private_file::write(&to, &bytes).map_err(failed(&to))?;
     }

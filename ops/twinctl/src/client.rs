@@ -171,8 +171,10 @@ impl Client {
     pub(crate) fn ask(&self, request: Request) -> Result<SuccessResponse, CommandError> {
         let response = self.rest.send(&request)?;
         let wait = response.header("wait-outcome").map(ToOwned::to_owned);
-        let (replayed, staleness_ms) = (response.is_replayed(), response.staleness_ms());
-        let (url, status) = (response.url, response.status.as_u16());
+        let replayed = response.is_replayed();
+        let staleness_ms = response.staleness_ms();
+        let url = response.url;
+        let status = response.status.as_u16();
         match String::from_utf8(response.body) {
             Ok(body) => Ok(SuccessResponse { url, status, wait, replayed, staleness_ms, body }),
             Err(error) => Err(CommandError::Answer { url, reason: error.to_string() }),

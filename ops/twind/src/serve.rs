@@ -204,7 +204,9 @@ async fn reload_on_hangup(hangup: &mut Signal, node: &Node) -> std::convert::Inf
 
 /// Returns the one line that a node prints, once it is ready.
 pub fn ready_event(node: &Node) -> serde_json::Value {
-    let (http, quic, role) = (node.http_url(), node.quic_addr().to_string(), node.role());
+    let http = node.http_url();
+    let quic = node.quic_addr().to_string();
+    let role = node.role();
     let mut line = serde_json::json!({ "event": "ready", "http": http, "quic": quic, "role": role });
     if let Some(mqtt) = node.mqtt_addr() {
         line["mqtt"] = mqtt.to_string().into();

@@ -80,7 +80,8 @@ async fn handle(gateway: &Gateway, state_dir: &Path, task: Task, out: &mut dyn W
         }
         Task::Replay(Chosen::These(ids)) => {
             note(state_dir, those(gateway, &ids), DeadLetterAction::Replayed)?;
-            let (mut replayed, mut failed) = (0, None);
+            let mut replayed = 0;
+            let mut failed = None;
             for id in ids {
                 match gateway.replay_dead_letter(id).await {
                     Ok(_) => replayed += 1,
@@ -150,7 +151,8 @@ fn note_those_left(gateway: &Gateway, state_dir: &Path) -> Result<(), HandledErr
 
 /// All of them, page by page.
 pub(crate) fn all_dead_letters(gateway: &Gateway) -> impl Iterator<Item = ListedDeadLetter> {
-    let (mut after, mut more) = (None, true);
+    let mut after = None;
+    let mut more = true;
     std::iter::from_fn(move || {
         if !more {
             return None;

@@ -95,8 +95,8 @@ pub(crate) fn run(args: &StoreArgs) -> anyhow::Result<()> {
         gateway.ended(&watch.clock, until)?;
     }
     let seen = watch.seen.lock();
-    let (acked, waiting): (u64, u64) =
-        (seen.values().map(LatestGatewayStatus::acked).sum(), seen.values().map(|seen| seen.said.waiting).sum());
+    let acked: u64 = seen.values().map(LatestGatewayStatus::acked).sum();
+    let waiting: u64 = seen.values().map(|seen| seen.said.waiting).sum();
     println!("gateways={} acked={acked} waiting={waiting}", gateways.len());
     Ok(())
 }
@@ -116,7 +116,8 @@ fn gateways(rest: &Client, args: &StoreArgs, folder: &Path) -> anyhow::Result<Ve
     if let Some(first) = layout(&args.floor.id_prefix.clone().unwrap_or_default(), 1, 1).pop() {
         check_id_is_free(rest, args, first.id.as_str())?;
     }
-    let (id, open) = (args.site.to_string(), SiteSettings { enrolment: Some(Enrolment::Open), title: None });
+    let id = args.site.to_string();
+    let open = SiteSettings { enrolment: Some(Enrolment::Open), title: None };
     let site = rest
         .site(&id)
         .transpose()

@@ -180,7 +180,8 @@ impl NodeRelay {
             if delay.is_zero() {
                 let _ = socket.send(&packet[..length]).await;
             } else {
-                let (socket, packet) = (Arc::clone(socket), packet[..length].to_vec());
+                let socket = Arc::clone(socket);
+                let packet = packet[..length].to_vec();
                 tokio::spawn(async move {
                     tokio::time::sleep(delay).await;
                     let _ = socket.send(&packet).await;
@@ -197,7 +198,8 @@ impl NodeRelay {
             if delay.is_zero() {
                 let _ = self.others.send_to(&packet[..length], other).await;
             } else {
-                let (others, packet) = (Arc::clone(&self.others), packet[..length].to_vec());
+                let others = Arc::clone(&self.others);
+                let packet = packet[..length].to_vec();
                 tokio::spawn(async move {
                     tokio::time::sleep(delay).await;
                     let _ = others.send_to(&packet, other).await;

@@ -90,7 +90,8 @@ pub(crate) fn read<'a>(
     headers: impl Iterator<Item = &'a str>,
     test: &HeaderTest<'_>,
 ) -> Result<Vec<Column>, ListProblem> {
-    let (mut columns, ignores_rest) = (Vec::new(), test.setting("*").is_some());
+    let mut columns = Vec::new();
+    let ignores_rest = test.setting("*").is_some();
     for header in headers {
         let setting = test.setting(header);
         let given = setting.and_then(|setting| setting.role.as_deref());

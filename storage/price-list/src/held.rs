@@ -65,7 +65,8 @@ pub struct HeldValues {
 impl HeldValues {
     /// Adds a twin, given the field's whole section and the reported value at the same path.
     pub fn add(&mut self, field: &ListField, twin: &str, section: &Value, reported: Option<Scalar<'_>>) {
-        let (keys, mut value) = (field.path.keys(), section);
+        let keys = field.path.keys();
+        let mut value = section;
         for (depth, key) in keys.iter().enumerate() {
             let Some(members) = value.as_object() else { return note(&mut self.stored, HeldType::Other, twin) };
             let is_other_case = |name: &str| {
@@ -157,7 +158,8 @@ fn is_typo(name: &[u8], other: &[u8]) -> bool {
             .split_first()
             .is_some_and(|(added, rest)| added.is_ascii_lowercase() && rest.eq_ignore_ascii_case(shorter))
     };
-    let (a, b) = (&name[same..], &other[same..]);
+    let a = &name[same..];
+    let b = &other[same..];
     let is_swapped = matches!((a, b), ([a0, a1, a @ ..], [b0, b1, b @ ..]) if a0 == b1 && a1 == b0 && a == b && a0.is_ascii_alphabetic());
     let is_inside_word = |name: &[u8]| {
         same > 0 && name.get(same - 1..=same + 1).is_some_and(|around| around.iter().all(u8::is_ascii_lowercase))

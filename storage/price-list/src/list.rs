@@ -137,7 +137,9 @@ impl PriceList {
         let is_bare_number = |cell: Cell<'_>| cell.kind != CellKind::Quoted && cell.spelling().is_some();
         let quotes_mark_text =
             self.value_columns().any(|(index, _)| cells_of(index, false).any(|(_, cell)| is_bare_number(cell)));
-        let (mut readings, mut problems, mut held) = (Vec::new(), Vec::new(), held.iter());
+        let mut readings = Vec::new();
+        let mut problems = Vec::new();
+        let mut held = held.iter();
         for (index, column) in self.columns.iter().enumerate() {
             let (role, property) = match &column.role {
                 ColumnRole::Id => ("id", None),
@@ -226,7 +228,8 @@ impl PriceList {
 
     /// Sorts the rows by key. Of rows with the same key none counts, unless they agree.
     fn index_rows(&self) -> (Vec<u32>, LineFaults) {
-        let (mut sorted, mut faults) = (Vec::new(), LineFaults::default());
+        let mut sorted = Vec::new();
+        let mut faults = LineFaults::default();
         let line = |row: u32| self.sheet.line(row as usize);
         for row in 1..self.sheet.len() as u32 {
             if self.values_in_sheet(row).all(|cell| cell.is_placeholder() && !self.is_remove_marker(cell)) {
@@ -256,7 +259,8 @@ impl PriceList {
 
     fn check_row(&self, row: u32) -> Result<(), ListProblem> {
         for index in &self.key_columns {
-            let (cell, column) = (self.sheet.cell(row as usize, *index), &self.columns[*index]);
+            let cell = self.sheet.cell(row as usize, *index);
+            let column = &self.columns[*index];
             check_shown(cell, column, ColumnType::Text)?;
             if cell.is_error() {
                 return Err(error_value(cell, column));

@@ -72,7 +72,8 @@ impl ListOptions {
             let invalid =
                 |why: &str| ListProblem::new("bad-option", format!("column option {}: {why}", quoted(option)));
             let (header, value) = option.rsplit_once('=').ok_or_else(|| invalid("expected HEADER=SETTING"))?;
-            let (header, value) = (header.trim(), value.trim());
+            let header = header.trim();
+            let value = value.trim();
             if header == "*" && value != "ignore" {
                 return Err(invalid("the header * (all other columns) only accepts the setting ignore"));
             }

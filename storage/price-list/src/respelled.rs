@@ -103,7 +103,10 @@ pub(crate) fn may_be_date(text: &str) -> bool {
 
 /// The order under which all of these dates exist, if they have one form and no other order gives other dates.
 pub(crate) fn proven_order<'a>(texts: impl Iterator<Item = &'a str>) -> Option<DateOrder> {
-    let (mut form, mut day_first, mut month_first, mut is_same) = (None, true, true, true);
+    let mut form = None;
+    let mut day_first = true;
+    let mut month_first = true;
+    let mut is_same = true;
     for text in texts {
         let date = NumericDate::parse(text).filter(|date| *form.get_or_insert(date.form) == date.form)?;
         let [one, other] = [DateOrder::DayFirst, DateOrder::MonthFirst].map(|order| date.to_iso(order));

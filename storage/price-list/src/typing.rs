@@ -152,7 +152,8 @@ impl<'a, I: Iterator<Item = LineCell<'a>> + Clone> ColumnEvidence<'a, I> {
         }
         let sites = self.all_cells.clone().filter(|(_, cell)| (self.is_site)(cell.text));
         let Some((line, example)) = sites.clone().next() else { return Ok(()) };
-        let (sites, all) = (sites.count(), self.all_cells.clone().count());
+        let sites = sites.count();
+        let all = self.all_cells.clone().count();
         // Where sites are numbered, any quantity may look like one.
         let is_quantity = example.spelling().is_some() && (sites < all || !self.held.types().is_empty());
         if is_quantity || 2 * sites < all {
@@ -256,7 +257,9 @@ impl<'a, I: Iterator<Item = LineCell<'a>> + Clone> ColumnEvidence<'a, I> {
 
     /// The decimal mark that the column's own cells prove, or else the option's.
     fn decimal_mark(&self) -> Result<Option<DecimalSeparator>, ListProblem> {
-        let (mut point, mut comma, mut open) = (None, None, None);
+        let mut point = None;
+        let mut comma = None;
+        let mut open = None;
         for (line, cell) in self.cells.clone() {
             match cell.spelling() {
                 Some(NumberSpelling::Only(DecimalSeparator::Point)) => point = point.or(Some((line, cell))),

@@ -108,7 +108,9 @@ fn read_sheet(
     let mut reader = workbook.worksheet_cells_reader(name).map_err(unreadable)?;
     let general = NumberFormat::of(None);
     let formats: Vec<_> = reader.styles().iter().map(|style| NumberFormat::of(style.number_format.as_ref())).collect();
-    let (mut sheet, mut row, mut titles) = (Sheet::default(), 0_u32, 0);
+    let mut sheet = Sheet::default();
+    let mut row = 0_u32;
+    let mut titles = 0;
     let mut currencies = BTreeMap::new();
     loop {
         let next = reader.next_cell_with_style_id().map_err(unreadable)?;

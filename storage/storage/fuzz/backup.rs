@@ -45,7 +45,8 @@ fn read(bytes: &[u8]) -> Result<(BackupManifest, Vec<BackupFrame>), BackupReadEr
 fn ended(frames: &[u8]) -> Vec<u8> {
     let mut whole = b"TWINBKUP\0\0\0\x01".to_vec();
     whole.extend_from_slice(frames);
-    let (mut count, mut rest) = (0_u64, frames);
+    let mut count = 0_u64;
+    let mut rest = frames;
     while let Some(([_, length @ ..], behind)) = rest.split_first_chunk::<5>() {
         let Some(behind) = behind.get(u32::from_be_bytes(*length) as usize..) else { break };
         (count, rest) = (count + 1, behind);

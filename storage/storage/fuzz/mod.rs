@@ -128,7 +128,8 @@ fn sum(frame: &mut [u8]) {
     if frame.len() < 48 || !frame.starts_with(b"TMjf") {
         return;
     }
-    let (items, body) = (number(frame, 40), number(frame, 44));
+    let items = number(frame, 40);
+    let body = number(frame, 44);
     let table = body.saturating_add(48);
     let end = items.saturating_mul(21).saturating_add(table);
     if end > frame.len() {

@@ -156,7 +156,8 @@ impl StorageBudgets {
     /// Admits alarms, like [`Self::admit`]: what they may use lies above what all others may.
     pub fn admit_alarms(&self, more_bytes: u64) -> Result<(), Backpressure> {
         let with_reserve = |max_bytes: u64| max_bytes.saturating_add(max_bytes / ALARM_HEADROOM_PART);
-        let (dirty_bytes_max, log_bytes_max) = (with_reserve(self.dirty_bytes_max), with_reserve(self.log_bytes_max()));
+        let dirty_bytes_max = with_reserve(self.dirty_bytes_max);
+        let log_bytes_max = with_reserve(self.log_bytes_max());
         self.admit_within(more_bytes, self.space.alarm_pressure(), dirty_bytes_max, log_bytes_max)
     }
 
@@ -170,7 +171,8 @@ impl StorageBudgets {
         if let Some(pressure) = disk {
             return Err(pressure);
         }
-        let (dirty, log) = (self.dirty_bytes(), self.log_bytes());
+        let dirty = self.dirty_bytes();
+        let log = self.log_bytes();
         if dirty.saturating_add(more_bytes) > dirty_bytes_max {
             return Err(Backpressure::Dirty { used_bytes: dirty, max_bytes: dirty_bytes_max });
         }

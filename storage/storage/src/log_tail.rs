@@ -53,7 +53,8 @@ impl LogTail {
     pub async fn next(&mut self) -> Result<Option<Vec<RowChange>>, LogTailError> {
         loop {
             if self.ready.is_empty() && !self.left.is_empty() {
-                let (from, to) = (self.left.start, self.left.end);
+                let from = self.left.start;
+                let to = self.left.end;
                 self.ready.extend(self.log.limited_get_log_entries(from, to).await?);
                 if self.ready.front().is_none_or(|first| first.log_id.index != from) {
                     return Err(io::Error::other(format!("entry {from} is missing")).into());

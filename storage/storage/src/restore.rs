@@ -77,7 +77,8 @@ impl fmt::Debug for Restorer {
 impl Restorer {
     /// Makes both files. They must not be there.
     pub fn create(options: StorageOptions) -> Result<Self, RestoreError> {
-        let (disk, needed_bytes) = (Arc::clone(&options.disk), options.first_start_bytes());
+        let disk = Arc::clone(&options.disk);
+        let needed_bytes = options.first_start_bytes();
         let free_bytes = || disk.free_bytes().ok().flatten();
         Ok(Self::make(options).map_err(|error| error.or_no_room(free_bytes, needed_bytes, true))?)
     }

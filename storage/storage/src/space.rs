@@ -83,7 +83,8 @@ impl DiskSpace {
 
     /// Why nothing may be proposed for want of room, if it is so; `reserve_bytes`: so much must be left.
     fn pressure_below(&self, reserve_bytes: u64) -> Option<Backpressure> {
-        let (waits, free_bytes) = (self.waits(), self.free_bytes.load(Ordering::Relaxed));
+        let waits = self.waits();
+        let free_bytes = self.free_bytes.load(Ordering::Relaxed);
         (waits || free_bytes < reserve_bytes).then(|| Backpressure::Disk {
             directory: self.disk.path(DataFileKind::State).parent().unwrap_or(Path::new(".")).to_path_buf(),
             // A write that found none knows better than the file system.

@@ -78,8 +78,10 @@ impl Storage {
     }
 
     fn make_log(&self, cell: CellId, stored: &StoredGroup, checkpointed: Arc<AtomicU64>) -> Arc<GroupLog> {
-        let (file, seal) = (Arc::clone(&self.log_file), self.log_seal.clone());
-        let (stats, budgets) = (Arc::clone(&self.stats), Arc::clone(&self.budgets));
+        let file = Arc::clone(&self.log_file);
+        let seal = self.log_seal.clone();
+        let stats = Arc::clone(&self.stats);
+        let budgets = Arc::clone(&self.budgets);
         Arc::new(GroupLog::new(cell, stored, checkpointed, file, seal, stats, budgets))
     }
 
@@ -225,6 +227,7 @@ impl Drop for Storage {
 }
 
 fn shut_down() -> StorageFailure {
-    let (file, cause) = (DataFileKind::State, "the storage is shut down".to_owned());
+    let file = DataFileKind::State;
+    let cause = "the storage is shut down".to_owned();
     StorageFailure { file, cause, damaged: false, no_room: false }
 }

@@ -55,7 +55,8 @@ impl ChecksumMismatch {
 
     /// Describes a page that does not have its sum, by its place in the group.
     pub(crate) fn of(file: &dyn StorageBackend, group: u64, at: usize, sums: &ChecksumBlock) -> Self {
-        let (page, block) = (page_within(group, at) / PAGE_BYTES, sums_at(group) / PAGE_BYTES);
+        let page = page_within(group, at) / PAGE_BYTES;
+        let block = sums_at(group) / PAGE_BYTES;
         // What cannot be read says nothing.
         let mut others = compare(file, group, sums).unwrap_or_default();
         others.retain(|(other, _)| *other != at);

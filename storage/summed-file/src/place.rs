@@ -54,7 +54,8 @@ pub(crate) const fn outer_len(len: u64) -> u64 {
 pub(crate) const fn inner_len(outer: u64) -> u64 {
     let behind_header = outer.saturating_sub(PAGE_BYTES);
     let group_bytes = (GROUP_PAGES + 1) * PAGE_BYTES;
-    let (groups, rest) = (behind_header / group_bytes, behind_header % group_bytes);
+    let groups = behind_header / group_bytes;
+    let rest = behind_header % group_bytes;
     outer - behind_header + groups * GROUP_PAGES * PAGE_BYTES + rest.saturating_sub(PAGE_BYTES)
 }
 

@@ -92,7 +92,8 @@ pub fn detect_utf_16(begin: &[u8]) -> Option<&'static encoding_rs::Encoding> {
         _ => {}
     }
     let zeros = |from: usize| begin.iter().skip(from).step_by(2).filter(|byte| **byte == 0).count();
-    let (high, low) = (zeros(0), zeros(1));
+    let high = zeros(0);
+    let low = zeros(1);
     let most = begin.len() / 4;
     match (high, low) {
         (0, low) if low > most => Some(UTF_16LE),

@@ -22,7 +22,8 @@ pub struct UncertainEncoding {
 /// Decodes a text that is not UTF-8, if it is clearly Western European.
 pub fn decode_western(bytes: &[u8]) -> Result<Cow<'_, str>, UncertainEncoding> {
     let lines = || (1..).zip(bytes.split(|byte| *byte == b'\n')).filter(|(_, line)| !line.is_ascii());
-    let (mut detector, mut room) = (EncodingDetector::new(Iso2022JpDetection::Deny), DETECTED_BYTES_MAX);
+    let mut detector = EncodingDetector::new(Iso2022JpDetection::Deny);
+    let mut room = DETECTED_BYTES_MAX;
     for (_, line) in lines() {
         let sample = &line[..line.len().min(room)];
         detector.feed(sample, false);
@@ -50,7 +51,9 @@ pub fn decode_western(bytes: &[u8]) -> Result<Cow<'_, str>, UncertainEncoding> {
 /// Has the text sequences that are rare in Western European languages, but that other code pages turn into?
 fn looks_garbled(text: &str) -> bool {
     let is_accented = |c: char| !c.is_ascii() && c.is_alphabetic() && !matches!(c, 'µ' | 'ª' | 'º');
-    let (mut first, mut second, mut accented_run) = (' ', ' ', 0);
+    let mut first = ' ';
+    let mut second = ' ';
+    let mut accented_run = 0;
     text.chars().any(|third| {
         accented_run = if is_accented(third) || matches!(third, '×' | '÷') { accented_run + 1 } else { 0 };
         let is_symbol = !second.is_ascii() && !second.is_alphabetic() && !"\u{a0}\u{ad}’‘´–—·×°®™…".contains(second);

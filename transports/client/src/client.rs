@@ -34,7 +34,8 @@ impl Client {
             // What it is instead is not shown: it may be another secret.
             return Err(Error::Invalid("the token must be one line of visible ASCII".to_owned()));
         }
-        let (nodes, retry_for) = (Arc::new(NodeSelector::new(options.urls.clone())), options.retry_for);
+        let nodes = Arc::new(NodeSelector::new(options.urls.clone()));
+        let retry_for = options.retry_for;
         Ok(Self { transport: Arc::new(Transport::new(options)), nodes, retry_for })
     }
 

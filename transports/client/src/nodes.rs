@@ -39,8 +39,12 @@ impl NodeSelector {
         mut send: impl FnMut(&str) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let bases = self.urls.as_slice();
-        let (count, first) = (bases.len(), self.current.load(Ordering::Relaxed));
-        let (mut reasons, mut any_sent, mut refusal, mut common_cause) = (Vec::new(), false, None, None);
+        let count = bases.len();
+        let first = self.current.load(Ordering::Relaxed);
+        let mut reasons = Vec::new();
+        let mut any_sent = false;
+        let mut refusal = None;
+        let mut common_cause = None;
         for index in (first..first + count).map(|index| index % count) {
             let cause = match send(&bases[index]) {
                 Err(Error::Unreachable { url, reason, cause, was_sent })
@@ -68,7 +72,8 @@ impl NodeSelector {
         if let Some(refusal) = refusal.filter(|_| reads || !any_sent) {
             return Err(refusal);
         }
-        let (url, cause) = (format!("any of {count} nodes"), common_cause.unwrap_or(Cause::Connection));
+        let url = format!("any of {count} nodes");
+        let cause = common_cause.unwrap_or(Cause::Connection);
         Err(Error::Unreachable { url, reason: reasons.join("; "), cause, was_sent: any_sent })
     }
 }

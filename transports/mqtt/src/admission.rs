@@ -61,7 +61,8 @@ pub(crate) async fn run<B: SessionBackend>(door: Arc<MqttServerState<B>>, stop: 
         }
         let connected = door.sites.connected();
         for some in connected.chunks(ADMISSIONS_AT_ONCE) {
-            let (now, master) = (door.options.clock.wall(), (door.options.master_key)());
+            let now = door.options.clock.wall();
+            let master = (door.options.master_key)();
             for (device, link) in some {
                 let ended =
                     link.admission().and_then(|of| of.ended(device, &*door.options.certificates, master.as_ref(), now));

@@ -161,7 +161,8 @@ pub(crate) fn call_answer(body: &[u8]) -> Result<Payload, Refusal> {
 /// adds, whose names begin with `$.`, as `system`. To a hub both are any bytes, and a device that gets a PUBACK forgets them: so nothing in them
 /// is refused.
 pub(crate) fn telemetry(body: &[u8], properties: &str) -> Payload {
-    let (mut own, mut system) = (Members::new(), Members::new());
+    let mut own = Members::new();
+    let mut system = Members::new();
     for pair in properties.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         // Some SDKs encode them only if asked to.

@@ -68,7 +68,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
     async fn azure_news(&mut self, is_first: bool) -> Result<Option<DesiredNotification>, DisconnectReason> {
         let delta = match self.asking.link.next_update(self.known) {
             Some(ops) => {
-                let (from, to) = (self.known, self.known.next());
+                let from = self.known;
+                let to = self.known.next();
                 DesiredDelta { from, to, snapshot: false, ops, renewed: Vec::new() }
             }
             None => match self.asking.ask(TwinCommand::ReadDelta { since: self.known }, 0).await? {

@@ -146,7 +146,8 @@ impl PacketDecoder {
 
     /// The packet at the beginning of the buffer. A CONNECT says which version all others have.
     fn decode(&mut self, head_len: usize, bytes: usize) -> Result<ClientPacket, FrameError> {
-        let (first, body) = (self.buffer[0], &self.buffer[head_len..bytes]);
+        let first = self.buffer[0];
+        let body = &self.buffer[head_len..bytes];
         if first != CONNECT {
             return match self.terms.version {
                 MqttVersion::Three => version3::decode(first, body),
@@ -163,7 +164,8 @@ impl PacketDecoder {
 
     /// Keeps the topic of a message that is too large.
     fn skip(&mut self, head_len: usize, bytes: usize) -> Result<Option<ClientPacket>, FrameError> {
-        let (first, topic_end) = (self.buffer[0], head_len + SKIPPED_TOPIC_BYTES_MAX);
+        let first = self.buffer[0];
+        let topic_end = head_len + SKIPPED_TOPIC_BYTES_MAX;
         // The CONNACK of MQTT 5 names the limit.
         let is_told = self.terms.version == MqttVersion::Five;
         if first >> 4 != 3 || is_told || self.bytes_max < PACKET_BYTES_MAX || bytes > SKIPPED_BYTES_MAX {
@@ -225,7 +227,8 @@ fn lengths(bytes: &[u8]) -> Result<Option<(usize, usize)>, FrameError> {
 }
 
 fn too_large(bytes: usize, max: usize) -> Refusal {
-    let (what, pointer) = ("the message".to_owned(), String::new());
+    let what = "the message".to_owned();
+    let pointer = String::new();
     Refusal::TooLarge { what, pointer, size_bytes: bytes as u64, limit_bytes: max as u64 }
 }
 

@@ -79,7 +79,8 @@ impl LoginContext<'_> {
         }
         match shown.ends_at.filter(|ends_at| *ends_at <= self.now) {
             Some(ended) => {
-                let (ended, now) = (rfc3339(ended), rfc3339(self.now));
+                let ended = rfc3339(ended);
+                let now = rfc3339(self.now);
                 Err(format!("the device's certificate expired at {ended} (this node's time is {now}): renew it"))
             }
             None => Ok(()),

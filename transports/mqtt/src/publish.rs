@@ -164,7 +164,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         body: StateBody,
         bytes: usize,
     ) -> Result<Result<(), Refusal>, DisconnectReason> {
-        let (sender, number) = (self.asking.sender.clone(), self.reports.next());
+        let sender = self.asking.sender.clone();
+        let number = self.reports.next();
         let taken = self.number(TwinCommand::State { sender, first: number, last: number, body }, bytes).await?;
         if taken.is_ok() {
             self.reports = number;
@@ -190,8 +191,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
         name: &str,
         payload: Payload,
     ) -> Result<Result<(), Refusal>, DisconnectReason> {
-        let (sender, seq) = (self.asking.sender.clone(), self.events.next());
-        let (boot, bytes) = (sender.stay.boot, payload.len());
+        let sender = self.asking.sender.clone();
+        let seq = self.events.next();
+        let boot = sender.stay.boot;
+        let bytes = payload.len();
         let taken = self
             .number(
                 TwinCommand::Event { sender, boot, seq, name: name.to_owned(), payload, provenance: <_>::default() },
@@ -206,7 +209,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> DeviceSession<S, B> {
 
     /// Commits an alarm.
     pub(crate) async fn alarm(&mut self, alarm: Alarm) -> Result<Result<(), Refusal>, DisconnectReason> {
-        let (sender, number, bytes) = (self.asking.sender.clone(), self.alarms.next(), compact_len(&alarm.payload));
+        let sender = self.asking.sender.clone();
+        let number = self.alarms.next();
+        let bytes = compact_len(&alarm.payload);
         let alarm = Some(Box::new(alarm));
         let taken = self
             .number(

@@ -46,7 +46,8 @@ pub(crate) async fn run<B: SessionBackend>(
             incoming.refuse();
             continue;
         };
-        let (door, stop) = (door.clone(), stop.clone());
+        let door = door.clone();
+        let stop = stop.clone();
         tasks.spawn(async move {
             let serve = async {
                 let place = coming.place().await;
@@ -65,7 +66,8 @@ pub(crate) async fn run<B: SessionBackend>(
 impl<B: SessionBackend> MqttServerState<B> {
     /// Serves a connection until it ends.
     async fn serve_quic(&self, incoming: Incoming, place: PreLoginSlot) {
-        let (peer, until) = (incoming.remote_address(), Instant::now() + CONNECT_TIMEOUT);
+        let peer = incoming.remote_address();
+        let until = Instant::now() + CONNECT_TIMEOUT;
         let opened = async {
             let connection = incoming.await?;
             let stream = connection.accept_bi().await?;
@@ -84,7 +86,8 @@ impl<B: SessionBackend> MqttServerState<B> {
             }
             Err(_) => return,
         };
-        let (stream, client) = (Box::new(tokio::io::join(recv, send)), client(&connection, peer));
+        let stream = Box::new(tokio::io::join(recv, send));
+        let client = client(&connection, peer);
         self.serve(PreLoginConnection { stream, client, is_sent_on: false, place, until }).await;
         // The last words get lost where the connection ends with the stream. The client closes it when it has read them.
         let _closed_or_late = timeout(LEAVE_TIMEOUT, connection.closed()).await;

@@ -26,7 +26,8 @@ impl<B: SessionBackend> MqttServerState<B> {
         nodes: &dyn DeviceRouting,
     ) {
         let PreLoginConnection { stream: mut wire, client, place, until, .. } = stranger;
-        let (peer, said) = (client.addr, wire.untaken().to_vec());
+        let peer = client.addr;
+        let said = wire.untaken().to_vec();
         let Ok(Some(ClientPacket::Connect(_))) = wire.take() else {
             return tracing::debug!(%peer, "MQTT connection did not start with a CONNECT packet");
         };
@@ -76,7 +77,8 @@ async fn carry(
     client: &mut (impl AsyncRead + AsyncWrite + Unpin),
     ForwardingConnection { stream, over }: ForwardingConnection,
 ) {
-    let ((mut from_client, mut to_client), (mut from_node, mut to_node)) = (split(client), split(stream));
+    let (mut from_client, mut to_client) = split(client);
+    let (mut from_node, mut to_node) = split(stream);
     let up = async {
         // How it ends is of no interest: the client has gone.
         let _ = copy(&mut from_client, &mut to_node).await;

@@ -29,7 +29,8 @@ impl<'a> SasToken<'a> {
     /// Reads a token. `None`: it is none.
     pub fn parse(token: &'a str) -> Option<Self> {
         let fields = token.strip_prefix(SCHEME)?.trim();
-        let (sent, ends) = (field(fields, "sr")?, field(fields, "se")?);
+        let sent = field(fields, "sr")?;
+        let ends = field(fields, "se")?;
         let signature = STANDARD.decode(url_decoded(field(fields, "sig")?)?).ok()?;
         let policy = match field(fields, "skn") {
             None | Some("") => None,

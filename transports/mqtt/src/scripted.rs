@@ -70,7 +70,8 @@ pub(crate) fn session<F: Fn(TwinCommand) -> Result<CommandAnswer, Refusal> + Sen
     let gateway = GatewayId { site: SiteId::default_site(), name: GatewayName::new("mqtt").unwrap() };
     let site = SiteGateway::new(gateway, OutboxId([7; 16]), Arc::new(Semaphore::new(0)));
     let (link, _) = site.enter(&lamp, ([10, 0, 0, 1], 1).into()).unwrap();
-    let (backend, sender) = (Arc::new(ScriptedBackend(answer)), site.sender(&link));
+    let backend = Arc::new(ScriptedBackend(answer));
+    let sender = site.sender(&link);
     let asking = TwinCommandSender { backend, device: lamp.clone(), link, sender };
     let silence_max = Duration::from_secs(60);
     let admission = LoginEvidence { key: None, credentials: DeviceCredentials::default(), token_ends_at: None };

@@ -134,7 +134,8 @@ impl<B: SessionBackend> MqttServerState<B> {
     /// The stream is boxed so that sessions are compiled once, not once each for TLS, WebSocket, QUIC and forwarded streams.
     pub(crate) async fn serve(&self, stranger: PreLoginConnection<Box<dyn ByteStream>>) {
         let PreLoginConnection { stream, client, is_sent_on, place, until } = stranger;
-        let (mut wire, peer) = (PacketStream::new(stream), client.addr);
+        let mut wire = PacketStream::new(stream);
+        let peer = client.addr;
         let begun = tokio::select! {
             () = place.evicted() => return self.made_room(peer),
             begun = timeout_at(until, wire.begun()) => begun,
@@ -168,7 +169,8 @@ impl<B: SessionBackend> MqttServerState<B> {
                 tracing::info!(%device, %peer, %refusal, "MQTT device connection refused");
                 self.count(denial);
                 if denial == ConnackFailure::Unauthorized {
-                    let (device, why) = (device.to_string(), refusal.to_string());
+                    let device = device.to_string();
+                    let why = refusal.to_string();
                     (self.options.on_happened)(MqttIncident::Refused { device, peer, why });
                 }
                 return wire.deny(denial).await;

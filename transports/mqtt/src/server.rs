@@ -84,8 +84,10 @@ impl MqttServer {
         }
         let bound =
             |(listener, _): &(TcpListener, PortProtocols)| listener.local_addr().map_err(|cause| (options.addr, cause));
-        let (addr, https_addr) = (bound(&listeners[0])?, listeners.get(1).map(bound).transpose()?);
-        let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
+        let addr = bound(&listeners[0])?;
+        let https_addr = listeners.get(1).map(bound).transpose()?;
+        let stop = CancellationToken::new();
+        let tasks = TaskTracker::new();
         let door = Arc::new(MqttServerState {
             addr,
             sites: SiteGateways::new(backend.clone()),
@@ -159,7 +161,9 @@ fn serve_sent_on<B: SessionBackend>(
 ) -> ForwardedDeviceHandler {
     let runtime = Handle::current();
     ForwardedDeviceHandler(Arc::new(move |stream, client| {
-        let (door, stop, unauthenticated) = (door.clone(), stop.clone(), unauthenticated.clone());
+        let door = door.clone();
+        let stop = stop.clone();
+        let unauthenticated = unauthenticated.clone();
         let serve = async move {
             // The other node keeps as many at most that wait for an answer.
             let Some(coming) = unauthenticated.come(client.addr.ip()).await else { return door.made_room(client.addr) };
@@ -244,7 +248,9 @@ impl<B: SessionBackend> AcceptLoop<B> {
                 self.door.made_room(peer);
                 continue;
             };
-            let (door, port, stop) = (self.door.clone(), self.port.clone(), self.stop.clone());
+            let door = self.door.clone();
+            let port = self.port.clone();
+            let stop = self.stop.clone();
             self.tasks.spawn(async move {
                 let serve = async {
                     let place = coming.place().await;

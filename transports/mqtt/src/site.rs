@@ -179,7 +179,8 @@ impl Downlink for SiteGateway {
 
     fn close(&self, code: &'static str, message: &str) {
         let (links, clients) = {
-            let (mut links, mut clients) = (self.links.lock(), self.clients.lock());
+            let mut links = self.links.lock();
+            let mut clients = self.clients.lock();
             self.closed.cancel();
             (std::mem::take(&mut *links), std::mem::take(&mut *clients))
         };

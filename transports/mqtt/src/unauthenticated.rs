@@ -163,7 +163,8 @@ impl Drop for PreLoginQueueTicket {
 impl PreLoginLimiter {
     /// Creates a limiter with `max` slots and a queue of `waiting_max`.
     pub(crate) fn new(max: usize, waiting_max: usize) -> Self {
-        let (kept, first) = (Mutex::default(), tokio::sync::Mutex::default());
+        let kept = Mutex::default();
+        let first = tokio::sync::Mutex::default();
         Self(Arc::new(PreLoginLimiterInner {
             max,
             waiting_max,
@@ -225,7 +226,8 @@ impl PreLoginLimiter {
             }
         }
         kept.last += 1;
-        let (number, evicted) = (kept.last, CancellationToken::new());
+        let number = kept.last;
+        let evicted = CancellationToken::new();
         kept.by_age.insert(number, PreLoginEntry { source, since: now, evicted: evicted.clone() });
         kept.by_source.add(source);
         Ok(PreLoginSlot { number, all: self.clone(), evicted })

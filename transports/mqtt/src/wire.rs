@@ -200,7 +200,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PacketStream<S> {
 
     async fn send(&mut self, packet: Result<VarBytes, Error>) -> Result<(), DisconnectReason> {
         let packet = packet.map_err(FrameError::from)?;
-        let (bytes, max) = (packet.as_ref().len(), self.terms().packet_bytes_max);
+        let bytes = packet.as_ref().len();
+        let max = self.terms().packet_bytes_max;
         if bytes > max {
             return Err(DisconnectReason::Forbidden(format!(
                 "a response of {bytes} bytes exceeds the client's maximum packet size of {max}"

@@ -181,7 +181,8 @@ impl SinkClient {
             request = request.header(header::AUTHORIZATION, format!("{scheme} {credentials}"));
         }
         if let (SinkFormat::Webhook, Some(_), [delivery]) = (self.format, &self.target.secret, batch) {
-            let (id, timestamp_s) = (delivery.id(), self.clock.wall().get().div_euclid(1000));
+            let id = delivery.id();
+            let timestamp_s = self.clock.wall().get().div_euclid(1000);
             let signature = sign(&self.target, &id, timestamp_s, &body).unwrap_or_default();
             request = request
                 .header("webhook-id", id)

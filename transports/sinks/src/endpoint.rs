@@ -144,7 +144,8 @@ impl Endpoint {
     /// The user name and password in the URL.
     pub(crate) fn credentials(&self) -> Option<(String, String)> {
         let decoded = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
-        let (user, password) = (self.url.username(), self.url.password());
+        let user = self.url.username();
+        let password = self.url.password();
         (!user.is_empty() || password.is_some()).then(|| (decoded(user), decoded(password.unwrap_or_default())))
     }
 

@@ -169,7 +169,8 @@ impl NodeCertificates {
                 "ca.pem has changed: gateways that trust only the previous CA cannot connect until they get new credentials"
             );
         }
-        let (quic_sha256, rest_sha256) = (self.quic.fingerprint(), self.rest_certificate().fingerprint());
+        let quic_sha256 = self.quic.fingerprint();
+        let rest_sha256 = self.rest_certificate().fingerprint();
         Ok(ReloadedCertificates { ca_changed, quic_sha256, rest_sha256 })
     }
 

@@ -176,7 +176,9 @@ record! {
 impl Alarm {
     /// Creates an open alarm.
     pub fn new(number: u64, source: AlarmSource, name: String, severity: Severity, opened_at: WallTime) -> Self {
-        let (details, acknowledged, cleared) = (Value::Null, None, None);
+        let details = Value::Null;
+        let acknowledged = None;
+        let cleared = None;
         Self {
             number,
             source,

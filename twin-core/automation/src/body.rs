@@ -15,7 +15,9 @@ pub fn invalid(pointer: impl Into<String>, message: impl Into<String>) -> Refusa
 
 /// The refusal of a body whose member at `pointer` exceeds a limit.
 pub fn beyond(pointer: impl Into<String>, limit: usize, message: impl Into<String>) -> Refusal {
-    let (pointer, message, limit) = (pointer.into(), message.into(), Some(limit as u64));
+    let pointer = pointer.into();
+    let message = message.into();
+    let limit = Some(limit as u64);
     RuleViolation { code: "limit".to_owned(), pointer, message, limit }.into()
 }
 
@@ -83,7 +85,8 @@ impl<'a> Body<'a> {
 
     /// Reads a duration, in milliseconds.
     pub fn duration_ms(&self, name: &str, range: RangeInclusive<u64>) -> Result<Option<u64>, Refusal> {
-        let (least, most) = (duration_text::write(*range.start()), duration_text::write(*range.end()));
+        let least = duration_text::write(*range.start());
+        let most = duration_text::write(*range.end());
         let expected = format!("a duration from {least} to {most}, such as \"5m\" or \"PT5M\" for five minutes");
         self.read(name, &expected, |value| duration_text::parse(value.as_str()?).filter(|ms| range.contains(ms)))
     }

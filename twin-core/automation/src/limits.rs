@@ -238,7 +238,8 @@ const ENTRY_BYTES: usize = 1024 * 1024;
 
 // A proposal above an entry's size would break the chain. These are the three largest turns.
 const _: () = {
-    let (head_and_hot, other_rows) = (150 * 1024, 130 * 1024);
+    let head_and_hot = 150 * 1024;
+    let other_rows = 130 * 1024;
     // A large event: committed alone, and its rules are deferred.
     let items_without_payload = (SINKS_MAX + 1) * RECORD_BYTES;
     assert!(EVENT_BYTES_MAX + head_and_hot + AGENDA_BYTES + items_without_payload < ENTRY_BYTES);

@@ -70,7 +70,8 @@ fn patch(bytes: &[u8]) {
 /// A section as JSON, a zero, and a report over it as it came: where it is merged into the stored bytes, they are those of the tree.
 fn report(bytes: &[u8]) {
     let Some(zero) = bytes.iter().position(|byte| *byte == 0) else { return };
-    let (section, ops) = (&bytes[..zero], &bytes[zero + 1..]);
+    let section = &bytes[..zero];
+    let ops = &bytes[zero + 1..];
     let Ok(value) = parse(section, "section") else { return };
     let replace = vec![Op::Replace { path: Path::root(), value }];
     let mut tree = Reported::new(Version::new(1), WallTime::new(0));
@@ -117,7 +118,9 @@ fn rows(bytes: &[u8]) {
 
 /// Every way to read a single field ends.
 fn read_fields(rows: &TwinRows) {
-    let (head, hot, desired) = (rows.head.as_deref(), rows.hot.as_deref(), rows.desired.as_deref());
+    let head = rows.head.as_deref();
+    let hot = rows.hot.as_deref();
+    let desired = rows.desired.as_deref();
     let stored = StoredTwin { head, hot, desired };
     let _ = (stored.site(), stored.incarnation(), stored.gateway(), stored.heard_at(), stored.notes());
     let _absent = stored.view().map(|view| read_all(&view));

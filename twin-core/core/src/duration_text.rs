@@ -46,7 +46,8 @@ fn sum(mut text: &str, units: &[(char, u64)]) -> Option<u64> {
 
 /// Formats milliseconds as whole seconds.
 pub fn write(ms: u64) -> String {
-    let (days, seconds) = (ms / DAY_MS, ms % DAY_MS / 1000);
+    let days = ms / DAY_MS;
+    let seconds = ms % DAY_MS / 1000;
     let parts = [(seconds / 3600, 'H'), (seconds / 60 % 60, 'M'), (seconds % 60, 'S')];
     let parts: Vec<String> = parts.iter().filter(|(n, _)| *n > 0).map(|(n, unit)| format!("{n}{unit}")).collect();
     let time = parts.concat();

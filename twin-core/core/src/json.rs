@@ -127,7 +127,8 @@ pub fn parse(bytes: &[u8], what: &'static str) -> Result<Value, JsonError> {
         Err(error) => {
             let message = strip_position(&error.to_string());
             let twice = if message == MEMBER_TWICE { scan::first_duplicate(text) } else { None };
-            let (line, column) = (error.line(), error.column());
+            let line = error.line();
+            let column = error.column();
             Err(match (twice, scan::first_bad_number(text, Some(offset_of(text, line, column)))) {
                 (Some(pointer), _) => JsonError::Duplicate { what, pointer },
                 (None, Some(bad)) => bad.into_error(what),

@@ -81,7 +81,8 @@ impl LaterWrites {
         if self.0.is_empty() && paths.is_empty() {
             return false;
         }
-        let (before, is_tag) = (self.clone(), kind == SectionKind::Tags);
+        let before = self.clone();
+        let is_tag = kind == SectionKind::Tags;
         self.0.retain(|record| write.open.is_concerned_by(record.order));
         if let Some(order) = write.recorded() {
             self.0.extend(paths.into_iter().map(|path| LaterWrite { is_tag, path, order }));

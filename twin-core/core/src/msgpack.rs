@@ -49,7 +49,8 @@ pub struct MsgpackReader<'a> {
 
 /// Bytes of a scalar by its marker; 0 where the marker does not say. A table, since a branch on the types of a document's values is mispredicted.
 const SCALAR_BYTES: [u8; 256] = {
-    let (mut table, mut marker) = ([0; 256], 0);
+    let mut table = [0; 256];
+    let mut marker = 0;
     while marker < table.len() {
         table[marker] = match marker as u8 {
             0x00..=0x7f | 0xc0 | 0xc2 | 0xc3 | 0xe0..=0xff => 1,

@@ -182,7 +182,8 @@ impl PackedReport {
         let mut paths = Vec::with_capacity(effective.count());
         let mut ops = Vec::with_capacity(self.ops.len());
         write_marker(rmp::encode::write_array_len(&mut ops, effective.count() as u32));
-        let (mut cursor, mut at) = (self.cursor(), 0);
+        let mut cursor = self.cursor();
+        let mut at = 0;
         while let Some((path, op)) = cursor.next_op() {
             if effective.has(at) {
                 write_op(&mut ops, paths.len() as u32, op);

@@ -56,7 +56,8 @@ impl<S: PropertyMetadata> Section<S> {
     }
 
     fn from_root(version: Version, updated: WallTime, root: SectionTreeObject<S>) -> Self {
-        let (size_bytes, nodes) = (root.compact_len(), root.node_count());
+        let size_bytes = root.compact_len();
+        let nodes = root.node_count();
         Self { version, updated, root, size_bytes, nodes }
     }
 

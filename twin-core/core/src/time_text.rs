@@ -18,7 +18,8 @@ pub(crate) fn rfc3339_bytes(time: WallTime) -> [u8; 24] {
     let ms = time.get().clamp(first_ms, last_ms);
     let (year, month, day) = civil_from_days(ms.div_euclid(DAY_MS));
     let in_day_ms = ms.rem_euclid(DAY_MS);
-    let (seconds, millis) = (in_day_ms / 1000, in_day_ms % 1000);
+    let seconds = in_day_ms / 1000;
+    let millis = in_day_ms % 1000;
     let mut text = *b"0000-00-00T00:00:00.000Z";
     for (number, from, digits) in [
         (year, 0, 4),
@@ -44,7 +45,9 @@ pub fn parse_time(text: &str) -> Option<WallTime> {
     let (date, time) = text.split_once(['T', 't', ' ']).map_or((text, None), |(date, time)| (date, Some(time)));
     let (year, rest) = date.split_once('-')?;
     let (month, day) = rest.split_once('-')?;
-    let (year, month, day) = (digits(year, 4)?, digits(month, 2)?, digits(day, 2)?);
+    let year = digits(year, 4)?;
+    let month = digits(month, 2)?;
+    let day = digits(day, 2)?;
     let days = days_from_civil(year, month, day);
     if civil_from_days(days) != (year, month, day) {
         return None;
@@ -56,7 +59,8 @@ pub fn parse_time(text: &str) -> Option<WallTime> {
 /// `18:00:00.123+01:00`, in milliseconds since midnight in UTC.
 fn time_of_day_ms(text: &str) -> Option<i64> {
     let minutes = |hours: &str, minutes: &str| {
-        let (hours, minutes) = (digits(hours, 2)?, digits(minutes, 2)?);
+        let hours = digits(hours, 2)?;
+        let minutes = digits(minutes, 2)?;
         (hours < 24 && minutes < 60).then_some(hours * 60 + minutes)
     };
     let (clock, offset) = match text.strip_suffix(['Z', 'z']) {

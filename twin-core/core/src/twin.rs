@@ -230,7 +230,8 @@ impl Twin {
                     let is_first = changed.contains(RowKind::Home);
                     Box::new(NewHistoryEntry { incarnation: life.head.incarnation, is_first, entry })
                 });
-                let (delete_floor, fleet_step) = (None, None);
+                let delete_floor = None;
+                let fleet_step = None;
                 StepResult { answer: Ok(answer), changed, events, delete_floor, registered, fleet_step, will, history }
             }
             Err(refusal) => refused(refusal),

@@ -31,7 +31,8 @@ impl ArithmeticOperator {
             Scalar::Float(number) => Some(number),
             _ => None,
         };
-        let (left, right) = (float(left)?, float(right)?);
+        let left = float(left)?;
+        let right = float(right)?;
         let result = match self {
             Self::Add => left + right,
             Self::Subtract => left - right,

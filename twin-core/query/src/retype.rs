@@ -19,7 +19,8 @@ pub fn retyped_conditions(condition: &str) -> Vec<String> {
     };
     let changes: Vec<_> = tokens(condition).unwrap_or_default().iter().filter_map(retyped).collect();
     let apply = |changes: &[(usize, usize, String)]| {
-        let (mut text, mut done) = (String::new(), 0);
+        let mut text = String::new();
+        let mut done = 0;
         for (from, to, replacement) in changes {
             text.extend([source(done, *from).as_str(), replacement]);
             done = *to;

@@ -174,7 +174,8 @@ impl CellHandle {
         let Some(site) = makes_in(&given.command) else { return self.submit_to_grain(twin, given) };
         let registry = &self.node.registry;
         let claim = registry.claim(twin).and_then(|claim| {
-            let (placed, own) = (registry.placed(&site)?, self.directory.placed(&site)?);
+            let placed = registry.placed(&site)?;
+            let own = self.directory.placed(&site)?;
             Ok(claim.filter(|claim| claim_rules::further_may_make(claim, &site, placed.as_ref(), own.as_ref())))
         });
         match claim {
@@ -203,7 +204,8 @@ impl CellHandle {
     fn wait_for_claim(&self, twin: &TwinId, given: SubmittedCommand) {
         let Some(site) = makes_in(&given.command) else { return self.submit_to_grain(twin, given) };
         if self.waiting_for_claims.wait(twin, site, given) {
-            let (this, lead) = (self.clone(), self.lead_epoch());
+            let this = self.clone();
+            let lead = self.lead_epoch();
             self.node.tasks.spawn(async move { this.request_pending_claims(lead).await });
         }
     }
@@ -352,7 +354,8 @@ impl CellHandle {
             further.iter().try_for_each(|holder| registry.check_takes_sites(*holder).map_err(|_| owner_changed()))?;
         }
         for (at, holder, asked_at) in passing {
-            let (placed, latest_move) = (registry.placed(&holder)?, registry.latest_move(&holder)?);
+            let placed = registry.placed(&holder)?;
+            let latest_move = registry.latest_move(&holder)?;
             if !claim_rules::may_pass_on(asked_at, claim_rules::settled_epoch(placed.as_ref(), latest_move.as_ref())) {
                 claimed[at] = Err(is_being_granted(&wanted[at].0));
             }

@@ -38,7 +38,8 @@ impl CellHandle {
 
     async fn stored_history(&self, twin: &TwinId, limit: Option<&SiteId>) -> Result<FoundHistory, Refusal> {
         self.check_site(limit)?;
-        let (reader, twin) = (self.store.reader().clone(), twin.clone());
+        let reader = self.store.reader().clone();
+        let twin = twin.clone();
         let found = run_blocking(move || read_histories(&reader, std::iter::once(&twin))).await?.pop().flatten();
         Ok(found.filter(|(site, _)| limit.is_none_or(|own| own == site)))
     }

@@ -48,7 +48,8 @@ pub(crate) fn page(cell: &Cell, query: &TwinQuery, group: Option<&SiteGroup>) ->
     let (keys, has_more) = scanned.map_err(|error| unreadable(&error))?;
     let listed: Vec<(SiteId, TwinId)> =
         keys.iter().map(|key| site_twin::decode(key).map_err(|error| unreadable(&error))).collect::<Result<_, _>>()?;
-    let (mut twins, mut bytes) = (Vec::<TwinDocument>::with_capacity(limit), 0);
+    let mut twins = Vec::<TwinDocument>::with_capacity(limit);
+    let mut bytes = 0;
     for some in listed.chunks(LIST_LOADED_TWINS) {
         let ids: Vec<TwinId> = some.iter().map(|(_, twin)| twin.clone()).collect();
         for twin in load_many(cell.reader(), &ids)? {

@@ -39,7 +39,8 @@ impl MethodCall {
     }
 
     fn command(&self) -> TwinCommand {
-        let (method, payload) = (self.method.clone(), self.payload.clone());
+        let method = self.method.clone();
+        let payload = self.payload.clone();
         TwinCommand::CallMethod { method, payload, timeout_ms: self.timeout_ms() }
     }
 }
@@ -108,7 +109,8 @@ impl CellHandle {
             CallerRole::UnderWay(outcome) => (outcome, true),
             CallerRole::First(place) => {
                 let outcome = place.outcome();
-                let (this, twin) = (self.clone(), twin.clone());
+                let this = self.clone();
+                let twin = twin.clone();
                 self.node.tasks.spawn(async move {
                     let ended = this.run_keyed_call(&twin, call, once).await;
                     place.complete(ended);

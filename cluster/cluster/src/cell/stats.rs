@@ -46,7 +46,8 @@ pub struct ClusterStats {
 impl CellHandle {
     /// Counters and levels.
     pub fn stats(&self) -> ClusterStats {
-        let (counters, commits) = (&self.counters, &self.commits);
+        let counters = &self.counters;
+        let commits = &self.commits;
         let read = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
         ClusterStats {
             grains_active: self.store.grains().active() as u64,

@@ -169,7 +169,8 @@ impl CellHandle {
     async fn count_pages(&self, count: CountPage, mut counts: CountsBySite) -> Result<CountsBySite, Refusal> {
         let mut after: Option<Bytes> = None;
         loop {
-            let (cell, clock) = (self.clone(), self.node.clock.clone());
+            let cell = self.clone();
+            let clock = self.node.clock.clone();
             let page = tokio::task::spawn_blocking(move || {
                 let begun = clock.monotonic();
                 let next = count(&cell, &mut counts, after.as_deref(), clock.wall())?;

@@ -29,7 +29,8 @@ impl NodeHandle {
     /// [`Refusal::Unavailable`]: the registry's copy cannot be read.
     pub async fn round_trips(&self) -> Result<Vec<RoundTrip>, Refusal> {
         let Some(peers) = &self.peers else { return Ok(Vec::new()) };
-        let (members, silences) = (self.registry.node_table().members()?, peers.silences());
+        let members = self.registry.node_table().members()?;
+        let silences = peers.silences();
         let mut asked = Vec::new();
         for member in &members {
             let is_here = member.replica == peers.replica();
@@ -57,7 +58,8 @@ impl NodeHandle {
     /// Asks the other nodes for their wall clocks. A node that is offline or slow is left out.
     pub(crate) async fn other_wall_clocks(&self) -> Result<Vec<WallTime>, Refusal> {
         let Some(peers) = &self.peers else { return Ok(Vec::new()) };
-        let (members, silences) = (self.registry.node_table().members()?, peers.silences());
+        let members = self.registry.node_table().members()?;
+        let silences = peers.silences();
         let is_online = |replica: &_| silences.get(replica).is_some_and(|silence| *silence < AWAY_AFTER);
         let others = members.iter().map(|member| member.replica).filter(|replica| *replica != peers.replica());
         let ask = async |replica| {
@@ -70,7 +72,8 @@ impl NodeHandle {
     /// This node's round trips, by the other node's name. A connection outlives its node for a while, so silent nodes are left out.
     pub(crate) fn round_trips_from_here(&self) -> Result<Vec<(String, Duration)>, Refusal> {
         let Some(peers) = &self.peers else { return Ok(Vec::new()) };
-        let (members, silences) = (self.registry.node_table().members()?, peers.silences());
+        let members = self.registry.node_table().members()?;
+        let silences = peers.silences();
         let heard = members
             .into_iter()
             .filter(|member| silences.get(&member.replica).is_some_and(|silence| *silence < AWAY_AFTER));

@@ -60,7 +60,8 @@ impl NodeHandle {
         // 1. The socket for other nodes, and their word on whether this disk may take part.
         let peers = bind_peers(&options, number, &roster)?;
         let replicas = peers.as_ref().map(|peers| peers.of_group(FIRST_CELL));
-        let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
+        let tasks = TaskTracker::new();
+        let stop = CancellationToken::new();
         // A start that fails leaves nothing behind.
         let unwind = stop.clone().drop_guard();
         let asked = match &peers {
@@ -172,7 +173,8 @@ impl NodeHandle {
     #[boxed_future]
     async fn start_as_sole_voter(&self, asked: bool) -> Result<(), StartError> {
         self.first_cell().until_leading().await;
-        let (directory, commits) = (&self.first.directory, &self.first.commits);
+        let directory = &self.first.directory;
+        let commits = &self.first.commits;
         let SharedNodeState { options, clock, budgets, .. } = &**self;
         let storage = self.storage.lock().take();
         if let Some(storage) = &storage {
@@ -189,7 +191,8 @@ impl NodeHandle {
         let name = options.node_name.as_deref().unwrap_or(NODE_NAME_DEFAULT);
         let found = || directory.found(name, || new_cluster(&*options.random));
         once_there_is_room(budgets, found).await.map_err(StartError::Founding)?;
-        let (me, life) = (self.membership.own_member(), leading_bytes(&random_bytes(&*options.random)));
+        let me = self.membership.own_member();
+        let life = leading_bytes(&random_bytes(&*options.random));
         once_there_is_room(budgets, || {
             directory.node_table().settle(&me, &self.membership.own.features, life, clock.wall())
         })
@@ -229,7 +232,8 @@ impl NodeHandle {
             tasks.spawn(membership.clone().tell_condition());
             tasks.spawn(membership.clone().tell_people());
             if let Some(stats) = self.storage.lock().as_ref().map(Storage::stats) {
-                let (budgets, runtime) = (budgets.clone(), tokio::runtime::Handle::current());
+                let budgets = budgets.clone();
+                let runtime = tokio::runtime::Handle::current();
                 let node = Arc::downgrade(&self.first.node);
                 let further_cells = Arc::new(move || {
                     let parts = node.upgrade().map(|node| node.further_cells.lock().clone()).unwrap_or_default();
@@ -326,8 +330,8 @@ pub(crate) fn random_bytes(random: &dyn SecureRandom) -> [u8; 24] {
 
 fn new_cluster(random: &dyn SecureRandom) -> ClusterRow {
     let bytes = random_bytes(random);
-    let (cluster_id, product_key) =
-        (u128::from_be_bytes(leading_bytes(&bytes)), u64::from_be_bytes(leading_bytes(&bytes[16..])));
+    let cluster_id = u128::from_be_bytes(leading_bytes(&bytes));
+    let product_key = u64::from_be_bytes(leading_bytes(&bytes[16..]));
     ClusterRow {
         cluster_id: format!("{cluster_id:032x}"),
         product_key: format!("pk-{product_key:016x}"),
@@ -379,7 +383,8 @@ impl CellHandle {
 
     /// Keeps the cell's grains, sessions and role in order while the node runs.
     fn serve(&self, roster: Arc<MemberRoster>) -> Result<(), StartError> {
-        let (tasks, stop) = (&self.node.tasks, &self.stop);
+        let tasks = &self.node.tasks;
+        let stop = &self.stop;
         tasks.spawn(trim_grains(self.store.clone(), stop.clone()));
         self.spawn_until_stopped(self.sites().end_old_keys());
         tasks.spawn(self.route.keep_role(self.raft_at_start()?, roster, self.hosts.serves(), stop.clone()));
@@ -388,7 +393,8 @@ impl CellHandle {
 
     /// Does what each new leader of the cell has to do, and looks how old this node's copy of it is.
     fn start_leader_tasks(&self, raft: Raft) {
-        let (tasks, stop) = (&self.node.tasks, &self.stop);
+        let tasks = &self.node.tasks;
+        let stop = &self.stop;
         tasks.spawn(self.sites().clone().resume_deletions_when_leading());
         for hooks in self.node.options.features.iter() {
             let run = hooks.lead;

@@ -12,7 +12,8 @@ impl NodeHandle {
     /// Keeps this node's zone in its row of the registry. A leader of an earlier release drops the zone whenever it writes that row.
     pub(crate) async fn announce_zone(self) {
         let node = &self;
-        let (me, zone) = (node.membership.own.replica, node.options.zone.as_ref().map_or("", Zone::as_str));
+        let me = node.membership.own.replica;
+        let zone = node.options.zone.as_ref().map_or("", Zone::as_str);
         loop {
             let nodes = node.registry.node_table().nodes().unwrap_or_default();
             let row_of = |replica| nodes.iter().map(|(_, row)| row).find(|row| row.replica == replica);

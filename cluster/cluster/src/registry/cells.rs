@@ -44,7 +44,8 @@ impl RegistryHandle {
     pub async fn cells(&self) -> Result<Vec<CellView>, Refusal> {
         self.node.first_cell().committed_before().await?;
         let registry = &self.node.registry;
-        let (members, sites) = (registry.node_table().members()?, registry.sites_by_cell()?);
+        let members = registry.node_table().members()?;
+        let sites = registry.sites_by_cell()?;
         let name = |replica: ReplicaId| members.iter().find(|member| member.replica == replica).map(|m| m.name.clone());
         let away = self.offline_nodes()?;
         let view = |row: CellRow| {
@@ -181,7 +182,8 @@ impl RegistryHandle {
 
     /// The nodes within a zone as candidates for a vote in a further cell, with their names.
     pub(crate) fn candidates(&self, within: &str) -> Result<Vec<(String, VoterCandidate)>, Refusal> {
-        let (cells, nodes) = (self.node.registry.cells()?, self.node.registry.node_table().nodes()?);
+        let cells = self.node.registry.cells()?;
+        let nodes = self.node.registry.node_table().nodes()?;
         let candidates = nodes.into_iter().filter(|(_, row)| is_within(&row.zone, within)).map(|(_, row)| {
             let votes = cells.iter().filter(|cell| cell.voters.contains(&row.replica)).count();
             (row.name, VoterCandidate { replica: row.replica, zone: row.zone, votes })

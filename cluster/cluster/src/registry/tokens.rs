@@ -61,7 +61,8 @@ impl RegistryHandle {
                 _ => drop(self.node.first_cell().sites().open_site(site).await?),
             }
         }
-        let (now, random) = (self.node.clock.wall(), &*self.node.options.random);
+        let now = self.node.clock.wall();
+        let random = &*self.node.options.random;
         self.node.registry.token_store().make_token(wanted, now, random, once).await
     }
 
@@ -72,14 +73,16 @@ impl RegistryHandle {
 
     /// Makes a token for the console that may do what this one may, and ends with it. Its text is in the answer and nowhere else.
     pub async fn add_console_token(&self, admin: &AuthenticatedAdmin) -> Result<NewToken, TokenError> {
-        let (now, random) = (self.node.clock.wall(), &*self.node.options.random);
+        let now = self.node.clock.wall();
+        let random = &*self.node.options.random;
         self.node.registry.token_store().make_console_token(admin, now, random).await
     }
 
     /// All tokens, by name.
     pub async fn tokens(&self) -> Result<Vec<TokenView>, Refusal> {
         self.node.registry.confirm_committed().await?;
-        let (registry, now) = (self.node.registry.clone(), self.node.clock.wall());
+        let registry = self.node.registry.clone();
+        let now = self.node.clock.wall();
         run_blocking(move || registry.token_store().token_views(now)).await
     }
 

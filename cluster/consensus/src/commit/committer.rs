@@ -414,7 +414,8 @@ impl<H: LeadershipHooks> Committer<H> {
             None => self.propose(entry, leader).await?,
         };
         let now = tokio::time::Instant::now();
-        let (deadline, look_at) = (now + COMMIT_DEADLINE, now + DISK_FULL_ANSWER_AFTER);
+        let deadline = now + COMMIT_DEADLINE;
+        let look_at = now + DISK_FULL_ANSWER_AFTER;
         in_flight.push_back(InFlightEntry { outcome, deadline, look_at, newest, commits, confirms });
         self.counters.entries_in_flight.store(in_flight.len() as u64, Ordering::Relaxed);
         Ok(bytes)

@@ -101,7 +101,8 @@ impl RaftGroup {
         let ReplicaOptions { files, budgets, name, replica, founders, peers, start_committer } = options;
         let failed = |error: &dyn std::fmt::Display| GroupError { group: name.clone(), cause: error.to_string() };
         let config = Arc::new(config(&name, peers.is_some()).validate().map_err(|error| failed(&error))?);
-        let (log, log_budget) = (files.log.clone(), files.log.budget());
+        let log = files.log.clone();
+        let log_budget = files.log.budget();
         let store = log.clone();
         let raft = Raft::new(replica, config, ReplicaClientFactory(peers.clone()), files.log, files.state_machine);
         let raft = match &peers {

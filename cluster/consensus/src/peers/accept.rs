@@ -71,7 +71,8 @@ impl PeerLinks {
             let links = self.side_links(*carries);
             links.is_some_and(|links| links.are_begun(&incoming))
         });
-        let (peers, remote) = (self.clone(), incoming.remote_address());
+        let peers = self.clone();
+        let remote = incoming.remote_address();
         let serving = async move {
             let links = side.and_then(|carries| peers.side_links(carries));
             // TLS may refuse the first packet already.
@@ -124,7 +125,8 @@ impl PeerLinks {
             .and_then(|_| export(&connection).ok());
         self.inner.to_itself.lock().extend(own);
         while let Ok((send, recv)) = connection.accept_bi().await {
-            let (peers, remote) = (self.clone(), connection.remote_address());
+            let peers = self.clone();
+            let remote = connection.remote_address();
             tokio::spawn(async move {
                 if let Err(error) = peers.answer((key, remote), is_ours, send, recv).await {
                     tracing::debug!(%remote, %error, "stream from peer node ended early");

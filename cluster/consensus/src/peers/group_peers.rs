@@ -29,7 +29,8 @@ pub(super) struct ReplicationState {
 
 impl Default for ReplicationState {
     fn default() -> Self {
-        let (copies, acknowledged) = (SnapshotTransfers::default(), AcknowledgedIndexes::default());
+        let copies = SnapshotTransfers::default();
+        let acknowledged = AcknowledgedIndexes::default();
         Self { raft: OnceLock::new(), shed_below: watch::Sender::new(0), copies, acknowledged, fence: Mutex::default() }
     }
 }

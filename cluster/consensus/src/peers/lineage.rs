@@ -46,7 +46,8 @@ impl PeerLinks {
         peer: &str,
         look: impl FnOnce(&Self, &Connection) -> T + Send + 'static,
     ) -> io::Result<(PeerPresence, T)> {
-        let (peers, peer) = (self.clone(), peer.to_owned());
+        let peers = self.clone();
+        let peer = peer.to_owned();
         let asking = self.on_threads(async move {
             let connection = peers.connect_to(&peer).await?;
             let (mut send, mut recv) = connection.open_bi().await?;

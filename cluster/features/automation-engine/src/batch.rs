@@ -328,8 +328,8 @@ impl<'a> Batch<'a> {
         if self.rows.is_empty() && self.tracked.is_empty() && self.queues.is_empty() && self.clocks.is_empty() {
             drop(sender.send(Ok(())));
         } else {
-            let (lead, mut done) =
-                (&self.runtime.lead, Some(CommitCallback::call(move |result| drop(sender.send(result)))));
+            let lead = &self.runtime.lead;
+            let mut done = Some(CommitCallback::call(move |result| drop(sender.send(result))));
             self.commit_with(&mut |rows| {
                 let Some(done) = done.take() else { unreachable!("a batch commits once") };
                 lead.commit(rows, Vec::new(), done)

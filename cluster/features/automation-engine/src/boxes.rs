@@ -38,7 +38,8 @@ pub(crate) type CachedEditTokens = Option<(Duration, Arc<Vec<EditTokenRow>>)>;
 /// Reads from a twin's rows whether a rule or a series reads its values, so that no twin is activated. `None`: the site has no such twin. Blocks.
 fn is_monitored(leader: &Leader, site: &SiteId, twin: &TwinId) -> Result<Option<bool>, Refusal> {
     let read = |family| leader.cell.reader().get(family, twin.as_str().as_bytes()).map_err(broken);
-    let (head, hot) = (read(Family::TwinHead)?, read(Family::TwinHot)?);
+    let head = read(Family::TwinHead)?;
+    let hot = read(Family::TwinHot)?;
     let stored = StoredTwin { head: head.as_deref(), hot: hot.as_deref(), desired: None };
     let is_unknown =
         stored.availability().is_ok_and(|stored| stored.is_some_and(|stored| !stored.declared.unknown.is_empty()));
@@ -298,7 +299,9 @@ impl Automation {
         if !edit.is_automatic() {
             let reason = verdict.outcome.overruling().map(|why| format!(" ({})", why.reason)).unwrap_or_default();
             let how = format!("{}{reason}: {}", verdict.outcome.name(), to_compact(&edit.patch()));
-            let (gateway, twin, by) = (gateway.clone(), twin.clone(), edit.author.to_string());
+            let gateway = gateway.clone();
+            let twin = twin.clone();
+            let by = edit.author.to_string();
             self.cell.audit(SecurityEvent::Edit { gateway, twin, by, how });
         }
     }

@@ -45,7 +45,8 @@ pub(crate) const fn alarm_type(is_open: bool) -> &'static RowType {
 
 /// The key of an alarm, or without a number the prefix of a twin's alarms.
 pub(crate) fn alarm_position(row_type: &RowType, site: &SiteId, twin: Option<&TwinId>, number: Option<u64>) -> Bytes {
-    let (twin, number) = (twin.map_or("", TwinId::as_str), number.map(u64::to_be_bytes));
+    let twin = twin.map_or("", TwinId::as_str);
+    let number = number.map(u64::to_be_bytes);
     joined(row_type, site, &[twin.as_bytes(), &[0], number.as_ref().map_or(&[], |number| &number[..])])
 }
 

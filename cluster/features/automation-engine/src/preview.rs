@@ -89,20 +89,21 @@ impl Automation {
 
 /// Blocks.
 fn scan(Leader { cell, runtime }: &Leader, rule: &Rule) -> Result<RulePreview, Refusal> {
-    let (definitions, now) = (runtime.definitions(), cell.clock().wall());
+    let definitions = runtime.definitions();
+    let now = cell.clock().wall();
     let is_rival =
         |other: &&Rule| other.name != rule.name && other.writes().any(|path| rule.writes().any(|own| own == path));
     let rivals: Vec<&Rule> = definitions.rules.iter().filter(is_rival).collect();
-    let (mut preview, mut after, mut sites) = (RulePreview::default(), None, BTreeSet::new());
+    let mut preview = RulePreview::default();
+    let mut after = None;
+    let mut sites = BTreeSet::new();
     loop {
         let page =
             cell.reader().join(&[Family::TwinHead, Family::TwinHot, Family::TwinDesired], &[], after.as_deref(), PAGE);
         let page = page.map_err(broken)?;
         for rows in &page.rows {
-            let (id, stored) = (
-                String::from_utf8_lossy(&rows.key),
-                StoredTwin { head: rows.value(0), hot: rows.value(1), desired: rows.value(2) },
-            );
+            let id = String::from_utf8_lossy(&rows.key);
+            let stored = StoredTwin { head: rows.value(0), hot: rows.value(1), desired: rows.value(2) };
             let twin = TwinFields::Stored(&id, stored);
             if !rule.selects(twin) {
                 continue;

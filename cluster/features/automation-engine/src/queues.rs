@@ -185,7 +185,9 @@ pub(crate) fn pick_oldest(
     oldest: impl IntoIterator<Item = QueuedItem>,
 ) -> Removal {
     let mut removal = Removal::new(site, &row);
-    let (mut bytes, mut alarm_bytes, mut is_prefix) = (row.bytes, row.alarm_bytes, true);
+    let mut bytes = row.bytes;
+    let mut alarm_bytes = row.alarm_bytes;
+    let mut is_prefix = true;
     for item in oldest {
         if bytes <= target_bytes || removal.items.len() == TURN_ITEMS_MAX {
             break;

@@ -109,7 +109,8 @@ async fn wake_twins(leader: &Leader) {
 
 /// Takes the sites that are due, and returns the time until the next one is.
 fn take_due_sites(Leader { runtime, .. }: &Leader) -> (Vec<SiteId>, Option<Duration>) {
-    let (mut due, mut wait_ms) = (Vec::new(), None::<u64>);
+    let mut due = Vec::new();
+    let mut wait_ms = None::<u64>;
     for (site, deadline) in &mut runtime.ledger.lock().deadlines {
         // A site without a deadline was taken by an actor that has since been restarted.
         match deadline.zip(runtime.running_time(site)).map_or(0, |(deadline, now)| deadline.since(now)) {
@@ -136,7 +137,8 @@ async fn wake_site(leader: &Leader, site: &SiteId) -> Result<Option<SiteTime>, (
     let next = page.split_off(count).first().map(|(due, _)| *due);
 
     let requests = page.iter().map(|(due, twin)| (twin.clone(), TwinRequest::Wake { site: site.clone(), due: *due }));
-    let (mut orphans, mut is_refused) = (Vec::new(), false);
+    let mut orphans = Vec::new();
+    let mut is_refused = false;
     for ((due, twin), answer) in page.iter().zip(leader.ask_twins(requests.collect()).await) {
         match answer {
             Ok(_) => {}

@@ -23,7 +23,8 @@ pub(crate) fn take_target(
         Some(Value::String(text)) => Ok(Some(text.into_string())),
         Some(_) => Err(invalid(format!("/{member}"), format!("{member} must be a string"))),
     };
-    let (url, token) = (take("url")?, take("token")?);
+    let url = take("url")?;
+    let token = take("token")?;
     let client_key = take("clientKey")?;
     let client_secret = take("clientSecret")?;
     let url = url.or_else(|| old.map(|old| old.url.clone())).ok_or_else(|| invalid("/url", "url is required"))?;

@@ -72,7 +72,8 @@ impl Batch<'_> {
 
     /// Clears the site's alarms whose gateways are all back or removed, or whose rule is removed.
     pub(crate) fn review_site_alarms(&mut self, site: &SiteId) {
-        let (mut row, definitions) = (self.site_alarms(site), self.runtime.definitions());
+        let mut row = self.site_alarms(site);
+        let definitions = self.runtime.definitions();
         let before = row.gateways.clone();
         row.gateways.retain(|(rule, name)| {
             !self.runtime.gateway(&GatewayId { site: site.clone(), name: name.clone() }).is_connected

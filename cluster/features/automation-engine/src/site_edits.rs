@@ -28,7 +28,8 @@ impl Automation {
         self.stored_edit_policy(site).await?;
         self.cell.require(ClusterFeature::STORE_EDITS).await?;
         self.activate().await?;
-        let (runtime, key) = (self.leader()?.runtime, keys::of_site(&RowType::EDIT_POLICY, site));
+        let runtime = self.leader()?.runtime;
+        let key = keys::of_site(&RowType::EDIT_POLICY, site);
         let write = |batch: &mut Batch<'_>| {
             self.cell.check_site_is_open(site)?;
             let policy = change.apply(batch.get(&key).unwrap_or_default());
@@ -83,7 +84,8 @@ impl Automation {
 impl Batch<'_> {
     /// Adds an edit to its site's list, in place of the oldest of its kind.
     pub(crate) fn record_edit(&mut self, site: &SiteId, record: &EditRecord) {
-        let (key, is_overruled) = (keys::of_site(&RowType::SITE_EDIT, site), record.outcome.overruling().is_some());
+        let key = keys::of_site(&RowType::SITE_EDIT, site);
+        let is_overruled = record.outcome.overruling().is_some();
         let mut counts: [u64; 2] = self.get(&key).unwrap_or_default();
         counts[usize::from(is_overruled)] += 1;
         let slot = counts[usize::from(is_overruled)] % LISTED_EDITS_MAX;

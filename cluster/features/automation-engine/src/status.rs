@@ -146,7 +146,8 @@ impl Automation {
     /// The sinks of this cell; empty unless this node leads it.
     pub fn sink_status(&self) -> Vec<SinkStatus> {
         let Ok(leader) = self.leader() else { return Vec::new() };
-        let (definitions, ledger) = (leader.runtime.definitions(), leader.runtime.ledger.lock());
+        let definitions = leader.runtime.definitions();
+        let ledger = leader.runtime.ledger.lock();
         let status = |sink: &Sink| {
             let queues = ledger.sinks.get(&sink.number)?;
             Some(SinkStatus {

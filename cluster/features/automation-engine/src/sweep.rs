@@ -60,13 +60,16 @@ async fn sweep_all(leader: &Leader) -> Result<bool, Refusal> {
 }
 
 async fn sweep_site(leader: &Leader, site: &SiteId, swept: u64) -> Result<(), Refusal> {
-    let (definitions, epoch) = (leader.runtime.definitions(), leader.cell.site_epoch(site)?);
+    let definitions = leader.runtime.definitions();
+    let epoch = leader.cell.site_epoch(site)?;
     let profile_revision = profile_revision(&leader.cell, &definitions, site)?;
     // Twins that were created or changed under the former definitions can be read after this.
     leader.runtime.lead.confirmed().await?;
     let mut after = None;
     loop {
-        let (begun, own, used) = (Instant::now(), site.clone(), definitions.clone());
+        let begun = Instant::now();
+        let own = site.clone();
+        let used = definitions.clone();
         let (twins, next) = leader
             .blocking(move |leader| affected_twins(leader, &used, &own, after, (swept, swept < profile_revision)))
             .await?;

@@ -85,7 +85,8 @@ impl Changes {
     ) -> Result<(WaitingTwins, Vec<SiteCursor>), Refusal> {
         let limit = (CHANGE_TWINS_AT_ONCE_MAX / cursors.len().max(1)).max(1);
         let read = move |this: &Self| {
-            let (mut waiting, mut unfinished) = (Vec::new(), Vec::new());
+            let mut waiting = Vec::new();
+            let mut unfinished = Vec::new();
             for SiteCursor { site, after } in cursors {
                 this.cell.site_epoch(&site)?;
                 let (of_site, after) =
@@ -151,7 +152,8 @@ impl Changes {
         });
         self.cell.submit_all(lead, batch.collect());
         drop(sender);
-        let (mut marked, mut refused) = (Vec::new(), None);
+        let mut marked = Vec::new();
+        let mut refused = None;
         while let Some((index, answer)) = answers.recv().await {
             let Some((site, twin, _)) = waiting.get(index as usize) else { continue };
             let row = match answer {

@@ -55,10 +55,13 @@ impl Changes {
         method: &ChangeMethod,
         twins: Vec<TwinId>,
     ) -> Result<(), Refusal> {
-        let (number, site, count) = (step.change.number, step.site.clone(), twins.len());
+        let number = step.change.number;
+        let site = step.site.clone();
+        let count = twins.len();
         let awaits_offline = step.change.plan.job.as_ref().is_some_and(|job| job.connect_timeout_ms > 0);
         let reachable = self.read_blocking(move |this| this.reachability(&site, twins, awaits_offline)).await?;
-        let (mut rows, mut slots) = (Vec::new(), Vec::new());
+        let mut rows = Vec::new();
+        let mut slots = Vec::new();
         for (twin, reachability) in reachable {
             let row = match reachability {
                 DeviceCallRoute::Gone => ChangeTwinRow::Gone,
@@ -77,7 +80,9 @@ impl Changes {
         }
         let some_wait = rows.len() < count;
         commit_in_parts(lead, rows).await?;
-        let (this, site, method) = (self.clone(), step.site.clone(), method.clone());
+        let this = self.clone();
+        let site = step.site.clone();
+        let method = method.clone();
         let payload = step.change.plan.call_payload();
         self.cell.spawn(async move { this.make_calls(number, &site, &method, &payload, slots).await });
         if some_wait {
@@ -148,7 +153,8 @@ impl Changes {
 
     /// Calls one device. A call that has not left the node for want of room is tried again, within the method's timeout.
     async fn make_call(&self, method: &ChangeMethod, payload: &Payload, slot: CallSlot) -> (CallSlot, ChangeTwinRow) {
-        let (clock, timeout) = (self.cell.clock(), Duration::from_millis(method.timeout_ms));
+        let clock = self.cell.clock();
+        let timeout = Duration::from_millis(method.timeout_ms);
         let begun = clock.monotonic();
         let row = loop {
             let sent = CancellationToken::new();

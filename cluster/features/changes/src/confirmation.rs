@@ -55,7 +55,8 @@ impl ConfirmationRules {
         touched: &[FleetChangedProperty],
     ) -> Result<(TwinEvidence, bool), Refusal> {
         let readable = |error: ViewError| unreadable(twin, error);
-        let (mut evidence, mut lacks_previous) = (TwinEvidence::default(), false);
+        let mut evidence = TwinEvidence::default();
+        let mut lacks_previous = false;
         let mut has_content = false;
         for property in touched {
             let state = stored.follows(property).map_err(readable)?;

@@ -69,7 +69,8 @@ impl Changes {
         let cached = |this: &Self, (id, is_over): &(ChangeId, bool)| {
             this.state.counted.lock().get(id).filter(|known| known.is_over == *is_over).cloned()
         };
-        let (this, outdated) = (self.clone(), wanted.clone());
+        let this = self.clone();
+        let outdated = wanted.clone();
         let recount = self.cell.spawn(async move {
             let Ok(_recounting) = timeout(LISTED_COUNTS_WAIT, this.state.recounting.lock()).await else { return };
             for change in &outdated {
@@ -104,8 +105,8 @@ impl Changes {
         let number = row.number;
         let wave_at_gate = row.is_at_gate().then_some(row.wave);
         let read = move |this: &Self| {
-            let (mut counted, mut by_cell) =
-                (Vec::new(), BTreeMap::<(CellId, bool), Vec<(SiteId, SiteChangeShare)>>::new());
+            let mut counted = Vec::new();
+            let mut by_cell = BTreeMap::<(CellId, bool), Vec<(SiteId, SiteChangeShare)>>::new();
             for (site, share) in this.change_shares(number)? {
                 match share.last {
                     _ if wave.is_some_and(|wave| wave != share.wave) => {}
@@ -176,7 +177,8 @@ impl Changes {
             sites.remove(site);
             return 0;
         }
-        let (now, settle) = (self.cell.clock().monotonic(), Duration::from_millis(row.plan.rule.settle_ms));
+        let now = self.cell.clock().monotonic();
+        let settle = Duration::from_millis(row.plan.rule.settle_ms);
         let history = sites.entry(site.clone()).or_default();
         let fallen_back = history.record_fallbacks(tally.pending, tally.unconfirmed, row.holds_at_gate(wave));
         history.record(tally.unconfirmed, now, settle).max(fallen_back)

@@ -151,13 +151,16 @@ impl Changes {
             Some(twins) if ask.site.is_none() => Some(self.sites_in_all_cells(twins).await?),
             _ => None,
         };
-        let (mut page, mut tasks) = (DeviceJobsPage::default(), 0);
+        let mut page = DeviceJobsPage::default();
+        let mut tasks = 0;
         let mut given = cursor.as_ref().map_or(0, |cursor| cursor.given);
         let top = ask.question.top().unwrap_or(usize::MAX);
         let end = given.saturating_add(ask.limit).min(top);
         for (job, row) in jobs {
-            let (number, cursor) = (row.number, cursor.as_ref().filter(|cursor| cursor.job == job));
-            let (view, mut devices) = (ChangeView::new(job.clone(), row), Vec::new());
+            let number = row.number;
+            let cursor = cursor.as_ref().filter(|cursor| cursor.job == job);
+            let view = ChangeView::new(job.clone(), row);
+            let mut devices = Vec::new();
             'sites: for (site, _) in self.read_blocking(move |this| this.change_shares(number)).await? {
                 let is_passed = cursor.is_some_and(|cursor| site < cursor.site);
                 let is_foreign = ask.site.as_ref().is_some_and(|own| *own != site);
@@ -177,7 +180,8 @@ impl Changes {
                         self.cell.ask::<Self>(self.cell_with_rows_of(&site)?, ChangeTask::Outcomes(asked)).await?;
                     let ChangeTaskDone::Outcomes(outcomes, next) = done else { return Err(owner_changed()) };
                     for (twin, outcome) in outcomes {
-                        let (device, is_azure_form) = (Some((&twin, &outcome)), ask.is_azure_form);
+                        let device = Some((&twin, &outcome));
+                        let is_azure_form = ask.is_azure_form;
                         if ask.question.holds(&DeviceJobRecord { job: &view, device, is_azure_form })? {
                             devices.push((twin, outcome));
                             given += 1;

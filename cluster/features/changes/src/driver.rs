@@ -147,7 +147,8 @@ impl ChangeDriver {
                     (RolloutDecision::Wait, Duration::ZERO)
                 }
             };
-            let (is_same, now) = ((row.wave, row.stage.clone()), clock.wall());
+            let is_same = (row.wave, row.stage.clone());
+            let now = clock.wall();
             let is_same = |row: &ChangeRow| row.hold.is_none() && (row.wave, &row.stage) == (is_same.0, &is_same.1);
             match verdict {
                 RolloutDecision::Next => {
@@ -214,7 +215,8 @@ impl ChangeDriver {
         if let Some(why) = self.halt_reason_of(id, row, row.first_watched_wave..row.wave).await? {
             return Ok(RolloutDecision::Pause(why));
         }
-        let (rule, wave) = (&row.plan.rule, self.changes.count_change(id, row, Some(row.wave)).await?.total);
+        let rule = &row.plan.rule;
+        let wave = self.changes.count_change(id, row, Some(row.wave)).await?.total;
         // Each call has a timeout of its own, and the wave ends with the last of them.
         let is_settled = (has_waited || row.is_at_gate()) && row.plan.method.is_none();
         let is_settled = is_settled && (row.is_overruled || !awaits_late_twins(rule, &wave));

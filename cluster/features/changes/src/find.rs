@@ -89,7 +89,8 @@ impl Changes {
             // Site and twin: the rest of a key.
             let after = after.map(|after| [&prefix[..], after.as_bytes()].concat());
             let scan = this.scan_change_rows(&prefix, after.as_deref(), CHANGE_GATHERED_TWINS)?;
-            let (mut found, mut withdrawn) = (Vec::new(), Vec::new());
+            let mut found = Vec::new();
+            let mut withdrawn = Vec::new();
             for (key, value) in &scan.rows {
                 let cluster_family::ClusterRowKind::ChangeTwin(_, site, twin) = about(key)? else { continue };
                 match twin_row(&twin, value)? {
@@ -129,7 +130,8 @@ impl Changes {
 
     /// Leaves out twins of sites that were deleted or have gone to another cell, where the next pass finds them. Blocks.
     fn rows_of_own_sites(&self, number: u64, found: FoundTwins) -> Result<Vec<RowChange>, Refusal> {
-        let (mut held, mut rows) = (BTreeMap::new(), Vec::with_capacity(found.len()));
+        let mut held = BTreeMap::new();
+        let mut rows = Vec::with_capacity(found.len());
         for (site, twin, row) in found {
             if !held.contains_key(&site) {
                 held.insert(site.clone(), self.holds_site(&site)?);

@@ -86,7 +86,8 @@ impl ChangeDriver {
         let mut answers: FuturesUnordered<_> =
             self.changes.target_cells(&row.plan.targets)?.into_iter().map(ask).collect();
         let is_list_of_ids = row.plan.targets == ChangeTargets::List && row.list_keys.is_none();
-        let (mut sites, mut failure) = (BTreeMap::new(), None);
+        let mut sites = BTreeMap::new();
+        let mut failure = None;
         while let Some(answer) = answers.next().await {
             match answer {
                 Ok(ChangeTaskDone::Sites(of_cell)) => sites.extend(of_cell),
@@ -102,7 +103,8 @@ impl ChangeDriver {
     /// Gives each site its wave, unless one has changed its cell since the pass began.
     #[boxed_future]
     async fn begin_waves(&self, id: &ChangeId, row: &ChangeRow, hold: &SiteHold) -> Result<ChangeDriverStep, Refusal> {
-        let (number, sites) = (row.number, self.found_twins_by_site(row).await?);
+        let number = row.number;
+        let sites = self.found_twins_by_site(row).await?;
         hold.check().await?;
         let twins: u64 = sites.values().sum();
         let shares = assign(&row.plan.waves, &sites).into_iter().map(|(site, wave)| {

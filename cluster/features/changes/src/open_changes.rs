@@ -45,7 +45,8 @@ impl Changes {
         let put = |(id, row): &(&ChangeId, &ChangeRow)| {
             RowChange::put(Family::Cluster, cluster_family::change(id), encode(row))
         };
-        let (rows, before) = (changed.iter().map(put).collect(), OpenChangeRange(&self.cell).get()?);
+        let rows = changed.iter().map(put).collect();
+        let before = OpenChangeRange(&self.cell).get()?;
         let starts_or_ends = |row: &ChangeRow| row.order.is_some_and(|order| order > before.latest || row.is_over());
         if !changed.iter().any(|(_, row)| starts_or_ends(row)) {
             return lead.commit_rows(rows).await;

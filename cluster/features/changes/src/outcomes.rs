@@ -95,7 +95,8 @@ impl Changes {
             rows.truncate(*limit);
             (rows, has_more)
         } else {
-            let (prefix, after) = (cluster_family::change_twins_of(*number, site), after.as_ref().map(key_of));
+            let prefix = cluster_family::change_twins_of(*number, site);
+            let after = after.as_ref().map(key_of);
             let scan = self.scan_change_rows(&prefix, after.as_deref(), *limit)?;
             (scan.rows, scan.more)
         };

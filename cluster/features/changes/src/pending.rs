@@ -15,7 +15,9 @@ impl Changes {
     pub async fn pending_for(&self, first: &Self, site: &SiteId, twin: &TwinId) -> Result<Option<ChangeId>, Refusal> {
         self.cell.confirm_registry().await?;
         self.cell.confirm_committed().await?;
-        let (first, site, twin) = (first.clone(), site.clone(), twin.clone());
+        let first = first.clone();
+        let site = site.clone();
+        let twin = twin.clone();
         let find = move |this: &Self| -> Result<Option<ChangeId>, Refusal> {
             for (id, change) in first.change_rows()? {
                 if change.is_over() || change.plan.method.is_some() {

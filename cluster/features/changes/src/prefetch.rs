@@ -66,7 +66,8 @@ impl Changes {
             let order = PrefetchOrder { id: id.clone(), contents: row.plan.contents(), sites, pins_replaced_by };
             self.cell.ask::<Self>(cell, ChangeTask::Prefetch(order))
         });
-        let (mut progress, mut has_all) = (BTreeMap::new(), true);
+        let mut progress = BTreeMap::new();
+        let mut has_all = true;
         for answer in join_all(asked.collect::<Vec<_>>()).await {
             match answer {
                 Ok(ChangeTaskDone::Prefetched(sites)) => progress.extend(sites),
@@ -81,7 +82,8 @@ impl Changes {
     /// Answers [`ChangeTask::Prefetch`]. Blocks.
     pub(crate) fn prefetch_in_sites(&self, order: PrefetchOrder) -> Result<ChangeTaskDone, Refusal> {
         let PrefetchOrder { id, contents, sites, pins_replaced_by } = order;
-        let (delivery, mut progress) = (self.cell.feature::<ContentDelivery>(), BTreeMap::new());
+        let delivery = self.cell.feature::<ContentDelivery>();
+        let mut progress = BTreeMap::new();
         for site in sites {
             let pins = pins_replaced_by.map(|number| self.replaced_contents(number, &site)).transpose()?;
             let asked = delivery.prefetch(&site, &id, &contents, &pins.unwrap_or_default());
@@ -148,7 +150,8 @@ impl ChangeDriver {
     }
 
     async fn sites_of_wave(&self, row: &ChangeRow) -> Result<Vec<SiteId>, Refusal> {
-        let (number, wave) = (row.number, row.wave);
+        let number = row.number;
+        let wave = row.wave;
         let shares = self.changes.read_blocking(move |this| this.change_shares(number)).await?;
         Ok(shares.into_iter().filter(|(_, share)| share.wave == wave).map(|(site, _)| site).collect())
     }

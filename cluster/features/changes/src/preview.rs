@@ -212,8 +212,10 @@ impl Changes {
         listed: Vec<(TwinId, FleetChangeAction)>,
     ) -> Result<ChangeTaskDone, Refusal> {
         let try_all = move |this: &Self| {
-            let (mut preview, mut locations, mut twins, mut writes) =
-                (ChangePreview::default(), Vec::new(), Vec::new(), Vec::new());
+            let mut preview = ChangePreview::default();
+            let mut locations = Vec::new();
+            let mut twins = Vec::new();
+            let mut writes = Vec::new();
             for (twin, work) in listed {
                 let head = this
                     .cell

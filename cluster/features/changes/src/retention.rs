@@ -40,7 +40,8 @@ pub(crate) fn due(rows: &[(ChangeId, ChangeRow)], now: WallTime) -> BTreeSet<Cha
         rows.iter()
             .any(|(_, row)| !row.is_over() && matches!(&row.plan.targets, ChangeTargets::Revert(other) if other == id))
     };
-    let (mut due, mut twins) = (BTreeSet::new(), 0);
+    let mut due = BTreeSet::new();
+    let mut twins = 0;
     for (place, (id, row)) in ended.into_iter().enumerate() {
         twins += row.twins;
         let is_whole =
@@ -60,7 +61,8 @@ impl Changes {
         id: &ChangeId,
         row: &ChangeRow,
     ) -> Result<ChangeDriverStep, Refusal> {
-        let (rows, number) = (self.read_blocking(Self::change_rows).await?, row.number);
+        let rows = self.read_blocking(Self::change_rows).await?;
+        let number = row.number;
         let now = self.cell.clock().wall();
         if !due(&rows, now).contains(id) {
             return Ok(ChangeDriverStep::Over);

@@ -69,7 +69,8 @@ impl Changes {
             let limit =
                 (CHANGE_PASS_WINDOW_TWINS / sites.len().max(1)).clamp(CHANGE_COUNT_PAGE_TWINS_MIN, QUESTION_PAGE_TWINS);
             let mut cursors = SiteCursors::new(number, PassOrder::ByTwinId, sites.iter().cloned());
-            let (mut tallies, mut late) = (BTreeMap::new(), Vec::new());
+            let mut tallies = BTreeMap::new();
+            let mut late = Vec::new();
             while let Some(mut cursor) = cursors.pop() {
                 let first_page = (this.cell.site_epoch(&cursor.site)?, ChangeTwinCounts::default());
                 let (epoch, tally) = tallies.entry(cursor.site.clone()).or_insert(first_page);
@@ -160,7 +161,8 @@ impl Changes {
                 None
             };
             let serves = |(site, name): (&str, &str)| {
-                let (site, name) = (SiteId::new(site).ok()?, GatewayName::new(name).ok()?);
+                let site = SiteId::new(site).ok()?;
+                let name = GatewayName::new(name).ok()?;
                 Some(self.cell.is_connected_through(&GatewayId { site, name }, &twin))
             };
             let is_away = gateway.and_then(serves) != Some(true);

@@ -173,7 +173,8 @@ pub(crate) async fn commit_in_parts(
     lead: &LeaderHandle,
     rows: impl IntoIterator<Item = RowChange>,
 ) -> Result<(), Refusal> {
-    let (mut part, mut bytes) = (Vec::new(), 0);
+    let mut part = Vec::new();
+    let mut bytes = 0;
     for row in rows {
         if part.len() >= ENTRY_ROWS_MAX || bytes + row.size_bytes() > ENTRY_FILL_BYTES && !part.is_empty() {
             lead.commit_rows(std::mem::take(&mut part)).await?;

@@ -52,7 +52,9 @@ impl ChangeDriver {
         let queues = self.site_queues(row).await?;
         let begun = clock.monotonic();
         let advance = |queue| self.advance(id, row, begun, queue);
-        let (mut idle, mut steps, mut looks_at) = (queues, FuturesUnordered::new(), clock.monotonic());
+        let mut idle = queues;
+        let mut steps = FuturesUnordered::new();
+        let mut looks_at = clock.monotonic();
         let ends_at = row.plan.job.as_ref().and_then(|job| job.execution_max_ms);
         let ends_at = ends_at.map(|limit| clock.monotonic() + Duration::from_millis(limit));
         loop {
@@ -102,7 +104,9 @@ impl ChangeDriver {
 
     /// The sites of the present wave, by their cells.
     async fn site_queues(&self, row: &ChangeRow) -> Result<Vec<SiteQueue>, Refusal> {
-        let (number, present, order) = (row.number, row.wave, pass_order(row));
+        let number = row.number;
+        let present = row.wave;
+        let order = pass_order(row);
         let first = if row.is_restored { 0 } else { present };
         let read = move |this: &Changes| {
             let mut queues: BTreeMap<CellId, Vec<SiteId>> = BTreeMap::new();
@@ -141,7 +145,8 @@ impl ChangeDriver {
                 let elapsed = self.changes.cell.clock().monotonic().saturating_sub(begun);
                 job.connect_timeout_ms = job.connect_timeout_ms.saturating_sub(elapsed.as_millis() as u64);
             }
-            let (id, calls_max) = (id.clone(), queue.calls_max);
+            let id = id.clone();
+            let calls_max = queue.calls_max;
             let task = if cursors.len() == 1 {
                 ChangeTask::Step(Box::new(SiteChangeOrder { id, change, site: site.clone(), after, calls_max }))
             } else {

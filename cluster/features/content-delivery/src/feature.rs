@@ -138,7 +138,8 @@ impl ContentDelivery {
             }
         }
         let rate = if report.wants.is_empty() { None } else { Some(self.stored_rate(&gateway.site)?) };
-        let (site, now) = (self.site(&gateway.site), self.now());
+        let site = self.site(&gateway.site);
+        let now = self.now();
         let mut table = site.table.lock();
         table.rate = rate.unwrap_or(table.rate);
         table.copied_bytes = table.copied_bytes.saturating_add(report.copied_bytes);

@@ -85,7 +85,9 @@ impl ContentDelivery {
     }
 
     async fn is_named(&self, id: &SiteId, site: &SiteDelivery, claim: &ContentClaim) -> Result<bool, Refusal> {
-        let (cell, id, content) = (self.cell.clone(), id.clone(), claim.content);
+        let cell = self.cell.clone();
+        let id = id.clone();
+        let content = claim.content;
         let check = if let Some(twin) = &claim.twin {
             let key = Bytes::copy_from_slice(twin.as_str().as_bytes());
             tokio::task::spawn_blocking(move || named_by(&cell, &id, &[key]).map(|named| named.contains(&content)))
@@ -115,7 +117,9 @@ impl ContentDelivery {
 
 /// Blocks.
 fn named_by_site(cell: &FeatureContext, site: &SiteId) -> Result<HashSet<ContentId>, Refusal> {
-    let (prefix, mut named, mut after) = (site_twin::prefix(site), HashSet::new(), None::<Bytes>);
+    let prefix = site_twin::prefix(site);
+    let mut named = HashSet::new();
+    let mut after = None::<Bytes>;
     loop {
         let page = cell.reader().scan(Family::SiteTwin, &prefix, after.as_deref(), SCAN_PAGE_TWINS);
         let page = page.map_err(|error| unreadable("twins", error))?;

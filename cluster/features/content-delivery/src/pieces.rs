@@ -79,7 +79,8 @@ impl ContentDelivery {
         if !delay.is_zero() && !self.cell.pause(delay).await {
             return Err(owner_changed());
         }
-        let (number, start) = ((offset / CHUNK_BYTES as u64) as u32, (offset % CHUNK_BYTES as u64) as usize);
+        let number = (offset / CHUNK_BYTES as u64) as u32;
+        let start = (offset % CHUNK_BYTES as u64) as usize;
         let chunk = match or_missing(self.chunk(&site, claim.content, number).await)? {
             Ok(chunk) => chunk,
             Err(denial) => return Ok(Err(denial)),

@@ -86,7 +86,8 @@ impl Prefetches {
 
     /// The contents to fetch, and those to pin. If they are too many, later changes wait for the end of earlier ones.
     pub(crate) fn lists(&self) -> (Vec<ContentId>, Vec<ContentId>) {
-        let (mut fetch, mut pin) = (Vec::new(), Vec::new());
+        let mut fetch = Vec::new();
+        let mut pin = Vec::new();
         for prefetch in self.0.values() {
             for (list, contents) in [(&mut fetch, &prefetch.fetch), (&mut pin, &prefetch.pin)] {
                 for content in contents {
@@ -137,7 +138,8 @@ impl ContentDelivery {
         self.cell.lead()?;
         self.cell.check_site(site)?;
         let epoch = self.cell.site_epoch(site)?;
-        let (site, now) = (self.site(site), self.now());
+        let site = self.site(site);
+        let now = self.now();
         let is_leader_settled = now.saturating_sub(*self.state.leading_since.lock()) >= SETTLE_AFTER;
         let mut table = site.table.lock();
         table.arbiter.forget_silent(now);

@@ -76,7 +76,8 @@ impl ContentDelivery {
             return Ok(());
         }
         self.cell.require(ClusterFeature::CONTENT_RATES).await?;
-        let (this, site) = (self.clone(), site.clone());
+        let this = self.clone();
+        let site = site.clone();
         // In a task, so that the lock is held until the commit ends even if the caller goes.
         let written = self.cell.spawn(async move {
             let _writing = this.state.writing.lock().await;
@@ -107,7 +108,8 @@ impl ContentDelivery {
             what: "content downloads are at their bandwidth limit".to_owned(),
             retry_after_ms: 1000,
         };
-        let (settings, now) = (self.cell.settings::<DeliverySettings>(), self.now());
+        let settings = self.cell.settings::<DeliverySettings>();
+        let now = self.now();
         let mut table = site.table.lock();
         let mut pacer = table.pacer;
         let for_site =

@@ -47,7 +47,9 @@ impl ContentDelivery {
     pub async fn transfers(&self, id: &SiteId) -> Result<SiteTransfers, Refusal> {
         self.cell.confirm_committed().await?;
         self.cell.check_site(id)?;
-        let (site, rate, contents) = (self.site(id), self.stored_rate(id)?, self.cell.feature::<Contents>());
+        let site = self.site(id);
+        let rate = self.stored_rate(id)?;
+        let contents = self.cell.feature::<Contents>();
         let mut table = site.table.lock();
         table.arbiter.forget_silent(self.now());
         let mut transfers = Vec::new();

@@ -63,7 +63,9 @@ impl Contents {
         let mut after = None;
         loop {
             let writing = self.writing().await?;
-            let (page, mut totals, mut rows) = (self.page(after)?, self.totals()?, Vec::new());
+            let page = self.page(after)?;
+            let mut totals = self.totals()?;
+            let mut rows = Vec::new();
             let count = totals.count;
             for info in page.contents {
                 match after_scan(&info, used.contains(&info.id)) {
@@ -107,7 +109,8 @@ impl Contents {
 
     /// A page of the contents that were recently used on this node.
     pub(crate) fn wanted_after(&self, after: Option<ContentId>) -> Vec<ContentId> {
-        let (now, mut wanted) = (self.now(), self.state.wanted.lock());
+        let now = self.now();
+        let mut wanted = self.state.wanted.lock();
         wanted.retain(|_, at| now.saturating_sub(*at) < WANTED_FOR);
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
         wanted.range((start, Bound::Unbounded)).map(|(id, _)| *id).take(PAGE_IDS).collect()

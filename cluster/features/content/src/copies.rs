@@ -25,7 +25,8 @@ impl Contents {
     ///
     /// A node that does not respond is taken as lost, and holds nothing.
     pub async fn needed_from(&self, name: &str) -> Result<Option<ContentId>, ContentError> {
-        let (mut nodes, mut after) = (self.all_nodes(), None);
+        let mut nodes = self.all_nodes();
+        let mut after = None;
         if name == Nodes(&self.cell).this_node().name {
             return Ok(None);
         }

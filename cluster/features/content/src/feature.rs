@@ -116,7 +116,8 @@ impl Contents {
         &self,
         work: impl FnOnce(Self) -> Result<T, ContentError> + Send + 'static,
     ) -> Result<T, ContentError> {
-        let (contents, runtime) = (self.clone(), self.state.runtime.get().cloned().unwrap_or_else(Handle::current));
+        let contents = self.clone();
+        let runtime = self.state.runtime.get().cloned().unwrap_or_else(Handle::current);
         runtime.spawn_blocking(move || work(contents)).await.map_err(|_| unavailable("the node is stopping"))?
     }
 }

@@ -141,7 +141,8 @@ struct ContentFile {
 
 impl ContentFile {
     fn open(folder: &Path, id: ContentId, key: Option<&StateKey>) -> io::Result<Self> {
-        let (file, mut header) = (File::open(folder.join(id.to_string()))?, [0; HEADER_BYTES]);
+        let file = File::open(folder.join(id.to_string()))?;
+        let mut header = [0; HEADER_BYTES];
         file.read_exact_at(&mut header, 0)?;
         Ok(Self { file, codec: FileCodec::parse(id, &header, key)? })
     }

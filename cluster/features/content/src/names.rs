@@ -39,7 +39,8 @@ impl Contents {
     pub(crate) async fn named(&self) -> Result<BTreeSet<ContentId>, ContentError> {
         self.catch_up().await?;
         let hold = Placement(&self.cell).hold_sites().await?;
-        let (cells, mut named) = (self.cell.cell_ids()?, BTreeSet::new());
+        let cells = self.cell.cell_ids()?;
+        let mut named = BTreeSet::new();
         // Names pass from changes and rules to twins, so twins are read last.
         let mut row_types: Vec<&RowType> = RowType::ALL.iter().filter(|row_type| can_name_content(row_type)).collect();
         row_types.sort_by_key(|row_type| matches!(row_type.owner, RowOwner::Twin));

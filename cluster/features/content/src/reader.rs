@@ -59,7 +59,8 @@ impl ContentReader {
                 return Ok::<_, ContentError>(None);
             }
             let number = (range.start / CHUNK_BYTES as u64) as u32;
-            let (chunk, offset) = (reader.chunk(number).await?, chunk_offset(number));
+            let chunk = reader.chunk(number).await?;
+            let offset = chunk_offset(number);
             let end = range.end.min(offset + chunk.len() as u64);
             let bytes = chunk.slice((range.start - offset) as usize..(end - offset) as usize);
             reader.contents.counters().downloaded_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
@@ -91,8 +92,9 @@ impl Contents {
     pub async fn export(&self, id: ContentId) -> Result<(u64, ContentStream), ContentError> {
         let reader = self.open_row(self.existing(id).await?, 0).await?;
         let codec = FileCodec::create(id, reader.info.size_bytes, self.files.key.as_ref())?;
-        let (file_bytes, header, index) =
-            (codec.file_bytes(), Bytes::from(codec.header()), reader.index.hashes().clone());
+        let file_bytes = codec.file_bytes();
+        let header = Bytes::from(codec.header());
+        let index = reader.index.hashes().clone();
         let parts = reader.chunks(1).chain(stream::once(future::ready(Ok(index))));
         let encode = move |(part, bytes): (usize, Result<Bytes, ContentError>)| -> Result<Bytes, ContentError> {
             Ok(codec.encode(part as u32, &bytes?)?.into())
@@ -125,7 +127,8 @@ impl Contents {
         if let Some(bytes) = self.read_local(id, part, hash).await? {
             return Ok(bytes);
         }
-        let (mut nodes, preferred) = (Nodes(&self.cell).other_nodes(), source.load(Ordering::Relaxed));
+        let mut nodes = Nodes(&self.cell).other_nodes();
+        let preferred = source.load(Ordering::Relaxed);
         nodes.sort_by_key(|node| node.replica != preferred);
         for node in nodes {
             let response = self.ask_node(node.replica, ContentRequest::Read(id, part, hash)).await;

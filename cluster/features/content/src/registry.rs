@@ -22,8 +22,9 @@ impl Contents {
     /// Stores a signature file with a content, in place of any earlier one.
     pub async fn set_signature(&self, id: ContentId, signature: Bytes) -> Result<(), ContentError> {
         if signature.len() > SIGNATURE_BYTES_MAX {
-            let (what, size_bytes, limit_bytes) =
-                ("the signature".to_owned(), signature.len() as u64, SIGNATURE_BYTES_MAX as u64);
+            let what = "the signature".to_owned();
+            let size_bytes = signature.len() as u64;
+            let limit_bytes = SIGNATURE_BYTES_MAX as u64;
             return Err(Refusal::TooLarge { what, pointer: String::new(), size_bytes, limit_bytes }.into());
         }
         self.confirmed_info(id).await?.ok_or(ContentError::NotFound(id))?;
@@ -60,7 +61,8 @@ impl Contents {
             writing.confirm().await?;
             return Err(error);
         }
-        let (known, mut totals) = (self.info(received.id)?, self.totals()?);
+        let known = self.info(received.id)?;
+        let mut totals = self.totals()?;
         let is_new = known.is_none();
         if is_new {
             totals.count += 1;
@@ -80,7 +82,8 @@ impl Contents {
 
     /// Has all nodes fetch a file. `true`: a majority of the voters has synced it. `false`: running fetches can still complete one.
     async fn replicate(&self, info: &ContentInfo, source: ReplicaId) -> Result<bool, ContentError> {
-        let (mut responses, mut possible) = (FuturesUnordered::new(), BTreeSet::new());
+        let mut responses = FuturesUnordered::new();
+        let mut possible = BTreeSet::new();
         for node in self.all_nodes() {
             let replica = node.replica;
             let response = self.ask_node(replica, ContentRequest::Store(Box::new(info.clone()), source));

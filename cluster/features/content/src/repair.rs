@@ -27,9 +27,11 @@ pub(crate) type SharedFetch = Shared<BoxFuture<'static, Result<(), ContentError>
 impl Contents {
     /// Repairs at the start, after changes of the rows or a damaged read, and periodically.
     pub(crate) async fn keep_repairing(&self) {
-        let (mut seen, mut due) = (None, Duration::ZERO);
+        let mut seen = None;
+        let mut due = Duration::ZERO;
         loop {
-            let (revision, mut pause) = (self.totals().ok().map(|totals| totals.revision), REPAIR_CHECK_INTERVAL);
+            let revision = self.totals().ok().map(|totals| totals.revision);
+            let mut pause = REPAIR_CHECK_INTERVAL;
             let is_damaged = self.state.needs_repair.swap(false, Ordering::Relaxed);
             if is_damaged || revision != seen || self.now() >= due {
                 let repaired = self.repair(&mut pause).await;
@@ -68,7 +70,9 @@ impl Contents {
 
     /// Returns the contents without an intact file, and the files without a row. Blocks.
     fn compare(&self) -> Result<(Vec<ContentId>, BTreeSet<ContentId>), ContentError> {
-        let (mut files, mut missing, mut after) = (self.files.list()?, Vec::new(), None);
+        let mut files = self.files.list()?;
+        let mut missing = Vec::new();
+        let mut after = None;
         loop {
             let page = self.page(after)?;
             let ids = page.contents.iter().map(|info| info.id);
@@ -136,7 +140,8 @@ impl Contents {
 
     /// Starts to fetch a file, unless that is running already. The fetch continues if the future is dropped.
     fn fetch(&self, info: ContentInfo, source: ReplicaId) -> SharedFetch {
-        let (id, contents) = (info.id, self.clone());
+        let id = info.id;
+        let contents = self.clone();
         let start = || {
             let task = self.cell.spawn(async move {
                 let copied = contents.copy(info, source).await;

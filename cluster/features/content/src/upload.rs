@@ -56,7 +56,8 @@ impl Contents {
         options: UploadOptions,
     ) -> Result<ContentUpload, ContentError> {
         if size_bytes > CONTENT_BYTES_MAX {
-            let (what, pointer) = ("the content".to_owned(), String::new());
+            let what = "the content".to_owned();
+            let pointer = String::new();
             return Err(Refusal::TooLarge { what, pointer, size_bytes, limit_bytes: CONTENT_BYTES_MAX }.into());
         }
         options.name.as_deref().map(check_name).transpose()?;
@@ -156,7 +157,8 @@ impl ContentUpload {
     }
 
     async fn write_chunk(&mut self) -> Result<(), ContentError> {
-        let (writer, chunk) = (self.take_writer()?, Bytes::from(std::mem::take(&mut self.chunk)));
+        let writer = self.take_writer()?;
+        let chunk = Bytes::from(std::mem::take(&mut self.chunk));
         self.writer = Some(self.contents.append_chunk(writer, chunk).await?);
         Ok(())
     }

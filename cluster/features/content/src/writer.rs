@@ -32,7 +32,8 @@ impl FileWriter {
     pub(crate) fn create(settings: ContentSettings, id: ContentId, size_bytes: u64) -> io::Result<Self> {
         let codec = FileCodec::create(id, size_bytes, settings.key.as_ref())?;
         settings.check_room(codec.file_bytes())?;
-        let (folder, header) = (settings.folder()?, codec.header());
+        let folder = settings.folder()?;
+        let header = codec.header();
         DirBuilder::new().recursive(true).mode(0o700).create(&folder)?;
         // The header's salt makes the name unique.
         let path = folder.join(format!("{}.{PARTIAL_EXTENSION}", ContentId::new(sha256(&header))));

@@ -277,7 +277,8 @@ impl<'q> QueryAccumulator<'q> {
             let view = record.readable(stored.view())?;
             let last_activity = record.readable(stored.heard_at())?.unwrap_or_default();
             let (model_id, status_reason) = record.readable(stored.notes())?;
-            let (model_id, status_reason) = (model_id.to_owned(), status_reason.to_owned());
+            let model_id = model_id.to_owned();
+            let status_reason = status_reason.to_owned();
             Ok(QueryRow::Twin { id: record.twin()?, view, last_activity, model_id, status_reason })
         })?;
         Ok(true)

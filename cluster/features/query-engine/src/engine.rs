@@ -73,7 +73,8 @@ impl QueryEngine {
         let is_active = !is_stale || self.cell.is_leader();
         let is_wide = is_wide(&request.question.reach(), request.site.as_ref());
         let permit = if is_wide { Some(self.cell.scan_permit().await?) } else { None };
-        let (cell, cancel) = (self.cell.clone(), CancellationToken::new());
+        let cell = self.cell.clone();
+        let cancel = CancellationToken::new();
         // Dropped with the caller's future.
         let _cancelled = cancel.clone().drop_guard();
         let group = self.group.clone();

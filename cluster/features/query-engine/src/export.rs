@@ -69,7 +69,8 @@ impl QueryEngine {
     /// Reads a further page, or a page of this node's own copy. No proof of leadership is needed: applied state never goes back behind the
     /// first page.
     pub async fn export_on(&self, query: ExportQuery) -> Result<ExportPage, Refusal> {
-        let (cell, is_active) = (self.cell.clone(), self.cell.is_leader());
+        let cell = self.cell.clone();
+        let is_active = self.cell.is_leader();
         let site = query.site.clone().filter(|_| is_active && self.cell.has_further_cells());
         let group = self.group.clone();
         let read = move || {

@@ -148,7 +148,9 @@ impl<'q> MergedAnswer<'q> {
             return Ok(());
         }
         // One row beyond the page stays, and tells `finish` that there is a next page.
-        let (mut rows, mut bytes, mut is_beyond) = (0, 0, false);
+        let mut rows = 0;
+        let mut bytes = 0;
+        let mut is_beyond = false;
         let limit = self.ask.limit;
         self.rows.retain(|_, (_, row)| {
             let is_kept = !is_beyond;
@@ -180,7 +182,8 @@ impl<'q> MergedAnswer<'q> {
         let mut given = cursor.map_or(0, |cursor| cursor.given);
         let top = question.top().unwrap_or(usize::MAX);
         let room = self.ask.limit.min(top.saturating_sub(given));
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         let mut last = None;
         for (twin, (_, row)) in self.rows {
             if self.looked_up_to.as_ref().is_some_and(|end| twin.as_str() > end.as_str()) {

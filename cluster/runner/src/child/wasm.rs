@@ -35,7 +35,8 @@ pub(super) fn compile(code: &[u8]) -> Result<Compiled, Fault> {
     linker.allow_shadowing(true);
     for import in module.imports() {
         let arity = import.ty().func().map(|function| function.params().len());
-        let (space, name) = (import.module(), import.name());
+        let space = import.module();
+        let name = import.name();
         match (space, name, arity) {
             ("env", "log", _) => linker.func_wrap(space, name, log),
             ("env", "abort", Some(4)) => linker.func_wrap(space, name, assemblyscript::abort),

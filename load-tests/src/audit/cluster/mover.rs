@@ -75,7 +75,8 @@ impl SiteMover {
         let threads = [(SITE, seed, lines), (NUMBER_SITE, !seed, None)].map(|(site, seed, lines)| {
             let shared = Arc::clone(&shared);
             std::thread::spawn(move || {
-                let (mut random, mut moves) = (SmallRng::seed_from_u64(seed), 0);
+                let mut random = SmallRng::seed_from_u64(seed);
+                let mut moves = 0;
                 let rest_ms_max = if site == SITE && !is_automatic { STORE_REST_MS_MAX } else { REST_MS_MAX };
                 while !shared.stop.load(Ordering::Relaxed) {
                     std::thread::sleep(Duration::from_millis(random.random_range(0..=rest_ms_max)));
@@ -123,7 +124,8 @@ impl SiteMoverState {
 
     /// Has a site move to another cell. `None`: it did not, as a fault came between.
     fn move_once(&self, site: &str, lines: Option<&[TestNetwork]>, random: &mut SmallRng) -> Option<()> {
-        let (from, cells) = (self.place(site)?, self.ask(&Method::GET, "cells", None)?);
+        let from = self.place(site)?;
+        let cells = self.ask(&Method::GET, "cells", None)?;
         let is_other = |cell: &&Value| cell["name"] != from["cell"] && (lines.is_none() || cell["name"] != "first");
         let others: Vec<&Value> = cells["cells"].as_array()?.iter().filter(is_other).collect();
         let to = others.get(random.random_range(0..others.len().max(1)))?;

@@ -142,7 +142,8 @@ pub(super) struct GatewayFaultPlan {
 impl GatewayFaultPlan {
     /// Draws the next one, of so many gateways.
     pub(super) fn draw(random: &mut SmallRng, gateways: usize) -> Self {
-        let (at, fault) = (random.random_range(0..gateways), draw_fault(random));
+        let at = random.random_range(0..gateways);
+        let fault = draw_fault(random);
         let away = Duration::from_millis(random.random_range(AWAY_MS));
         // One that was killed starts again at once.
         Self { fault, at, lasts: if fault == NodeFault::Kill { Duration::ZERO } else { away } }

@@ -63,7 +63,9 @@ impl fmt::Display for ClusterVerdict {
                 writeln!(f, "  {what:<8}   0 times")?;
                 continue;
             }
-            let (first, last, disturbed) = (takeovers.first_s(), takeovers.last_s(), takeovers.disturbed());
+            let first = takeovers.first_s();
+            let last = takeovers.last_s();
+            let disturbed = takeovers.disturbed();
             let missed = match takeovers.later_than(goal) {
                 0 => String::new(),
                 late => format!("; {late} MISSED the goal of {} s", goal.as_secs()),

@@ -24,7 +24,8 @@ pub(super) struct BoxProcess {
 impl BoxProcess {
     /// Registers a box and starts its agent.
     pub(super) fn start(members: &ClusterNodes, dir: &Path, index: usize) -> anyhow::Result<Self> {
-        let (line, name) = (GatewayNodeLinks::to(&members.quic_addrs())?, format!("box-{index}"));
+        let line = GatewayNodeLinks::to(&members.quic_addrs())?;
+        let name = format!("box-{index}");
         let spec = AgentSpec::register(&members.rests()[0], (SITE, name.as_str()), dir, line.addresses())?;
         let process = Some(spec.start(&[])?);
         Ok(Self { shared: StoreBox::new(spec.api()), spec, line, process })

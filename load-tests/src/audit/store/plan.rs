@@ -38,7 +38,8 @@ pub(super) struct PlannedStep {
 pub(super) fn draw(random: &mut SmallRng, faults: u32) -> Vec<PlannedStep> {
     let mut steps = Vec::new();
     for box_index in 0..BOXES {
-        let (mut after, mut is_cut) = (Duration::ZERO, false);
+        let mut after = Duration::ZERO;
+        let mut is_cut = false;
         let mut push = |pause_ms: u64, action: BoxAction| {
             after += Duration::from_millis(pause_ms);
             steps.push(PlannedStep { after, box_index, action });

@@ -54,7 +54,8 @@ pub(crate) fn leader(members: &ClusterNodes, cell: &str) -> anyhow::Result<usize
 
 /// Makes a site, or changes its `place`, and gives the site's place as it was answered.
 pub(crate) fn place(members: &ClusterNodes, site: &str, place: Value) -> anyhow::Result<Value> {
-    let (path, body) = (format!("sites/{site}"), json!({ "place": place }));
+    let path = format!("sites/{site}");
+    let body = json!({ "place": place });
     Ok(until(members, (Method::PUT, &path, Some(body)), |status, _| status < 300)?["place"].take())
 }
 

@@ -36,7 +36,8 @@ pub(crate) fn run(SiteMoveArgs { fridges, days, run: args }: &SiteMoveArgs) -> a
     let mut store = ReportingStore::of_fleet(&bench, SITE, fleet, f64::from(args.rate))?;
     // Until each device has reported once.
     std::thread::sleep(Duration::from_secs_f64(f64::from(args.store.devices * GATEWAYS) / f64::from(args.rate)));
-    let (mut moves, mut still_ms) = (Vec::new(), Vec::new());
+    let mut moves = Vec::new();
+    let mut still_ms = Vec::new();
     for (time, cell) in (1..=args.times).zip(cells.iter().cycle().skip(1)) {
         bench.doing(format!("{time} of {}: the store moves", args.times));
         std::thread::sleep(CALM + BEFORE);

@@ -61,7 +61,8 @@ impl Handhelds {
 
     /// Never returns.
     pub(crate) async fn serve(self, agent: Arc<Agent>) {
-        let (mut connections, mut hosts) = (JoinSet::new(), HostLimit::new(HANDHELD_HOST_CONNECTIONS_MAX));
+        let mut connections = JoinSet::new();
+        let mut hosts = HostLimit::new(HANDHELD_HOST_CONNECTIONS_MAX);
         loop {
             while connections.try_join_next().is_some() {}
             if connections.len() == HANDHELD_CONNECTIONS_MAX {

@@ -200,11 +200,13 @@ impl Api {
                 gateway.alarm(&self.device(id)?, name, severity, &payload).await?;
             }
             ("POST", ["v1", "twins", id, "applied"]) => {
-                let (id, AppliedBody { revision }) = (self.device(id)?, read(body).await?);
+                let id = self.device(id)?;
+                let AppliedBody { revision } = read(body).await?;
                 answer(agent, &id, revision, DeviceAnswer::Applied).await?;
             }
             ("POST", ["v1", "twins", id, "rejected"]) => {
-                let (id, RejectedBody { revision, path, reason }) = (self.device(id)?, read(body).await?);
+                let id = self.device(id)?;
+                let RejectedBody { revision, path, reason } = read(body).await?;
                 let path = Path::from_pointer(&path).map_err(Problem::bad_request)?;
                 answer(agent, &id, revision, DeviceAnswer::Rejected(path, reason)).await?;
             }

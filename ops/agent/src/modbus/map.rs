@@ -81,7 +81,8 @@ pub(crate) fn parse_maps(body: Object, site: &str) -> Result<Vec<Bus>, String> {
     }
     for (name, unit) in body.units {
         let place = format!("modbus.units.{name}");
-        let (unit, invalid): (UnitBody, _) = (member(&place, unit)?, |error: String| format!("{place}: {error}"));
+        let unit: UnitBody = member(&place, unit)?;
+        let invalid = |error: String| format!("{place}: {error}");
         let bus = buses
             .iter_mut()
             .find(|bus| bus.name == unit.bus)

@@ -33,7 +33,8 @@ impl Broker {
         if url.path().contains('@') || url.fragment().is_some() {
             bail!("the broker's URL has a password with / or #; percent-encode them, as %2F and %23");
         }
-        let (host, mut options) = (url.host_str().unwrap_or_default(), url.query_pairs());
+        let host = url.host_str().unwrap_or_default();
+        let mut options = url.query_pairs();
         let (tls, default_port) = match (url.scheme(), options.next(), options.next()) {
             ("mqtt", None, _) => (None, 1883),
             ("mqtts", Some((name, ca)), None) if name == "ca" => (Some(BrokerTls::new(host, &ca)?), 8883),

@@ -24,7 +24,9 @@ impl DeviceRouting for CellMqttRouting {
     }
 
     fn committed_before(&self) -> BoxedFuture<Result<(), Refusal>> {
-        let (cells, cell, certificate) = (self.cells.clone(), self.cell, self.certificate);
+        let cells = self.cells.clone();
+        let cell = self.cell;
+        let certificate = self.certificate;
         Box::pin(async move {
             cells.committed_before(cell).await?;
             certificate.map_or(Ok(()), |sha256| cells.check_client_is_in(cell, &sha256))
@@ -32,7 +34,8 @@ impl DeviceRouting for CellMqttRouting {
     }
 
     fn open(&self, client: TlsClient) -> BoxedFuture<io::Result<ForwardingConnection>> {
-        let (cells, cell) = (self.cells.clone(), self.cell);
+        let cells = self.cells.clone();
+        let cell = self.cell;
         Box::pin(async move {
             let (stream, over) = cells.open_device(cell, sent_on(client)).await?;
             Ok(ForwardingConnection { stream, over: Box::pin(over) })

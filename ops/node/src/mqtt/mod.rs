@@ -49,7 +49,8 @@ pub(crate) fn start(
     clock: Arc<dyn Clock>,
     stats: Arc<MqttStats>,
 ) -> Result<MqttServer, NodeError> {
-    let (keys, cells) = (cluster.clone(), DeviceCells::new(cluster.node()));
+    let keys = cluster.clone();
+    let cells = DeviceCells::new(cluster.node());
     let options = MqttOptions {
         addr,
         reset_key: certificates.reset_key(),

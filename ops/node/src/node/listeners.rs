@@ -84,7 +84,8 @@ impl Listeners {
         nodes: Option<Arc<dyn NodeRouting>>,
     ) -> Result<Self, NodeError> {
         let NodeParts { cluster, certificates, watch, closing, .. } = parts;
-        let (http_url, RestSocket { listener, tls, addr }) = (socket.url(), socket);
+        let http_url = socket.url();
+        let RestSocket { listener, tls, addr } = socket;
         // Then one listener has to do for both.
         let is_shared = tls.is_some() && addr.port() == options.quic.port();
         let mut quic_options = ServerOptions::new(options.quic, certificates.quic_server_config()?);
@@ -164,12 +165,14 @@ fn rest_options(
 /// Lets gateways in by the node's roles. With one cell only the active node takes them. With several every node does, and redirects those whose
 /// cell another node leads, once they have proven who they are.
 async fn serve_by_role(cluster: CellHandle, quic: ServerHandle, stop: CancellationToken) {
-    let (mut roles, mut leads_further_cell) = (cluster.roles(), cluster.node().leads_further_cell());
+    let mut roles = cluster.roles();
+    let mut leads_further_cell = cluster.node().leads_further_cell();
     let mut redirects = cluster.node().redirects_gateways();
     drop(cluster);
     let mut led_before = false;
     loop {
-        let (role, redirects_now) = (roles.borrow_and_update().clone(), *redirects.borrow_and_update());
+        let role = roles.borrow_and_update().clone();
+        let redirects_now = *redirects.borrow_and_update();
         let leads = *leads_further_cell.borrow_and_update() || role.is_active();
         if leads {
             quic.serve_gateways(true);

@@ -59,7 +59,8 @@ impl Node {
     }
 
     async fn start_all(options: NodeOptions, nodes: Option<Arc<dyn NodeRouting>>) -> Result<Self, NodeError> {
-        let (clock, data_dir) = (&options.clock, &options.data_dir);
+        let clock = &options.clock;
+        let data_dir = &options.data_dir;
         let started = clock.monotonic();
 
         // 1. The REST's port, before anything is written: a second node on the same address fails here.
@@ -111,8 +112,10 @@ impl Node {
             let peers = member::peers(peer, data_dir, &certificates, seal.as_ref(), files.is_sealed, joined)?;
             cluster_options.peers = Some(peers);
         }
-        let (stats, budgets, failure, backups) =
-            (storage.stats(), storage.budgets(), storage.failure(), storage.backups());
+        let stats = storage.stats();
+        let budgets = storage.budgets();
+        let failure = storage.failure();
+        let backups = storage.backups();
         let groups_started = clock.monotonic();
         let groups = Box::pin(NodeHandle::start(storage, cluster_options, Arc::clone(clock)));
         let cluster =
@@ -152,7 +155,8 @@ impl Node {
             }
         };
         tokio::spawn(gather(watch.clone(), closing.clone()));
-        let (took_ms, is_sealed) = (clock.monotonic().saturating_sub(started).as_millis() as u64, files.is_sealed);
+        let took_ms = clock.monotonic().saturating_sub(started).as_millis() as u64;
+        let is_sealed = files.is_sealed;
         tracing::info!(node = %files.id, http = %http_url, quic = %quic.local_addr(), took_ms, "node started");
         Ok(Self {
             cluster,

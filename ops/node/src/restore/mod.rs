@@ -167,7 +167,8 @@ pub fn restore(
     while reader.next_frame().map_err(unreadable)?.is_some() {}
     let (mut reader, manifest) = open()?;
     if manifest.storage_format > FORMAT_READ {
-        let (path, release) = (options.from.clone(), manifest.release);
+        let path = options.from.clone();
+        let release = manifest.release;
         return Err(RestoreError::Newer { path, release, found: manifest.storage_format });
     }
     if let Some(salt) = &manifest.sealed {
@@ -199,7 +200,8 @@ pub fn restore(
     // With the CA that was noted even where its files are left out: those of another node are not taken for them.
     let (id, identity) =
         identity::drawn(manifest.ca.as_deref()).map_err(|why| RestoreError::Incomplete(why.to_string()))?;
-    let (contents, sources) = (node.finish(&id)?, [options.from.with_file_name("")]);
+    let contents = node.finish(&id)?;
+    let sources = [options.from.with_file_name("")];
     let missing_contents = copy_contents(contents, &sources, &options.data_dir, (options.key.as_ref(), sealed))?;
     directory.write(IDENTITY_FILE, 0o644, identity.as_bytes())?;
     directory.make_token()?;

@@ -212,7 +212,8 @@ fn put_cells(
     node: &mut NodeRestorer<'_>,
     mut progress: impl FnMut(u64),
 ) -> Result<u64, RestoreError> {
-    let (mut rows, mut count) = (Vec::new(), 0);
+    let mut rows = Vec::new();
+    let mut count = 0;
     cells.write(|row| {
         rows.push(row);
         count += 1;

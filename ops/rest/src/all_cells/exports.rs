@@ -113,8 +113,10 @@ pub(crate) async fn export(
         breaks: 0,
     };
     let cells = rest.cluster.cell_ids()?.into_iter().map(lines).collect();
-    let (rest, request) = (rest.clone(), request.clone());
-    let (placement, sent) = (rest.cluster.placement()?, after);
+    let rest = rest.clone();
+    let request = request.clone();
+    let placement = rest.cluster.placement()?;
+    let sent = after;
     let mut exporting =
         MergedExport { rest, request, wanted, cells, placement, sent, twins: 0, cursor_site_missing, is_over: false };
     // Before the answer begins: a cell that does not answer shows in its status.
@@ -125,7 +127,9 @@ pub(crate) async fn export(
 impl MergedExport {
     async fn begin(&mut self) -> Result<OldestCopyAge, HttpProblem> {
         let Self { rest, request, wanted, cells, .. } = self;
-        let (rest, request, wanted) = (&*rest, &*request, &*wanted);
+        let rest = &*rest;
+        let request = &*request;
+        let wanted = &*wanted;
         let mut staleness = OldestCopyAge::default();
         for begun in join_all(cells.iter_mut().map(|lines| lines.begin(rest, request, wanted))).await {
             staleness.add(begun?);
@@ -150,7 +154,8 @@ impl MergedExport {
         // Lasts for one chunk, so that a slow client delays no move.
         let mut hold = None;
         loop {
-            let (sent, twins) = (self.sent.clone(), self.twins);
+            let sent = self.sent.clone();
+            let twins = self.twins;
             let chunk = self.merged().await;
             if self.wanted.is_stale
                 || self.placement.is_some() && self.rest.cluster.placement().ok() == Some(self.placement)
@@ -178,7 +183,9 @@ impl MergedExport {
         let mut out = Vec::new();
         while out.len() < BATCH_RESULT_BYTES {
             let Self { rest, request, wanted, cells, .. } = self;
-            let (rest, request, wanted) = (&*rest, &*request, &*wanted);
+            let rest = &*rest;
+            let request = &*request;
+            let wanted = &*wanted;
             let waiting = cells.iter_mut().filter(|lines| lines.heads.is_empty());
             let read = join_all(waiting.map(|lines| lines.read(rest, request, wanted))).await;
             if let Some(problem) = read.into_iter().find_map(Result::err) {

@@ -183,7 +183,8 @@ fn all_sites(
 ) -> impl Stream<Item = io::Result<Bytes>> {
     let begun = SiteListProgress { first: Some(first), after: None, has_sites: false };
     stream::try_unfold(begun, move |SiteListProgress { first, after, mut has_sites }| {
-        let (request, rest) = (request.clone(), rest.clone());
+        let request = request.clone();
+        let rest = rest.clone();
         async move {
             let mut out = if first.is_some() { br#"{"sites":["#.to_vec() } else { Vec::new() };
             let page = match (first, &after) {
@@ -216,7 +217,8 @@ pub(crate) async fn summarize_sites(
 ) -> Result<HttpResponse, HttpProblem> {
     let (answers, _, missing) =
         ask_each(rest, request, &get("/sites:summary", &[("gatewayTitle", gateway_title)], false)).await?;
-    let (mut at, mut counted_at) = (Vec::new(), Vec::new());
+    let mut at = Vec::new();
+    let mut counted_at = Vec::new();
     let mut pages = Vec::with_capacity(answers.len());
     for (cell, answer) in answers {
         let read = || {
@@ -231,6 +233,7 @@ pub(crate) async fn summarize_sites(
     }
     let sites = merge(pages, usize::MAX).items.into_iter().map(|(_, site)| site).collect();
     // Of the oldest part: they have one format and zone, and so compare as texts. None comes first: a cell has not counted yet.
-    let (at, counted_at) = (at.into_iter().min().flatten(), counted_at.into_iter().min().flatten());
+    let at = at.into_iter().min().flatten();
+    let counted_at = counted_at.into_iter().min().flatten();
     json(StatusCode::OK, &SummaryBody { at, counted_at, sites, missing })
 }

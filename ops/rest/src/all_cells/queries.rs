@@ -124,7 +124,8 @@ pub(crate) async fn ask_all_cells(
 ) -> Result<MergedQueryPage, HttpProblem> {
     check_cursor(ask)?;
     let _slot = answer_slot(rest, None, asking.is_stale).await?;
-    let (asked, omissions) = (asking.request(ask), Omissions::of(request));
+    let asked = asking.request(ask);
+    let omissions = Omissions::of(request);
     if let Some(part) = ask_cell_of_site(request, rest, &asked, ask, &omissions).await? {
         return merge_parts(rest, ask, stream::iter([Ok(Some(part))])).await;
     }
@@ -172,7 +173,9 @@ async fn merge_parts(
     ask: &QueryRequest,
     mut parts: impl Stream<Item = Result<Option<(CellId, CellAnswer)>, HttpProblem>> + Unpin,
 ) -> Result<MergedQueryPage, HttpProblem> {
-    let (mut merged, mut staleness, mut has_parts) = (MergedAnswer::new(ask), OldestCopyAge::default(), false);
+    let mut merged = MergedAnswer::new(ask);
+    let mut staleness = OldestCopyAge::default();
+    let mut has_parts = false;
     while let Some(part) = parts.next().await {
         let Some((cell, answer)) = part? else { continue };
         if answer.content_type != PART {

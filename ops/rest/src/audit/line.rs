@@ -71,8 +71,14 @@ pub struct Record {
 impl Record {
     /// A record without details.
     pub fn new(kind: Kind, what: impl Into<String>) -> Self {
-        let (who, from, target, detail) = (None, None, None, None);
-        let (status, code, begun, count) = (None, None, None, None);
+        let who = None;
+        let from = None;
+        let target = None;
+        let detail = None;
+        let status = None;
+        let code = None;
+        let begun = None;
+        let count = None;
         Self { kind, what: what.into(), who, from, target, detail, status, code, begun, count }
     }
 

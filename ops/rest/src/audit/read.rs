@@ -79,7 +79,8 @@ impl AuditReader {
         let paths: Vec<PathBuf> = newest_first(dir, kind)?.collect();
         let summaries = &mut self.summaries[kind as usize];
         summaries.retain(|path, _| paths.last().is_some_and(|oldest| path >= oldest));
-        let (mut answered, mut found) = (HashSet::new(), 0);
+        let mut answered = HashSet::new();
+        let mut found = 0;
         for (age, path) in paths.into_iter().enumerate() {
             if let Some(summary) = summaries.get(&path).filter(|summary| summary.first >= before) {
                 answered.extend(&summary.answered);
@@ -91,7 +92,8 @@ impl AuditReader {
             {
                 self.files_read += 1;
             }
-            let (mut first, mut answered_here) = (u64::MAX, Vec::new());
+            let mut first = u64::MAX;
+            let mut answered_here = Vec::new();
             for text in content.rsplit(|byte| *byte == b'\n') {
                 // What is no line was torn by a crash or a full disk.
                 let Ok(AuditLineNumbers { n, begun }) = serde_json::from_slice(text) else { continue };

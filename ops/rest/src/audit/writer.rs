@@ -88,11 +88,13 @@ impl AuditLog {
         let series = [open(Kind::Changes)?, open(Kind::Steering)?, open(Kind::Security)?];
         let counts = Arc::<AuditLineCounts>::default();
         let (jobs, queue) = sync_channel(AUDIT_QUEUE_MAX);
-        let (synced_at, losses) = (Duration::ZERO, LostAuditLines::default());
+        let synced_at = Duration::ZERO;
+        let losses = LostAuditLines::default();
         let writer =
             AuditWriter { dir: dir.clone(), series, last, synced_at, clock, losses, counts: Arc::clone(&counts) };
         let thread = std::thread::Builder::new().name("twinmesh-audit".to_owned()).spawn(move || writer.run(&queue))?;
-        let (thread, reading) = (Mutex::new(Some(thread)), Arc::default());
+        let thread = Mutex::new(Some(thread));
+        let reading = Arc::default();
         Ok(Self(Arc::new(AuditLogInner { dir, jobs, thread, counts, reading })))
     }
 

@@ -31,7 +31,8 @@ pub(super) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<
 
 async fn list_cell(request: &HttpRequest, rest: &RestState, top: usize) -> Result<Vec<Value>, HttpProblem> {
     let shows_keys = audit_keys(request, rest, "GET /devices").await?;
-    let (mut devices, mut after) = (Vec::new(), None);
+    let mut devices = Vec::new();
+    let mut after = None;
     // A page of large twins ends early.
     loop {
         let page = rest.cluster.list_twins(TwinQuery { site: None, after, limit: top - devices.len() }).await?;

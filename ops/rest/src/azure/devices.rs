@@ -40,8 +40,8 @@ pub(super) fn gateway_name() -> Result<GatewayName, HttpProblem> {
 /// Computes the etag of the device, not of its twin: it stays the same as long as the device is registered and has the
 /// same credentials.
 fn etag(rest: &RestState, document: &TwinDocument) -> Result<String, HttpProblem> {
-    let (life, DeviceCredentials { proof, is_disabled }) =
-        (document.incarnation.get(), rest.cluster.mqtt_devices()?.device_credentials(&document.id)?);
+    let life = document.incarnation.get();
+    let DeviceCredentials { proof, is_disabled } = rest.cluster.mqtt_devices()?.device_credentials(&document.id)?;
     let (kind, own) = match proof {
         AuthenticationMethod::DerivedKey => (&b""[..], Vec::new()),
         AuthenticationMethod::Keys(keys) => (&b"keys"[..], keys),
@@ -156,7 +156,8 @@ pub(super) async fn update_credentials(
 /// Deletes a device with its twin.
 pub(super) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    let (device, asked) = (twin_id(&request)?, precondition(&request)?);
+    let device = twin_id(&request)?;
+    let asked = precondition(&request)?;
     deregister(&rest, &request, &device, &asked).await?;
     Ok(HttpResponse::NoContent().finish())
 }

@@ -82,7 +82,8 @@ impl Service<ServiceRequest> for AzureRouter {
 
     fn call(&self, request: ServiceRequest) -> Self::Future {
         let found = self.table.find(request.match_info().unprocessed());
-        let (rest, nowhere) = (self.rest.clone(), Rc::clone(&self.nowhere));
+        let rest = self.rest.clone();
+        let nowhere = Rc::clone(&self.nowhere);
         Box::pin(async move {
             let metrics = found.as_ref().map_or(&*nowhere, |place| &place.metrics);
             let answered = |request| async { in_azures_form(answer(&rest, found.as_deref(), request).await) };

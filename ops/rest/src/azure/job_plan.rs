@@ -37,7 +37,9 @@ pub(super) fn read(id: &ChangeId, body: &[u8]) -> Result<ChangePlan, HttpProblem
     if text(&mut given, "jobId")?.is_some_and(|named| named != id.as_str()) {
         return Err(HttpProblem::rule("id", "/jobId", format!("jobId in the body does not match job {id} in the URL")));
     }
-    let (mut tags, mut desired, mut method) = (None, None, None);
+    let mut tags = None;
+    let mut desired = None;
+    let mut method = None;
     let mut job = AzureJobFields::default();
     match text(&mut given, "type")?.as_deref() {
         Some(UPDATE_TWIN) => (tags, desired) = patches(given.remove("updateTwin"))?,

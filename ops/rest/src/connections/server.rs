@@ -117,7 +117,8 @@ impl RestServer {
         let (started, handle) = oneshot::channel();
         let workers = HttpWorkers::default();
         let theirs = workers.clone();
-        let ((forwarded, of_standbys), (azure, of_azure)) = (ForwardedStreams::new(), ForwardedStreams::new());
+        let (forwarded, of_standbys) = ForwardedStreams::new();
+        let (azure, of_azure) = ForwardedStreams::new();
         let thread = std::thread::Builder::new().name("twinmesh-rest".to_owned()).spawn(move || {
             actix_web::rt::System::new().block_on(serve(
                 serves,
@@ -231,7 +232,8 @@ fn over_tls(
 + use<> {
     let strangers = serves.strangers();
     fn_service(move |stream: TcpStream| {
-        let (speaks, tls) = (timeout(TLS_TIMEOUT, strangers.enter(stream).speaks()), tls.clone());
+        let speaks = timeout(TLS_TIMEOUT, strangers.enter(stream).speaks());
+        let tls = tls.clone();
         async move {
             let entered = speaks.await.map_err(|_| TlsError::Timeout)?.map_err(TlsError::Tls)?;
             let agreed = timeout(TLS_TIMEOUT, agree(entered, tls)).await;

@@ -123,7 +123,8 @@ struct AnonymousConnectionSlot {
 impl AnonymousConnections {
     pub(crate) fn register(registry: &mut Registry) -> Self {
         let strangers = Self::default();
-        let (open, cut) = (strangers.0.open.clone(), strangers.0.cut.clone());
+        let open = strangers.0.open.clone();
+        let cut = strangers.0.cut.clone();
         registry.register("twinmesh_http_strangers", "Open REST connections that have not authenticated yet", open);
         registry.register(
             "twinmesh_http_strangers_cut",

@@ -63,8 +63,11 @@ impl BatchMetrics {
         let updates = items("twinmesh_batch_update_items", "Batch update items completed, by outcome");
         let gets = items("twinmesh_batch_get_items", "Batch read items completed, by outcome");
         let imports = items("twinmesh_import_items", "Import items completed, by outcome");
-        let (in_flight, window, stalls) = (Gauge::default(), Gauge::default(), Counter::default());
-        let (exports_open, exported) = (Gauge::default(), Counter::default());
+        let in_flight = Gauge::default();
+        let window = Gauge::default();
+        let stalls = Counter::default();
+        let exports_open = Gauge::default();
+        let exported = Counter::default();
         registry.register(
             "twinmesh_batch_update_items_in_flight",
             "Batch and import items accepted and not yet completed",

@@ -190,8 +190,8 @@ impl CellMetricsWriter<'_, '_> {
     }
 
     fn round_trip(&mut self) -> fmt::Result {
-        let (name, help) =
-            ("twinmesh_gateway_round_trip_seconds_max", "Longest round-trip time of any connected gateway");
+        let name = "twinmesh_gateway_round_trip_seconds_max";
+        let help = "Longest round-trip time of any connected gateway";
         let mut family = self.out.0.encode_descriptor(name, help, None, MetricType::Gauge)?;
         for cell in &self.cells {
             let longest = ConstGauge::new(cell.gateways.round_trip_us_max as f64 / 1e6);

@@ -61,7 +61,8 @@ pub(crate) struct ForwardingMetrics {
 impl ForwardingMetrics {
     pub(crate) fn register(registry: &mut Registry) -> Self {
         let metrics = Self::default();
-        let (sent, lost) = (metrics.sent.clone(), metrics.lost.clone());
+        let sent = metrics.sent.clone();
+        let lost = metrics.lost.clone();
         registry.register(
             "twinmesh_http_forwarded",
             "Requests forwarded to the active node; both nodes also count them as requests",
@@ -111,7 +112,8 @@ impl RouteMetrics {
         let mut found = self.found.borrow_mut();
         let at = found.iter().position(|found| found.method == method && found.status == status);
         let at = at.unwrap_or_else(|| {
-            let (all, route) = (&self.all, &self.route);
+            let all = &self.all;
+            let route = &self.route;
             let requests =
                 all.requests.get_or_create_owned(&RequestLabels { method, route: Arc::clone(route), status });
             let latency = all.latency.get_or_create_owned(&RouteLabels { method, route: Arc::clone(route) });

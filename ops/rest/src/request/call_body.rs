@@ -54,7 +54,8 @@ pub(crate) fn split(body: &[u8]) -> Result<(Members, Payload), HttpProblem> {
         )
     };
     let RawMembers(written) = serde_json::from_str(text.as_str()).map_err(unfit)?;
-    let (mut members, mut payload) = (Members::new(), Payload::Empty);
+    let mut members = Members::new();
+    let mut payload = Payload::Empty;
     for (name, value) in written {
         let value = value.get().as_bytes();
         if name == PAYLOAD {
@@ -77,7 +78,8 @@ pub(crate) fn split_member(body: &[u8], call: &str) -> Result<(Members, Payload)
         )
     };
     let RawMembers(written) = serde_json::from_str(text.as_str()).map_err(unfit)?;
-    let (mut members, mut payload) = (Members::new(), Payload::Empty);
+    let mut members = Members::new();
+    let mut payload = Payload::Empty;
     for (name, raw) in written {
         let raw = raw.get().as_bytes();
         let value = if name == call && raw.starts_with(b"{") {

@@ -154,7 +154,13 @@ impl HttpProblem {
 
     pub(crate) fn new(status: StatusCode, code: &'static str, detail: impl Into<String>) -> Self {
         let detail = detail.into();
-        let (rule, filter, pointer, limit, retry_after, allow, scope) = (None, None, None, None, None, None, None);
+        let rule = None;
+        let filter = None;
+        let pointer = None;
+        let limit = None;
+        let retry_after = None;
+        let allow = None;
+        let scope = None;
         Self(Box::new(HttpProblemFields {
             status,
             code,

@@ -77,7 +77,8 @@ impl QueryParameters {
         match text.parse::<u64>() {
             Ok(number) if digits && range.contains(&number) => Ok(Some(number)),
             _ => {
-                let (first, last) = (range.start(), range.end());
+                let first = range.start();
+                let last = range.end();
                 let detail =
                     format!("query parameter {name:?} must be an integer from {first} to {last}, not {text:?}");
                 Err(HttpProblem::bad_request("bad-number", detail).with_limit(*last))

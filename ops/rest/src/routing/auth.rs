@@ -54,7 +54,8 @@ async fn look_for(rest: &RestState, token: &str) -> Result<Result<Caller, Reject
     if rest.nodes.active() == ActiveNode::Here {
         return Ok(Caller::identify_proven(&rest.cluster.cell, token).await);
     }
-    let (came, mut looks) = (rest.clock.monotonic(), tokio::time::interval(COPY_LOOK_INTERVAL));
+    let came = rest.clock.monotonic();
+    let mut looks = tokio::time::interval(COPY_LOOK_INTERVAL);
     loop {
         let waited = rest.clock.monotonic().saturating_sub(came);
         let is_whole = rest.nodes.staleness().is_some_and(|age| age <= waited);

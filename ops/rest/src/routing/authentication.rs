@@ -22,7 +22,8 @@ impl DeviceAuthentication {
     /// Reads a document's `authentication`. `None`: it says nothing.
     pub(crate) fn read(given: &Members) -> Result<Option<Self>, HttpProblem> {
         let named = given.get("type").and_then(Value::as_str);
-        let (keys, thumbprints) = (texts(given, "symmetricKey"), texts(given, "x509Thumbprint"));
+        let keys = texts(given, "symmetricKey");
+        let thumbprints = texts(given, "x509Thumbprint");
         let has_thumbprints = thumbprints.iter().any(|(_, text)| !text.is_empty());
         match named {
             Some(named) if named.eq_ignore_ascii_case("selfSigned") => {}

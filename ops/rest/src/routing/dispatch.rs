@@ -88,7 +88,9 @@ impl Service<ServiceRequest> for Router {
             // Beside the API a standby sends on only what came to its port for Azure's back offices.
             return self.azure.call(request);
         }
-        let (rest, nowhere, needs_token) = (self.rest.clone(), Rc::clone(&self.nowhere), below.is_some());
+        let rest = self.rest.clone();
+        let nowhere = Rc::clone(&self.nowhere);
+        let needs_token = below.is_some();
         // The only box of a request beside its handler's.
         Box::pin(async move {
             let metrics = found.as_ref().map_or(&*nowhere, |path| &path.metrics);

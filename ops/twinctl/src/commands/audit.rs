@@ -63,7 +63,8 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: &AuditArgs) -
     let heading = ["NODE", "NO", "AT", "WHO", "FROM", "WHAT", "TARGET", "OUTCOME", "DETAIL"];
     let mut table = TextTable::new(&heading[usize::from(!of_all)..]);
     let mut unreached = BTreeSet::new();
-    let (mut left, mut place) = (command.limit, command.before.map(AuditPageStart::Before));
+    let mut left = command.limit;
+    let mut place = command.before.map(AuditPageStart::Before);
     while left > 0 {
         let answer = client.get(path(command.kind, node, left.min(PAGE_AUDIT_MAX), place.as_ref()))?;
         let page: AuditLogPage = answer.read()?;

@@ -59,7 +59,8 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: AzureCommand)
         }
         AzureCommand::Policy { name, scope, expires_in, site, host, out } => {
             // Before there is a policy whose key nobody sees.
-            let (host, scope) = (host_of(client, host)?, scope.as_str());
+            let host = host_of(client, host)?;
+            let scope = scope.as_str();
             let file = out.as_deref().map(CredentialsFile::create).transpose()?;
             let body = json!({ "name": name, "scope": scope, "expiresInSeconds": expires_in, "azureSite": site });
             let answer = client.ask(Request::new(Method::POST, ApiPath::new("tokens")).json(body.to_string()))?;

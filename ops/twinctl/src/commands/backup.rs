@@ -172,7 +172,8 @@ fn check_frames(
 ) -> Result<(BackupManifest, u64), BackupReadError> {
     let (mut reader, manifest) = BackupReader::begin(tee)?;
     named(&manifest);
-    let (mut rows, mut bytes) = (0, 0);
+    let mut rows = 0;
+    let mut bytes = 0;
     while let Some(frame) = reader.next_frame()? {
         match frame {
             BackupFrame::Rows { count, bytes: of_rows } => {

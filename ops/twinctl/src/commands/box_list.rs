@@ -29,10 +29,14 @@ pub(super) fn boxes_of(bytes: &[u8]) -> Result<Vec<ListedBox>, String> {
     let header = TableStart::of_header(&text, is_header).map_err(|error| error.to_string())?;
     let (start, header) = header.ok_or("no column is named \"serial\"")?;
     let required = |name: &str| column(&header, name)?.ok_or_else(|| format!("no column is named \"{name}\""));
-    let (serial, site, name, key) =
-        (required("serial")?, required("site")?, required("name")?, column(&header, "key")?);
+    let serial = required("serial")?;
+    let site = required("site")?;
+    let name = required("name")?;
+    let key = column(&header, "key")?;
     let mut rows = TableRows::open(&text, start).map_err(|error| error.to_string())?;
-    let (mut row, mut boxes, mut lines) = (StringRecord::new(), Vec::new(), HashMap::new());
+    let mut row = StringRecord::new();
+    let mut boxes = Vec::new();
+    let mut lines = HashMap::new();
     // Skips the header.
     rows.next(&mut row).map_err(|error| error.to_string())?;
     while let Some(at) = rows.next(&mut row).map_err(|error| error.to_string())? {

@@ -141,7 +141,8 @@ pub(super) fn unusable(path: &Path, error: impl std::fmt::Display) -> CommandErr
 }
 
 fn copy_hashing(mut from: impl Read, mut to: impl Write) -> io::Result<ContentId> {
-    let (mut hash, mut buffer) = (Context::new(&SHA256), vec![0; CHUNK_BYTES]);
+    let mut hash = Context::new(&SHA256);
+    let mut buffer = vec![0; CHUNK_BYTES];
     loop {
         let read = from.read(&mut buffer)?;
         if read == 0 {

@@ -115,8 +115,8 @@ fn upload(
     bytes_estimate: u64,
 ) -> Result<(), CommandError> {
     let plan = OnceLock::from(ObjectUploadPlan { name: id.to_string(), bytes_estimate });
-    let (mut upload, mut buffer) =
-        (ObjectUpload::new(location.child(FOLDER).open()?, Arc::new(plan))?, vec![0; CHUNK_BYTES]);
+    let mut upload = ObjectUpload::new(location.child(FOLDER).open()?, Arc::new(plan))?;
+    let mut buffer = vec![0; CHUNK_BYTES];
     loop {
         match body.read(&mut buffer).map_err(|error| not_copied(id, &error))? {
             0 => return upload.finish().map(drop),

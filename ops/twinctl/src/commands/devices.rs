@@ -25,7 +25,8 @@ pub(super) fn devices(
         return list(client, output, path);
     }
     // Both are read before anything is changed.
-    let (mut remove, add) = (remove.map_or(Ok(Vec::new()), ids)?, add.map_or(Ok(Vec::new()), ids)?);
+    let mut remove = remove.map_or(Ok(Vec::new()), ids)?;
+    let add = add.map_or(Ok(Vec::new()), ids)?;
     // An id that is in both files ends up on the list.
     remove.retain(|id| add.binary_search(id).is_err());
     let DevicesChanged { added, removed, total } = change(client, &path()?, [("remove", &remove), ("add", &add)])?;

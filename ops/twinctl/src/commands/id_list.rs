@@ -162,7 +162,8 @@ fn column_of(text: &TableText) -> Result<(TableStart, Option<usize>), IdListErro
 
 /// Is each row above this one a title? With a space in it, it is no id.
 fn has_titles_alone(text: &TableText, first: TableStart, below: TableStart) -> Result<bool, IdListError> {
-    let (mut rows, mut row) = (open(text, first)?, StringRecord::new());
+    let mut rows = open(text, first)?;
+    let mut row = StringRecord::new();
     while rows.next(&mut row)?.is_some_and(|at| at.start.line < below.line) {
         if !is_blank(&row) && !row.iter().any(|cell| cell.trim().contains(char::is_whitespace)) {
             return Ok(false);

@@ -256,7 +256,8 @@ fn list(client: &Client, output: ResultPrinter) -> Result<(), CommandError> {
         nodes.row([node.name, node.role, or_dash(node.http), or_dash(node.quic), or_dash(node.started_at)]);
     }
     let zones = if has_zones { format!("\n{}", zones.render()) } else { String::new() };
-    let (nodes, groups) = (nodes.render() + &zones, groups.render());
+    let nodes = nodes.render() + &zones;
+    let groups = groups.render();
     match outlook {
         None => output::text(&format!("{nodes}\n{groups}")),
         Some(outlook) => output::text(&format!("{nodes}\n{groups}\n{}\n{outlook}\n", members.render())),

@@ -40,7 +40,9 @@ pub(super) fn logs(
     name: &str,
     wanted: u16,
 ) -> Result<(), CommandError> {
-    let (mut newest_first, mut before, wanted) = (Vec::new(), None::<u64>, usize::from(wanted));
+    let mut newest_first = Vec::new();
+    let mut before = None::<u64>;
+    let wanted = usize::from(wanted);
     while newest_first.len() < wanted {
         let path = ApiPath::new("twins").segment(&format!("{name}@{site}"))?.segment("methods")?.segment("logs")?;
         let body = json!({ "payload": { "lines": wanted - newest_first.len(), "before": before } });
@@ -77,7 +79,8 @@ pub(super) fn forward(
         )));
     }
     let gateway = ApiPath::new("sites").segment(site)?.segment("gateways")?.segment(name)?;
-    let (open_path, use_path) = (gateway.clone().segment("tunnels")?, gateway.segment("tunnels")?.segment("io")?);
+    let open_path = gateway.clone().segment("tunnels")?;
+    let use_path = gateway.segment("tunnels")?.segment("io")?;
     let open = || -> Result<Tunnel<'_>, CommandError> {
         let fleet::Tunnel { tunnel: id } = post(client, open_path.clone(), &json!({ "target": target }))?.read()?;
         Ok(Tunnel { client, path: &use_path, id })

@@ -85,7 +85,8 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: SiteCommand) 
                 return output.document(&answer.body);
             }
             let site: Site = answer.read()?;
-            let (id, state) = (printable(&site.id), printable(state(&site)));
+            let id = printable(&site.id);
+            let state = printable(state(&site));
             let uplink = uplink_in_words(&site);
             let title = site.title.as_deref().map_or_else(String::new, |title| format!(" ({})", printable(title)));
             let cell = site.place.as_ref().map_or_else(|| site.cell.to_string(), describe_place);
@@ -166,7 +167,8 @@ pub(crate) fn run(client: &Client, output: ResultPrinter, command: SiteCommand) 
             let alarms = system_alarms.map_or_else(String::new, |setting| format!("  system alarms {setting}"));
             let created = if answer.status == 201 { ", created" } else { "" };
             let site: Site = answer.read()?;
-            let (enrolment, uplink) = (printable(&site.enrolment), uplink_as_set(&site));
+            let enrolment = printable(&site.enrolment);
+            let uplink = uplink_as_set(&site);
             let title = site.title.as_deref().map_or_else(String::new, |title| format!(" ({})", printable(title)));
             output::line(&format!(
                 "site {id}{title}: enrolment {enrolment}{uplink}{alarms}{edits}{rate}{}{created}",

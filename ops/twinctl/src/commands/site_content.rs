@@ -35,7 +35,9 @@ pub(super) fn show(client: &Client, output: ResultPrinter, id: &str) -> Result<(
         ]);
     }
     output::text(&table.render())?;
-    let (since, line, copied) = (printable(&site.since), size(site.line_bytes), size(site.copied_bytes));
+    let since = printable(&site.since);
+    let line = size(site.line_bytes);
+    let copied = size(site.copied_bytes);
     let rate = rate_text(site.bytes_per_second);
     output::line(&format!(
         "since {since}: {line} downloaded from the cluster, {copied} from neighbouring gateways; content rate {rate}"

@@ -23,7 +23,9 @@ pub(super) fn list(client: &Client, output: ResultPrinter, id: &str, overruled: 
     for edit in answer.read::<SiteEdits>()?.items {
         let outcome = edit.reason.map_or_else(|| edit.state.clone(), |reason| format!("{}: {reason}", edit.state));
         for PropertyEdit { path, from, to, cluster } in edit.changes {
-            let (at, twin, by) = (edit.at.clone(), edit.device_id.clone(), format!("{} via {}", edit.by, edit.gateway));
+            let at = edit.at.clone();
+            let twin = edit.device_id.clone();
+            let by = format!("{} via {}", edit.by, edit.gateway);
             table.row([at, twin, by, path, shown(&from), shown(&to), shown(&cluster), outcome.clone()]);
         }
     }

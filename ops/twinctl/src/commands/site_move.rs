@@ -149,7 +149,8 @@ fn empty(
 }
 
 fn sites_of(client: &Client, cell: &str) -> Result<Vec<String>, CommandError> {
-    let (mut ids, mut cursor) = (Vec::new(), None::<String>);
+    let mut ids = Vec::new();
+    let mut cursor = None::<String>;
     loop {
         let path = ApiPath::new("sites").query("cell", cell).query("limit", &PAGE_SITES.to_string());
         let path = if let Some(cursor) = &cursor { path.query("cursor", cursor) } else { path };

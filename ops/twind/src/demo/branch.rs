@@ -69,7 +69,8 @@ impl Branch {
                 other => other.is_none(),
             };
             if !is_valid {
-                let (path, reason) = (Path::from_keys(["price"]), "the price is negative or not a number");
+                let path = Path::from_keys(["price"]);
+                let reason = "the price is negative or not a number";
                 self.gateway.reject_desired(&change.twin, &path, change.version, reason).await?;
             } else if !change.ops.is_empty() && change.desired != Value::empty_object() {
                 self.gateway.report_value(&change.twin, change.desired).await?;
@@ -80,7 +81,8 @@ impl Branch {
 
     async fn measure(&self) -> Result<(), ReportError> {
         let warm = self.fridges.first().filter(|_| self.scene == Scene::DoorOpen);
-        let (mut rng, mut every) = (SmallRng::seed_from_u64(self.seed), tokio::time::interval(MEASURE_EVERY));
+        let mut rng = SmallRng::seed_from_u64(self.seed);
+        let mut every = tokio::time::interval(MEASURE_EVERY);
         every.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         for fridge in self.fridges.iter().filter(|_| self.is_new) {
             let day = super::history::day(fridge, warm == Some(fridge), rng.random());

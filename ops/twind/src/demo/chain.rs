@@ -101,7 +101,8 @@ impl Chain {
     fn open_branch(&self, index: usize) -> anyhow::Result<Branch> {
         let id = branch_id(index);
         let settings = SiteSettings { title: Some(store_title(index)), enrolment: None };
-        let (site, twins) = (self.rest.put_site(&id, &settings)?, branch_twins(&id));
+        let site = self.rest.put_site(&id, &settings)?;
+        let twins = branch_twins(&id);
         // The gateway is created last. If it exists, the twins keep the prices of an earlier run.
         if site.gateways.is_empty() {
             self.import(&twins)?;

@@ -239,7 +239,8 @@ fn look_once(rest: &Client) -> Option<ClusterStatus> {
         let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok());
         value.unwrap_or_default()
     };
-    let (entries, grains) = (metric("twinmesh_entries_total"), metric("twinmesh_grains_active"));
+    let entries = metric("twinmesh_entries_total");
+    let grains = metric("twinmesh_grains_active");
     Some(ClusterStatus { nodes: nodes.collect(), active, entries, grains })
 }
 

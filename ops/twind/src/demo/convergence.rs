@@ -160,7 +160,8 @@ pub(crate) fn listen(rest: &Client, clock: Arc<dyn Clock>) -> anyhow::Result<Arc
     let open = |rest: &Client| EventConnection::open(rest, EventFilter::site(SITE).route(), None);
     let mut stream = open(rest)?;
     let shared = Arc::new(Mutex::new(PriceTracker::default()));
-    let (heard, rest) = (Arc::downgrade(&shared), rest.clone());
+    let heard = Arc::downgrade(&shared);
+    let rest = rest.clone();
     std::thread::Builder::new().name("demo-events".into()).spawn(move || {
         loop {
             hear(&mut stream, &heard, &*clock);

@@ -30,7 +30,8 @@ pub(crate) struct FridgeState {
 
 impl fmt::Display for FridgeState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (fan, alarm) = (if self.is_fan_on { "on" } else { "off" }, if self.has_alarm { "open" } else { "none" });
+        let fan = if self.is_fan_on { "on" } else { "off" };
+        let alarm = if self.has_alarm { "open" } else { "none" };
         write!(f, "fridge={:.1} fan={fan} alarm={alarm} warm-in-store={}", self.celsius, self.warm_in_store)
     }
 }
@@ -38,7 +39,8 @@ impl fmt::Display for FridgeState {
 /// Puts the templates, the rules and a series, unless an earlier run has. Blocks.
 pub(crate) fn define(rest: &Client) -> anyhow::Result<()> {
     let words: serde_json::Value = serde_json::from_str(include_str!("definitions.json"))?;
-    let (selector, temperature) = (format!("deviceId = '{FRIDGE}'"), "properties.reported.temperature");
+    let selector = format!("deviceId = '{FRIDGE}'");
+    let temperature = "properties.reported.temperature";
     let rule = json!({
         "where": selector, "when": format!("{temperature} > 8"), "for": "PT2S", "until": format!("{temperature} < 5"),
         "desired": {"fan": true}, "otherwise": {"fan": false}, "alarm": words["alarm"], "translations": words["translations"],

@@ -49,8 +49,10 @@ impl DemoNodes {
             bail!("--quic needs --nodes 1");
         }
         let is_taken = args.http.is_none() && std::net::TcpListener::bind(HTTP_USUAL).is_err();
-        let (folder, http) = (workplace.path().to_owned(), args.http.or((!is_taken).then_some(HTTP_USUAL)));
-        let (traces, sink_hosts) = (args.traces.clone(), sink_hosts.to_owned());
+        let folder = workplace.path().to_owned();
+        let http = args.http.or((!is_taken).then_some(HTTP_USUAL));
+        let traces = args.traces.clone();
+        let sink_hosts = sink_hosts.to_owned();
         let trio =
             tokio::task::spawn_blocking(move || ThreeNodeCluster::start(&folder, http, &traces, sink_hosts)).await??;
         Ok((Self::Three(Arc::new(trio)), is_taken))

@@ -57,7 +57,8 @@ pub(super) async fn run(traces: &TracesArgs, stop: &mut DemoStopSignals) -> anyh
         "Starting n1 and n2 in Berlin, n3 and n4 in Tokyo, with a round-trip time of {} ms between the cities.",
         ROUND_TRIP.as_millis()
     ));
-    let (folder, traces) = (workplace.path().to_owned(), traces.clone());
+    let folder = workplace.path().to_owned();
+    let traces = traces.clone();
     let places = spawn_blocking(move || start(&folder, &traces)).await??;
     let outcome = tokio::select! {
         outcome = show(&places, &workplace) => outcome,
@@ -71,18 +72,22 @@ pub(super) async fn run(traces: &TracesArgs, stop: &mut DemoStopSignals) -> anyh
 fn start(folder: &Path, traces: &TracesArgs) -> anyhow::Result<MultiZoneCluster> {
     let wires = TestNetwork::new()?;
     wires.set_weather(NetworkImpairment { delay: ROUND_TRIP / 2, lost_every: None });
-    let (mut processes, mut urls, mut fronts) = (Vec::new(), Vec::new(), Vec::new());
+    let mut processes = Vec::new();
+    let mut urls = Vec::new();
+    let mut fronts = Vec::new();
     for (name, zone) in NODES {
         let invite = || invitation(&client(&urls, &folder.join("n1"))?, folder, name);
         let join = if urls.is_empty() { None } else { Some(insist(invite)?) };
         let at = NodeAddresses::reserve(None)?;
-        let (peer, quic): (SocketAddr, SocketAddr) = (at.peer.parse()?, at.quic.parse()?);
+        let peer: SocketAddr = at.peer.parse()?;
+        let quic: SocketAddr = at.quic.parse()?;
         if zone == "berlin" {
             wires.set_apart(peer);
             wires.set_apart(quic);
         }
         let start = NodeStart { name: name.to_owned(), data_dir: folder.join(name), at, join, traces: traces.clone() };
-        let (front, wire) = (FRONT.to_string(), wires.to(peer)?.to_string());
+        let front = FRONT.to_string();
+        let wire = wires.to(peer)?.to_string();
         let (process, url) = start.run(&["--zone", zone, "--advertise", &front, "--advertise-peer", &wire])?;
         let front = wires.between((FRONT, quic.port()).into(), quic);
         fronts.push(front.with_context(|| format!("this demo needs the loopback address {FRONT}"))?.to_string());
@@ -106,7 +111,8 @@ async fn show(places: &MultiZoneCluster, workplace: &DemoDataDir) -> anyhow::Res
     say(&format!(
         "\nA store in Tokyo has its twins in Berlin.\n  $ twinctl site put {SITE} --enrolment open --cell berlin"
     ));
-    let (asking, folder) = (rest.clone(), workplace.gateways());
+    let asking = rest.clone();
+    let folder = workplace.gateways();
     let admit = move || prepare(&asking, &asking.site(SITE)?.context("the site no longer exists")?, &folder, 1);
     let credentials = spawn_blocking(move || insist(admit)).await??.pop().context("no credentials")?;
     let gateway = Gateway::open(Options::new(places.quic.as_str(), credentials, workplace.path().join("outbox")))?;
@@ -157,7 +163,8 @@ async fn leave_to_rule(rest: &Client, path: &str) -> anyhow::Result<PlaceExplana
 
 /// Reports one after the other, and gives the median time until the ack.
 async fn median_ack_ms(gateway: &Gateway, device: &TwinId) -> anyhow::Result<f64> {
-    let (clock, mut took) = (SystemClock::new(), Vec::new());
+    let clock = SystemClock::new();
+    let mut took = Vec::new();
     for number in 0..REPORTS {
         let begun = clock.monotonic();
         let receipt = gateway.report(device, &json!({ "number": number })).await?;
@@ -181,12 +188,15 @@ async fn until(
         request = request.json(body);
     }
     let clock = SystemClock::new();
-    let (begun, mut looks) = (clock.monotonic(), tokio::time::interval(LOOK_EVERY));
+    let begun = clock.monotonic();
+    let mut looks = tokio::time::interval(LOOK_EVERY);
     loop {
         looks.tick().await;
-        let (asking, request) = (rest.clone(), request.clone());
+        let asking = rest.clone();
+        let request = request.clone();
         let answer = spawn_blocking(move || asking.exchange(&request)).await??;
-        let (status, said) = (answer.status.as_u16(), answer.json().unwrap_or_default());
+        let status = answer.status.as_u16();
+        let said = answer.json().unwrap_or_default();
         if is_good(status, &said) {
             return Ok(said);
         }

@@ -30,7 +30,8 @@ impl NodeAddresses {
     pub(crate) fn reserve(http: Option<SocketAddr>) -> std::io::Result<Self> {
         let mut http = http.unwrap_or_else(|| (Ipv4Addr::LOCALHOST, 0).into());
         twin_ports::reserve_if_unset(&mut http)?;
-        let (quic, peer) = (twin_ports::reserve()?, twin_ports::reserve()?);
+        let quic = twin_ports::reserve()?;
+        let peer = twin_ports::reserve()?;
         Ok(Self { http: http.to_string(), quic: quic.to_string(), peer: peer.to_string() })
     }
 }

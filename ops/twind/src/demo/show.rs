@@ -105,7 +105,9 @@ async fn show(
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let rest = nodes.rest()?;
     let quic = nodes.quic();
-    let (asking, folder, gateways) = (rest.clone(), workplace.gateways(), args.gateways);
+    let asking = rest.clone();
+    let folder = workplace.gateways();
+    let gateways = args.gateways;
     let credentials = tokio::task::spawn_blocking(move || {
         let site = json!({"title": store_title(0), "enrolment": "open", "uplink": {"mode": "one"}});
         let request = Request::new(Method::PUT, ApiPath::new("sites").segment(SITE)?).json(site).repeatable();
@@ -124,7 +126,8 @@ async fn show(
         move || mail::define(&rest, &mailbox, &http_url).map(|()| mail::manager_link(&rest, &mailbox))
     };
     let manager = tokio::task::spawn_blocking(define_people).await?.context("failed to create the store manager")?;
-    let (listening, its_clock) = (rest.clone(), Arc::clone(&clock));
+    let listening = rest.clone();
+    let its_clock = Arc::clone(&clock);
     let convergence = tokio::task::spawn_blocking(move || convergence::listen(&listening, its_clock)).await??;
 
     let mut screen = DemoTerminal::new();
@@ -222,7 +225,9 @@ async fn show(
                         'k' => show.losses.ask(show.clock.monotonic().saturating_sub(begun)),
                         'c' => screen.write(&intro.text(paint)),
                         'o' => {
-                            let (rest, url, links) = (nodes.rest()?, nodes.http_url().to_owned(), links.clone());
+                            let rest = nodes.rest()?;
+                            let url = nodes.http_url().to_owned();
+                            let links = links.clone();
                             // Nobody waits for it any more where the demo has ended.
                             tokio::spawn(async move { links.send(console::link(rest, &url).await).await });
                         }
@@ -242,7 +247,8 @@ async fn show(
     steering.cancel();
     let lasted = clock.monotonic().saturating_sub(begun);
     // Only what was acked within the time counts for the rate.
-    let (view, latencies) = (store.view(), store.latencies());
+    let view = store.view();
+    let latencies = store.latencies();
     steered.await.context("the task that sets prices panicked")?;
     store.shutdown().await;
     chain.await.context("the task that runs the other stores panicked")?;
@@ -274,7 +280,8 @@ struct Dashboard<'a> {
 impl Dashboard<'_> {
     fn moment(&mut self, store: &Store) -> FrameFigures {
         let now = self.clock.monotonic();
-        let (view, stats) = (store.view(), self.nodes.seen());
+        let view = store.view();
+        let stats = self.nodes.seen();
         let (at, acked, entries) = self.before.front().copied().unwrap_or((self.begun, 0, 0));
         self.before.push_back((now, view.acked, stats.entries));
         if self.before.len() > SMOOTH_FRAMES {

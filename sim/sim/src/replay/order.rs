@@ -87,7 +87,9 @@ fn moment(time: &str, is_day_first: bool) -> Option<DateTimeParts> {
             [first, next()?, next()?]
         };
         let [one, two, three] = parts.map(|part| part.parse::<u32>().ok());
-        let (one, two, three) = (one?, two?, three?);
+        let one = one?;
+        let two = two?;
+        let three = three?;
         match mark {
             _ if first.len() >= 4 => [one, two, three],
             _ if is_day_first || mark == Some('.') => [three, two, one],

@@ -49,7 +49,8 @@ impl ReplayPosition {
 
     /// `None`: it is that of a release that kept the number of rows alone.
     pub(super) fn read(number: u64) -> Option<Self> {
-        let (rows, version) = (number >> 32, (number >> MARK_BITS) as u8);
+        let rows = number >> 32;
+        let version = (number >> MARK_BITS) as u8;
         (rows > 0).then_some(Self { rows, version, mark: number as u32 & ((1 << MARK_BITS) - 1) })
     }
 

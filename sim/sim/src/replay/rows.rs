@@ -149,7 +149,8 @@ impl Rows {
 
     /// The record that was just read; `None`: it reports nothing.
     fn row(&mut self, line: u64, is_torn: bool) -> Result<Option<Row>, Wrong> {
-        let (found, expected) = (self.record.len(), self.columns.len());
+        let found = self.record.len();
+        let expected = self.columns.len();
         if found != expected {
             // Also the end of a table that was copied with the fence around it.
             let is_comment = self.record.get(0).is_some_and(|cell| cell.trim_start().starts_with(['#', '`']));
@@ -185,7 +186,8 @@ impl Rows {
 
     /// Does the time of the record that was just read read like that of the row before it?
     fn check_time(&self, line: u64) -> Result<(), Wrong> {
-        let (before, time) = (&*self.time, self.columns.time(&self.record));
+        let before = &*self.time;
+        let time = self.columns.time(&self.record);
         let short = |time: &str| time.chars().take(40).collect();
         if self.next_number == 2 && is_total_before(before, time) {
             return Err(Wrong::Time { line: self.first_line, time: short(before), beside: short(time) });

@@ -123,9 +123,11 @@ impl DeadLetterSpans {
 /// How many numbers below `end` are in any of the ranges.
 pub(super) fn count_below(mut ranges: Vec<Range<u64>>, end: u64) -> u64 {
     ranges.sort_by_key(|range| range.start);
-    let (mut count, mut counted_to) = (0, 0);
+    let mut count = 0;
+    let mut counted_to = 0;
     for range in ranges {
-        let (start, stop) = (range.start.max(counted_to), range.end.min(end));
+        let start = range.start.max(counted_to);
+        let stop = range.end.min(end);
         if stop > start {
             count += stop - start;
             counted_to = stop;

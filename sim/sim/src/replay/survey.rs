@@ -37,9 +37,11 @@ impl RecordingFormat {
         let Some(start) = first_row(&text, header_at, &columns)? else {
             return Ok(Self { text, columns, start: None, blocks: None });
         };
-        let (mut evidence, mut order, mut blocks) =
-            (ColumnKindEvidence::new(columns.len()), RowOrderDetector::default(), RowBlockIndex::default());
-        let (mut rows, mut row) = (TableRows::open(&text, start).map_err(Wrong::Read)?, StringRecord::new());
+        let mut evidence = ColumnKindEvidence::new(columns.len());
+        let mut order = RowOrderDetector::default();
+        let mut blocks = RowBlockIndex::default();
+        let mut rows = TableRows::open(&text, start).map_err(Wrong::Read)?;
+        let mut row = StringRecord::new();
         // Whoever reads the rows says what is wrong with one.
         while let Ok(Some(at)) = rows.next(&mut row) {
             blocks.add(&at);
@@ -69,14 +71,16 @@ impl RecordingFormat {
 }
 
 fn first_line(text: &TableText) -> Result<(TableStart, StringRecord), Wrong> {
-    let (start, mut row) = (TableStart::of_first_row(text)?, StringRecord::new());
+    let start = TableStart::of_first_row(text)?;
+    let mut row = StringRecord::new();
     TableRows::open(text, start).map_err(Wrong::Read)?.next(&mut row)?;
     Ok((start, row))
 }
 
 /// The first row with data. What its columns are measured in may stand above it.
 fn first_row(text: &TableText, header_at: TableStart, columns: &RecordingColumns) -> Result<Option<TableStart>, Wrong> {
-    let (mut rows, mut row) = (TableRows::open(text, header_at).map_err(Wrong::Read)?, StringRecord::new());
+    let mut rows = TableRows::open(text, header_at).map_err(Wrong::Read)?;
+    let mut row = StringRecord::new();
     rows.next(&mut row)?;
     let mut first = None;
     let mut above: Option<StringRecord> = None;

@@ -26,7 +26,8 @@ fn is_plain(time: &str) -> bool {
     let is_clock = || time.contains(':') && time.chars().all(|c| is_digit(c) || matches!(c, ':' | '.' | ','));
     // Between the first and the last group of a large number there are three digits; of a date, two.
     let mut groups = time.trim_start_matches(['-', '+']).split(['.', ',', ' ', '\'', '\u{a0}', '\u{202f}']);
-    let (first, last) = (groups.next().unwrap_or_default(), groups.next_back().unwrap_or_default());
+    let first = groups.next().unwrap_or_default();
+    let last = groups.next_back().unwrap_or_default();
     let mut is_grouped = || {
         let all_digits = |group: &str| group.chars().all(is_digit);
         all_digits(first) && all_digits(last) && groups.all(|group| group.len() == 3 && all_digits(group))

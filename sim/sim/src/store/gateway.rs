@@ -78,7 +78,8 @@ impl SimulatedGateway {
     }
 
     fn answer(&self, method: &str, device_answers: fn(&SimulatedDevice) -> (u16, Value)) {
-        let (floor, counts) = (Arc::clone(&self.floor), Arc::clone(&self.counts));
+        let floor = Arc::clone(&self.floor);
+        let counts = Arc::clone(&self.counts);
         self.gateway.on_method(method, move |call: MethodCall| {
             let floor = floor.lock();
             let answer = floor.by_id.get(&call.twin).map(|index| device_answers(&floor.devices[*index]));
@@ -182,7 +183,8 @@ impl SimulatedGateway {
     /// Waits for the acks beside everything else. While too many wait, further ones are not timed.
     fn time(&self, begun: Duration, receipts: Vec<Receipt>) {
         let Ok(permit) = Arc::clone(&self.measured).try_acquire_owned() else { return };
-        let (counts, clock) = (Arc::clone(&self.counts), Arc::clone(&self.clock));
+        let counts = Arc::clone(&self.counts);
+        let clock = Arc::clone(&self.clock);
         tokio::spawn(async move {
             for receipt in receipts {
                 if receipt.acked().await.is_ok() {

@@ -22,7 +22,8 @@ pub async fn put(cells: &[CellHandle], may: impl Fn(usize) -> bool, (id, site): 
     let begun = std::time::Instant::now();
     loop {
         let leads = leader(cells, &may).await;
-        let (tags, desired) = (Value::empty_object(), desired.clone());
+        let tags = Value::empty_object();
+        let desired = desired.clone();
         let command = TwinCommand::Put { site: Some(site.clone()), tags, desired, precondition: Precondition::None };
         match cells[leads].call(&twin(id), command, 10).await {
             Ok(_) => return,
@@ -90,9 +91,12 @@ pub async fn ask(cells: &[CellHandle], id: &str, command: impl Fn() -> TwinComma
 
 /// A twin of this site.
 pub async fn make(cells: &[CellHandle], id: &str, site: &SiteId) -> Result<CommandAnswer, Refusal> {
-    let (tags, desired) = (Value::empty_object(), Value::empty_object());
+    let tags = Value::empty_object();
+    let desired = Value::empty_object();
     let put = || {
-        let (site, tags, desired) = (Some(site.clone()), tags.clone(), desired.clone());
+        let site = Some(site.clone());
+        let tags = tags.clone();
+        let desired = desired.clone();
         TwinCommand::Put { site, tags, desired, precondition: Precondition::None }
     };
     ask(cells, id, put).await

@@ -100,7 +100,8 @@ impl Member {
         name: &str,
         peers: PeersOptions,
     ) -> Self {
-        let (socket, wire) = (peers.addr, peers.advertise.as_ref().unwrap().parse().unwrap());
+        let socket = peers.addr;
+        let wire = peers.advertise.as_ref().unwrap().parse().unwrap();
         // On a restart, the stopped node's socket closes only when its Raft threads have ended, which `shutdown` does not wait for.
         until("the node's port is free", || UdpSocket::bind(socket).is_ok()).await;
         let filter = tracing_subscriber::EnvFilter::from_default_env();
@@ -232,7 +233,8 @@ impl Member {
 
 /// Ids of twins of this name, with values that have more than so many bytes together.
 pub fn more_than(bytes: u64, name: &str) -> Vec<(String, String)> {
-    let (mut twins, mut written) = (Vec::new(), 0);
+    let mut twins = Vec::new();
+    let mut written = 0;
     while written <= bytes {
         let number = twins.len();
         let texts: Vec<String> = (0..7).map(|at| format!("\"t{at}\":\"{number:04000}\"")).collect();

@@ -17,7 +17,8 @@ impl FileContent {
         let mut done = 0;
         while done < out.len() {
             let at = offset + done as u64;
-            let (page, within) = (at / PAGE_BYTES as u64, (at % PAGE_BYTES as u64) as usize);
+            let page = at / PAGE_BYTES as u64;
+            let within = (at % PAGE_BYTES as u64) as usize;
             let count = (PAGE_BYTES - within).min(out.len() - done);
             match self.pages.get(&page) {
                 Some(bytes) => out[done..done + count].copy_from_slice(&bytes[within..within + count]),
@@ -31,7 +32,8 @@ impl FileContent {
         let mut done = 0;
         while done < data.len() {
             let at = offset + done as u64;
-            let (page, within) = (at / PAGE_BYTES as u64, (at % PAGE_BYTES as u64) as usize);
+            let page = at / PAGE_BYTES as u64;
+            let within = (at % PAGE_BYTES as u64) as usize;
             let count = (PAGE_BYTES - within).min(data.len() - done);
             let mut bytes = self.pages.get(&page).map_or_else(|| vec![0; PAGE_BYTES], |bytes| bytes.to_vec());
             bytes[within..within + count].copy_from_slice(&data[done..done + count]);

@@ -12,7 +12,8 @@ use crate::wait::{Outcome, Wait};
 #[track_caller]
 #[allow(clippy::disallowed_methods, reason = "a test waits for real processes")]
 pub fn until<O: Outcome>(what: &str, mut probe: impl FnMut() -> O) -> O::Value {
-    let (wait, started) = (Wait::new(what, BLOCKING_PAUSE_MAX), Instant::now());
+    let wait = Wait::new(what, BLOCKING_PAUSE_MAX);
+    let started = Instant::now();
     loop {
         let pause = match probe().into_result() {
             Ok(value) => return value,

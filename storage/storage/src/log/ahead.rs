@@ -33,7 +33,8 @@ impl ReadAhead {
             (view.taken_away(), goes_on.then_some(wanted))
         });
         if let Some(next) = next {
-            let (group, range) = (Arc::clone(group), next.clone());
+            let group = Arc::clone(group);
+            let range = next.clone();
             let entries = tokio::task::spawn_blocking(move || group.read(range, u64::MAX));
             self.0 = Some(PrefetchedEntries { range: next, taken_away, entries });
         }

@@ -157,7 +157,8 @@ impl GroupLog {
             if disk_range.is_empty() {
                 return Ok(memory);
             }
-            let (whole, from) = (disk_range.end - disk_range.start, disk_range.start);
+            let whole = disk_range.end - disk_range.start;
+            let from = disk_range.start;
             match self.read_disk(disk_range, bytes_max) {
                 Ok((mut entries, used)) => {
                     if entries.len() as u64 == whole && used < bytes_max {

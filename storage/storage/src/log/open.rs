@@ -59,7 +59,8 @@ pub(crate) fn open_journal(
     let opened = Journal::open(disk, space, slot_bytes, was_made).map_err(|error| error.or_replaced(was_made))?;
     let OpenedJournal { journal, groups: mut recovered, unfinished_bytes } = opened;
     if journal.has_begun() && !was_made {
-        let (lost, left) = (disk.path(DataFileKind::Log), disk.path(DataFileKind::Journal));
+        let lost = disk.path(DataFileKind::Log);
+        let left = disk.path(DataFileKind::Journal);
         return Err(OpenError::Lost { lost, how: FileLoss::New, left });
     }
     if !was_made {

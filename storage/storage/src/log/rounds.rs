@@ -103,7 +103,9 @@ impl LogThread {
         (failure, stats): (FailureFlag, Arc<StorageStats>),
     ) -> Self {
         let roots = stored.iter().map(|(number, group)| (*number, group.roots.clone())).collect();
-        let (frame, effects, purges) = (JournalFrameBuilder::new(), Vec::new(), BTreeMap::new());
+        let frame = JournalFrameBuilder::new();
+        let effects = Vec::new();
+        let purges = BTreeMap::new();
         let expects_committed = false;
         Self {
             journal,
@@ -238,7 +240,9 @@ impl LogThread {
     /// Writes the batch, in its order, and makes it durable.
     fn commit(&mut self, batch: &[LogCommand], committed: &[(u32, LogId)]) -> io::Result<()> {
         self.last_began = Stopwatch::start();
-        let (mut appends, mut entry_count, mut entry_bytes) = (0, 0, 0);
+        let mut appends = 0;
+        let mut entry_count = 0;
+        let mut entry_bytes = 0;
         for (number, committed) in committed {
             self.put(JournalItemKind::Committed, *number, 0, &codec::encode(&Some(committed), 0)?, None)?;
         }
@@ -377,7 +381,8 @@ impl LogThread {
     /// Carries what is of use in a slot with little of it into the current one, so that the slot can be written over.
     fn carry(&mut self) -> io::Result<()> {
         let Some(slot) = self.journal.sparse() else { return Ok(()) };
-        let (groups, file) = (self.groups.clone(), self.journal.reader());
+        let groups = self.groups.clone();
+        let file = self.journal.reader();
         for (number, group) in groups {
             for (index, from) in group.places_where(|place| self.journal.slot_of(place) == slot) {
                 let record = from.read(&*file)?;

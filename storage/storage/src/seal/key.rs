@@ -55,7 +55,8 @@ impl StateKey {
     /// A key for one purpose under one salt.
     pub fn derived(&self, salt: &[u8], purpose: &str) -> [u8; STATE_KEY_BYTES] {
         let mut key = [0; STATE_KEY_BYTES];
-        let (salt, info) = (Salt::new(HKDF_SHA256, salt), [purpose.as_bytes()]);
+        let salt = Salt::new(HKDF_SHA256, salt);
+        let info = [purpose.as_bytes()];
         let filled = salt.extract(&self.0).expand(&info, DerivedKeyLength).and_then(|okm| okm.fill(&mut key));
         debug_assert!(filled.is_ok(), "HKDF gives 32 bytes");
         key

@@ -121,7 +121,9 @@ impl ValueCipher {
         write(database, epoch, &salt).map_err(damaged)?;
         let cipher = options.key.cipher(&salt, file.file_name());
         salts.insert(epoch, salt);
-        let (key, count, older) = (options.key.clone(), AtomicU64::new(0), RwLock::default());
+        let key = options.key.clone();
+        let count = AtomicU64::new(0);
+        let older = RwLock::default();
         Ok(Some(Arc::new(Self { file, key, salts, epoch, cipher, count, older })))
     }
 

@@ -210,7 +210,8 @@ impl Checkpointer {
             if let Some(packed) = &mut view.packed {
                 packed.freeze();
             }
-            let (prefix, covered) = (view.prefix, view.covered.clone());
+            let prefix = view.prefix;
+            let covered = view.covered.clone();
             drop(view);
             frozen.push(FrozenRows { group, prefix, rows, covered });
         }
@@ -262,7 +263,8 @@ impl Checkpointer {
 
     /// Takes a group's state away. Its rows are deleted by and by.
     fn drop_group(&self, group: &GroupState) -> Result<(), StorageFailure> {
-        let (number, prefix) = (group.cell.get(), group.view.read().prefix);
+        let number = group.cell.get();
+        let prefix = group.view.read().prefix;
         self.change(|write| prefixes::drop_group(write, number, prefix))?;
         self.shared.groups.write().remove(&group.cell);
         self.shared.prefixes.lock().dropped(number);

@@ -47,7 +47,8 @@ impl Checkpointer {
             .into());
         }
         let mut remaining = UnwrittenSnapshotRows { next: parser.row()?, parser };
-        let (number, before) = (group.cell.get(), group.view.read().prefix);
+        let number = group.cell.get();
+        let before = group.view.read().prefix;
         let installed = quietly(|| {
             let prefix = self.install_in_parts((number, before), &covered, &mut remaining)?;
             Ok::<_, io::Error>((self.open_base().map_err(|error| self.failed(error))?, prefix))

@@ -221,7 +221,8 @@ impl GroupReader {
                 break;
             }
         }
-        let (frozen, base) = (view.frozen.clone(), Arc::clone(&self.shared.base.read()));
+        let frozen = view.frozen.clone();
+        let base = Arc::clone(&self.shared.base.read());
         SnapshotLayers { active, frozen, base, number: view.prefix }
     }
 

@@ -284,7 +284,8 @@ impl SnapshotParser {
         }
         let family = Family::from_number(number).ok_or(SnapshotError::Malformed("unknown record type"))?;
         self.fill(6)?;
-        let (key, value) = (usize::from(self.buffer.get_u16()), self.buffer.get_u32() as usize);
+        let key = usize::from(self.buffer.get_u16());
+        let value = self.buffer.get_u32() as usize;
         self.fill(key.saturating_add(value))?;
         self.count += 1;
         let key = self.buffer.split_to(key).freeze();

@@ -72,7 +72,8 @@ fn damaged(disk: &dyn Disk, file: DataFileKind) -> impl Fn(redb::Error) -> OpenE
 impl OpenedFiles {
     /// Opens or makes the files. Blocks for as long as the disk takes.
     pub fn open(options: StorageOptions) -> Result<Self, OpenError> {
-        let (disk, left) = (Arc::clone(&options.disk), options.first_start_bytes_left());
+        let disk = Arc::clone(&options.disk);
+        let left = options.first_start_bytes_left();
         let needed_bytes = left.unwrap_or(options.disk_reserve_bytes);
         let free_bytes = || disk.free_bytes().ok().flatten();
         Self::open_all(options).map_err(|error| error.or_no_room(free_bytes, needed_bytes, left.is_some()))
@@ -115,7 +116,8 @@ impl OpenedFiles {
         if let Some((file, node)) = &first
             && let Some((other, other_node)) = claims.find(|(_, other)| other != node)
         {
-            let (path, other) = (disk.path(*file), disk.path(other));
+            let path = disk.path(*file);
+            let other = disk.path(other);
             return Err(OpenError::Strangers { path, node: node.clone(), other, other_node });
         }
         drop(claims);
@@ -132,7 +134,8 @@ impl OpenedFiles {
         ] {
             let durable = durable.map_err(damaged(disk, witness))?;
             if found < durable {
-                let (path, witness) = (disk.path(DataFileKind::Journal), disk.path(witness));
+                let path = disk.path(DataFileKind::Journal);
+                let witness = disk.path(witness);
                 return Err(OpenError::LogBehind { path, witness, found, durable });
             }
         }
@@ -204,7 +207,9 @@ impl OpenedFiles {
     /// Starts the threads.
     pub fn start(self) -> Result<Storage, OpenError> {
         let Self { options, stats, space, log_file, journal, log_seal, state_file, state_seal, .. } = self;
-        let (stored, mut covered, dropped) = (self.stored, self.covered, self.dropped);
+        let stored = self.stored;
+        let mut covered = self.covered;
+        let dropped = self.dropped;
         let disk = &*options.disk;
         let failure = FailureFlag::new(state_file.damage());
         let base = guarded(|| CheckpointView::open(&state_file, state_seal.clone(), failure.clone()));
@@ -281,7 +286,8 @@ fn has_bytes(path: &Path) -> bool {
 
 /// Refuses a journal without the file beside it, before that is made anew: what is refused stays as it is.
 fn check_log_is_there(disk: &dyn Disk, has_journal: bool) -> Result<(), OpenError> {
-    let (lost, left) = (disk.path(DataFileKind::Log), disk.path(DataFileKind::Journal));
+    let lost = disk.path(DataFileKind::Log);
+    let left = disk.path(DataFileKind::Journal);
     let how = match std::fs::metadata(&lost) {
         Ok(found) if found.is_file() && found.len() == 0 => FileLoss::Empty,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => FileLoss::Gone,
@@ -301,7 +307,8 @@ fn check_match(
         let checkpoint = covered.get(number).and_then(|covered| covered.applied).map(|id| id.index);
         let Some(purged) = log.purged().map(|id| id.index) else { continue };
         if checkpoint.is_none_or(|checkpoint| checkpoint < purged) {
-            let (path, group) = (disk.path(DataFileKind::State), CellId::new(*number));
+            let path = disk.path(DataFileKind::State);
+            let group = CellId::new(*number);
             return Err(OpenError::StateBehind { path, group, purged, checkpoint });
         }
     }

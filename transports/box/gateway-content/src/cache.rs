@@ -30,7 +30,8 @@ impl ContentCache {
     /// Opens the cache's directory, and starts its work in the background. The node need not be reachable. Must be called within a tokio
     /// runtime, at most once for a gateway.
     pub fn open(gateway: &Gateway, options: ContentOptions) -> io::Result<Self> {
-        let (state, listen) = (admission::load(&options.dir)?, options.listen);
+        let state = admission::load(&options.dir)?;
+        let listen = options.listen;
         let shared = Arc::new(CacheShared::new(gateway.clone(), options, state));
         let mut tasks = JoinSet::new();
         if let Some(address) = listen {

@@ -24,8 +24,10 @@ pub(crate) async fn fetch(
     stop: &CancellationToken,
 ) -> Result<(), ContentError> {
     let mut asked = stored.have_bytes();
-    let (mut number, mut chunk) = (chunk_at(asked), Vec::with_capacity(CHUNK_BYTES));
-    let (mut in_flight, mut responses) = (VecDeque::new(), FuturesOrdered::new());
+    let mut number = chunk_at(asked);
+    let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+    let mut in_flight = VecDeque::new();
+    let mut responses = FuturesOrdered::new();
     loop {
         while asked < stored.size_bytes() && !(stop.is_cancelled() && asked == chunk_offset(chunk_at(asked))) {
             let piece = shared.window.lock().next_piece(&in_flight, shared.opened_at.elapsed());

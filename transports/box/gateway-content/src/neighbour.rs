@@ -43,7 +43,8 @@ pub(crate) async fn copy(
     else {
         return Ok(false);
     };
-    let (mut body, mut rest) = (response.into_body(), Bytes::new());
+    let mut body = response.into_body();
+    let mut rest = Bytes::new();
     for number in chunk_at(start)..stored.index.chunks() {
         if stop.is_cancelled() {
             break;

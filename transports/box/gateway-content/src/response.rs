@@ -111,7 +111,8 @@ impl BodyReader {
         if self.range.is_empty() {
             return Ok(None);
         }
-        let (start, chunk) = (self.range.start, chunk_at(self.range.start));
+        let start = self.range.start;
+        let chunk = chunk_at(self.range.start);
         let end = self.range.end.min(chunk_offset(chunk + 1)).min(start + READ_BYTES as u64);
         self.shared.until_have(&self.stored, end, self.may_fetch).await?;
         let is_verified = self.verified.replace(chunk) == Some(chunk);

@@ -49,7 +49,8 @@ fn bind(shared: &CacheShared, address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 async fn serve(shared: &Arc<CacheShared>, listener: &TcpListener) {
-    let (mut connections, mut hosts) = (JoinSet::new(), HostLimit::new(HOST_CONNECTIONS_MAX));
+    let mut connections = JoinSet::new();
+    let mut hosts = HostLimit::new(HOST_CONNECTIONS_MAX);
     loop {
         while connections.try_join_next().is_some() {}
         if connections.len() == CONNECTIONS_MAX {
@@ -70,7 +71,8 @@ async fn serve(shared: &Arc<CacheShared>, listener: &TcpListener) {
         drop(socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(crate::limits::STALL_TIMEOUT)));
         let shared = Arc::clone(shared);
         let service = service_fn(move |request: Request<Incoming>| {
-            let (shared, (request, _)) = (Arc::clone(&shared), request.into_parts());
+            let shared = Arc::clone(&shared);
+            let (request, _) = request.into_parts();
             async move { Ok::<_, Infallible>(handle(&shared, &request).await) }
         });
         let mut builder = http1::Builder::new();

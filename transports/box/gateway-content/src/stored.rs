@@ -55,7 +55,8 @@ pub(crate) fn remove(dir: &Path, id: ContentId) {
 
 impl StoredContent {
     fn new(dir: &Path, id: ContentId, index: ContentIndex, signature: Option<Bytes>) -> Self {
-        let (path, signature) = (dir.join(id.to_string()), Mutex::new(signature));
+        let path = dir.join(id.to_string());
+        let signature = Mutex::new(signature);
         Self { id, index, path, signature, have: watch::Sender::new(0), writing: Mutex::new(()) }
     }
 
@@ -101,7 +102,8 @@ impl StoredContent {
     pub(crate) fn save_index(&self) -> io::Result<()> {
         let signature = self.signature.lock();
         let body = encode(&(&self.index, &*signature));
-        let (file, new) = (self.path.with_extension(INDEX_EXTENSION), self.path.with_extension("new"));
+        let file = self.path.with_extension(INDEX_EXTENSION);
+        let new = self.path.with_extension("new");
         std::fs::write(&new, [digest(&SHA256, &body).as_ref(), &body[..]].concat())?;
         File::open(&new)?.sync_all()?;
         std::fs::rename(new, file)
@@ -157,7 +159,8 @@ impl StoredContent {
 
     /// Reads a chunk in parts, which count only if the result is `Ok`. A damaged chunk is discarded with all behind it.
     pub(crate) fn verify_chunk(&self, chunk: u32, mut take: impl FnMut(&[u8])) -> Result<(), ContentError> {
-        let (start, bytes) = (chunk_offset(chunk), self.index.chunk_bytes(chunk));
+        let start = chunk_offset(chunk);
+        let bytes = self.index.chunk_bytes(chunk);
         let mut hash = Context::new(&SHA256);
         let read = File::open(&self.path).and_then(|file| {
             let mut buffer = vec![0; READ_BYTES];
@@ -212,8 +215,10 @@ pub(crate) mod tests {
 
     #[test]
     fn wrong_torn_and_damaged_chunks_are_discarded() {
-        let (dir, bytes) = (tempfile::tempdir().unwrap(), vec![7; 2 * CHUNK_BYTES + 1]);
-        let (stored, chunk) = (created(dir.path(), &bytes), &bytes[..CHUNK_BYTES]);
+        let dir = tempfile::tempdir().unwrap();
+        let bytes = vec![7; 2 * CHUNK_BYTES + 1];
+        let stored = created(dir.path(), &bytes);
+        let chunk = &bytes[..CHUNK_BYTES];
         assert_eq!(stored.append(0, &vec![8; CHUNK_BYTES]), Ok(false));
         assert_eq!((stored.append(0, chunk), stored.append(1, chunk)), (Ok(true), Ok(true)));
         let damage =

@@ -50,7 +50,9 @@ struct Running {
 /// Never returns.
 pub(crate) async fn run(shared: Arc<CacheShared>) {
     let mut transfers = Transfers::default();
-    let (mut session, mut polled_at, mut is_woken) = (None, Instant::now(), false);
+    let mut session = None;
+    let mut polled_at = Instant::now();
+    let mut is_woken = false;
     let mut review_at = Instant::now();
     loop {
         let current = shared.gateway.session();
@@ -193,7 +195,8 @@ impl Transfers {
             // The end of the previous fetch causes the next poll.
             ContentSource::Node | ContentSource::Wait => return,
         };
-        let (shared, stop) = (Arc::clone(shared), CancellationToken::new());
+        let shared = Arc::clone(shared);
+        let stop = CancellationToken::new();
         self.running.insert(stored.id, Running { neighbour, stop: stop.clone() });
         self.tasks.spawn(async move {
             let result = match address {

@@ -61,8 +61,11 @@ impl Gateway {
     /// Replays all dead letters whose outlook is [`Outlook::Open`], oldest first; see [`Gateway::replay_dead_letter`].
     /// Messages that are refused during the call are left for the next call.
     pub async fn replay_dead_letters(&self) -> Result<Replayed, ReplayError> {
-        let (mut stamped, mut promises) = (Vec::new(), Vec::new());
-        let (mut outdated, mut useless, mut stopped) = (0, 0, None);
+        let mut stamped = Vec::new();
+        let mut promises = Vec::new();
+        let mut outdated = 0;
+        let mut useless = 0;
+        let mut stopped = None;
         let all = self.shared().core.lock().dead_letter_page(None, DEAD_LETTERS_MAX).letters;
         for listed in all {
             match listed.outlook {

@@ -27,7 +27,8 @@ pub(crate) fn encode_patch(
     report_head(out, ops);
     let mut walk = PatchEncoder { dictionary, out, needed: 0, json_bytes: 2 };
     let encoded = walk.members(members, PathDictionary::root(), 1);
-    let (needed, json_bytes) = (walk.needed, walk.json_bytes);
+    let needed = walk.needed;
+    let json_bytes = walk.json_bytes;
     let size_bytes = json_bytes + JSON_BYTES_PER_BYTE * (out.len() - begin);
     if encoded.is_none() || size_bytes > REPORTED_BYTES_MAX {
         out.truncate(begin);

@@ -251,7 +251,8 @@ impl PendingReads {
         // Where in the request a run begins.
         let mut at = 0;
         for run in &sent.runs {
-            let (first, last) = (from.max(at), to.min(at + run.count));
+            let first = from.max(at);
+            let last = to.min(at + run.count);
             if first < last {
                 self.fill(TwinRange { first: run.first + first - at, count: last - first, ..*run }, &mut results, now);
                 if self.asks.get(&run.ask).is_some_and(|ask| ask.left == 0) {

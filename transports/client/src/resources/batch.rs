@@ -111,7 +111,9 @@ impl<'a, T> Batch<'a, T> {
     }
 
     fn next_slice(&mut self) -> Vec<PendingBatchItem> {
-        let (mut slice, mut twins, mut bytes) = (Vec::new(), HashSet::new(), 0);
+        let mut slice = Vec::new();
+        let mut twins = HashSet::new();
+        let mut bytes = 0;
         while slice.len() < self.items_max
             && bytes < BATCH_BYTES_MAX
             && let Some(item) = self.items.next_if(|item| twins.insert(item.id.clone()))
@@ -128,7 +130,8 @@ impl<'a, T> Batch<'a, T> {
         let mut outcomes = Vec::with_capacity(slice.len());
         let mut waiting: Vec<(usize, PendingBatchItem)> = slice.into_iter().enumerate().collect();
         while !waiting.is_empty() {
-            let (mut again, mut pause) = (Vec::new(), None);
+            let mut again = Vec::new();
+            let mut pause = None;
             let results = self.send(&waiting);
             for ((place, mut item), result) in waiting.drain(..).zip(results) {
                 let Err(error) = result else {
@@ -187,7 +190,8 @@ impl<'a, T> Batch<'a, T> {
         results: &mut Vec<Result<T, Error>>,
     ) -> Result<(), Error> {
         let odd = |reason: String| Error::Answer { url: url.clone(), reason };
-        let (mut reader, mut line) = (BufReader::new(body), Vec::new());
+        let mut reader = BufReader::new(body);
+        let mut line = Vec::new();
         while results.len() < count {
             line.clear();
             let read = (&mut reader).take(BATCH_LINE_BYTES_MAX).read_until(b'\n', &mut line);

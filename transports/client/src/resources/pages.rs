@@ -41,7 +41,8 @@ impl<T: DeserializeOwned> Pages<T> {
         member: &'static str,
         request: impl Fn(Option<&str>) -> Request + Send + 'static,
     ) -> Self {
-        let (request, page) = (Box::new(request), Vec::new().into_iter());
+        let request = Box::new(request);
+        let page = Vec::new().into_iter();
         Self { client: client.clone(), request, member, page, cursor: None, has_ended: false }
     }
 

@@ -19,7 +19,8 @@ pub(crate) struct Shadow {
 
 impl Shadow {
     pub(crate) fn of(view: &TwinView) -> Result<Self, ViewError> {
-        let (desired, reported) = (view.desired_section()?, view.reported_section()?);
+        let desired = view.desired_section()?;
+        let reported = view.reported_section()?;
         Ok(Self {
             version: view.state_version()?,
             desired: desired.to_value(),

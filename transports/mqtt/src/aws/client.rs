@@ -67,7 +67,8 @@ pub(crate) fn sign_in(
         ));
     };
     if let Some(ended) = ends_at.filter(|ends_at| *ends_at <= known.now) {
-        let (ended, now) = (rfc3339(ended), rfc3339(known.now));
+        let ended = rfc3339(ended);
+        let now = rfc3339(known.now);
         return Err(unauthorized(format!("the certificate expired at {ended} (this node's time is {now}): renew it")));
     }
     // Those without an id do not take each other's places.
@@ -112,7 +113,8 @@ impl<B: SessionBackend> MqttServerState<B> {
                 return wire.deny(ConnackFailure::Unavailable).await;
             }
         };
-        let (site, link) = (entered.site.clone(), entered.link.clone());
+        let site = entered.site.clone();
+        let link = entered.link.clone();
         let mut session = AwsClientSession::new(wire, self, client, site, link);
         if let Err(ended) = session.attach(true).await {
             self.count(ConnackFailure::Unavailable);

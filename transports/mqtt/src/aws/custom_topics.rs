@@ -58,7 +58,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             return Err(not_its_own(thing));
         }
         let payload = message_event(body, &[("topic", JsonText::from(&Value::from(topic)))]);
-        let (site, bytes) = (self.client.site.clone(), payload.len());
+        let site = self.client.site.clone();
+        let bytes = payload.len();
         let event = TwinCommand::UnnumberedEvent { site, name: TELEMETRY.to_owned(), payload };
         // The event has no number, so it is retried only where it surely was not committed.
         let is_busy = |refusal: &Refusal| matches!(refusal, Refusal::Busy { .. });

@@ -28,7 +28,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
                 "{many} topic filters in one packet, the limit is {FILTERS_MAX}"
             )));
         }
-        let (mut granted, mut differing, before) = (Vec::with_capacity(filters.len()), Vec::new(), self.filters);
+        let mut granted = Vec::with_capacity(filters.len());
+        let mut differing = Vec::new();
+        let before = self.filters;
         for SubscriptionRequest { filter, qos, .. } in filters {
             match self.listen(filter).await? {
                 Ok(thing) => {
@@ -141,12 +143,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             return Err(DisconnectReason::NotTaken(Refusal::Busy { what, retry_after_ms: 0 }));
         }
         let is_new = previous.is_none();
-        let (documents, accepted) = (thing.hears("update/documents"), thing.hears("update/accepted"));
+        let documents = thing.hears("update/documents");
+        let accepted = thing.hears("update/accepted");
         let deleted = thing.hears("delete/accepted");
         let previous = previous.or_else(|| (own.is_some() || current.exists()).then(Shadow::none));
         // The client hears of what it asked for itself also where that changed nothing.
         let news = previous.filter(|previous| own.is_some() || previous.version != current.version);
-        let (token, now) = (own.and_then(|(token, _)| token.as_deref()), self.clock.wall());
+        let token = own.and_then(|(token, _)| token.as_deref());
+        let now = self.clock.wall();
         if is_new || news.is_some() {
             // Before `accepted`: old clients drop a delta whose version they know already.
             self.tell_difference(id, token).await?;

@@ -112,7 +112,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
 
     /// Subscribes to what the session has. `None`: the client may not have all of it any more, and begins anew.
     async fn resume(&mut self, session: ClientSession) -> Result<Option<Vec<TwinId>>, DisconnectReason> {
-        let (mut differing, mut is_whole) = (Vec::new(), true);
+        let mut differing = Vec::new();
+        let mut is_whole = true;
         for filter in &session.filters {
             if !is_whole {
                 break;

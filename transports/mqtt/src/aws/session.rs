@@ -174,7 +174,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
     }
 
     pub(super) fn asking(&self, thing: &TwinId) -> TwinCommandSender<B> {
-        let (backend, link) = (self.backend.clone(), self.link.clone());
+        let backend = self.backend.clone();
+        let link = self.link.clone();
         TwinCommandSender { backend, device: thing.clone(), sender: self.site.sender(&link), link }
     }
 

@@ -123,7 +123,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
             Ok(update) => update,
             Err(problem) => return Ok(Err(problem)),
         };
-        let (desired, reported) = (update.desired.as_ref(), update.reported.as_ref());
+        let desired = update.desired.as_ref();
+        let reported = update.reported.as_ref();
         let site = self.client.site.clone();
         let command = |may_create| TwinCommand::ChangeBoth {
             site: site.clone(),
@@ -185,7 +186,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         bytes: usize,
     ) -> Result<Result<(u64, ShadowChange), Refusal>, DisconnectReason> {
         let key = &self.client.key;
-        let (client, certificate) = (Some((*key.id).into()), Some(Bytes::copy_from_slice(&key.certificate)));
+        let client = Some((*key.id).into());
+        let certificate = Some(Bytes::copy_from_slice(&key.certificate));
         let command = command.by(Arc::new(Author { client, certificate, ..Author::default() }));
         // Only what was surely not carried out is given again: another client may have changed the thing since.
         let is_busy = |refusal: &Refusal| matches!(refusal, Refusal::Busy { .. });

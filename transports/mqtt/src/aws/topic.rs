@@ -61,7 +61,8 @@ pub(crate) fn is_filter(filter: &str) -> bool {
 
 /// Does a filter cover a topic? Both without wildcards at their beginnings.
 pub(crate) fn covers(filter: &str, topic: &str) -> bool {
-    let (mut filter, mut topic) = (filter.split('/'), topic.split('/'));
+    let mut filter = filter.split('/');
+    let mut topic = topic.split('/');
     loop {
         match (filter.next(), topic.next()) {
             (Some("#"), _) | (None, None) => return true,

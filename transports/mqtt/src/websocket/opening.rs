@@ -77,7 +77,8 @@ impl UpgradeRefusal {
 
     /// An answer of the same form as the REST's.
     fn answer(&self) -> String {
-        let ((status, code), detail) = (self.status(), self);
+        let (status, code) = self.status();
+        let detail = self;
         let (number, title) = status.split_once(' ').unwrap_or((status, ""));
         let body = format!(
             r#"{{"type":"urn:twinmesh:problem:{code}","title":"{title}","status":{number},"detail":"{detail}","code":"{code}"}}"#

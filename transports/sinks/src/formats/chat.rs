@@ -31,8 +31,9 @@ pub(crate) fn chat(Delivery { site, item, .. }: &Delivery) -> String {
 }
 
 fn alarm_line(change: AlarmChange, alarm: &Alarm, place: &str) -> String {
-    let (name, severity, details) =
-        (literal(&alarm.name), alarm.severity.name().to_uppercase(), value_details(&alarm.details));
+    let name = literal(&alarm.name);
+    let severity = alarm.severity.name().to_uppercase();
+    let details = value_details(&alarm.details);
     let by = |stamp: Option<&twin_automation::Stamp>| {
         stamp.and_then(|stamp| stamp.by.as_deref()).map(|by| format!(" by {}", literal(by))).unwrap_or_default()
     };

@@ -31,7 +31,10 @@ pub(crate) fn json(delivery: &Delivery) -> String {
         ItemContent::Gap { dropped, total } => json!({"dropped": dropped, "totalDropped": total}).to_string(),
         ItemContent::Test => "{}".to_owned(),
     };
-    let (id, kind, at, twin) = (delivery.id(), item.content.type_name(), rfc3339(item.at), json!(item.twin));
+    let id = delivery.id();
+    let kind = item.content.type_name();
+    let at = rfc3339(item.at);
+    let twin = json!(item.twin);
     let sequence = json!(Some(sequence).filter(|_| !matches!(item.content, ItemContent::Gap { .. })));
     let approximate = if item.is_approximate { r#","approximate":true"# } else { "" };
     let text = match &item.content {

@@ -66,7 +66,8 @@ impl Credentials {
         if now == *self {
             return Ok(None);
         }
-        let (found, expected) = (now.gateway(), self.gateway());
+        let found = now.gateway();
+        let expected = self.gateway();
         if found != expected {
             return Err(CredentialsError::OtherGateway { found, expected });
         }
@@ -234,8 +235,10 @@ pub(super) mod tests {
     #[test]
     fn an_error_names_the_file_that_it_is_about() {
         let folder = tempfile::tempdir().unwrap();
-        let (of, key) = (folder.path().join("gw.crt"), folder.path().join("gw.key"));
-        let ((pem, pem_key), (_, other_key)) = (certificate(), certificate());
+        let of = folder.path().join("gw.crt");
+        let key = folder.path().join("gw.key");
+        let (pem, pem_key) = certificate();
+        let (_, other_key) = certificate();
         std::fs::write(&of, &pem).unwrap();
         for (text, word) in [("", "unencrypted PEM"), (&pem, "unencrypted PEM"), (&other_key, "does not match")] {
             std::fs::write(&key, text).unwrap();
@@ -281,7 +284,8 @@ pub(super) mod tests {
 
     #[test]
     fn a_key_of_another_certificate_is_refused_and_never_shown() {
-        let ((of, _), (_, key)) = (certificate(), certificate());
+        let (of, _) = certificate();
+        let (_, key) = certificate();
         let error = ClientCertificate::from_pem(&of, &key).unwrap_err();
         assert!(matches!(error, CredentialsError::Key { .. }), "{error}");
         let (of, key) = certificate();

@@ -46,7 +46,8 @@ impl CredentialsFile {
         ca: String,
         server_name: String,
     ) -> Self {
-        let (certificate_file, key_file) = (Some(format!("{name}.crt").into()), Some(format!("{name}.key").into()));
+        let certificate_file = Some(format!("{name}.crt").into());
+        let key_file = Some(format!("{name}.key").into());
         let version = FORMAT_VERSION_CERTIFICATE;
         Self { version, site, name, product_key, secret: None, certificate_file, key_file, ca, server_name }
     }
@@ -119,8 +120,11 @@ impl Credentials {
 
     /// Returns the text of the credentials file, including the secret if there is one.
     pub fn to_json(&self) -> String {
-        let (site, name) = (self.site.clone(), self.name.clone());
-        let (product_key, ca, server_name) = (self.product_key.clone(), self.ca.clone(), self.server_name.clone());
+        let site = self.site.clone();
+        let name = self.name.clone();
+        let product_key = self.product_key.clone();
+        let ca = self.ca.clone();
+        let server_name = self.server_name.clone();
         let mut file = CredentialsFile::of_certificate(site, name, product_key, ca, server_name);
         match &self.identity {
             Identity::Secret(secret) => {

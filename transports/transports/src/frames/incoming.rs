@@ -115,7 +115,8 @@ impl<'a> FrameBodyDecoder<'a> {
             return Err(MalformedMsgpack::Expected("a device attachment id [boot, counter]").into());
         }
         let stay = Stay { boot: Boot::new(reader.unsigned()?), counter: small(reader)? };
-        let (first, more) = (Seq::new(reader.unsigned()?), reader.unsigned()?);
+        let first = Seq::new(reader.unsigned()?);
+        let more = reader.unsigned()?;
         let body = self.body(reader)?;
         let mut elements = [0; 3];
         for element in elements.iter_mut().take(fields - 5) {

@@ -287,7 +287,9 @@ impl Link {
             }
             Self::Stream(link) => {
                 let traffic = &link.life().traffic;
-                let (round_trip, sent, received) = (traffic.round_trip(), traffic.sent(), traffic.received());
+                let round_trip = traffic.round_trip();
+                let sent = traffic.sent();
+                let received = traffic.received();
                 PathStats { round_trip, sent, received, packets: None }
             }
         }

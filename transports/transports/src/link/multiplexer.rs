@@ -51,7 +51,8 @@ impl Multiplexer {
             let opened = poll_fn(|cx| connection.poll_new_outbound(cx)).await;
             opened.map(|stream| boxed(stream, &life)).map_err(|error| LinkError::Lost(error.to_string()))
         };
-        let (own, control) = (open().await?, open().await?);
+        let own = open().await?;
+        let control = open().await?;
         let (given, taken) = oneshot::channel();
         // Its receiver is right here.
         drop(given.send(own));

@@ -379,7 +379,8 @@ impl<B: SessionBackend> GatewayServer<B> {
         }
         let _open = stats.sessions_open.enter();
         self.silence.watch(link);
-        let (downlink, number) = (session.downlink.clone(), session.grant.session);
+        let downlink = session.downlink.clone();
+        let number = session.grant.session;
         tokio::select! {
             biased;
             () = run_session(session, open, link, reader, writer, queue) => {}
@@ -402,7 +403,8 @@ impl<B: SessionBackend> GatewayServer<B> {
     ) -> Result<(Arc<ServerSession<B>>, SessionCloseGuard<B>), HandshakeError> {
         let gateway = hello.gateway.clone();
         let backend = self.backend.serving(&gateway.site).unwrap_or_else(|| self.backend.clone());
-        let (outbox, boot) = (hello.outbox, hello.boot);
+        let outbox = hello.outbox;
+        let boot = hello.boot;
         let told = downlink.clone();
         let opening = tokio::spawn(async move {
             let gateway = hello.gateway.clone();

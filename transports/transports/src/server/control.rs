@@ -138,7 +138,8 @@ impl<B: SessionBackend> ServerSession<B> {
                 is_new: item.stay.boot == self.boot,
                 knows: item.knows.into(),
             };
-            let (bytes, reply) = (weight::command_bytes(), collector.reply(index));
+            let bytes = weight::command_bytes();
+            let reply = collector.reply(index);
             if attach.urgent {
                 self.backend.submit_urgent(&item.twin, command, bytes, reply);
             } else {

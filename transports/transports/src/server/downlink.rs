@@ -117,7 +117,8 @@ impl SessionDownlink {
         let mut deltas = self.deltas.lock();
         let had_room = deltas.has_room();
         let frame = deltas.take();
-        let (has_room, are_more) = (deltas.has_room(), !deltas.is_empty());
+        let has_room = deltas.has_room();
+        let are_more = !deltas.is_empty();
         drop(deltas);
         if has_room && !had_room {
             self.wake();

@@ -73,7 +73,8 @@ fn is_initial(datagram: &[u8]) -> bool {
 
 /// Keeps the datagrams that are heard, of those that the system handed over together: all but the last are `stride` bytes long.
 fn retain(buf: &mut [u8], meta: &mut RecvMeta, mut heard: impl FnMut(&[u8]) -> bool) {
-    let (mut kept, mut from) = (0, 0);
+    let mut kept = 0;
+    let mut from = 0;
     while from < meta.len {
         let to = meta.len.min(from + meta.stride.max(1));
         if heard(&buf[from..to]) {

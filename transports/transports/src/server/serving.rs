@@ -64,8 +64,10 @@ impl ServingSwitch {
         let period = stop.child_token();
         period.cancel();
         let state = ServingState { endpoint: None, period, sessions_ended: 0 };
-        let (tls_as_active, tls_as_standby) = (Arc::new(tls.clone()), Arc::new(standby_tls));
-        let (state, takes_over) = (Mutex::new(state), watch::Sender::new(false));
+        let tls_as_active = Arc::new(tls.clone());
+        let tls_as_standby = Arc::new(standby_tls);
+        let state = Mutex::new(state);
+        let takes_over = watch::Sender::new(false);
         Ok(Self { as_active, as_standby, tls_as_active, tls_as_standby, stats, stop, state, takes_over })
     }
 

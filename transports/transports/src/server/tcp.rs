@@ -156,7 +156,8 @@ impl<B: SessionBackend> GatewayServer<B> {
         let stats = self.handle().stats().clone();
         let serving = self.serving();
         serving.taken_over(&place.unauthenticated).await;
-        let (period, tls) = (serving.period(), serving.tls());
+        let period = serving.period();
+        let tls = serving.tls();
         let carrier = carried.as_ref().map(|carried| carried.by.clone());
         let span = tracing::info_span!(
             "session",

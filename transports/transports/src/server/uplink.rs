@@ -141,10 +141,13 @@ impl UplinkStream {
         permit: BatchPermit,
     ) -> Result<(), SessionRefusal> {
         self.check_number(batch.batch)?;
-        let (number, trace) = (batch.batch, batch.trace.clone());
+        let number = batch.batch;
+        let trace = batch.trace.clone();
         let messages = self.tables.receive(batch).map_err(bad_index)?;
         if let Some(message) = messages.iter().find(|message| !belongs(self.class, &message.body)) {
-            let (class, twin, first) = (self.class, &message.twin, message.first);
+            let class = self.class;
+            let twin = &message.twin;
+            let first = message.first;
             return Err(bad_frame(format!(
                 "message {first} of {twin} is of a type that is not allowed on a {class:?} stream"
             )));

@@ -73,9 +73,12 @@ pub(super) fn open_ca(
     options: &CaOptions,
     another: ForeignCaPolicy,
 ) -> Result<(KeyPair, String), TlsError> {
-    let (key_path, pem_path) = (dir.join(CA_KEY_FILE), dir.join(CA_FILE));
-    let (pem, text) = (read_if_there(&pem_path)?, read_if_there(&key_path)?);
-    let (absent, seal) = (options.absent, options.seal.as_ref());
+    let key_path = dir.join(CA_KEY_FILE);
+    let pem_path = dir.join(CA_FILE);
+    let pem = read_if_there(&pem_path)?;
+    let text = read_if_there(&key_path)?;
+    let absent = options.absent;
+    let seal = options.seal.as_ref();
     let Some(text) = text else {
         return match (pem, absent) {
             (Some(_), MissingCaPolicy::IsGivenUp) => Err(TlsError::CaKeyLost { pem: pem_path, key: key_path }),
@@ -90,7 +93,8 @@ pub(super) fn open_ca(
     {
         return Err(TlsError::KeyMismatch { path: key_path });
     }
-    let (found, known) = (sha256_of(&key), options.own.as_ref().map_or(Ok(None), |own| own.known())?);
+    let found = sha256_of(&key);
+    let known = options.own.as_ref().map_or(Ok(None), |own| own.known())?;
     match known {
         Some(known) if known != found => {
             if absent != MissingCaPolicy::IsGivenUp && another == ForeignCaPolicy::IsRefused {
@@ -152,7 +156,8 @@ pub(super) fn read_ca(dir: &Path, seal: Option<&CaKeyCipher>, in_clear: bool) ->
         let text = read_small_text(&path, NODE_PEM_BYTES_MAX).map_err(io::Error::from);
         text.map_err(|source| TlsError::File { path, source })
     };
-    let (pem, text) = (read(CA_FILE)?, read(CA_KEY_FILE)?);
+    let pem = read(CA_FILE)?;
+    let text = read(CA_KEY_FILE)?;
     let key_path = dir.join(CA_KEY_FILE);
     let key = read_key(&key_path, &text, seal)?;
     let written = match seal {

@@ -65,7 +65,8 @@ pub struct Activation<'a> {
 impl TurnBasis {
     pub(crate) fn of(twin: &Twin, revision: u64, state: Option<&BehaviourState>) -> Option<Self> {
         let (consumed, turns) = state.map_or((0, 0), |state| (state.consumed, state.turns));
-        let (tags, desired) = (twin.tags()?.version(), twin.desired()?.version());
+        let tags = twin.tags()?.version();
+        let desired = twin.desired()?.version();
         Some(Self { revision, incarnation: twin.incarnation()?, consumed, tags, desired, turns })
     }
 }

@@ -158,13 +158,15 @@ impl Message {
     /// The payload is too large, or breaks a document rule.
     pub fn of_back_office(id: String, to: TwinId, name: DefinitionName, payload: &Value) -> Result<Self, Refusal> {
         check_payload_within(payload, "message", MAIL_PAYLOAD_BYTES_MAX)?;
-        let (payload, descendants) = (to_compact(payload), MESSAGE_DESCENDANTS_MAX);
+        let payload = to_compact(payload);
+        let descendants = MESSAGE_DESCENDANTS_MAX;
         Ok(Self { id, from: None, to, to_site: None, name, payload, hops: 0, descendants })
     }
 
     /// The sender, and the item that returns the message to it; `None`: a back office sent it, or its cause may have no more descendants.
     pub fn returned(self) -> Option<(MessageOrigin, MailItem)> {
-        let (sender, descendants) = (self.from.clone()?, self.descendants.checked_sub(1)?);
+        let sender = self.from.clone()?;
+        let descendants = self.descendants.checked_sub(1)?;
         let cause = BehaviourCause::Undeliverable(Box::new(Self { descendants, ..self }));
         let incarnation = sender.incarnation;
         Some((sender, MailItem { incarnation, cause }))

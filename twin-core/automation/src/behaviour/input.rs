@@ -39,7 +39,9 @@ impl TwinSnapshot {
                 (section.name(), format!(r#""change":{patch},"count":{count},"age":{age_ms}"#))
             }
             BehaviourCause::Event { name, payload } => {
-                let (name, is_cut, payload) = (quoted(name), payload.is_none(), payload.as_deref().unwrap_or(NULL));
+                let name = quoted(name);
+                let is_cut = payload.is_none();
+                let payload = payload.as_deref().unwrap_or(NULL);
                 ("event", format!(r#""event":{{"name":{name},"payload":{payload},"cut":{is_cut}}}"#))
             }
             BehaviourCause::Reminder { name, payload, missed } => {
@@ -67,7 +69,8 @@ impl TwinSnapshot {
                 )
             }
             BehaviourCause::Undeliverable(message) => {
-                let (to, site) = (quoted(message.to.as_str()), message.to_site.as_ref().unwrap_or(&self.site));
+                let to = quoted(message.to.as_str());
+                let site = message.to_site.as_ref().unwrap_or(&self.site);
                 ("undeliverable", format!(r#""undeliverable":{{"to":{to},"site":"{site}",{}}}"#, content(message)))
             }
         };

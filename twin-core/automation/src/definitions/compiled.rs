@@ -292,7 +292,9 @@ impl Definitions {
             for (_, read) in reader.reads().filter(|(kind, _)| *kind == SectionKind::Desired) {
                 let overlaps = |writer: &&Rule| writer.writes().any(|path| path.covers(read) || read.covers(path));
                 if let Some(writer) = self.rules.iter().find(overlaps) {
-                    let (reader, read, writer) = (&reader.name, dotted(read), &writer.name);
+                    let reader = &reader.name;
+                    let read = dotted(read);
+                    let writer = &writer.name;
                     let message = format!(
                         "rule {reader} reads properties.desired.{read}, which rule {writer} writes; rules must not trigger each other"
                     );

@@ -30,7 +30,8 @@ pub(super) fn split(stored: &StoredDefinition) -> Result<Option<(Selector, Store
     }
     let names: Vec<&str> = members.keys().map(|name| &**name).collect();
     let selector = Selector::parse(&Body::new(&stored.body, Path::root(), "a definition", &names)?)?;
-    let (kind, name) = (stored.kind.to_string(), stored.name.clone());
+    let kind = stored.kind.to_string();
+    let name = stored.name.clone();
     let during = sent.remove("during");
     Ok(Some((selector, StoreDefinition { kind, name, revision: stored.revision, body: Value::Object(sent), during })))
 }

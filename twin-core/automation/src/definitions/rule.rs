@@ -91,7 +91,8 @@ impl Rule {
 
     pub(super) fn parse(stored: &StoredDefinition) -> Result<Self, Refusal> {
         let body = Body::new(&stored.body, Path::root(), "a rule", &MEMBERS)?;
-        let (selector, trigger) = (Selector::parse(&body)?, trigger(&body)?);
+        let selector = Selector::parse(&body)?;
+        let trigger = trigger(&body)?;
         let properties = properties(&body)?;
         let known = [&["severity"][..], &AlarmWords::MEMBERS].concat();
         let alarm = body.get("alarm").map(|alarm| Body::new(alarm, body.path("alarm"), "alarm", &known)).transpose()?;
@@ -100,7 +101,9 @@ impl Rule {
             return Err(body.invalid("alarm", "a rule needs an action: `desired`, `alarm` or both"));
         }
         body.read("run", "cluster or store", |run| run.as_str().filter(|run| ["cluster", "store"].contains(run)))?;
-        let (name, revision, runs_in_store) = (stored.name.clone(), stored.revision, stored.runs_in_store());
+        let name = stored.name.clone();
+        let revision = stored.revision;
+        let runs_in_store = stored.runs_in_store();
         let rule = Self {
             name,
             runs_in_store,
@@ -208,7 +211,8 @@ fn severity(alarm: &Body<'_>) -> Result<Severity, Refusal> {
 }
 
 fn properties(body: &Body<'_>) -> Result<Vec<RuleProperty>, Refusal> {
-    let (desired, otherwise) = (leaves(body, "desired")?, leaves(body, "otherwise")?);
+    let desired = leaves(body, "desired")?;
+    let otherwise = leaves(body, "otherwise")?;
     if let Some((path, _)) = otherwise.iter().find(|(path, _)| desired.iter().all(|(own, _)| own != path)) {
         return Err(body.invalid(
             "otherwise",

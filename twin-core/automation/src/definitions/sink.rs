@@ -194,7 +194,8 @@ pub struct Sink {
 impl Sink {
     pub(super) fn parse(stored: &StoredDefinition) -> Result<Self, Refusal> {
         let body = Body::new(&stored.body, Path::root(), "a sink", &MEMBERS)?;
-        let (format, readings) = (SinkFormat::of(&stored.body)?, readings(&body)?);
+        let format = SinkFormat::of(&stored.body)?;
+        let readings = readings(&body)?;
         let send = match body.texts("send")? {
             None if readings.is_empty()
                 && !matches!(format, SinkFormat::Influx | SinkFormat::Email | SinkFormat::Heartbeat) =>

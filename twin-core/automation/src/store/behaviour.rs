@@ -382,6 +382,7 @@ impl StoreTwin {
 fn edit_of(site: &StoreSite, turn: BehaviourTurn, changes: Vec<PropertyEdit>, desired: &Value) -> Edit {
     let guards = site.policy().guards.iter().filter(|_| !changes.is_empty());
     let guards = guards.map(|path| (path.clone(), lookup(desired, path).cloned().unwrap_or_default())).collect();
-    let (id, author) = (site.next_id(), EditAuthor::Behaviour(turn));
+    let id = site.next_id();
+    let author = EditAuthor::Behaviour(turn);
     Edit { id, author, changes, guards, tags_version: <_>::default(), is_live: site.is_connected }
 }

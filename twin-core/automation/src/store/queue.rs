@@ -183,7 +183,8 @@ impl EditQueue {
     }
 
     pub(super) fn push(&mut self, edit: Edit, key: Option<String>, is_hidden: bool) {
-        let (saving, saved) = (Saved::Nothing, Saved::Nothing);
+        let saving = Saved::Nothing;
+        let saved = Saved::Nothing;
         self.edits.push(QueuedEdit { edit, key, verdict: None, is_hidden, saving, saved });
     }
 

@@ -184,7 +184,8 @@ impl Turn<'_, '_> {
     }
 
     fn clear_at(&mut self, index: usize, stamp: Stamp, ending: Option<Ending>) -> Alarm {
-        let (open, at) = (self.edit().alarms.remove(index), stamp.at);
+        let open = self.edit().alarms.remove(index);
+        let at = stamp.at;
         let is_approximate = open.is_approximate || self.is_approximate;
         let cleared = Alarm { cleared: Some(stamp), ending, is_approximate, ..open.clone() };
         self.effects.alarms.extend([(open, false), (cleared.clone(), true)]);

@@ -64,7 +64,8 @@ impl<'t> Turn<'t, '_> {
         let former = self.edit().behaviour.take().map(|state| state.number);
         let exists = self.definitions.behaviours.iter().any(|behaviour| Some(behaviour.number) == former);
         let ending = if exists { Ending::Deselected } else { Ending::Deleted };
-        let (now, open) = (self.hooked.now(), self.own_alarms().map(|alarm| alarm.name.clone()).collect::<Vec<_>>());
+        let now = self.hooked.now();
+        let open = self.own_alarms().map(|alarm| alarm.name.clone()).collect::<Vec<_>>();
         for name in open {
             self.clear_alarm(AlarmSource::Behaviour, &name, now, ending);
         }
@@ -189,7 +190,8 @@ impl<'t> Turn<'t, '_> {
             self.hooked.patch_desired(patch, author, (!definitions.filters.is_empty()).then_some(check))?;
         }
         // Nothing is refused from here on.
-        let (time, is_counted) = (self.now(), is_report && version(self) != before);
+        let time = self.now();
+        let is_counted = is_report && version(self) != before;
         if let Some(state) = self.behaviour_state() {
             output.update_state(&mut state.state);
             (state.turns, state.postponed_since) = (state.turns + 1, None);
@@ -221,7 +223,8 @@ impl<'t> Turn<'t, '_> {
             self.put_reminder(reminder, true);
         }
         let twin = self.hooked.twin();
-        let (site, incarnation) = (self.site.clone(), twin.incarnation().unwrap_or_default());
+        let site = self.site.clone();
+        let incarnation = twin.incarnation().unwrap_or_default();
         let from = MessageOrigin { site, twin: twin.id().clone(), incarnation };
         self.effects.sent.extend(output.send.into_iter().enumerate().map(|(at, message)| Message {
             id: format!("{}/{incarnation}-{sequence}-{at}", from.twin),

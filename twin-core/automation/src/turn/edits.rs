@@ -115,7 +115,8 @@ impl Turn<'_, '_> {
     }
 
     fn check_edit(&self, submitted: &SubmittedEdit, desired: &Value) -> Result<(), Overruling> {
-        let (SubmittedEdit { gateway, edit, policy, is_token_revoked }, twin) = (submitted, self.hooked.twin());
+        let SubmittedEdit { gateway, edit, policy, is_token_revoked } = submitted;
+        let twin = self.hooked.twin();
         if *is_token_revoked {
             return Err(Overruling::new("token-revoked", format_args!("token {} was revoked", edit.author)));
         }
@@ -167,7 +168,8 @@ impl Turn<'_, '_> {
             EditAuthor::Rule(firing) => author.rule = Some(firing.name.as_str().into()),
             EditAuthor::Behaviour(turn) => author.behaviour = Some(turn.name.as_str().into()),
         }
-        let (definitions, environment) = (self.definitions, self.environment);
+        let definitions = self.definitions;
+        let environment = self.environment;
         let check: WriteCheck<'_> =
             &|before, after| definitions.check_filters(before, after).inspect_err(|_| environment.filter_refused());
         let written = if edit.is_live {
@@ -202,7 +204,8 @@ impl Turn<'_, '_> {
             Some(_) => PropertyEdit { from: shortened(&change.from), ..change.clone() },
             None => change.clone(),
         };
-        let (at, by) = (self.hooked.now(), edit.author.to_string());
+        let at = self.hooked.now();
+        let by = edit.author.to_string();
         if let Some(overruling) = outcome.overruling() {
             let change = edit.conflict(desired).unwrap_or(&edit.changes[0]);
             let words = [("by", by.as_str()), ("gateway", gateway.as_str()), ("reason", overruling.reason.as_str())];

@@ -44,7 +44,8 @@ impl<'t> Turn<'t, '_> {
 
     /// Ends the series that were removed or no longer select the twin. Only a kept one keeps its points.
     pub(super) fn drop_unselected_series(&mut self) {
-        let (definitions, selection) = (self.definitions, self.selection);
+        let definitions = self.definitions;
+        let selection = self.selection;
         let is_selected = |number: u64| selection.series.iter().any(|at| definitions.series[*at].number == number);
         while let Some(at) = self.agenda.steps.iter().position(|(number, _)| !is_selected(*number)) {
             let (number, current) = self.edit().steps.remove(at);
@@ -61,7 +62,8 @@ impl<'t> Turn<'t, '_> {
 
     pub(super) fn record_readings(&mut self, report: &Report) {
         let measured_at = self.hooked.now().minus_ms(report.age_ms);
-        let (definitions, selection) = (self.definitions, self.selection);
+        let definitions = self.definitions;
+        let selection = self.selection;
         let is_of_former_tenure = self.pass_to_former_tenure(report);
         for series in selection.series.iter().map(|at| &definitions.series[*at]) {
             let value = self.reported(report, &series.path).filter(|_| !is_of_former_tenure || series.blocks.is_none());

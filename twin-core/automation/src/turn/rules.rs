@@ -122,7 +122,8 @@ impl<'t> Turn<'t, '_> {
             if state.phase == RulePhase::default() || self.selected_rules().any(is_same) {
                 continue;
             }
-            let (name, was_active) = (state.name.clone(), state.phase.is_active);
+            let name = state.name.clone();
+            let was_active = state.phase.is_active;
             if self.has_room_for_transition() {
                 let state = &mut self.edit().rules[at];
                 (state.phase, state.rearm) = (RulePhase::default(), None);
@@ -165,7 +166,8 @@ impl<'t> Turn<'t, '_> {
         }
 
         let is_silence = matches!(rule.trigger, Trigger::Silence { .. });
-        let (is_live, age_ms) = (age_ms <= BACKLOG_AGE_MS, if is_silence { 0 } else { age_ms });
+        let is_live = age_ms <= BACKLOG_AGE_MS;
+        let age_ms = if is_silence { 0 } else { age_ms };
         let now = self.now().minus(age_ms);
         let was_flapping = phase.is_flapping();
         let mut deadlines = [None, None];

@@ -93,7 +93,9 @@ impl<'t, 'h> Turn<'t, 'h> {
         environment: &'t dyn Environment,
         site: SiteId,
     ) -> Self {
-        let (effects, reminders_from, now) = (Effects::default(), SiteTime::default(), OnceCell::new());
+        let effects = Effects::default();
+        let reminders_from = SiteTime::default();
+        let now = OnceCell::new();
         Self {
             hooked,
             definitions,

@@ -71,7 +71,8 @@ impl<'t> Turn<'t, '_> {
         if patch.is_empty() || self.hooked.twin().is_of_box() {
             return true;
         }
-        let (name, definitions) = (self.agenda.rules[at].name.clone(), self.definitions);
+        let name = self.agenda.rules[at].name.clone();
+        let definitions = self.definitions;
         let author = Author { rule: Some(name.as_str().into()), ..Author::default() };
         let check: WriteCheck<'_> = &|before, after| definitions.check_filters(before, after);
         let check = (!definitions.filters.is_empty()).then_some(check);

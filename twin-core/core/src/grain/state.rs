@@ -119,8 +119,12 @@ fn close_stale_calls(twin: &mut Twin, now: WallTime) -> Vec<TwinCommit> {
         };
         let step = twin.step(TwinCommand::CloseCall { call, end: MethodCallOutcome::Unknown }, context);
         let rows = twin.encode(step.changed);
-        let (delete_floor, registered, fleet_step, will) = (None, None, None, None);
-        let (twin, events) = (twin.id().clone(), step.events);
+        let delete_floor = None;
+        let registered = None;
+        let fleet_step = None;
+        let will = None;
+        let twin = twin.id().clone();
+        let events = step.events;
         TwinCommit {
             twin,
             rows,

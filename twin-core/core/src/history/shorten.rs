@@ -19,7 +19,8 @@ impl SectionDiff {
         let mut by_size: Vec<(usize, Box<str>)> =
             patch.keys().map(|key| (bytes_in(patch, key) + bytes_in(before, key), key.clone())).collect();
         by_size.sort_unstable();
-        let (mut values_bytes, mut omitted) = (0, Vec::new());
+        let mut values_bytes = 0;
+        let mut omitted = Vec::new();
         for (bytes, key) in by_size {
             values_bytes += bytes;
             if values_bytes > HISTORY_SHORT_VALUES_BYTES_MAX {

@@ -18,7 +18,8 @@ pub(super) fn levels(text: &[u8]) -> usize {
 
 /// The deepest level, or the offset at which it passes `max`.
 fn nesting(text: &[u8], max: usize) -> Result<usize, usize> {
-    let (mut depth, mut deepest) = (0usize, 0);
+    let mut depth = 0usize;
+    let mut deepest = 0;
     let mut at = 0;
     while let Some(&byte) = text.get(at) {
         match byte {
@@ -53,7 +54,8 @@ fn string_end(text: &[u8], open: usize) -> usize {
 
 /// Removes the white space between a JSON text's tokens.
 pub(super) fn without_white_space(text: &str) -> String {
-    let (mut kept, mut at) = (String::with_capacity(text.len()), 0);
+    let mut kept = String::with_capacity(text.len());
+    let mut at = 0;
     let bytes = text.as_bytes();
     while let Some(&byte) = bytes.get(at) {
         let end = match byte {

@@ -87,7 +87,8 @@ impl<S: PropertyMetadata> Section<S> {
     }
 
     fn check_bounds(&self) -> Result<(), Refusal> {
-        let (name, limit) = (S::KIND.name(), S::KIND.size_bytes_max());
+        let name = S::KIND.name();
+        let limit = S::KIND.size_bytes_max();
         if self.size_bytes > limit && hub_len(&self.to_value()) > limit {
             return Err(Refusal::TooLarge {
                 what: name.to_owned(),

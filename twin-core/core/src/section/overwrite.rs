@@ -92,7 +92,8 @@ impl<'a> CanonicalScalar<'a> {
             MsgpackToken::Float(float) => Some(Number::Float(float)),
             _ => None,
         };
-        let (a, b) = (number(MsgpackReader::new(self.0).next_item()?), number(MsgpackReader::new(stored).next_item()?));
+        let a = number(MsgpackReader::new(self.0).next_item()?);
+        let b = number(MsgpackReader::new(stored).next_item()?);
         Ok(a.is_some() && a == b)
     }
 }

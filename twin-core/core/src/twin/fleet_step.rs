@@ -31,7 +31,8 @@ impl Twin {
         if life.head.site != site {
             return Err(Refusal::OtherSite { site: life.head.site.clone() });
         }
-        let (mut is_selected, mut skipped) = (true, Vec::new());
+        let mut is_selected = true;
+        let mut skipped = Vec::new();
         let (tags, desired) = match work {
             FleetChangeAction::MergeIfTagged { tags, desired } => {
                 is_selected = tags.into_iter().all(|(path, value)| life.head.tags.get(&path) == Some(value));
@@ -39,7 +40,8 @@ impl Twin {
             }
             FleetChangeAction::Merge { tags, desired } => (tags, desired),
             FleetChangeAction::Undo(touched) => {
-                let (tags, desired) = (&life.head.tags, life.desired.section());
+                let tags = &life.head.tags;
+                let desired = life.desired.section();
                 let overwritten = touched.iter().filter(|property| {
                     property.before.is_some()
                         && !is_left_in_tags(tags, property, &property.path)
@@ -56,7 +58,8 @@ impl Twin {
             let patch = without_skipped(patch?, &Path::root(), &is_skipped, &mut skipped)?;
             Some(SectionChange { at: Path::root(), kind: ChangeKind::Merge(patch) })
         };
-        let (tags, desired) = (remaining(SectionKind::Tags, tags), remaining(SectionKind::Desired, desired));
+        let tags = remaining(SectionKind::Tags, tags);
+        let desired = remaining(SectionKind::Desired, desired);
         let tag_ops = tags.clone().map_or(Ok(Vec::new()), |tags| life.head.tags.ops_of(tags))?;
         let desired_ops = desired.clone().map_or(Ok(Vec::new()), |desired| life.desired.section().ops_of(desired))?;
         let tags_before: Vec<_> = tag_ops.iter().map(|op| before(&life.head.tags, op)).collect();

@@ -88,7 +88,8 @@ impl ExistingTwin {
             self.hot.reported = PackedReported::from(&next);
             effect.changed.insert(RowKind::Hot);
             if context.observed {
-                let (version, ops) = (next.version(), PackedReport::from(&ops[..]));
+                let version = next.version();
+                let ops = PackedReport::from(&ops[..]);
                 effect = effect.event(TwinEventKind::Reported { version, ops });
             }
         }

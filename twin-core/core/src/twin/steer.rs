@@ -140,7 +140,8 @@ impl ExistingTwin {
 
     /// The history's entry for the sections that a new life begins with; `None`: both are empty.
     fn first_entry(&self) -> Option<Box<HistoryEntry>> {
-        let (tags, desired) = (&self.head.tags, self.desired.section());
+        let tags = &self.head.tags;
+        let desired = self.desired.section();
         let tags = (tags.nodes() > 0).then(|| SectionDiff::of_first(tags));
         let desired = (desired.nodes() > 0).then(|| SectionDiff::of_first(desired));
         (tags.is_some() || desired.is_some())
@@ -176,8 +177,10 @@ impl ExistingTwin {
         context: StepContext,
         change: Option<ChangeOrder>,
     ) -> Result<CommandEffect, Refusal> {
-        let (now, write) = (context.now, WriteOrder { open: context.open_changes, change });
-        let (mut tag_paths, mut desired_paths) = (Vec::new(), Vec::new());
+        let now = context.now;
+        let write = WriteOrder { open: context.open_changes, change };
+        let mut tag_paths = Vec::new();
+        let mut desired_paths = Vec::new();
         let mut effect = CommandEffect::unchanged(CommandAnswer::Done);
         let next_tags = match tags {
             Some(change) => {
@@ -212,7 +215,8 @@ impl ExistingTwin {
                     effect.changed.insert(RowKind::Head);
                 }
                 effect.changed.insert(RowKind::Desired);
-                let (version, gateway) = (section.version(), self.gateway().cloned());
+                let version = section.version();
+                let gateway = self.gateway().cloned();
                 effect.history.get_or_insert_default().desired = Some(SectionDiff::of_ops(&old, &ops, version));
                 effect = effect.event(TwinEventKind::Desired { version, ops, gateway });
             }

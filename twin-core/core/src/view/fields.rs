@@ -186,7 +186,8 @@ impl<'a> StoredTwin<'a> {
     pub fn convergence(&self, at: &Path) -> Result<Option<Convergence>, ViewError> {
         let HeadRowPrefix { mut rest, fields, .. } = self.head()?;
         rest.raw()?;
-        let (delivered, acked) = (Version::new(rest.unsigned()?), Version::new(rest.unsigned()?));
+        let delivered = Version::new(rest.unsigned()?);
+        let acked = Version::new(rest.unsigned()?);
         let rejections = if fields < 8 {
             NONE
         } else {
@@ -222,7 +223,8 @@ impl<'a> StoredTwin<'a> {
                 }
                 let mut rest = self.head()?.rest;
                 rest.raw()?;
-                let (delivered, acked) = (rest.unsigned()?, rest.unsigned()?);
+                let delivered = rest.unsigned()?;
+                let acked = rest.unsigned()?;
                 Ok(derive(&[], None, *version, false, Version::new(acked), Version::new(delivered)))
             }
         }
@@ -232,7 +234,8 @@ impl<'a> StoredTwin<'a> {
     pub fn view(&self) -> Result<TwinView, ViewError> {
         let HeadRowPrefix { mut rest, fields, incarnation, .. } = self.head()?;
         let tags = rest.raw()?;
-        let (delivered, acked) = (rest.raw()?, rest.raw()?);
+        let delivered = rest.raw()?;
+        let acked = rest.raw()?;
         let mut later = [NONE; 5];
         for field in later.iter_mut().take(fields.saturating_sub(5)) {
             *field = rest.raw()?;
@@ -323,8 +326,11 @@ pub(super) fn scalar_at<'a>(section: &StoredSection<'a>, keys: &[Box<str>]) -> R
 
 /// The value at a path of a live twin's `reported`, which was checked when it was read.
 pub(crate) fn reported_scalar<'a>(reported: &'a PackedReported, at: &Path) -> Option<Scalar<'a>> {
-    let (kind, whole) = (StoredSectionKind::Reported, reported.root_bytes());
-    let (version, updated, root) = (reported.version(), reported.updated(), MsgpackReader::new(whole));
+    let kind = StoredSectionKind::Reported;
+    let whole = reported.root_bytes();
+    let version = reported.version();
+    let updated = reported.updated();
+    let root = MsgpackReader::new(whole);
     scalar_at(&StoredSection { kind, version, updated, root, whole }, at.keys()).ok().flatten()
 }
 

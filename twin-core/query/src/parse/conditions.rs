@@ -136,7 +136,8 @@ impl QueryParser {
 
     fn list(&mut self, operand: &Operand) -> Result<ValueList, QueryParseError> {
         self.expect_symbol("[", "expected a list in square brackets after IN, as in IN ['a', 'b']")?;
-        let (mut values, mut times) = (Vec::new(), Vec::new());
+        let mut values = Vec::new();
+        let mut times = Vec::new();
         loop {
             let position = self.position();
             let value = self

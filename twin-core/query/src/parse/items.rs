@@ -18,7 +18,8 @@ impl QueryParser {
         if self.symbol("*") {
             return Ok((SelectClause::Whole, vec![ItemPosition { position }]));
         }
-        let (mut items, mut named): (Vec<SelectItem>, Vec<ItemPosition>) = (Vec::new(), Vec::new());
+        let mut items: Vec<SelectItem> = Vec::new();
+        let mut named: Vec<ItemPosition> = Vec::new();
         loop {
             let position = self.position();
             let item = self.item()?;

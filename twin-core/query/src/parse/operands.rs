@@ -70,7 +70,9 @@ impl QueryParser {
         operators: &[(&str, ArithmeticOperator)],
         operand: fn(&mut Self) -> Result<Operand, QueryParseError>,
     ) -> Result<Operand, QueryParseError> {
-        let (position, first, mut steps) = (self.position(), operand(self)?, Vec::new());
+        let position = self.position();
+        let first = operand(self)?;
+        let mut steps = Vec::new();
         loop {
             // In `a -1`, the sign is a part of the number.
             let is_signed = operators[0].1 == Add && self.tokens[self.at].is_signed;

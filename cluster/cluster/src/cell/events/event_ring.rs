@@ -56,11 +56,14 @@ impl FromStr for EventId {
 
     fn from_str(text: &str) -> Result<Self, StreamResetReason> {
         let mut parts = text.splitn(5, '-');
-        let (start, number) = (random(parts.next())?, count(parts.next())?);
+        let start = random(parts.next())?;
+        let number = count(parts.next())?;
         let kept = match parts.next() {
             None => None,
             life => {
-                let (life, term, n) = (random(life)?, count(parts.next())?, count(parts.next())?);
+                let life = random(life)?;
+                let term = count(parts.next())?;
+                let n = count(parts.next())?;
                 Some(StoredEventCursor { life, no: EventNo { term, n } })
             }
         };
@@ -183,7 +186,8 @@ impl EventRing {
 
     /// Empties the ring as if the node had been restarted: no later event follows any earlier id.
     pub(crate) fn restart(&mut self) {
-        let (start, kept_up_to) = (self.start.wrapping_add(1), self.kept_up_to);
+        let start = self.start.wrapping_add(1);
+        let kept_up_to = self.kept_up_to;
         *self = Self { kept_up_to, ..Self::bounded(start, self.events_max, self.bytes_max) };
         self.begin();
     }

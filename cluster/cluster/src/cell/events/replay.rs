@@ -111,15 +111,18 @@ pub(crate) fn kind_of(event: &TwinEvent) -> Option<EventKind> {
 pub(crate) fn kept_row(event: &TwinEvent, site_incarnation: u64) -> Option<Bytes> {
     let (event_row, alarm, is_quoted) = match &event.kind {
         TwinEventKind::Event { name, payload } => {
-            let (text, is_quoted) = (payload.to_text(), payload.to_value().is_err());
+            let text = payload.to_text();
+            let is_quoted = payload.to_value().is_err();
             let text = if is_quoted { to_compact(&text.as_str().into()) } else { text };
             (Some((name.clone(), text)), None, is_quoted)
         }
         TwinEventKind::Alarm { alarm } => (None, Some(alarm.clone()), false),
         _ => return None,
     };
-    let (twin, site) = (event.twin.clone(), event.site.clone());
-    let (incarnation, at) = (event.incarnation, event.at);
+    let twin = event.twin.clone();
+    let site = event.site.clone();
+    let incarnation = event.incarnation;
+    let at = event.at;
     Some(encode(&KeptEventRow { twin, site, incarnation, at, event: event_row, alarm, is_quoted, site_incarnation }))
 }
 
@@ -251,7 +254,8 @@ fn read_page(
     wants: &EventPredicate,
     site_incarnations: &SiteIncarnations,
 ) -> Result<(ReplayPage, EventNo), Refusal> {
-    let (mut rows, mut up_to) = (Vec::new(), newest.max(after));
+    let mut rows = Vec::new();
+    let mut up_to = newest.max(after);
     for kind in EventKind::ALL {
         let (of_kind, more) = scan(reader, kind, after, (REPLAY_PAGE_EVENTS, REPLAY_PAGE_BYTES))?;
         if let Some((last, _)) = of_kind.last().filter(|_| more) {

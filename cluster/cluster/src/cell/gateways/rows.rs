@@ -100,7 +100,8 @@ impl GatewayRow {
 
     /// Credential that a hello must prove.
     pub(crate) fn credential(self, now: WallTime) -> GatewayCredential {
-        let (key, ending_key) = (self.key(), self.ending_now(now).map(|ending| ending.key()));
+        let key = self.key();
+        let ending_key = self.ending_now(now).map(|ending| ending.key());
         GatewayCredential { product_key: self.product_key, key, ending_key, now }
     }
 

@@ -129,7 +129,9 @@ impl GatewaySessions {
         follows_outage: bool,
         now: WallTime,
     ) {
-        let (gateway, outbox, peer) = (hello.gateway.clone(), hello.outbox, hello.peer.clone());
+        let gateway = hello.gateway.clone();
+        let outbox = hello.outbox;
+        let peer = hello.peer.clone();
         let before = {
             let mut table = self.table.write();
             if table.generation != generation {
@@ -142,7 +144,8 @@ impl GatewaySessions {
                 Some((downlink, true))
             } else {
                 table.on_old_keys.remove(&gateway);
-                let (way, opened) = (hello.way.clone(), self.clock.monotonic());
+                let way = hello.way.clone();
+                let opened = self.clock.monotonic();
                 let ended = table.heard.get(&gateway).map(|heard| heard.ended).unwrap_or_default();
                 let ended = if table.open.contains_key(&gateway) { opened } else { ended };
                 let recovery = OutageRecovery::new(opened, follows_outage.then_some(ended));

@@ -217,7 +217,9 @@ impl<O: GrainOwner> GrainTable<O> {
         twins: impl Iterator<Item = &'a TwinId>,
         is_current: impl Fn() -> bool,
     ) -> Result<Vec<GrainGuard>, Vec<TwinId>> {
-        let (mut seats, mut unloaded, mut has_all) = (Vec::new(), Vec::new(), true);
+        let mut seats = Vec::new();
+        let mut unloaded = Vec::new();
+        let mut has_all = true;
         for twin in twins {
             let mut shard = self.shard(twin).lock();
             if let TryLockOutcome::Taken(seat) = shard.try_sit(twin, &is_current) {

@@ -44,7 +44,8 @@ fn decode(id: &TwinId, StoredTwin { rows, agenda, is_reloaded, .. }: StoredTwin)
 
 /// Loads a single twin.
 pub(crate) async fn load(reader: &GroupReader, twin: &TwinId) -> Result<Twin, Refusal> {
-    let (reader, twins) = (reader.clone(), [twin.clone()]);
+    let reader = reader.clone();
+    let twins = [twin.clone()];
     // A cold read may wait for the disk: not on a thread that runs tasks.
     let mut read = run_blocking(move || load_many(&reader, &twins)).await?;
     read.pop().unwrap_or_else(|| Err(owner_changed()))

@@ -124,7 +124,8 @@ impl DeviceCells {
     pub async fn wills_left(&self) -> Result<Vec<(TwinId, Will, OwnerClock)>, Refusal> {
         let mut left = Vec::new();
         for part in self.led_here() {
-            let (owner, mut after) = (part.directory.time()?.owner, None);
+            let owner = part.directory.time()?.owner;
+            let mut after = None;
             loop {
                 let page = part.mqtt_devices().wills_left(after).await?;
                 left.extend(page.wills.into_iter().map(|(device, will)| (device, will, owner)));

@@ -101,7 +101,8 @@ impl MqttDevices {
     pub async fn let_touch(&self, site: &SiteId, sha256: &[u8; 32], touch: ThingAccess<'_>) -> Result<(), Refusal> {
         // Any node finds the client's cell by the registry, and a certificate has one site in the whole cluster.
         if self.cell.id != FIRST_CELL {
-            let (node, question) = (&self.cell.node, MemberRequest::PlaceCertificate(site.clone(), *sha256));
+            let node = &self.cell.node;
+            let question = MemberRequest::PlaceCertificate(site.clone(), *sha256);
             if self.cell.node().role_in(FIRST_CELL).is_active() {
                 node.registry.aws_clients().place_certificate(site, sha256).await?;
             } else {
@@ -175,7 +176,8 @@ impl MqttDevices {
         let inside = self.cell.gates.enter(site)?;
         self.cell.sites().open_site(site).await?;
         let gateway = GatewayId { site: site.clone(), name: name.clone() };
-        let (now, random) = (self.cell.node.clock.wall(), &*self.cell.node.options.random);
+        let now = self.cell.node.clock.wall();
+        let random = &*self.cell.node.options.random;
         let added = self
             .cell
             .gateways

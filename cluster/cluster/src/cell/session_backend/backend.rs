@@ -79,7 +79,8 @@ impl GatewayBackend {
             );
             self.cell.sessions.notice(gateway, CREDENTIAL_CONFLICT, &message);
         }
-        let (gateway, peer) = (gateway.clone(), hello.peer.clone());
+        let gateway = gateway.clone();
+        let peer = hello.peer.clone();
         let standing = match &hello.way {
             LinkRoute::Via(through) => format!("{standing}; the newer session connected through gateway {through}"),
             LinkRoute::Direct | LinkRoute::Tcp => standing,
@@ -151,11 +152,9 @@ impl GatewayBackend {
         let SubmittedCommand { mut command, bytes, mut reply, urgent } = submitted;
         if let Err(refusal) = self.cell.check_box_twin(twin, &command) {
             if let (TwinCommand::Attach { sender, .. }, Refusal::OtherSite { .. }) = (command, &refusal) {
-                let (gateway, twin, how) = (
-                    sender.gateway,
-                    twin.clone(),
-                    "the twin represents another gateway, so this gateway cannot serve it as a device".to_owned(),
-                );
+                let gateway = sender.gateway;
+                let twin = twin.clone();
+                let how = "the twin represents another gateway, so this gateway cannot serve it as a device".to_owned();
                 self.cell.notify(SecurityEvent::DeviceRefused { gateway, twin, how });
             }
             return reply.send(Err(refusal));
@@ -265,10 +264,8 @@ impl GatewayBackend {
             return Ok(None);
         }
         let node = self.cell.node();
-        let (question, notice) = (
-            MemberRequest::Owner(site.clone()),
-            MemberRequest::Redirected(gateway.clone(), node.membership.own.replica),
-        );
+        let question = MemberRequest::Owner(site.clone());
+        let notice = MemberRequest::Redirected(gateway.clone(), node.membership.own.replica);
         // The leader gets the notice before the gateway arrives. An earlier release refuses it, which does no harm.
         let (owner, _noted) =
             tokio::join!(node.ask_leader::<OwnerOrder>(cell, &question), node.ask_leader::<()>(cell, &notice));
@@ -315,7 +312,9 @@ impl SessionBackend for GatewayBackend {
     }
 
     fn credential_refused(&self, gateway: &GatewayId, peer: SocketAddr, how: &str) {
-        let (gateway, peer, how) = (gateway.clone(), peer.ip().to_string(), how.to_owned());
+        let gateway = gateway.clone();
+        let peer = peer.ip().to_string();
+        let how = how.to_owned();
         self.cell.notify(SecurityEvent::CredentialRefused { gateway, peer, how });
     }
 
@@ -324,12 +323,15 @@ impl SessionBackend for GatewayBackend {
     }
 
     fn messages_refused(&self, gateway: &GatewayId, count: u64, how: &str) {
-        let (gateway, how) = (gateway.clone(), how.to_owned());
+        let gateway = gateway.clone();
+        let how = how.to_owned();
         self.cell.notify(SecurityEvent::MessagesRefused { gateway, count, how });
     }
 
     fn device_message_refused(&self, gateway: &GatewayId, device: &str, how: &str) {
-        let (gateway, device, how) = (gateway.clone(), device.to_owned(), how.to_owned());
+        let gateway = gateway.clone();
+        let device = device.to_owned();
+        let how = how.to_owned();
         self.cell.notify(SecurityEvent::DeviceMessageRefused { gateway, device, how });
     }
 
@@ -364,7 +366,8 @@ impl SessionBackend for GatewayBackend {
             self.conflict(&hello, standing, false);
         }
         let number = self.cell.sessions.next_number();
-        let (key, takes_part) = (hello.key, hello.lan.is_some());
+        let key = hello.key;
+        let takes_part = hello.lan.is_some();
         // Calls that went down an older session will not be answered on this one.
         self.cell.methods.link_lost(&gateway);
         self.cell.sessions.open(

@@ -141,7 +141,8 @@ impl GatewayBackend {
         if let Ok((uplink, _)) = self.uplink(&gateway.site) {
             self.cell.sessions.tell_uplink(gateway, uplink);
         }
-        let (this, site) = (self.clone(), gateway.site.clone());
+        let this = self.clone();
+        let site = gateway.site.clone();
         if !self.cell.uplinks.begin_telling(&site) {
             return;
         }
@@ -157,7 +158,8 @@ impl GatewayBackend {
 
     /// Answers a claim, whatever comes of it.
     pub(crate) fn handle_claim(&self, gateway: &GatewayId, claim: Claim) {
-        let (this, gateway) = (self.clone(), gateway.clone());
+        let this = self.clone();
+        let gateway = gateway.clone();
         self.cell.node.tasks.spawn(async move {
             // Who comes meanwhile hears what became of this one, and claims again if need be.
             let Some(_claiming) = this.cell.uplinks.claim(&gateway.site) else { return };
@@ -240,7 +242,8 @@ impl GatewayBackend {
 
     /// A gateway stops, and says so if it holds the uplink: the next one need not ask for it.
     pub(crate) fn handle_release(&self, gateway: &GatewayId, release: Release) {
-        let (this, gateway) = (self.clone(), gateway.clone());
+        let this = self.clone();
+        let gateway = gateway.clone();
         self.cell.sessions.leaves_lan(&gateway);
         self.cell.node.tasks.spawn(async move {
             // The answer to the first one is that to all that come meanwhile.

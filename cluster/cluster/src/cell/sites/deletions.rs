@@ -87,7 +87,8 @@ impl Sites {
         let (done, is_done) = watch::channel(false);
         under_way.insert(marked.clone(), RemovalTask { epoch: lead.epoch, is_done: is_done.clone() });
         drop(under_way);
-        let (this, lead) = (self.clone(), lead.clone());
+        let this = self.clone();
+        let lead = lead.clone();
         self.cell.node.tasks.spawn(async move {
             tokio::select! {
                 () = this.cell.stop.cancelled() => {}

@@ -60,7 +60,10 @@ impl Sites {
         add: &[TwinId],
         remove: &[TwinId],
     ) -> Result<DevicesChanged, Refusal> {
-        let (this, site, add, remove) = (self.clone(), site.clone(), add.to_vec(), remove.to_vec());
+        let this = self.clone();
+        let site = site.clone();
+        let add = add.to_vec();
+        let remove = remove.to_vec();
         let change = tokio::spawn(async move { this.change_list(site, add, remove).await });
         change.await.unwrap_or(Err(Refusal::OutcomeUnknown))
     }
@@ -75,7 +78,8 @@ impl Sites {
         let _inside = self.cell.gates.enter(&site)?;
         self.open_site(&site).await?;
         let writing = WriteGuard::new(self.cell.store.lead()?, self.cell.listing_devices.lock().await)?;
-        let (this, of) = (self.clone(), site.clone());
+        let this = self.clone();
+        let of = site.clone();
         let DeviceListDiff { total, new, old } = run_blocking(move || this.compare_with_list(&of, add, remove)).await?;
         if total + new.len() > SITE_DEVICES_MAX + old.len() {
             let more = new.len();
@@ -88,7 +92,8 @@ impl Sites {
         let listed = Some(Bytes::from_static(&[1]));
         let row =
             |twin: &TwinId, value| RowChange { family: Family::SiteDevice, key: site_device::key(&site, twin), value };
-        let (removals, additions) = (old.len(), new.len());
+        let removals = old.len();
+        let additions = new.len();
         for from in (0..removals + additions).step_by(SITE_DEVICES_PER_ENTRY) {
             let row_at = |at: usize| match at.checked_sub(removals) {
                 None => row(&old[at], None),
@@ -120,7 +125,10 @@ impl Sites {
             return Err(Refusal::Invalid { message: format!("device {both} cannot be both added and removed") });
         }
         let prefix_bytes = site_device::prefix(site).len();
-        let (mut total, mut is_new, mut old, mut after) = (0, vec![true; add.len()], Vec::new(), None::<Bytes>);
+        let mut total = 0;
+        let mut is_new = vec![true; add.len()];
+        let mut old = Vec::new();
+        let mut after = None::<Bytes>;
         loop {
             let scan = self.scan_devices(site, after.as_deref(), usize::MAX)?;
             total += scan.rows.len();

@@ -26,9 +26,11 @@ impl Sites {
         overlap: Duration,
         once: Option<KeyedChange>,
     ) -> Result<(NewGateway, Option<WallTime>), Refusal> {
-        let (this, gateway) = (self.clone(), self.gateway_of(site, name).await?);
+        let this = self.clone();
+        let gateway = self.gateway_of(site, name).await?;
         let rotated = self.run_to_completion(async move {
-            let (now, random) = (this.cell.node.clock.wall(), &*this.cell.node.options.random);
+            let now = this.cell.node.clock.wall();
+            let random = &*this.cell.node.options.random;
             let (secret, row) = this.cell.gateways.rotate(&gateway, key, overlap, now, random, once).await?;
             this.end_sessions_of_old_keys(&gateway, &row);
             this.cell.sessions.watch_key(&gateway);
@@ -41,7 +43,8 @@ impl Sites {
 
     /// Ends a gateway's old credentials, if they still work, and the session that was opened with them.
     pub async fn end_old_key(&self, site: &SiteId, name: &GatewayName) -> Result<(), Refusal> {
-        let (this, gateway) = (self.clone(), self.gateway_of(site, name).await?);
+        let this = self.clone();
+        let gateway = self.gateway_of(site, name).await?;
         self.run_to_completion(async move {
             let row = this.cell.gateways.end_old_key(&gateway).await?;
             this.end_sessions_of_old_keys(&gateway, &row);

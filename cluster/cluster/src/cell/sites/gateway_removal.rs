@@ -34,7 +34,8 @@ impl Sites {
         site: &SiteId,
         name: &GatewayName,
     ) -> Result<DeletionHandle, Refusal> {
-        let (this, gateway) = (self.clone(), self.gateway_of(site, name).await?);
+        let this = self.clone();
+        let gateway = self.gateway_of(site, name).await?;
         self.run_to_completion(async move {
             let lead = this.cell.directory.lead()?;
             let removed = this.cell.gateways.remove_with_twins(&lead, &gateway).await;
@@ -80,7 +81,8 @@ impl Sites {
         gateway: &GatewayId,
         after: Option<Bytes>,
     ) -> Result<GatewayTwinPage, Refusal> {
-        let (cell, gateway) = (self.cell.store.clone(), gateway.clone());
+        let cell = self.cell.store.clone();
+        let gateway = gateway.clone();
         let page = tokio::task::spawn_blocking(move || {
             let prefix = site_twin::prefix(&gateway.site);
             let scan = cell.reader().scan(Family::SiteTwin, &prefix, after.as_deref(), REMOVAL_TWINS_AT_ONCE_MAX);

@@ -51,7 +51,8 @@ impl Sites {
         let Some(row) = directory.placed(site)? else { return Ok(()) };
         let release = |legacy| SiteRelease { site: site.clone(), cell: self.cell.id, epoch: row.epoch, legacy };
         directory.aws_clients().revoke_aws_certificates(lead, site).await?;
-        let (mut after, mut devices) = (None, Vec::new());
+        let mut after = None;
+        let mut devices = Vec::new();
         loop {
             let (credentials, next) = self.credentials_without_twins(site, after).await?;
             if !credentials.is_empty() {
@@ -77,7 +78,8 @@ impl Sites {
         site: &SiteId,
         after: Option<Bytes>,
     ) -> Result<(CredentialRows, Option<Bytes>), Refusal> {
-        let (directory, site) = (self.cell.directory.clone(), site.clone());
+        let directory = self.cell.directory.clone();
+        let site = site.clone();
         let read = move || directory.credentials_without_twins(&site, after.as_deref());
         run_blocking(read).await
     }

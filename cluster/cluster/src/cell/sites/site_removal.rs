@@ -39,7 +39,8 @@ impl Sites {
             return Err(Refusal::SiteNeeded { site: site.clone() });
         }
         // A task: a caller that goes away must not open the gate while the outcome of an entry is unknown.
-        let (this, site) = (self.clone(), site.clone());
+        let this = self.clone();
+        let site = site.clone();
         let begun = self.cell.node.tasks.spawn(async move { this.begin_removal(&site, cascade).await });
         begun.await.unwrap_or_else(|_| Err(owner_changed()))
     }
@@ -176,7 +177,8 @@ impl Sites {
 
     /// Returns the site's first `limit` twins by id.
     async fn twins_of(&self, site: &SiteId, limit: usize) -> Result<Vec<TwinId>, Refusal> {
-        let (cell, prefix) = (self.cell.store.clone(), site_twin::prefix(site));
+        let cell = self.cell.store.clone();
+        let prefix = site_twin::prefix(site);
         let listed = tokio::task::spawn_blocking(move || {
             let scan = cell.reader().scan(Family::SiteTwin, &prefix, None, limit);
             let scan = scan.map_err(|error| unreadable("a site's twins", error))?;

@@ -199,7 +199,8 @@ impl Sites {
 
     fn site_page(&self, after: Option<&SiteId>, limit: usize) -> Result<SitePage, Refusal> {
         let page = self.cell.directory.site_page(after, limit.max(1))?;
-        let (mut sites, mut gateways) = (Vec::new(), 0);
+        let mut sites = Vec::new();
+        let mut gateways = 0;
         let mut looked_at = 0;
         for (site, row) in &page.rows {
             looked_at += 1;
@@ -322,7 +323,8 @@ impl Sites {
         self.open_site(site).await?;
         let product_key = self.cell.node.registry.cluster()?.product_key;
         let gateway = GatewayId { site: site.clone(), name: name.clone() };
-        let (now, random) = (self.cell.node.clock.wall(), &*self.cell.node.options.random);
+        let now = self.cell.node.clock.wall();
+        let random = &*self.cell.node.options.random;
         let secret = self.cell.gateways.add(&gateway, product_key.clone(), (key, title), now, random, once).await?;
         drop(inside);
         Ok(NewGateway { site: site.clone(), name: name.clone(), product_key, secret })
@@ -344,7 +346,8 @@ impl Sites {
 
     /// Removes a gateway's credentials and ends its session.
     pub async fn remove_gateway(&self, site: &SiteId, name: &GatewayName) -> Result<(), Refusal> {
-        let (this, gateway) = (self.clone(), self.gateway_of(site, name).await?);
+        let this = self.clone();
+        let gateway = self.gateway_of(site, name).await?;
         self.run_to_completion(async move {
             let removed = this.cell.gateways.remove(&gateway).await;
             if matches!(removed, Ok(()) | Err(Refusal::GatewayNotFound { .. })) {

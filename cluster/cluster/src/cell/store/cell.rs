@@ -463,7 +463,8 @@ impl LeadershipHooks for Cell {
         let before = self.kept_events.begin(&lead, &self.reader);
         self.observers.begin(before);
         self.observe_if_new(&lead);
-        let (kept, observers) = (self.kept_events.clone(), self.observers.clone());
+        let kept = self.kept_events.clone();
+        let observers = self.observers.clone();
         self.runtime.spawn(kept.keep_bounded(self.reader.clone(), lead.clone(), observers));
         self.term.store(lead.term, Ordering::Relaxed);
         self.epoch.store(lead.epoch.0, Ordering::Release);

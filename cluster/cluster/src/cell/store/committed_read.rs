@@ -25,7 +25,9 @@ pub(crate) fn or_committed(
     if !command.is_read() {
         return reply;
     }
-    let (leadership, twin, command) = (Arc::clone(leadership), twin.clone(), command.clone());
+    let leadership = Arc::clone(leadership);
+    let twin = twin.clone();
+    let command = command.clone();
     ReplyHandle::once(move |answer| match answer {
         Err(Refusal::Unavailable { .. }) => {
             let runtime = leadership.runtime().clone();

@@ -193,8 +193,11 @@ impl EventRetention {
         let mut numbers = self.numbers.write();
         let last = numbers.last + 1;
         let of_kind = |row| EventKindState { row, alone_since: None };
-        let (gone, events, alarms) = (row.gone(), of_kind(row.events), of_kind(row.alarms));
-        let (lead_now, mark) = (Some(lead.clone()), CommitTicket::default());
+        let gone = row.gone();
+        let events = of_kind(row.events);
+        let alarms = of_kind(row.alarms);
+        let lead_now = Some(lead.clone());
+        let mark = CommitTicket::default();
         *numbers = EventCounters { lead: lead_now, last, gone, events, alarms, uncounted_bytes, mark };
         EventNo { term: lead.term, n: last }
     }
@@ -249,7 +252,8 @@ impl EventRetention {
         observers: Arc<EventBroadcaster>,
     ) {
         // Up to where they are deleted, or on their way.
-        let (mut events, mut alarms) = (EventNo::default(), EventNo::default());
+        let mut events = EventNo::default();
+        let mut alarms = EventNo::default();
         let mut has_waited = false;
         while let Some(next) = self.next(&lead) {
             let RetentionAction::Delete(kind, enough) = next else {
@@ -345,7 +349,8 @@ fn counted(reader: &GroupReader, mut row: KeptEventsBookkeeping) -> Result<(Kept
     let mut uncounted_bytes = 0;
     let counted = EventNo { term: row.counted_term, n: row.counted_n };
     for (kind, of_kind) in EventKind::ALL.into_iter().zip([&mut row.events, &mut row.alarms]) {
-        let (mut after, mut more) = (counted, true);
+        let mut after = counted;
+        let mut more = true;
         while more {
             let page = scan(reader, kind, after, (KEPT_EVENTS_DELETED_MAX, KEPT_EVENTS_READ_BYTES))?;
             more = page.1;
@@ -375,7 +380,8 @@ impl OldestEvents {
     }
 
     fn read_now(reader: &GroupReader, kind: EventKind, after: EventNo, enough: u64) -> Result<Self, Refusal> {
-        let (mut oldest, mut more) = (Self { up_to: after, ..Self::default() }, true);
+        let mut oldest = Self { up_to: after, ..Self::default() };
+        let mut more = true;
         while more && oldest.bytes < enough && oldest.events.len() < KEPT_EVENTS_DELETED_MAX {
             let bounds = (KEPT_EVENTS_DELETED_MAX - oldest.events.len(), KEPT_EVENTS_READ_BYTES);
             let page = scan(reader, kind, oldest.up_to, bounds)?;

@@ -64,7 +64,8 @@ impl Cell {
         let (sender, committed) = tokio::sync::oneshot::channel();
         {
             let arrival = SiteArrival { no: EventNo::default(), site: site.clone(), from, after };
-            let (mut numbering, mut rows) = (self.kept_events.numbering(), Vec::new());
+            let mut numbering = self.kept_events.numbering();
+            let mut rows = Vec::new();
             let Some(no) = numbering.keep(lead, EventKind::Event, arrival.row(), &mut rows) else { return Ok(()) };
             let observers = Arc::clone(&self.observers);
             // Called in the order of the commits, as events are spread.

@@ -32,7 +32,9 @@ impl Cell {
         let (leadership, admission) = self.admit_writes(commands.len(), bytes)?;
         let is_current = || self.is_current(leadership.lead.epoch);
         let (sender, receiver) = oneshot::channel();
-        let (mut tries, mut loads, mut load_refusal) = (0, 0, None);
+        let mut tries = 0;
+        let mut loads = 0;
+        let mut load_refusal = None;
         loop {
             let unloaded = match self.grains.try_lock_all(commands.iter().map(|(twin, _)| twin), is_current) {
                 Ok(seats) => {

@@ -38,7 +38,8 @@ impl Membership {
 
     #[boxed_future]
     async fn keep_announced(&self) {
-        let (mut turn, mut unanswered) = (0, 0);
+        let mut turn = 0;
+        let mut unanswered = 0;
         loop {
             // Its name may be known only once its copy has it.
             let me = self.own_member();

@@ -17,7 +17,8 @@ impl Membership {
         let mut turns = interval(CONDITION_INTERVAL);
         turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // One that does not answer keeps nobody else waiting.
-        let (mut telling, mut told) = (JoinSet::new(), BTreeSet::new());
+        let mut telling = JoinSet::new();
+        let mut told = BTreeSet::new();
         loop {
             tokio::select! {
                 () = self.stop.cancelled() => return,

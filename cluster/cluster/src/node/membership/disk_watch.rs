@@ -117,10 +117,12 @@ impl Membership {
         further_cells: FurtherCellReplicas,
     ) {
         let mut watches: BTreeMap<CellId, FurtherCellWatch> = BTreeMap::new();
-        let (mut disk, mut rounds, mut room) =
-            (DiskState::default(), LogWriteLatencies::default(), FreeSpaceProbe::default());
+        let mut disk = DiskState::default();
+        let mut rounds = LogWriteLatencies::default();
+        let mut room = FreeSpaceProbe::default();
         let mut commits = CommitProbe::new(runtime.clone(), Duration::ZERO, self.clock.monotonic());
-        let (mut rounds_looked_at, mut left_at) = (None::<Duration>, None::<Duration>);
+        let mut rounds_looked_at = None::<Duration>;
+        let mut left_at = None::<Duration>;
         let mut looks = interval(DISK_LOOK_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {

@@ -83,7 +83,8 @@ impl Membership {
     /// Says which node leads a further cell, whenever it is another one than before. To be ended with this node's replica of the cell.
     pub(crate) async fn tell_who_leads_cell(self: Arc<Self>, cell: CellId, route: Arc<LeaderRoute>) {
         let Some(peers) = self.own.peers.clone() else { return };
-        let (mut said, mut roles) = (None::<ClusterMember>, route.roles());
+        let mut said = None::<ClusterMember>;
+        let mut roles = route.roles();
         loop {
             if let Some(leader) = self.leader_by(route.role())
                 && let Some(before) = said.replace(leader.clone())
@@ -108,7 +109,8 @@ impl Membership {
     /// Runs until the cluster stops.
     pub(crate) async fn tell_people(self: Arc<Self>) {
         let Some(peers) = self.own.peers.clone() else { return };
-        let (mut said, mut roles) = (LoggedPeerStates::default(), self.route.roles());
+        let mut said = LoggedPeerStates::default();
+        let mut roles = self.route.roles();
         let mut looks = interval(KEEPER_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {

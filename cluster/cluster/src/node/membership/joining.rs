@@ -202,7 +202,8 @@ impl JoinHandler {
             NodeRole::Standby { active: None } | NodeRole::TakingOver => return JoinAnswer::Later,
         }
         // Not the address that it gives: it is to be found by this.
-        let (name, peer) = (request.name.clone(), from.ip().to_string());
+        let name = request.name.clone();
+        let peer = from.ip().to_string();
         let refused = |why: String| {
             self.notify(SecurityEvent::NodeRefused { name: name.clone(), peer: peer.clone(), how: why.clone() });
             JoinAnswer::Refused { why }
@@ -253,7 +254,8 @@ pub async fn join(
     let mut given = peers.iter().cycle();
     let mut peer = given.next().cloned().unwrap_or_default();
     let mut tries = tokio::time::interval(Duration::from_millis(500));
-    let (mut unanswered, mut waits) = (0, false);
+    let mut unanswered = 0;
+    let mut waits = false;
     loop {
         tries.tick().await;
         match ask(&peer, tls, request, unanswered).await.map(|(answer, _)| answer) {

@@ -123,7 +123,8 @@ pub(crate) async fn may_stand(peers: &PeerLinks, directory: &Directory) -> Resul
     });
     let ask = async |ClusterMember { peer, .. }: ClusterMember| (peers.ask_presence(&peer).await, peer);
     let mut answers: FuturesUnordered<_> = others.map(ask).collect();
-    let (mut all_said, mut heard) = (true, LineageAnswers::default());
+    let mut all_said = true;
+    let mut heard = LineageAnswers::default();
     while let Some((answer, peer)) = answers.next().await {
         match answer.map(|other| heard.hear(cell.lineage, is_recovered, &peer, other)) {
             Ok(Some(verdict)) => return verdict.map(|()| true),

@@ -166,17 +166,20 @@ impl Membership {
     ) -> Result<ClusterView, Refusal> {
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
-        let (members, rows) = (self.directory.node_table().members()?, self.directory.node_table().nodes()?);
+        let members = self.directory.node_table().members()?;
+        let rows = self.directory.node_table().nodes()?;
         let config = metrics.membership_config.membership();
         let voters: Vec<ReplicaId> = config.voter_ids().collect();
         let last_log = metrics.last_log_index.unwrap_or_default();
-        let (now, me) = (self.clock.monotonic(), self.own_member());
+        let now = self.clock.monotonic();
+        let me = self.own_member();
         let drained = self.own.peers.as_ref().map(PeerLinks::drained).unwrap_or_default();
         let mut conditions = self.own.peers.as_ref().map(PeerLinks::conditions).unwrap_or_default();
         conditions.insert(metrics.id, self.condition.get());
         let displaced = self.own.peers.as_ref().map(PeerLinks::displaced).unwrap_or_default();
         // Those that would go on with the writes.
-        let (mut nodes, mut present) = (Vec::new(), BTreeSet::new());
+        let mut nodes = Vec::new();
+        let mut present = BTreeSet::new();
         for member in members.iter().cloned() {
             let is_here = member.replica == metrics.id;
             let matched =
@@ -208,7 +211,8 @@ impl Membership {
             let draining = if is_here { self.route.is_drained() } else { drained.contains(&member.replica) };
             let follows = matches!(state, NodeState::Standby | NodeState::Learner);
             let text = |text: String| (!text.is_empty()).then_some(text);
-            let (http, quic) = (text(member.http), text(member.quic));
+            let http = text(member.http);
+            let quic = text(member.quic);
             let group = GroupView {
                 group: crate::FIRST_CELL.get(),
                 name: format!("cell-{}", crate::FIRST_CELL),

@@ -55,8 +55,10 @@ impl Membership {
         clock: Arc<dyn Clock>,
         stop: CancellationToken,
     ) -> Arc<Self> {
-        let (changed, changing_voters) = (Notify::new(), Mutex::default());
-        let (lags, given_up) = (ReplicaLags::default(), watch::Sender::new(None));
+        let changed = Notify::new();
+        let changing_voters = Mutex::default();
+        let lags = ReplicaLags::default();
+        let given_up = watch::Sender::new(None);
         let condition = LocalDiskCondition::default();
         Arc::new(Self {
             own,

@@ -52,7 +52,8 @@ impl LeaderRoute {
         serves: watch::Receiver<bool>,
         stop: CancellationToken,
     ) -> impl Future<Output = ()> + use<> {
-        let (elections, clock) = (Arc::clone(&self.elections), Arc::clone(&self.clock));
+        let elections = Arc::clone(&self.elections);
+        let clock = Arc::clone(&self.clock);
         let has_leader = move |term| elections.lock().note_leader(term, clock.monotonic());
         watch_role(raft, nodes, serves, self.role.clone(), has_leader, stop)
     }

@@ -140,7 +140,9 @@ impl LineageRecovery {
     pub fn new(from: u64, to: u64, features: Features) -> Result<Self, RecoveryError> {
         let refused = RecoveryError::Lineage { from, to };
         let raise = to.checked_sub(from).and_then(CounterRaise::past).ok_or(refused)?;
-        let (hanging, sites, floors) = (BTreeSet::new(), BTreeSet::new(), vec![false; usize::from(HOME_SLOTS)]);
+        let hanging = BTreeSet::new();
+        let sites = BTreeSet::new();
+        let floors = vec![false; usize::from(HOME_SLOTS)];
         Ok(Self {
             from,
             to,

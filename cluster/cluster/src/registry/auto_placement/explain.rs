@@ -168,7 +168,8 @@ impl AutoPlacement {
                 format!("the site is about to move to cell {}", self.cell.registry().name_of_cell(cell)?),
             ),
             (PlacementDecision::Wait(cell, left), _) => {
-                let (cell, minutes) = (self.cell.registry().name_of_cell(cell)?, left.as_secs().div_ceil(60).max(1));
+                let cell = self.cell.registry().name_of_cell(cell)?;
+                let minutes = left.as_secs().div_ceil(60).max(1);
                 (
                     PlacementReason::Waiting,
                     format!(
@@ -177,7 +178,8 @@ impl AutoPlacement {
                 )
             }
             (PlacementDecision::Stay, _) => {
-                let (ms, percent) = (NEARER_MARGIN.0.as_millis(), NEARER_MARGIN.1);
+                let ms = NEARER_MARGIN.0.as_millis();
+                let percent = NEARER_MARGIN.1;
                 (
                     PlacementReason::Nearest,
                     format!("no other cell's round-trip time is lower by at least {ms} ms and {percent} %"),

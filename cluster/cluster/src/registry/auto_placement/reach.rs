@@ -48,7 +48,8 @@ impl AutoPlacement {
     /// The reach of a cell that this node leads.
     pub(crate) fn reach_of(&self, cell: CellId) -> Result<CellLeaderInfo, Refusal> {
         let part = self.cell.node().cell(cell).filter(CellHandle::is_ready).ok_or_else(owner_changed)?;
-        let (me, to_voter) = (self.cell.node().this_node(), part.nearness.to_voter.lock().iter().copied().min());
+        let me = self.cell.node().this_node();
+        let to_voter = part.nearness.to_voter.lock().iter().copied().min();
         Ok(CellLeaderInfo { leader: me.name.clone(), address: gateway_address(me), to_voter })
     }
 

@@ -161,7 +161,8 @@ impl AutoPlacement {
             to_voter: reach.as_ref().and_then(|reach| reach.to_voter),
         };
         let distances: Vec<CellRoundTrips> = cells.iter().map(distance).collect();
-        let (clock, standing) = (&self.cell.node.clock, self.site_standing(surveys.row.as_ref()));
+        let clock = &self.cell.node.clock;
+        let standing = self.site_standing(surveys.row.as_ref());
         surveys.trend.add(self.cell.id, &distances, standing, clock.monotonic());
         (surveys.latest, surveys.unanswered) =
             (Some(AnsweredSurvey { gateway, at: clock.wall(), cells, distances }), 0);

@@ -89,7 +89,8 @@ impl CellRecovery {
     /// May this node start its replica of a group? While its copy of the registry is from before its start, the others are asked.
     pub(crate) async fn may_start(&self, group: CellId, recoveries: &mut CellRecoveries) -> bool {
         if self.node.first_cell().staleness().is_none() && !recoveries.given_up.contains(&group) {
-            let (others, question) = (self.node.other_nodes(), MemberRequest::GivenUp(group));
+            let others = self.node.other_nodes();
+            let question = MemberRequest::GivenUp(group);
             let asked = others
                 .iter()
                 .map(|other| timeout(CELL_HEALTH_TIMEOUT, self.node.ask_node::<bool>(other.replica, &question)));

@@ -73,7 +73,8 @@ impl SurvivingCopy {
         &self,
         mut commit: impl FnMut(Vec<RowChange>) -> Result<(), Refusal>,
     ) -> Result<Vec<(HomeSlot, HomeSlotRow)>, RowRecoveryError> {
-        let (mut entry, mut bytes) = (Vec::new(), 0);
+        let mut entry = Vec::new();
+        let mut bytes = 0;
         let mut put = |row: RowChange| {
             bytes += row.size_bytes();
             entry.push(row);
@@ -127,7 +128,8 @@ impl SurvivingCopy {
             let row: Option<HomeSlotRow> = self.registry.get(Family::HomeSlot, &home_slot::key(slot), "home slot")?;
             top = top.max(row.unwrap_or_default().floor.get() / LINEAGE_SPAN);
         }
-        let (mut lowest, mut highest) = (top, 0);
+        let mut lowest = top;
+        let mut highest = 0;
         self.copy.each(Family::Home, |_, value| {
             let span = decode_twin::<HomeRow>(RowKind::Home, &value)?.incarnation.get() / LINEAGE_SPAN;
             (lowest, highest) = (lowest.min(span), highest.max(span));

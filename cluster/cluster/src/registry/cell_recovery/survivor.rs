@@ -80,7 +80,8 @@ impl CellRecovery {
     #[boxed_future]
     async fn fill(&self, group: &CellHandle, old: CellId) -> Result<u64, Refusal> {
         group.until_leading().await;
-        let (lead, cell) = (group.store.lead()?, &group.store);
+        let lead = group.store.lead()?;
+        let cell = &group.store;
         if cell.home_slots().is_empty() {
             let surviving = self.surviving(old, group.id()).await?;
             let (entries, mut to_commit) = mpsc::channel::<Vec<RowChange>>(1);
@@ -105,7 +106,8 @@ impl CellRecovery {
     /// This node's copy of a cell, with the sites that had been given to the cell and that their old cells still have.
     #[boxed_future]
     async fn surviving(&self, old: CellId, into: CellId) -> Result<SurvivingCopy, Refusal> {
-        let (node, runtime) = (self.node.clone(), Handle::current());
+        let node = self.node.clone();
+        let runtime = Handle::current();
         let open = move || {
             let storage = node.storage.lock();
             let copy = runtime.block_on(OfflineCellCopy::open(storage.as_ref().ok_or_else(owner_changed)?, old));

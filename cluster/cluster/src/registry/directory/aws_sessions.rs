@@ -57,7 +57,8 @@ impl AwsClients<'_> {
         client_id: &str,
         session: &AwsSession,
     ) -> Result<bool, Refusal> {
-        let (key, row) = (cluster_family::aws_session(sha256, client_id), encode(session));
+        let key = cluster_family::aws_session(sha256, client_id);
+        let row = encode(session);
         let before = self.directory.reader().get(Family::Cluster, &key).map_err(unreadable)?;
         let added = bytes(&key, &row).saturating_sub(before.map_or(0, |row| bytes(&key, &row)));
         let SessionBytes(all) = &self.directory.session_bytes;
@@ -96,8 +97,10 @@ impl AwsClients<'_> {
 
     /// Removes the sessions that have ended or have no certificate any more, and counts the others.
     pub(crate) async fn sweep_aws_sessions(self) -> Result<(), Refusal> {
-        let (first, mut all) = (cluster_family::aws_sessions(), 0);
-        let (mut after, mut certificate) = (first.clone(), None);
+        let first = cluster_family::aws_sessions();
+        let mut all = 0;
+        let mut after = first.clone();
+        let mut certificate = None;
         loop {
             let scan = self.directory.reader().scan(Family::Cluster, &first, Some(&after), CERTIFICATES_PER_ENTRY);
             let scan = scan.map_err(unreadable)?;

@@ -105,7 +105,8 @@ impl Directory {
     /// The row of a cell that is to be added, or the reason why it cannot be. Changes nothing.
     pub(crate) fn new_cell(&self, name: String, voters: Vec<ReplicaId>) -> Result<CellRow, Refusal> {
         let refuse = |message: String| Err(Refusal::Invalid { message });
-        let (cells, nodes) = (self.cells()?, self.node_table().nodes()?);
+        let cells = self.cells()?;
+        let nodes = self.node_table().nodes()?;
         if cells.iter().any(|cell| cell.name == name) || name == FIRST_CELL_NAME {
             return refuse(format!("cell {name} already exists"));
         }

@@ -92,7 +92,8 @@ impl TokenStore<'_> {
         }
         let not_found = || TokenError::NotFound { name: admin.name.clone() };
         let parent = self.token(&admin.name)?.filter(|_| self.still_admits(admin, now)).ok_or_else(not_found)?;
-        let (mut ended, mut same) = (Vec::new(), Vec::new());
+        let mut ended = Vec::new();
+        let mut same = Vec::new();
         for (name, row) in self.tokens(PREFIX)? {
             let Some(of) = &row.parent else { continue };
             // Other parents are not looked up: there may be thousands, and revoking one deletes its consoles' tokens.

@@ -32,7 +32,8 @@ impl Directory {
         if !is_as_seen || from != to && !self.are_ready_for_move([from, to])? {
             return writing.confirm().await.map(|()| false);
         }
-        let (latest, by) = (latest.unwrap_or_else(|| MoveRow::unmoved(from)), PlacedBy::Nearest);
+        let latest = latest.unwrap_or_else(|| MoveRow::unmoved(from));
+        let by = PlacedBy::Nearest;
         let rows = if from == to {
             vec![move_change(site, &MoveRow { by, ..latest })]
         } else {

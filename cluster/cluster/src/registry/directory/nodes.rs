@@ -116,7 +116,9 @@ impl NodeTable<'_> {
         now: twin_core::numbers::WallTime,
     ) -> Result<(), Refusal> {
         let writing = self.directory.writing().await?;
-        let (mut cluster, lineage, nodes) = (self.directory.cluster()?, self.directory.cell()?.lineage, self.nodes()?);
+        let mut cluster = self.directory.cluster()?;
+        let lineage = self.directory.cell()?.lineage;
+        let nodes = self.nodes()?;
         let mut changes = Vec::new();
         let is_new_life = cluster.life_lineage != lineage;
         if is_new_life {

@@ -83,7 +83,8 @@ impl Directory {
             Ok::<_, Refusal>(SiteRowsPage { rows: scan.rows, next })
         };
         let scan_all = |is_of_site: RowFilter<'_>| {
-            let (all, mut rows) = (scan(row_type.prefix, after)?, Vec::new());
+            let all = scan(row_type.prefix, after)?;
+            let mut rows = Vec::new();
             for (key, value) in all.rows {
                 if is_of_site(&key, &value)? {
                     rows.push((key, value));
@@ -123,7 +124,8 @@ impl Directory {
         after: Option<Bytes>,
         limit: usize,
     ) -> Result<SiteRowsPage, Refusal> {
-        let (directory, site) = (self.clone(), site.clone());
+        let directory = self.clone();
+        let site = site.clone();
         run_blocking(move || directory.site_rows(row_type, &site, after.as_deref(), limit)).await
     }
 

@@ -230,7 +230,8 @@ record! {
 impl SiteRow {
     /// A site as it is made, where those deleted before had epochs up to `epoch_floor`.
     pub(crate) fn new(enrolment: EnrolmentPolicy, epoch_floor: u64) -> Self {
-        let (cell, conflict) = (crate::FIRST_CELL, ConflictPolicy::default());
+        let cell = crate::FIRST_CELL;
+        let conflict = ConflictPolicy::default();
         Self {
             cell,
             epoch: epoch_floor + 1,

@@ -114,7 +114,8 @@ impl Directory {
         if let Some(sites) = self.site_count.known(lead) {
             return Ok(sites);
         }
-        let (mut sites, mut after) = (0, None);
+        let mut sites = 0;
+        let mut after = None;
         loop {
             let scan = self.reader().scan(Family::Site, &[], after.as_deref(), usize::MAX).map_err(unreadable)?;
             sites += scan.rows.len();

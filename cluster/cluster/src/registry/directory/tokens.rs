@@ -243,7 +243,8 @@ impl TokenStore<'_> {
 
     /// The tokens whose names begin with `prefix`, by name.
     pub(super) fn tokens(self, prefix: &str) -> Result<Vec<(TokenName, TokenRow)>, Refusal> {
-        let (mut tokens, mut after) = (Vec::new(), None);
+        let mut tokens = Vec::new();
+        let mut after = None;
         loop {
             let scan = self.directory.reader().scan(Family::Token, prefix.as_bytes(), after.as_deref(), usize::MAX);
             let scan = scan.map_err(unreadable)?;

@@ -73,7 +73,8 @@ impl Fleet {
     }
 
     async fn add_invitation(&self, count: u32, life: Duration, revokes_others: bool) -> Result<NewInvitation, Refusal> {
-        let (writing, now) = (self.writing().await?, self.context.clock().wall());
+        let writing = self.writing().await?;
+        let now = self.context.clock().wall();
         let prefix = RowType::INVITATION.prefix;
         let stored = self.context.reader().scan(enrolment::FAMILY, prefix, None, INVITATIONS_OF_BOXES_MAX);
         let stored = stored.map_err(|error| unreadable("the invitations", error))?.rows;
@@ -96,7 +97,8 @@ impl Fleet {
             message: "the system random number generator failed".to_owned(),
             retry_after_ms: 1000,
         })?;
-        let (secret, expires_at) = (hex(&secret), now.plus(life));
+        let secret = hex(&secret);
+        let expires_at = now.plus(life);
         let row = encode(&InvitationRow { expires_at, boxes_left: count });
         changes.push(RowChange::put(enrolment::FAMILY, enrolment::invitation(&sha256(&secret)), row));
         writing.commit(changes).await?;

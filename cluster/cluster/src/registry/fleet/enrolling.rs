@@ -36,7 +36,9 @@ impl Fleet {
             verdict = self.bind(request, former).await?;
         }
         let audit = |how: &str| {
-            let (serial, peer, how) = (request.serial.clone(), peer.clone(), how.to_owned());
+            let serial = request.serial.clone();
+            let peer = peer.clone();
+            let how = how.to_owned();
             self.context.audit(SecurityEvent::EnrolmentRefused { serial, peer, how });
         };
         let reason = match verdict {

@@ -37,7 +37,9 @@ impl Fleet {
         replaces: bool,
         is_returning: bool,
     ) -> Result<PublicKey, Refusal> {
-        let (cell, twin, GatewayId { site, name }) = (&self.context.cell, twin_of(gateway)?, gateway);
+        let cell = &self.context.cell;
+        let twin = twin_of(gateway)?;
+        let GatewayId { site, name } = gateway;
         let twin_exists = || {
             let message = format!(
                 "twin {twin} already exists, and the enrolling gateway would use that twin's desired properties as its configuration: \
@@ -96,7 +98,9 @@ impl Fleet {
         let cell = &self.context.cell;
         let row = cell.gateways.swap_key(gateway, GatewayKey::Secret(placeholder), GatewayKey::Secret(key)).await?;
         let Some(row) = row else { return Ok(None) };
-        let (mut devices, mut bytes, mut after) = (Vec::new(), 0, None);
+        let mut devices = Vec::new();
+        let mut bytes = 0;
+        let mut after = None;
         let mut has_more = lists_devices && row.outbox.is_some();
         while has_more {
             let (page, next) = cell.sites().page_served_by(gateway, after).await?;
@@ -125,7 +129,8 @@ impl Fleet {
             sent: CancellationToken::new(),
             site_limit: None,
         };
-        let (twin, order) = (twin_of(gateway)?, self.state.call_order.lock().await);
+        let twin = twin_of(gateway)?;
+        let order = self.state.call_order.lock().await;
         self.context.cell.call_reserved_method(&twin, gateway, call, order).await
     }
 }

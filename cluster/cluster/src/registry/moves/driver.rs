@@ -73,7 +73,8 @@ impl Driver for MoveDriver {
     }
 
     async fn drive(&self, site: &SiteId) {
-        let (directory, lead) = (&self.cell.directory, &self.lead);
+        let directory = &self.cell.directory;
+        let lead = &self.lead;
         let mut drive = MoveDriverState {
             progressed_at: Instant::now(),
             claimed: 0,
@@ -191,7 +192,8 @@ impl MoveDriver {
                 let mut claims = Vec::new();
                 for twin in twins {
                     if claim_rules::needs_claim_to_leave(site, self.cell.directory.claim(twin)?.as_ref()) {
-                        let (site, floor) = (site.clone(), self.cell.store.floor(twin));
+                        let site = site.clone();
+                        let floor = self.cell.store.floor(twin);
                         let number = self.cell.directory.next_claim(lead);
                         claims.push((twin.clone(), ClaimRow { site, floor, number }));
                     }

@@ -80,7 +80,8 @@ impl SiteMoves {
         if registry.cell_row(given.from)?.is_none_or(|from| from.recovery.is_some()) {
             return Ok(None);
         }
-        let (mut rows, mut after) = (Vec::new(), None);
+        let mut rows = Vec::new();
+        let mut after = None;
         if registry.node_table().is_in_use(ClusterFeature::SERIES_BLOCKS)? {
             rows = match self.fetch_all_blocks(site, given.number, given.from).await {
                 Err(Refusal::Invalid { .. }) => return Ok(None),
@@ -224,7 +225,8 @@ impl SiteMoves {
 
     /// Resolves once all nodes of this cell have what is committed, or some have lacked it for a while: the old cell keeps the site's rows until then.
     pub(super) async fn wait_for_replication(&self) -> Result<(), Refusal> {
-        let (raft, begun) = (self.cell.raft()?, Instant::now());
+        let raft = self.cell.raft()?;
+        let begun = Instant::now();
         // Of the node that lacks most, and of what is committed.
         let look = || {
             let metrics = raft.metrics();

@@ -98,7 +98,8 @@ impl SiteMoves {
             Some(_) => Vec::new(),
         };
         let events_end = after.is_none().then(|| (self.cell.id, self.cell.store.newest_event().to_string()));
-        let (directory, site) = (self.cell.directory.clone(), site.clone());
+        let directory = self.cell.directory.clone();
+        let site = site.clone();
         let read =
             move || read_site_part(&directory, &site, after).map(|part| SiteRowsPart { slots, events_end, ..part });
         run_blocking(read).await

@@ -35,7 +35,9 @@ pub(super) fn read_site_part(
         });
     }
     let rows_per_twin = 1 + twin_row_types().count();
-    let (mut rows, mut bytes, mut seen) = (Vec::new(), 0, 0);
+    let mut rows = Vec::new();
+    let mut bytes = 0;
+    let mut seen = 0;
     let mut after = Some(after).filter(|key| !key.is_empty());
     // Series blocks are copied by themselves.
     let row_types = site_row_types().filter(|row_type| **row_type != RowType::SERIES_BLOCK);

@@ -46,9 +46,11 @@ impl Leader {
         if let Some(code) = cached {
             return Ok(code);
         }
-        let (script, sha256) = (behaviour.script.clone(), behaviour.sha256.clone());
+        let script = behaviour.script.clone();
+        let sha256 = behaviour.sha256.clone();
         let code = self.blocking(move |leader| read_code(leader, &script, &sha256)).await?;
-        let (definitions, mut cache) = (self.runtime.definitions(), cache.lock());
+        let definitions = self.runtime.definitions();
+        let mut cache = cache.lock();
         cache.retain(|entry| !is_of(entry, behaviour) && definitions.behaviours.iter().any(|used| is_of(entry, used)));
         cache.push((behaviour.script.clone(), behaviour.sha256.clone(), code.clone()));
         Ok(code)
@@ -62,7 +64,8 @@ impl Leader {
         code: Option<&Code>,
         (before, after): (&DefinitionSet, &DefinitionSet),
     ) -> Result<Vec<RowChange>, Refusal> {
-        let (used_before, used) = (used_code(before)?, used_code(after)?);
+        let used_before = used_code(before)?;
+        let used = used_code(after)?;
         if used == used_before {
             return Ok(Vec::new());
         }
@@ -99,7 +102,8 @@ fn used_code(set: &DefinitionSet) -> Result<BTreeSet<String>, Refusal> {
 
 /// Blocks.
 fn read_code(leader: &Leader, script: &str, sha256: &str) -> Result<Code, Refusal> {
-    let (prefix, mut bytes) = ([RowType::CODE.prefix, sha256.as_bytes()].concat(), Vec::new());
+    let prefix = [RowType::CODE.prefix, sha256.as_bytes()].concat();
+    let mut bytes = Vec::new();
     keys::each(&leader.runtime.context.registry, (FAMILY, &prefix), |_, part| {
         bytes.extend_from_slice(&keys::parse::<Bytes>(part)?);
         Ok(())

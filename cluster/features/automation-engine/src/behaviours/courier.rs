@@ -60,7 +60,9 @@ async fn forward(leader: &Leader, site: &SiteId, to_site: &SiteId) -> Result<Nex
     let _transfer = leader.cell.begin_transfer().await;
     // Only applied messages leave, and only after this node has proven that it leads.
     leader.runtime.lead.confirmed().await?;
-    let (epoch, own, other) = (leader.open_epoch(site), site.clone(), to_site.clone());
+    let epoch = leader.open_epoch(site);
+    let own = site.clone();
+    let other = to_site.clone();
     let read = move |leader: &Leader| {
         read_mail::<Message>(leader.cell.reader(), (&RowType::REMOTE_MESSAGE, &own), other.as_str(), PAGE)
     };

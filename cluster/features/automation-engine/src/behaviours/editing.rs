@@ -27,7 +27,8 @@ impl Automation {
         draft: Draft<'_>,
     ) -> Result<PutOutcome, FeatureError> {
         let put = |set: &mut DefinitionSet| -> Result<PutOutcome, Refusal> {
-            let (old, mut members) = (set.get(DefinitionKind::Behaviour, name), members.clone());
+            let old = set.get(DefinitionKind::Behaviour, name);
+            let mut members = members.clone();
             let is_created = old.is_none();
             let described = match (&script, old.and_then(|old| old.body.as_object())) {
                 (Some((script, code)), _) => describe(script, code),

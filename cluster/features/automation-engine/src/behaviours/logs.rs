@@ -39,7 +39,8 @@ impl Runtime {
         if lines.is_empty() {
             return;
         }
-        let (definitions, mut logs) = (self.definitions(), self.behaviours.logs.0.lock());
+        let definitions = self.definitions();
+        let mut logs = self.behaviours.logs.0.lock();
         let log = logs.entry(behaviour).or_default();
         log.extend(lines);
         log.drain(..log.len().saturating_sub(LOG_LINES_MAX));

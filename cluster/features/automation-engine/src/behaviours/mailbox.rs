@@ -102,7 +102,8 @@ impl Batch<'_> {
             if let Some(to_site) = &message.to_site {
                 self.forward(site, to_site, &message);
             } else {
-                let (to, incarnation) = (message.to.clone(), self.incarnation_in(site, &message.to));
+                let to = message.to.clone();
+                let incarnation = self.incarnation_in(site, &message.to);
                 self.post(
                     site,
                     &to,
@@ -195,7 +196,8 @@ pub(super) fn read_mail<T: DeserializeOwned>(
     let prefix = keys::mail(row_type, site, addressee, None);
     let page = reader.scan_within(FAMILY, &prefix, None, (limit, MAIL_READ_BYTES_MAX)).map_err(keys::broken)?;
     let parse = |(key, value): (Bytes, Bytes)| -> Result<StoredMail<T>, Refusal> {
-        let (sequence, bytes) = (keys::parse_mail(&key)?.1, (key.len() + value.len()) as u64);
+        let sequence = keys::parse_mail(&key)?.1;
+        let bytes = (key.len() + value.len()) as u64;
         Ok(StoredMail { key, sequence, bytes, content: keys::parse(&value)? })
     };
     Ok((page.rows.into_iter().map(parse).collect::<Result<_, _>>()?, page.more))

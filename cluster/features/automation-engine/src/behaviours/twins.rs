@@ -71,7 +71,8 @@ impl Automation {
     /// Runs code on a copy of a twin, and commits nothing. See [`TwinSnapshot::prepare_trial`] for `trial`.
     pub async fn dry_run(&self, twin: &TwinId, code: &Code, trial: &Value) -> Result<DryRun, Refusal> {
         let state = self.behaviour(twin, None).await?.and_then(|view| view.state);
-        let (leader, ids) = (self.leader()?, [twin.clone()]);
+        let leader = self.leader()?;
+        let ids = [twin.clone()];
         let stored =
             leader.blocking(move |leader| leader.cell.read_twins(&ids)?.pop().ok_or_else(owner_changed)?).await?;
         let mut snapshot = TwinSnapshot::of(&stored, state).ok_or_else(owner_changed)?;
@@ -96,7 +97,8 @@ impl Automation {
         message: Message,
         once: Option<KeyedChange>,
     ) -> Result<TwinResponse, Refusal> {
-        let (twin, bytes) = (message.to.clone(), message.payload.len());
+        let twin = message.to.clone();
+        let bytes = message.payload.len();
         let command = match once {
             Some(KeyedChange { key, fingerprint }) => {
                 TwinRequest::KeyedMessage(Box::new(message), key, fingerprint).command()

@@ -53,7 +53,9 @@ async fn repeat_all(
     while failures_in_a_row < 2 * ALERT_REPEAT_ATTEMPTS {
         let lock = repeating.write().await;
         leader.runtime.lead.confirmed().await?;
-        let (own, from, limit) = (sink.clone(), after.clone(), client.batch_max());
+        let own = sink.clone();
+        let from = after.clone();
+        let limit = client.batch_max();
         let (alerts, next) = leader.blocking(move |leader| read_open_alarms(leader, &own, from, limit)).await?;
         // A site with queued items goes alone: one of its alarms may be the reason that they wait.
         let requests: Vec<&[Delivery]> = outlet.with_queues(|queues| {
@@ -110,7 +112,8 @@ fn read_open_alarms(
     let page = keys::scan(reader, RowType::OPEN_ALARM.prefix, after.as_deref(), limit)?;
     let mut alerts = Vec::new();
     for (key, value) in &page.rows {
-        let (site, twin) = (keys::site_of(key)?, keys::twin_of_alarm(key));
+        let site = keys::site_of(key)?;
+        let twin = keys::twin_of_alarm(key);
         let head = twin
             .as_ref()
             .map(|twin| reader.get(Family::TwinHead, twin.as_str().as_bytes()))

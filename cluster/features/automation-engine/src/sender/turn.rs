@@ -65,7 +65,8 @@ pub(super) async fn take_turn(
     repeating: &RwLock<()>,
     turn: Turn,
 ) -> (Turn, Outcome, Entries) {
-    let (queues, work) = (turn.queues.clone(), turn.work);
+    let queues = turn.queues.clone();
+    let work = turn.work;
     let number = sink.number;
     let read = async {
         leader.runtime.lead.confirmed().await?;

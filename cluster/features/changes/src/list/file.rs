@@ -132,7 +132,8 @@ impl Changes {
     /// # Errors
     /// A cell has no leader, or a site moved meanwhile.
     pub async fn preview_list(&self, list: PriceList) -> Result<(ListReport, ChangePreview), Refusal> {
-        let (checked, mut preview) = (self.check_list(list).await?, ChangePreview::default());
+        let checked = self.check_list(list).await?;
+        let mut preview = ChangePreview::default();
         let mut selection = Selection::new(self, &checked.list).await?;
         while checked.twins > 0
             && let Some(selected) = selection.next().await?
@@ -152,8 +153,10 @@ impl Changes {
     /// Finds the list's twins, types its columns by their values, and converts every row once.
     #[boxed_future]
     async fn check_list(&self, list: PriceList) -> Result<CheckedList, Refusal> {
-        let (list, mut sites) = (Arc::new(list), BTreeMap::new());
-        let (fields, mut twins_of_rows) = (list.fields(), vec![0_u32; list.row_count()]);
+        let list = Arc::new(list);
+        let mut sites = BTreeMap::new();
+        let fields = list.fields();
+        let mut twins_of_rows = vec![0_u32; list.row_count()];
         let mut held = vec![HeldValues::default(); fields.len()];
         let mut selection = Selection::new(self, &list).await?;
         while let Some(selected) = selection.next().await? {
@@ -198,7 +201,9 @@ impl Changes {
             Ok(columns) => (columns, Vec::new()),
             Err(problems) => (Vec::new(), problems),
         };
-        let (mut faults, mut is_valid, mut twins) = (list.faults().clone(), Vec::new(), 0);
+        let mut faults = list.faults().clone();
+        let mut is_valid = Vec::new();
+        let mut twins = 0;
         let mut names_content = false;
         for row in (0..list.row_count()).filter(|_| problems.is_empty()) {
             let patches = list.patches(row, &columns);
@@ -255,7 +260,8 @@ impl Changes {
         let read = move |this: &Self| {
             let keys: Vec<_> = twins.iter().map(twin_head::key).collect();
             let rows = this.cell.reader().join_keys(&[Family::TwinHead, Family::TwinHot, Family::TwinDesired], &keys);
-            let (mut locations, mut held) = (Vec::new(), vec![HeldValues::default(); fields.len()]);
+            let mut locations = Vec::new();
+            let mut held = vec![HeldValues::default(); fields.len()];
             for (twin, rows) in twins.iter().zip(&rows.map_err(|error| unreadable("twins", error))?) {
                 let stored = StoredTwin { head: rows.value(0), hot: rows.value(1), desired: rows.value(2) };
                 // A twin that lacks a row counts as absent, so that it does not fail the list.
@@ -292,7 +298,8 @@ impl ChangeList {
     /// # Errors
     /// A cell has no leader, or a site moved meanwhile: the list must be sent again.
     pub async fn add_file(&mut self, list: PriceList) -> Result<ListReport, Refusal> {
-        let (changes, checked) = (self.changes.clone(), self.changes.check_list(list).await?);
+        let changes = self.changes.clone();
+        let checked = self.changes.check_list(list).await?;
         check_twin_count(checked.twins)?;
         if checked.twins == 0 {
             return Ok(checked.report);

@@ -94,7 +94,8 @@ impl Changes {
         let mut added = 0;
         // A line may have 64 KiB.
         for twins in twins.chunks(512) {
-            let (twins, keys) = (twins.to_vec(), keys.clone());
+            let twins = twins.to_vec();
+            let keys = keys.clone();
             let select = move |this: &Self| {
                 let mut selected = Vec::new();
                 for twin in twins {

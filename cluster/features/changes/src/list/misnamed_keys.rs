@@ -17,7 +17,8 @@ impl Changes {
         let mut held = vec![HeldValues::default(); fields.len()];
         // Without tags, every twin is returned.
         let all = ListKeys { has_site: false, tags: Vec::new() };
-        let (mut cells, mut after) = (self.cell.cell_ids()?, None);
+        let mut cells = self.cell.cell_ids()?;
+        let mut after = None;
         while let Some(cell) = cells.last().copied() {
             let (twins, next) = self.tagged_twins(&all, cell, after).await?;
             let twins: Vec<TwinId> = twins.into_iter().map(|tagged| tagged.twin).collect();

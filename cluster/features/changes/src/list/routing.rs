@@ -96,7 +96,8 @@ impl Changes {
         &self,
         items: impl Iterator<Item = (usize, (&'a TwinId, usize))>,
     ) -> Result<Vec<(CellId, Vec<usize>)>, Refusal> {
-        let (mut full, mut open) = (Vec::new(), BTreeMap::<CellId, (usize, Vec<usize>)>::new());
+        let mut full = Vec::new();
+        let mut open = BTreeMap::<CellId, (usize, Vec<usize>)>::new();
         let is_one_cell = !self.cell.has_further_cells();
         for (index, (twin, item_bytes)) in items {
             let cell = if is_one_cell { FIRST_CELL } else { self.cell.cell_of_twin(twin)? };

@@ -221,7 +221,9 @@ impl Changes {
         let keys: Vec<Bytes> = part.iter().map(|(twin, _)| twin_head::key(twin)).collect();
         let families = [Family::TwinHead, Family::TwinHot, Family::TwinDesired];
         let stored = reader.join_keys(&families[..if is_unchecked { 3 } else { 1 }], &keys).map_err(failed)?;
-        let (mut rows, mut outcomes, mut seen) = (Vec::new(), Vec::with_capacity(part.len()), BTreeSet::new());
+        let mut rows = Vec::new();
+        let mut outcomes = Vec::with_capacity(part.len());
+        let mut seen = BTreeSet::new();
         for ((twin, work), stored) in part.into_iter().zip(&stored) {
             let site = match self.locate(&twin, stored.value(0))? {
                 TwinLocation::Site(site) => site,

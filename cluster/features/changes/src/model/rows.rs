@@ -145,7 +145,10 @@ impl ChangeRow {
     pub(crate) fn for_tests(stage: ChangeStage) -> Self {
         let rule = super::WaveAdvanceRule { next_applied: None, halt_rejected: None, at_least: 1, settle_ms: 0 };
         let targets = super::ChangeTargets::Where("tags.a = 1".to_owned());
-        let (tags, desired, start_at, waves) = (None, None, None, Vec::new());
+        let tags = None;
+        let desired = None;
+        let start_at = None;
+        let waves = Vec::new();
         Self {
             number: 1,
             plan: ChangePlan {

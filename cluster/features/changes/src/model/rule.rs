@@ -29,7 +29,8 @@ pub(crate) fn judge(rule: &WaveAdvanceRule, wave: &ChangeTwinCounts, moment: Wav
     if let Some(why) = halt_reason(rule, wave) {
         return RolloutDecision::Pause(why);
     }
-    let (answered, concerned) = (wave.answered(), wave.concerned());
+    let answered = wave.answered();
+    let concerned = wave.concerned();
     let is_over = match moment {
         WavePhase::Settling => wave.open() == 0,
         WavePhase::Settled => true,
@@ -58,7 +59,8 @@ pub(crate) fn judge(rule: &WaveAdvanceRule, wave: &ChangeTwinCounts, moment: Wav
         && wave.applied * u64::from(WHOLE) < u64::from(least) * reached
     {
         let silent = if silent == 0 { String::new() } else { format!("; {silent} are connected, but did not respond") };
-        let (applied, least) = (wave.applied, shown(least));
+        let applied = wave.applied;
+        let least = shown(least);
         return RolloutDecision::Pause(format!(
             "{applied} of {reached} devices applied the change, which is less than {least} %{silent}"
         ));
@@ -73,7 +75,9 @@ pub(crate) fn awaits_late_twins(rule: &WaveAdvanceRule, wave: &ChangeTwinCounts)
 
 /// Says why a wave's rejections stop the change; `None`: they do not, or too few devices have answered to tell.
 pub(crate) fn halt_reason(rule: &WaveAdvanceRule, wave: &ChangeTwinCounts) -> Option<String> {
-    let (most, answered, rejected) = (rule.halt_rejected?, wave.answered(), wave.rejected);
+    let most = rule.halt_rejected?;
+    let answered = wave.answered();
+    let rejected = wave.rejected;
     let halts = answered >= answers_needed(rule, wave) && rejected * u64::from(WHOLE) > u64::from(most) * answered;
     halts.then(|| {
         let what = match wave.overdue {

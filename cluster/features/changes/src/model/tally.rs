@@ -131,7 +131,8 @@ impl ChangeTwinCounts {
 
     /// Counts up to `overdue` unconfirmed twins as rejected, offline ones first: a bricked device does not respond.
     pub(crate) fn reject_unconfirmed(&mut self, overdue: u64) {
-        let (overdue, away) = (overdue.min(self.unconfirmed), overdue.min(self.unconfirmed_away));
+        let away = overdue.min(self.unconfirmed_away);
+        let overdue = overdue.min(self.unconfirmed);
         self.unconfirmed -= overdue;
         self.delivered -= overdue;
         self.unconfirmed_away -= away;

@@ -39,7 +39,8 @@ impl ChangeProgressTimeline {
             let Some(tally) = self.waves.get(&wave) else { return };
             all.add_all(tally);
         }
-        let (done, failed) = (all.applied + all.superseded, all.rejected + all.failed + all.unknown);
+        let done = all.applied + all.superseded;
+        let failed = all.rejected + all.failed + all.unknown;
         let sample = ChangeSample { at, wave: present, done, open: all.open(), failed };
         // A count that began before the wave did may end after the first one of that wave.
         let is_stale = |last: &ChangeSample| last.wave > present || ChangeSample { at, ..*last } == sample;

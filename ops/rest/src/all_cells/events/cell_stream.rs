@@ -99,7 +99,8 @@ pub(super) struct SiteArrivalMark {
 impl SiteArrivalMark {
     fn read(block: &SseBlock) -> Option<Self> {
         let (from, after) = block.event.strip_prefix(ARRIVAL)?.trim_end().split_once(' ')?;
-        let (id, from) = (block.id.as_ref()?.parse().ok()?, CellId::new(from.parse().ok()?));
+        let id = block.id.as_ref()?.parse().ok()?;
+        let from = CellId::new(from.parse().ok()?);
         Some(Self { id, from, after: after.parse().ok()? })
     }
 }
@@ -128,7 +129,8 @@ impl CellEventStream {
     ) -> Self {
         let link =
             body.map_or_else(|| CellStreamState::connecting(source, cell, position.clone()), CellStreamState::Open);
-        let (source, unread) = (Rc::clone(source), BytesMut::new());
+        let source = Rc::clone(source);
+        let unread = BytesMut::new();
         Self { source, cell, position, is_current: false, arrival: None, link, unread }
     }
 

@@ -92,7 +92,8 @@ impl MergedEventStream {
 
     /// Writes about a chunk of what one stream has. Returns whether it got further.
     fn take_turn(&mut self, at: usize, context: &mut Context<'_>) -> bool {
-        let (until, mut got_further) = (self.chunk.len() + EVENTS_CHUNK_BYTES, false);
+        let until = self.chunk.len() + EVENTS_CHUNK_BYTES;
+        let mut got_further = false;
         while self.chunk.len() < until {
             if let Some(arrival) = self.streams[at].arrival {
                 let old = self.streams.iter().find(|stream| stream.cell == arrival.from);

@@ -35,7 +35,8 @@ impl CellEventPositions {
     /// Is a cell gone that the id names, or one that was made after it? `cells`: those there are. Cells are numbered as they are made.
     pub(super) fn lacks_removed_cell(&self, cells: &[CellId]) -> bool {
         let Some(named) = &self.0 else { return false };
-        let (newest_named, newest) = (named.keys().max(), cells.iter().max());
+        let newest_named = named.keys().max();
+        let newest = cells.iter().max();
         let since = newest_named.zip(newest).into_iter().flat_map(|(named, newest)| named.get()..newest.get());
         named.keys().copied().chain(since.map(CellId::new)).any(|cell| !cells.contains(&cell))
     }

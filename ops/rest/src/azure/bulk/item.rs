@@ -47,7 +47,8 @@ pub(super) fn read_items(body: Value) -> Result<Vec<BulkItem>, HttpProblem> {
         let detail = format!("the request has {} devices, the limit is {BULK_DEVICES_MAX}", values.len());
         return Err(HttpProblem::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail));
     }
-    let (mut items, mut devices) = (Vec::new(), BTreeSet::new());
+    let mut items = Vec::new();
+    let mut devices = BTreeSet::new();
     for (at, value) in values.into_iter().enumerate() {
         // Azure's form of an error has no pointer.
         let invalid = |why: &str| HttpProblem::rule("bad-item", format!("/{at}"), format!("item {at}: {why}"));

@@ -96,7 +96,8 @@ async fn apply_in_all_cells(
     rest: &RestState,
     items: Vec<BulkItem>,
 ) -> Result<Vec<ItemError>, HttpProblem> {
-    let (registry, site) = (rest.cluster.registry()?, policy(request)?.site);
+    let registry = rest.cluster.registry()?;
+    let site = policy(request)?.site;
     let mut parts: BTreeMap<CellId, Vec<BulkItem>> = BTreeMap::new();
     for item in items {
         let cell = match item.operation {

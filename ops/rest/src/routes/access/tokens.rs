@@ -195,7 +195,8 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     })?;
     let lives_for = life(given.get("expiresInSeconds"))?;
     let ends = lives_for.map_or_else(|| "never ends".to_owned(), |life| format!("ends in {} s", life.as_secs()));
-    let (policy_site, site) = (site_in(&given, "azureSite")?, site_in(&given, "site")?);
+    let policy_site = site_in(&given, "azureSite")?;
+    let site = site_in(&given, "site")?;
     if site.is_some() && (scope == TokenScope::Operate || policy_site.is_some()) {
         let detail =
             "a token limited to a site must have scope \"read\", \"steer\", \"edit\" or \"report\", and no azureSite";

@@ -211,8 +211,8 @@ async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespons
     let listed = rest.cluster.automation().alarms(query, is_partial).await.map_err(HttpProblem::from);
     let (page, missing) =
         listed.map_err(|problem| if could_be_partial { suggest_partial(problem) } else { problem })?;
-    let (items, next) =
-        (page.alarms.iter().map(AlarmBody::from).collect(), page.next.as_ref().map(ToString::to_string));
+    let items = page.alarms.iter().map(AlarmBody::from).collect();
+    let next = page.next.as_ref().map(ToString::to_string);
     json(StatusCode::OK, &AlarmPageBody { items, next, missing: missing_cells(&rest, missing)? })
 }
 

@@ -147,7 +147,8 @@ fn parsed(text: Option<&[u8]>) -> Json {
 async fn roll_back(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     bodiless(payload, "rolling back a behaviour").await?;
-    let (name, automation) = (definition_name(&request)?, rest.cluster.automation().of_all_sites()?);
+    let name = definition_name(&request)?;
+    let automation = rest.cluster.automation().of_all_sites()?;
     let restored = automation.roll_back_behaviour(&name).await?;
     let restored = restored.ok_or_else(|| not_found(DefinitionKind::Behaviour, &name))?;
     audit_detail(&request, format!("revision {}", restored.revision));
@@ -156,7 +157,8 @@ async fn roll_back(request: HttpRequest, payload: Payload, rest: Data<RestState>
 
 async fn logs(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    let (name, automation) = (definition_name(&request)?, rest.cluster.automation().of_all_sites()?);
+    let name = definition_name(&request)?;
+    let automation = rest.cluster.automation().of_all_sites()?;
     let lines = automation.behaviour_logs(&name).await?.ok_or_else(|| not_found(DefinitionKind::Behaviour, &name))?;
     let items = lines.into_iter().map(|line| api::BehaviourLogLine {
         at: rfc3339(line.at),
@@ -176,7 +178,8 @@ async fn runner(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespo
 async fn of_twin(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let view = rest.cluster.automation().behaviour(&twin_id(&request)?).await?;
-    let (view, error) = (view.as_ref(), view.as_ref().and_then(|view| view.last_error.as_ref()));
+    let view = view.as_ref();
+    let error = view.and_then(|view| view.last_error.as_ref());
     let body = api::TwinBehaviour {
         behaviour: view.map(|view| view.name.to_string()),
         state: parsed(view.and_then(|view| view.state.as_deref()).map(str::as_bytes)),
@@ -189,18 +192,21 @@ async fn of_twin(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResp
 
 async fn dry_run(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    let (twin, body) = (twin_id(&request)?, read_json(&request, payload, AcceptedContentType::Json).await?.value);
+    let twin = twin_id(&request)?;
+    let body = read_json(&request, payload, AcceptedContentType::Json).await?.value;
     let mut trial = members(body, &TEST_MEMBERS, "a test")?;
     let (_, code) = take_code(&mut trial, "test")?
         .ok_or_else(|| invalid("/code", "a test needs `code` (JavaScript) or `module` (WebAssembly)"))?;
     let run = rest.cluster.automation().of_this_cell()?.dry_run(&twin, &code, &Value::Object(trial)).await?;
-    let (input, output) = (parsed(Some(run.input.as_bytes())), parsed(run.output.as_deref()));
+    let input = parsed(Some(run.input.as_bytes()));
+    let output = parsed(run.output.as_deref());
     json(StatusCode::OK, &api::BehaviourTest { input, output, error: run.error, logs: run.logs })
 }
 
 async fn send(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    let (twin, name) = (twin_id(&request)?, twin_item_name(&request)?);
+    let twin = twin_id(&request)?;
+    let name = twin_item_name(&request)?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?.value;
     let content = members(body, &["payload"], "a message")?.remove("payload").unwrap_or_default();
     let once = keyed(&request, "message 1", &[twin.as_str(), name.as_str(), &to_compact(&content)])?;

@@ -245,7 +245,8 @@ pub(super) async fn read_definition(request: &HttpRequest, payload: Payload) -> 
 }
 
 async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let (kind, automation) = (kind(&request)?, rest.cluster.automation().of_all_sites()?);
+    let kind = kind(&request)?;
+    let automation = rest.cluster.automation().of_all_sites()?;
     let mut definitions = automation.definitions().await?.all;
     definitions.retain(|definition| definition.kind == kind);
     let cells = if definitions.is_empty() { Vec::new() } else { automation.status().await? };
@@ -288,7 +289,8 @@ pub(super) async fn store(
 
 async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let (kind, name) = kind_and_name(&request)?;
-    let (body, automation) = (read_definition(&request, payload).await?, rest.cluster.automation().of_all_sites()?);
+    let body = read_definition(&request, payload).await?;
+    let automation = rest.cluster.automation().of_all_sites()?;
     let outcome = store(&rest, (kind, &name), body, None).await?;
     // The definition is stored, and its secret must reach the caller.
     let cells = automation.status().await.unwrap_or_default();

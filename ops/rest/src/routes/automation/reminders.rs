@@ -79,7 +79,8 @@ async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespons
 
 async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    let (twin, name) = (twin_id(&request)?, twin_item_name(&request)?);
+    let twin = twin_id(&request)?;
+    let name = twin_item_name(&request)?;
     let reminders = rest.cluster.automation().reminders(&twin).await?;
     let reminder = reminders.iter().find(|reminder| reminder.name == name).ok_or_else(|| not_found(&name))?;
     json(StatusCode::OK, &reminder_body(reminder))
@@ -87,7 +88,8 @@ async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
 
 async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    let (twin, name) = (twin_id(&request)?, twin_item_name(&request)?);
+    let twin = twin_id(&request)?;
+    let name = twin_item_name(&request)?;
     let reminder = NewReminder::parse(name, &read_json(&request, payload, AcceptedContentType::Json).await?.value)?;
     let (reminder, is_created) = rest.cluster.automation().put_reminder(&twin, reminder).await?;
     json(if is_created { StatusCode::CREATED } else { StatusCode::OK }, &reminder_body(&reminder))
@@ -96,7 +98,8 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
 async fn delete(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     bodiless(payload, "deleting a reminder").await?;
-    let (twin, name) = (twin_id(&request)?, twin_item_name(&request)?);
+    let twin = twin_id(&request)?;
+    let name = twin_item_name(&request)?;
     let existed = rest.cluster.automation().delete_reminder(&twin, name.clone()).await?;
     if existed { Ok(HttpResponse::NoContent().finish()) } else { Err(not_found(&name)) }
 }

@@ -56,7 +56,8 @@ pub(crate) struct RuleTestBody<'a> {
 
 async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    let (name, rule) = (definition_name(&request)?, read_definition(&request, payload).await?);
+    let name = definition_name(&request)?;
+    let rule = read_definition(&request, payload).await?;
     let preview = rest.cluster.automation().of_all_sites()?.preview_rule(&name, rule).await?;
     let body = RuleTestBody {
         matches: preview.matches,

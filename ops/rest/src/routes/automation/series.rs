@@ -96,7 +96,8 @@ pub(crate) struct SeriesListBody<'a> {
 impl<'a> From<&'a SeriesView> for SeriesBody<'a> {
     fn from(series: &'a SeriesView) -> Self {
         let point = |point: &Point| (rfc3339(WallTime::new(point.start_s.saturating_mul(1000))), point.min, point.max);
-        let (step, points) = (duration_text::write(series.step_ms), series.points.iter().map(point).collect());
+        let step = duration_text::write(series.step_ms);
+        let points = series.points.iter().map(point).collect();
         let approximate = series.points.iter().filter(|point| point.is_approximate).map(|of| point(of).0).collect();
         let keep = series.blocks.map(|layout| duration_text::write(layout.keep_ms));
         let swaps =
@@ -129,7 +130,8 @@ async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespons
 
 async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let range = range(&request)?;
-    let (twin, name) = (twin_id(&request)?, twin_item_name(&request)?);
+    let twin = twin_id(&request)?;
+    let name = twin_item_name(&request)?;
     match rest.cluster.automation().series(&twin, Some(&name), range).await?.first() {
         Some(series) => json(StatusCode::OK, &SeriesBody::from(series)),
         None => Err(HttpProblem::new(

@@ -345,7 +345,9 @@ fn write_twin(twin: &TwinId, view: &TwinView, history: Option<&History>, out: &m
     let office = view.office()?.ok_or_else(|| {
         ViewError::Record("internal error: the twin was read without its tags and metadata".to_owned())
     })?;
-    let (site, version, etag) = (office.site, view.version(), view.steering_etag());
+    let site = office.site;
+    let version = view.version();
+    let etag = view.steering_etag();
     // Ids hold nothing that JSON escapes.
     let _ = write!(out, r#"{{"id":"{twin}","site":"{site}","version":{version},"etag":"{etag}","tags":"#);
     view.write_tags_json(out)?;

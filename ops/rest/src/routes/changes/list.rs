@@ -85,8 +85,9 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
     check_content_type(&request, AcceptedContentType::Ndjson)?;
     let id = change_id(&request)?;
     let mut list = rest.cluster.changes()?.start_list(&id).await?;
-    let (mut lines, mut part, mut faults) =
-        (LineSplitter::new(CHANGE_LINE_BYTES_MAX), Vec::new(), ListFaults::default());
+    let mut lines = LineSplitter::new(CHANGE_LINE_BYTES_MAX);
+    let mut part = Vec::new();
+    let mut faults = ListFaults::default();
     let mut payload = payload.into_inner();
     loop {
         let chunk = timeout(BODY_TIMEOUT, payload.next()).await.map_err(|_| {
@@ -156,7 +157,8 @@ fn read_line(bytes: &[u8]) -> Result<ListedTwin, BadItem> {
             Err(bad(HttpProblem::rule("not-an-object", format!("/{member}"), detail)))
         }
     };
-    let (tags, desired) = (section("tags")?, section("desired")?);
+    let tags = section("tags")?;
+    let desired = section("desired")?;
     if tags.is_none() && desired.is_none() {
         let detail = "the line must contain `desired`, `tags` or both";
         return Err(bad(HttpProblem::rule("missing-member", "/desired", detail)));

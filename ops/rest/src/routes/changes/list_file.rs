@@ -134,7 +134,8 @@ fn report_body(report: &ListReport) -> api::ListReport {
 
 async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read_repeatable(&request, &[&OPTIONS[..], &["begin"]].concat(), "column")?;
-    let (begins, options) = (query.flag("begin")?.unwrap_or(true), options(&query)?);
+    let begins = query.flag("begin")?.unwrap_or(true);
+    let options = options(&query)?;
     let id = change_id(&request)?;
     let (file, _permit) = read_file(&request, payload, &rest, options).await?;
     let mut list = rest.cluster.changes()?.start_list(&id).await?;

@@ -157,7 +157,8 @@ pub(super) fn read(body: Value) -> Result<(ChangeId, ChangePlan), HttpProblem> {
         }
     };
     let targets = targets(&mut given)?;
-    let (tags, desired) = (section(&mut given, "tags")?, section(&mut given, "desired")?);
+    let tags = section(&mut given, "tags")?;
+    let desired = section(&mut given, "desired")?;
     let method = given.remove("method").map(method::read).transpose()?;
     match (&targets, tags.is_none() && desired.is_none()) {
         (ChangeTargets::Where(_), true) if method.is_some() && !given.contains_key("settle") => {}

@@ -25,7 +25,8 @@ fn sample_body(ChangeSample { at, wave, done, open, failed }: ChangeSample) -> a
 /// `calls`: the change calls a method.
 fn counts_body(tally: &ChangeTwinCounts, calls: bool) -> api::ChangeCounts {
     let ChangeTwinCounts { waiting, pending, delivered, applied, rejected, superseded, gone, away, .. } = *tally;
-    let (failed, unknown) = (calls.then_some(tally.failed), calls.then_some(tally.unknown));
+    let failed = calls.then_some(tally.failed);
+    let unknown = calls.then_some(tally.unknown);
     api::ChangeCounts { waiting, pending, delivered, applied, rejected, superseded, gone, away, failed, unknown }
 }
 

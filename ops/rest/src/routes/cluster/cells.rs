@@ -132,7 +132,8 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
         Some(Value::String(text)) => Ok(Some(text.to_string())),
         Some(_) => Err(HttpProblem::rule("not-a-string", format!("/{member}"), format!("{member} must be a string"))),
     };
-    let (name, near) = (text("name")?, text("near")?);
+    let name = text("name")?;
+    let near = text("near")?;
     let name =
         name.ok_or_else(|| HttpProblem::rule("not-a-string", "/name", "name is required: the name of the new cell"))?;
     let within = text("within")?.map(|zone| zone.parse::<Zone>()).transpose();

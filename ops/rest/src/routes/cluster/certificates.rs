@@ -45,6 +45,7 @@ async fn reload(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
         &request,
         format!("certificate for gateways {}, for REST clients {}", reloaded.quic_sha256, reloaded.rest_sha256),
     );
-    let (quic_sha256, rest_sha256) = (reloaded.quic_sha256, reloaded.rest_sha256);
+    let quic_sha256 = reloaded.quic_sha256;
+    let rest_sha256 = reloaded.rest_sha256;
     json(StatusCode::OK, &api::Certificates { ca_changed: reloaded.ca_changed, quic_sha256, rest_sha256 })
 }

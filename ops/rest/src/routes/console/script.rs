@@ -64,7 +64,8 @@ fn add(name: &str, added: &mut Vec<&'static str>, script: &mut String) {
 
 /// Removes indentation, and the comments that have their lines to themselves. Line numbers stay.
 fn without_comments(script: &str) -> String {
-    let (mut kept, mut rest) = (String::new(), script);
+    let mut kept = String::new();
+    let mut rest = script;
     while let Some(line) = rest.split_inclusive('\n').next() {
         let end = line.trim_start().starts_with("/**").then(|| rest.split_once("*/")).flatten();
         if let Some((comment, after)) = end.filter(|(_, after)| after.starts_with('\n')) {

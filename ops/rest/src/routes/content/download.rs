@@ -90,7 +90,8 @@ async fn get_named(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRe
 
 /// Serves a public content without a token. A private content looks like an unknown one, and causes no request to another node.
 async fn get_public(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let (id, contents) = (content_id(&request)?, contents(&rest)?);
+    let id = content_id(&request)?;
+    let contents = contents(&rest)?;
     contents.info(id)?.filter(|info| info.is_public).ok_or(ContentError::NotFound(id))?;
     respond(&request, &contents, permit(&rest.public_downloads)?, "public").await
 }
@@ -110,7 +111,8 @@ async fn respond(
 ) -> Result<HttpResponse, HttpProblem> {
     let id = content_id(request)?;
     let reader = contents.open(id).await?;
-    let (size, etag) = (reader.info().size_bytes, format!("\"{id}\""));
+    let size = reader.info().size_bytes;
+    let etag = format!("\"{id}\"");
     let mut response = HttpResponse::Ok();
     response
         .insert_header((header::ETAG, etag.as_str()))

@@ -139,7 +139,8 @@ async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespons
     let after = after.map_err(|_| {
         HttpProblem::bad_request("bad-cursor", "invalid cursor: use the `next` value of the previous page of contents")
     })?;
-    let (shows_hidden, contents) = (query.flag("hidden")? == Some(true), contents(&rest)?);
+    let shows_hidden = query.flag("hidden")? == Some(true);
+    let contents = contents(&rest)?;
     contents.catch_up().await?;
     let page = contents.page(after)?;
     let list = ContentList {
@@ -158,7 +159,8 @@ async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespons
 
 async fn status(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    let (id, contents) = (content_id(&request)?, contents(&rest)?);
+    let id = content_id(&request)?;
+    let contents = contents(&rest)?;
     let content = ContentBody::from(contents.confirmed_info(id).await?.ok_or(ContentError::NotFound(id))?);
     let nodes = contents.copies(id).await.into_iter().map(|(name, stored)| ContentCopy { name, stored }).collect();
     json(StatusCode::OK, &ContentStatus { content, nodes })

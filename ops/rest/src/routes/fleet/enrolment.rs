@@ -110,7 +110,8 @@ async fn invite(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
         "expiresInSeconds",
         Duration::from_secs(1)..=BOX_INVITATION_LIFE_MAX,
     )?;
-    let (life, revokes_others) = (life.unwrap_or(BOX_INVITATION_LIFE_DEFAULT), flag(&given, "revokeOthers")?);
+    let life = life.unwrap_or(BOX_INVITATION_LIFE_DEFAULT);
+    let revokes_others = flag(&given, "revokeOthers")?;
     let revoking = if revokes_others { ", revoking all others" } else { "" };
     audit_detail(&request, format!("for {count} boxes and {} s{revoking}", life.as_secs()));
     let made = fleet(&rest)?.invite(count, life, revokes_others).await?;
@@ -190,7 +191,8 @@ async fn accept(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
     let name = parse_gateway(required_text(&given, "name")?).map_err(|problem| problem.at("/name"))?;
     let bad_key = || HttpProblem::rule("bad-key", "/key", "key must have 64 hexadecimal digits");
     let key = text(&given, "key")?.map(|key| parse_key(key).ok_or_else(bad_key)).transpose()?;
-    let (serial, replaces) = (required_text(&given, "serial")?.to_owned(), flag(&given, "replace")?);
+    let serial = required_text(&given, "serial")?.to_owned();
+    let replaces = flag(&given, "replace")?;
     let gateway = GatewayId { site, name };
     let with_key = key.map(|key| format!(", with key {}", hex(&key))).unwrap_or_default();
     let replacing = if replaces { ", replacing" } else { "" };

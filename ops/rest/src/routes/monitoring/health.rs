@@ -40,7 +40,8 @@ routes! {
 const READY_RETRY_AFTER: Duration = Duration::from_secs(1);
 
 fn conflict_body(conflict: AddressConflict) -> api::AddressConflict {
-    let (detail, remedy) = (conflict.to_string(), conflict.remedy());
+    let detail = conflict.to_string();
+    let remedy = conflict.remedy();
     let nodes = match conflict {
         AddressConflict::InPlaceOf(nodes) => nodes,
         AddressConflict::Callers { .. } => Vec::new(),

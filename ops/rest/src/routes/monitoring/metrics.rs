@@ -40,7 +40,8 @@ async fn metrics(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResp
 
 /// OpenMetrics only if it is named, and not valued less than plain text. A client that accepts anything gets plain text, which all read.
 fn preferred(accept: &str) -> MetricsFormat {
-    let (mut open, mut plain) = (0.0_f32, 0.0_f32);
+    let mut open = 0.0_f32;
+    let mut plain = 0.0_f32;
     for range in accept.split(',') {
         let mut parts = range.split(';').map(str::trim);
         let media_type = parts.next().unwrap_or_default();

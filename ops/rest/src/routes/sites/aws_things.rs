@@ -114,7 +114,8 @@ async fn register(rest: &RestState, site: &twin_core::ids::SiteId, thing: &TwinI
 
 async fn revoke(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    let (site, sha256) = (site_id(&request)?, certificate_sha256(&request)?);
+    let site = site_id(&request)?;
+    let sha256 = certificate_sha256(&request)?;
     if rest.cluster.mqtt_devices()?.revoke_aws_certificate(&site, &sha256).await? {
         return Ok(HttpResponse::NoContent().finish());
     }

@@ -18,7 +18,9 @@ use crate::routes::bulk::batch::{BodyLine, LineSplitter, is_blank};
 /// With `refusal`, and after a bad line, the rest is read and not kept: a client that is still sending would never see the answer.
 pub(crate) async fn read(payload: Payload, refusal: Option<HttpProblem>) -> Result<DeviceListChange, HttpProblem> {
     let mut change = refusal.map_or_else(|| Ok(DeviceListChange::default()), Err);
-    let (mut payload, mut lines, mut bytes) = (payload.into_inner(), LineSplitter::new(BODY_BYTES_MAX), 0);
+    let mut payload = payload.into_inner();
+    let mut lines = LineSplitter::new(BODY_BYTES_MAX);
+    let mut bytes = 0;
     while let Some(chunk) = timeout(BODY_TIMEOUT, payload.next()).await.map_err(|_| stalled())? {
         let chunk = chunk.map_err(HttpProblem::broken_body)?;
         bytes += chunk.len();

@@ -197,7 +197,8 @@ pub(crate) struct PatchBody {
 
 async fn patch(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    let (site, name) = (site_id(&request)?, gateway_name(&request)?);
+    let site = site_id(&request)?;
+    let name = gateway_name(&request)?;
     let given =
         members(read_json(&request, payload, AcceptedContentType::MergePatch).await?.value, &["title"], "a gateway")?;
     let missing =
@@ -219,7 +220,8 @@ pub(crate) fn new_key(given: Option<&Value>, now: WallTime) -> Result<Credential
         }
         Some(Value::String(pem)) => match read_certificate_pem(pem) {
             Ok(CertificateKey { ends_at: Some(ends_at), .. }) if ends_at <= now => {
-                let (ended, now) = (rfc3339(ends_at), rfc3339(now));
+                let ended = rfc3339(ends_at);
+                let now = rfc3339(now);
                 let detail = format!(
                     "the certificate expired at {ended}, and this node's time is {now}: issue a new certificate, which may use the same key"
                 );
@@ -245,7 +247,8 @@ pub(crate) fn said(key: CredentialKind) -> String {
 
 /// The credentials file.
 fn shown_once(rest: &RestState, made: NewGateway) -> Result<HttpResponse, HttpProblem> {
-    let (ca, server_name) = (rest.certificates.ca_pem(), rest.certificates.server_name().to_owned());
+    let ca = rest.certificates.ca_pem();
+    let server_name = rest.certificates.server_name().to_owned();
     let NewGateway { site, name, product_key, secret } = made;
     let file = match secret {
         Some(secret) => {
@@ -263,7 +266,8 @@ fn shown_once(rest: &RestState, made: NewGateway) -> Result<HttpResponse, HttpPr
 
 async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read(&request, &["cascade"])?;
-    let (site, name) = (site_id(&request)?, gateway_name(&request)?);
+    let site = site_id(&request)?;
+    let name = gateway_name(&request)?;
     if !query.flag("cascade")?.unwrap_or(false) {
         rest.cluster.sites()?.remove_gateway(&site, &name).await?;
         return Ok(HttpResponse::NoContent().finish());
@@ -289,7 +293,8 @@ pub(crate) struct RotateBody {
 
 async fn rotate(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    let (site, name) = (site_id(&request)?, gateway_name(&request)?);
+    let site = site_id(&request)?;
+    let name = gateway_name(&request)?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(body.value, &["overlapSeconds", "certificate"], "a key rotation")?;
     let overlap = overlap(given.get("overlapSeconds"))?;

@@ -98,7 +98,8 @@ enum NextSitePage {
 /// The body of an answer with all sites. An error breaks the connection off, so that nobody takes a part for all.
 fn parts(rest: Data<RestState>, sites: Sites, is_copy: bool, first: SitePage) -> impl Stream<Item = io::Result<Bytes>> {
     stream::try_unfold(NextSitePage::First(first), move |next| {
-        let (rest, sites) = (rest.clone(), sites.clone());
+        let rest = rest.clone();
+        let sites = sites.clone();
         async move {
             let (mut out, page) = match next {
                 NextSitePage::First(page) => (br#"{"sites":["#.to_vec(), page),

@@ -53,7 +53,8 @@ pub(crate) fn place(given: Option<&Value>) -> Result<Option<PlacementRequest>, H
             format!("`place` must give {what} as a string"),
         )),
     };
-    let (cell, reason) = (text("cell", "the cell name")?, text("reason", "the reason")?);
+    let cell = text("cell", "the cell name")?;
+    let reason = text("reason", "the reason")?;
     let by = match given.get("auto") {
         None | Some(Value::Null | Value::Bool(false)) => PlacedBy::Pinned,
         Some(Value::Bool(true)) => PlacedBy::Default,
@@ -76,7 +77,8 @@ pub(crate) async fn put_in_place(
     asked: PlacementRequest,
 ) -> Result<(), HttpProblem> {
     let Some(place) = &mut site.place else { return Ok(()) };
-    let (here, cell) = (rest.cluster.id(), cell.unwrap_or(rest.cluster.id()));
+    let here = rest.cluster.id();
+    let cell = cell.unwrap_or(rest.cluster.id());
     let stays = cell == here && place.moving.is_none();
     let is_so_already = place.by == PlacedBy::Pinned && asked.by == PlacedBy::Pinned && asked.reason.is_empty();
     if stays && (is_so_already || site.id == SiteId::default_site()) {

@@ -68,7 +68,9 @@ async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
             )));
         }
     };
-    let (from, to, ops) = (delta.from.get(), delta.to.get(), bodies(&delta.ops));
+    let from = delta.from.get();
+    let to = delta.to.get();
+    let ops = bodies(&delta.ops);
     let answer = json(StatusCode::OK, &DeltaBody { from, to, snapshot: delta.snapshot, ops })?;
     Ok(if let Some(copy) = copy { copy.tell(answer) } else { answer })
 }

@@ -296,7 +296,8 @@ pub(crate) async fn put_with(
         None | Some(Value::Null) => Value::empty_object(),
         Some(value) => value,
     };
-    let (tags, desired) = (section("tags"), section("desired"));
+    let tags = section("tags");
+    let desired = section("desired");
     let command = TwinCommand::Put { site: site_of_put(rest, &twin, site).await?, tags, desired, precondition };
     let answer = steer(rest, &twin, command, body.bytes, how).await;
     let answer = answer.map_err(|problem| at_site(without_other_site(rest, problem)))?;
@@ -327,7 +328,8 @@ pub(crate) async fn patch_with(
             kind: if value == Value::Null { ChangeKind::Remove } else { ChangeKind::Merge(value) },
         })
     };
-    let (tags, desired) = (change("tags"), change("desired"));
+    let tags = change("tags");
+    let desired = change("desired");
     let command = TwinCommand::Steer { tags, desired, precondition };
     Ok(tell_ignored(steer(rest, &twin, command, body.bytes, how).await?, &ignored))
 }

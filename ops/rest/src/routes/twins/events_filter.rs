@@ -70,8 +70,8 @@ impl EventFilter {
             let detail = format!("the prefix exceeds the maximum twin id length of {TWIN_ID_BYTES_MAX} characters");
             return Err(HttpProblem::bad_request("bad-id", detail).with_limit(TWIN_ID_BYTES_MAX as u64));
         }
-        let (site, skips_reports) =
-            (query.get("site").map(parse_site).transpose()?, query.flag("reports")? == Some(false));
+        let site = query.get("site").map(parse_site).transpose()?;
+        let skips_reports = query.flag("reports")? == Some(false);
         Ok(Self { site, prefix, skips_reports, ..Self::of_twin(None, query)? })
     }
 

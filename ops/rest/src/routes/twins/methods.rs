@@ -87,7 +87,8 @@ pub(crate) async fn call(
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    let (twin, method) = (twin_id(&request)?, method_name(&request)?);
+    let twin = twin_id(&request)?;
+    let method = method_name(&request)?;
     let body = read_text(&request, payload, AcceptedContentType::Json).await?;
     let value = parse(&body, "the body").map_err(|error| malformed(&error))?;
     let mut given = members(value, &["payload", "timeoutSeconds"], "a method call")?;
@@ -147,7 +148,8 @@ pub(crate) fn seconds(
             return Err(HttpProblem::rule("not-a-number", format!("/{name}"), detail));
         }
     };
-    let (min, max) = (range.start().as_secs_f64(), range.end().as_secs_f64());
+    let min = range.start().as_secs_f64();
+    let max = range.end().as_secs_f64();
     if !(min..=max).contains(&seconds) {
         let detail = format!("{name} must be from {min} to {max}, not {seconds}");
         return Err(HttpProblem::rule("out-of-range", format!("/{name}"), detail).with_limit(range.end().as_secs()));

@@ -300,7 +300,8 @@ pub(crate) fn write_rows(
     mut render: impl FnMut(&QueryRow) -> Result<Vec<u8>, HttpProblem>,
     body: &mut Vec<u8>,
 ) -> Result<Option<String>, HttpProblem> {
-    let (mut next, mut last_twin) = (answer.next, None);
+    let mut next = answer.next;
+    let mut last_twin = None;
     body.push(b'[');
     for (written, row) in answer.rows.into_iter().enumerate() {
         let json = render(&row)?;

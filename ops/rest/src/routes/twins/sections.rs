@@ -171,7 +171,9 @@ fn find<'a>(section: &'a Value, path: &Path) -> Option<&'a Value> {
 
 async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let copy = StaleReadSource::asked(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)?;
-    let (twin, section, path) = (twin_id(&request)?, SectionName::of(&request)?, section_path(&request)?);
+    let twin = twin_id(&request)?;
+    let section = SectionName::of(&request)?;
+    let path = section_path(&request)?;
     let document = match &copy {
         Some(copy) => Box::pin(copy.twin(&twin)).await?,
         None => document_of(&rest, &twin, TwinCommand::Read, 0).await?.0,
@@ -203,7 +205,9 @@ async fn change(
     kind: impl FnOnce(Value) -> ChangeKind,
 ) -> Result<HttpResponse, HttpProblem> {
     let how = WriteOptions::read(&request)?;
-    let (twin, section, at) = (twin_id(&request)?, SectionName::of(&request)?, section_path(&request)?);
+    let twin = twin_id(&request)?;
+    let section = SectionName::of(&request)?;
+    let at = section_path(&request)?;
     let precondition = precondition(&request)?;
     let (value, bytes) = match body {
         None => (Value::Null, 0),

@@ -86,7 +86,8 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     let ids: Vec<String> = patches.keys().map(TwinId::to_string).collect();
     audit_detail(&request, format!("twins {}", ids.join(" ")));
 
-    let (author, has_key) = (author(&request), key.is_some());
+    let author = author(&request);
+    let has_key = key.is_some();
     // The twin with the lowest id remembers the key.
     let commands = patches.into_iter().map(|(twin, change)| {
         let change = match key.take() {
@@ -166,7 +167,8 @@ fn patch(id: &str, value: Value) -> Result<(TwinId, TwinCommand), HttpProblem> {
             kind: if value == Value::Null { ChangeKind::Remove } else { ChangeKind::Merge(without_reserved(value)) },
         })
     };
-    let (tags, desired) = (change("tags"), change("desired"));
+    let tags = change("tags");
+    let desired = change("desired");
     Ok((twin, TwinCommand::SteerBriefly { tags, desired, precondition }))
 }
 

@@ -81,7 +81,8 @@ impl FilteredSubscription {
         missed.shrink_to_fit();
         let filter = Arc::new(filter);
         let mut greeting = ": observing\n\n".to_owned();
-        let (mut at, mut catching_up) = (begun_at, None);
+        let mut at = begun_at;
+        let mut catching_up = None;
         if let Some(reset) = reset {
             // The ring gives nothing after number 0: an observer that is cut off before it has the kept events has to read anew again.
             let life = begun_at.kept.map(|kept| kept.life).unwrap_or_default();
@@ -270,7 +271,8 @@ impl EventObserver {
         if !self.filter.has_condition() {
             return true;
         }
-        let (filter, observed) = (Arc::clone(&self.filter), Arc::clone(observed));
+        let filter = Arc::clone(&self.filter);
+        let observed = Arc::clone(observed);
         let looked = tokio::task::spawn_blocking(move || match &observed.event {
             ObserverEvent::Twin(event) => filter.concerns(&event.twin, &event.site),
             ObserverEvent::Gateway(_) | ObserverEvent::Departure { .. } | ObserverEvent::MoreReports => false,

@@ -82,7 +82,8 @@ impl NodeRouting for ClusterRouting {
         client: Option<SocketAddr>,
         is_download: bool,
     ) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
-        let (cluster, to) = (self.0.clone(), to.clone());
+        let cluster = self.0.clone();
+        let to = to.clone();
         Box::pin(async move { cluster.open_rest(&to, client, is_download).await })
     }
 }

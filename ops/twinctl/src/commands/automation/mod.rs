@@ -55,7 +55,8 @@ fn list_partially<T: DeserializeOwned>(
     heading: &[&str],
     add: impl Fn(&mut TextTable, T),
 ) -> Result<(), CommandError> {
-    let (mut table, mut cursor) = (TextTable::new(heading), None);
+    let mut table = TextTable::new(heading);
+    let mut cursor = None;
     loop {
         let response = client.get(partial.path(path.clone()).query_if("cursor", cursor.as_deref()))?;
         partial.report(&response);

@@ -73,7 +73,9 @@ impl ImportRemovals {
             Ok(slices) => slices,
             Err(error) => return Ok(Err(error)),
         };
-        let (mut removals, mut patience, mut items) = (Self::default(), RetryBudget::new(), 0);
+        let mut removals = Self::default();
+        let mut patience = RetryBudget::new();
+        let mut items = 0;
         loop {
             let (mut slice, unread) = slices.next();
             let is_last = slice.is_empty() || unread.is_some();

@@ -283,7 +283,9 @@ impl<'a> BulkFileSender<'a> {
     fn standing(&self, file: &Path, next: FilePosition, has_lines: bool) -> BulkResumeState {
         let failed: u64 = self.failed.values().sum();
         let run = self.run.filter(|_| self.has_named);
-        let (word, items, done) = (self.word, self.items, self.items - failed);
+        let word = self.word;
+        let items = self.items;
+        let done = self.items - failed;
         BulkResumeState { file: file.to_owned(), word, items, done, next, has_lines, is_recoded: self.is_recoded, run }
     }
 

@@ -88,7 +88,8 @@ impl<R: BufRead> BulkBatchReader<R> {
 
     /// The next items, and what keeps the one behind them from being read. None are left once there are none.
     pub(super) fn next(&mut self) -> (Vec<PendingBulkItem>, Option<io::Error>) {
-        let (mut slice, mut slice_bytes) = (Vec::new(), 0);
+        let mut slice = Vec::new();
+        let mut slice_bytes = 0;
         while slice.len() < BULK_SLICE_ITEMS_MAX && slice_bytes < BULK_SLICE_BYTES_MAX {
             let (place, text) = match self.items.next() {
                 Ok(Some(item)) => item,

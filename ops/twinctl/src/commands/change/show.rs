@@ -20,7 +20,8 @@ pub(super) fn list(client: &Client, output: ResultPrinter) -> Result<(), Command
     }
     let mut table = TextTable::new(&["CHANGE", "STATE", "WAVE", "TWINS", "BY", "SINCE", "APPLIED"]);
     for change in answer.read::<Changes>()?.changes {
-        let (waves, since) = (progress_of_waves(&change), change.made_at.unwrap_or_default());
+        let waves = progress_of_waves(&change);
+        let since = change.made_at.unwrap_or_default();
         let applied =
             change.counts.map_or_else(|| "-".to_owned(), |counts| format!("{}/{}", counts.applied, change.twins));
         table.row([change.id, change.state, waves, change.twins.to_string(), change.by, since, applied]);

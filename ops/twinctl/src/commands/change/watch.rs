@@ -20,7 +20,8 @@ pub(in crate::commands) fn run(client: &Client, output: ResultPrinter, id: &str)
     if let Ok(style) = ProgressStyle::with_template("{bar:30} {percent:>3}% of {len} twins {msg} {elapsed}") {
         bar.set_style(style);
     }
-    let (mut patience, mut told) = (RetryBudget::new(), String::new());
+    let mut patience = RetryBudget::new();
+    let mut told = String::new();
     loop {
         let ask = Request::get(path_of(id)?).wait_longer(QUESTION_TIMEOUT);
         let answer = match client.ask(ask) {

@@ -51,7 +51,8 @@ fn is_full(gateway: &Gateway) -> bool {
 }
 
 pub(super) fn look(findings: &mut DoctorFindings, client: &Client, metrics: &MetricSums) -> Result<(), CommandError> {
-    let (mut sites, mut cursor): (Vec<Site>, Option<String>) = (Vec::new(), None);
+    let mut sites: Vec<Site> = Vec::new();
+    let mut cursor: Option<String> = None;
     let now = loop {
         let seen = match look_at_page(client, cursor.as_deref()) {
             Ok(seen) if seen.status == StatusCode::OK => seen,

@@ -53,7 +53,8 @@ struct OpenApiInfo {
 pub(crate) fn run(client: &Client, connection: &ConnectionArgs, output: ResultPrinter) -> Result<(), CommandError> {
     let mut findings = DoctorFindings::new(output);
     // One that is cut off is looked at as well, later.
-    let (given, speaker) = (client, survey::first_speaker(client));
+    let given = client;
+    let speaker = survey::first_speaker(client);
     let client = speaker.as_ref().unwrap_or(client);
     let seen = match client.look(ApiPath::root("healthz")) {
         Ok(seen) if seen.status == StatusCode::OK => seen,

@@ -135,7 +135,8 @@ impl Journal {
         let Some(slot) = self.current else {
             return Err(io::Error::other("the log file has no segment open for writing"));
         };
-        let (number, opening) = (self.last + 1, self.header.opening);
+        let number = self.last + 1;
+        let opening = self.header.opening;
         let head = JournalFrameHeader { sequence: self.slots[slot].sequence, number, durable: self.durable, opening };
         let at = self.end;
         let bytes = frame.finish(head);

@@ -114,7 +114,8 @@ impl JournalFrameBuilder {
     }
 
     pub(in crate::log) fn push(&mut self, kind: JournalItemKind, group: u32, index: u64, payload: &[u8]) {
-        let (at, bytes) = (self.bytes.len() as u32, payload.len() as u32);
+        let at = self.bytes.len() as u32;
+        let bytes = payload.len() as u32;
         self.bytes.extend_from_slice(payload);
         self.items.push(JournalItem { kind, group, index, at, bytes, check: crc32fast::hash(payload) });
     }
@@ -205,7 +206,8 @@ pub(super) fn read(file: &dyn StorageBackend, at: u64, end: u64) -> io::Result<O
     file.read(at, &mut bytes)?;
     let number = |at: usize| u64::from_be_bytes(std::array::from_fn(|byte| bytes[at + byte]));
     let small = |at: usize| u32::from_be_bytes(std::array::from_fn(|byte| bytes[at + byte]));
-    let (count, body_bytes) = (small(40) as usize, u64::from(small(44)));
+    let count = small(40) as usize;
+    let body_bytes = u64::from(small(44));
     // The count is bounded before anything is reserved for it.
     if !begins_like_one(&bytes) || count > FRAME_ITEMS_MAX {
         return Ok(None);

@@ -85,7 +85,9 @@ impl JournalHeader {
             return Ok(FoundHeader::Nothing);
         }
         let mut best: Option<JournalHeader> = None;
-        let (mut newer, mut ours, mut damaged) = (None, false, false);
+        let mut newer = None;
+        let mut ours = false;
+        let mut damaged = false;
         for copy in 0..2 {
             let mut bytes = vec![0; COPY_BYTES.min(len.saturating_sub(copy * COPY_BYTES)) as usize];
             file.read(copy * COPY_BYTES, &mut bytes)?;
@@ -97,7 +99,9 @@ impl JournalHeader {
             };
             ours = true;
             let number = |at: usize| u32::from_be_bytes(std::array::from_fn(|byte| prefix[at + byte]));
-            let (version, checked, length) = (number(16), number(20), number(24) as usize);
+            let version = number(16);
+            let checked = number(20);
+            let length = number(24) as usize;
             let Some(said) = said.get(..length).filter(|said| check(version, said) == checked) else {
                 damaged = true;
                 continue;

@@ -193,9 +193,14 @@ fn recover(file: Arc<SpaceWaitingFile<FileSpace>>, header: JournalHeader) -> Res
     while slots.len() > made && slots.last().is_some_and(|slot| slot.sequence == 0) {
         slots.pop();
     }
-    let (current, keeps_spare, file_of) = (None, false, Arc::clone(&file));
+    let current = None;
+    let keeps_spare = false;
+    let file_of = Arc::clone(&file);
     let header_of = header.clone();
-    let (end, last, durable, durable_told) = (0, 0, 0, Arc::default());
+    let end = 0;
+    let last = 0;
+    let durable = 0;
+    let durable_told = Arc::default();
     let mut journal =
         Journal { file: file_of, header: header_of, slots, current, end, last, durable, durable_told, keeps_spare };
     // Slots whose beginning is not whole: torn, or damaged?
@@ -294,7 +299,8 @@ fn recover(file: Arc<SpaceWaitingFile<FileSpace>>, header: JournalHeader) -> Res
 /// Otherwise a write whose first sector is missing looks the same as what an earlier round left there, and is not counted.
 fn unfinished(file: &dyn StorageBackend, behind: &SlotFrameReader<'_>, rest_is_zero: bool) -> io::Result<u64> {
     if rest_is_zero {
-        let (mut at, mut end) = (behind.at, behind.at);
+        let mut at = behind.at;
+        let mut end = behind.at;
         let zeros = vec![0; LOOK_BYTES as usize];
         while at < behind.end {
             let mut bytes = vec![0; LOOK_BYTES.min(behind.end - at) as usize];
@@ -332,7 +338,8 @@ fn look(
             let tells =
                 |found: &ParsedJournalFrame| sequences.contains(&found.head.sequence) && found.head.durable > last;
             if let Some(found) = found.filter(tells) {
-                let (missing, number) = (last + 1, found.head.number);
+                let missing = last + 1;
+                let number = found.head.number;
                 return Err(JournalOpenError::Damaged(format!(
                     "log frame {missing} is unreadable, although it was flushed to disk before frame {number}"
                 )));

@@ -66,7 +66,8 @@ pub fn read_rows(mut bytes: Bytes) -> Result<Vec<BackupRow>, BackupError> {
         }
         let number = bytes.get_u8();
         let family = Family::from_number(number).ok_or(BackupError::Family(number))?;
-        let (key, value) = (usize::from(bytes.get_u16()), bytes.get_u32());
+        let key = usize::from(bytes.get_u16());
+        let value = bytes.get_u32();
         let value_bytes = if value == GONE { 0 } else { value as usize };
         if key == 0 || key > KEY_BYTES_MAX || bytes.remaining() < key.saturating_add(value_bytes) {
             return Err(malformed("a row has an invalid length"));

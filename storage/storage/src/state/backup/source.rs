@@ -206,11 +206,13 @@ impl Backup {
     /// About how many rows and bytes of rows there will be. Reads a little of the file.
     pub fn estimate(&self) -> Result<(u64, u64), BackupError> {
         let base = Arc::clone(&self.shared.base.read());
-        let (mut rows, mut bytes) = (0, 0);
+        let mut rows = 0;
+        let mut bytes = 0;
         // Of the cluster's family only histories count: hardly any other row is in a backup where there are many.
         for family in Family::ALL.into_iter().filter(|family| *family != Family::Cluster) {
             let count = base.count(family)?;
-            let (mut sampled, mut sampled_bytes) = (0, 0);
+            let mut sampled = 0;
+            let mut sampled_bytes = 0;
             for row in base.range(family, &[])?.take(BACKUP_SAMPLE_ROWS) {
                 let (key, value) = row?;
                 sampled += 1;
@@ -361,7 +363,8 @@ pub(super) fn end_chunk(point: &CheckpointView, group: CellId) -> Result<BackupC
 fn estimate_histories(base: &Arc<CheckpointView>) -> Result<(u64, u64), BackupError> {
     let Some((home, _)) = base.range(Family::Home, &[])?.next().transpose()? else { return Ok((0, 0)) };
     let prefix = [home.value().get(..4).unwrap_or_default(), &cluster::histories()].concat();
-    let (mut sampled, mut sampled_bytes) = (0, 0);
+    let mut sampled = 0;
+    let mut sampled_bytes = 0;
     for row in base.range(Family::Cluster, &prefix)?.take(BACKUP_SAMPLE_ROWS) {
         let (key, value) = row?;
         if !key.value().starts_with(&prefix) {

@@ -195,7 +195,9 @@ impl GatewayCore {
 
     /// Devices attached, in conflict, not registered.
     pub(crate) fn count_attached(&self) -> (u64, u64, u64) {
-        let (mut attached, mut conflicts, mut unregistered) = (0, 0, 0);
+        let mut attached = 0;
+        let mut conflicts = 0;
+        let mut unregistered = 0;
         for twin in &self.twins {
             match twin.stays.link() {
                 AttachState::Attached(_) => attached += 1,

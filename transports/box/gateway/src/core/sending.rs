@@ -233,7 +233,8 @@ impl GatewayCore {
         let took = now.saturating_sub(since);
         self.ack_took(took);
         if self.is_windowed(class) {
-            let (bytes, quickest) = (bulk_bytes(cost, sent.len()), self.acks.map_or(took, |acks| acks.quickest));
+            let bytes = bulk_bytes(cost, sent.len());
+            let quickest = self.acks.map_or(took, |acks| acks.quickest);
             self.window.acked(bytes, since, quickest, now);
             // It may have been in the other's way.
             (self.wakes.state, self.wakes.event) = (true, true);

@@ -27,7 +27,8 @@ impl GatewayCore {
     ) -> Result<(), AppendError> {
         self.flash.advance(now, self.space.written_bytes());
         let reserve = drafts.items.iter().all(|draft| draft.class != Class::State);
-        let (full, allowed) = (self.space.is_full(), self.flash.allows(reserve));
+        let full = self.space.is_full();
+        let allowed = self.flash.allows(reserve);
         let unwritten = full || !allowed;
         if unwritten && !self.unwritten {
             // What was appended before needs its write; what comes must not share a row with it.

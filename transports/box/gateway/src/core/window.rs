@@ -44,7 +44,8 @@ impl SendWindow {
     pub(crate) fn acked(&mut self, bytes: u64, sent_at: Duration, quickest: Duration, now: Duration) {
         let was_used = self.under_way_bytes >= self.limit_bytes / 2;
         self.under_way_bytes = self.under_way_bytes.saturating_sub(bytes);
-        let (took, in_time) = (now.saturating_sub(sent_at), quickest + CARRIED_WAIT_MAX);
+        let took = now.saturating_sub(sent_at);
+        let in_time = quickest + CARRIED_WAIT_MAX;
         if took <= in_time {
             if was_used {
                 self.limit_bytes = (self.limit_bytes + bytes / 2).min(CARRIED_BYTES_MAX);

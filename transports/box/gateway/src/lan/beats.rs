@@ -63,7 +63,8 @@ impl Neighbourhood {
 
     /// When heartbeats leave that come now from those who go through this gateway; `None`: at once.
     fn gathers_until(&self) -> Option<Instant> {
-        let (beats_at, now) = (*self.beats_at.lock(), Instant::now());
+        let beats_at = *self.beats_at.lock();
+        let now = Instant::now();
         (now < beats_at && beats_at - now <= HEARTBEATS_GATHER).then_some(beats_at)
     }
 

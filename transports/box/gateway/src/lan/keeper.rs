@@ -101,7 +101,8 @@ async fn claim_in_turn(shared: &GatewayShared, lan: &Neighbourhood) {
 
 /// The node asks whether this gateway still holds the uplink.
 pub(crate) fn answer_node(shared: &Arc<GatewayShared>, lan: &Arc<Neighbourhood>, asked: HolderAsked) {
-    let (shared, lan) = (Arc::clone(shared), Arc::clone(lan));
+    let shared = Arc::clone(shared);
+    let lan = Arc::clone(lan);
     tokio::spawn(async move {
         let reached_by = reached_by(&shared, &lan).await;
         lan.say(HolderAnswer { epoch: asked.epoch, reached_by });
@@ -111,7 +112,8 @@ pub(crate) fn answer_node(shared: &Arc<GatewayShared>, lan: &Arc<Neighbourhood>,
 
 /// Writes down what is known of the neighbours when it changes: ever less often, as flash wears out.
 async fn remember(lan: &Neighbourhood, mut file: NeighboursFile) {
-    let (mut changes, mut again) = (lan.watch(), NEIGHBOURS_KEPT_AGAIN_MIN);
+    let mut changes = lan.watch();
+    let mut again = NEIGHBOURS_KEPT_AGAIN_MIN;
     loop {
         let kept = changes.borrow_and_update().kept.clone();
         if file.is_news(&kept) {

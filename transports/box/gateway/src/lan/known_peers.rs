@@ -152,7 +152,8 @@ impl NeighboursFile {
         };
         let StoredNeighbours { neighbours, holder, epoch } = &saved.kept;
         let neighbours = neighbours.iter().map(entry).collect();
-        let (site, holder) = (Some(saved.site.clone()), holder.as_ref().map(ToString::to_string));
+        let site = Some(saved.site.clone());
+        let holder = holder.as_ref().map(ToString::to_string);
         let file = NeighboursFileContent { version: VERSION, site, neighbours, holder, epoch: *epoch };
         let written = serde_json::to_vec(&file).map_err(Into::into).and_then(|json| private_file::write(path, &json));
         if let Err(error) = written {

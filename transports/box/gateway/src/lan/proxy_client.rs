@@ -115,7 +115,8 @@ pub(super) async fn carried_by(
         let stream = neighbour.into_stream()?;
         let address = stream.peer_addr()?;
         let link = Link::connect_on(stream, address, shown).await.map_err(std::io::Error::other)?;
-        let (on_link, is_passed_on) = (answer.link, answer.passes_on);
+        let on_link = answer.link;
+        let is_passed_on = answer.passes_on;
         Ok::<_, std::io::Error>((link, ProxyGateway { name: answer.name.clone(), address, on_link, is_passed_on }))
     };
     match timeout(CARRIED_CONNECT_TIMEOUT, linking).await {

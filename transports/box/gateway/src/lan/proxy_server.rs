@@ -68,7 +68,8 @@ pub(super) async fn carry(
         RelaySlot::Own(place) => {
             let (mut writer, reader) = place.link().open(StreamClass::Relayed).await?;
             writer.flush().await?;
-            let (mut from_node, mut to_node) = (reader.into_inner(), writer.into_inner());
+            let mut from_node = reader.into_inner();
+            let mut to_node = writer.into_inner();
             let up = lan.carry_up(&mut from_neighbour, &mut to_node, beats_along);
             both(up, moved(&mut from_node, &mut to_neighbour)).await?;
         }
@@ -90,7 +91,8 @@ async fn both(
     up: impl Future<Output = std::io::Result<()>>,
     down: impl Future<Output = std::io::Result<()>>,
 ) -> std::io::Result<()> {
-    let (mut up, mut down) = (pin!(up), pin!(down));
+    let mut up = pin!(up);
+    let mut down = pin!(down);
     // Who is late by then is not waited for.
     tokio::select! {
         done = &mut up => drop((done?, timeout(FAREWELL_TIMEOUT, down).await)),

@@ -63,7 +63,8 @@ async fn watch(
             }
             continue;
         };
-        let (mut connection, mut silent_since) = (None, None);
+        let mut connection = None;
+        let mut silent_since = None;
         // One that started again has another address.
         while lan.look(|state| whom(state).as_ref() == Some(&asked)) {
             let asking = async {

@@ -307,7 +307,8 @@ impl OutboxChunks {
     /// Keeps a row in memory, and lets go of the oldest for it.
     fn keep(&mut self, index: ChunkIndex, row: Bytes) {
         let Some(chunk) = self.get_mut(index) else { return };
-        let (key, length) = (chunk.key, row.len() as u64);
+        let key = chunk.key;
+        let length = row.len() as u64;
         if chunk.bytes.replace(row).is_some() {
             return;
         }
@@ -362,7 +363,8 @@ impl OutboxChunks {
         chunk.unsettled |= left != RemovalReason::Acked;
         chunk.live -= 1;
         chunk.live_bytes -= row_bytes;
-        let (key, live) = (chunk.key, chunk.live);
+        let key = chunk.key;
+        let live = chunk.live;
         self.garbage_bytes += u64::from(row_bytes);
         if live > 0 || open {
             let durable = writes.durable();
@@ -430,7 +432,9 @@ impl OutboxChunks {
     /// of rows that are in the file then.
     pub(crate) fn notes(&mut self, all: bool, upto: u64) -> Vec<OutboxWrite> {
         let born = self.born;
-        let (mut notes, mut stale, mut unwritten) = (Vec::new(), Vec::new(), Vec::new());
+        let mut notes = Vec::new();
+        let mut stale = Vec::new();
+        let mut unwritten = Vec::new();
         let known = std::mem::take(&mut self.stale).into_iter().chain(std::mem::take(&mut self.unwritten_stale));
         for (index, key) in known {
             let Some(chunk) = self.same(index, key) else { continue };

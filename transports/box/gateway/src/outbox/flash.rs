@@ -63,7 +63,8 @@ impl FlashWriteBudget {
 
     /// The scarcity of the budget, 0 to 1: nothing until half of it is gone, and 1 when only the reserve is left.
     pub(crate) fn scarcity(&self) -> f64 {
-        let (from, to) = (self.day_bytes / FLASH_SCARCE_PART, self.reserve_bytes());
+        let from = self.day_bytes / FLASH_SCARCE_PART;
+        let to = self.reserve_bytes();
         if self.left_bytes >= from {
             return 0.0;
         }

@@ -69,7 +69,8 @@ impl DeferredWrites {
         for step in &self.steps {
             match step {
                 DeferredOperation::Write(at, data) => {
-                    let (from, to) = (offset.max(*at), end.min(at + data.len() as u64));
+                    let from = offset.max(*at);
+                    let to = end.min(at + data.len() as u64);
                     if from < to {
                         let part = &data[(from - at) as usize..(to - at) as usize];
                         out[(from - offset) as usize..(to - offset) as usize].copy_from_slice(part);

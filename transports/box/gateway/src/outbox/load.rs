@@ -143,7 +143,8 @@ fn chunks(txn: &ReadTransaction) -> Result<Vec<OpenedChunk>, LoadError> {
     let (Some(rows), notes) = (table(txn, CHUNKS)?, table(txn, NOTES)?) else { return Ok(chunks) };
     for row in rows.iter()? {
         let (key, row) = row?;
-        let (key, row) = (key.value(), row.value());
+        let key = key.value();
+        let row = row.value();
         let damaged = |message: String| LoadError::Row(format!("chunk {key}"), message);
         let note = match notes.as_ref().map(|notes| notes.get(key)).transpose()?.flatten() {
             Some(note) => Some(rmp_serde::from_slice(note.value()).map_err(|error| damaged(error.to_string()))?),

@@ -37,7 +37,8 @@ pub(crate) struct FreshLink {
 impl FreshLink {
     /// A link that goes through another gateway.
     pub(crate) fn carried(link: Link, through: ProxyGateway, shown: Arc<Credentials>, begun: Instant) -> Self {
-        let (address, took) = (through.address, begun.elapsed());
+        let address = through.address;
+        let took = begun.elapsed();
         Self { endpoint: None, link, address, through: Some(through), shown, begun, took }
     }
 

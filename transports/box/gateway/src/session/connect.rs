@@ -69,7 +69,8 @@ impl Connector {
         let known = KnownNodes::load(state_dir, &options.credentials.ca);
         let mut names = NodeNameResolver::new(nodes);
         names.told(known.nodes());
-        let (names, known) = (tokio::sync::Mutex::new(names), Arc::new(Mutex::new(known)));
+        let names = tokio::sync::Mutex::new(names);
+        let known = Arc::new(Mutex::new(known));
         Ok(Self {
             options,
             shared,
@@ -91,7 +92,8 @@ impl Connector {
             tokio::spawn(keep(Arc::clone(&self.shared), Arc::clone(lan), state_dir, credentials));
         }
         // One for all searches and the pauses between them: a handshake with the node may take longer than those.
-        let (mut reached, mut carried) = (None, self.carried());
+        let mut reached = None;
+        let mut carried = self.carried();
         while !self.shared.stop.is_cancelled() {
             let begun = self.now();
             let end = match self.once(reached.take(), &mut carried).await {
@@ -225,7 +227,8 @@ impl Connector {
                 Err(end) => refused = self.note_carried(&reached, &end).or(refused),
             }
         }
-        let (mut search, mut asks_neighbours) = (None, true);
+        let mut search = None;
+        let mut asks_neighbours = true;
         loop {
             let next = async {
                 let search = match &mut search {
@@ -314,7 +317,8 @@ impl Connector {
         let patience = self.retry.lock().patience();
         let until = (reached.begun + patience).max(Instant::now() + WELCOME_TIMEOUT_MIN);
         let lan = self.shared.lan.as_ref().and_then(|lan| lan.address_to_tell());
-        let (agent, entropy) = (&self.options.agent, &*self.shared.entropy);
+        let agent = &self.options.agent;
+        let entropy = &*self.shared.entropy;
         let control = handshake(&reached.link, &reached.shown, run, agent, lan.as_deref(), entropy);
         let Ok(control) = timeout_at(until, control).await else {
             return Err(SessionEnd::Failed(format!("{} did not open a session within {patience:?}", reached.address)));

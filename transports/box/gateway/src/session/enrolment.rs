@@ -154,7 +154,8 @@ impl Enrolment {
             former: former.map(|former| (former.gateway(), former.product_key.clone())),
             self_test: self_test.char_indices().take_while(fits).map(|(_, character)| character).collect(),
         };
-        let (mut addresses, mut failures) = (Vec::new(), Vec::new());
+        let mut addresses = Vec::new();
+        let mut failures = Vec::new();
         for node in NodeList::of_option(nodes).map_err(|error| error.to_string())?.into_addresses() {
             match timeout(CONNECT_TIMEOUT, tokio::net::lookup_host(node.clone())).await {
                 Ok(Ok(found)) => addresses.extend(found),
@@ -176,7 +177,8 @@ impl Enrolment {
     }
 
     fn credentials_of(&self, GatewayId { site, name }: GatewayId, product_key: String) -> Credentials {
-        let (ca, server_name) = (self.invitation.ca.clone(), self.invitation.server_name.clone());
+        let ca = self.invitation.ca.clone();
+        let server_name = self.invitation.server_name.clone();
         Credentials { site, name, product_key, identity: self.secret.clone().into(), ca, server_name, file: None }
     }
 

@@ -87,7 +87,8 @@ impl KnownNodes {
         if !nodes.is_empty() {
             (self.kept.ca, self.kept.nodes) = (shown.ca.clone(), nodes);
         }
-        let (site, product_key) = (shown.site.clone(), shown.product_key.clone());
+        let site = shown.site.clone();
+        let product_key = shown.product_key.clone();
         self.kept.owner = Some(StoredOwner { site, product_key, order });
         self.kept != before
     }

@@ -80,7 +80,8 @@ impl NodeNameResolver {
     pub(crate) async fn look_up(&mut self, patience: Duration) -> ResolvedAddresses {
         for name in self.all.iter_mut().filter(|name| !name.is_looked_up) {
             name.is_looked_up = true;
-            let (text, looked_up) = (name.text.clone(), (self.look_up)(name.text.clone()));
+            let text = name.text.clone();
+            let looked_up = (self.look_up)(name.text.clone());
             self.lookups.push(Box::pin(async move { (text, looked_up.await) }));
         }
         let begun = Instant::now();

@@ -89,7 +89,8 @@ pub(crate) async fn run_session<F: Future<Output = FreshLink>>(
     shared.readings.lock().connected();
     shared.feature_requests.lock().session_changed(Some(welcome.feature_requests));
     shared.readings_wake.notify_one();
-    let (due, surveys) = (OutstandingRequests::default(), SurveyState::default());
+    let due = OutstandingRequests::default();
+    let surveys = SurveyState::default();
     let other = async {
         tokio::select! {
             reached = replacement(shared, link, &due, spread, reach) => reached,

@@ -29,7 +29,8 @@ pub(crate) async fn replacement<F: Future<Output = FreshLink>>(
     let random = shared.with(|core, _| core.draw());
     let mut liveness = LivenessMonitor::new(TrafficCounters::of(link), random);
     // How long an answer may still take before the node is asked whether it is there; longer with each time that it was.
-    let (mut patience, mut answered) = (SILENCE_TICK, 0);
+    let mut patience = SILENCE_TICK;
+    let mut answered = 0;
     loop {
         let mut pause = SILENCE_TICK;
         match look(shared, link, &mut liveness) {

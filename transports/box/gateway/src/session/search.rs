@@ -136,7 +136,9 @@ impl<P: Fn(&SessionEnd) -> Option<Duration>> NodeSearch<P> {
     }
 
     fn ask(&mut self, address: SocketAddr, again_at: Option<Instant>) {
-        let (shown, patience, ways) = (Arc::clone(&self.shown), self.patience, Arc::clone(&self.ways));
+        let shown = Arc::clone(&self.shown);
+        let patience = self.patience;
+        let ways = Arc::clone(&self.ways);
         self.attempts.push(Box::pin(async move {
             if let Some(again_at) = again_at {
                 sleep_until(again_at).await;

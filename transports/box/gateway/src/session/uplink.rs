@@ -96,7 +96,8 @@ async fn write(
             return SessionEnd::Failed(error);
         }
         if let Some(taken) = batcher.take(trace.as_deref()) {
-            let (before, messages) = (writer.pending_bytes(), taken.len());
+            let before = writer.pending_bytes();
+            let messages = taken.len();
             if let Err(error) = writer.put_encoded(|out| taken.write(out)) {
                 return error.into();
             }

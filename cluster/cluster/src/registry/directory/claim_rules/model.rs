@@ -256,7 +256,8 @@ impl Model {
 
     /// Mirrors `Directory::check_here`: does the cell take a site that it has no row of for one that is elsewhere, or on its way?
     pub(super) fn is_elsewhere(&self, cell: usize, site: usize) -> bool {
-        let (copy, own) = (self.copy(cell), &self.cells[cell]);
+        let copy = self.copy(cell);
+        let own = &self.cells[cell];
         let comes = copy.moves[site].as_ref().is_some_and(|row| row.step == MoveStep::Opening);
         let is_elsewhere = |row: &SiteRow| row.cell != cell_id(cell) || comes || own.gone_epochs[site] >= row.epoch;
         own.sites[site].is_none() && copy.sites[site].as_ref().is_some_and(is_elsewhere)

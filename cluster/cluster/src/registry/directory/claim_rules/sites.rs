@@ -118,7 +118,8 @@ impl Model {
     }
 
     fn advance_move(&mut self, site: usize, row: &MoveRow) {
-        let (from, to) = (cell_index(row.from), cell_index(row.to));
+        let from = cell_index(row.from);
+        let to = cell_index(row.to);
         if row.step == MoveStep::Cancelling {
             self.cells[from].sealed[site] = false;
             return self.commit(|registry| registry.moves[site] = Some(row.over()));
@@ -178,7 +179,8 @@ impl Model {
     }
 
     fn open(&mut self, site: usize, row: &MoveRow) {
-        let (from, to) = (cell_index(row.from), cell_index(row.to));
+        let from = cell_index(row.from);
+        let to = cell_index(row.to);
         self.catch_up(to, 0);
         for id in self.twins_of(from, site) {
             self.cells[to].twins[id] = self.cells[from].twins[id];

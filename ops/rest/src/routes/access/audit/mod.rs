@@ -174,7 +174,8 @@ async fn of_all(
         },
     )?;
     let goes_on = |node: &ClusterMember| !positions.is_at_end(node.node);
-    let (this, others) = (rest.cluster.node()?.this_node(), others(request, rest));
+    let this = rest.cluster.node()?.this_node();
+    let others = others(request, rest);
     let here = async {
         if !goes_on(&this) {
             return None;
@@ -187,7 +188,8 @@ async fn of_all(
         .filter(|node| goes_on(node))
         .map(async |node| (node, page_of(request, rest, wanted, node, positions.before(node.node)).await));
     let (here, theirs) = join(here, join_all(theirs)).await;
-    let (mut parts, mut unreached) = (Vec::new(), Vec::new());
+    let mut parts = Vec::new();
+    let mut unreached = Vec::new();
     for (node, page) in here.into_iter().chain(theirs) {
         match page {
             Ok(PageBody { entries, next, .. }) => {

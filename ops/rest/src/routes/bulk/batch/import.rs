@@ -239,7 +239,8 @@ fn put(mut given: Members, credentials: Option<Box<DeviceCredentials>>) -> Resul
         None | Some(Value::Null) => None,
         Some(value) => Some(without_reserved(value)),
     };
-    let (tags, desired) = (section("tags"), section("desired"));
+    let tags = section("tags");
+    let desired = section("desired");
     Ok(TwinCommand::PutBriefly { site, tags, desired, precondition: Precondition::None, credentials })
 }
 

@@ -120,6 +120,7 @@ pub(super) fn late_line() -> HttpProblem {
 
 /// Refusal of the line that was arriving when the node began to stop.
 pub(super) fn stopping() -> HttpProblem {
-    let (message, retry_after_ms) = ("the node is stopping".to_owned(), BATCH_PATIENCE.as_millis() as u64);
+    let message = "the node is stopping".to_owned();
+    let retry_after_ms = BATCH_PATIENCE.as_millis() as u64;
     Refusal::Unavailable { message, retry_after_ms }.into()
 }

@@ -56,7 +56,8 @@ pub(super) fn open(
     }
     let batch = BatchRun::new(job, rest.cluster.cell()?.clone(), rest, (counts, tally), chunks, to_client);
     // Not on this worker, whose other requests would wait for it; only the body cannot leave it.
-    let (pace, cluster) = (Arc::clone(&rest.pace), rest.cluster.cell()?.clone());
+    let pace = Arc::clone(&rest.pace);
+    let cluster = rest.cluster.cell()?.clone();
     rest.runtime.spawn(async move {
         let _open = pace.enter(&cluster);
         batch.run().await;

@@ -72,7 +72,8 @@ impl ChangedVersions {
             }),
             CommandAnswer::Once(once) => {
                 let IdempotentOutcome { created, version, desired_version, steering_etag } = once.outcome;
-                let (desired_version, replayed) = (desired_version.get(), once.replayed);
+                let desired_version = desired_version.get();
+                let replayed = once.replayed;
                 Ok(Self { created, version, desired_version, etag: steering_etag, replayed })
             }
             other => Err(HttpProblem::internal(format!("unexpected reply from the twin to a write: {other:?}"))),
@@ -87,7 +88,8 @@ impl ChangedVersions {
     ) -> Result<(), HttpProblem> {
         let Self { created, version, desired_version, ref etag, replayed } = *self;
         let status = if created { 201 } else { 200 };
-        let (ignored, locked_out) = (&remarks.ignored[..], remarks.locked_out.as_deref());
+        let ignored = &remarks.ignored[..];
+        let locked_out = remarks.locked_out.as_deref();
         let id = twin.as_str();
         let done = BatchDone { id, status, version, desired_version, etag, replayed, ignored, locked_out };
         serde_json::to_writer(out, &done).map_err(|error| HttpProblem::internal(error.to_string()))

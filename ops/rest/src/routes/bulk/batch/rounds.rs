@@ -69,7 +69,9 @@ impl MultiCellBatch {
         (counts, tally): (ItemCounts, BatchTally),
         results: Sender<Bytes>,
     ) -> Self {
-        let (rest, request, part_results) = (rest.clone(), request.clone(), PartResults::default());
+        let rest = rest.clone();
+        let request = request.clone();
+        let part_results = PartResults::default();
         Self { rest, request, counts, tally, part_results, failing: BTreeSet::new(), out: Vec::new(), results }
     }
 
@@ -228,7 +230,8 @@ impl MultiCellBatch {
 
 /// Takes lines off the front, up to the first one whose twin is in another cell's part already. Blocks.
 fn next_round(registry: &RegistryHandle, waiting: &mut VecDeque<QueuedLine>) -> BatchLinesByCell {
-    let (mut round, mut cells) = (Vec::new(), HashMap::new());
+    let mut round = Vec::new();
+    let mut cells = HashMap::new();
     while let Some(mut queued) = waiting.pop_front() {
         let mut cell = FIRST_CELL;
         if let Ok(item) = &queued.item {

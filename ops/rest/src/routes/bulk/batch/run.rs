@@ -126,7 +126,8 @@ impl<J: BatchOperation> BatchRun<J> {
         chunks: Receiver<BodyFeedEvent>,
         results: Sender<Bytes>,
     ) -> Self {
-        let (metrics, pace) = (rest.metrics.batches.clone(), Arc::clone(&rest.pace));
+        let metrics = rest.metrics.batches.clone();
+        let pace = Arc::clone(&rest.pace);
         let window = BatchWindow::new(J::OUTCOME_BYTES_MAX, metrics.in_flight.clone());
         Self {
             job,
@@ -414,7 +415,9 @@ impl<J: BatchOperation> BatchRun<J> {
         let reads = self.is_open && !self.lines.has_more() && self.takes_items();
         let now = Instant::now();
         self.idle_at = reads.then(|| self.idle_at.unwrap_or(now + BATCH_IDLE_TIMEOUT));
-        let (idle_at, retry_at, hold_until) = (self.idle_at, self.stall.retry_at(), self.hold_until);
+        let idle_at = self.idle_at;
+        let retry_at = self.stall.retry_at();
+        let hold_until = self.hold_until;
         let unread_at = self.unread_at;
         let wanted = self.wanted.filter(|_| self.granted.is_none());
         tokio::select! {

@@ -127,7 +127,8 @@ fn read(line: &[u8]) -> Result<ParsedItem, BadItem> {
             kind: if value == Value::Null { ChangeKind::Remove } else { ChangeKind::Merge(without_reserved(value)) },
         })
     };
-    let (tags, desired) = (change("tags"), change("desired"));
+    let tags = change("tags");
+    let desired = change("desired");
     let remarks = BatchItemRemarks { ignored, ..BatchItemRemarks::default() };
     Ok(ParsedItem { twin, command: once(TwinCommand::SteerBriefly { tags, desired, precondition }, key), remarks })
 }

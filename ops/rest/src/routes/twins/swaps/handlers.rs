@@ -101,7 +101,8 @@ async fn replace(request: HttpRequest, payload: Payload, rest: Data<RestState>) 
     if new == old {
         return Err(HttpProblem::rule("same-device", "/by", "a device cannot replace itself"));
     }
-    let (is_same_model, is_forced) = (flag(&given, "sameModel")?, flag(&given, "force")?);
+    let is_same_model = flag(&given, "sameModel")?;
+    let is_forced = flag(&given, "force")?;
     audit_detail(&request, format!("by {new}{}", if is_forced { ", forced" } else { "" }));
     // A group replaces within one site. The old device is gone if this request is a retry.
     let cluster = match rest.cluster.within_site_of(&old).await {
