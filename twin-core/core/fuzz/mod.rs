@@ -16,14 +16,15 @@ use twin_core::twin::Twin;
 use twin_core::value::Value;
 use twin_core::view::{StoredTwin, TwinView, ViewAudience};
 
-/// Takes any bytes.
+/// A fuzz target, which accepts arbitrary bytes.
 pub type Body = fn(&[u8]);
 
 /// All targets, by the names of their corpora.
 pub const TARGETS: [(&str, Body); 5] =
     [("json", json), ("patch", patch), ("report", report), ("rows", rows), ("view", view)];
 
-/// JSON: what is parsed and written is parsed again as the same, and has the length that was computed.
+/// Checks that parsed JSON survives a round trip through compact text, and that `compact_len` predicts the text's
+/// length.
 fn json(bytes: &[u8]) {
     if let Ok(value) = parse(bytes, "input") {
         let text = to_compact(&value);
@@ -32,8 +33,8 @@ fn json(bytes: &[u8]) {
     }
 }
 
-/// Merge patches, one a line, to an empty section: it holds what RFC 7396 says, obeys the rules, and is the same when it is stored
-/// and read, or rendered and parsed.
+/// Applies merge patches, one per line, to an empty section. The result must match RFC 7396, obey the document rules,
+/// and survive round trips through MessagePack and JSON.
 fn patch(bytes: &[u8]) {
     let mut section = Section::<Versioned>::new(Version::new(1), WallTime::new(0));
     let mut model = Value::empty_object();
@@ -55,7 +56,8 @@ fn patch(bytes: &[u8]) {
         }
     }
     assert_eq!(section.to_value(), model);
-    // Of its own value: a number that equals the stored one, as `-0` equals `0`, changes nothing, and may be written longer.
+    // Compare with the section's value, not the model's: a number that equals the stored one (`-0` and `0`) is no
+    // change, but its text may be longer.
     assert_eq!(section.size_bytes(), compact_len(&section.to_value()));
     check_section(&model, SectionKind::Desired).expect("what was admitted obeys the rules");
     let stored = rmp_serde::to_vec(&section).expect("a section is storable");
@@ -67,7 +69,8 @@ fn patch(bytes: &[u8]) {
     assert_eq!(shown, model);
 }
 
-/// A section as JSON, a zero, and a report over it as it came: where it is merged into the stored bytes, they are those of the tree.
+/// Checks that merging a report into the stored bytes gives the same result as applying it to the tree. The input is a
+/// section as JSON, a zero byte, and a report in wire format.
 fn report(bytes: &[u8]) {
     let Some(zero) = bytes.iter().position(|byte| *byte == 0) else { return };
     let section = &bytes[..zero];
@@ -96,7 +99,8 @@ fn report(bytes: &[u8]) {
     }
 }
 
-/// The rows of a twin, each behind its length of two bytes: what can be loaded can be shown, and is the same when it is stored anew.
+/// Checks that rows which load can be rendered, and load as the same twin after re-encoding. The input is a twin's
+/// rows, each prefixed by a two-byte length.
 fn rows(bytes: &[u8]) {
     let mut left = bytes;
     let mut rows = TwinRows::default();
@@ -116,7 +120,7 @@ fn rows(bytes: &[u8]) {
     assert_eq!(Twin::load(id, again).expect("our own rows"), twin);
 }
 
-/// Every way to read a single field ends.
+/// Calls the field accessors of `StoredTwin`, which must neither panic nor hang.
 fn read_fields(rows: &TwinRows) {
     let head = rows.head.as_deref();
     let hot = rows.hot.as_deref();
@@ -134,7 +138,7 @@ fn read_fields(rows: &TwinRows) {
     }
 }
 
-/// A view: every way to read it ends.
+/// Reads arbitrary bytes as a view. No accessor may panic or hang.
 fn view(bytes: &[u8]) {
     read_all(&TwinView::new(Bytes::copy_from_slice(bytes)));
 }

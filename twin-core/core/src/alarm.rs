@@ -1,8 +1,9 @@
-//! Alarms: short, numbered messages that an operator must see soon. They are a class of their own, so that nothing that is plentiful
-//! (state, events) is ever before them, and they write nothing that the device *is*: `reported` belongs to the twin-state class.
+//! Alarms: short, numbered messages that an operator must see soon. They have their own message class, so they never
+//! queue behind high-volume traffic (state and events). They do not write `reported`, which belongs to the twin-state
+//! class.
 //!
-//! An alarm of a gateway that the device has left is still an alarm: it happened. So, other than state, it is taken from every
-//! stay whose mark the twin keeps, not from that of the latest attachment only.
+//! An alarm remains valid after the device has left the gateway that raised it. So, unlike state, alarms are accepted
+//! from every stay whose mark the twin stores, not only from the latest attachment.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -92,14 +93,15 @@ impl Alarm {
 }
 
 crate::record! {
-    /// An alarm that the twin took.
+    /// An alarm that the twin has recorded.
     #[derive(Clone, Debug, PartialEq)]
     pub struct RecordedAlarm {
-        /// Rises by one with each alarm of the twin, whichever gateway raised it: a hole in a list is alarms that had to go.
+        /// Increases by one with each alarm of the twin, whichever gateway raised it. A gap in the numbers means that
+        /// alarms were evicted.
         pub number: AlarmNo,
         /// The gateway that raised the alarm.
         pub gateway: GatewayId,
-        /// Time at which the twin took the alarm, by the node's clock.
+        /// Time at which the twin recorded the alarm, by the node's clock.
         pub taken_at: WallTime,
         /// The alarm as the gateway sent it.
         pub alarm: Alarm,
@@ -114,40 +116,41 @@ impl RecordedAlarm {
 }
 
 crate::record! {
-    /// A twin's row of alarms: the latest, and the number of the last. Cold: only alarms write it.
+    /// A twin's alarms row: the latest alarms, and the last number assigned. Only alarms write this row.
     #[derive(Clone, Debug, Default, PartialEq)]
     pub struct Alarms {
-        /// Number of the last; 0: none in this life.
+        /// Number of the last alarm; 0 if this incarnation has had none.
         last: AlarmNo,
-        /// Oldest first, at most [`ALARMS_MAX`].
+        /// The latest alarms, oldest first; at most [`ALARMS_MAX`].
         kept: VecDeque<RecordedAlarm>,
     }
 }
 
 impl Alarms {
-    /// Adds an alarm, and evicts as many of the oldest as needed. `base`: what the numbers of this life start above.
+    /// Adds an alarm, and evicts as many of the oldest as needed. This incarnation's alarm numbers start above `base`.
     pub(crate) fn take(&mut self, base: u64, gateway: GatewayId, taken_at: WallTime, alarm: Alarm) -> &RecordedAlarm {
         self.last = self.last.max(AlarmNo::new(base)).next();
         self.kept.push_back(RecordedAlarm { number: self.last, gateway, taken_at, alarm });
         let mut bytes: usize = self.kept.iter().map(RecordedAlarm::weight_bytes).sum();
-        // The newest always fits: see `check`.
+        // The newest alarm always fits: see `Alarm::check`.
         while self.kept.len() > ALARMS_MAX || (bytes > ALARMS_BYTES_MAX && self.kept.len() > 1) {
             bytes -= self.kept.pop_front().map_or(0, |gone| gone.weight_bytes());
         }
         &self.kept[self.kept.len() - 1]
     }
 
-    /// Number of the last; 0: none in this life.
+    /// Number of the last alarm; 0 if this incarnation has had none.
     pub fn last(&self) -> AlarmNo {
         self.last
     }
 
-    /// The latest, oldest first.
+    /// The stored alarms, oldest first.
     pub fn kept(&self) -> impl DoubleEndedIterator<Item = &RecordedAlarm> + ExactSizeIterator {
         self.kept.iter()
     }
 
-    /// The newest alarm taken since then that nothing has ended: one of severity `info` and the same name ends those before it.
+    /// The newest alarm recorded at or after `since` that is still open. An alarm of severity `info` clears earlier
+    /// alarms of the same name.
     pub fn latest_open(&self, since: WallTime) -> Option<&RecordedAlarm> {
         let is_newest = |taken: &&RecordedAlarm| {
             let of_that_name = self.kept.iter().rev().find(|other| other.alarm.name == taken.alarm.name);
@@ -157,12 +160,13 @@ impl Alarms {
         self.kept.iter().rev().take_while(|taken| taken.taken_at >= since).find(is_open)
     }
 
-    /// Was there no alarm in this life? Then there is no row.
+    /// Returns whether this incarnation has had no alarm, in which case no row is stored.
     pub fn is_empty(&self) -> bool {
         self.last.get() == 0
     }
 
-    /// Raises the numbers for a new lineage: the next number is above all that the older one may have given out.
+    /// Raises the counter for a new lineage, so that the next number is above all that the older lineage may have
+    /// assigned.
     pub(crate) fn recover(&mut self, raise: CounterRaise) {
         if !self.is_empty() {
             self.last = AlarmNo::new(raise.number(self.last.get()));

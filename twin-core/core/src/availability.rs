@@ -13,7 +13,8 @@ use crate::refusal::Refusal;
 use crate::rules::check_path;
 use crate::section::SectionKind;
 
-/// The feature to which gateways send a [`DeclarationRequest`]. The response has a `bool` for each item: whether the twin has it.
+/// The feature to which gateways send a [`DeclarationRequest`]. The response has a `bool` for each item: whether the
+/// twin has the declaration.
 pub const FEATURE_NAME: &str = "health";
 
 /// The reason why a directly connected device is offline after it has lost its connection.
@@ -22,10 +23,11 @@ pub const CONNECTION_LOST: &str = "the device's connection has ended without a D
 /// The reason why a device is online although its twin is disconnected. No other online device has a reason.
 pub const WITHOUT_CONNECTION: &str = "the device's messages arrive without a connection of its own";
 
-/// The reason why a directly connected device has no state after its connection.
+/// The reason stored for a directly connected device that disconnected on purpose or was locked out, and so has no
+/// state.
 const LEFT: &str = "the device has disconnected on purpose, or was locked out";
 
-/// The reason of an expired value that has outlasted the declaration which listed it.
+/// The reason that marks an expired value as carried over from an earlier attachment's declaration.
 pub(crate) const INHERITED: &str = "the value had stayed away before the device left its gateway";
 
 /// Whether a device is reachable.
@@ -58,11 +60,11 @@ record! {
     pub struct UnknownValue {
         /// The property.
         pub path: Path,
-        /// The reason, for people.
+        /// A human-readable reason.
         pub reason: String,
         /// The property has had a valid value. The gateway raises the alarm for such a fault, and the cluster for the others.
         pub was_valid: bool,
-        /// The value has only stayed away for too long, which raises no `sensor-fault`.
+        /// The value is unknown only because it has not been updated for too long. That raises no `sensor-fault`.
         pub is_expired: bool = false,
     }
 }
@@ -78,7 +80,7 @@ impl UnknownValue {
         self.is_expired && self.reason == INHERITED
     }
 
-    /// Sets whether the value has only stayed away for too long.
+    /// Sets whether the value is unknown only because it has not been updated for too long.
     #[must_use]
     pub fn with_expiry(self, is_expired: bool) -> Self {
         Self { is_expired, ..self }
@@ -92,7 +94,8 @@ record! {
     pub struct DeviceAvailability {
         /// The state; `None`: the gateway declares none.
         pub state: Option<AvailabilityState>,
-        /// Why the device is offline, or [`WITHOUT_CONNECTION`]; without a state, its new name.
+        /// Why the device is offline, or [`WITHOUT_CONNECTION`]. Without a state, says that the device now reports
+        /// under another id, or has left on purpose.
         pub reason: String,
         /// The failed part that the device shares with others, such as `Modbus bus cold`. Empty if the fault is the device's own.
         pub cause: String,
@@ -122,12 +125,14 @@ impl DeviceAvailability {
         self.state.is_none() && self.unknown.is_empty() && self.reason.is_empty()
     }
 
-    /// The declaration of a directly connected device whose absence is no fault.
+    /// The declaration for a directly connected device that disconnected on purpose or was locked out, which is not a
+    /// fault.
     pub fn left() -> Self {
         Self::new(None, "", LEFT)
     }
 
-    /// Is this a declaration of [`Self::left`]? A device that left under an earlier release has none, since it may have died.
+    /// Was this declaration created by [`Self::left`]? A device that disconnected under an earlier release has no such
+    /// declaration, since it may have failed.
     pub fn has_left(&self) -> bool {
         self.state.is_none() && self.reason == LEFT
     }
@@ -180,7 +185,7 @@ pub fn clipped(text: &str, bytes_max: usize) -> String {
 }
 
 record! {
-    /// One change of a device's availability, on its way to the twin.
+    /// A change of a device's availability, as the gateway sends it to the twin.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Declaration {
         /// The attachment under which the gateway serves the device.
@@ -206,7 +211,7 @@ record! {
 }
 
 record! {
-    /// The availability that a twin keeps.
+    /// The availability that a twin stores.
     #[derive(Clone, Debug, PartialEq, Eq)]
     #[non_exhaustive]
     pub struct StoredAvailability {
@@ -214,7 +219,8 @@ record! {
         pub declared: DeviceAvailability,
         /// When the state began, by the node's clock.
         pub since: WallTime,
-        /// The declaration's number; 0: it was made before the gateway restarted, and holds until the device is heard.
+        /// The declaration's number. 0 if it dates from before a gateway restart or a restore; it then holds until the
+        /// device is heard.
         pub(crate) number: u64,
     }
 }

@@ -18,28 +18,28 @@ record! {
         pub name: DefinitionName,
         /// The payload as JSON text.
         pub payload: String,
-        /// The same in each attempt.
+        /// The idempotency key, which is the same in each attempt.
         pub key: IdempotencyKey,
-        /// An earlier attempt may still be on its way.
+        /// This is a retry, so an earlier attempt may still be in flight.
         pub is_retry: bool,
     }
 }
 
-/// The end of a call.
+/// The outcome of a call.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CallResponse {
-    /// The code's reply as JSON text. Its turn is committed.
+    /// The behaviour's reply as JSON text. Its turn is committed.
     Reply(String),
-    /// The code has refused the call. Nothing has changed.
+    /// The behaviour refused the call. Nothing has changed.
     Refused {
-        /// The code's own name for the error.
+        /// The error code that the behaviour chose.
         code: String,
-        /// The code's explanation.
+        /// The behaviour's explanation.
         message: String,
     },
-    /// The turn has failed with this error, and has had no effect but the alarm.
+    /// The behaviour's turn failed with this error. Its only effect is the alarm for the failure.
     Failed(String),
-    /// The twin has no behaviour that takes the call, for this reason.
+    /// The twin has no behaviour that handles the call, for this reason.
     NotCallable(String),
     /// The call has not ended in time, and may still take effect.
     TimedOut,

@@ -1,4 +1,4 @@
-//! Time, handed in. Decisions rest on [`Clock::monotonic`] only; [`Clock::wall`] is data for people.
+//! Injectable clocks. Decisions use only [`Clock::monotonic`]; [`Clock::wall`] is for timestamps that people read.
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -73,7 +73,7 @@ impl Clock for SystemClock {
         rustix::time::clock_gettime(rustix::time::ClockId::Boottime).try_into().ok()
     }
 
-    /// Only `systemd-timesyncd` leaves a mark that can be read without unsafe code.
+    /// Detects only `systemd-timesyncd`, whose marker file can be read without unsafe code.
     #[cfg(target_os = "linux")]
     fn is_synchronised(&self) -> bool {
         std::path::Path::new("/run/systemd/timesync/synchronized").exists()
@@ -87,12 +87,12 @@ pub struct ManualClock {
 }
 
 impl ManualClock {
-    /// Starts at this wall time, and at zero of monotonic time.
+    /// Creates a clock at this wall time, with a monotonic time of zero.
     pub fn new(wall: WallTime) -> Self {
         Self { now: Mutex::new((wall.get(), Duration::ZERO)) }
     }
 
-    /// Lets both clocks run on.
+    /// Advances both the wall time and the monotonic time.
     pub fn advance(&self, by: Duration) {
         let mut now = self.lock();
         now.0 = now.0.saturating_add(i64::try_from(by.as_millis()).unwrap_or(i64::MAX));
@@ -105,7 +105,7 @@ impl ManualClock {
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, (i64, Duration)> {
-        // Two plain numbers: a panic elsewhere cannot have left them half-written.
+        // Poisoning is harmless: a panic cannot leave these two plain numbers half-written.
         self.now.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 }

@@ -39,9 +39,11 @@ pub enum ChangeKind {
     Merge(Value),
     /// Full replacement; nulls inside count as absent.
     Replace(Value),
-    /// Removal; of the root: replacement with `{}`. Refused with `PathNotFound` where nothing is.
+    /// Removes the property; refused with `PathNotFound` if it does not exist. At the root, replaces the section with
+    /// `{}`.
     Remove,
-    /// Another change, where what is set to what it is already counts as set: the device hears it again.
+    /// Wraps another change, so that setting a property to its current value counts as a change and is sent to the
+    /// device again.
     Again(Box<Self>),
 }
 
@@ -65,7 +67,7 @@ pub enum Precondition {
     Absent,
     /// `If-Match` with etags: one of them must be the current steering etag.
     AnyOf(Vec<String>),
-    /// No other gateway served the twin since this one did.
+    /// This gateway must be the last one that served the twin.
     LastServedBy(GatewayId),
 }
 
@@ -76,7 +78,7 @@ pub struct MessageSender {
     pub gateway: GatewayId,
     /// The outbox that the session's hello committed.
     pub outbox: OutboxId,
-    /// The stay stamped at append.
+    /// The stay that was stamped on the message when it was appended to the outbox.
     pub stay: Stay,
 }
 
@@ -112,24 +114,24 @@ pub enum TwinCommand {
         tags: Value,
         /// New desired.
         desired: Value,
-        /// Condition.
+        /// The precondition that must hold.
         precondition: Precondition,
     },
-    /// Creates the twin, or replaces the sections given; answered with [`CommandAnswer::Steered`]: for bulk work, where rendering each whole
-    /// document would cost more than the change.
+    /// Creates the twin, or replaces the sections given. Answered with [`CommandAnswer::Steered`], for bulk work, where
+    /// rendering each whole document would cost more than the change.
     PutBriefly {
         /// The site; a different one on an existing twin is refused with `OtherSite`.
         site: Option<SiteId>,
-        /// New tags; `None`: as they are, and empty for a new twin.
+        /// New tags; `None` leaves them unchanged, or empty for a new twin.
         tags: Option<Value>,
-        /// New desired; `None`: as it is, and empty for a new twin.
+        /// New `desired`; `None` leaves it unchanged, or empty for a new twin.
         desired: Option<Value>,
-        /// Condition.
+        /// The precondition that must hold.
         precondition: Precondition,
         /// The device's new credentials, stored in the same commit; `None` keeps the current ones, or gives a new device the derived key.
         credentials: Option<Box<DeviceCredentials>>,
     },
-    /// Lets the device in with these credentials in place of all that it had.
+    /// Replaces all of the device's credentials with these.
     Register(Box<DeviceCredentials>),
     /// REST PATCH, and PUT/PATCH/DELETE of a section or a part of it.
     Steer {
@@ -137,37 +139,40 @@ pub enum TwinCommand {
         tags: Option<SectionChange>,
         /// Change of desired.
         desired: Option<SectionChange>,
-        /// Condition.
+        /// The precondition that must hold.
         precondition: Precondition,
     },
-    /// Steers like [`TwinCommand::Steer`], answered with [`CommandAnswer::Steered`]: for bulk work as well.
+    /// Like [`TwinCommand::Steer`], but answered with [`CommandAnswer::Steered`] instead of the whole document, for
+    /// bulk work.
     SteerBriefly {
         /// Change of tags.
         tags: Option<SectionChange>,
         /// Change of desired.
         desired: Option<SectionChange>,
-        /// Condition.
+        /// The precondition that must hold.
         precondition: Precondition,
     },
-    /// Changes `desired` and `reported` at once or not at all, for a client that may change both. It has no number: one that comes twice is
-    /// carried out twice.
+    /// Changes `desired` and `reported` atomically, for a client that may write both. The command has no sequence
+    /// number, so a duplicate is applied twice.
     ChangeBoth {
-        /// The client's site. A twin of another one is refused.
+        /// The client's site. The command is refused for a twin of another site.
         site: SiteId,
-        /// A twin that there is not is made at this site, with the change.
+        /// If the twin does not exist, create it in `site`, with the change applied.
         may_create: bool,
         /// Change of desired.
         desired: Option<SectionChange>,
         /// Change of reported.
         reported: Option<SectionChange>,
-        /// The [state version](crate::view::TwinView::state_version) that it must find, whole or [short](crate::recovery::short_version); any if `None`.
+        /// The [state version](crate::view::TwinView::state_version) that the twin must have, in full or
+        /// [short](crate::recovery::short_version) form. `None` matches any.
         state_version: Option<u64>,
     },
     /// Carries out the twin's step of a change of many twins, and records that in the same commit. Answered with [`CommandAnswer::Done`].
     FleetStep(Box<FleetChangeStep>),
-    /// A change of the kinds above, or a method call, with an idempotency key. Carried out by [`Twin::step_once`](crate::twin::Twin::step_once).
+    /// A put, a steer or a method call with an idempotency key. Carried out by
+    /// [`Twin::step_once`](crate::twin::Twin::step_once).
     Once(Box<IdempotentChange>),
-    /// A change with the author that the twin's history names. Made by [`TwinCommand::by`].
+    /// A change together with the author to record in the twin's history. Created by [`TwinCommand::by`].
     By(Box<AuthoredCommand>),
     /// Another command, for a caller who is limited to one site. Checked by [`Twin::unwrap_in_site`](crate::twin::Twin::unwrap_in_site).
     InSite {
@@ -176,29 +181,29 @@ pub enum TwinCommand {
         /// The command for a twin of that site.
         command: Box<Self>,
     },
-    /// REST DELETE of the twin. What lets its device in stays, for another twin of this id.
+    /// REST DELETE of the twin. The device's credentials remain, for a later twin with this id.
     Delete {
-        /// Condition.
+        /// The precondition that must hold.
         precondition: Precondition,
     },
-    /// Deletes like [`TwinCommand::Delete`], together with what lets the device in.
+    /// Like [`TwinCommand::Delete`], but also deletes the device's credentials.
     Deregister {
-        /// Condition.
+        /// The precondition that must hold.
         precondition: Precondition,
     },
-    /// The whole document.
+    /// Reads the whole document.
     Read,
     /// Reads the whole document in packed form: see [`crate::view`].
     View {
         /// The audience that the view is made for.
         audience: ViewAudience,
     },
-    /// Changes of `desired` since a version, as path operations or a snapshot.
+    /// Reads the changes of `desired` since a version, as path operations or a snapshot.
     ReadDelta {
-        /// The version that the asker knows; 0: nothing.
+        /// The version that the caller already has; 0 if it has none.
         since: Version,
     },
-    /// A gateway begins, or takes up again, a stay.
+    /// A gateway begins or resumes a stay.
     Attach {
         /// The gateway and stay that attach the device.
         sender: MessageSender,
@@ -206,7 +211,8 @@ pub enum TwinCommand {
         saw: AttachmentNo,
         /// The site's enrolment is open: an unknown twin is created.
         may_create: bool,
-        /// The stay was opened in the gateway's present boot. An older one never takes the device from another gateway.
+        /// The stay was opened in the gateway's current boot. A stay of an earlier boot never takes the device from
+        /// another gateway.
         is_new: bool,
         /// The gateway's copy of `desired`.
         knows: KnownDesired,
@@ -229,7 +235,7 @@ pub enum TwinCommand {
         /// The message's content.
         body: StateBody,
     },
-    /// A numbered message with path operations on `reported`, still packed as they came in a frame.
+    /// A numbered message with path operations on `reported`, still packed as they arrived in a frame.
     Report {
         /// The gateway and stay that sent the report.
         sender: MessageSender,
@@ -248,12 +254,12 @@ pub enum TwinCommand {
         first: Seq,
         /// Last number covered: the first, unless numbers are lost.
         last: Seq,
-        /// The alarm; `None` if the gateway has lost these numbers for good, so that they count as seen.
+        /// The alarm; `None` if the gateway has permanently lost these messages, whose numbers then count as seen.
         alarm: Option<Box<Alarm>>,
         /// The alarm's age.
         provenance: Provenance,
     },
-    /// The latest alarms.
+    /// Reads the latest alarms.
     ReadAlarms,
     /// An event, numbered per (outbox, boot, twin). Needs no attachment.
     Event {
@@ -270,9 +276,10 @@ pub enum TwinCommand {
         /// The event's age.
         provenance: Provenance,
     },
-    /// An event from a client that is not the twin's only sender, and so has no sequence numbers. Sent twice, it appears twice.
+    /// An event from a client that is not the twin's only sender, and so has no sequence numbers. A duplicate is
+    /// published twice.
     UnnumberedEvent {
-        /// The client's site. A twin of another one is refused.
+        /// The client's site. The command is refused for a twin of another site.
         site: SiteId,
         /// Event name.
         name: String,
@@ -283,10 +290,10 @@ pub enum TwinCommand {
     DesiredDelivered {
         /// The gateway that received the version.
         gateway: GatewayId,
-        /// Up to which version.
+        /// The highest version received.
         version: Version,
     },
-    /// The device listens for this from now on, also after it was away.
+    /// Sets an MQTT device's subscriptions, which persist while it is offline.
     Listens {
         /// The attached gateway.
         gateway: GatewayId,
@@ -300,13 +307,13 @@ pub enum TwinCommand {
         /// The declaration.
         declaration: Box<Declaration>,
     },
-    /// Keeps what is said of the device that no section holds.
+    /// Stores a note on the device, outside the three sections.
     Note(DeviceNote),
-    /// Keeps, forgets or publishes the device's will.
+    /// Stores, discards or publishes the device's will.
     Will(Box<WillChange>),
     /// A request to the owner's [`TurnHook`](crate::grain::TurnHook). The twin itself refuses it.
     Hook(HookRequest),
-    /// Opens a direct method call; the grain commits its number, then sends it down once.
+    /// Opens a direct method call. Its number is committed first, and the call is then sent to the gateway once.
     CallMethod {
         /// Method name.
         method: String,
@@ -351,7 +358,8 @@ pub enum HookRequestClass {
 pub struct KnownDesired {
     /// The version; 0: there is no copy.
     pub version: Version,
-    /// The latest restore holds devices. Needed only where the attach may create the twin.
+    /// The latest restore holds devices, so they keep a `desired` that is newer than the backup's. Needed only if the
+    /// attach may create the twin.
     pub may_be_held: bool,
 }
 
@@ -361,12 +369,13 @@ impl From<Version> for KnownDesired {
     }
 }
 
-/// A note on a device that no section holds. At most [`NOTE_BYTES_MAX`](crate::limits::NOTE_BYTES_MAX) each.
+/// A note on a device, stored outside the three sections. At most [`NOTE_BYTES_MAX`](crate::limits::NOTE_BYTES_MAX)
+/// bytes each.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DeviceNote {
-    /// The model that the device says it is.
+    /// The model id that the device announced.
     Model(String),
-    /// Why the back office enabled or disabled it.
+    /// Why the back office enabled or disabled the device.
     StatusReason(String),
 }
 
@@ -380,7 +389,7 @@ pub enum MethodCallOutcome {
     NotDone,
     /// The device answered.
     Answered {
-        /// The device's own, mostly HTTP-like.
+        /// The status code that the device chose, usually HTTP-like.
         status: i32,
         /// The payload of the device's answer.
         payload: Payload,
@@ -388,7 +397,8 @@ pub enum MethodCallOutcome {
 }
 
 impl TwinCommand {
-    /// Names the author of a change of `tags` or `desired`. Comes last, around an idempotency key.
+    /// Names the author of a change of `tags` or `desired`. Call this last: it must wrap the idempotency key, not the
+    /// reverse.
     #[must_use]
     pub fn by(self, author: Arc<Author>) -> Self {
         Self::By(Box::new(AuthoredCommand { author, command: self }))
@@ -410,7 +420,7 @@ impl TwinCommand {
         }
     }
 
-    /// Is the command read-only, whatever the twin's state? Then it needs no room in the log.
+    /// Is the command read-only, whatever the twin's state? Such a command needs no space in the log.
     pub fn is_read(&self) -> bool {
         if let Self::InSite { command, .. } = self {
             return command.is_read();
@@ -418,13 +428,13 @@ impl TwinCommand {
         matches!(self, Self::Read | Self::View { .. } | Self::ReadDelta { .. } | Self::ReadAlarms)
     }
 
-    /// Is this an event that needs most of an entry for itself?
+    /// Is this an event so large that it is committed separately from the earlier turns of its batch?
     pub fn is_large_event(&self) -> bool {
         let (Self::Event { payload, .. } | Self::UnnumberedEvent { payload, .. }) = self else { return false };
         payload.len_at_most() > crate::limits::LARGE_EVENT_BYTES
     }
 
-    /// May a life of the id begin or end with it? Then it needs the floor.
+    /// May the command create or delete the twin? If so, its step needs the slot's floor.
     pub fn may_begin_or_end(&self) -> bool {
         matches!(
             self.bare(),
@@ -452,7 +462,7 @@ impl TwinCommand {
         )
     }
 
-    /// Does the command say what lets the device in?
+    /// Does the command set or delete the device's credentials?
     pub fn registers(&self) -> bool {
         match self.bare() {
             Self::PutBriefly { credentials, .. } => credentials.is_some(),

@@ -170,7 +170,7 @@ pub fn names_in(text: &str) -> impl Iterator<Item = ContentId> {
     names_in_bytes(text.as_bytes())
 }
 
-/// The contents that are named in bytes, such as a MessagePack or JSON encoding, which holds the names of its strings unchanged.
+/// The contents named in raw bytes. Works on MessagePack and JSON encodings, in which such names appear verbatim.
 pub fn names_in_bytes(bytes: &[u8]) -> impl Iterator<Item = ContentId> {
     bytes
         .windows(NAME_PREFIX.len() + 2 * HASH_BYTES)

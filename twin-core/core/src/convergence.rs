@@ -1,16 +1,17 @@
-//! How far the device has followed `desired`, per property: derived, not stored. Only rejections are.
+//! Convergence: how far the device has followed each property of `desired`. The state is derived; only rejections are
+//! stored per property.
 //!
-//! A property here is a leaf of `desired`: a scalar, an array, or an empty object. Its state is the first that holds:
-//! 1. `applied` where `reported` has the same value at the same path (what the device shows beats what it said; an empty
-//!    object is matched by any object);
-//! 2. `rejected` where the device rejected it, or something above it, at or after the version that set it. Neither an
-//!    acknowledgement of that version nor of a later one takes it back ("all of 5 but this"); setting the property anew
-//!    does;
-//! 3. `applied` where the device acknowledged the version that set it, or a later one;
-//! 4. `delivered` where its gateway received that version;
-//! 5. `pending`.
+//! A property here is a leaf of `desired`: a scalar, an array, or an empty object. Its state is the first that applies:
+//! 1. `applied` if `reported` has the same value at the same path. A reported value overrides a rejection, and any
+//!    object matches an empty object.
+//! 2. `rejected` if the device rejected the property or an ancestor, at or after the version that set it. Acknowledging
+//!    that version or a later one does not clear the rejection, so a device can accept all of a version except one
+//!    property. Changing the property clears it.
+//! 3. `applied` if the device acknowledged the version that set the property, or a later one.
+//! 4. `delivered` if the device's gateway received that version.
+//! 5. `pending` otherwise.
 //!
-//! Asked about an older version of a path (or one that no longer stands), the answer is `superseded`.
+//! A version of a property that has since been overwritten or removed is `superseded`.
 
 use crate::limits::{REJECTIONS_BYTES_MAX, REJECTIONS_MAX};
 use crate::numbers::Version;
@@ -22,11 +23,11 @@ crate::record! {
     /// A device's rejection of a desired property.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct DesiredRejection {
-        /// The property, or an object above several.
+        /// The rejected property, or an object that contains several.
         pub path: Path,
-        /// The version of `desired` that the device looked at.
+        /// The version of `desired` that the device evaluated.
         pub version: Version,
-        /// Why, for people.
+        /// A human-readable reason.
         pub reason: String,
     }
 }
@@ -40,12 +41,12 @@ pub enum Convergence {
     Delivered,
     /// The device has the value.
     Applied,
-    /// The device refuses the value.
+    /// The device rejected the value.
     Rejected {
-        /// Why, for people.
+        /// A human-readable reason.
         reason: String,
     },
-    /// Another version of the property, or its removal, came since.
+    /// The property has since been overwritten or removed.
     Superseded,
 }
 
@@ -69,9 +70,9 @@ pub struct ConvergenceInputs<'a> {
     pub desired: &'a Section<Versioned>,
     /// The `reported` section.
     pub reported: Reported,
-    /// The gateway has up to this version.
+    /// The latest version of `desired` that the gateway has received.
     pub delivered: Version,
-    /// The device acknowledged up to this version.
+    /// The latest version of `desired` that the device has acknowledged.
     pub acked: Version,
     /// The device's rejections, oldest first.
     pub rejections: &'a [DesiredRejection],
@@ -96,7 +97,7 @@ impl ConvergenceInputs<'_> {
         derive(self.rejections, Some(path), version, same_reported, self.acked, self.delivered)
     }
 
-    /// `{"/price": {"state", "version", "reason"?}}` of every property.
+    /// Renders the state of every property: `{"/price": {"state", "version", "reason"?}}`.
     pub fn to_json(&self) -> Value {
         let mut members = Members::new();
         self.walk(self.desired.root(), Some(self.reported.root()), &Path::root(), &mut members);
@@ -139,7 +140,7 @@ impl ConvergenceInputs<'_> {
     }
 }
 
-/// The rules above, for one property. Its path matters to rejections only.
+/// Derives one property's state by the rules in the module documentation. `path` is needed only to match rejections.
 pub(crate) fn derive(
     rejections: &[DesiredRejection],
     path: Option<&Path>,
@@ -164,7 +165,8 @@ pub(crate) fn derive(
     }
 }
 
-/// Does any property at or below the path stand at this version or an older one, so that a rejection means it?
+/// Does the rejection still apply? True if any property at or below its path was last set at or before the rejected
+/// version.
 pub(crate) fn concerns(desired: &Section<Versioned>, rejection: &DesiredRejection) -> bool {
     fn oldest_leaf(object: &SectionTreeObject<Versioned>) -> Option<Version> {
         if object.members.is_empty() {
@@ -191,7 +193,7 @@ pub(crate) fn concerns(desired: &Section<Versioned>, rejection: &DesiredRejectio
     oldest.is_some_and(|oldest| oldest <= rejection.version)
 }
 
-/// Keeps a rejection; the last word about a path counts, and the oldest go where there are too many.
+/// Stores a rejection, replacing an earlier one for the same path. Evicts the oldest rejections beyond the limits.
 pub(crate) fn keep(rejections: &mut Vec<DesiredRejection>, rejection: DesiredRejection) {
     rejections.retain(|standing| standing.path != rejection.path);
     rejections.push(rejection);

@@ -1,8 +1,8 @@
 //! Credentials of devices that connect to a node directly, without a gateway.
 //!
-//! A twin does not keep it: a step that registers credentials hands them to the owner, which commits them together with the step. So no
-//! twin is made without the credentials that its device was to have. They outlive it: whoever may delete and make twins cannot let a
-//! device in that was locked out.
+//! Credentials are not part of the twin. A step that registers them hands them to the owner, which commits them
+//! together with the step, so a twin is never created without its device's intended credentials. They outlive the twin,
+//! so a caller cannot readmit a locked-out device by deleting and recreating its twin.
 
 use std::fmt;
 
@@ -12,18 +12,19 @@ use crate::numbers::Incarnation;
 /// The means by which a device authenticates. A device has exactly one.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub enum AuthenticationMethod {
-    /// The key that the cluster derives for it.
+    /// The key that the cluster derives for the device.
     #[default]
     DerivedKey,
-    /// Any of the keys that the device had elsewhere.
+    /// Any of these keys, imported from another service.
     Keys(Vec<Vec<u8>>),
     /// A certificate with this SHA-256 of its public key.
     Certificate([u8; 32]),
-    /// Any certificate with one of these fingerprints (SHA-1 or SHA-256 of the whole), as another service registered them.
+    /// Any certificate with one of these fingerprints (SHA-1 or SHA-256 of the whole certificate), imported from
+    /// another service.
     Thumbprints(Vec<Vec<u8>>),
 }
 
-/// Shows no secret.
+/// Prints only the variant, so that no secret is logged.
 impl fmt::Debug for AuthenticationMethod {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -36,7 +37,8 @@ impl fmt::Debug for AuthenticationMethod {
 }
 
 impl AuthenticationMethod {
-    /// Kind of the credentials, as Azure names it. `has_keys`: the cluster has one for each device of its site.
+    /// The kind of credentials, by Azure's name for it. `has_keys`: the cluster has a key for each device of this
+    /// device's site.
     pub fn kind(&self, has_keys: bool) -> &'static str {
         match self {
             _ if self.is_certificate() => "selfSigned",
@@ -45,7 +47,7 @@ impl AuthenticationMethod {
         }
     }
 
-    /// Is the method a certificate, known in whichever way?
+    /// Does the device authenticate by certificate, whether identified by public key or by fingerprint?
     pub fn is_certificate(&self) -> bool {
         matches!(self, Self::Certificate(_) | Self::Thumbprints(_))
     }
@@ -56,7 +58,7 @@ impl AuthenticationMethod {
 pub struct DeviceCredentials {
     /// The means by which the device authenticates.
     pub proof: AuthenticationMethod,
-    /// Nothing lets it in until it is enabled again.
+    /// The device may not connect until it is enabled again.
     pub is_disabled: bool,
 }
 
@@ -69,7 +71,7 @@ impl From<AuthenticationMethod> for DeviceCredentials {
 /// Credentials of a device, to be committed with the step that registered them.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CredentialRegistration {
-    /// The life of the device in which they hold.
+    /// The twin incarnation for which the credentials are registered.
     pub incarnation: Incarnation,
     /// The credentials that replace all of the device's earlier ones.
     pub credentials: DeviceCredentials,

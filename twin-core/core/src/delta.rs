@@ -1,14 +1,15 @@
-//! `desired`, with what it takes to tell a gateway exactly what it missed.
+//! `desired`, with the bookkeeping needed to send a gateway exactly the changes that it missed.
 //!
-//! Leaves know the version that set them and objects the version they were born in. Removed keys leave a *grave*. For
-//! a gateway at version V: leaf newer than V -> set, object born after V -> replace, grave newer than V -> remove.
-//! Graves are bounded; the oldest goes first and raises the *delta floor*, below which only a snapshot will do.
+//! Each leaf records the version that set it, and each object the version that created it. A removed key leaves a
+//! tombstone (the code's `graves`). For a gateway at version V, a leaf newer than V becomes a set, an object created
+//! after V a replace, and a tombstone newer than V a remove. Tombstones are bounded. Evicting the oldest raises the
+//! *delta floor*, below which a gateway gets a snapshot.
 //!
-//! Who takes changes as merge patches has to know besides where an object stands in the place of another one, since a patch would merge the
-//! two. So it is remembered where objects went, whatever stands there now, within the same bounds.
+//! A receiver of merge patches must also know where one object has replaced another, since a patch would merge the two.
+//! So the paths of removed objects are stored too, within the same bounds, whatever is at those paths now.
 //!
-//! **Invariant:** for every V from the floor on, every property that stood at V and does not stand now is covered by a
-//! grave newer than V or by something newer than V that stands at or above it.
+//! **Invariant:** for every V at or above the floor, every property that existed at V and no longer exists is covered
+//! by a tombstone newer than V, or by a node newer than V at or above its path.
 
 mod restored;
 
@@ -40,9 +41,9 @@ crate::record! {
         section: Section<Versioned>,
         /// Versions below this one get a snapshot.
         floor: Version,
-        /// Removed properties, oldest first; none stands now.
+        /// Tombstones of removed properties, oldest first. None of their paths currently exists.
         graves: Vec<Tombstone> = Vec::new(),
-        /// The paths of removed objects, oldest first, each path once. Something else may stand there now.
+        /// The paths of removed objects, oldest first, each path once. A path may hold another value by now.
         objects_gone: Vec<Tombstone> = Vec::new(),
         /// Set by a restore.
         restored: Option<Box<Restored>> = None,
@@ -55,7 +56,7 @@ impl Desired {
         Self::with_first(Section::new(version, now))
     }
 
-    /// A section whose first version already holds something.
+    /// Wraps a section whose first version already has values.
     pub(crate) fn with_first(section: Section<Versioned>) -> Self {
         Self { floor: section.version(), section, graves: Vec::new(), objects_gone: Vec::new(), restored: None }
     }
@@ -70,19 +71,19 @@ impl Desired {
         self.floor
     }
 
-    /// Forgets all earlier changes: all versions below this one get a snapshot.
+    /// Discards all tombstones and raises the floor, so that all versions below the current one get a snapshot.
     fn forget(&mut self) {
         self.floor = self.section.version();
         self.graves.clear();
         self.objects_gone.clear();
     }
 
-    /// [`Section::apply`], with graves.
+    /// Like [`Section::apply`], and also records tombstones.
     pub fn apply(&mut self, ops: Vec<Op>, now: WallTime) -> Result<Option<Vec<Op>>, Refusal> {
         self.apply_by(Section::apply, ops, now)
     }
 
-    /// [`Section::apply_again`], with graves.
+    /// Like [`Section::apply_again`], and also records tombstones.
     pub fn apply_again(&mut self, ops: Vec<Op>, now: WallTime) -> Result<Option<Vec<Op>>, Refusal> {
         self.apply_by(Section::apply_again, ops, now)
     }
@@ -107,7 +108,8 @@ impl Desired {
         Ok(effective)
     }
 
-    /// A replacement is carried out as what differs, which may be anywhere below it.
+    /// May the operation remove or overwrite an object? A replacement always may, since it is applied as a diff that
+    /// can touch anything below its path.
     fn may_end_objects(&self, op: &Op) -> bool {
         matches!(op, Op::Replace { .. }) || matches!(self.section.node(op.path()), Some(SectionTreeNode::Object(_)))
     }
@@ -128,14 +130,15 @@ impl Desired {
                 if born == version {
                     self.fill_graves(path);
                 } else {
-                    // It stands for more removals than there may be graves.
+                    // A replacement of an existing object summarises more operations than a list may have, so its
+                    // removals may exceed the tombstone limit.
                     self.forget();
                 }
             }
         }
     }
 
-    /// Removes the graves at, above and below a path where something new stands.
+    /// Removes the tombstones at, above and below a path that has just been set.
     fn fill_graves(&mut self, path: &Path) {
         self.graves.retain(|grave| !path.covers(&grave.path) && !grave.path.covers(path));
     }
@@ -151,8 +154,8 @@ impl Desired {
         }
     }
 
-    /// How the section differs from what it was at `since`. A version that it never had, or that is too old, gets a
-    /// snapshot; so does one that would take more operations than a list may have.
+    /// The changes since version `since`. Returns a snapshot if that version is below the floor or above the current
+    /// one, or if the delta would exceed the limit of operations.
     pub fn delta(&self, since: Version) -> DesiredDelta {
         if let Some(delta) = self.held_delta(since) {
             return delta;
@@ -184,7 +187,7 @@ impl Desired {
 }
 
 fn newer(object: &SectionTreeObject<Versioned>, path: &Path, since: Version, ops: &mut Vec<Op>) {
-    // A change below stamps all above, so an older object holds nothing newer.
+    // A change stamps all of its ancestors, so an object that is not newer than `since` contains nothing newer.
     if object.stamp().version <= since {
         return;
     }
@@ -303,7 +306,7 @@ mod tests {
         assert_eq!(renewed(2), [path("/a"), path("/c")]);
         assert_eq!(renewed(3), [path("/c")], "nothing stood at /a");
         assert_eq!(renewed(4), []);
-        // In one replacement of all, as PUT does it.
+        // Replace the whole section at once, as PUT does.
         let all =
             |text: &str| Op::Replace { path: Path::root(), value: crate::json::parse(text.as_bytes(), "x").unwrap() };
         desired.apply(vec![all(r#"{"new": 1}"#)], WallTime::new(1)).unwrap();

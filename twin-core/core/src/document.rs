@@ -5,20 +5,22 @@ use crate::ids::{GatewayId, SiteId, TwinId};
 use crate::numbers::{AttachmentNo, Incarnation, Version, WallTime};
 use crate::value::Value;
 
-/// A committed reading of a twin. What lives in sessions (the connection state) is added where it is rendered for REST.
+/// A committed snapshot of a twin. The connection state comes from sessions, and is added when the document is rendered
+/// for REST.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TwinDocument {
     /// The twin's id.
     pub id: TwinId,
     /// The twin's site.
     pub site: SiteId,
-    /// The incarnation, which rises each time the id is created anew.
+    /// The incarnation, which increases each time the twin is recreated under this id.
     pub incarnation: Incarnation,
     /// Rises with every effective change of any section.
     pub version: u64,
-    /// Covers tags and desired: what `etag` in the body shows and `If-Match` compares. Without quotes.
+    /// The etag of `tags` and `desired`, without quotes. The body shows it as `etag`, and `If-Match` is compared with
+    /// it.
     pub steering_etag: String,
-    /// Tags, plain.
+    /// The tags, without version or metadata.
     pub tags: Value,
     /// Version of tags.
     pub tags_version: Version,
@@ -26,15 +28,15 @@ pub struct TwinDocument {
     pub desired: Value,
     /// Version of desired.
     pub desired_version: Version,
-    /// The gateway has desired up to this version.
+    /// The latest version of `desired` that the gateway has received.
     pub delivered: Version,
-    /// The device acknowledged desired up to this version.
+    /// The latest version of `desired` that the device has acknowledged.
     pub acked: Version,
     /// Reported with `$version` and `$metadata`.
     pub reported: Value,
     /// Version of reported.
     pub reported_version: Version,
-    /// `{"/price": {"state", "version", "reason"?}}`.
+    /// The convergence state of each desired property: `{"/price": {"state", "version", "reason"?}}`.
     pub convergence: Value,
     /// The gateway of the current attachment, if one is attached.
     pub gateway: Option<GatewayId>,
@@ -46,8 +48,8 @@ pub struct TwinDocument {
     pub last_activity: WallTime,
     /// The availability that the gateway has declared.
     pub availability: Option<Box<StoredAvailability>>,
-    /// The model that the device says it is; empty: none.
+    /// The model id that the device announced; empty if none.
     pub model_id: String,
-    /// Why the back office enabled or disabled the device, in its words.
+    /// The back office's reason for enabling or disabling the device.
     pub status_reason: String,
 }

@@ -29,7 +29,7 @@ fn parse_iso(text: &str) -> Option<u64> {
     days.checked_add(time)
 }
 
-/// Numbers with their units, each at most once and in this order.
+/// Parses numbers with unit suffixes, and sums them in milliseconds. Each unit may occur once, in the order of `units`.
 fn sum(mut text: &str, units: &[(char, u64)]) -> Option<u64> {
     let mut total: u64 = 0;
     for (unit, ms) in units {
@@ -44,7 +44,7 @@ fn sum(mut text: &str, units: &[(char, u64)]) -> Option<u64> {
     text.is_empty().then_some(total)
 }
 
-/// Formats milliseconds as whole seconds.
+/// Formats milliseconds as an ISO 8601 duration, truncated to whole seconds.
 pub fn write(ms: u64) -> String {
     let days = ms / DAY_MS;
     let seconds = ms % DAY_MS / 1000;

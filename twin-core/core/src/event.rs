@@ -10,12 +10,13 @@ use crate::path::Path;
 use crate::payload::Payload;
 use crate::report::PackedReport;
 
-/// Number of an event or alarm among all that are kept for observers who come back. Numbers rise in the order of the commits, with gaps.
+/// The number of a stored event or alarm, from which a reconnecting observer resumes. Numbers increase in commit order,
+/// with gaps.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EventNo {
-    /// The Raft term in which it was committed.
+    /// The Raft term in which the event was committed.
     pub term: u64,
-    /// Rises within the term.
+    /// A counter that increases within the term.
     pub n: u64,
 }
 
@@ -28,12 +29,12 @@ pub struct TwinEvent {
     pub site: SiteId,
     /// The twin's incarnation.
     pub incarnation: Incarnation,
-    /// When, by the node's clock (data).
+    /// The time of the event, by the node's wall clock. Informational only.
     pub at: WallTime,
     /// The kind of event, with its data.
     pub kind: TwinEventKind,
-    /// The event's number, once the twin's owner has assigned one. Only a device's events and alarms are numbered, since no document holds
-    /// them to be read later.
+    /// The event's number, once the twin's owner has assigned one. Only a device's events and alarms are numbered,
+    /// since an observer that missed them cannot read them from the document.
     pub no: Option<EventNo>,
 }
 
@@ -62,16 +63,17 @@ pub enum TwinEventKind {
     Reported {
         /// The new version of `reported`.
         version: Version,
-        /// The report's operations. They are unpacked only to be shown: most observers follow something else.
+        /// The report's operations. They are unpacked only for rendering, since most observers do not follow this
+        /// twin's reports.
         ops: PackedReport,
     },
-    /// `desired` changed: the gateway of the current attachment has something to fetch.
+    /// `desired` changed, so the gateway of the current attachment has a delta to fetch.
     Desired {
         /// The new version of `desired`.
         version: Version,
         /// The operations of the change.
         ops: Vec<Op>,
-        /// The gateway that has it to fetch, if one is attached.
+        /// The attached gateway, if any, which has to fetch the change.
         gateway: Option<GatewayId>,
     },
     /// `tags` changed.
@@ -83,45 +85,45 @@ pub enum TwinEventKind {
     },
     /// `desired` was received by the gateway up to this version.
     Delivered {
-        /// Up to which version.
+        /// The highest version received.
         version: Version,
     },
-    /// The device took over `desired` up to this version.
+    /// The device applied `desired` up to this version.
     Applied {
-        /// Up to which version.
+        /// The highest version applied.
         version: Version,
     },
     /// The device rejected a property.
     Rejected {
         /// The rejected property.
         path: Path,
-        /// Set by which version.
+        /// The version of `desired` that the device rejected.
         version: Version,
-        /// Why.
+        /// A human-readable reason.
         reason: String,
     },
     /// A gateway attached the device.
     Attached {
         /// The gateway that attached the device.
         gateway: GatewayId,
-        /// Under which number.
+        /// The number of the new attachment.
         attachment: AttachmentNo,
-        /// The gateway whose attachment this ends, if another.
+        /// The other gateway, if any, that served the device until this attachment.
         before: Option<GatewayId>,
     },
-    /// The gateway let go of the device.
+    /// The gateway detached the device.
     Detached {
         /// The gateway that detached the device.
         gateway: GatewayId,
     },
-    /// The gateway declared another availability of the device.
+    /// The device's declared availability changed.
     Availability {
         /// The new availability.
         availability: Box<StoredAvailability>,
     },
     /// An alarm.
     Alarm {
-        /// The alarm as the twin took it.
+        /// The alarm as the twin recorded it.
         alarm: Box<RecordedAlarm>,
     },
     /// An event of the device.

@@ -1,7 +1,7 @@
-//! A change of many twins, as far as it concerns one of them.
+//! A single twin's part in a change of many twins.
 //!
-//! The twin carries out its step, and hands a record of it to the owner, which commits both in one entry: so the change takes effect once for
-//! each twin, whichever node is lost in between.
+//! The twin carries out its step and hands a record of it to the owner, which commits both in one entry. So the change
+//! takes effect once per twin, even if a node fails in between.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,9 +19,9 @@ use crate::value::Value;
 pub struct FleetChangeStep {
     /// Number of the change.
     pub change: u64,
-    /// The order of its start; `None`: an earlier release started it.
+    /// The change's position in the order of starts; `None` if an earlier release started it.
     pub order: Option<ChangeOrder>,
-    /// Site at which the change found the twin. One that is elsewhere now is not changed.
+    /// The site in which the change found the twin. A twin that is now in another site is not changed.
     pub site: SiteId,
     /// Work to do.
     pub work: FleetChangeAction,
@@ -37,11 +37,12 @@ pub enum FleetChangeAction {
         /// Merge patch of `desired`.
         desired: Option<Value>,
     },
-    /// Sets back what an earlier change set, where nothing else was set since.
+    /// Reverts the properties that an earlier change set, except those that have been overwritten since.
     Undo(Vec<FleetChangedProperty>),
-    /// A merge patch for a twin that a price list selected by its tags. It is skipped if they have changed since.
+    /// A merge patch for a twin that a price list selected by its tags. The patch is skipped if those tags have changed
+    /// since.
     MergeIfTagged {
-        /// The tags and their values.
+        /// The tags that selected the twin, with their expected values.
         tags: Vec<(Path, Value)>,
         /// Merge patch of `desired`.
         desired: Option<Value>,
@@ -55,19 +56,19 @@ pub struct FleetStepDone {
     pub change: u64,
     /// Site of the twin.
     pub site: SiteId,
-    /// Properties that the change was about.
+    /// The properties that the step named, including those that it skipped.
     pub touched: Vec<FleetChangedProperty>,
 }
 
 crate::record! {
-    /// A property that a change was about.
+    /// A property that a change's step named.
     #[derive(Clone, Debug, PartialEq)]
     pub struct FleetChangedProperty {
         /// The property's path in its section.
         pub path: Path,
         /// State in which the change left the property.
         pub left: PropertyAfterChange,
-        /// The way to set the property back; `None`: it was so before.
+        /// The previous value, for a revert; `None` if the step did not change the property.
         pub before: Option<ValueBeforeChange> = None,
     }
 }
@@ -75,21 +76,22 @@ crate::record! {
 /// State in which a change left a property.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum PropertyAfterChange {
-    /// Desired, since this version.
+    /// The property is set in `desired`, since this version.
     Desired(Version),
-    /// No longer desired, since this version.
+    /// The property is absent from `desired` as of this version.
     Undesired(Version),
-    /// This value in `tags`, which have no versions for each property; `None`: nothing.
+    /// The property has this value in `tags`, which have no per-property versions; `None` if it is absent.
     Tag(Option<Value>),
 }
 
 crate::record! {
-    /// Value that stood where a change set something.
+    /// The value that a change overwrote.
     #[derive(Clone, Debug, PartialEq)]
     pub struct ValueBeforeChange {
-        /// How many keys of the path lead there: a change may have put an object where there was none.
+        /// The length of the path prefix at which `value` was. Shorter than the property's path if the change had to
+        /// create parent objects.
         pub keys: usize,
-        /// The value; `None`: there was nothing.
+        /// The value; `None` if the path did not exist.
         pub value: Option<Value>,
     }
 }
@@ -123,7 +125,8 @@ impl FleetChangeAction {
     }
 }
 
-/// Value that stands where an operation will act, or where the first of its keys leads to nothing that it could go through.
+/// The value that an operation is about to overwrite: the one at its path, or at the first prefix of the path that is
+/// missing or not an object.
 pub(crate) fn before<S: PropertyMetadata>(section: &Section<S>, op: &Op) -> ValueBeforeChange {
     let path = op.path();
     for keys in 1..=path.keys().len() {
@@ -136,8 +139,9 @@ pub(crate) fn before<S: PropertyMetadata>(section: &Section<S>, op: &Op) -> Valu
     ValueBeforeChange { keys: path.keys().len(), value: None }
 }
 
-/// The merge patch that sets back what is still as a change left it; `None`: nothing is. `is_left` says whether the property at a path, which
-/// is the change's, has the same state as all that stands at another one above it.
+/// Builds the merge patch that reverts the properties which are still as the change left them; `None` if there are
+/// none. `is_left` tells whether the node at a path (the property's own or an ancestor's) is still as the change left
+/// it.
 pub(crate) fn undoing<S: PropertyMetadata>(
     section: &Section<S>,
     touched: &[FleetChangedProperty],
@@ -150,7 +154,7 @@ pub(crate) fn undoing<S: PropertyMetadata>(
             continue;
         }
         let whole = Path::from_keys(property.path.keys().iter().take(before.keys).cloned());
-        // Others may have put something beside it into an object that the change made: then it alone goes.
+        // If the change created a parent object and others have written into it since, remove only this property.
         let (at, value) =
             if is_left(section, property, &whole) { (&whole, before.value.clone()) } else { (&property.path, None) };
         let nested = at.keys().iter().rev().fold(value.unwrap_or_default(), |value, key| {
@@ -184,7 +188,7 @@ pub(crate) fn without_skipped(
     }
 }
 
-/// Joins two merge patches, of which the first keeps its nulls.
+/// Merges the patch `other` into `patch`. Nulls stay in the result, and `other` wins conflicts.
 pub(crate) fn combine(patch: &mut Value, other: Value) {
     match (patch, other) {
         (Value::Object(members), Value::Object(others)) => {
@@ -201,7 +205,7 @@ pub(crate) fn combine(patch: &mut Value, other: Value) {
     }
 }
 
-/// Is a property of `desired`, or all that stands above it, still as the change left it?
+/// Is the node of `desired` at `at` (the property or one of its ancestors) still as the change left it?
 pub(crate) fn is_left_in_desired(section: &Section<Versioned>, touched: &FleetChangedProperty, at: &Path) -> bool {
     match (&touched.left, section.node(at)) {
         (PropertyAfterChange::Desired(version), Some(node)) => node.stamp().version == *version,
@@ -210,7 +214,7 @@ pub(crate) fn is_left_in_desired(section: &Section<Versioned>, touched: &FleetCh
     }
 }
 
-/// Whether `tags` still holds at this path what the change left there.
+/// Is the value of `tags` at `at` (the property or one of its ancestors) still as the change left it?
 pub(crate) fn is_left_in_tags<S: PropertyMetadata>(
     section: &Section<S>,
     touched: &FleetChangedProperty,

@@ -1,20 +1,23 @@
-//! The grain: a twin that is active in memory, and its turns, one command at a time.
+//! The grain: a twin that is active in memory, and runs one command (a turn) at a time.
 //!
-//! A grain works ahead of the log. It applies a command to its twin in memory, hands the changed rows to its
-//! [`OwningCell`] and takes the next command at once, on top of what is still in flight; the answer leaves only when the owner
-//! says that the rows are committed. If the owner refuses, everything the grain did since is worthless: the owner throws
-//! the grain away (see the chain rule of the committer) and every waiting caller gets a retryable refusal.
+//! A grain runs ahead of the log. It applies a command to its twin in memory, hands the changed rows to its
+//! [`OwningCell`], and starts the next command at once, on top of the changes still in flight. The answer is sent only
+//! when the owner reports that the rows are committed. If the owner refuses a commit, all later changes of the grain
+//! are invalid: the owner discards the grain (see the committer's chain rule), and every waiting caller gets a
+//! retryable refusal.
 //!
-//! A caller that finds the twin loaded and no command waiting takes the grain's *seat* and carries its command out in place ([`TurnBatch`]): a
-//! batch of reports costs no message, no wake-up and no task switch per twin. Otherwise, where the twin must first be loaded or another
-//! caller has a turn, the command waits as a [`QueuedCommand`] with the owner, whose actor carries out what waits, in its order.
+//! A caller that finds the twin loaded and no command queued locks the grain and runs its command inline
+//! ([`TurnBatch`]), so a batch of reports costs no message, wake-up or task switch per twin. If the twin must first be
+//! loaded or another caller holds the lock, the command is queued with the owner as a [`QueuedCommand`]. The owner's
+//! actor runs the queued commands in order.
+//!
 //! **Invariants**
-//! - One turn at a time: a turn holds the seat until what changed is given to the owner. So the owner gets
-//!   the changes of a twin in the order of its turns.
-//! - No answer and no event leaves before everything it rests on is committed. Answers without changes (reads, duplicates,
-//!   refusals) therefore wait for the changes that were in flight when they were computed.
+//! - One turn at a time: a turn holds the lock until its changes are handed to the owner. So the owner gets a twin's
+//!   changes in the order of its turns.
+//! - No answer or event is sent before all state that it depends on is committed. Answers without changes (reads,
+//!   duplicates, refusals) therefore wait for the changes that were in flight when they were computed.
 //!
-//! That nobody overtakes is the owner's part: it lets nobody take the seat in place while a command waits.
+//! The owner ensures that commands do not overtake each other: it lets no caller run inline while a command is queued.
 
 mod completion;
 mod hook;

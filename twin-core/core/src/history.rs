@@ -1,11 +1,12 @@
 //! A twin's history: the latest changes of `tags` and `desired`, and who made them.
 //!
-//! A step hands the entry for its change to the owner, which appends it to the twin's [`History`] row in the same commit. The row is no part of
-//! the twin in memory, so that activating a twin for a report does not read it.
+//! A step hands the entry for its change to the owner, which appends it to the twin's [`History`] row in the same
+//! commit. The row is not part of the in-memory twin, so activating a twin for a report does not read it.
 //!
-//! In a shared row, queries would also scan the history, and a row for each entry would need an index. A leader of a release without histories
-//! records nothing, so a section's `version` skips numbers. A twin that it deletes leaves a hidden row, until a later twin with that id is changed or
-//! deleted.
+//! The history has one row of its own: if it shared a row with other state, queries would scan it too, and a row per
+//! entry would need an index. A leader running a release without histories records nothing, so a section's `version`
+//! may skip numbers between entries. When such a leader deletes a twin, the history row remains, hidden, until a later
+//! twin with that id is changed or deleted.
 
 mod row;
 mod shorten;
@@ -73,9 +74,9 @@ crate::record! {
         pub at: WallTime,
         /// Author of the change.
         pub by: Author,
-        /// Change of `tags`; `None`: they stayed as they were.
+        /// Change of `tags`; `None` if they did not change.
         pub tags: Option<SectionDiff>,
-        /// Change of `desired`, likewise.
+        /// Change of `desired`; `None` if it did not change.
         pub desired: Option<SectionDiff>,
     }
 }
@@ -88,19 +89,20 @@ crate::record! {
         pub version: Version,
         /// RFC 7396 merge patch that leads from the old section to the new one.
         pub patch: Value,
-        /// Merge patch that leads back: the old values, with null where there was none.
+        /// The inverse merge patch: the old values, with null for properties that did not exist.
         pub before: Value,
-        /// `Some`: both patches lack top-level properties for want of room. Their names, as many as fit.
+        /// Set if top-level properties were omitted from both patches to save space. Holds as many of their names as
+        /// fit.
         pub omitted: Option<Vec<Box<str>>>,
     }
 }
 
-/// An entry on its way from a step into the twin's history.
+/// An entry that a step has produced, to be appended to the twin's history.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NewHistoryEntry {
-    /// Life of the twin that the entry belongs to.
+    /// The twin incarnation that the entry belongs to.
     pub incarnation: Incarnation,
-    /// Whether this step made the twin, so that no stored history need be read.
+    /// Whether this step created the twin, in which case there is no stored history to read.
     pub is_first: bool,
     /// The change.
     pub entry: HistoryEntry,
@@ -128,7 +130,7 @@ impl SectionDiff {
     }
 }
 
-/// The values that `old` has at the places that a merge patch touches, as a merge patch.
+/// The values that `old` has at the paths that a merge patch touches, as a merge patch.
 fn values_under<S: PropertyMetadata>(patch: &Value, old: Option<&SectionTreeObject<S>>) -> Value {
     let members = patch.as_object().into_iter().flatten().map(|(key, new)| {
         let value = match (old.and_then(|old| old.node(std::slice::from_ref(key))), new) {

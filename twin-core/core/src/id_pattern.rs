@@ -38,7 +38,8 @@ impl IdPattern {
         self.0.ends_with("@{site}")
     }
 
-    /// The text before the `*` in one site, and the text after it. `None`: the first is the whole id.
+    /// Substitutes `site`, and returns the text before and after the `*`. Without a `*`, returns the whole id and
+    /// `None`.
     pub fn in_site(&self, site: &str) -> (String, Option<String>) {
         match self.0.split_once('*') {
             Some((before, after)) => (before.replace(SITE, site), Some(after.replace(SITE, site))),
@@ -52,7 +53,8 @@ impl IdPattern {
         id.strip_prefix(&before).is_some_and(|rest| after.map_or(rest.is_empty(), |after| rest.ends_with(&after)))
     }
 
-    /// The other sites for which the id matches too, and whose own id is no shorter: `store-1-2` for `store-1-2-fridge` in `store-1`.
+    /// The other sites for which the id also matches, and whose id is at least as long as `site`'s. For example,
+    /// `store-1-2` is a rival of `store-1` for `store-1-2-fridge`.
     pub fn rival_sites(&self, id: &TwinId, site: &SiteId) -> Vec<SiteId> {
         let is_rival = |other: &SiteId| other != site && other.as_str().len() >= site.as_str().len();
         self.sites_of(id).into_iter().filter(is_rival).collect()
@@ -95,7 +97,7 @@ pub fn selects(pattern: Option<&IdPattern>, id: &TwinId, site: &SiteId) -> bool 
         && pattern.is_none_or(|pattern| pattern.matches(id.as_str(), site.as_str()))
 }
 
-/// An id has no backslash.
+/// Quotes a query string literal. Only quotes need escaping, since an id cannot contain a backslash.
 fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', "\\'"))
 }

@@ -1,4 +1,4 @@
-//! Names of twins, sites and gateways. Constructors validate; nothing else makes one.
+//! Names of twins, sites and gateways. Names can be created only through constructors, which validate them.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -12,7 +12,7 @@ use crate::limits::{
     TWIN_ID_BYTES_MAX,
 };
 
-/// Name of the gateway that a node is for a site's MQTT devices.
+/// The gateway name under which a node serves a site's MQTT devices.
 pub const MQTT_GATEWAY: &str = "mqtt";
 
 /// Why a name is invalid. The message gives the value and the rule that it violates.
@@ -162,7 +162,7 @@ name!(
 );
 
 name!(
-    /// An admin token, for people: in listings and in the audit log. 1-64 characters of `A-Z a-z 0-9 - . _`.
+    /// The name of an admin token, shown in listings and in the audit log. 1-64 characters of `A-Z a-z 0-9 - . _`.
     TokenName,
     "token name",
     TOKEN_NAME_BYTES_MAX,
@@ -171,7 +171,7 @@ name!(
 );
 
 name!(
-    /// A change of many twins, for people. 1-64 characters of `A-Z a-z 0-9 - . _`.
+    /// The user-facing id of a change of many twins. 1-64 characters of `A-Z a-z 0-9 - . _`.
     ChangeId,
     "change id",
     CHANGE_ID_BYTES_MAX,
@@ -189,8 +189,8 @@ name!(
 );
 
 name!(
-    /// A client's name for one change, the same each time that it is sent: 1-64 visible ASCII characters but `"` and `\`, and not
-    /// `.` or `..`.
+    /// A key that a client chooses for one change, and repeats in each retry. 1-64 visible ASCII characters except `"`
+    /// and `\`, and not `.` or `..`.
     IdempotencyKey,
     "idempotency key",
     IDEMPOTENCY_KEY_BYTES_MAX,
@@ -204,7 +204,7 @@ impl SiteId {
         Self("default".into())
     }
 
-    /// Stands in for the name of a site that the recipient may not learn.
+    /// A placeholder for the id of a site that must not be disclosed to the recipient.
     pub(crate) fn undisclosed() -> Self {
         Self("undisclosed".into())
     }
@@ -233,7 +233,7 @@ impl GatewayId {
 }
 
 impl TwinId {
-    /// Has the id the form of a [box's twin](GatewayId::box_twin) in this site? The gateway need not exist.
+    /// Does the id have the form of a [box's twin](GatewayId::box_twin) in this site? The gateway need not exist.
     pub fn is_of_box_in(&self, site: &SiteId) -> bool {
         GatewayId::of_box_twin(self).is_some_and(|gateway| gateway.site == *site)
     }

@@ -1,4 +1,4 @@
-//! JSON text in and out: strict, bounded, and without turning a number into another.
+//! Strict, bounded JSON parsing and serialisation that never silently changes an integer.
 
 mod scan;
 mod text;
@@ -13,7 +13,7 @@ use crate::value::{MEMBER_TWICE, Number, Value, ValueVisitor};
 pub use scan::is_rounded;
 pub use text::JsonText;
 
-/// Why a text is not taken as JSON.
+/// Why a text was refused as JSON.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JsonError {
     /// The input is not UTF-8.
@@ -36,7 +36,7 @@ pub enum JsonError {
         /// Column in bytes, from 1.
         column: usize,
     },
-    /// Nested too deeply to be looked at.
+    /// The input exceeds the nesting limit.
     #[error("{what} nests deeper than {NESTING_MAX} levels at byte {at}")]
     Nesting {
         /// Names the input being parsed.
@@ -44,8 +44,8 @@ pub enum JsonError {
         /// The offset at which the nesting limit is exceeded.
         at: usize,
     },
-    /// An integer beyond +-2^52, which a double (and so JavaScript) cannot hold exactly; or one written with a fraction, which would become
-    /// another.
+    /// An integer beyond +-2^52, the range that is safe in a double and so in JavaScript. Also an integer written with
+    /// a fraction or exponent that a double would round.
     #[error(
         "{what} contains the integer {literal} at {pointer:?}; integers must be within +-2^52 (4503599627370496): send it as a string"
     )]
@@ -57,7 +57,7 @@ pub enum JsonError {
         /// JSON pointer to the integer within the text.
         pointer: String,
     },
-    /// A member comes twice in an object: which one counts is everyone's guess (RFC 8259, section 4).
+    /// An object has a duplicate member name, which is ambiguous (RFC 8259, section 4).
     #[error("{what} has the member {pointer:?} twice: send it once")]
     Duplicate {
         /// Names the input being parsed.
@@ -90,7 +90,7 @@ impl JsonError {
         }
     }
 
-    /// JSON pointer to what is wrong, within the text, where it is a value.
+    /// JSON pointer to the offending value within the text, if the error concerns a value.
     pub fn pointer(&self) -> Option<&str> {
         match self {
             Self::Integer { pointer, .. } | Self::NotFinite { pointer, .. } | Self::Duplicate { pointer, .. } => {
@@ -113,7 +113,7 @@ impl JsonError {
 /// Parses one JSON text; `what` names it in errors. No object may have two members of one name.
 pub fn parse(bytes: &[u8], what: &'static str) -> Result<Value, JsonError> {
     let text = std::str::from_utf8(bytes).map_err(|error| JsonError::Utf8 { what, at: error.valid_up_to() })?;
-    // Before the parser recurses, and without recursion.
+    // Check the nesting iteratively, before the recursive parser runs.
     if let Some(at) = scan::nesting_beyond(text.as_bytes(), NESTING_MAX) {
         return Err(JsonError::Nesting { what, at });
     }
@@ -138,7 +138,7 @@ pub fn parse(bytes: &[u8], what: &'static str) -> Result<Value, JsonError> {
     }
 }
 
-/// Offset of the byte that stands there; both count from 1.
+/// The byte offset of a line and column, both of which count from 1.
 fn offset_of(text: &str, line: usize, column: usize) -> usize {
     let before: usize = text.split_inclusive('\n').take(line.saturating_sub(1)).map(str::len).sum();
     before + column.saturating_sub(1)
@@ -163,7 +163,7 @@ fn write_compact(value: &Value, text: &mut String) {
     }
 }
 
-/// Length of [`to_compact`]'s text in bytes, without making it.
+/// Length of [`to_compact`]'s text in bytes, computed without building the text.
 pub fn compact_len(value: &Value) -> usize {
     match value {
         Value::Null | Value::Bool(true) => 4,
@@ -179,7 +179,7 @@ pub fn compact_len(value: &Value) -> usize {
     }
 }
 
-/// A cheap bound of [`compact_len`]: writing a float only to count its characters costs more than all the rest.
+/// A cheap upper bound of [`compact_len`]. It avoids formatting floats, which would dominate the cost.
 pub fn compact_len_at_most(value: &Value) -> usize {
     match value {
         // A sign, 17 digits, a point, and an exponent of up to 5 characters.
@@ -192,8 +192,8 @@ pub fn compact_len_at_most(value: &Value) -> usize {
     }
 }
 
-/// Size of a section's value as Azure IoT Hub counts it: the keys and texts in UTF-8, 8 bytes a number and 4 a boolean. What JSON adds to
-/// them, quotes, colons and escapes, counts for nothing.
+/// Size of a section's value as Azure IoT Hub counts it: the UTF-8 bytes of keys and strings, 8 bytes per number and 4
+/// per boolean. JSON syntax (quotes, colons and escapes) is not counted.
 pub fn hub_len(value: &Value) -> usize {
     match value {
         Value::Null => 0,
@@ -294,7 +294,7 @@ mod tests {
         }
         assert_eq!(parse(b"4503599627370496", "x").unwrap(), Value::from(1i64 << 52));
         assert_eq!(parse(b"-4503599627370496", "x").unwrap(), Value::from(-(1i64 << 52)));
-        // A fraction of nothing does not make a measurement of it.
+        // An integer written with a zero fraction or an exponent is still an integer, and must not be rounded.
         for literal in
             ["89491000001234567893.0", "-9007199254740993.0", "8.9491000001234567893e19", "1234567890123456789.00e1"]
         {
@@ -308,7 +308,7 @@ mod tests {
     #[test]
     fn a_large_float_is_fine_and_one_beyond_a_double_is_not() {
         assert_eq!(parse(b"1e300", "x").unwrap(), Value::from(1e300));
-        // What is shown of a twin can be sent back.
+        // A float as a twin renders it must be accepted when it is sent back.
         for float in [9_007_199_254_740_992.0, 1.234_567_890_123_456_8e17, -4_503_599_627_370_497.0, 1e23, 1e15 / 3.0] {
             for shown in [to_compact(&Value::from(float)), format!("{float:.3}")] {
                 assert!(parse(shown.as_bytes(), "x").is_ok(), "{shown}");

@@ -1,11 +1,12 @@
-//! Keeps a change of many twins from overwriting what was written after it started.
+//! Keeps a change of many twins from overwriting properties that were written after it started.
 //!
-//! Each change gets a rising [`ChangeOrder`] when it starts. While any change is open, a twin records each written property with the order of
-//! the latest started change, even if the value was already there. A change's own writes are recorded with its own order, so that they yield
-//! to newer changes. A change then skips the properties that are recorded with its order or a higher one.
+//! Each change gets an increasing [`ChangeOrder`] when it starts. While any change is open, a twin records each written
+//! property with the order of the latest started change, even if the write did not alter the value. A change's own
+//! writes are recorded with its own order, so that they yield to newer changes. A change then skips the properties that
+//! are recorded with its order or a higher one.
 //!
-//! The order is a counter, because a clock that is set back would let an old wave overwrite a correction. Under a leader of a release without this
-//! record, a later wave overwrites newer writes.
+//! The order is a counter, because a clock that is set back would let an old wave overwrite a correction. Under a
+//! leader running a release without this record, a later wave overwrites newer writes.
 
 use serde::{Deserialize, Serialize};
 
@@ -30,7 +31,8 @@ impl OpenChanges {
     /// No change has ever started.
     pub const NONE: Self = Self { oldest: None, latest: ChangeOrder::new(0) };
 
-    /// Can a write with this order still hold back a change? An order above `latest` was recorded by a leader that knew more.
+    /// Can a write recorded with this order still make a change skip a property? An order above `latest` was recorded
+    /// by a leader with a newer view of the changes, so it counts too.
     fn is_concerned_by(self, order: ChangeOrder) -> bool {
         order > self.latest || self.oldest.is_some_and(|oldest| oldest <= order)
     }
@@ -47,11 +49,11 @@ struct LaterWrite {
     order: ChangeOrder,
 }
 
-/// The time of a write, among the starts of changes.
+/// The position of a write relative to the starts of changes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WriteOrder {
     pub(crate) open: OpenChanges,
-    /// The order of the change that writes; `None`: somebody else does.
+    /// The order of the change that makes the write; `None` for any other writer.
     pub(crate) change: Option<ChangeOrder>,
 }
 
@@ -62,7 +64,8 @@ impl WriteOrder {
         self.change.map_or(Some(self.open.latest), |own| (oldest < own).then_some(own))
     }
 
-    /// The properties that these operations name, as far as they must be recorded. A replacement names its leaves.
+    /// The paths that these operations write, or none if the write need not be recorded. A replacement counts as
+    /// writing its leaves.
     pub(crate) fn paths(self, ops: &[Op]) -> Vec<Path> {
         if self.recorded().is_none() {
             return Vec::new();
@@ -76,7 +79,8 @@ impl WriteOrder {
 }
 
 impl LaterWrites {
-    /// Records written properties, and forgets records that concern no change any more. Returns whether anything changed.
+    /// Records written properties, and drops records that no longer affect any change. Returns whether anything
+    /// changed.
     pub(crate) fn record(&mut self, kind: SectionKind, paths: Vec<Path>, write: WriteOrder) -> bool {
         if self.0.is_empty() && paths.is_empty() {
             return false;
@@ -88,7 +92,7 @@ impl LaterWrites {
             self.0.extend(paths.into_iter().map(|path| LaterWrite { is_tag, path, order }));
         }
         let bytes = |record: &LaterWrite| 16 + record.path.keys().iter().map(|key| key.len() + 1).sum::<usize>();
-        // Beyond the bound, whole top-level properties count as written, and then whole sections.
+        // If the records exceed the limit, coarsen them to top-level properties, and then to whole sections.
         for depth in [usize::MAX, 1, 0] {
             for record in self.0.iter_mut().filter(|record| record.path.keys().len() > depth) {
                 record.path = Path::from_keys(record.path.keys()[..depth].iter().cloned());

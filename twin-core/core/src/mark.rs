@@ -1,8 +1,9 @@
-//! A twin's high-water mark for each gateway: the stay that it accepts, and the highest numbers taken from that stay.
+//! A twin's high-water mark for each gateway: the stay that the twin accepts, and the highest sequence numbers applied
+//! from that stay.
 //!
-//! **Invariant:** a number takes effect at most once, and none is skipped unless the gateway itself declared it lost.
-//! A message that is not next after the mark is a duplicate (all of it seen), or a gap (resend from the next), or
-//! belongs to a stay that is not this one.
+//! **Invariant:** a sequence number takes effect at most once, and none is skipped unless the gateway itself declared
+//! it lost. A message that does not directly follow the mark is a duplicate (all of its numbers were seen), follows a
+//! gap (the gateway must resend), or belongs to another stay.
 
 mod marks;
 
@@ -21,23 +22,26 @@ crate::record! {
         pub gateway: GatewayId,
         /// The outbox that `stay` was opened on.
         pub outbox: OutboxId,
-        /// The last stay that attached; boot 0: none ever did.
+        /// The last stay that attached. Its boot is 0 if none ever did.
         pub stay: Stay,
         /// The attachment number of that stay; 0: none.
         pub attachment: AttachmentNo,
-        /// Twin-state messages of the stay seen up to here.
+        /// The highest sequence number seen among the stay's twin-state messages.
         pub state: Seq,
-        /// Alarms of the stay seen up to here.
+        /// The highest sequence number seen among the stay's alarms.
         pub alarm: Seq = Seq::default(),
         /// The outbox that numbers the gateway's events.
         pub event_outbox: OutboxId = OutboxId([0; 16]),
         /// The boot that numbers the gateway's events.
         pub event_boot: Boot = Boot::default(),
-        /// Events of that boot seen up to here; `None`: the twin may have forgotten, the next event shows.
+        /// The highest event number seen in `event_boot`. `None` if the twin may have lost its record; the next event
+        /// then sets it.
         pub events: Option<Seq> = Some(Seq::default()),
-        /// The twin was restored from a backup, and no event of this gateway came since: those before the next one may be lost.
+        /// The twin was restored from a backup, and this gateway has sent no new event since. The next event may follow
+        /// a gap.
         pub recovered: bool = false,
-        /// In the mark of the hot row: when the device was last heard, unless that is when `reported` last changed. Zero: never.
+        /// When the device was last heard (zero: never), or `None` if that equals the time of the last change of
+        /// `reported`. Used only in the hot row's mark.
         pub heard_at: Option<WallTime> = None,
     }
 }
@@ -45,18 +49,18 @@ crate::record! {
 /// The position of a range of numbers relative to the mark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SequencePosition {
-    /// Next: apply it, the mark moves to its end.
+    /// The message is next: apply it, and move the mark to its last number.
     Next,
-    /// All of the message was seen before.
+    /// All of the message's numbers were seen before.
     Duplicate,
     /// Numbers are missing before the message.
     Gap {
-        /// Resend from here.
+        /// The first missing number, from which the gateway must resend.
         next: Seq,
     },
 }
 
-/// Places `first..=last` against the mark `seen`.
+/// Classifies the range `first..=last` relative to `seen`, the highest number seen so far.
 pub fn place(seen: Seq, first: Seq, last: Seq) -> SequencePosition {
     if last <= seen {
         SequencePosition::Duplicate
@@ -67,7 +71,7 @@ pub fn place(seen: Seq, first: Seq, last: Seq) -> SequencePosition {
     }
 }
 
-/// A range is 1 or above and not backwards.
+/// Checks that a range of sequence numbers is ascending, starts at 1 or above, and ends below `u64::MAX`.
 pub fn check_range(first: Seq, last: Seq) -> Result<(), Refusal> {
     if first.get() == 0 || last < first || last.get() == u64::MAX {
         return Err(Refusal::Invalid {
@@ -80,7 +84,7 @@ pub fn check_range(first: Seq, last: Seq) -> Result<(), Refusal> {
 }
 
 impl HighWaterMark {
-    /// A gateway that attached its first stay, or that the twin hears an event from.
+    /// Creates the mark for a gateway that attaches its first stay or sends its first event.
     pub(crate) fn new(gateway: GatewayId, outbox: OutboxId, events: Option<Seq>) -> Self {
         Self {
             gateway,
@@ -109,7 +113,8 @@ impl HighWaterMark {
         }
     }
 
-    /// Takes over a new stay under a new number. Its numbers begin anew; events go on, they belong to no stay.
+    /// Starts a new stay under a new attachment number. State and alarm numbers restart. Event numbers continue, since
+    /// events belong to no stay.
     pub(crate) fn begin(&mut self, sender: &MessageSender, attachment: AttachmentNo) {
         self.outbox = sender.outbox;
         self.stay = sender.stay;
@@ -118,16 +123,16 @@ impl HighWaterMark {
         self.alarm = Seq::default();
     }
 
-    /// Takes the number of an event. `Ok(false)`: seen before.
+    /// Records an event's sequence number. Returns `Ok(false)` for a duplicate.
     ///
-    /// After a recovery the first that was not seen is taken, whatever its number: those between were taken by the older lineage and are
-    /// lost with it. What the gateway holds has no gap, so there is one such place at most.
+    /// After a recovery, the first unseen event is accepted whatever its number: the older lineage accepted the events
+    /// in between, and they were lost with it. The gateway's outbox has no gaps, so this happens at most once.
     pub(crate) fn take_event(&mut self, outbox: OutboxId, boot: Boot, seq: Seq) -> Result<bool, Refusal> {
         let same = self.event_outbox == outbox && self.event_boot == boot;
         if self.event_outbox == outbox && boot < self.event_boot {
             return Err(Refusal::Superseded);
         }
-        // A boot or an outbox not heard of before numbers from 1, except where the twin may have forgotten it.
+        // A new boot or outbox numbers its events from 1. If the twin may have lost its record, any number is accepted.
         let fresh = if self.events.is_none() { None } else { Some(Seq::default()) };
         let Some(seen) = (if same { self.events } else { fresh }) else {
             (self.event_outbox, self.event_boot, self.events) = (outbox, boot, Some(seq));
@@ -150,8 +155,8 @@ impl HighWaterMark {
 pub enum StayRelation {
     /// The stay is the one that the mark records.
     Marked,
-    /// The stay came before the mark's and is superseded for good.
+    /// The stay is older than the mark's, and is permanently superseded.
     Older,
-    /// The stay has not attached yet, or its mark was forgotten.
+    /// The stay has not attached yet, or its mark was evicted.
     Unknown,
 }

@@ -51,7 +51,7 @@ pub fn apply_op(target: &mut Value, op: Op) {
     }
 }
 
-/// Applies path operations to a plain value, in order: what a gateway does with a delta.
+/// Applies path operations to a plain value in order, as a gateway does with a delta.
 pub fn apply_ops(target: &mut Value, ops: impl IntoIterator<Item = Op>) {
     for op in ops {
         apply_op(target, op);
@@ -76,9 +76,10 @@ fn make_way<'a>(target: &'a mut Value, keys: &[Box<str>]) -> &'a mut Value {
     at
 }
 
-/// The path operations of a merge patch of a whole section, without knowing what stands: a leaf is set, a null removes,
-/// an object that sets nothing still makes an object. `$version` and `$metadata` at its root are ignored. A patch that
-/// is no object becomes a replacement of the root, which the document rules refuse.
+/// Translates a merge patch of a whole section to path operations, independently of the section's current value. A leaf
+/// becomes a set, a null becomes a remove, and an object that sets nothing still creates an object. `$version` and
+/// `$metadata` at the root are ignored. A patch that is not an object becomes a replacement of the root, which the
+/// document rules refuse.
 pub fn ops_of_patch(patch: Value) -> Vec<Op> {
     ops_of_patch_at(&Path::root(), patch)
 }
@@ -104,7 +105,7 @@ pub(crate) fn ops_of_patch_at(at: &Path, patch: Value) -> Vec<Op> {
     ops
 }
 
-/// Whether something was set at or below the path.
+/// Appends the operations for `change` at `path`. Returns whether any of them sets a value.
 fn walk(path: Path, change: Value, ops: &mut Vec<Op>) -> bool {
     match change {
         Value::Null => {
@@ -118,7 +119,7 @@ fn walk(path: Path, change: Value, ops: &mut Vec<Op>) -> bool {
                 sets |= walk(path.child(&key), change, ops);
             }
             if !sets {
-                // RFC 7396: {"a": {"b": null}} makes an object of `a` even where a scalar stood.
+                // RFC 7396: {"a": {"b": null}} turns `a` into an object even if it was a scalar.
                 ops.insert(here, Op::Set { path, value: Value::empty_object() });
             }
             true
@@ -130,7 +131,8 @@ fn walk(path: Path, change: Value, ops: &mut Vec<Op>) -> bool {
     }
 }
 
-/// Drops `$version` and `$metadata`, which a body may carry because it was read before.
+/// Drops `$version` and `$metadata`, which a request body may contain if the client sends back a document that it has
+/// read.
 pub fn strip_reserved(members: &mut Members) {
     members.remove(VERSION_KEY);
     members.remove(METADATA_KEY);

@@ -1,20 +1,20 @@
-//! Reading MessagePack where it lies, without building anything: what a report passes on its way need not become a tree.
+//! A zero-copy MessagePack reader, so that reports can be checked and applied without building a tree.
 //!
-//! Nothing here allocates or recurses. What cannot be read is [`MalformedMsgpack`], never a panic.
+//! Nothing here allocates or recurses. Unreadable input gives a [`MalformedMsgpack`], never a panic.
 
-/// Bytes that are no MessagePack of ours.
+/// Why bytes could not be read as the expected MessagePack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MalformedMsgpack {
     /// The bytes end inside a value.
     #[error("the MessagePack data is truncated")]
     Truncated,
-    /// Extension types have no meaning here.
+    /// An extension type or a reserved marker, neither of which is supported.
     #[error("cannot decode a frame or a stored twin: unsupported MessagePack marker {0:#04x}")]
     Marker(u8),
     /// Another kind of value was expected.
     #[error("{0} was expected")]
     Expected(&'static str),
-    /// Beyond what a twin's numbers hold.
+    /// An integer that does not fit into an `i64`.
     #[error("integer {0} is beyond +-2^52, the supported range")]
     Integer(u64),
 }
@@ -32,22 +32,23 @@ pub enum MsgpackToken<'a> {
     Float(f64),
     /// A string; not checked for being UTF-8.
     Text(&'a [u8]),
-    /// Bytes: ids, never a document's value.
+    /// Binary data, such as an id. Never a value of a document.
     Binary(&'a [u8]),
-    /// An array of so many elements, which follow.
+    /// The header of an array with this many elements, which follow.
     Array(usize),
-    /// A map of so many pairs, which follow.
+    /// The header of a map with this many pairs, which follow.
     Map(usize),
 }
 
-/// A place in some bytes. Copied to look ahead.
+/// A cursor over MessagePack bytes. Copy it to look ahead.
 #[derive(Clone, Copy, Debug)]
 pub struct MsgpackReader<'a> {
     bytes: &'a [u8],
     at: usize,
 }
 
-/// Bytes of a scalar by its marker; 0 where the marker does not say. A table, since a branch on the types of a document's values is mispredicted.
+/// The encoded length of a scalar, indexed by its marker; 0 if the marker alone does not determine it. A lookup table
+/// avoids branching on value types, which the CPU mispredicts.
 const SCALAR_BYTES: [u8; 256] = {
     let mut table = [0; 256];
     let mut marker = 0;
@@ -87,7 +88,7 @@ impl<'a> MsgpackReader<'a> {
         self.at == self.bytes.len()
     }
 
-    /// Passes these very bytes, if they come next.
+    /// Consumes `bytes` if the input continues with exactly these. Returns whether it did.
     #[inline]
     pub fn pass(&mut self, bytes: &[u8]) -> bool {
         let comes_next = self.bytes[self.at..].starts_with(bytes);
@@ -120,7 +121,7 @@ impl<'a> MsgpackReader<'a> {
         usize::try_from(self.uint::<N>()?).map_err(|_| MalformedMsgpack::Truncated)
     }
 
-    /// The next step.
+    /// Reads the next token.
     pub fn next_item(&mut self) -> Result<MsgpackToken<'a>, MalformedMsgpack> {
         let marker = *self.bytes.get(self.at).ok_or(MalformedMsgpack::Truncated)?;
         self.at += 1;
@@ -160,7 +161,8 @@ impl<'a> MsgpackReader<'a> {
         })
     }
 
-    /// The marker that comes next, passed if `known` says so: most of what is read is one byte, or a short text.
+    /// Consumes and returns the next marker if `known` accepts it. This is the fast path for one-byte tokens and short
+    /// strings.
     #[inline]
     fn short(&mut self, known: impl Fn(u8) -> bool) -> Option<u8> {
         let marker = self.bytes.get(self.at).copied().filter(|marker| known(*marker))?;
@@ -168,7 +170,7 @@ impl<'a> MsgpackReader<'a> {
         Some(marker)
     }
 
-    /// The elements of the array that comes next.
+    /// Reads an array header, and returns the number of elements.
     #[inline]
     pub fn array(&mut self) -> Result<usize, MalformedMsgpack> {
         if let Some(marker) = self.short(|marker| marker & 0xf0 == 0x90) {
@@ -180,7 +182,7 @@ impl<'a> MsgpackReader<'a> {
         }
     }
 
-    /// The pairs of the map that comes next.
+    /// Reads a map header, and returns the number of pairs.
     #[inline]
     pub fn map(&mut self) -> Result<usize, MalformedMsgpack> {
         if let Some(marker) = self.short(|marker| marker & 0xf0 == 0x80) {
@@ -192,7 +194,7 @@ impl<'a> MsgpackReader<'a> {
         }
     }
 
-    /// The text that comes next.
+    /// Reads a string, without checking that it is UTF-8.
     #[inline]
     pub fn text(&mut self) -> Result<&'a [u8], MalformedMsgpack> {
         if let Some(marker) = self.short(|marker| marker & 0xe0 == 0xa0) {
@@ -204,7 +206,7 @@ impl<'a> MsgpackReader<'a> {
         }
     }
 
-    /// The integer that comes next.
+    /// Reads a signed integer.
     #[inline]
     pub fn integer(&mut self) -> Result<i64, MalformedMsgpack> {
         match self.bytes[self.at..] {
@@ -228,7 +230,7 @@ impl<'a> MsgpackReader<'a> {
         }
     }
 
-    /// The number from 0 up that comes next; the full range of 64 bits.
+    /// Reads a non-negative integer, in the full range of `u64`.
     #[inline]
     pub fn unsigned(&mut self) -> Result<u64, MalformedMsgpack> {
         if let Some(marker) = self.short(|marker| marker < 0x80) {
@@ -244,7 +246,7 @@ impl<'a> MsgpackReader<'a> {
         }
     }
 
-    /// The truth value that comes next.
+    /// Reads a boolean.
     pub fn bool(&mut self) -> Result<bool, MalformedMsgpack> {
         match self.next_item()? {
             MsgpackToken::Bool(bool) => Ok(bool),
@@ -252,7 +254,7 @@ impl<'a> MsgpackReader<'a> {
         }
     }
 
-    /// Bytes of the scalar at an offset, where its first bytes show it: nearly always.
+    /// The encoded length of the scalar at an offset, if its first two bytes determine it, as they nearly always do.
     #[inline]
     fn scalar_bytes(&self, at: usize) -> Option<usize> {
         let marker = *self.bytes.get(at)?;
@@ -263,7 +265,8 @@ impl<'a> MsgpackReader<'a> {
         }
     }
 
-    /// Bytes of the array of two scalars that comes next, if one does: a stored leaf with its stamp.
+    /// The encoded length of the next value, if it is an array of two scalars. That is how a leaf is stored with its
+    /// stamp.
     #[inline]
     fn pair_bytes(&self) -> Option<usize> {
         self.bytes.get(self.at).filter(|marker| **marker == 0x92)?;
@@ -271,7 +274,7 @@ impl<'a> MsgpackReader<'a> {
         Some(first + self.scalar_bytes(self.at + first)?)
     }
 
-    /// Passes one value with all inside it, and returns its bytes.
+    /// Consumes one value, including everything nested in it, and returns its bytes.
     #[inline]
     pub fn raw(&mut self) -> Result<&'a [u8], MalformedMsgpack> {
         match self.scalar_bytes(self.at).or_else(|| self.pair_bytes()) {
@@ -296,7 +299,7 @@ impl<'a> MsgpackReader<'a> {
                 Err(error) => return Err(error),
             };
             left = left.checked_add(inside).ok_or(MalformedMsgpack::Truncated)?;
-            // Each element takes a byte at least: a claim beyond that is refused before it is walked.
+            // Each element takes at least one byte, so a larger declared length is refused without walking it.
             if left > self.bytes.len() - self.at {
                 return Err(MalformedMsgpack::Truncated);
             }

@@ -1,4 +1,4 @@
-//! Numbers that order things. Each is its own type, so that none can stand in for another.
+//! Versions, counters and times. Each has its own type, so that they cannot be mixed up.
 
 use std::fmt;
 use std::time::Duration;
@@ -71,12 +71,12 @@ number!(
     u64
 );
 number!(
-    /// Number of an alarm, rising by one with each alarm that the twin takes.
+    /// Number of an alarm, which increases by one with each alarm that the twin records.
     AlarmNo,
     u64
 );
 number!(
-    /// Everything of a twin id that is created again starts above its home slot's floor.
+    /// The floor of a twin's home slot. All counters of a recreated twin start above it.
     Floor,
     u64
 );
@@ -86,7 +86,8 @@ number!(
     u64
 );
 number!(
-    /// A Raft group that stores the twins of some sites. Group 0 is the directory.
+    /// The id of a cell: a Raft group that stores the twins of some sites. The first cell is 1; 0 is the id of the
+    /// former separate directory group.
     CellId,
     u32
 );
@@ -102,7 +103,7 @@ impl WallTime {
         Self::new(self.get().saturating_add(i64::try_from(by.as_millis()).unwrap_or(i64::MAX)))
     }
 
-    /// The time so many milliseconds earlier, but not before 1970.
+    /// Subtracts milliseconds, saturating at 1970.
     #[must_use]
     pub fn minus_ms(self, ms: u64) -> Self {
         Self::new(self.get().saturating_sub_unsigned(ms).max(0))
@@ -122,7 +123,7 @@ pub struct Stay {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OutboxId(pub [u8; 16]);
 
-// As bytes, not as an array of integers: two stand in every mark of a hot row.
+// Serialized as binary rather than as an array of integers, to save space: every mark in a hot row has two.
 impl Serialize for OutboxId {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_bytes(&self.0)
@@ -151,25 +152,28 @@ impl fmt::Debug for OutboxId {
     }
 }
 
-/// Orders all owners of a twin: site epoch, then lineage, then Raft term. Receivers refuse lower.
+/// Orders all owners of a twin: by site epoch, then lineage, then Raft term. Receivers refuse an owner with a lower
+/// order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct OwnerOrder {
-    /// Rises with each move of the site.
+    /// Increases with each move of the site.
     pub site_epoch: u64,
-    /// Rises with each operator's recovery.
+    /// Increases with each recovery by an operator.
     pub lineage: u64,
     /// Raft term of the cell's leader.
     pub term: u64,
 }
 
-/// The monotonic clock of one process, named by what only this process was: the leader of a group in one term.
+/// Identifies the monotonic clock of one process, by a role that only this process has had: leader of one Raft group in
+/// one term.
 ///
-/// **Invariant:** all three are needed. Groups count their terms each for itself, and a recovered group begins anew.
+/// **Invariant:** all three fields are needed. Each group counts its own terms, and a recovered group restarts the
+/// count.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnerClock {
     /// The Raft group.
     pub cell: CellId,
-    /// The group's life, which rises with each operator's recovery.
+    /// The group's lineage, which increases with each recovery by an operator.
     pub lineage: u64,
     /// The term.
     pub term: u64,

@@ -1,23 +1,29 @@
 //! Changes with an idempotency key, which take effect once however often they are sent.
 //!
-//! The twin remembers the key, a fingerprint of the request and the outcome in the row of its head, in the same entry as the
-//! change: whatever survives, both do. A repeat is answered from there and is a read: it waits for what it rests on like any other.
-//! What was refused is not remembered, since it had no effect; it is looked at anew.
+//! The twin stores the key, a fingerprint of the request and the outcome in its head row, in the same log entry as the
+//! change, so both survive a failure or neither does. A retry is answered from that record. It is a read, and like any
+//! read waits for the in-flight changes that it depends on. A refused request had no effect and is not recorded, so its
+//! retry is evaluated again.
 //!
-//! **How long.** A twin remembers [`IDEMPOTENCY_KEYS_MAX`](crate::limits::IDEMPOTENCY_KEYS_MAX) keys of changes and as many of method
-//! calls. Where another of its kind needs the room the oldest goes, but only once it was remembered for [`IDEMPOTENCY_KEPT_MIN`](crate::limits::IDEMPOTENCY_KEPT_MIN); before that the new
-//! change is refused with a time to come again. No wall clock is asked: a record says which owner made it and when by that owner's
-//! monotonic clock. The same owner subtracts; another one knows only that the record is older than its own rule, and counts from
-//! there. So a restart or a move makes a key live longer and never shorter; and grains, which come and go, have no part in it (an age
-//! counted by the grain would begin anew with each activation, and a client that comes back only at that time would find
-//! every key young again, for ever).
+//! **Retention.** A twin stores [`IDEMPOTENCY_KEYS_MAX`](crate::limits::IDEMPOTENCY_KEYS_MAX) keys of changes, and as
+//! many of method calls. A new key evicts the oldest of its kind, but only if that has been stored for
+//! [`IDEMPOTENCY_KEPT_MIN`](crate::limits::IDEMPOTENCY_KEPT_MIN). Until then the new request is refused with a retry
+//! delay.
 //!
-//! **Method calls** are remembered when they are opened, which is before they are sent, with their number, and again with the device's
-//! answer when they are closed: a repeat gets what is known and is never a second call. A call that reached no device frees its key.
+//! Ages do not use the wall clock. A record names the owner that created it, and the time by that owner's monotonic
+//! clock. The same owner can subtract. Another owner knows only that the record predates its own ownership, and counts
+//! from the start of that. So a restart or a move can extend a key's retention, but never shorten it. The grain does
+//! not count the age: its count would restart with each activation, so a client whose retry activates the grain would
+//! never see a key expire.
 //!
-//! **Lives.** The records belong to a life of the id and end with it: no tombstone keeps them. A repeat that meets a later life is a
-//! change of that life, and a repeated PUT that meets none makes one. A client that must not let that happen adds `If-Match`, whose etags
-//! never come again; a delete takes no key for the same reason, as it would have to be remembered by what it deletes.
+//! **Method calls** are recorded with their number when they are opened, before they are sent. The device's answer is
+//! added when they are closed. A retry gets what is recorded, and never causes a second call. A call that reached no
+//! device frees its key.
+//!
+//! **Incarnations.** The records belong to one incarnation of the twin, and are deleted with it; no tombstone keeps
+//! them. A retry that finds a later incarnation changes that one, and a retried PUT that finds no twin creates one. A
+//! client can prevent this with `If-Match`, since etags are never reused. A delete takes no key for the same reason:
+//! the key would have to be stored in the twin that it deletes.
 
 use std::time::Duration;
 
@@ -32,18 +38,19 @@ use crate::payload::Payload;
 use crate::record;
 use crate::value::Value;
 
-/// 128 bits of a hash of the request: of what it is to do, and under which condition.
+/// A 128-bit hash of a request: of its operation and its precondition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RequestFingerprint(pub u64, pub u64);
 
-/// A change with a key.
+/// A change with an idempotency key.
 #[derive(Clone, Debug, PartialEq)]
 pub struct IdempotentChange {
     /// The key.
     pub key: IdempotencyKey,
     /// Fingerprint of the change.
     pub fingerprint: RequestFingerprint,
-    /// [`TwinCommand::Put`], [`TwinCommand::Steer`], [`TwinCommand::SteerBriefly`] or [`TwinCommand::CallMethod`].
+    /// [`TwinCommand::Put`], [`TwinCommand::PutBriefly`], [`TwinCommand::Steer`], [`TwinCommand::SteerBriefly`] or
+    /// [`TwinCommand::CallMethod`].
     pub change: TwinCommand,
 }
 
@@ -60,30 +67,30 @@ pub struct IdempotentOutcome {
     pub steering_etag: String,
 }
 
-/// The answer, the same each time but for what the twin is by now.
+/// The answer to an idempotent change. Retries get the same `outcome`, but the current `document`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct IdempotentAnswer {
     /// The change was carried out earlier, and this request had no effect.
     pub replayed: bool,
     /// The outcome of the change.
     pub outcome: IdempotentOutcome,
-    /// The twin as it is now; not for a [`TwinCommand::SteerBriefly`].
+    /// The twin's current document; `None` for a [`TwinCommand::PutBriefly`] or [`TwinCommand::SteerBriefly`].
     pub document: Option<Box<TwinDocument>>,
 }
 
 /// A reading of the owner's clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OwnerTime {
-    /// The owner whose clock these times are of.
+    /// The owner whose clock gives `begun` and `now`.
     pub owner: OwnerClock,
-    /// The time since which nobody else owns the twin, by the owner's clock.
+    /// The time at which this owner's exclusive ownership of the twin began, by its clock.
     pub begun: Duration,
     /// The current time, by the owner's clock.
     pub now: Duration,
 }
 
 impl OwnerTime {
-    /// The minimum age of a record that an owner made at `made_at_ms` of its clock.
+    /// A lower bound on the age of a record that `owner` created at `made_at_ms` by its own clock.
     pub(crate) fn age_of(self, owner: OwnerClock, made_at_ms: u64) -> Duration {
         let since = if owner == self.owner { Duration::from_millis(made_at_ms) } else { self.begun };
         self.now.saturating_sub(since)
@@ -94,31 +101,32 @@ impl OwnerTime {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(from = "StoredAnswer", into = "StoredAnswer")]
 pub struct CallAnswer {
-    /// The device's own, mostly HTTP-like.
+    /// The status code that the device chose, usually HTTP-like.
     pub status: i32,
     /// Payload of the answer.
     pub payload: Payload,
-    /// The payload was larger than what is kept, and is null here.
+    /// The payload was too large to store, and is null here.
     pub is_cut: bool,
 }
 
 record! {
-    /// A [`CallAnswer`] in a row.
+    /// The stored form of a [`CallAnswer`].
     #[derive(Clone, Debug, PartialEq)]
     struct StoredAnswer {
-        /// The status for earlier releases, which know no others: [`STATUS_UNKNOWN`] in place of one that does not fit.
+        /// The status as earlier releases read it, which support only `u16`. [`STATUS_UNKNOWN`] if the real status does
+        /// not fit.
         status: u16,
-        /// The payload; null where no value stands for it.
+        /// The payload; null if it cannot be represented as a `Value`.
         payload: Value,
         is_cut: bool = false,
         /// The true status, where it differs from `status`.
         signed_status: Option<i32> = None,
-        /// The payload as the device wrote it, where its value would be written otherwise.
+        /// The payload's text as the device wrote it, if serialising `payload` would give different text.
         text: Option<String> = None,
     }
 }
 
-/// Status that an earlier release shows of an answer whose status it cannot read.
+/// The status that an earlier release shows for an answer whose real status does not fit into `u16`.
 const STATUS_UNKNOWN: u16 = 500;
 
 impl From<CallAnswer> for StoredAnswer {
@@ -145,7 +153,7 @@ impl From<StoredAnswer> for CallAnswer {
 }
 
 record! {
-    /// A method call that had a key.
+    /// A method call that had an idempotency key.
     #[derive(Clone, Debug, PartialEq)]
     pub struct IdempotentCall {
         /// The call's number.
@@ -156,7 +164,7 @@ record! {
 }
 
 record! {
-    /// A change that had a key, as it is remembered.
+    /// The stored record of a request with an idempotency key.
     #[derive(Clone, Debug, PartialEq)]
     pub struct KeyRecord {
         /// The key.
@@ -171,9 +179,9 @@ record! {
         pub tags_version: Version,
         /// Version of `desired` after the change.
         pub desired_version: Version,
-        /// Owner whose clock says when the record was made. Up to release 0.1 cell and lineage are always 1.
+        /// The owner whose clock gives `made_at_ms`. Up to release 0.1, cell and lineage are always 1.
         pub owner: OwnerClock,
-        /// Time at which the record was made, in milliseconds.
+        /// Time at which the record was created, in milliseconds of the owner's monotonic clock.
         pub made_at_ms: u64,
         /// The method call, if the key was used for one.
         pub call: Option<IdempotentCall> = None,
@@ -181,7 +189,7 @@ record! {
 }
 
 impl KeyRecord {
-    /// The minimum age of the record.
+    /// A lower bound on the record's age.
     pub(crate) fn age(&self, time: OwnerTime) -> Duration {
         time.age_of(self.owner, self.made_at_ms)
     }
@@ -200,7 +208,7 @@ mod tests {
     use crate::rows::{RowKind, decode, encode};
 
     record! {
-        /// As releases before signed statuses read and write it.
+        /// `StoredAnswer` as releases without signed statuses read and write it.
         #[derive(Debug, PartialEq)]
         struct Before { status: u16, payload: Value, is_cut: bool = false }
     }

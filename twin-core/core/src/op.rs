@@ -1,5 +1,5 @@
-//! Path operations: what reports, deltas and log entries carry. Unlike RFC 7396 merge patches they compose:
-//! applying two lists one after the other is applying their concatenation.
+//! Path operations, the form in which reports, deltas and log entries carry changes. Unlike RFC 7396 merge patches they
+//! compose: applying two lists in sequence equals applying their concatenation.
 
 use serde::{Deserialize, Serialize};
 

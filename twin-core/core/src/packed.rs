@@ -39,7 +39,7 @@ impl<T: Serialize + DeserializeOwned> Packed<T> {
 }
 
 impl Packed<Tags> {
-    /// The version of the tags, without decoding them: automation asks in every turn.
+    /// The version of the tags, read without decoding them, since automation needs it in every turn.
     pub fn version(&self) -> Version {
         let packed = self.bytes.as_deref().and_then(|bytes| {
             let mut reader = MsgpackReader::new(bytes);

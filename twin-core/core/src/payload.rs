@@ -1,6 +1,7 @@
-//! Payloads of events and method calls, which pass between devices and back offices and are no part of a twin.
+//! Payloads of events and method calls, which pass between devices and back offices and are not part of a twin.
 //!
-//! Under a release without verbatim payloads, an event's payload that no twin could hold, such as one with a duplicate member, becomes a string.
+//! Under a release without verbatim payloads, an event's payload that cannot be represented as a `Value`, such as one
+//! with a duplicate member, becomes a string.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 
@@ -9,13 +10,13 @@ use crate::refusal::Refusal;
 use crate::rules::check_payload_within;
 use crate::value::Value;
 
-/// A payload. In frames and rows it stands as a [`Value`].
+/// A payload. In frames and rows it is serialized as a [`Value`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub enum Payload {
-    /// No payload was given. A program that does not know this case takes it for `null`.
+    /// No payload was given. A program that does not know this case treats it as `null`.
     #[default]
     Empty,
-    /// A parsed value, as programs of gateways have it.
+    /// A parsed value, as gateway programs use it.
     Value(Value),
     /// JSON text as its author wrote it.
     Text(JsonText),
@@ -25,7 +26,7 @@ impl Payload {
     /// Converts the payload to a value.
     ///
     /// # Errors
-    /// A text that no value stands for: a member comes twice, or a number would become another.
+    /// The text cannot be represented as a value: it has a duplicate member, or a number that would change.
     pub fn to_value(&self) -> Result<Value, JsonError> {
         match self {
             Self::Empty => Ok(Value::Null),
@@ -57,7 +58,7 @@ impl Payload {
         matches!(self, Self::Empty)
     }
 
-    /// A cheap bound of [`Self::len`].
+    /// A cheap upper bound of [`Self::len`].
     pub fn len_at_most(&self) -> usize {
         match self {
             Self::Value(value) => compact_len_at_most(value),
@@ -65,7 +66,7 @@ impl Payload {
         }
     }
 
-    /// Size in memory besides the payload itself, about.
+    /// Approximate heap bytes that the payload owns.
     pub fn heap_bytes(&self) -> usize {
         match self {
             Self::Empty => 0,
@@ -74,10 +75,11 @@ impl Payload {
         }
     }
 
-    /// Checks its size, and of a value what else holds for payloads. `what` names it in the refusal.
+    /// Checks the payload's size, and for a parsed value also its nesting and numbers. `what` names the payload in the
+    /// refusal.
     ///
     /// # Errors
-    /// Refuses a payload that is larger than this.
+    /// The payload is larger than `bytes_max`, or a parsed value breaks a rule for payloads.
     pub fn check_within(&self, what: &'static str, bytes_max: usize) -> Result<(), Refusal> {
         match self {
             Self::Value(value) => check_payload_within(value, what, bytes_max),

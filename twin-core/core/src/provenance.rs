@@ -12,11 +12,12 @@ pub enum ReportOrigin {
     /// A cached value of unknown age, such as a retained MQTT message. Fills only properties that the twin lacks and that are not
     /// known to be faulty, ends no rule, and reaches neither series nor sinks.
     Retained,
-    /// A reading with its own time, which precedes the property's newest. It fills series and reaches sinks, and may raise an alarm.
-    /// It changes no property and ends no alarm. A node of an earlier release gets none: the report becomes a dead letter.
+    /// A late reading with its own timestamp, older than the property's newest. It fills series, reaches sinks, and may
+    /// raise an alarm, but changes no property and ends no alarm. It is not sent to a node of an earlier release, and
+    /// becomes a dead letter instead.
     History,
-    /// A live reading from a source whose clock was set back. It is dated by its arrival, and ends only an alarm that such readings opened.
-    /// For a node of an earlier release it becomes a dead letter too.
+    /// A live reading from a source whose clock was set back. It is dated by its arrival, and ends only an alarm that
+    /// such readings opened. It is not sent to a node of an earlier release, and becomes a dead letter instead.
     Redated,
 }
 
@@ -32,7 +33,8 @@ impl ReportOrigin {
         }
     }
 
-    /// The origin with this number. An origin of a later release is no evidence from the device.
+    /// The origin with this number. An unknown number, from a later release, becomes `Notice`, so that it does not
+    /// count as evidence from the device.
     pub const fn from_code(code: u8) -> Self {
         match code {
             0 => Self::Device,

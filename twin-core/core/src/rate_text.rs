@@ -1,6 +1,7 @@
-//! Data rates as they are typed.
+//! Parses data rates as users type them.
 
-/// Parses `0`, or a whole number with a decimal unit such as `500kB/s`, `16MB/s` or `2Mbit/s`. Returns bytes a second.
+/// Parses `0`, or a whole number with a decimal unit such as `500kB/s`, `16MB/s` or `2Mbit/s`. Returns bytes per
+/// second.
 pub fn parse(text: &str) -> Result<u64, String> {
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
     let unit_bytes = match unit {

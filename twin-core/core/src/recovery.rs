@@ -1,17 +1,19 @@
-//! A new lineage: what a twin's rows become when they are restored from a backup.
+//! Rewrites a twin's rows for a new lineage when they are restored from a backup.
 //!
-//! The twin forgets what came after the backup; gateways, devices and back offices do not. So that no number that was ever seen
-//! is ever given out for something else, **every counter is raised by whole [`LINEAGE_SPAN`]s**: the numbers of each lineage lie in a
-//! span of their own, above those of all before it. What follows from that, at each counter:
+//! The twin loses everything after the backup, but gateways, devices and back offices remember it. So that no number is
+//! ever reused, **every counter is raised by a multiple of [`LINEAGE_SPAN`]**: each lineage's numbers lie in their own
+//! span, above those of all earlier lineages. The consequences for each counter:
 //!
-//! - versions: a reader at a version of an older lineage gets a snapshot ([`Desired`] begins at its floor), and never one that is not
-//!   newer;
-//! - attachments: a gateway that was attached after the backup has *seen more* than the twin knows. What it saw counts as the number in
-//!   the same place of this lineage (`carried_over`), so that of two such gateways the one that attached last still wins;
-//! - marks: numbers that the twin took after the backup are missing here. Of state and alarms the gateway hears of the gap, declares
-//!   them lost and counts them; of events, whose numbers are one each, the first that comes is taken ([`HighWaterMark::recovered`]);
-//! - alarms: their numbers, too, go on above; those that are kept have the numbers under which they were sent;
-//! - what the device acknowledged is forgotten: it may have taken over something newer since, which nobody knows here.
+//! - Versions: a reader at a version of an older lineage gets a snapshot, since the floor of [`Desired`] is raised. The
+//!   snapshot's version is always newer than the reader's.
+//! - Attachments: a gateway that attached after the backup has seen a higher number than the twin knows. That number is
+//!   translated to the same offset in this lineage (`carried_over`), so of two such gateways the one that attached last
+//!   still wins.
+//! - Marks: the sequence numbers that the twin accepted after the backup are missing. For state and alarms, the gateway
+//!   is told of the gap, declares the numbers lost and counts them. Events cannot declare a range lost, so the first
+//!   new event is accepted whatever its number ([`HighWaterMark::recovered`]).
+//! - Alarms: new alarms are numbered in the new span. Stored alarms keep the numbers under which they were published.
+//! - The device's acknowledgements are reset, since it may have applied a newer `desired` that the twin does not know.
 //!
 //! [`HighWaterMark::recovered`]: crate::mark::HighWaterMark::recovered
 
@@ -25,23 +27,26 @@ use crate::mark::{HighWaterMark, HighWaterMarks};
 use crate::numbers::{AttachmentNo, CallNo, Floor, Incarnation, Version};
 use crate::rows::{HeadRow, HomeRow, HotRow, RowError, RowKind, decode, encode};
 
-/// How far a lineage's numbers lie above those of the one before it: more than a twin counts in a life of years.
+/// The distance between the numbers of consecutive lineages: more than a twin's counters reach in years.
 pub const LINEAGE_SPAN: u64 = 1 << 32;
 
-/// How far `desired` continues above a version that an earlier restore of the same backup has given out. By the jump, a box notices the restore.
+/// How far the version of `desired` jumps above a version that an earlier restore of the same backup has issued. A box
+/// detects the restore by this jump.
 pub const RESYNC_SPAN: u64 = 1 << 12;
 
-/// Most lineages that are passed at once. With a thousand of such recoveries all numbers still are whole numbers in JSON (2^53).
+/// Most lineages that one raise may skip. After a thousand such recoveries, all numbers are still exact integers in
+/// JSON (2^53).
 pub const LINEAGES_PASSED_MAX: u64 = 1 << 10;
 
-/// How far a lineage's short versions lie above those of the one before it: more changes than a device makes between a backup and its restore.
-/// A twin's version is the sum of those of its three sections, so that three times [`LINEAGES_PASSED_MAX`] of these spans fit into the 31 bits.
+/// The distance between the short versions of consecutive lineages: more changes than a device makes between a backup
+/// and its restore. A twin's version is the sum of its three sections' versions, so three times [`LINEAGES_PASSED_MAX`]
+/// of these spans must fit into 31 bits.
 const SHORT_SPAN: u64 = 1 << 19;
 
-/// A version in 31 bits, for clients that read versions as integers of 32: SDKs of Azure IoT Hub and AWS IoT.
+/// Maps a version to 31 bits, for clients that read versions as 32-bit integers: the SDKs of Azure IoT Hub and AWS IoT.
 ///
-/// It rises by one with each change, and by `SHORT_SPAN` with each lineage, so that what such a client sees does not go back either, as long as
-/// no more changes than that were lost with the older lineage. What is short already stays as it is.
+/// The result increases by one with each change, and by `SHORT_SPAN` with each lineage. So it never goes back, as long
+/// as fewer changes than that were lost with the older lineage. A version that is already short maps to itself.
 pub fn short_version(version: u64) -> u32 {
     let short = version % LINEAGE_SPAN + version / LINEAGE_SPAN * SHORT_SPAN;
     (short % (1 << 31)) as u32
@@ -55,7 +60,7 @@ pub struct CounterRaise {
 }
 
 impl CounterRaise {
-    /// Past this many lineages; `None` unless it is 1 to [`LINEAGES_PASSED_MAX`].
+    /// Creates a raise by this many lineages; `None` unless it is 1 to [`LINEAGES_PASSED_MAX`].
     pub fn past(lineages: u64) -> Option<Self> {
         (1..=LINEAGES_PASSED_MAX)
             .contains(&lineages)
@@ -68,7 +73,8 @@ impl CounterRaise {
         Self { holds_desired: Some(holds_desired), ..self }
     }
 
-    /// Do devices keep a `desired` that is newer than the backup's? `None`: the rows are no backup, and their holds continue.
+    /// Do devices keep a `desired` that is newer than the backup's? `None` if the rows do not come from a backup;
+    /// existing holds then continue.
     pub const fn holds_desired(self) -> Option<bool> {
         self.holds_desired
     }
@@ -78,17 +84,18 @@ impl CounterRaise {
         self.by
     }
 
-    /// A counter, raised.
+    /// Raises a counter.
     pub fn number(self, counter: u64) -> u64 {
         counter.saturating_add(self.by)
     }
 
-    /// A counter of which 0 means "none".
+    /// Raises a counter in which 0 means "none", leaving 0 unchanged.
     fn some(self, counter: u64) -> u64 {
         if counter == 0 { 0 } else { self.number(counter) }
     }
 
-    /// A home slot's floor, raised: twins that are made again start above all that the older lineage may have given out.
+    /// Raises a home slot's floor, so that recreated twins start above all numbers that the older lineage may have
+    /// issued.
     pub fn floor(self, floor: Floor) -> Floor {
         Floor::new(self.number(floor.get()))
     }
@@ -124,8 +131,8 @@ impl CounterRaise {
         }
     }
 
-    /// A twin's incarnation in the new lineage. Raised like all else, so that the twin takes an event of a gateway that it does not know only
-    /// where it can tell.
+    /// Raises a twin's incarnation. This also tells the twin that it may have lost gateways' marks, so it accepts an
+    /// unknown gateway's event only if that is number 1, or after an attach.
     pub fn incarnation(self, incarnation: Incarnation) -> Incarnation {
         Incarnation::new(self.number(incarnation.get()))
     }
@@ -144,12 +151,12 @@ impl CounterRaise {
         head.tags.raise(self);
         head.delivered = Version::default();
         head.acked = Version::default();
-        // A poll confirms the values that its gateway has sent, and the twin may have lost the latest.
+        // `Polled` vouches for the values that the gateway has sent, and the restore may have lost the latest of them.
         head.availability.take_if(|stored| stored.declared.state == Some(AvailabilityState::Polled));
         head.last_call = CallNo::new(self.number(head.last_call.get()));
-        // The callers that waited for them are gone.
+        // The callers that waited for the open calls are gone.
         head.open_calls.clear();
-        // A gateway numbers its declarations for one run, and may have restarted since the backup.
+        // A gateway's declaration numbers are valid for one run, and it may have restarted since the backup.
         if let Some(availability) = &mut head.availability {
             availability.number = 0;
         }
@@ -165,8 +172,8 @@ impl CounterRaise {
     }
 }
 
-/// Translates an attachment number that a gateway saw in an older lineage to the same offset in the lineage of `last`. Returns `None` if it
-/// is of the same lineage (or of a newer one, which cannot be).
+/// Translates an attachment number that a gateway saw in an older lineage to the same offset in the lineage of `last`.
+/// Returns `None` if it is of the same lineage (or of a newer one, which cannot happen).
 pub(crate) fn carried_over(saw: AttachmentNo, last: AttachmentNo) -> Option<AttachmentNo> {
     let lineage = last.get() / LINEAGE_SPAN;
     (saw.get() / LINEAGE_SPAN < lineage).then(|| AttachmentNo::new(lineage * LINEAGE_SPAN + saw.get() % LINEAGE_SPAN))
@@ -196,9 +203,9 @@ mod tests {
         // The twin was at 1,000 when the older lineage ended, and at 10 in the backup.
         let after = [raised(10, 1), raised(11, 1), raised(10, 2)].map(short_version);
         assert!(short_version(1000) < after[0] && after.is_sorted(), "{after:?}");
-        // Of two sections in sum, as shadows have it.
+        // The sum of two sections' versions, as in a shadow's version.
         assert!(short_version(1000 + 1000) < short_version(raised(10, 1) + raised(10, 1)));
-        // Of three, as twins have it, and past as many lineages as there may be at once.
+        // The sum of three sections' versions, as in a twin's version, with the largest possible raise.
         let sum = |lineages| short_version(3 * raised(1000, lineages));
         assert!(sum(LINEAGES_PASSED_MAX - 1) < sum(LINEAGES_PASSED_MAX));
         assert!(short_version(3000) < sum(LINEAGES_PASSED_MAX));

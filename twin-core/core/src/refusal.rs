@@ -1,5 +1,6 @@
-//! Why something was not done. Every refusal has a stable code, says what was wrong and what to do, and means that
-//! nothing changed (except [`Refusal::OutcomeUnknown`] and [`Refusal::Unavailable`], which say that they can't know).
+//! Refusals of commands. Every refusal has a stable code, and a message that says what was wrong and what to do. A
+//! refusal means that nothing changed, except that [`Refusal::OutcomeUnknown`], [`Refusal::Unavailable`] and
+//! [`Refusal::TimedOut`] leave the outcome unknown.
 
 use std::time::Duration;
 
@@ -126,7 +127,8 @@ pub enum Refusal {
         /// The first sequence number that the twin has not seen.
         next: Seq,
     },
-    /// A newer attachment exists than the gateway knew of: attach again after hearing the device again.
+    /// The twin has a newer attachment than the gateway knew of. The gateway should retry when it next hears the
+    /// device.
     #[error(
         "the device has a newer connection to a gateway (connection {last}): retry when this gateway next receives \
          data from the device"

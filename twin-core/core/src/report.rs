@@ -1,8 +1,8 @@
-//! A report as it came: path operations in the form of the wire, in the frame's own bytes.
+//! A report in wire format: path operations that stay in the bytes of the frame in which they arrived.
 //!
-//! On the wire a report is an array of `[path, operation]`; `path` is an index into the table of the stream, `operation` one
-//! of `{"s": leaf}` (set), `"d"` (remove), `{"o": object}` (replace). It is checked once, where it arrives, and taken apart
-//! only if it cannot be applied as it stands.
+//! On the wire a report is an array of `[path, operation]`. `path` is an index into the stream's path table, and
+//! `operation` is `{"s": leaf}` (set), `"d"` (remove) or `{"o": object}` (replace). A report is validated once on
+//! arrival, and unpacked only if it cannot be merged directly into the stored bytes.
 
 use std::sync::Arc;
 
@@ -15,13 +15,13 @@ use crate::path::Path;
 use crate::provenance::Provenance;
 use crate::value::Value;
 
-/// Why bytes are no report.
+/// Why bytes are not a valid report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReportError {
     /// The bytes do not have the form of a report.
     #[error("a report's operations cannot be read: {0}")]
     Malformed(#[from] MalformedMsgpack),
-    /// An index that no path was added under.
+    /// A path index is not in the path table.
     #[error(
         "malformed report from the gateway: it refers to property number {index}, but has declared only {known} property names"
     )]
@@ -31,18 +31,18 @@ pub enum ReportError {
         /// Entries in the table.
         known: usize,
     },
-    /// A text that is not UTF-8.
+    /// A string is not valid UTF-8.
     #[error("a report contains a string that is not UTF-8")]
     Utf8,
-    /// Infinite, or not a number.
+    /// A number is infinite or NaN.
     #[error("a reported number must be finite")]
     NotFinite,
-    /// Deeper than anything we read.
+    /// A value exceeds the nesting limit.
     #[error("a reported value nests deeper than {NESTING_MAX} levels")]
     Nesting,
 }
 
-/// Path operations, not taken apart. Cheap to clone: table and bytes are shared.
+/// A report's path operations in packed form. Cheap to clone, since the path table and the bytes are shared.
 #[derive(Clone, Debug)]
 pub struct PackedReport {
     paths: Arc<[Path]>,
@@ -56,7 +56,7 @@ impl PartialEq for PackedReport {
     }
 }
 
-/// The operations of a report, checked, but for the table that their paths are in.
+/// A report's validated operations, whose path indexes have not yet been checked against a path table.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PackedOps {
     ops: Bytes,
@@ -65,8 +65,9 @@ pub struct PackedOps {
 }
 
 impl PackedOps {
-    /// Reads the report that comes next in `bytes`, of which `reader` reads, and shares its memory. All of its texts are UTF-8, its numbers
-    /// finite and its values no deeper than is read anywhere. The document's own rules are not looked at here.
+    /// Reads the next report from `reader`, which must be reading `bytes`, and shares that buffer. Checks that all
+    /// strings are UTF-8, all numbers finite, and all values within the nesting limit. The document rules are not
+    /// checked here.
     pub fn read(reader: &mut MsgpackReader<'_>, bytes: &Bytes) -> Result<Self, ReportError> {
         let from = reader.at();
         let mut highest = None;
@@ -87,7 +88,7 @@ impl PackedOps {
 pub struct EffectiveOps(u64);
 
 impl EffectiveOps {
-    /// Operations of the longest report that this can speak of.
+    /// Most operations that the bit set can represent.
     pub(crate) const OPS_MAX: usize = u64::BITS as usize;
 
     /// Did no operation have an effect?
@@ -118,7 +119,7 @@ pub(crate) enum RawOp<'a> {
 }
 
 impl PackedReport {
-    /// Checks that the bytes are one report over this table, see [`PackedOps::read`].
+    /// Checks that the bytes are exactly one report with paths from this table; see [`PackedOps::read`].
     pub fn new(paths: Arc<[Path]>, ops: &Bytes) -> Result<Self, ReportError> {
         let mut reader = MsgpackReader::new(ops);
         let read = PackedOps::read(&mut reader, ops)?;
@@ -160,7 +161,7 @@ impl PackedReport {
         self.ops.len()
     }
 
-    /// The operations, taken apart.
+    /// Decodes the operations.
     pub fn unpack(&self) -> Vec<Op> {
         let mut ops = Vec::new();
         let mut cursor = self.cursor();
@@ -175,8 +176,8 @@ impl PackedReport {
         ops
     }
 
-    /// The operations that had an effect, in their order: in bytes and with a table of their own, as the frame's are much larger and would
-    /// be kept with this.
+    /// Returns a report with only the effective operations, in order. It gets its own buffer and path table, since
+    /// sharing would keep the frame's much larger ones alive.
     #[must_use]
     pub fn only(&self, effective: EffectiveOps) -> Self {
         let mut paths = Vec::with_capacity(effective.count());
@@ -191,7 +192,7 @@ impl PackedReport {
             }
             at += 1;
         }
-        // No larger than it is: it may be a small part of what came.
+        // Drop the spare capacity: the effective operations may be a small part of the report.
         Self { paths: paths.into(), ops: ops.into_boxed_slice().into(), provenance: Provenance::default() }
     }
 
@@ -251,7 +252,7 @@ impl<'a> From<&'a Op> for WireOp<'a> {
     }
 }
 
-/// Walks the operations of a report that was checked. Copied to look ahead.
+/// An iterator over the operations of a validated report. Copy it to look ahead.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OpCursor<'a> {
     paths: &'a [Path],
@@ -285,7 +286,7 @@ fn write_marker<T, E>(written: Result<T, E>) {
     debug_assert!(written.is_ok(), "a Vec takes every byte");
 }
 
-/// Enters `[path, operation]` as far as the path.
+/// Reads the array header and the path index of `[path, operation]`.
 #[inline]
 fn path_index(reader: &mut MsgpackReader<'_>) -> Result<u64, MalformedMsgpack> {
     if reader.array()? != 2 {
@@ -296,7 +297,7 @@ fn path_index(reader: &mut MsgpackReader<'_>) -> Result<u64, MalformedMsgpack> {
 
 #[inline]
 fn raw_op<'a>(reader: &mut MsgpackReader<'a>) -> Result<RawOp<'a>, MalformedMsgpack> {
-    // Nearly all of them.
+    // Fast path: nearly all operations are sets.
     if reader.pass(&[0x81, 0xa1, b's']) {
         return Ok(RawOp::Set(reader.raw()?));
     }
@@ -311,7 +312,7 @@ fn raw_op<'a>(reader: &mut MsgpackReader<'a>) -> Result<RawOp<'a>, MalformedMsgp
     }
 }
 
-/// Is this value, which is whole, a scalar that shows at a glance that it is one of [`check_value`]'s?
+/// Fast check: is this complete value a simple scalar that [`check_value`] would certainly accept?
 #[inline]
 fn is_plain(value: &[u8]) -> bool {
     match value {
@@ -350,7 +351,7 @@ fn check_text(text: &[u8]) -> Result<(), ReportError> {
 }
 
 fn decode(value: &[u8]) -> Value {
-    // Checked where the report arrived.
+    // The value was validated when the report arrived.
     rmp_serde::from_slice(value).unwrap_or_else(|error| unreachable!("a checked value always decodes: {error}"))
 }
 

@@ -1,10 +1,11 @@
-//! Keeps the id of a deleted device for its site.
+//! Reserves the id of a deleted device for its site.
 //!
-//! A device's key does not name a site, and works again as soon as its id has a twin. So when the twin is deleted, its credentials are stored
-//! with the site's name. No other site's token, gateway or AWS client can then create the twin. The back office can, since it reaches all sites.
+//! A device's key does not name a site, and works again as soon as its id has a twin. So when the twin is deleted, its
+//! credentials are stored with the site's name. No other site's token, gateway or AWS client can then create the twin.
+//! The back office can, since it has access to all sites.
 //!
-//! Keys that depend on the site would lock out existing fleets. The row is written at the deletion, so that it also covers devices that earlier
-//! releases registered.
+//! Deriving keys from the site instead would lock out existing fleets. The row is written at the deletion, so that it
+//! also covers devices that earlier releases registered.
 
 use crate::command::TwinCommand;
 use crate::ids::{SiteId, TwinId};
@@ -21,8 +22,9 @@ impl TwinCommand {
         }
     }
 
-    /// The answer to such a command where another site has reserved the id. The holder is not named: a site's token gets
-    /// [`Refusal::OtherSite`] with its own site, and for a gateway the twin is one that the back office has yet to register.
+    /// The refusal for a command that would create a twin whose id another site has reserved. That site is not
+    /// disclosed: a site's token gets [`Refusal::OtherSite`] with its own site, and a gateway gets the same refusal as
+    /// for an unregistered twin.
     pub fn refusal_of_reserved_id(&self, twin: &TwinId) -> Refusal {
         match self {
             Self::InSite { site, .. } => Refusal::OtherSite { site: site.clone() },

@@ -1,5 +1,5 @@
-//! The rows of a twin: MessagePack records behind one byte of format version. Records grow at their end (see
-//! [`record!`](crate::record)); a new format is only for what cannot be said that way.
+//! The rows of a twin: MessagePack records, each prefixed by a format version byte. Records grow at their end (see
+//! [`record!`](crate::record)); a new format version is needed only for changes that cannot be made that way.
 
 use std::fmt;
 
@@ -23,19 +23,19 @@ use crate::packed::Packed;
 use crate::record;
 use crate::section::Tags;
 
-/// Format of every row here.
+/// The format version of all twin rows.
 pub(crate) const FORMAT: u8 = 1;
 
 /// The kinds of rows that make up a twin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RowKind {
-    /// Does the twin exist, and where.
+    /// Records that the twin exists, with its site and incarnation.
     Home,
-    /// The row with all that a report writes.
+    /// Everything that a report writes: `reported`, the attachment and its mark.
     Hot,
-    /// Tags, progress of desired, calls.
+    /// Tags, the delivery progress of `desired`, method calls and other rarely written state.
     Head,
-    /// Desired with its versions and graves.
+    /// `desired`, with its versions and tombstones.
     Desired,
     /// Marks of gateways other than the current one.
     Marks,
@@ -66,7 +66,7 @@ impl fmt::Display for RowKind {
     }
 }
 
-/// After-images of a twin's rows; `None`: the row is gone. A report changes one.
+/// After-images of a twin's rows; `None` deletes the row. One fits inline, since a report changes one row.
 pub type RowImages = SmallVec<[(RowKind, Option<Bytes>); 1]>;
 
 /// A set of row kinds.
@@ -78,7 +78,8 @@ impl ChangedRows {
     pub const NONE: Self = Self(0);
     /// Every row.
     pub const ALL: Self = Self(0b11_1111);
-    /// The rows of a new life: all but alarms, which it has none of. (Rows of the life before went with it.)
+    /// The rows written when a twin is created: all but the alarms row. The previous incarnation's rows were deleted
+    /// with it.
     pub const BORN: Self = Self(0b1_1111);
 
     /// Adds a kind of row.
@@ -145,7 +146,7 @@ impl TwinRows {
         }
     }
 
-    /// Puts an after-image in.
+    /// Sets or, with `None`, removes the row of this kind.
     pub fn set(&mut self, kind: RowKind, row: Option<Bytes>) {
         *match kind {
             RowKind::Home => &mut self.home,
@@ -157,7 +158,7 @@ impl TwinRows {
         } = row;
     }
 
-    /// Puts after-images in.
+    /// Applies after-images to the rows.
     pub fn apply(&mut self, images: impl IntoIterator<Item = (RowKind, Option<Bytes>)>) {
         for (kind, row) in images {
             self.set(kind, row);
@@ -166,7 +167,7 @@ impl TwinRows {
 }
 
 record! {
-    /// Whether the twin exists, and where. About 40 bytes.
+    /// The row that records that the twin exists, with its site and incarnation. About 40 bytes.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct HomeRow {
         /// The twin's site.
@@ -190,7 +191,8 @@ record! {
 }
 
 record! {
-    /// The row with the twin's state that no other row holds, such as tags and open calls. Later fields (transfers) are added at the end.
+    /// The row with the twin's state that no other row holds, such as tags and open calls. New fields are added at the
+    /// end.
     #[derive(Clone, Debug, PartialEq)]
     pub struct HeadRow {
         /// The twin's site.
@@ -199,11 +201,11 @@ record! {
         pub incarnation: Incarnation,
         /// The back office's labels.
         pub tags: Packed<Tags>,
-        /// The current gateway received desired up to here.
+        /// The latest version of `desired` that was delivered to the device's gateway.
         pub delivered: Version,
-        /// The device acknowledged desired up to here.
+        /// The latest version of `desired` that the device acknowledged.
         pub acked: Version,
-        /// The latest method call.
+        /// The number of the latest method call.
         pub last_call: CallNo,
         /// Calls that wait for an answer.
         pub open_calls: Vec<UnansweredCall> = Vec::new(),
@@ -211,13 +213,14 @@ record! {
         pub rejections: Vec<DesiredRejection> = Vec::new(),
         /// Changes that had an idempotency key, oldest first.
         pub keys: Vec<KeyRecord> = Vec::new(),
-        /// The subscriptions of an MQTT device, kept while it is disconnected. The bits are MQTT's (`transports/mqtt`).
+        /// The subscriptions of an MQTT device, kept while it is disconnected. `transports/mqtt` defines the bits.
         pub listens: u32 = 0,
-        /// The device was heard at this time or later: see [`HighWaterMark::heard_at`](crate::mark::HighWaterMark::heard_at).
+        /// A lower bound on the time at which the device was last heard; see
+        /// [`HighWaterMark::heard_at`](crate::mark::HighWaterMark::heard_at).
         pub heard_at: WallTime = WallTime::default(),
-        /// The model that the device says it is; empty: none.
+        /// The model id that the device announced; empty if none.
         pub model_id: String = String::new(),
-        /// Why the back office enabled or disabled the device, in its words.
+        /// The back office's reason for enabling or disabling the device.
         pub status_reason: String = String::new(),
         /// The properties that were written while changes of many twins were open.
         pub later_writes: LaterWrites = LaterWrites::default(),
@@ -251,7 +254,7 @@ pub enum RowError {
         /// The decoder's error.
         source: rmp_serde::decode::Error,
     },
-    /// The twin exists, but not all of it.
+    /// The twin exists, but one of its required rows is missing.
     #[error(
         "the {row} row is missing although the twin exists: restore a backup with `twind restore --from FILE --data-dir DIR`"
     )]
@@ -259,7 +262,7 @@ pub enum RowError {
         /// The kind of the missing row.
         row: RowKind,
     },
-    /// Rows of different lives.
+    /// The rows belong to different incarnations.
     #[error(
         "the twin's stored rows are inconsistent (they mix two twins that had this id, incarnations {home} and {head}): restore a backup \
          with `twind restore --from FILE --data-dir DIR`"
@@ -274,13 +277,14 @@ pub enum RowError {
 
 /// Encodes a row.
 pub fn encode(row: &impl Serialize) -> Bytes {
-    // Most rows are smaller; growing twice is cheap against the records' own allocations.
+    // Most rows fit. For the others, reallocating twice is cheap compared with the records' own allocations.
     let mut bytes = Vec::with_capacity(512);
     bytes.push(FORMAT);
     if let Err(error) = rmp_serde::encode::write(&mut bytes, row) {
         unreachable!("plain records always encode to memory: {error}");
     }
-    // Rows wait for a checkpoint for minutes, and their budget counts lengths, not capacities.
+    // Drop the spare capacity: rows stay in memory for minutes until a checkpoint, and their budget counts only
+    // lengths.
     bytes.into_boxed_slice().into()
 }
 

@@ -1,5 +1,5 @@
-//! The document rules: what may stand in a section, and how deep, long and large it may be. Sizes and node counts of a
-//! whole section are measured where it changes ([`Section::apply`](crate::section::Section::apply)).
+//! The document rules: which keys and values a section may contain, and how deep and long they may be. A whole
+//! section's size and node count are checked when it changes ([`Section::apply`](crate::section::Section::apply)).
 
 use crate::json::compact_len;
 use crate::limits::{
@@ -11,7 +11,8 @@ use crate::refusal::{Refusal, RuleViolation};
 use crate::section::SectionKind;
 use crate::value::{Number, Value};
 
-/// The way from the document's root to a value, on the stack: a pointer is only written where a rule is broken.
+/// The path from the document's root to a value, as a linked list on the stack. It is formatted as a JSON pointer only
+/// when a rule is broken.
 struct JsonPointerStack<'a> {
     before: Option<&'a JsonPointerStack<'a>>,
     step: PointerStep<'a>,
@@ -94,7 +95,7 @@ fn check_string(text: &str, here: &JsonPointerStack<'_>) -> Result<(), RuleViola
     Ok(())
 }
 
-/// A value of a section that stands `depth` keys below the section's own object.
+/// Checks a value that is `depth` levels below the section's root object.
 fn check_value(value: &Value, depth: usize, here: &JsonPointerStack<'_>) -> Result<(), RuleViolation> {
     check_depth(depth, DEPTH_MAX, here)?;
     match value {
@@ -112,7 +113,7 @@ fn check_value(value: &Value, depth: usize, here: &JsonPointerStack<'_>) -> Resu
     }
 }
 
-/// Calls `check` with the trail to a path whose keys obey the rules.
+/// Checks each key of a path, and then calls `check` with the pointer to the path's end.
 fn at_path(
     keys: &[Box<str>],
     here: &JsonPointerStack<'_>,
@@ -128,13 +129,13 @@ fn at_path(
     }
 }
 
-/// Keys and depth of a path that something is to be written to.
+/// Checks the keys and depth of a path that is to be written.
 pub fn check_path(path: &Path, kind: SectionKind) -> Result<(), RuleViolation> {
     let depth = path.keys().len();
     at_path(path.keys(), &JsonPointerStack::section(kind), &mut |here| check_depth(depth, DEPTH_MAX, here))
 }
 
-/// A whole section: an object that obeys every rule but size and number of nodes.
+/// Checks that a whole section is an object and obeys every rule, except for its size and node count.
 pub fn check_section(value: &Value, kind: SectionKind) -> Result<(), RuleViolation> {
     let here = JsonPointerStack::section(kind);
     match value {
@@ -159,8 +160,9 @@ pub(crate) fn type_name(value: &Value) -> &'static str {
     }
 }
 
-/// Path operations, wherever they come from: keys, depth, strings and numbers obey the rules, a `Set` carries a leaf
-/// (never null, never members), a `Replace` an object without nulls, and the section itself is not removed.
+/// Checks path operations from any source. Their number, keys, depth, strings and numbers must obey the rules. A `Set`
+/// must carry a leaf (not null or a non-empty object), a `Replace` an object without nulls, and the root cannot be
+/// removed.
 pub fn check_ops(ops: &[Op], kind: SectionKind) -> Result<(), RuleViolation> {
     if ops.len() > OPS_MAX {
         let message = format!("the update sets or removes {} properties; the limit is {OPS_MAX}", ops.len());
@@ -169,7 +171,8 @@ pub fn check_ops(ops: &[Op], kind: SectionKind) -> Result<(), RuleViolation> {
     check_ops_unbounded(ops, kind)
 }
 
-/// Checks, like [`check_ops`], operations translated from a body whose size is bounded already.
+/// Like [`check_ops`], without the limit on the number of operations. For operations translated from a body whose size
+/// is already bounded.
 pub(crate) fn check_ops_unbounded(ops: &[Op], kind: SectionKind) -> Result<(), RuleViolation> {
     ops.iter().try_for_each(|op| {
         let depth = op.path().keys().len();
@@ -218,7 +221,7 @@ fn check_no_nulls(members: &crate::value::Members, here: &JsonPointerStack<'_>) 
     })
 }
 
-/// The name of an event or a method.
+/// Checks the name of an event, alarm or method.
 pub fn check_name(name: &str, what: &str) -> Result<(), Refusal> {
     if name.is_empty() || name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) {
         return Err(Refusal::Invalid {
@@ -231,7 +234,8 @@ pub fn check_name(name: &str, what: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The payload of an event or a method call, or an answer to one: any JSON value within size and nesting.
+/// Checks the payload of an event, a method call or a method response. Any JSON value within the limits of size,
+/// nesting and numbers is valid.
 pub fn check_payload(payload: &Value, what: &'static str) -> Result<(), Refusal> {
     check_payload_within(payload, what, PAYLOAD_BYTES_MAX)
 }

@@ -1,7 +1,7 @@
 //! A section of a twin (`tags`, `desired` or `reported`) as a versioned tree.
 //!
-//! **Invariant:** an effective change raises the version by exactly 1; a change that changes nothing leaves version,
-//! times and bytes as they are; a refused change leaves everything as it is.
+//! **Invariant:** an effective change raises the version by exactly 1. A change without effect, or a refused one,
+//! leaves the version, timestamps and stored bytes as they are.
 
 mod apply;
 mod change;
@@ -37,9 +37,9 @@ pub struct Section<S: PropertyMetadata> {
     version: Version,
     updated: WallTime,
     root: SectionTreeObject<S>,
-    /// Length as compact JSON; kept with each change, computed on load.
+    /// Length as compact JSON. Computed on load, and updated with each change.
     size_bytes: usize,
-    /// Object members and array elements at any depth; likewise.
+    /// Number of object members and array elements at any depth. Computed on load, and updated with each change.
     nodes: usize,
 }
 
@@ -110,7 +110,7 @@ impl<S: PropertyMetadata> SectionTreeObject<S> {
         2 + members + self.members.len().saturating_sub(1)
     }
 
-    /// Members and array elements at any depth.
+    /// Counts the members and array elements at any depth.
     fn node_count(&self) -> usize {
         self.members.values().map(|node| 1 + node.node_count()).sum()
     }
@@ -124,7 +124,7 @@ impl<S: PropertyMetadata> SectionTreeNode<S> {
         }
     }
 
-    /// Nodes below this one.
+    /// Counts the nodes below this one.
     fn node_count(&self) -> usize {
         match self {
             Self::Leaf { value, .. } => node_count(value),

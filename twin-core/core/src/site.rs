@@ -16,7 +16,7 @@ crate::record! {
         pub tags: Members,
         /// The name in the IANA database; `None`: the site has no zone of its own, and uses UTC.
         pub time_zone: Option<String>,
-        /// The revision of the definitions that the latest edit made.
+        /// The revision of the definitions that the profile's latest edit created.
         pub revision: u64,
         /// The idempotency keys of the latest edits.
         pub keys: Vec<String>,
@@ -32,7 +32,7 @@ crate::record! {
     pub struct SiteCalendar {
         /// The members `opens`, `closed`, `off`, `archived` and `fromFolder` that are set, as text.
         pub settings: BTreeMap<String, String>,
-        /// The periods of these settings, and the past ones of earlier settings.
+        /// The periods given by these settings, and the past periods of earlier settings.
         pub closures: Vec<Closure>,
     }
 }
@@ -48,13 +48,13 @@ crate::record! {
         pub is_planned: bool,
         /// The devices whose alarms notify nobody: a condition, or [`Self::ALL`].
         pub off: Option<String>,
-        /// The name of the person or token.
+        /// The name of the person or token that set the closure.
         pub by: String,
     }
 }
 
 impl Closure {
-    /// The `off` of all devices, and of the site's own alarms.
+    /// The value of `off` that selects all devices, and the site's own alarms.
     pub const ALL: &str = "all";
 
     /// Is the whole site silenced?
@@ -63,7 +63,7 @@ impl Closure {
     }
 }
 
-/// The sites that a condition selects. An empty group reaches nothing. Cheap to clone.
+/// The sites that a condition selects. An empty group grants access to no site. Cheap to clone.
 pub type SiteGroup = Arc<BTreeSet<SiteId>>;
 
 /// The sites that a caller may access.
@@ -78,12 +78,12 @@ pub enum SiteReach {
 }
 
 impl SiteReach {
-    /// Reaches nothing.
+    /// Access to no site.
     pub fn none() -> Self {
         Self::Group(SiteGroup::default())
     }
 
-    /// Is this site reached?
+    /// May the caller access this site?
     pub fn contains(&self, site: &SiteId) -> bool {
         match self {
             Self::All => true,
@@ -92,7 +92,7 @@ impl SiteReach {
         }
     }
 
-    /// Is no site reached?
+    /// Is the set of accessible sites empty?
     pub fn is_empty(&self) -> bool {
         self.group().is_some_and(|group| group.is_empty())
     }
@@ -111,7 +111,7 @@ impl SiteReach {
         }
     }
 
-    /// The sites that any of the parts reaches.
+    /// The sites that are accessible through any of the parts.
     pub fn union(parts: &[&Self]) -> Self {
         if let [only] = parts {
             return (*only).clone();

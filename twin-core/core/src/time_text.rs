@@ -5,8 +5,8 @@ use crate::numbers::WallTime;
 /// Milliseconds in a day.
 const DAY_MS: i64 = 86_400_000;
 
-/// `2026-03-01T12:34:56.789Z`. Years outside 0..=9999, which RFC 3339 cannot write, are shown as its first or last
-/// instant: a gateway's clock may say anything, and a document must still be readable.
+/// Formats a time such as `2026-03-01T12:34:56.789Z`. Times outside the years 0..=9999, which RFC 3339 cannot
+/// represent, are clamped: a gateway's clock may be arbitrarily wrong, and the document must still be readable.
 pub fn rfc3339(time: WallTime) -> String {
     String::from_utf8_lossy(&rfc3339_bytes(time)).into_owned()
 }
@@ -39,8 +39,9 @@ pub(crate) fn rfc3339_bytes(time: WallTime) -> [u8; 24] {
     text
 }
 
-/// Reads a time as people and programs write it: `2026-12-24`, `2026-12-24T18:00` or `2026-12-24T18:00:00.123`, with `Z` or an offset such as
-/// `+01:00` behind it, or in UTC. What is finer than a millisecond is cut off. `None`: there is no such time.
+/// Parses a time such as `2026-12-24`, `2026-12-24T18:00` or `2026-12-24T18:00:00.123`. A time of day may end with `Z`
+/// or an offset such as `+01:00`; the default is UTC. Fractions are truncated to milliseconds. Returns `None` if the
+/// text is not a valid time.
 pub fn parse_time(text: &str) -> Option<WallTime> {
     let (date, time) = text.split_once(['T', 't', ' ']).map_or((text, None), |(date, time)| (date, Some(time)));
     let (year, rest) = date.split_once('-')?;
@@ -56,7 +57,7 @@ pub fn parse_time(text: &str) -> Option<WallTime> {
     Some(WallTime::new(days * DAY_MS + in_day_ms))
 }
 
-/// `18:00:00.123+01:00`, in milliseconds since midnight in UTC.
+/// Parses a time of day such as `18:00:00.123+01:00` into milliseconds since midnight UTC.
 fn time_of_day_ms(text: &str) -> Option<i64> {
     let minutes = |hours: &str, minutes: &str| {
         let hours = digits(hours, 2)?;
@@ -90,7 +91,7 @@ fn time_of_day_ms(text: &str) -> Option<i64> {
     Some(((minute - offset) * 60 + seconds) * 1000 + millis)
 }
 
-/// A number of just so many digits.
+/// Parses a number of exactly `length` digits.
 fn digits(text: &str, length: usize) -> Option<i64> {
     let is_number = text.len() == length && text.bytes().all(|byte| byte.is_ascii_digit());
     is_number.then(|| text.parse().ok())?

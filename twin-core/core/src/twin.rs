@@ -1,9 +1,9 @@
-//! The step function: a command on a twin gives an answer, changed rows and events.
+//! The step function: applies a command to a twin, and returns an answer, changed rows and events.
 //!
-//! Pure and deterministic: the same commands with the same contexts give the same bytes.
+//! It is pure and deterministic: the same commands with the same contexts give the same bytes.
 //!
-//! **Invariant:** a refused command changes nothing; a command whose step names no changed row, no credentials and no
-//! will, changed nothing.
+//! **Invariant:** a refused command changes nothing. If a step's result has no changed row, no credentials and no will,
+//! the command changed nothing.
 
 mod alarm;
 mod attach;
@@ -47,7 +47,7 @@ use shadow_update::DesiredAndReportedChange;
 #[derive(Clone, Debug, PartialEq)]
 pub struct Twin {
     id: TwinId,
-    /// Boxed: most ids that are asked about and absent should cost nothing, and grains are many.
+    /// The current incarnation, if the twin exists. Boxed, so that the many grains of ids without a twin stay small.
     life: Option<Box<ExistingTwin>>,
     /// The stored row of the owner's hook, until the hook takes it. Boxed, as most twins have none.
     hook_row: Option<Box<bytes::Bytes>>,
@@ -56,14 +56,14 @@ pub struct Twin {
 /// The inputs that a step needs from outside the twin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StepContext {
-    /// The node's wall clock: data only.
+    /// The node's wall clock, used only for timestamps.
     pub now: WallTime,
-    /// Everything that is created now starts above this.
+    /// All counters of a twin that is created in this step start above this floor.
     pub floor: Floor,
-    /// An observer gets reports. If there is none, [`TwinEventKind::Reported`] is not made.
+    /// Whether an observer receives this twin's reports. If not, no [`TwinEventKind::Reported`] is emitted.
     pub observed: bool,
-    /// The gateway that serves the device has had no session for [`TAKEOVER_AFTER`](crate::limits::TAKEOVER_AFTER). Asked for an
-    /// attach only.
+    /// The attached gateway has had no session for [`TAKEOVER_AFTER`](crate::limits::TAKEOVER_AFTER), or its current
+    /// session does not serve the device. Set only for an attach.
     pub gateway_away: bool,
     /// The open changes of many twins. Needed only where `tags` or `desired` are written.
     pub open_changes: OpenChanges,
@@ -72,19 +72,19 @@ pub struct StepContext {
 /// The result of a step: the answer, the changed rows and the events.
 #[derive(Debug, PartialEq)]
 pub struct StepResult {
-    /// The answer for the caller, once what changed is committed.
+    /// The answer for the caller, to be sent once the changes are committed.
     pub answer: Result<CommandAnswer, Refusal>,
-    /// Rows to be committed: [`Twin::encode`] makes them.
+    /// The rows to commit. [`Twin::encode`] encodes them.
     pub changed: ChangedRows,
     /// Events for observers and gateways, once the change is committed.
     pub events: Vec<TwinEvent>,
-    /// After a delete: what the home slot's floor must be raised to in the same commit.
+    /// After a delete: the value to which the home slot's floor must be raised in the same commit.
     pub delete_floor: Option<Floor>,
     /// The device's new credentials, to be committed with the rows.
     pub registered: Option<Box<CredentialRegistration>>,
-    /// Record of a change of many twins, likewise.
+    /// The record of a step of a change of many twins, to be committed with the rows.
     pub fleet_step: Option<Box<FleetStepDone>>,
-    /// New state of the device's kept will; `None`: as it is.
+    /// The update of the device's stored will; `None` leaves it unchanged.
     pub will: Option<StoredWillUpdate>,
     /// Entry for the twin's history, to be committed with the rows, where `tags` or `desired` changed.
     pub history: Option<Box<NewHistoryEntry>>,
@@ -157,7 +157,7 @@ impl Twin {
         self.life.as_deref().and_then(ExistingTwin::gateway)
     }
 
-    /// Reads a little of each part of it that a report needs.
+    /// Prefetches the fields that a report needs into the CPU cache. The value returned means nothing.
     pub(crate) fn touch(&self) -> usize {
         self.life.as_deref().map_or(0, |life| {
             let mark = life.hot.mark.as_ref().map_or(0, |mark| mark.state.get() ^ mark.attachment.get());
@@ -170,7 +170,7 @@ impl Twin {
         self.life.as_deref().map_or(0, |life| life.hot.reported.touch())
     }
 
-    /// The twin with a report's values, for judging them without storing them.
+    /// Returns the twin with a report applied, so that its values can be evaluated without storing them.
     ///
     /// # Errors
     /// The report breaks a document rule, or the twin does not exist.

@@ -1,7 +1,8 @@
-//! Idempotency keys of changes whose answer is not kept: those of sites, and of credentials, whose secrets are stored nowhere.
+//! Idempotency keys of changes whose answer is not stored: changes of sites, and of credentials, whose secrets are
+//! never stored.
 //!
-//! As [`crate::once`] has it for twins: a key stands in the row of what it changed, in the same entry; there is a bound, and a young key
-//! is not forgotten for a new one.
+//! The rules are those of [`crate::once`] for twins. A key is stored in the row of the changed object, in the same log
+//! entry. The number of keys is bounded, and a key is not evicted before its minimum retention has passed.
 
 use std::fmt;
 
@@ -22,16 +23,16 @@ record! {
         pub key: IdempotencyKey,
         /// Fingerprint of the change.
         pub fingerprint: RequestFingerprint,
-        /// The change made something new.
+        /// The change created a new object.
         pub created: bool,
-        /// Owner whose clock says since when the key is remembered.
+        /// The owner whose clock gives `made_at_ms`.
         pub owner: OwnerClock,
-        /// Time since which the key is remembered, in milliseconds.
+        /// Time at which the key was stored, in milliseconds of the owner's monotonic clock.
         pub made_at_ms: u64,
     }
 }
 
-/// A change with a key.
+/// The idempotency key and fingerprint of a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyedChange {
     /// The key.
@@ -40,7 +41,7 @@ pub struct KeyedChange {
     pub fingerprint: RequestFingerprint,
 }
 
-/// The keys that a row remembers, oldest first.
+/// The idempotency keys stored in a row, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct UsedIdempotencyKeys(Vec<UsedIdempotencyKey>);
@@ -51,8 +52,9 @@ impl UsedIdempotencyKeys {
         self.0.iter().any(|used| used.key == *key)
     }
 
-    /// The change, if it was made before. Refused where its key was used for another one, and where there is no room for a new key;
-    /// `of` says in that whose keys they are: "changes of site a".
+    /// Returns the change's record if it was made before. Refuses the change if its key was used for a different one,
+    /// or if there is no capacity for a new key. `of` names the keys' scope in the refusal, such as "changes of site
+    /// a".
     pub fn find(
         &self,
         change: &KeyedChange,
@@ -75,8 +77,8 @@ impl UsedIdempotencyKeys {
         Err(Refusal::KeysUsedUp { keys: keys_max as u64, of: of.to_string(), retry_after_ms })
     }
 
-    /// Remembers a change, in place of the oldest if there are too many, which [`UsedIdempotencyKeys::find`] allowed. To be committed together
-    /// with the change.
+    /// Records a change, and evicts the oldest keys beyond `keys_max`. [`UsedIdempotencyKeys::find`] must have allowed
+    /// the change. Commit the keys together with the change.
     pub fn remember(&mut self, change: KeyedChange, created: bool, time: OwnerTime, keys_max: usize) {
         let KeyedChange { key, fingerprint } = change;
         let made_at_ms = time.now.as_millis() as u64;

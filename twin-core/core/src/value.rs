@@ -72,11 +72,12 @@ impl Value {
         }
     }
 
-    /// Approximate heap bytes that the value owns. An object of one small number takes a hundred times its JSON.
+    /// Approximate heap bytes that the value owns. An object with one small number takes a hundred times the size of
+    /// its JSON.
     pub fn heap_bytes(&self) -> usize {
         /// The allocator's overhead per allocation.
         const PIECE_BYTES: usize = 16;
-        /// A node of a `BTreeMap` has room for so many members, and one of several has half of them at least.
+        /// The capacity of a `BTreeMap` node. In a map with several nodes, each is at least half full.
         const NODE_MEMBERS: usize = 11;
         const NODE_BYTES: usize = PIECE_BYTES + 16 + NODE_MEMBERS * (size_of::<Box<str>>() + size_of::<Value>());
         match self {
@@ -148,12 +149,12 @@ impl Serialize for Value {
     }
 }
 
-/// Reads a value that stands `depth` levels inside another. A frame may nest as deep as it is long, so depth is bounded
-/// here, before the stack is used up.
+/// Deserializes a value that is nested `depth` levels inside another. A frame can nest as deep as it is long, so the
+/// depth is bounded here to prevent a stack overflow.
 #[derive(Clone, Copy)]
 pub(crate) struct ValueVisitor {
     depth: usize,
-    /// Whether a member that comes twice is refused; if not, the last one counts.
+    /// Whether a duplicate member is refused. Otherwise the last occurrence wins.
     is_strict: bool,
 }
 
@@ -161,7 +162,7 @@ pub(crate) struct ValueVisitor {
 pub(crate) const MEMBER_TWICE: &str = "an object has a duplicate key";
 
 impl ValueVisitor {
-    /// The visitor for texts that people and their programs write: a member that comes twice is a mistake of theirs.
+    /// The visitor for JSON from users and their programs, in which a duplicate member is an error.
     pub(crate) const STRICT: Self = Self { depth: 0, is_strict: true };
 
     fn below<E: de::Error>(self) -> Result<Self, E> {
@@ -221,7 +222,7 @@ impl<'de> Visitor<'de> for ValueVisitor {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Value, A::Error> {
         let below = self.below()?;
-        // No capacity from the hint: a frame may claim any length.
+        // Do not preallocate from the size hint: a frame may claim any length.
         let mut items = Vec::new();
         while let Some(item) = seq.next_element_seed(below)? {
             items.push(item);

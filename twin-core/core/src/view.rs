@@ -1,14 +1,14 @@
-//! A reading of a twin as bytes: what a gateway is sent and REST renders from, without a tree of values in between.
+//! A packed snapshot of a twin. It is sent to gateways and rendered for REST without building a tree of values.
 //!
-//! A view is a MessagePack array that only ever grows at its end:
-//! `[incarnation, attachment, tags version, delivered, acked, rejections, desired, reported, office]`. The sections are the bytes
-//! that they are stored as, each behind its length, so that a reader of one property skips the rest at once. `office` is what
-//! only the back office is shown: `[site, gateway, listens, tags, availability]`; for gateways it is nil.
+//! A view is a MessagePack array that only ever grows at its end: `[incarnation, attachment, tags version, delivered,
+//! acked, rejections, desired, reported, office]`. The sections are in their stored form, each with a length prefix, so
+//! that a reader can skip a whole section at once. `office` holds the fields that only the back office sees: `[site,
+//! gateway, listens, tags, availability]`. For gateways it is nil.
 //!
-//! **Invariant:** a view shows what [`Twin::document`](crate::twin::Twin::document) shows of the same twin. The trees are the
-//! definition; the property tests compare the two.
+//! **Invariant:** a view shows the same as [`Twin::document`](crate::twin::Twin::document) of the same twin. The tree
+//! implementation is the reference; the property tests compare the two.
 //!
-//! What is read from a view is checked as it is read: bytes that are no view are a [`ViewError`], never a panic.
+//! A view is validated as it is read. Malformed bytes give a [`ViewError`], never a panic.
 
 mod converge;
 mod fields;
@@ -42,9 +42,9 @@ pub use walk::SectionWalk;
 /// The reader for whom a view is made.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ViewAudience {
-    /// Shown everything.
+    /// The back office, which sees everything.
     BackOffice,
-    /// A gateway of this site: tags are not shown, and twins of other sites do not exist.
+    /// A gateway of this site. It does not see tags, and twins of other sites are reported as not found.
     Site(SiteId),
 }
 
@@ -88,7 +88,7 @@ struct ViewParts<'a> {
     office: MsgpackReader<'a>,
 }
 
-/// See [`TwinView::state_version`]. Both begin at 1 or above.
+/// See [`TwinView::state_version`]. Both versions start at 1 or above.
 pub(crate) fn state_version(desired: Version, reported: Version) -> u64 {
     desired.get().wrapping_add(reported.get()).wrapping_sub(2)
 }
@@ -253,7 +253,7 @@ impl OpenView<'_> {
     /// Version of the whole twin: rises with every effective change of any section.
     pub fn version(&self) -> u64 {
         let ViewParts { tags_version, desired, reported, .. } = &self.0;
-        // Each is 1 or above; anything else is no view of ours, and must not overflow either.
+        // Each version is at least 1 in a valid view. Wrapping arithmetic keeps a malformed view from causing a panic.
         let sum = tags_version.wrapping_add(desired.version.get()).wrapping_add(reported.version.get());
         sum.wrapping_sub(2)
     }
@@ -290,7 +290,7 @@ impl<'a> ViewParts<'a> {
         record(self.rejections)
     }
 
-    /// Returns a reader at the site in the back office's part, and the tags.
+    /// Returns a reader positioned at the site in the back office's part, and the tags. `None` in a gateway's view.
     fn office(&self) -> Result<Option<(MsgpackReader<'a>, StoredSection<'a>)>, ViewError> {
         let mut reader = self.office;
         match reader.next_item()? {
@@ -316,7 +316,7 @@ fn binary<'a>(reader: &mut MsgpackReader<'a>) -> Result<&'a [u8], MalformedMsgpa
 
 fn record<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ViewError> {
     let mut deserializer = rmp_serde::Deserializer::from_read_ref(bytes);
-    // A section with its own array, its stamps and what they enclose.
+    // Allow four extra levels for the section's own array and the stamps that wrap its values.
     deserializer.set_max_depth(NESTING_MAX + 4);
     T::deserialize(&mut deserializer).map_err(|error| ViewError::Record(error.to_string()))
 }

@@ -1,9 +1,11 @@
-//! Last wills: what a device leaves to be published once it is gone.
+//! Last wills: messages that a device leaves to be published when its connection is lost.
 //!
-//! A will is kept beside its twin, so that it outlives the node that serves the device. **Invariant:** it is published at most once, and only while
-//! the attachment that left it is the latest: the commit that publishes it removes it.
+//! A will is stored beside its twin, so that it survives a failure of the node that serves the device.
 //!
-//! A leader of a release without wills neither stores nor publishes them.
+//! **Invariant:** a will is published at most once, since the commit that publishes it also removes it, and only while
+//! the attachment that left it is the latest.
+//!
+//! A leader running a release without wills neither stores nor publishes them.
 
 use crate::alarm::Alarm;
 use crate::numbers::AttachmentNo;
@@ -12,12 +14,12 @@ use crate::payload::Payload;
 use crate::record;
 
 record! {
-    /// A will as its device left it.
+    /// A will as the device registered it.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Will {
-        /// Attachment that left the will.
+        /// The attachment that registered the will.
         pub attachment: AttachmentNo,
-        /// Silence after which the device is gone, in milliseconds.
+        /// The time without messages after which the device counts as lost, in milliseconds.
         pub silence_ms: u64,
         /// Topic to publish to.
         pub topic: String,
@@ -26,7 +28,7 @@ record! {
     }
 }
 
-/// A will in terms of the twin.
+/// A will's message, translated to its effect on the twin.
 #[derive(Clone, Debug, PartialEq)]
 pub enum WillMessage {
     /// Changes of `reported`.
@@ -42,14 +44,14 @@ pub enum WillMessage {
     Alarm(Box<Alarm>),
 }
 
-/// Change of a device's will. Refused as superseded where another attachment is the latest.
+/// A change of a device's will. Refused as superseded unless its attachment is the latest.
 #[derive(Clone, Debug, PartialEq)]
 pub enum WillChange {
-    /// Takes the place of any that is kept.
+    /// Stores the will, replacing any stored one.
     Keep(Will),
-    /// The device has left in good order, or has no will any more.
+    /// Discards the will: the device has disconnected cleanly, or no longer has a will.
     Forget(AttachmentNo),
-    /// The device is gone.
+    /// Publishes and removes the will, because the device is lost.
     Publish(AttachmentNo, WillMessage),
 }
 
@@ -63,7 +65,7 @@ impl WillChange {
     }
 }
 
-/// New state of a device's kept will, to be committed with the step that says so.
+/// An update of a device's stored will, to be committed with the step that produced it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoredWillUpdate {
     /// The device now has this will.

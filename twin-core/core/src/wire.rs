@@ -1,12 +1,12 @@
 //! Records that only ever grow at the end.
 //!
-//! Rows on disk and frames on the wire are MessagePack arrays. A reader skips elements it does not know and fills
-//! missing ones with their default, so old and new releases read each other's records. rmp-serde's own array form
-//! refuses both; [`record!`](crate::record) is the form that does not.
+//! Rows on disk and frames on the wire are MessagePack arrays. A reader skips unknown trailing elements and fills
+//! missing ones with their defaults, so old and new releases can read each other's records. rmp-serde's own array form
+//! refuses both cases; [`record!`](crate::record) accepts them.
 
 /// Declares a struct that serializes as an array whose unknown trailing elements are skipped on reading. Fields may be
-/// added at the end, with `= default` for what a missing one means; they are never moved or removed. A missing field
-/// without a default is an error that names it.
+/// added at the end, with `= default` as the value for older records. They must never be moved or removed. A missing
+/// field without a default is an error that names the field.
 #[macro_export]
 macro_rules! record {
     (@missing $access:ident, $name:ident, $field:ident) => {

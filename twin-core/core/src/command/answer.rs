@@ -22,9 +22,9 @@ pub struct LatestAttachment {
 pub enum CommandAnswer {
     /// Done (applied and committed).
     Done,
-    /// Taken before: nothing changed (a duplicate number).
+    /// The command was a duplicate, and nothing changed.
     Duplicate,
-    /// The document; `created` where a PUT made it.
+    /// The twin's document.
     Document {
         /// The document.
         document: Box<crate::document::TwinDocument>,
@@ -46,7 +46,7 @@ pub enum CommandAnswer {
         created: bool,
         /// Version of the whole twin, as in its document.
         version: u64,
-        /// Version of desired: what `applied` will name once the device has followed.
+        /// The version of `desired`, which the device will acknowledge once it has applied the change.
         desired_version: Version,
         /// The steering etag, without quotes.
         steering_etag: String,
@@ -58,26 +58,26 @@ pub enum CommandAnswer {
         /// The twin's [state version](TwinView::state_version) before the change.
         before: u64,
     },
-    /// Attached under this number.
+    /// The stay is attached.
     Attached {
-        /// The number.
+        /// The attachment's number.
         attachment: AttachmentNo,
-        /// Current `desired.$version`: higher than what the gateway knows means there is a delta to fetch.
+        /// The current `desired.$version`. If it is higher than the gateway's, there is a delta to fetch.
         desired_version: Version,
-        /// The stay has lost the device since, to this one.
+        /// The newer attachment, if one has since taken the device from this stay.
         lost_to: Option<Box<LatestAttachment>>,
         /// In a takeover, the age of the twin's latest reading, in milliseconds. The new stay's older reports are outdated.
         reading_age_ms: Option<u64>,
     },
     /// Not attached: another gateway serves the device. Gateways get [`Refusal::Conflict`](crate::refusal::Refusal::Conflict).
     Held(Box<LatestAttachment>),
-    /// The delta asked for.
+    /// The requested delta of `desired`.
     Delta(DesiredDelta),
     /// The latest alarms, oldest first.
     Alarms(Vec<RecordedAlarm>),
     /// The answer to a [`TwinCommand::Hook`](super::TwinCommand::Hook), in the hook's own encoding.
     Hook(bytes::Bytes),
-    /// The call is committed under this number and goes down to this gateway.
+    /// The method call is committed under this number, and is to be sent to this gateway.
     CallOpened {
         /// The call's number.
         call: CallNo,
@@ -93,18 +93,18 @@ pub enum CommandAnswer {
     },
 }
 
-/// How `desired` differs from what a reader at version `from` knows.
+/// The changes of `desired` since version `from`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DesiredDelta {
     /// The version that the receiver already has.
     pub from: Version,
     /// The version after applying `ops`.
     pub to: Version,
-    /// `ops` is one `Replace` at the root: what was known is of no use.
+    /// `ops` is a single `Replace` at the root, which discards the receiver's copy.
     pub snapshot: bool,
     /// The changes.
     pub ops: Vec<Op>,
-    /// The paths of the `Replace` operations that put an object in the place of another. As a merge patch they would leave members of the
-    /// old object.
+    /// The paths of the `Replace` operations that replace one object with another. Sent as a merge patch, they would
+    /// leave members of the old object behind.
     pub renewed: Vec<Path>,
 }

@@ -1,8 +1,9 @@
-//! `desired` after a restore, when a gateway may have values that the twin has never had.
+//! `desired` after a restore, when a gateway may have values that the restored twin lacks.
 //!
-//! The first attach tells which version the gateway has. One from after the backup is **held**, if the restore asked for that: the gateway
-//! then gets only the properties that were written since. One of the twin's own lineage comes from an earlier restore of the same backup, and
-//! the twin continues above it.
+//! The first attach reveals which version the gateway has. If that version is from after the backup, and the restore
+//! asked for holds, the device is **held**: its gateway gets only the properties written since the restore. A version
+//! from the twin's own lineage must come from an earlier restore of the same backup, and the twin's version then jumps
+//! above it.
 //!
 //! **Invariant:** a hold ends with a new version, below which every gateway gets a snapshot.
 
@@ -20,11 +21,12 @@ crate::record! {
     /// The state from a restore until the first attach, or until the hold's end.
     #[derive(Clone, Debug, PartialEq)]
     pub(super) struct Restored {
-        /// Comes first, since [`StoredTwin`](crate::view::StoredTwin) reads it in place.
+        /// Whether the device is held. Must stay the first field, since [`StoredTwin`](crate::view::StoredTwin) reads
+        /// it in place.
         is_held: bool,
-        /// A gateway with a higher version than this is held; `None`: none is.
+        /// A gateway with a higher version than this is held; `None` if no gateway is to be held.
         holds_above: Option<Version>,
-        /// The properties that were written since.
+        /// The properties written since the restore, each with the version of its last write.
         written: Vec<Tombstone>,
     }
 }
@@ -34,7 +36,7 @@ const fn lineage(version: Version) -> u64 {
 }
 
 impl Desired {
-    /// Raises the section for a new lineage: versions of older ones are all below the floor.
+    /// Raises the section for a new lineage. All versions of older lineages end up below the delta floor.
     pub(crate) fn recover(&mut self, raise: CounterRaise) {
         let holds_above = (raise.holds_desired() == Some(true)).then(|| self.section.version());
         // The backup may have been taken during a hold.
@@ -49,23 +51,25 @@ impl Desired {
         self.forget();
     }
 
-    /// Lets the device of a new twin, which the backup has lacked, keep all of its values. `is_held`: the attach has been seen.
+    /// Holds all of the device's values, for a new twin that was not in the backup. With `is_held` the hold is active
+    /// at once; otherwise the attach decides.
     pub(crate) fn hold_all(&mut self, is_held: bool) {
         self.restored =
             Some(Box::new(Restored { is_held, holds_above: Some(Version::default()), written: Vec::new() }));
     }
 
-    /// Does the device keep other values than these?
+    /// Is the device held, so that it keeps values which may differ from this section's?
     pub fn is_held(&self) -> bool {
         self.restored.as_ref().is_some_and(|restored| restored.is_held)
     }
 
-    /// The section after an attach by a gateway that `knows` a version; `None`: it is unchanged. `is_first`: the twin has never met the gateway.
+    /// The section after an attach by a gateway that has version `knows`; `None` if it is unchanged. `is_first`: the
+    /// twin has no mark for the gateway.
     pub(crate) fn after_attach(&self, knows: Version, is_first: bool) -> Option<Self> {
         let version = self.section.version();
         let is_unseen = self.restored.is_some() && !self.is_held();
         let was_never_sent = knows > version || knows >= self.floor && (is_unseen || is_first);
-        // A gateway cannot use up the lineage's numbers.
+        // Ignore versions in the upper half of the span, so that a gateway cannot exhaust the lineage's numbers.
         let is_of_lineage = lineage(knows) == lineage(version) && knows.get() % LINEAGE_SPAN < LINEAGE_SPAN / 2;
         let is_forked = lineage(version) > 0 && is_of_lineage && was_never_sent;
         let holds_above = self.restored.as_ref().and_then(|restored| restored.holds_above);
@@ -80,7 +84,8 @@ impl Desired {
         }
         if let Some(restored) = next.restored.as_mut().filter(|_| holds) {
             restored.is_held = true;
-            // A gateway that the device has left has an older copy, which must not be held if the device returns.
+            // The device's former gateways have older copies, which must not be held if the device returns to one of
+            // them.
             if lineage(knows) < lineage(version) {
                 restored.holds_above = Some(Version::new(knows.get() - 1));
             }
@@ -109,7 +114,7 @@ impl Desired {
         Some(self.snapshot(Version::default()).ops)
     }
 
-    /// Is the device held, or may it be?
+    /// Is the device held, or could an attach still make it held?
     pub(crate) fn may_be_held(&self) -> bool {
         self.restored.as_ref().is_some_and(|restored| restored.holds_above.is_some())
     }
@@ -158,7 +163,8 @@ impl Desired {
         Ok(Some(self.held_delta(before).map(|delta| delta.ops).or(effective).unwrap_or_default()))
     }
 
-    /// The properties that were written after a held gateway's version.
+    /// The delta for a held gateway: the properties written after its version. `None` if a gateway at `since` is not
+    /// held.
     pub(super) fn held_delta(&self, since: Version) -> Option<DesiredDelta> {
         let restored =
             self.restored.as_ref().filter(|restored| restored.is_held && restored.holds_above < Some(since))?;

@@ -7,7 +7,8 @@ use super::reply::ReplyHandle;
 use crate::command::CommandAnswer;
 use crate::refusal::Refusal;
 
-/// Gets, once, what became of a commit or of a read's confirmation. If it is dropped, the callers that wait for it get a refusal.
+/// Receives the outcome of a commit, or of a read's confirmation, exactly once. If it is dropped instead, the waiting
+/// callers get a refusal.
 pub struct CommitCompletion<A>(CompletionKind<A>);
 
 enum CompletionKind<A> {
@@ -15,23 +16,23 @@ enum CompletionKind<A> {
     Answer(ReadyAnswers<A>),
 }
 
-/// An answer that is ready, and to whom it goes.
+/// A computed answer, and the handle to send it to.
 pub(super) struct ReadyAnswer {
     pub(super) reply: ReplyHandle,
     pub(super) answer: Result<CommandAnswer, Refusal>,
 }
 
-/// Answers that are ready, and wait for what they rest on.
+/// Computed answers that wait for their commit or confirmation.
 pub(super) struct ReadyAnswers<A> {
     pub(super) answers: SmallVec<[ReadyAnswer; 1]>,
-    /// Open until the answers.
+    /// Tracing spans that stay open until the answers are sent.
     pub(super) spans: Vec<Span>,
-    /// Released with the answers: what each command was admitted with, or what all of them were.
+    /// Admission permits, one per command or one for the whole batch. Released just before the answers are sent.
     pub(super) admissions: SmallVec<[A; 1]>,
 }
 
 impl<A> CommitCompletion<A> {
-    /// Calls back once.
+    /// Creates a completion that calls `callback` with the outcome.
     pub fn call(callback: impl FnOnce(Result<(), Refusal>) + Send + 'static) -> Self {
         Self(CompletionKind::Call(Box::new(callback)))
     }
@@ -40,12 +41,13 @@ impl<A> CommitCompletion<A> {
         Self(CompletionKind::Answer(ready))
     }
 
-    /// Answers the callers that waited.
+    /// Delivers the outcome. The waiting callers get their answers, or on failure the refusal.
     pub fn tell(self, result: Result<(), Refusal>) {
         match self.0 {
             CompletionKind::Call(callback) => callback(result),
             CompletionKind::Answer(ReadyAnswers { answers, spans, admissions }) => {
-                // Before the answers: a caller that has all its answers finds everything given back, and ends its own span later.
+                // Drop these before answering, so that a caller with all its answers finds its permits released, and
+                // its own span ends after the child spans.
                 drop(admissions);
                 drop(spans);
                 for ReadyAnswer { reply, answer } in answers {

@@ -17,10 +17,11 @@ pub trait TurnHook: Send + Sync {
     /// The hook's name, which is unique in its cell.
     fn name(&self) -> &'static str;
 
-    /// Has the hook any work? If not, it sees only its own requests. Called in every turn.
+    /// Does the hook have any work? If not, it sees only requests addressed to it. Called in every turn.
     fn is_active(&self) -> bool;
 
-    /// Carries out a command through `turn`, and adds the hook's own changes. Returns what the owner commits with the twin's rows.
+    /// Carries out a command through `turn`, and adds the hook's own changes. Returns the effects for the owner to
+    /// commit with the twin's rows.
     fn turn(&self, turn: &mut HookedTurn<'_>, command: TwinCommand, state: &mut HookState) -> Option<HookEffects>;
 
     /// Copies a twin's state, for a turn that may be discarded.

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::limits::{GRAIN_BYTES_MAX, GRAIN_BYTES_STEP};
 
-/// The estimated memory of a node's grains, and its budget. Grains count themselves; their tables evict.
+/// The estimated memory of a node's grains, and its budget. Each grain updates the count; the grain tables do the
+/// evicting.
 #[derive(Debug)]
 pub struct GrainMemory {
     bytes: AtomicU64,
@@ -13,7 +14,7 @@ pub struct GrainMemory {
 }
 
 impl GrainMemory {
-    /// An unused budget.
+    /// Creates a budget with nothing charged to it.
     pub fn new(bytes_max: u64) -> Arc<Self> {
         Arc::new(Self { bytes: AtomicU64::new(0), bytes_max })
     }
@@ -28,7 +29,8 @@ impl GrainMemory {
         self.bytes_max
     }
 
-    /// The budget that grains share with packed twins and dirty rows: seven eighths of a node's memory, where grains may take half.
+    /// The budget that grains share with packed twins and dirty rows: seven eighths of a node's memory, given that
+    /// `bytes_max` is half of it.
     pub fn shared_bytes_max(&self) -> u64 {
         (self.bytes_max / 4).saturating_mul(7)
     }
@@ -40,7 +42,7 @@ impl Default for GrainMemory {
     }
 }
 
-/// The part of the count that one grain takes, or a cache that grains make room for, until it is dropped.
+/// The memory charged to the budget by one grain, or by a cache that shares the grains' budget. Released on drop.
 pub struct MemoryCharge {
     memory: Arc<GrainMemory>,
     bytes: u64,
@@ -61,7 +63,7 @@ impl MemoryCharge {
     pub fn set(&mut self, bytes: usize) {
         let bytes = bytes.next_multiple_of(GRAIN_BYTES_STEP) as u64;
         if bytes != self.bytes {
-            // The addition wraps, and so also subtracts.
+            // `fetch_add` wraps, so adding the wrapped difference also handles a decrease.
             self.memory.bytes.fetch_add(bytes.wrapping_sub(self.bytes), Ordering::Relaxed);
             self.bytes = bytes;
         }

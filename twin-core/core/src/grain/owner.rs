@@ -23,26 +23,27 @@ use crate::will::StoredWillUpdate;
 pub struct TwinCommit {
     /// The twin that changed.
     pub twin: TwinId,
-    /// After-images; `None`: the row is gone.
+    /// After-images; `None` deletes the row.
     pub rows: RowImages,
-    /// Sent once the change is committed.
+    /// Events to publish once the change is committed.
     pub events: Vec<TwinEvent>,
-    /// On a delete: what the home slot's floor must be raised to, in the same commit.
+    /// On a delete: the value to which the home slot's floor must be raised in the same commit.
     pub delete_floor: Option<Floor>,
     /// The device's new credentials, stored in the same commit.
     pub registered: Option<Box<CredentialRegistration>>,
-    /// Record of a change of many twins, likewise.
+    /// The record of a step of a change of many twins, stored in the same commit.
     pub fleet_step: Option<Box<FleetStepDone>>,
-    /// New state of the device's kept will, in the same commit; `None`: as it is.
+    /// The update of the device's stored will, in the same commit; `None` leaves it unchanged.
     pub will: Option<StoredWillUpdate>,
     /// Entries that the owner appends to the twin's history, in the same commit.
     pub history: Vec<NewHistoryEntry>,
-    /// Changes of the hooks' rows, likewise, each with the name of its hook.
+    /// Changes of the hooks' rows, each with the name of its hook, stored in the same commit.
     pub hook_effects: Vec<(&'static str, HookEffects)>,
 }
 
 impl TwinCommit {
-    /// Bytes of the changed rows, of events that are kept and of the hooks' rows, and the most that a changed history may have.
+    /// Estimates the bytes that this commit adds to a log entry: the changed rows, the stored events, the hooks' rows,
+    /// and the maximum size of an existing history that is rewritten.
     pub(super) fn entry_bytes(&self) -> usize {
         self.rows.iter().filter_map(|(_, row)| row.as_ref()).map(bytes::Bytes::len).sum::<usize>()
             + self.events.iter().map(TwinEvent::kept_bytes).sum::<usize>()
@@ -51,7 +52,7 @@ impl TwinCommit {
     }
 }
 
-/// Place of a commit among all that an owner was given. The default is before all of them.
+/// The position of a commit among all commits submitted to an owner. The default precedes all of them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CommitTicket(pub u64);
 
@@ -63,14 +64,15 @@ pub trait OwningCell: Send + Sync + 'static {
     /// The floor above which all numbers of a twin created now start.
     fn floor(&self, twin: &TwinId) -> Floor;
 
-    /// Reads the owner's clock. Asked for changes with an idempotency key only.
+    /// Reads the owner's clock. Called only for changes with an idempotency key.
     fn time(&self) -> OwnerTime;
 
-    /// Does an observer get what this twin's device reports? Asked in every turn, so it must cost next to nothing where there is none.
+    /// Does an observer receive this twin's reports? Called in every turn, so it must be very cheap when there is no
+    /// observer.
     fn observed(&self, twin: &TwinId, site: Option<&SiteId>) -> bool;
 
-    /// Has this gateway had no session for [`TAKEOVER_AFTER`](crate::limits::TAKEOVER_AFTER), or one in which it says that it does not serve
-    /// the device? Asked when another wants its device.
+    /// Has this gateway had no session for [`TAKEOVER_AFTER`](crate::limits::TAKEOVER_AFTER), or does its current
+    /// session not serve the device? Called on an attach, for the gateway that holds the latest attachment.
     fn is_away(&self, gateway: &GatewayId, twin: &TwinId) -> bool;
 
     /// May `holder` still have reports from an outage, which `taker` has to wait for before it takes a device over?
@@ -78,14 +80,14 @@ pub trait OwningCell: Send + Sync + 'static {
         false
     }
 
-    /// Why no command may be carried out on the twin now. `site`: the one that it is in; `None`: there is no such twin. Asked in every turn, with
-    /// the grain held.
+    /// Returns a refusal if no command may run on the twin now. `site` is the twin's site, or `None` if the twin does
+    /// not exist. Called in every turn, with the grain locked.
     fn closed(&self, _twin: &TwinId, _site: Option<&SiteId>) -> Option<Refusal> {
         None
     }
 
-    /// Is the id, which has no twin, [reserved](crate::reservation) for another site than this one? `latest`: the credentials that the grain has
-    /// committed last, which may not be applied yet.
+    /// Is the id, which has no twin, [reserved](crate::reservation) for a site other than this one? `latest`: the
+    /// credentials that the grain last submitted for commit, which may not be applied yet.
     fn is_reserved_against(
         &self,
         _twin: &TwinId,
@@ -95,8 +97,8 @@ pub trait OwningCell: Send + Sync + 'static {
         Ok(false)
     }
 
-    /// The credentials with which the id stays reserved if the twin is deleted now; `None`: the id becomes free. `deregisters`: the device's
-    /// own credentials go with the twin.
+    /// The credentials with which the id stays reserved if the twin is deleted now; `None` if the id becomes free.
+    /// `deregisters`: the device's own credentials are deleted with the twin.
     fn credentials_to_reserve(
         &self,
         _twin: &Twin,
@@ -106,7 +108,7 @@ pub trait OwningCell: Send + Sync + 'static {
         Ok(None)
     }
 
-    /// The open changes of many twins. Asked only where `tags` or `desired` may be written.
+    /// The open changes of many twins. Called only if the turn may write `tags` or `desired`.
     fn open_changes(&self) -> OpenChanges {
         OpenChanges::NONE
     }
@@ -116,14 +118,14 @@ pub trait OwningCell: Send + Sync + 'static {
         &[]
     }
 
-    /// Commits changes of different twins, in the order of the calls. `done` gets `Ok` after they are applied. A change with a
-    /// `delete_floor` comes alone.
+    /// Commits changes of distinct twins. Commits are ordered as the calls are. `done` gets `Ok` after the changes are
+    /// applied. A change with a `delete_floor` is the only one in its call.
     fn commit(&self, changes: Vec<TwinCommit>, done: CommitCompletion<Self::Admission>) -> CommitTicket;
 
-    /// Is this commit, and with it all before it, applied? Only for a ticket of this owner.
+    /// Is this commit applied, and with it all earlier ones? The ticket must come from this owner.
     fn is_applied(&self, ticket: CommitTicket) -> bool;
 
-    /// Confirms that this owner still owned its twins after the call. With `rests_on_in_flight`, also that everything given
-    /// to [`OwningCell::commit`] before is applied.
+    /// Confirms that this owner still owned its twins at some time after the call. With `rests_on_in_flight`, also
+    /// waits until everything passed to [`OwningCell::commit`] earlier is applied.
     fn confirm(&self, rests_on_in_flight: bool, done: CommitCompletion<Self::Admission>);
 }

@@ -13,7 +13,7 @@ pub struct QueuedCommand<A> {
     pub reply: ReplyHandle,
     /// The command's admission permit, released with the answer.
     pub admission: A,
-    /// Parent of the turn's and the commit's spans, where the command is traced; otherwise [`Span::none`], which costs
+    /// Parent of the turn's and the commit's spans, if the command is traced. Otherwise [`Span::none`], which costs
     /// nothing.
     pub span: Span,
 }

@@ -1,4 +1,4 @@
-//! The way back to the caller.
+//! Delivery of answers to callers.
 
 use std::sync::Arc;
 
@@ -11,19 +11,19 @@ pub trait AnswerReceiver: Send + Sync + 'static {
     fn answer(&self, index: u32, answer: Result<CommandAnswer, Refusal>);
 }
 
-/// The way back to the caller. If it is dropped unanswered (the grain was thrown away) the caller gets [`Refusal::Unavailable`]: none waits
-/// forever.
+/// The handle through which a caller gets its answer. If it is dropped unanswered, because the grain was discarded, the
+/// caller gets [`Refusal::Unavailable`] instead of waiting forever.
 pub struct ReplyHandle(Option<ReplyTarget>);
 
 enum ReplyTarget {
-    /// A command by itself.
+    /// The callback of a single command.
     Once(Box<dyn FnOnce(Result<CommandAnswer, Refusal>) + Send>),
     /// An indexed answer of a batch, whose answers are collected in one place.
     Shared(Arc<dyn AnswerReceiver>, u32),
 }
 
 impl ReplyHandle {
-    /// Calls back once.
+    /// Creates a handle that calls `callback` with the answer.
     pub fn once(callback: impl FnOnce(Result<CommandAnswer, Refusal>) + Send + 'static) -> Self {
         Self(Some(ReplyTarget::Once(Box::new(callback))))
     }
@@ -33,7 +33,7 @@ impl ReplyHandle {
         Self(Some(ReplyTarget::Shared(answers, index)))
     }
 
-    /// Answers.
+    /// Sends the answer.
     pub fn send(mut self, answer: Result<CommandAnswer, Refusal>) {
         self.tell(answer);
     }

@@ -1,4 +1,4 @@
-//! The seat of a grain: its twin, and the right to have a turn with it.
+//! A grain's state, and the lock that a turn holds on it.
 
 use std::sync::Arc;
 
@@ -16,24 +16,25 @@ use crate::numbers::{Floor, WallTime};
 use crate::refusal::Refusal;
 use crate::twin::{HookedTurn, StepContext, Twin};
 
-/// An active twin, shared by all that bring it commands. Cheap to clone.
+/// An active twin, shared by all callers that send it commands. Cheap to clone.
 #[derive(Clone)]
 pub struct Grain(Arc<Mutex<GrainState>>);
 
-/// A seat that is held without borrowing its grain.
+/// An owned guard of a grain's lock, which does not borrow the grain.
 pub type GrainGuard = ArcMutexGuard<RawMutex, GrainState>;
 
 /// An active grain's state: the loaded twin and its latest commit.
 pub struct GrainState {
     /// The twin; `None` until it is loaded.
     twin: Option<Twin>,
-    /// The last commit that this grain asked for.
+    /// The ticket of the last commit that this grain submitted.
     newest: CommitTicket,
-    /// The credentials that this grain has committed last. Until they are applied, the stored row is older.
+    /// The credentials that this grain last submitted for commit. Until they are applied, the stored row is older.
     registered: Option<Box<CredentialRegistration>>,
     /// One state for each of the owner's hooks; empty until a hook takes part in a turn.
     hook_states: Box<[HookState]>,
-    /// A turn began and did not end: its step panicked, and what is in memory is worth nothing.
+    /// Set while a step runs. If it is still set afterwards, the step panicked and the in-memory twin cannot be
+    /// trusted.
     is_broken: bool,
     charge: MemoryCharge,
 }
@@ -45,7 +46,7 @@ pub(super) struct TurnResult {
 }
 
 impl Grain {
-    /// A grain whose twin is not loaded yet. Once it is, it counts in `memory`.
+    /// Creates a grain whose twin is not loaded yet. From its first turn on, the grain is charged to `memory`.
     pub fn new(memory: &Arc<GrainMemory>) -> Self {
         Self(Arc::new(Mutex::new(GrainState {
             twin: None,
@@ -57,21 +58,22 @@ impl Grain {
         })))
     }
 
-    /// Takes the seat, if the twin is loaded and nobody has it. To be asked only where no command waits: so nobody is overtaken.
+    /// Locks the grain if it is loaded, unlocked and not broken. Call this only while no command is queued, so that
+    /// none is overtaken.
     pub fn try_sit(&self) -> Option<GrainGuard> {
         self.0.try_lock_arc().filter(|seat| seat.twin.is_some() && !seat.is_broken)
     }
 
-    /// Waits for the seat, which is only ever held for a few turns and never across an await.
+    /// Locks the grain, blocking if needed. The lock is only ever held for a few turns, and never across an await.
     pub fn sit(&self) -> GrainGuard {
         self.0.lock_arc()
     }
 
-    /// Puts the twin as it was read, and takes the seat.
+    /// Locks the grain, and installs the twin that was loaded from storage.
     ///
-    /// Method calls that were open when it was last active are closed: nobody waits for them here, nothing sends them again, and left
-    /// open they would use up the twin's share of open calls. If that is not committed the grain is thrown away, and the next one
-    /// closes them.
+    /// Closes the method calls that were open when the twin was last active. No caller waits for them here and they are
+    /// never resent, so they would only use up the twin's limit of open calls. If that commit fails, the grain is
+    /// discarded and the next one closes them.
     pub fn settle_in(&self, owner: &impl OwningCell, loaded: Twin, now: WallTime) -> GrainGuard {
         let mut seat = self.sit();
         if owner.closed(loaded.id(), loaded.site()).is_some() {
@@ -84,25 +86,25 @@ impl Grain {
         seat
     }
 
-    /// Has the twin been read? Waits for the seat.
+    /// Has the twin been loaded? Blocks while the grain is locked.
     pub fn is_loaded(&self) -> bool {
         self.0.lock().twin.is_some()
     }
 
-    /// Is `other` the same grain, and not only one of the same twin?
+    /// Is `other` this very grain, rather than another grain of the same twin?
     pub fn is(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 
-    /// Are all the grain's commits applied, with no turn under way? Where no command waits, either, it may go: the next activation reads
-    /// all of it.
+    /// Are all of the grain's commits applied, with no turn in progress? If so, and no command is queued, the grain may
+    /// be evicted: the next activation reads all of its changes.
     pub fn is_applied(&self, is_applied: impl FnOnce(CommitTicket) -> bool) -> bool {
         self.0.try_lock().is_some_and(|seat| is_applied(seat.newest))
     }
 
     /// Did a step of the grain panic? Then it must be replaced.
     pub fn is_broken(&self) -> bool {
-        // If the seat is taken, a turn is under way, which may yet end.
+        // A locked grain has a turn in progress, which may still end normally.
         self.0.try_lock().is_some_and(|seat| seat.is_broken)
     }
 }
@@ -140,7 +142,7 @@ fn close_stale_calls(twin: &mut Twin, now: WallTime) -> Vec<TwinCommit> {
     stale.into_iter().map(close).collect()
 }
 
-/// Refuses to create a twin for a site where another one has reserved the id.
+/// Refuses to create a twin in a site if another site has reserved the id.
 fn check_not_reserved(
     owner: &impl OwningCell,
     twin: &Twin,
@@ -176,7 +178,7 @@ impl GrainState {
         self.twin.as_ref()
     }
 
-    /// Reads a little of what a turn will need, so that it is in the cache then. What is returned means nothing.
+    /// Prefetches the fields that a turn needs into the CPU cache. The value returned means nothing.
     pub(super) fn touch(&self) -> usize {
         self.twin.as_ref().map_or(0, Twin::touch)
     }
@@ -186,7 +188,7 @@ impl GrainState {
         self.twin.as_ref().map_or(0, Twin::touch_reported)
     }
 
-    /// Does what the twin is now rest on a commit that is not applied yet?
+    /// Does the twin's current state depend on a commit that is not applied yet?
     pub(super) fn rests_on_in_flight(&self, owner: &impl OwningCell) -> bool {
         !owner.is_applied(self.newest)
     }
@@ -212,7 +214,7 @@ impl GrainState {
         }
     }
 
-    /// Carries out one command, and leaves the twin packed and counted.
+    /// Carries out one command, then packs the twin and updates its memory charge.
     pub(super) fn turn(&mut self, owner: &impl OwningCell, command: TwinCommand, now: WallTime) -> TurnResult {
         let result = self.run(owner, command, now);
         let twin_bytes = self.twin.as_mut().map_or(0, Twin::pack);
@@ -222,7 +224,8 @@ impl GrainState {
     }
 
     fn run(&mut self, owner: &impl OwningCell, command: TwinCommand, now: WallTime) -> TurnResult {
-        // Commands may still wait for a grain that broke meanwhile: on what it left nothing may be computed.
+        // Commands may still be queued for a grain whose step has panicked. They must not run on the state that it
+        // left.
         let Some(twin) = self.twin.as_mut().filter(|_| !self.is_broken) else {
             let message = "the twin is being reloaded after an internal error".into();
             return TurnResult { answer: Err(Refusal::Unavailable { message, retry_after_ms: 100 }), change: None };
@@ -265,9 +268,10 @@ impl GrainState {
             Err(refusal) => return TurnResult { answer: Err(refusal), change: None },
         };
         self.is_broken = true;
-        // Only a life that begins or ends asks for the floor, and all twins share its lock.
+        // Read the floor only for a creation or deletion, since all twins share its lock.
         let floor = if command.may_begin_or_end() { owner.floor(twin.id()) } else { Floor::default() };
-        // Asked with the seat held: an observer that began to watch and then read the twin did both before this turn.
+        // `observed` is read with the grain locked. So an observer that subscribes and then reads the twin either gets
+        // this turn's report, or reads after this turn.
         let gateway_away = matches!(command, TwinCommand::Attach { .. })
             && twin.gateway().is_some_and(|gateway| owner.is_away(gateway, twin.id()));
         let open_changes = if command.may_steer() { owner.open_changes() } else { OpenChanges::NONE };

@@ -1,4 +1,4 @@
-//! Turns over an owner that commits when the test says so.
+//! Tests of turns, with a mock owner that applies commits only when the test tells it to.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,7 +19,7 @@ use crate::refusal::Refusal;
 use crate::twin::Twin;
 use crate::value::Value;
 
-/// Keeps what is given to it, until [`Held::apply`].
+/// A mock owner that keeps commits pending until [`Held::apply`].
 #[derive(Default)]
 struct Held {
     given: AtomicU64,
@@ -40,7 +40,8 @@ impl Held {
 impl OwningCell for Held {
     type Admission = ();
 
-    /// Asked inside a turn that makes a twin: the one way to make a turn fail.
+    /// Panics for the twin `faulty`. It is called inside a turn that creates a twin, which lets a test make that turn
+    /// panic.
     fn floor(&self, twin: &TwinId) -> Floor {
         assert!(twin.as_str() != "faulty", "this panic belongs to the test");
         Floor::default()
@@ -92,7 +93,7 @@ fn put() -> TwinCommand {
     TwinCommand::Put { site: None, tags: empty(), desired: empty(), precondition: Precondition::None }
 }
 
-/// A grain whose twin is loaded.
+/// Creates a loaded grain, whose twin does not exist yet.
 fn grain(owner: &Arc<Held>, id: &str) -> Grain {
     let grain = Grain::new(&Arc::default());
     assert!(!grain.is_loaded() && grain.try_sit().is_none());
@@ -179,7 +180,7 @@ async fn what_waited_is_carried_out_in_its_order_each_on_top_of_the_one_before()
     );
     assert!(lamp.try_sit().is_none(), "held until the last change is given to the owner");
     batch.give();
-    // The first with the other twin's, the delete, the last.
+    // Three commits: the first put together with the other twin's, the delete, and the last put.
     assert_eq!(owner.given.load(Ordering::SeqCst), 3);
     assert!(!lamp.is_applied(|ticket| owner.is_applied(ticket)));
     assert!(answered.try_recv().is_err(), "none left before what it rests on");
@@ -207,7 +208,7 @@ async fn a_turn_that_panics_breaks_its_own_grain_and_the_batch_goes_on() {
     assert!(faulty.is_broken() && faulty.try_sit().is_none());
     assert!(!sound.is_broken());
 
-    // What waited for it computes nothing on what is left.
+    // A command that was queued for the broken grain must not run on its state.
     let reply = ReplyHandle::shared(told, 3);
     turns(&owner).take_all(
         faulty.sit(),
@@ -229,7 +230,7 @@ fn two_batches_that_want_the_same_grains_do_not_wait_for_each_other() {
     owner.apply();
 }
 
-/// Most bytes that an active grain takes, without what its twin holds and the table's entry, by what is asked of the allocator.
+/// Most heap bytes that an active grain may allocate, excluding the twin's data and the grain table's entry.
 const GRAIN_BYTES_MAX: i64 = 600;
 
 #[test]

@@ -1,10 +1,10 @@
 //! Transactions: the turns of several twins of one site, committed together or not at all.
 //!
-//! **Invariant:** the turns run on copies. Only if all succeed do the copies replace the grains' states, and their changes go to the owner in
-//! one call, and so into one entry. All grains stay locked until they have that commit's ticket.
+//! **Invariant:** the turns run on copies. Only if all succeed do the copies replace the grains' states. Their changes
+//! go to the owner in one call, and so into one log entry. All grains stay locked until they have that commit's ticket.
 //!
-//! A replayed transaction returns no etags. Only one twin remembers the idempotency key, and current etags would let a client overwrite writes that
-//! it has not seen.
+//! A replayed transaction returns no etags. Only the first twin stores the idempotency key, and current etags would let
+//! a client overwrite writes that it has not seen.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -69,7 +69,7 @@ pub fn transact<O: OwningCell>(
     let has_effect = matches!(result, Ok(TransactionOutcome::Committed(_))) && !draft.changes.is_empty();
     let done = CommitCompletion::call(move |settled| done(settled.map_err(TransactionRefusal::from).and(result)));
     if !has_effect {
-        // A refusal or a replay is a read of the twins.
+        // A transaction without changes, such as a refusal or a replay, is confirmed like a read of the twins.
         return owner.confirm(seats.iter().any(|seat| seat.rests_on_in_flight(owner)), done);
     }
     for (seat, state) in seats.iter_mut().zip(draft.states) {

@@ -1,4 +1,4 @@
-//! Turns: commands carried out one after the other, and what they changed given to the owner together.
+//! Batches of turns: commands run one after another, and their changes are submitted to the owner together.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -16,17 +16,17 @@ use crate::limits::{TURNS_BYTES_MAX, TURNS_MAX};
 use crate::numbers::WallTime;
 use crate::refusal::Refusal;
 
-/// Commands that have their seats, and wait for their turns.
+/// Commands whose grains are locked, and whose turns have not run yet.
 pub type LockedCommands = SmallVec<[(GrainGuard, TwinCommand, ReplyHandle); SEATED_MAX]>;
 
-/// Most commands that hold their seats at once.
+/// Most grains that a caller locks ahead of running their commands.
 pub const SEATED_MAX: usize = 16;
 
-/// The turns of a batch. A batch only ever *tries* seats ([`Grain::try_sit`](super::Grain::try_sit)), so that two batches
-/// cannot wait for each other; and all are held until what changed is given to the owner, which keeps the order of each twin's
-/// changes.
+/// The turns of a batch. A batch only ever *tries* to lock further grains ([`Grain::try_sit`](super::Grain::try_sit)),
+/// so two batches cannot deadlock. All locks are held until the changes are submitted to the owner, which keeps each
+/// twin's changes in order.
 pub struct TurnBatch<'a, O: OwningCell> {
-    /// The seats, each with whether its turn changed something.
+    /// The locked grains, each with whether its turn changed something.
     seats: Vec<(GrainGuard, bool)>,
     outcomes: TurnOutcomes<'a, O>,
 }
@@ -37,7 +37,8 @@ impl<'a, O: OwningCell> TurnBatch<'a, O> {
         Self { seats: Vec::new(), outcomes: TurnOutcomes::new(owner, now) }
     }
 
-    /// Does the batch hold no seats? Where some are, a seat that could not be taken may be one of them.
+    /// Does the batch hold no locks? If it holds some, a grain that could not be locked may be one that this batch has
+    /// locked.
     pub fn is_empty(&self) -> bool {
         self.seats.is_empty()
     }
@@ -47,8 +48,8 @@ impl<'a, O: OwningCell> TurnBatch<'a, O> {
         self.outcomes.admissions.push(admission);
     }
 
-    /// Carries out commands that found their seats free, in their order. All of their twins are looked at first: each is a few reads of
-    /// memory that is in no cache, and so they are waited for together.
+    /// Runs commands whose grains are already locked, in order. All of their twins are prefetched first, so that the
+    /// cache misses overlap instead of being paid one after another.
     pub fn take_seated(&mut self, seated: &mut LockedCommands, admission: &O::Admission, span: &Span) {
         if seated.len() > 1 {
             let lives: usize = seated.iter().map(|(seat, ..)| seat.touch()).sum();
@@ -66,17 +67,18 @@ impl<'a, O: OwningCell> TurnBatch<'a, O> {
         }
     }
 
-    /// Carries out a command on the twin of the seat. With a `span`, the turn and its commit get one below it.
+    /// Runs a command on the locked grain. If `span` is enabled, the turn and its commit get child spans.
     pub fn take(&mut self, mut seat: GrainGuard, command: TwinCommand, reply: ReplyHandle, span: &Span) {
         let has_changed = self.outcomes.turn(&mut seat, command, reply, span);
         self.push(seat, has_changed);
     }
 
-    /// Carries out commands that waited for the seat, in their order.
+    /// Runs the commands that were queued for one grain, in order.
     pub fn take_all(&mut self, mut seat: GrainGuard, asks: impl IntoIterator<Item = QueuedCommand<O::Admission>>) {
         let mut has_changed = false;
         for (at, QueuedCommand { command, reply, admission, span }) in asks.into_iter().enumerate() {
-            // This turn rests on the one before, which the owner must know of first.
+            // Submit the earlier turns first: this turn builds on the previous one, or is a large event that needs the
+            // space in its entry.
             if (at > 0 || command.is_large_event())
                 && let Some(ticket) = self.give().filter(|_| has_changed)
             {
@@ -95,7 +97,7 @@ impl<'a, O: OwningCell> TurnBatch<'a, O> {
         }
     }
 
-    /// Gives what changed to the owner, and the seats back. The ticket of what changed, if something did.
+    /// Submits the changes to the owner, and unlocks the grains. Returns the commit's ticket, if anything changed.
     pub fn give(&mut self) -> Option<CommitTicket> {
         let ticket = self.outcomes.give();
         for (mut seat, has_changed) in self.seats.drain(..) {
@@ -121,13 +123,13 @@ struct TurnOutcomes<'a, O: OwningCell> {
     admissions: SmallVec<[O::Admission; 1]>,
     spans: Vec<Span>,
     changes: Vec<TwinCommit>,
-    /// Bytes of the changed rows, of events that are kept, and the most that changed histories may have.
+    /// The sum of `TwinCommit::entry_bytes` over `changes`.
     bytes: usize,
-    /// Answers to what changed something.
+    /// Answers of the turns that changed something.
     changed: SmallVec<[ReadyAnswer; 1]>,
-    /// Answers that rest on applied state alone.
+    /// Answers without changes that depend only on applied state.
     at_rest: SmallVec<[ReadyAnswer; 1]>,
-    /// Answers that rest on changes in flight.
+    /// Answers without changes that depend on changes in flight.
     in_flight: SmallVec<[ReadyAnswer; 1]>,
 }
 
@@ -146,9 +148,10 @@ impl<'a, O: OwningCell> TurnOutcomes<'a, O> {
         }
     }
 
-    /// Carries out one command. True: it changed something, which waits for [`TurnOutcomes::give`].
+    /// Runs one command. Returns whether it left a change for [`TurnOutcomes::give`] to submit. A delete is submitted
+    /// at once instead.
     ///
-    /// A step that panics breaks its own grain and nobody else's: the rest of the batch goes on.
+    /// A step that panics breaks only its own grain; the rest of the batch continues.
     fn turn(&mut self, seat: &mut GrainState, command: TwinCommand, reply: ReplyHandle, parent: &Span) -> bool {
         let span = child_of(parent, || match seat.twin() {
             Some(twin) => tracing::info_span!(parent: parent, "grain", twin = %twin.id()),
@@ -170,7 +173,7 @@ impl<'a, O: OwningCell> TurnOutcomes<'a, O> {
         };
         let commit = child_of(&span, || tracing::info_span!(parent: &span, "commit", rows = change.rows.len()));
         if change.delete_floor.is_some() {
-            // The floor is raised in the same commit, which is this twin's alone.
+            // A delete raises the floor in the same commit, which must contain no other twin's changes.
             let ready = ReadyAnswers {
                 answers: SmallVec::from_buf([settled]),
                 spans: vec![commit, span],
@@ -188,7 +191,7 @@ impl<'a, O: OwningCell> TurnOutcomes<'a, O> {
         true
     }
 
-    /// Gives everything to the owner. The ticket of what changed, if something did.
+    /// Submits all changes and confirmations to the owner. Returns the commit's ticket, if anything changed.
     fn give(&mut self) -> Option<CommitTicket> {
         let admissions = std::mem::take(&mut self.admissions);
         self.confirm(false, &admissions);

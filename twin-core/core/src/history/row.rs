@@ -10,18 +10,19 @@ use crate::numbers::Incarnation;
 use crate::recovery::CounterRaise;
 use crate::rows::{FORMAT, encode};
 
-/// Most bytes of the row beside its entries: format, incarnation, and the lengths of two arrays.
+/// Most bytes of the row besides its entries: the format, the incarnation, and the lengths of two arrays.
 const ROW_OVERHEAD_BYTES: usize = 14;
-/// Most bytes that say how long an entry is.
+/// Most bytes of an entry's length prefix.
 const ENTRY_OVERHEAD_BYTES: usize = 3;
 
 crate::record! {
-    /// The history of one life of a twin.
+    /// The history of one incarnation of a twin.
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     pub struct History {
-        /// Life of the twin. A release without histories deletes a twin and leaves this row.
+        /// The incarnation that the entries belong to. Needed because a release without histories leaves this row
+        /// behind when it deletes a twin.
         incarnation: Incarnation,
-        /// Oldest first, each encoded by itself, so that appending decodes none.
+        /// The entries, oldest first. Each is encoded separately, so that appending decodes none.
         entries: Vec<Bytes>,
     }
 }
@@ -32,7 +33,7 @@ pub enum HistoryError {
     /// The row is empty, or was written by a newer release.
     #[error("the twin's history is not in format {FORMAT}: upgrade the node")]
     Format,
-    /// The row or an entry is no record of its kind.
+    /// The row or one of its entries cannot be decoded.
     #[error("the twin's stored history is corrupt: {0}")]
     Damaged(#[from] rmp_serde::decode::Error),
 }
@@ -42,7 +43,8 @@ fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, HistoryErro
 }
 
 impl History {
-    /// Reads the history of a life of a twin from its row. Empty where there is no row, or that of another life.
+    /// Reads an incarnation's history from its row. The history is empty if there is no row, or the row belongs to
+    /// another incarnation.
     pub fn of_life(incarnation: Incarnation, row: Option<&[u8]>) -> Result<Self, HistoryError> {
         let stored: Option<Self> = row.map(decode).transpose()?;
         Ok(stored.filter(|stored| stored.incarnation == incarnation).unwrap_or_default())
@@ -53,7 +55,8 @@ impl History {
         self.entries.iter().map(|entry| decode(entry)).collect()
     }
 
-    /// Appends an entry, shortened if it alone would not fit, drops the oldest that no longer fit, and gives the row.
+    /// Appends an entry, and returns the encoded row. Shortens the entry if it is too large by itself, and drops the
+    /// oldest entries that no longer fit.
     pub fn append(mut self, NewHistoryEntry { incarnation, mut entry, .. }: NewHistoryEntry) -> Bytes {
         const ROOM: usize = HISTORY_BYTES_MAX - ROW_OVERHEAD_BYTES;
         let weight = |entry: &Bytes| entry.len() + ENTRY_OVERHEAD_BYTES;
@@ -75,7 +78,7 @@ impl History {
         Bytes::copy_from_slice(&encode(&self))
     }
 
-    /// Takes a row into a later lineage. Entries keep the versions that clients were told.
+    /// Rewrites a row for a later lineage. Entries keep the versions that clients have seen.
     pub fn raised(row: &[u8], raise: CounterRaise) -> Result<Bytes, HistoryError> {
         let history: Self = decode(row)?;
         Ok(encode(&Self { incarnation: Incarnation::new(raise.number(history.incarnation.get())), ..history }))

@@ -34,7 +34,7 @@ impl SectionDiff {
         }
         omitted.sort_unstable();
         let mut room = HISTORY_SHORT_NAMES_BYTES_MAX;
-        // A name's length takes up to two bytes more.
+        // A name's length prefix takes up to two bytes.
         omitted.retain(|key| room.checked_sub(key.len() + 2).inspect(|left| room = *left).is_some());
         self.omitted = Some(omitted);
     }

@@ -1,12 +1,12 @@
-//! Scans JSON for what serde_json does not report: how deep a text nests, before anything recurses into it, and which of its numbers would
-//! silently change (an integer beyond `i64` becomes a float).
+//! Scans JSON for problems that serde_json does not report: excessive nesting, found without recursion, and numbers
+//! that would silently change (an integer beyond `i64` becomes a float).
 
 use std::collections::HashSet;
 
 use super::JsonError;
 use crate::limits::INTEGER_MAX;
 
-/// Offset at which nesting passes `max`, if it does.
+/// The offset at which the nesting exceeds `max`, if it does.
 pub(super) fn nesting_beyond(text: &[u8], max: usize) -> Option<usize> {
     nesting(text, max).err()
 }
@@ -16,7 +16,7 @@ pub(super) fn levels(text: &[u8]) -> usize {
     nesting(text, usize::MAX).unwrap_or(usize::MAX)
 }
 
-/// The deepest level, or the offset at which it passes `max`.
+/// Returns the deepest nesting level, or as an error the offset at which the nesting exceeds `max`.
 fn nesting(text: &[u8], max: usize) -> Result<usize, usize> {
     let mut depth = 0usize;
     let mut deepest = 0;
@@ -62,7 +62,7 @@ pub(super) fn without_white_space(text: &str) -> String {
             b'"' => string_end(bytes, at) + 1,
             _ => at + 1,
         };
-        // Both ends are at an ASCII character: outside strings JSON has no other.
+        // Both ends are on character boundaries, since JSON has only ASCII outside strings.
         if !byte.is_ascii_whitespace() {
             kept.push_str(text.get(at..end).unwrap_or_default());
         }
@@ -71,8 +71,8 @@ pub(super) fn without_white_space(text: &str) -> String {
     kept
 }
 
-/// Has no run of 16 digits outside strings, hence no integer near 2^52, and no exponent? Says yes to nearly every text
-/// in one quick pass; a no means that [`first_bad_number`] has to look.
+/// Is the text free of runs of 16 or more digits outside strings, and so of integers near 2^52? True for nearly every
+/// text, in one quick pass. If false, [`first_bad_number`] has to check the numbers.
 pub(super) fn numbers_are_plain(text: &[u8]) -> bool {
     let mut digits = 0;
     let mut at = 0;
@@ -121,8 +121,8 @@ enum NestingLevel<'a> {
     Object(&'a str),
 }
 
-/// Returns the end of the number that begins at `at`, by JSON's grammar, and whether it is an integer: in `2026-01-05` the first four bytes
-/// are one.
+/// Returns the end of the number that begins at `at`, by JSON's grammar, and whether it is an integer. In `2026-01-05`,
+/// the number is the integer `2026`.
 fn number_end(bytes: &[u8], at: usize) -> (usize, bool) {
     let digits = |from: usize| from + bytes[from..].iter().take_while(|byte| byte.is_ascii_digit()).count();
     let sign = usize::from(bytes.get(at) == Some(&b'-'));
@@ -138,8 +138,9 @@ fn number_end(bytes: &[u8], at: usize) -> (usize, bool) {
     (end, end == whole)
 }
 
-/// Is this number, written with a fraction or an exponent, an integer of which a 64-bit float would make another? Not where the float has
-/// the same digits, written out or in its shortest form: `9007199254740992.0` and `1e300` are what they say.
+/// Is this literal, written with a fraction or an exponent, an integer that a 64-bit float would round to a different
+/// one? False if the float prints with the same digits, in full or in its shortest form, as `9007199254740992.0` and
+/// `1e300` do.
 pub fn is_rounded(literal: &str) -> bool {
     let (mantissa, exponent) = literal.split_once(['e', 'E']).unwrap_or((literal, "0"));
     let (whole, fraction) = mantissa.trim_start_matches(['-', '+']).split_once('.').unwrap_or((mantissa, ""));
@@ -149,7 +150,7 @@ pub fn is_rounded(literal: &str) -> bool {
     }
     let all = [whole, fraction].concat();
     let digits = all.trim_matches('0');
-    // A float holds every integer of so many digits.
+    // A float preserves any number of up to 15 significant digits.
     if digits.len() <= 15 {
         return false;
     }
@@ -158,13 +159,14 @@ pub fn is_rounded(literal: &str) -> bool {
         let mantissa = written.split('e').next().unwrap_or_default().replace('.', "");
         mantissa.trim_matches('0') == digits
     };
-    // The last is how C's `%.17g` writes it.
+    // The third form has as many digits as the literal, which matches the output of C's `%.17g`.
     let forms = [format!("{float:.0}"), format!("{float:e}"), format!("{float:.*e}", digits.len() - 1)];
     !forms.into_iter().any(says)
 }
 
-/// The first number literal that a document can't hold, with its place. Where the text is malformed at some offset, only what stands
-/// before it is looked at, and a literal that goes on there is none: something was left unquoted.
+/// Finds the first number literal that a document cannot hold, with its pointer. If the text is malformed, only the
+/// part before `malformed_at` is scanned. A literal that runs into that offset is ignored, since it is really an
+/// unquoted string.
 pub(super) fn first_bad_number(text: &str, malformed_at: Option<usize>) -> Option<BadNumber> {
     let bytes = &text.as_bytes()[..malformed_at.unwrap_or(text.len())];
     let mut levels: Vec<NestingLevel<'_>> = Vec::new();
@@ -194,7 +196,8 @@ pub(super) fn first_bad_number(text: &str, malformed_at: Option<usize>) -> Optio
                 let literal = &text[at..end];
                 let rounded = !integer && is_rounded(literal);
                 let holds = if integer {
-                    // Digits only, so what does not parse is too large (or "-", which is the parser's to refuse).
+                    // The literal has only digits, so a parse failure means that it is too large. A lone "-" is left
+                    // for the parser to refuse.
                     literal == "-" || literal.parse::<i64>().is_ok_and(|i| (-INTEGER_MAX..=INTEGER_MAX).contains(&i))
                 } else {
                     !rounded && literal.parse::<f64>().map_or(true, f64::is_finite)
@@ -212,11 +215,11 @@ pub(super) fn first_bad_number(text: &str, malformed_at: Option<usize>) -> Optio
     None
 }
 
-/// Pointer to the first member that its object has already. Meant for text that is well-formed up to it.
+/// Returns the pointer to the first duplicate member. The text must be well-formed up to that member.
 pub(super) fn first_duplicate(text: &str) -> Option<String> {
     let bytes = text.as_bytes();
     let mut levels: Vec<NestingLevel<'_>> = Vec::new();
-    // Of each level; an array's stay empty.
+    // The member names seen at each nesting level. An array's set stays empty.
     let mut seen: Vec<HashSet<String>> = Vec::new();
     let mut at = 0;
     while let Some(&byte) = bytes.get(at) {

@@ -5,16 +5,16 @@ use serde::de::IgnoredAny;
 use super::{JsonError, scan, strip_position};
 use crate::limits::NESTING_MAX;
 
-/// A JSON text whose members, their order, repetitions and numbers are those that its author wrote. Only the white space between its tokens is gone,
-/// so that it stands in one line.
+/// A JSON text that preserves member order, duplicate members and number literals as written. Only the white space
+/// between tokens is removed, so that it fits on one line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JsonText(Box<str>);
 
 impl JsonText {
-    /// Reads a text; `what` names it in errors. Any number and any member is taken, also twice.
+    /// Parses a text; `what` names it in errors. Any number and duplicate members are accepted.
     ///
     /// # Errors
-    /// Reads a text. Refused: one that is no JSON, or nests deeper than [`NESTING_MAX`].
+    /// The text is not JSON, or nests deeper than [`NESTING_MAX`].
     pub fn parse(bytes: &[u8], what: &'static str) -> Result<Self, JsonError> {
         let text = std::str::from_utf8(bytes).map_err(|error| JsonError::Utf8 { what, at: error.valid_up_to() })?;
         if let Some(at) = scan::nesting_beyond(text.as_bytes(), NESTING_MAX) {

@@ -12,13 +12,13 @@ crate::record! {
     pub struct HighWaterMarks {
         /// The marks, in no order.
         others: Vec<HighWaterMark>,
-        /// A mark was evicted in this life: an unknown gateway may be one that was known.
+        /// A mark has been evicted in this incarnation, so a gateway without a mark may have had one before.
         evicted: bool = false,
     }
 }
 
 impl HighWaterMarks {
-    /// The gateway's mark, if it is kept here.
+    /// The gateway's mark, if it is in this row.
     pub fn get(&self, gateway: &GatewayId) -> Option<&HighWaterMark> {
         self.others.iter().find(|mark| mark.gateway == *gateway)
     }
@@ -37,11 +37,11 @@ impl HighWaterMarks {
         Some(self.others.swap_remove(at))
     }
 
-    /// Keeps a mark; where there would be too many, the one that attached longest ago goes (those that never attached
-    /// first). Its gateway comes back only by a new stay.
+    /// Stores a mark. Beyond the limit, evicts the mark with the oldest attachment, starting with those that never
+    /// attached. An evicted gateway has to attach a new stay.
     pub(crate) fn put(&mut self, mark: HighWaterMark) {
         self.others.push(mark);
-        // One more is in the hot row.
+        // The current mark, in the hot row, also counts towards the limit.
         while self.others.len() > MARKS_MAX - 1 {
             let oldest = (0..self.others.len() - 1).min_by_key(|&at| self.others[at].attachment);
             self.others.swap_remove(oldest.unwrap_or(0));
@@ -54,12 +54,12 @@ impl HighWaterMarks {
         self.others.iter_mut().for_each(|mark| raise.mark(mark));
     }
 
-    /// Was a mark evicted in this life?
+    /// Has a mark been evicted in this incarnation?
     pub fn evicted(&self) -> bool {
         self.evicted
     }
 
-    /// Marks kept here.
+    /// The number of marks in this row.
     pub fn len(&self) -> usize {
         self.others.len()
     }

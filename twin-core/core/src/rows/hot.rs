@@ -1,5 +1,5 @@
-//! The hot row: the only one that a report writes. It is written for every report, so it is not taken apart and put together
-//! again: `reported` goes from row to row as the bytes that it is stored in.
+//! The hot row: the only row that a report normally writes. Since every report rewrites it, `reported` is not decoded
+//! and re-encoded, but passes from one version of the row to the next in its stored form.
 
 use bytes::Bytes;
 use serde::Deserialize;
@@ -12,15 +12,15 @@ use crate::msgpack::{MalformedMsgpack, MsgpackReader};
 use crate::numbers::AttachmentNo;
 use crate::section::PackedReported;
 
-/// The row that holds all that a report writes. Stored as `[attachment, attached, mark, reported]`; what a newer release
-/// adds at the end is skipped.
+/// The row that holds everything that a report writes. Stored as `[attachment, attached, mark, reported]`. Fields that
+/// a newer release appends are skipped.
 #[derive(Clone, Debug, PartialEq)]
 pub struct HotRow {
-    /// The latest attachment; before the first of a life, what numbers start above.
+    /// The latest attachment. Before an incarnation's first attachment, the base above which its numbers start.
     pub attachment: AttachmentNo,
-    /// The gateway of that attachment still serves the device, as far as it said.
+    /// The gateway of the latest attachment has not detached the device.
     pub attached: bool,
-    /// The mark of that attachment's gateway.
+    /// The mark of the latest attachment's gateway.
     pub mark: Option<HighWaterMark>,
     /// The `reported` section, packed.
     pub reported: PackedReported,

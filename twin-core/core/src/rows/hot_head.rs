@@ -1,5 +1,5 @@
-//! A hand-written encoder for the fields before `reported` in a hot row: every report rewrites them, and through serde that took a twelfth
-//! of a report's cost on a node. The bytes are serde's, which reads them back.
+//! A hand-written encoder for the fields before `reported` in a hot row. Every report rewrites them, and through serde
+//! that took a twelfth of a report's cost on a node. The output is identical to serde's, which decodes it.
 
 use std::ops::Deref;
 
@@ -99,7 +99,7 @@ impl HotRowHeader {
         self.0.extend_from_slice(bytes);
     }
 
-    /// A name, which has 128 bytes at most.
+    /// Writes a name, which has at most 128 bytes.
     fn text(&mut self, text: &str) {
         match text.len() {
             short @ 0..=31 => self.0.push(0xa0 | short as u8),

@@ -1,4 +1,5 @@
-//! Path operations on a section: all or none, exactly one version per effective list.
+//! Applies path operations to a section. A list of operations is atomic, and if it has any effect creates exactly one
+//! version.
 
 use super::node::{SectionTreeNode, SectionTreeObject};
 use super::overlap::any_overlap;
@@ -43,7 +44,8 @@ impl<S: PropertyMetadata> Section<S> {
         let mut again: Vec<Op> = set_leaves.filter(sets_leaf).collect();
         let version = self.version.next();
         let mut effective = self.apply(ops, now)?.unwrap_or_default();
-        // What has just changed counts already, and what a later operation took away is not set.
+        // Skip the properties that have just changed, which count already, and those that a later operation overwrote
+        // or removed.
         again.retain(|op| !self.is_effective(op) && !effective.iter().any(|done| done.path().covers(op.path())));
         let mut change = VersionBuilder { version, now, size_bytes: self.size_bytes, nodes: self.nodes };
         for op in &again {
@@ -61,7 +63,7 @@ impl<S: PropertyMetadata> Section<S> {
         Ok(Some(effective))
     }
 
-    /// Operations that touch each other, as the one replacement that they amount to.
+    /// Folds overlapping operations into one equivalent replacement of the root.
     fn outcome(&self, ops: Vec<Op>) -> Op {
         let mut value = self.to_value();
         for op in ops {
@@ -70,8 +72,8 @@ impl<S: PropertyMetadata> Section<S> {
         Op::Replace { path: Path::root(), value }
     }
 
-    /// Do the operations keep every bound, even if nothing that stands is replaced? That saves the copy that undoes a
-    /// refusal.
+    /// Does the section stay within its limits even if the operations only add to it? If so, they can be applied in
+    /// place, without the copy that a refusal would need.
     fn certainly_fits(&self, ops: &[Op]) -> bool {
         let mut size_bytes = self.size_bytes;
         let mut nodes = self.nodes;
@@ -158,8 +160,8 @@ impl<S: PropertyMetadata> Section<S> {
             self.carry_out(op, change);
         }
         if ops.len() > OPS_MAX {
-            // More operations than a list may have: the replacement says the same in one. What is gone stands before it, for those who merge it
-            // into what they have.
+            // The diff exceeds the limit of operations, so report it as one replacement. The removals precede it, for
+            // receivers that merge the replacement into their copy.
             let value = self.get(&path).unwrap_or_else(Value::empty_object);
             effective.extend(ops.into_iter().filter(|op| matches!(op, Op::Remove { .. })));
             effective.push(Op::Replace { path, value });
@@ -191,7 +193,7 @@ impl<S: PropertyMetadata> Section<S> {
     }
 }
 
-/// Does the operation set a value that is no object?
+/// Does the operation set a value that is not an object?
 fn sets_leaf(op: &Op) -> bool {
     matches!(op, Op::Set { value, .. } if !matches!(value, Value::Object(_)))
 }
@@ -263,7 +265,7 @@ impl VersionBuilder {
     }
 }
 
-/// Bytes of a member beside its value: key, colon, and a comma where it has neighbours.
+/// Bytes of a member besides its value: the key, a colon, and a comma if the object has other members.
 fn member_overhead(key: &str, neighbours: usize) -> usize {
     quoted_len(key) + 1 + usize::from(neighbours > 0)
 }

@@ -1,4 +1,4 @@
-//! REST's changes as path operations, checked against what stands.
+//! Translates REST changes to path operations, and checks them against the section's current value.
 
 use super::Section;
 use super::node::{SectionTreeNode, SectionTreeObject};
@@ -21,7 +21,8 @@ impl<S: PropertyMetadata> Section<S> {
         let ops = match kind {
             ChangeKind::Remove | ChangeKind::Merge(Value::Null) | ChangeKind::Replace(Value::Null) if !at.is_root() => {
                 if self.node(&at).is_none() {
-                    // An element of an array can be read by its path: it is there, and goes with the array only.
+                    // An array element can be read by its path, so "not found" would mislead. Report instead that an
+                    // array can only be replaced whole.
                     if matches!(self.leaf_on_way(&at), Some((_, Value::Array(_)))) {
                         self.check_way(&at)?;
                     }
@@ -44,7 +45,7 @@ impl<S: PropertyMetadata> Section<S> {
         Ok(ops)
     }
 
-    /// Checks that only objects stand on the way to a path.
+    /// Checks that no ancestor of a path is a scalar or an array.
     fn check_way(&self, at: &Path) -> Result<(), RuleViolation> {
         let Some((leaf, value)) = self.leaf_on_way(at) else { return Ok(()) };
         let name = S::KIND.name();
@@ -59,7 +60,7 @@ impl<S: PropertyMetadata> Section<S> {
         })
     }
 
-    /// The leaf that blocks the way to `at`, if one of its ancestors is not an object.
+    /// The ancestor of `at` that is a scalar or an array, if there is one, with its value.
     fn leaf_on_way(&self, at: &Path) -> Option<(Path, &Value)> {
         let (_, way) = at.keys().split_last()?;
         let mut object: &SectionTreeObject<S> = &self.root;
@@ -84,7 +85,7 @@ fn replacement(path: Path, value: Value) -> Op {
             drop_nulls(&mut members);
             Op::Replace { path, value: Value::Object(members) }
         }
-        // At the root this stays a replacement by something that is no object, for the rules to refuse.
+        // Replacing the root with a non-object is left for the document rules to refuse.
         value if path.is_root() => Op::Replace { path, value },
         value => Op::Set { path, value },
     }

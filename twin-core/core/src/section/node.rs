@@ -29,12 +29,12 @@ pub struct SectionTreeObject<S: PropertyMetadata> {
 }
 
 impl<S: PropertyMetadata> SectionTreeObject<S> {
-    /// Empty, born and changed now.
+    /// Creates an empty object, stamped as created and changed at this version and time.
     pub(crate) fn new(version: Version, now: WallTime) -> Self {
         Self { members: BTreeMap::new(), stamp: S::new(version, now), born: S::birth(version) }
     }
 
-    /// Builds an object from plain members, all born and changed now. Nulls count as absent.
+    /// Builds an object from plain members, all stamped with this version and time. Nulls count as absent.
     pub(crate) fn from_members(members: Members, version: Version, now: WallTime) -> Self {
         let mut object = Self::new(version, now);
         object.members.extend(
@@ -56,7 +56,7 @@ impl<S: PropertyMetadata> SectionTreeObject<S> {
         self.stamp
     }
 
-    /// The stamp since which an object has stood here without a break.
+    /// The version since which this path has continuously held an object, if the section records it.
     pub fn born(&self) -> S::Birth {
         self.born
     }
@@ -101,7 +101,7 @@ impl<S: PropertyMetadata> SectionTreeNode<S> {
         }
     }
 
-    /// Equal to a plain value, numbers by value?
+    /// Does the node equal a plain value? Numbers are compared by value.
     pub(crate) fn equals(&self, other: &Value) -> bool {
         match (self, other) {
             (Self::Leaf { value, .. }, other) => value == other,

@@ -1,12 +1,12 @@
-//! Do the operations of a list touch each other? Where none does, each is effective or not by itself.
+//! Detects operations with overlapping paths. Without overlaps, each operation's effect can be judged independently.
 
 use crate::op::Op;
 use crate::path::Path;
 
 /// Is one path equal to, above or below another of the list?
 pub(super) fn any_overlap(ops: &[Op]) -> bool {
-    // Translated patches come in key order: then neighbours suffice, and nothing is allocated. In sorted order all
-    // that stands between a path and a path below it is below it, too, so an overlap always shows between neighbours.
+    // In sorted order, all paths between a path and its descendant are descendants too, so an overlap always shows
+    // between neighbours. Translated patches are already sorted, and need no allocation.
     let in_order = ops.windows(2).all(|pair| pair[0].path() < pair[1].path());
     if in_order {
         return ops.windows(2).any(|pair| pair[0].path().covers(pair[1].path()));

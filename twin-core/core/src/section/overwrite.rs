@@ -1,4 +1,4 @@
-//! Merging a report into a stored section: one walk over both, and the bytes of what comes out.
+//! Merges a report into the stored form of a section in a single pass, producing the new stored bytes.
 
 use smallvec::SmallVec;
 
@@ -8,13 +8,13 @@ use crate::msgpack::{MalformedMsgpack, MsgpackReader, MsgpackToken};
 use crate::report::{EffectiveOps, OpCursor, PackedReport, RawOp};
 use crate::value::Number;
 
-/// A leaf is an array of its time and its value.
+/// The MessagePack marker of a stored leaf: an array of two elements, its timestamp and its value.
 const LEAF_HEAD: u8 = 0x92;
-/// Most operations that are looked for one by one; a longer report is for the tree.
+/// Most operations on this fast path, which searches them linearly. A longer report is applied to the tree.
 const OVERWRITES_MAX: usize = EffectiveOps::OPS_MAX;
 
-/// Appends to `out` the root object with the report's values in it, stamped `later_ms` after the stored one, and returns which
-/// operations had an effect. If none had, what was appended is worth nothing.
+/// Appends to `out` the root object with the report's values merged in, stamped `later_ms` after the stored section's
+/// time. Returns the effective operations. If there are none, the appended bytes must be discarded.
 pub(super) fn merge(
     root: &[u8],
     report: &PackedReport,
@@ -31,7 +31,8 @@ pub(super) fn merge(
     Ok(merge.ops.effective)
 }
 
-/// The report does something else than overwriting leaves.
+/// The report cannot be merged into the stored bytes, typically because it does more than overwrite leaves with
+/// scalars.
 #[derive(Debug)]
 pub(super) struct InPlaceUpdateImpossible;
 
@@ -41,16 +42,18 @@ impl From<MalformedMsgpack> for InPlaceUpdateImpossible {
     }
 }
 
-/// A scalar that obeys the rules, encoded as this crate would encode it: it can stand as it is.
+/// A scalar that obeys the document rules and is encoded as this crate would encode it, so its bytes can be stored
+/// unchanged.
 #[derive(Clone, Copy, Debug)]
 struct CanonicalScalar<'a>(&'a [u8]);
 
 impl<'a> CanonicalScalar<'a> {
-    /// `raw` is one value, checked as every report is. What is not encoded in its shortest form is for the tree.
+    /// Checks `raw`, which is one value of a validated report. A value that is not in its shortest encoding is left to
+    /// the tree.
     fn read(raw: &'a [u8]) -> Result<Self, InPlaceUpdateImpossible> {
         let marker = raw.first().copied().unwrap_or(0xc1);
         let stands = match marker {
-            // Small integers, truth values, short texts, floats.
+            // Small integers, booleans, short strings and 64-bit floats.
             0x00..=0x7f | 0xe0..=0xff | 0xc2 | 0xc3 | 0xa0..=0xbf | 0xcb => true,
             0xcc..=0xd3 => match MsgpackReader::new(raw).next_item()? {
                 MsgpackToken::Integer(integer) => {
@@ -67,18 +70,18 @@ impl<'a> CanonicalScalar<'a> {
         if stands { Ok(Self(raw)) } else { Err(InPlaceUpdateImpossible) }
     }
 
-    /// Equal to a stored value, numbers by value?
+    /// Does the scalar equal a stored value? Numbers are compared by value.
     #[inline]
     fn equals(self, stored: &[u8]) -> Result<bool, InPlaceUpdateImpossible> {
         if self.0 == stored {
             return Ok(true);
         }
-        // Most of what changes.
+        // Fast path: most values that change are floats.
         if let (Some(new), Some(old)) = (float(self.0), float(stored)) {
             return Ok(new == old);
         }
         match (is_integer(self.0), is_integer(stored)) {
-            // Both in their shortest form.
+            // Both integers are in their shortest encoding, so different bytes mean different values.
             (true, true) => Ok(false),
             _ if !is_number(self.0) || !is_number(stored) => Ok(false),
             _ => self.equals_by_value(stored),
@@ -112,7 +115,7 @@ fn is_number(value: &[u8]) -> bool {
     is_integer(value) || matches!(value.first(), Some(0xca | 0xcb))
 }
 
-/// Bytes of an integer in its shortest form; from 0 up that is the unsigned one.
+/// The length of an integer's shortest encoding. Non-negative integers use the unsigned encodings.
 fn shortest_bytes(integer: i64) -> usize {
     match integer {
         -32..=0x7f => 1,
@@ -123,15 +126,15 @@ fn shortest_bytes(integer: i64) -> usize {
     }
 }
 
-/// The operations, and which of them are still to be carried out.
+/// A report's operations, and which of them have yet to be matched to a stored leaf.
 #[derive(Clone)]
 struct PendingOps<'a> {
     list: SmallVec<[OverwriteOp<'a>; 16]>,
-    /// Still to be carried out.
+    /// The number of operations not yet matched.
     left: usize,
     effective: EffectiveOps,
-    /// Most reports say the same properties in the same order each time, and mostly in that of the document: the next is
-    /// probably here.
+    /// The index at which the search for the next operation starts. Reports usually list their properties in the
+    /// document's order, so the next match is probably here.
     hint: usize,
 }
 
@@ -192,16 +195,17 @@ enum MemberEffect<'a> {
 struct InPlaceMerge<'a, 'o> {
     ops: PendingOps<'a>,
     root: &'a [u8],
-    /// The number of stored bytes that are copied, or replaced.
+    /// The offset in `root` up to which the stored bytes have been copied or replaced.
     copied: usize,
-    /// `None`: only to see whether anything changes.
+    /// The output; `None` in a dry run that only checks whether anything changes.
     out: Option<&'o mut Vec<u8>>,
-    /// How much later than the stored section's the new one's time is.
+    /// The new section's time minus the stored section's, in milliseconds.
     later_ms: i64,
 }
 
 impl<'a> InPlaceMerge<'a, '_> {
-    /// Copies the object that comes next in `stored`, overwriting as the operations say; returns whether any had an effect.
+    /// Copies the next object in `stored`, overwriting the leaves that the operations set. Returns whether any
+    /// operation had an effect.
     fn object(
         &mut self,
         stored: &mut MsgpackReader<'a>,
@@ -217,8 +221,8 @@ impl<'a> InPlaceMerge<'a, '_> {
         }
         let age_at = stored.at();
         let age_ms = stored.integer()?;
-        // The object's time stands before its members, and they decide it. At the root it is certain to be now, or nothing of
-        // this is used.
+        // An object's timestamp precedes its members but depends on them, so look ahead. The root needs no look-ahead:
+        // if nothing changes, the output is discarded.
         let changes = depth == 0 || self.out.is_some() && self.would_change(*stored, pairs - 1, depth, trail)?;
         self.age(age_at, stored.at(), if changes { 0 } else { age_ms.wrapping_add(self.later_ms) });
         let mut changed = false;
@@ -281,7 +285,7 @@ impl<'a> InPlaceMerge<'a, '_> {
         Ok(changed)
     }
 
-    /// Copies what was not copied before this place.
+    /// Copies the remaining stored bytes up to offset `at`.
     #[inline]
     fn copy_upto(&mut self, at: usize) {
         if let Some(out) = &mut self.out {
@@ -290,7 +294,7 @@ impl<'a> InPlaceMerge<'a, '_> {
         self.copied = at;
     }
 
-    /// Copies what is before `from`, and puts a time in the place of what is between it and `to`.
+    /// Copies the stored bytes up to `from`, and writes the timestamp `age_ms` in place of the bytes `from..to`.
     #[inline]
     fn age(&mut self, from: usize, to: usize, age_ms: i64) {
         self.copy_upto(from);

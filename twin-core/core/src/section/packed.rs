@@ -1,8 +1,8 @@
-//! `reported` as it is stored, in memory too: a report that only overwrites leaves is merged into the stored bytes, and the
-//! tree is built only where one is needed.
+//! `reported` in its stored form, which is also used in memory. A report that only overwrites leaves is merged into the
+//! stored bytes, and the tree is built only when needed.
 //!
-//! **Invariant:** [`PackedReported::overwrite`] gives the bytes that the tree would give, or says that it cannot
-//! ([`OverwriteOutcome::NeedsTree`]). The tree is the definition; the property test beside it compares the two.
+//! **Invariant:** [`PackedReported::overwrite`] either produces the same bytes as the tree would, or returns
+//! [`OverwriteOutcome::NeedsTree`]. The tree is the reference; the property test in this module compares the two.
 
 use bytes::Bytes;
 
@@ -14,15 +14,16 @@ use crate::numbers::{Version, WallTime};
 use crate::recovery::CounterRaise;
 use crate::report::{EffectiveOps, PackedReport};
 
-/// A compact JSON text is at most this many times as long as the MessagePack of the same values (a control character takes
-/// one byte here and six there): below its bound divided by this, a section certainly fits.
+/// Compact JSON is at most this many times as long as the MessagePack of the same value: a control character takes one
+/// byte in MessagePack and six in JSON. A section whose stored size is below its limit divided by this certainly fits.
 const JSON_BYTES_PER_BYTE_MAX: usize = 6;
 
-/// Bytes left before a root that was just merged: a hot row's head fits in, so that the row is made without a copy.
+/// Bytes reserved before a freshly merged root. The hot row's header is written there, so that the row is built without
+/// copying the root.
 const HEAD_ROOM_BYTES: usize = 128;
-/// Bytes by which a report usually grows a root at most.
+/// Spare capacity for the growth of a root through a typical report.
 const GROWTH_BYTES: usize = 32;
-/// Longest form of what stands before the root.
+/// Most bytes before the root in a stored section: the array header, the version and the time.
 const SECTION_HEAD_BYTES_MAX: usize = 1 + 9 + 9;
 
 /// `reported` in its stored form.
@@ -37,7 +38,7 @@ pub struct PackedReported {
 #[derive(Clone, Debug)]
 enum PackedRoot {
     Kept(Bytes),
-    /// Behind [`HEAD_ROOM_BYTES`]; in no row yet.
+    /// A freshly merged root that is not yet part of a row. It starts after [`HEAD_ROOM_BYTES`] of headroom.
     Fresh(Vec<u8>),
 }
 
@@ -59,11 +60,12 @@ impl PartialEq for PackedReported {
 /// The result of merging a report directly into the stored bytes.
 #[derive(Debug, PartialEq)]
 pub enum OverwriteOutcome {
-    /// All values stood there already.
+    /// All properties already had the reported values.
     Unchanged,
     /// The section at its next version, and the operations of the report that had an effect.
     Changed(PackedReported, EffectiveOps),
-    /// Not all of it overwrites a leaf by a scalar that obeys the rules: ask the tree.
+    /// The fast path does not apply, typically because an operation does more than overwrite a leaf with a valid
+    /// scalar. Apply the report to the tree instead.
     NeedsTree,
 }
 
@@ -73,8 +75,8 @@ impl PackedReported {
         Self::from(&Reported::new(version, now))
     }
 
-    /// Reads the section from its stored form, `[version, updated, root]`, which is checked, by building the tree if need
-    /// be. Returns how many bytes it took, too.
+    /// Reads and validates the stored form `[version, updated, root]`, building the tree only if the quick check is
+    /// inconclusive. Also returns the number of bytes read.
     pub fn read(bytes: &Bytes) -> Result<(Self, usize), rmp_serde::decode::Error> {
         let whole = MsgpackReader::new(bytes).raw().map_err(unreadable)?;
         if !is_sound(whole) {
@@ -99,7 +101,8 @@ impl PackedReported {
         out.extend_from_slice(self.root.bytes());
     }
 
-    /// A row of `head` and its stored form, whose memory they share from then on.
+    /// Builds a row from `head` followed by the section's stored form. The section shares the row's memory from then
+    /// on.
     pub(crate) fn row(&mut self, head: &[u8]) -> Bytes {
         match std::mem::replace(&mut self.root, PackedRoot::Kept(Bytes::new())) {
             PackedRoot::Fresh(mut buffer) if head.len() + SECTION_HEAD_BYTES_MAX <= HEAD_ROOM_BYTES => {
@@ -138,7 +141,7 @@ impl PackedReported {
         self.updated
     }
 
-    /// Raises the version; no node has one of its own.
+    /// Raises the version for a new lineage. The nodes of `reported` have no versions of their own.
     pub(crate) fn raise(&mut self, by: CounterRaise) {
         self.version = Version::new(by.number(self.version.get()));
     }
@@ -153,9 +156,10 @@ impl PackedReported {
         self.root.bytes().len()
     }
 
-    /// Reads a byte of each cache line of it.
+    /// Prefetches the stored bytes into the CPU cache, by reading one byte per cache line. The value returned means
+    /// nothing.
     pub(crate) fn touch(&self) -> usize {
-        // Whether it is shared stands where its last holder will look.
+        // Also prefetch the buffer's reference count, which is accessed when the buffer is dropped.
         let is_shared = matches!(&self.root, PackedRoot::Kept(bytes) if !bytes.is_unique());
         self.root.bytes().iter().step_by(64).map(|byte| usize::from(*byte)).sum::<usize>() + usize::from(is_shared)
     }
@@ -164,12 +168,12 @@ impl PackedReported {
     pub fn to_section(&self) -> Reported {
         let mut stored = Vec::with_capacity(self.size_bytes() + SECTION_HEAD_BYTES_MAX);
         self.write(&mut stored);
-        // Made from a tree, or checked when it was read.
+        // The bytes were encoded from a tree, or validated when they were read.
         rmp_serde::from_slice(&stored).unwrap_or_else(|error| unreachable!("a stored section is readable: {error}"))
     }
 
-    /// Merges a report into the stored bytes, if all it does is to overwrite leaves. The operations that [`OverwriteOutcome::Changed`] names
-    /// are those that the tree would call effective.
+    /// Merges a report into the stored bytes, if it only overwrites leaves. [`OverwriteOutcome::Changed`] names the
+    /// same effective operations as the tree would.
     pub fn overwrite(&self, report: &PackedReport, now: WallTime) -> OverwriteOutcome {
         let length = self.size_bytes() + report.size_bytes();
         if length * JSON_BYTES_PER_BYTE_MAX > SectionKind::Reported.size_bytes_max() {

@@ -7,8 +7,8 @@ use crate::numbers::Version;
 use crate::recovery::CounterRaise;
 
 impl<S: PropertyMetadata> Section<S> {
-    /// Raises the version, and with it those of all that stands in the section: stamps stay as old against it as they were, which is
-    /// how they are stored.
+    /// Raises the section's version, and all of its nodes' versions by the same amount. Stamps are stored relative to
+    /// the section's version, so their stored form does not change.
     pub(crate) fn raise(&mut self, by: CounterRaise) {
         let from = MetadataBase { version: self.version, updated: self.updated };
         let to = MetadataBase { version: Version::new(by.number(self.version.get())), ..from };

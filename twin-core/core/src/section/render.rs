@@ -1,4 +1,4 @@
-//! A section as people read it: with `$version` and `$metadata`, as Azure IoT Hub's users know them.
+//! Renders a section with `$version` and `$metadata`, in Azure IoT Hub's format.
 
 use super::Section;
 use super::node::{SectionTreeNode, SectionTreeObject};

@@ -36,16 +36,16 @@ impl SectionKind {
     }
 }
 
-/// The metadata that a section keeps for each node. The three kinds of stamp are the three sections: a type says what is paid for, so that
-/// `reported` carries no versions and `tags` nothing at all.
+/// The metadata (the stamp) that a section keeps for each node. Each section has its own type and stores only what it
+/// needs: `reported` has no versions, and `tags` no metadata at all.
 pub trait PropertyMetadata: Copy + Debug + PartialEq + Send + Sync + 'static {
     /// The section that carries this stamp.
     const KIND: SectionKind;
-    /// The metadata that an object keeps of its creation.
+    /// The metadata that records when an object was created.
     type Birth: Copy + Debug + PartialEq + Send + Sync + 'static;
     /// The stamp of a change.
     fn new(version: Version, now: WallTime) -> Self;
-    /// The birth of an object.
+    /// The creation metadata of an object that is created in this version.
     fn birth(version: Version) -> Self::Birth;
     /// When the node last changed.
     fn changed_at(self) -> Option<WallTime>;
@@ -53,19 +53,20 @@ pub trait PropertyMetadata: Copy + Debug + PartialEq + Send + Sync + 'static {
     fn changed_by(self) -> Option<Version>;
     /// Stored form of a leaf's stamp, relative to the section's version and time, so that it is mostly one byte.
     type LeafWire: serde::Serialize + serde::de::DeserializeOwned;
-    /// Stored form of an object's stamp and birth.
+    /// Stored form of an object's stamp and creation metadata.
     type ObjectWire: serde::Serialize + serde::de::DeserializeOwned;
     /// Encodes a leaf's stamp.
     fn leaf_to_wire(self, base: MetadataBase) -> Self::LeafWire;
     /// Decodes a leaf's stamp.
     fn leaf_from_wire(wire: Self::LeafWire, base: MetadataBase) -> Self;
-    /// Encodes an object's stamp and birth.
+    /// Encodes an object's stamp and creation metadata.
     fn object_to_wire(self, born: Self::Birth, base: MetadataBase) -> Self::ObjectWire;
-    /// Decodes an object's stamp and birth.
+    /// Decodes an object's stamp and creation metadata.
     fn object_from_wire(wire: Self::ObjectWire, base: MetadataBase) -> (Self, Self::Birth);
 }
 
-/// The base that stored stamps are relative to: the section's own version and time. Wrapping, hence without loss whatever a wall clock does.
+/// The base that stored stamps are relative to: the section's own version and time. Differences use wrapping
+/// arithmetic, so they are lossless even if the wall clock jumps.
 #[derive(Clone, Copy, Debug)]
 pub struct MetadataBase {
     /// The section's version.
@@ -121,7 +122,7 @@ impl PropertyMetadata for NoMetadata {
     }
 }
 
-/// A time per node: `reported`.
+/// The metadata of `reported`: a timestamp per node.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct TimestampMetadata {
     /// Time of the node's last change.

@@ -1,4 +1,4 @@
-//! Whether a stored section can be read as a tree, found out without building one: cold twins are read by the ten thousands a second.
+//! Validates a stored section without building its tree, since tens of thousands of cold twins are loaded per second.
 
 use std::str;
 
@@ -6,7 +6,8 @@ use super::encode::STAMP_KEY;
 use crate::limits::DEPTH_MAX;
 use crate::msgpack::{MalformedMsgpack, MsgpackReader, MsgpackToken};
 
-/// Is `[version, updated, root]` certainly a `reported` that the tree reads? Where it says no, only the tree knows.
+/// Is `[version, updated, root]` certain to decode as a `reported` tree? `false` is inconclusive: only decoding the
+/// tree can tell.
 pub(super) fn is_sound(stored: &[u8]) -> bool {
     let mut reader = MsgpackReader::new(stored);
     let head = reader.array().and_then(|parts| reader.unsigned().and(reader.integer()).map(|_| parts));

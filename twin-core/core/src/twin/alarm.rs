@@ -1,4 +1,4 @@
-//! Alarms, numbered per stay as state is.
+//! Handles alarm messages, which are numbered per stay like state messages.
 
 use super::incarnation::ExistingTwin;
 use super::{CommandEffect, StepContext};
@@ -11,10 +11,11 @@ use crate::refusal::Refusal;
 use crate::rows::{ChangedRows, RowKind};
 
 impl ExistingTwin {
-    /// A message of the alarm class.
+    /// Handles a message of the alarm class.
     ///
-    /// **Invariant:** a number takes effect at most once and in order, as with state: the mark moves in the entry that holds the alarm.
-    /// Other than state it may come from an attachment that is not the latest, because it overwrites nothing.
+    /// **Invariant:** as with state, a sequence number takes effect at most once and in order, since the mark moves in
+    /// the entry that holds the alarm. Unlike state, an alarm may come from an attachment that is not the latest,
+    /// because it overwrites nothing.
     pub(super) fn alarm(
         &mut self,
         sender: &MessageSender,

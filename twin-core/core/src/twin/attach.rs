@@ -1,11 +1,12 @@
 //! Attaching and detaching: decides which gateway serves the device.
 //!
-//! A stay attaches once. A compare-and-set on the last number that the gateway saw keeps an attach that was under way
-//! for long from taking the device away from the gateway that serves it now.
+//! A stay attaches once. A compare-and-set on the last attachment number that the gateway saw keeps a long-delayed
+//! attach from taking the device away from the gateway that serves it now.
 //!
-//! A gateway that lost its state, or took the place of a broken one, has seen no number, and a device that only listens gives it no
-//! occasion to see one. So a stay of its present boot needs none where nobody else serves the device ([`ExistingTwin::is_free_for`]). What an
-//! earlier boot stamped may be weeks old: its stays take the device from no other gateway, whatever they saw.
+//! A gateway that has lost its state, or replaced a broken one, has seen no number, and a device that only listens
+//! gives it no occasion to learn one. So a stay of the gateway's current boot needs no number if no other gateway
+//! serves the device ([`ExistingTwin::is_free_for`]). A stay of an earlier boot may be weeks old, so it never takes the
+//! device from another gateway, whatever number it saw.
 
 use super::direct::is_direct;
 use super::incarnation::ExistingTwin;
@@ -20,7 +21,7 @@ use crate::recovery::{LINEAGE_SPAN, carried_over};
 use crate::refusal::Refusal;
 use crate::rows::{ChangedRows, RowKind};
 
-/// A stay that asks for the device.
+/// A stay's request to attach the device.
 pub(super) struct AttachAttempt {
     pub(super) sender: MessageSender,
     /// The last attachment number that its gateway saw.
@@ -57,7 +58,8 @@ impl Twin {
             return Err(Refusal::NotFound { twin: self.id.to_string() });
         }
         let mut life = ExistingTwin::begin(sender.gateway.site.clone(), context.floor, context.now);
-        // The backup has lacked the twin, unless the copy is that of one which this lineage has deleted.
+        // Assume that the twin was missing from the backup, and hold the device's values. The exception is a version in
+        // this lineage up to the floor: that copy belongs to a twin deleted since the restore.
         let floor = context.floor.get();
         if attaching.knows.may_be_held
             && !(floor - floor % LINEAGE_SPAN..=floor).contains(&attaching.knows.version.get())
@@ -99,14 +101,15 @@ impl ExistingTwin {
                 StayRelation::Unknown => {}
             }
         }
-        // What a gateway saw after the backup that this twin was restored from is more than the twin knows: see `recovery`.
+        // After a restore, the gateway may have seen a later attachment than the backup contains: see `recovery`.
         let ahead = carried_over(*saw, last).filter(|seen| *seen >= last);
-        // The first of a life takes the device from nobody, so it needs to have seen nothing.
+        // An incarnation's first attach displaces no gateway, so it skips the compare-and-set.
         if last.get() != self.base() && ahead.is_none() && !self.is_free_for(attaching, context) {
             let held = self.held().filter(|_| *is_new).ok_or(Refusal::Superseded)?;
             return Ok(CommandEffect::unchanged(CommandAnswer::Held(Box::new(held))));
         }
-        // Above what it saw: of two that were attached after the backup, the later one must win, whichever comes first.
+        // Continue above the number that the gateway saw. Of two gateways that attached after the backup, the later one
+        // must win, whichever reattaches first.
         let attachment = ahead.unwrap_or(last).next();
         let mut changed = ChangedRows::from(RowKind::Hot);
         let before = self.gateway().filter(|gateway| **gateway != sender.gateway).cloned();
@@ -130,7 +133,7 @@ impl ExistingTwin {
         let mut mark = match self.hot.mark.take() {
             Some(mark) if mark.gateway == sender.gateway => mark,
             other => {
-                // Taken out before the other is put in: a swap of two kept marks evicts none.
+                // Remove this gateway's mark before inserting the previous holder's, so that the swap evicts no mark.
                 let kept = self.marks.take(&sender.gateway);
                 if other.is_some() || kept.is_some() {
                     changed.insert(RowKind::Marks);
@@ -152,7 +155,7 @@ impl ExistingTwin {
 
     /// The age of the latest reading, for the gateway of the current mark. `None`: there is none, or the clock has been set back.
     fn reading_age_ms(&self, heard_at: WallTime, now: WallTime) -> Option<u64> {
-        // Events need no attachment, so the gateway that takes over may itself have heard the device last.
+        // Events need no attachment, so `heard_at` may come from an event of the gateway that takes over.
         let has_sent_events = self.hot.mark.as_ref()?.event_boot.get() > 0;
         let read_at = if has_sent_events { heard_at.min(self.reported_at()) } else { heard_at };
         u64::try_from(now.get().checked_sub(read_at.get())?).ok().filter(|_| read_at.get() > 0)
@@ -164,19 +167,20 @@ impl ExistingTwin {
         Some(LatestAttachment { last: self.hot.attachment, gateway })
     }
 
-    /// May the stay take the device from the present attachment?
+    /// May the stay take the device from the current attachment?
     fn is_free_for(&self, attaching: &AttachAttempt, context: StepContext) -> bool {
         let AttachAttempt { sender, saw, is_new, .. } = attaching;
         let saw_last = *saw == self.hot.attachment;
         match &self.hot.mark {
-            // Stays of one outbox come in their order. Another outbox of the gateway is the one before it: a gateway has one at a time.
+            // The holder is the same gateway. Stays of one outbox arrive in order, so they need no number. Nor does a
+            // new stay of another outbox: a gateway has one outbox at a time, so the marked one is obsolete.
             Some(mark) if mark.gateway == sender.gateway => saw_last || *is_new || mark.outbox == sender.outbox,
             _ => *is_new && (saw_last || !self.hot.attached || context.gateway_away),
         }
     }
 
-    /// A known stay gets its number again: the answer to its attach was lost. If it has been superseded since, its next
-    /// message says so.
+    /// Handles a retried attach of a known stay, which gets the same number again. If another attachment has superseded
+    /// the stay since, the answer's `lost_to` names it.
     fn attach_again(&mut self, attachment: AttachmentNo, now: WallTime) -> CommandEffect {
         let is_unused =
             self.hot.mark.as_ref().is_some_and(|mark| mark.attachment == attachment && mark.state.get() == 0);
@@ -214,12 +218,13 @@ impl ExistingTwin {
         Ok(CommandEffect::done(changed).event(TwinEventKind::Detached { gateway: sender.gateway.clone() }))
     }
 
-    /// The gateway's mark, wherever it is kept.
+    /// The gateway's mark, from the hot row or the marks row.
     pub(super) fn mark_of(&self, sender: &MessageSender) -> Option<&HighWaterMark> {
         self.hot.mark.as_ref().filter(|mark| mark.gateway == sender.gateway).or_else(|| self.marks.get(&sender.gateway))
     }
 
-    /// Is the sender's stay, which must be one that attached, the latest attachment?
+    /// Is the sender's stay the latest attachment? Fails if the stay has not attached, or is older than the gateway's
+    /// marked stay.
     pub(super) fn is_current(&self, sender: &MessageSender) -> Result<bool, Refusal> {
         let mark = self.mark_of(sender).ok_or(Refusal::NotAttached)?;
         match mark.stay_of(sender) {
@@ -229,14 +234,15 @@ impl ExistingTwin {
         }
     }
 
-    /// A mark for a gateway that has none. Where marks were evicted, or an earlier life knew the gateway, events go on
-    /// from wherever the gateway's numbers are; else they begin at 1.
+    /// Creates a mark for a gateway that has none. If the twin may have lost an earlier mark of this gateway, events
+    /// continue from whatever number the gateway sends. Otherwise they start at 1.
     pub(super) fn unknown_gateway(&self, sender: &MessageSender) -> HighWaterMark {
         let events = if self.may_have_forgotten() { None } else { Some(Seq::default()) };
         HighWaterMark::new(sender.gateway.clone(), sender.outbox, events)
     }
 
-    /// May an unknown gateway be one that this id has known?
+    /// May a gateway without a mark have had one before, which was evicted or belonged to an earlier incarnation or
+    /// lineage?
     pub(super) fn may_have_forgotten(&self) -> bool {
         self.marks.evicted() || self.base() > 0
     }

@@ -1,6 +1,7 @@
 //! The twin's evidence about its device: the gateway's declarations, and the time at which the device was last heard.
 //!
-//! The time last heard is in the row that each report writes anyway, and takes one byte while it equals the time of `reported`.
+//! The time last heard is in the hot row, which each report writes anyway. It takes one byte while it equals the time
+//! of `reported`.
 
 use super::direct::is_direct;
 use super::incarnation::ExistingTwin;
@@ -29,7 +30,7 @@ impl Twin {
         self.life.as_deref().map(ExistingTwin::heard_at).unwrap_or_default()
     }
 
-    /// The outbox of the latest attachment. Another one knows nothing of the values that this one has sent.
+    /// The outbox of the latest attachment. A different outbox does not know which values this one has sent.
     pub fn outbox(&self) -> Option<OutboxId> {
         Some(self.life.as_deref()?.hot.mark.as_ref()?.outbox)
     }
@@ -64,7 +65,8 @@ impl Twin {
 }
 
 impl ExistingTwin {
-    /// Takes a declaration of the gateway that serves the device. The row is written on transitions only.
+    /// Applies a declaration from the gateway that serves the device. The head row is written only if the availability
+    /// changes.
     pub(super) fn declare(
         &mut self,
         gateway: &GatewayId,
@@ -94,8 +96,9 @@ impl ExistingTwin {
         Ok(CommandEffect::done(RowKind::Head).event(TwinEventKind::Availability { availability }))
     }
 
-    /// Keeps the expired values unknown until they are reported, before a reset after which no gateway knows of them. A twin that neither
-    /// has nor lists a value would silently leave the rules about it.
+    /// Marks the expired values as inherited, so that they stay unknown until they are reported again. Called before a
+    /// reset after which no gateway knows of them. Otherwise the twin would neither have nor list such a value, and
+    /// would silently drop out of the rules about it.
     pub(super) fn inherit_expired_values(&mut self) {
         let unknown = self.head.availability.iter_mut().flat_map(|stored| &mut stored.declared.unknown);
         unknown.filter(|value| value.is_expired).for_each(|value| INHERITED.clone_into(&mut value.reason));
@@ -117,10 +120,12 @@ impl ExistingTwin {
         }
     }
 
-    /// Ends what evidence of the device outdates: an earlier attachment's declaration, and inherited values that have been reported.
+    /// Clears the parts of the availability that new evidence from the device makes obsolete: an earlier attachment's
+    /// declaration, and inherited unknown values that have now been reported.
     fn revise_availability(&mut self, changed: &mut ChangedRows) {
         let Some(stored) = self.head.availability.as_deref() else { return };
-        // The cluster's own declarations are restored with the state behind them.
+        // The cluster's own declarations, for direct devices, are never outdated: a restore brings them back together
+        // with the state that they derive from.
         let is_outdated = stored.number == 0 && self.gateway().is_some_and(|own| !is_direct(own));
         let stays = |value: &UnknownValue| {
             if value.is_inherited() { reported_scalar(&self.hot.reported, &value.path).is_none() } else { !is_outdated }

@@ -1,4 +1,4 @@
-//! Direct method calls: numbered and committed before they are sent, sent once, never again.
+//! Direct method calls. Each is numbered and committed before it is sent, and is sent at most once.
 
 use super::CommandEffect;
 use super::incarnation::ExistingTwin;
@@ -10,13 +10,13 @@ use crate::refusal::Refusal;
 use crate::rows::{RowKind, UnansweredCall};
 use crate::rules::check_name;
 
-/// When a caller may hope for an open call to have ended.
+/// The retry delay when a twin is at its limit of open calls.
 const CALLS_RETRY_AFTER_MS: u64 = 1000;
 
 impl ExistingTwin {
     pub(super) fn call(&mut self, method: String, payload: &Payload) -> Result<CommandEffect, Refusal> {
         check_name(&method, "method")?;
-        // What the gateway takes is known where it is sent.
+        // Check only the largest limit here. The gateway's own limit is known where the call is sent.
         payload.check_within("method call", CALL_BYTES_MAX)?;
         let Some(gateway) = self.gateway().cloned() else {
             return Err(Refusal::NotConnected { message: "no gateway currently serves the device".to_owned() });
@@ -36,7 +36,7 @@ impl ExistingTwin {
     pub(super) fn close_call(&mut self, call: CallNo, end: MethodCallOutcome) -> CommandEffect {
         let open = self.head.open_calls.len();
         self.head.open_calls.retain(|open| open.call != call);
-        // Also of a call that is no longer open here: a grain that was loaded again takes open calls for stale.
+        // Record the outcome even if the call is no longer open: a reloaded grain closes all open calls as stale.
         let is_news = self.call_ended(call, end);
         if self.head.open_calls.len() == open && !is_news {
             return CommandEffect::unchanged(CommandAnswer::Duplicate);

@@ -21,7 +21,7 @@ use crate::section::{OverwriteOutcome, PackedReported, SectionKind};
 /// The content of a numbered message of the twin-state class.
 #[derive(Debug, PartialEq)]
 pub(super) enum StateMessageContent {
-    /// A report as it came.
+    /// A report in wire format.
     Report(PackedReport),
     Other(StateBody),
 }
@@ -33,10 +33,11 @@ impl From<StateBody> for StateMessageContent {
 }
 
 impl ExistingTwin {
-    /// A message of the twin-state class.
+    /// Handles a message of the twin-state class.
     ///
-    /// **Invariant:** only the latest attachment writes; what its gateway held when the device roamed is superseded. A
-    /// number that took effect before is a duplicate whichever gateway serves the device now, and a refusal moves no number.
+    /// **Invariant:** only the latest attachment writes. Messages that a former gateway still had queued when the
+    /// device roamed are superseded. A sequence number that took effect before is a duplicate, whichever gateway serves
+    /// the device now. A refusal does not move the mark.
     pub(super) fn state(
         &mut self,
         sender: &MessageSender,
@@ -62,7 +63,8 @@ impl ExistingTwin {
             StateMessageContent::Report(report) if report.provenance().origin == ReportOrigin::Retained => {
                 self.report(&report.filtered(|op| self.is_filled_by(op)), context)?
             }
-            // History changes no property. It is tried, so that an invalid one is refused rather than dropped.
+            // A late reading changes no property. Apply it to a copy, so that an invalid report is refused rather than
+            // dropped.
             StateMessageContent::Report(report) if report.provenance().origin == ReportOrigin::History => {
                 self.clone().report(&report, context)?;
                 CommandEffect::done(ChangedRows::NONE)
@@ -77,7 +79,7 @@ impl ExistingTwin {
             }
             StateMessageContent::Other(StateBody::Lost) => CommandEffect::done(ChangedRows::NONE),
         };
-        // The mark moves even where nothing else did: the number is taken.
+        // The mark moves even if nothing else changed, since the sequence number is consumed.
         if current {
             if let Some(mark) = &mut self.hot.mark {
                 mark.state = last;
@@ -92,7 +94,8 @@ impl ExistingTwin {
         Ok(effect)
     }
 
-    /// Nearly every report overwrites what stands: that is done in the stored bytes. The tree is for the others.
+    /// Applies a report. Nearly all reports only overwrite existing leaves, and are merged into the stored bytes. The
+    /// others go through the tree.
     pub(super) fn report(&mut self, report: &PackedReport, context: StepContext) -> Result<CommandEffect, Refusal> {
         let effect = CommandEffect::done(RowKind::Hot);
         let ops = match self.hot.reported.overwrite(report, context.now) {
@@ -140,7 +143,7 @@ impl ExistingTwin {
         let version = version.min(self.desired.section().version());
         let rejection = DesiredRejection { path, version, reason };
         if !concerns(self.desired.section(), &rejection) {
-            // Superseded: another value, or none, is desired by now.
+            // The rejection is obsolete: the property has since been overwritten or removed.
             return Ok(CommandEffect::done(ChangedRows::NONE));
         }
         self.head.delivered = self.head.delivered.max(version);
@@ -149,8 +152,8 @@ impl ExistingTwin {
         Ok(CommandEffect::done(RowKind::Head).event(TwinEventKind::Rejected { path, version, reason }))
     }
 
-    /// An event. It needs no attachment, but a twin that may have forgotten the gateway wants to be attached first,
-    /// or the first number.
+    /// Handles a numbered event, which needs no attachment. But if the twin may have lost the gateway's mark, the
+    /// gateway must attach first, unless the event is number 1.
     pub(super) fn event(
         &mut self,
         sender: MessageSender,
@@ -187,7 +190,7 @@ impl ExistingTwin {
         Ok(CommandEffect::done(row).event(TwinEventKind::Event { name, payload }))
     }
 
-    /// An event that leaves the marks alone, so that it cannot disturb a device's numbering.
+    /// Handles an unnumbered event. It leaves the marks alone, so that it cannot disturb a device's numbering.
     pub(super) fn unnumbered_event(
         &self,
         site: &SiteId,
@@ -203,7 +206,7 @@ impl ExistingTwin {
         Ok(CommandEffect::done(RowKind::Hot).event(TwinEventKind::Event { name, payload }))
     }
 
-    /// The attached gateway has `desired` up to a version.
+    /// Records that the attached gateway has received `desired` up to `version`.
     pub(super) fn delivered(&mut self, gateway: &GatewayId, version: Version) -> Result<CommandEffect, Refusal> {
         if self.hot.mark.as_ref().is_none_or(|mark| mark.gateway != *gateway) {
             return Err(Refusal::NotAttached);
@@ -216,7 +219,7 @@ impl ExistingTwin {
         Ok(CommandEffect::done(RowKind::Head).event(TwinEventKind::Delivered { version }))
     }
 
-    /// The device listens for something else than before.
+    /// Stores an MQTT device's subscriptions.
     pub(super) fn listens(&mut self, gateway: &GatewayId, listens: u32) -> Result<CommandEffect, Refusal> {
         if self.hot.mark.as_ref().is_none_or(|mark| mark.gateway != *gateway) {
             return Err(Refusal::NotAttached);
@@ -228,7 +231,7 @@ impl ExistingTwin {
         Ok(CommandEffect::done(RowKind::Head))
     }
 
-    /// Keeps what is said of the device.
+    /// Stores the device's model id or status reason.
     pub(super) fn note(&mut self, note: DeviceNote) -> Result<CommandEffect, Refusal> {
         let (kept, text, what) = match note {
             DeviceNote::Model(text) => (&mut self.head.model_id, text, "the model id"),

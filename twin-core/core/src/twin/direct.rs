@@ -1,7 +1,8 @@
-//! The availability of devices that have no gateway of their own: the cluster declares it.
+//! The availability of devices that have no gateway of their own, which the cluster declares.
 //!
-//! A directly connected device is `online` from its attach. The end of its connection is declared, since only the session knows whether the
-//! device said DISCONNECT. A detach leaves the declaration, so a device whose node has failed is found as `online` without a connection.
+//! A directly connected device is `online` from its attach. The session declares the end of the connection, since only
+//! it knows whether the device sent DISCONNECT. A detach leaves the declaration unchanged, so a device whose node has
+//! failed can be recognised: it is `online` without a connection.
 
 use super::incarnation::ExistingTwin;
 use super::{CommandEffect, Twin};
@@ -25,7 +26,7 @@ impl Twin {
 }
 
 impl ExistingTwin {
-    /// Takes the end of a direct connection: `offline`, or no state for a device that has left on purpose.
+    /// Records the end of a direct connection: `offline`, or no state for a device that disconnected on purpose.
     pub(super) fn declare_direct(
         &mut self,
         gateway: &GatewayId,
@@ -51,7 +52,8 @@ impl ExistingTwin {
         self.declare_own(declared, now)
     }
 
-    /// Stores the cluster's own declaration. Observers are told of faults only: they learn of connections anyway.
+    /// Stores the cluster's own declaration. Emits an event only if the old or the new declaration has a fault, since
+    /// observers get events for connections anyway.
     pub(super) fn declare_own(&mut self, declared: DeviceAvailability, now: WallTime) -> CommandEffect {
         let stored = self.head.availability.as_deref();
         if stored.map_or(declared.is_empty(), |stored| stored.declared == declared) {

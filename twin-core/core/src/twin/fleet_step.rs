@@ -14,7 +14,7 @@ use crate::section::SectionKind;
 use crate::value::Value;
 
 impl Twin {
-    /// Changes the twin, and gives the record that is to be committed with that, also where nothing had to be changed.
+    /// Applies the step, and returns the record to commit with it. There is a record even if the twin did not change.
     pub(super) fn fleet_step(&mut self, step: FleetChangeStep, context: StepContext) -> StepResult {
         match self.carried_out(step, context) {
             Ok((effect, done)) => StepResult { fleet_step: Some(Box::new(done)), ..self.step_of(Ok(effect), context) },

@@ -80,7 +80,7 @@ impl<'a> HookedTurn<'a> {
         std::mem::take(&mut self.later_effects)
     }
 
-    /// Sets the source of the open changes, which is asked only if the hook writes `desired`.
+    /// Sets the source of the open changes, which is called only if the hook writes `tags` or `desired`.
     pub fn with_open_changes(self, open_changes: &'a dyn Fn() -> OpenChanges) -> Self {
         Self { open_changes, ..self }
     }
@@ -209,7 +209,8 @@ impl<'a> HookedTurn<'a> {
         self.context.open_changes = (self.open_changes)();
         let step = self.checked_step(command, Some(check)).by(&author);
         self.add(step)?;
-        // A template's defaults are not newer than the values that a restore holds.
+        // A template's defaults must not overwrite the values of a device that a restore holds, so forget them as
+        // writes.
         if let Some(life) = self.twin.life.as_deref_mut().filter(|life| life.desired.is_held()) {
             life.desired.hold_all(true);
         }
@@ -221,7 +222,7 @@ impl<'a> HookedTurn<'a> {
         Ok(())
     }
 
-    /// Applies a report that the hook has made of a device's message.
+    /// Applies a report that the hook has derived from a device's message.
     ///
     /// # Errors
     /// The report breaks a document rule, or the twin does not exist. Nothing has changed then.
@@ -245,7 +246,8 @@ impl<'a> HookedTurn<'a> {
         !step.changed.is_empty() && self.add(step).is_ok()
     }
 
-    /// Adds an alarm to the twin's latest, under the gateway name `source`, and publishes it. `None`: the twin does not exist.
+    /// Records an alarm under the gateway name `source`, and publishes it. Returns its number, or `None` if the twin
+    /// does not exist.
     pub fn record_alarm(&mut self, source: GatewayName, alarm: Alarm) -> Option<AlarmNo> {
         let life = self.twin.life.as_deref_mut()?;
         let gateway = GatewayId { site: life.site().clone(), name: source };

@@ -16,11 +16,11 @@ use crate::used_keys::KeyedChange;
 use crate::value::Value;
 
 impl Twin {
-    /// Carries out a change that has a key, unless this life of the twin remembers the key: then the answer is that of the first
-    /// time.
+    /// Carries out a change that has an idempotency key. If this incarnation has already recorded the key, returns the
+    /// original outcome instead.
     ///
-    /// **Invariant:** a change that is accepted is remembered in the same step, also where it changed nothing: its repeat must not
-    /// undo what others wrote meanwhile.
+    /// **Invariant:** an accepted change is recorded in the same step, even if it had no effect, since its retry must
+    /// not undo what others have written in the meantime.
     pub fn step_once(&mut self, once: IdempotentChange, time: OwnerTime, context: StepContext) -> StepResult {
         let effect = self.once(once, time, context);
         self.step_of(effect, context)
@@ -51,7 +51,7 @@ impl Twin {
             return Err(Refusal::Invalid { message });
         }
         if let Some(life) = self.life.as_deref() {
-            // Before the condition: the first time may be what made it fail.
+            // Look up the key before checking the precondition, which the first attempt may itself have invalidated.
             if let Some(record) = life.remembered(&self.id, &key, fingerprint)? {
                 if let Some(IdempotentCall { call, answer }) = record.call.clone() {
                     return Ok(CommandEffect::unchanged(CommandAnswer::CallKnown { call, answer }));
@@ -61,7 +61,7 @@ impl Twin {
                 let answer = IdempotentAnswer { replayed: true, outcome, document };
                 return Ok(CommandEffect::unchanged(CommandAnswer::Once(Box::new(answer))));
             }
-            // Before the change: what is refused changes nothing.
+            // Check the capacity before applying the change, since a refused command must change nothing.
             life.check_room_for_key(&self.id, is_call, time)?;
         }
         let effect = self.effect_of(change, context)?;
@@ -102,8 +102,8 @@ impl ExistingTwin {
         }
     }
 
-    /// Changes and method calls each have a bound of their own: who steers a twin much can still call its device, and the other way
-    /// round.
+    /// Checks that there is capacity for a new key. Changes and method calls have separate limits, so that many
+    /// requests of one kind do not block the other.
     fn check_room_for_key(&self, twin: &TwinId, is_call: bool, time: OwnerTime) -> Result<(), Refusal> {
         let mut alike = self.head.keys.iter().filter(|record| record.call.is_some() == is_call);
         let Some(oldest) = alike.next().filter(|_| 1 + alike.count() >= IDEMPOTENCY_KEYS_MAX) else {
@@ -151,7 +151,8 @@ impl ExistingTwin {
         outcome
     }
 
-    /// Remembers how a call with a key ended. `false`: it had none, or that is known already.
+    /// Records the outcome of a call with an idempotency key. Returns whether the records changed: not if the call had
+    /// no key, or its outcome is unknown or already recorded.
     pub(super) fn call_ended(&mut self, call: CallNo, end: MethodCallOutcome) -> bool {
         let keys = &mut self.head.keys;
         let of_call = |record: &KeyRecord| record.call.as_ref().is_some_and(|known| known.call == call);

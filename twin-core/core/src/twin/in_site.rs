@@ -7,13 +7,13 @@ use crate::ids::SiteId;
 use crate::refusal::Refusal;
 
 impl Twin {
-    /// Gives back the command of a [`TwinCommand::InSite`], if this twin is in the site or the command registers it there.
+    /// Unwraps the command of a [`TwinCommand::InSite`], if this twin is in the site or the command creates it there.
     ///
-    /// **Invariant:** the check and the command are one turn, so the id cannot pass to another site between the two.
+    /// **Invariant:** the check and the command run in one turn, so the id cannot pass to another site between the two.
     ///
     /// # Errors
-    /// [`Refusal::NotFound`], alike for a twin of another site and for none. [`Refusal::OtherSite`] where the command would register an id
-    /// that another site has.
+    /// [`Refusal::NotFound`] both for a twin of another site and for a missing twin. [`Refusal::OtherSite`] if the
+    /// command would create a twin whose id exists in another site.
     pub fn unwrap_in_site(&self, site: &SiteId, command: TwinCommand) -> Result<TwinCommand, Refusal> {
         let registers_here = command.names_site() == Some(site);
         match self.site() {

@@ -32,7 +32,8 @@ impl PartialEq for RowSizes {
 }
 
 impl ExistingTwin {
-    /// A new life. Every number of it starts above the floor, so that none of an earlier life comes again.
+    /// Creates a new incarnation. All of its counters start above the floor, so that no number of an earlier
+    /// incarnation is reused.
     pub(super) fn begin(site: SiteId, floor: Floor, now: WallTime) -> Self {
         let base = floor.get();
         let version = Version::new(base).next();
@@ -72,7 +73,7 @@ impl ExistingTwin {
         self.head.incarnation.get() - 1
     }
 
-    /// The highest number of this life: what a later one must start above.
+    /// The highest counter of this incarnation, above which a later incarnation must start.
     pub(super) fn highest(&self) -> u64 {
         [
             self.head.incarnation.get(),
@@ -87,8 +88,8 @@ impl ExistingTwin {
         .fold(0, u64::max)
     }
 
-    /// The time of the device's last report; zero: it never did. (A section that nobody wrote has the time of its life's
-    /// beginning.)
+    /// The time at which `reported` last changed; zero if it never has. (The section's own time would then be that of
+    /// the twin's creation.)
     pub(super) fn reported_at(&self) -> WallTime {
         let is_reported = self.hot.reported.version().get() > self.head.incarnation.get();
         if is_reported { self.hot.reported.updated() } else { WallTime::default() }
@@ -104,8 +105,9 @@ impl ExistingTwin {
         self.hot.mark.as_ref().filter(|_| self.hot.attached).map(|mark| &mark.gateway)
     }
 
-    /// Version of the whole twin: 1 at first, one more with each effective change of a section; as all three of a later life
-    /// start above all three of this one, it doesn't go back either.
+    /// The version of the whole twin. It starts at 1 if the floor was 0, and increases by one with each effective
+    /// change of a section. It never goes back across incarnations either, since all three sections of a later one
+    /// start above all three of this one.
     pub(super) fn version(&self) -> u64 {
         self.head.tags.version().get() + self.desired.section().version().get() + self.hot.reported.version().get() - 2
     }

@@ -1,4 +1,4 @@
-//! Readings: the document, and what waits.
+//! Read access to a twin: its document, views, sections and open calls.
 
 use super::Twin;
 use crate::alarm::Alarms;
@@ -20,7 +20,7 @@ impl Twin {
         self.life.as_deref()?.hot.mark.as_ref().map(|mark| &mark.gateway)
     }
 
-    /// Is this the [twin of the box](GatewayId::box_twin) that served it last?
+    /// Is this the [twin of a box](GatewayId::box_twin), and was it last served by that box's gateway?
     pub fn is_of_box(&self) -> bool {
         GatewayId::of_box_twin(&self.id).is_some_and(|gateway| self.last_gateway() == Some(&gateway))
     }
@@ -133,7 +133,7 @@ impl Twin {
         }
     }
 
-    /// How far the device has followed.
+    /// The inputs from which the convergence of `desired` is derived.
     pub fn progress(&self) -> Result<ConvergenceInputs<'_>, Refusal> {
         let life = self.life()?;
         Ok(ConvergenceInputs {
@@ -145,8 +145,8 @@ impl Twin {
         })
     }
 
-    /// Method calls that are open. Right after a load nobody waits for them any more: they went down before a crash or a
-    /// move, and are closed, not sent again.
+    /// The open method calls. Right after a load they are stale: they were sent before a crash or a move and no caller
+    /// waits for them, so they are closed and not resent.
     pub fn stale_calls(&self) -> &[UnansweredCall] {
         self.life.as_deref().map_or(&[], |life| &life.head.open_calls)
     }

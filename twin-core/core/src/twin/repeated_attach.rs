@@ -1,4 +1,4 @@
-//! Answers an attach that would change nothing from three stored rows, without loading the twin.
+//! Confirms a repeated attach that would change nothing, using three stored rows and without loading the twin.
 
 use bytes::Bytes;
 

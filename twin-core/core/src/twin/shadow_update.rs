@@ -1,9 +1,9 @@
-//! `desired` and `reported` changed at once, by a client whose rights are its own: as AWS's device shadows are.
+//! Changes `desired` and `reported` together, for a client that may write both, as with AWS's device shadows.
 //!
-//! **Invariant:** both sections change or neither, in one step and so in one entry. Such a change has no number and needs no attachment, so
-//! one that comes twice is merged twice.
+//! **Invariant:** both sections change or neither, in one step and so in one log entry. Such a change has no sequence
+//! number and needs no attachment, so a duplicate is merged twice.
 //!
-//! **Invariant:** a twin that such a change makes holds the change from its first entry on.
+//! **Invariant:** a twin that such a change creates contains the change from its first log entry on.
 
 use super::incarnation::ExistingTwin;
 use super::{CommandEffect, StepContext, Twin};
@@ -21,12 +21,13 @@ use crate::view::state_version;
 pub(super) struct DesiredAndReportedChange {
     pub(super) desired: Option<SectionChange>,
     pub(super) reported: Option<SectionChange>,
-    /// The version that the change must find.
+    /// The state version that the twin must have.
     pub(super) state_version: Option<u64>,
 }
 
 impl Twin {
-    /// The answer is the version before; the view is the caller's to add.
+    /// Applies both changes, creating the twin if allowed. Also returns the state version before the change. The caller
+    /// adds the view to the answer.
     pub(super) fn change_both(
         &mut self,
         site: SiteId,
@@ -82,7 +83,7 @@ impl ExistingTwin {
             }
             None => None,
         };
-        // The last that can be refused.
+        // This is the last step that can be refused, so `reported` is stored only after it.
         let mut effect = self.steer(None, desired, context, None)?;
         if let Some((next, ops)) = next {
             self.hot.reported = PackedReported::from(&next);

@@ -1,4 +1,4 @@
-//! The back office's writes: tags, desired, existence.
+//! The back office's writes: creating and deleting twins, and changing `tags` and `desired` ("steering").
 
 use super::incarnation::ExistingTwin;
 use super::{CommandEffect, StepContext, StepResult, Twin, refused};
@@ -49,7 +49,7 @@ impl Twin {
         }
     }
 
-    /// Carries out a put, and also returns whether the twin was created. The answer is the caller's to fill in.
+    /// Carries out a put, and also returns whether the twin was created. The caller fills in the answer.
     pub(super) fn put(
         &mut self,
         site: Option<SiteId>,
@@ -119,7 +119,7 @@ fn shown(etags: &[String]) -> String {
 }
 
 impl ExistingTwin {
-    /// A new life that begins with these sections.
+    /// Creates a new incarnation with these initial sections.
     fn with_sections(site: SiteId, context: StepContext, tags: Value, desired: Value) -> Result<Self, Refusal> {
         let mut life = Self::begin(site, context.floor, context.now);
         let write = WriteOrder { open: context.open_changes, change: None };
@@ -138,7 +138,7 @@ impl ExistingTwin {
         Ok(life)
     }
 
-    /// The history's entry for the sections that a new life begins with; `None`: both are empty.
+    /// The history entry for a new incarnation's initial sections; `None` if both are empty.
     fn first_entry(&self) -> Option<Box<HistoryEntry>> {
         let tags = &self.head.tags;
         let desired = self.desired.section();
@@ -148,7 +148,7 @@ impl ExistingTwin {
             .then(|| Box::new(HistoryEntry { tags, desired, ..HistoryEntry::default() }))
     }
 
-    /// Ends a restore's hold. That is no write, so it supersedes no change of many twins.
+    /// Ends a restore's hold. This does not count as a write, so it supersedes no change of many twins.
     pub(super) fn release(&mut self) -> CommandEffect {
         if !self.desired.may_be_held() {
             return CommandEffect::unchanged(CommandAnswer::Duplicate);
@@ -159,7 +159,7 @@ impl ExistingTwin {
         effect.event(TwinEventKind::Desired { version, ops, gateway: self.gateway().cloned() })
     }
 
-    /// Builds the answer to steering: the twin's versions and etag.
+    /// Builds the brief answer to a write: the twin's versions and etag.
     pub(super) fn steered(&self, created: bool) -> CommandAnswer {
         CommandAnswer::Steered {
             created,
@@ -169,7 +169,8 @@ impl ExistingTwin {
         }
     }
 
-    /// Changes `tags` and `desired`, both or neither; the answer is the caller's to fill in. `change` is the order of the change that writes.
+    /// Changes `tags` and `desired` atomically. The caller fills in the answer. If a change of many twins makes the
+    /// write, `change` is its order.
     pub(super) fn steer(
         &mut self,
         tags: Option<SectionChange>,
@@ -196,7 +197,7 @@ impl ExistingTwin {
             let ops = self.desired.section().ops_of(change)?;
             desired_paths = write.paths(&ops);
             let old = self.desired.section().clone();
-            // The last that can be refused: from here on all is carried out.
+            // This is the last step that can be refused, so the new tags are stored only after it.
             let applied = if self.desired.may_be_held() {
                 effect.changed.insert(RowKind::Desired);
                 self.desired.apply_held(ops, is_again, now)
@@ -238,8 +239,8 @@ impl ExistingTwin {
     }
 }
 
-/// A section whose first version already holds `value`: it is filled one version early, in a version that nobody ever
-/// sees. `None`: there is nothing to fill in.
+/// Builds a section whose first version already holds `value`, by applying it to an empty section one version earlier,
+/// which is never visible. `None` if `value` is empty.
 fn first_version<S: PropertyMetadata>(value: Value, context: StepContext) -> Result<Option<Section<S>>, Refusal> {
     let mut section = Section::new(Version::new(context.floor.get()), context.now);
     let ops = section.ops_of(SectionChange { at: Path::root(), kind: ChangeKind::Replace(value) })?;

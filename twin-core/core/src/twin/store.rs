@@ -18,7 +18,7 @@ use crate::section::Tags;
 use bytes::Bytes;
 
 impl Twin {
-    /// Loads a twin from its rows. Without a home row the twin does not exist: that row decides.
+    /// Loads a twin from its rows. The twin exists only if it has a home row.
     pub fn load(id: TwinId, rows: TwinRows) -> Result<Self, RowError> {
         Self::decode(id, &rows, false)
     }
@@ -71,7 +71,7 @@ impl Twin {
         self.hook_row.as_deref()
     }
 
-    /// After-images of the rows named; `None`: the row is gone.
+    /// Encodes the after-images of the given rows; `None` deletes the row.
     pub fn encode(&mut self, changed: ChangedRows) -> RowImages {
         let mut row = |kind| {
             let life = self.life.as_deref_mut()?;
@@ -95,7 +95,7 @@ impl Twin {
     }
 }
 
-/// Decodes a head row around its tags, which are its third field.
+/// Decodes a head row, but leaves its tags (the third field) packed.
 fn head_with_packed_tags(row: &[u8]) -> Option<HeadRow> {
     static NO_TAGS: LazyLock<Bytes> =
         LazyLock::new(|| encode(&Tags::new(Version::default(), WallTime::default())).slice(1..));

@@ -1,4 +1,4 @@
-//! The device's will: kept, forgotten or published.
+//! Stores, discards or publishes the device's will.
 
 use super::incarnation::ExistingTwin;
 use super::{CommandEffect, StepContext};
@@ -12,7 +12,7 @@ use crate::section::SectionKind;
 use crate::will::{StoredWillUpdate, WillChange, WillMessage};
 
 impl ExistingTwin {
-    /// Carries out a change of the will that the latest attachment left.
+    /// Applies a change of the will, which must come from the latest attachment.
     pub(super) fn will(&mut self, change: WillChange, context: StepContext) -> Result<CommandEffect, Refusal> {
         if change.attachment() != self.hot.attachment {
             return Err(Refusal::Superseded);
@@ -30,7 +30,8 @@ impl ExistingTwin {
         Ok(CommandEffect { will: Some(StoredWillUpdate::Gone), ..effect })
     }
 
-    /// The message has no number: the will is gone with the commit, so it does not come twice.
+    /// Publishes the will's message. It needs no sequence number: the same commit removes the will, so it is not
+    /// published twice.
     fn publish(&mut self, message: WillMessage, context: StepContext) -> Result<CommandEffect, Refusal> {
         match message {
             WillMessage::Report(ops) => {

@@ -1,5 +1,5 @@
-//! Convergence where the sections lie: the members of both stand in key order, so that one walk along the two finds what
-//! [`ConvergenceInputs`](crate::convergence::ConvergenceInputs) finds in the trees.
+//! Computes convergence directly on the stored sections. The members of both are in key order, so one parallel walk
+//! gives the same result as [`ConvergenceInputs`](crate::convergence::ConvergenceInputs) does on the trees.
 
 use super::plain::value;
 use super::stored::{EnteredNode, StoredSection, key, skip};
@@ -22,12 +22,12 @@ pub(super) struct PropertyConvergence {
     pub(super) state: Convergence,
 }
 
-/// Desired properties that the device lacks, in sum.
+/// A summary of the desired properties that the device has not applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UnappliedDesired {
-    /// When the oldest property was set that the device neither has nor refused; `None`: there is none.
+    /// When the oldest property that the device has neither applied nor rejected was set; `None` if there is none.
     pub since: Option<WallTime>,
-    /// The device refused a property.
+    /// The device rejected a property.
     pub is_rejected: bool,
 }
 
@@ -41,7 +41,7 @@ impl UnappliedDesired {
     }
 }
 
-/// Members of an object still to be passed.
+/// A cursor over the remaining members of an object.
 #[derive(Clone, Copy)]
 struct MemberCursor<'a> {
     reader: MsgpackReader<'a>,
@@ -55,7 +55,7 @@ struct ConvergenceWalk<'a, 'p> {
     found: Vec<PropertyConvergence>,
 }
 
-/// Every property of `desired`, by its pointer.
+/// The convergence of every property of `desired`, sorted by pointer.
 pub(super) fn properties(parts: &ViewParts<'_>) -> Result<Vec<PropertyConvergence>, ViewError> {
     let (desired, _, members) = parts.desired.enter_root()?;
     if members == 0 {
@@ -69,12 +69,12 @@ pub(super) fn properties(parts: &ViewParts<'_>) -> Result<Vec<PropertyConvergenc
         NESTING_MAX,
     )?;
     let mut found = walk.found;
-    // Keys in order are pointers in order, unless a key holds what sorts before '/' or is escaped.
+    // Key order differs from pointer order if a key has a character that sorts before '/' or is escaped.
     found.sort_unstable_by(|a, b| a.pointer.cmp(&b.pointer));
     Ok(found)
 }
 
-/// How far the device has followed one property; `None`: none is desired there.
+/// The convergence state of one property; `None` if the path is not a leaf of `desired`.
 pub(super) fn state_at(parts: &PackedConvergenceInputs<'_>, at: &Path) -> Result<Option<Convergence>, ViewError> {
     let Some(mut desired) = parts.desired.node(at.keys())? else { return Ok(None) };
     let shown = parts.reported.node(at.keys())?;
@@ -135,7 +135,7 @@ impl<'a> ConvergenceWalk<'a, '_> {
         Ok(())
     }
 
-    /// The node of `desired` that comes next, beside what is reported in its place.
+    /// Visits the next node of `desired`. `shown` is the node of `reported` at the same path, if any.
     fn node(
         &mut self,
         desired: &mut MsgpackReader<'a>,
@@ -179,7 +179,8 @@ impl ViewParts<'_> {
 }
 
 impl<'a> MemberCursor<'a> {
-    /// Passes members up to the one of this key: at its node, if there is one. Keys are asked for in order.
+    /// Advances to the member with this key, and returns a reader at its node if it exists. Keys must be requested in
+    /// ascending order.
     fn find(&mut self, wanted: &str) -> Result<Option<MsgpackReader<'a>>, ViewError> {
         while self.left > 0 {
             let mut ahead = self.reader;
@@ -199,7 +200,7 @@ impl<'a> MemberCursor<'a> {
     }
 }
 
-/// Is this plain value what is reported here?
+/// Is the reported node `shown` a leaf that equals the encoded value `wanted`?
 fn is_reported<'a>(
     reported: &StoredSection<'a>,
     shown: Option<MsgpackReader<'a>>,
@@ -211,11 +212,11 @@ fn is_reported<'a>(
     if shown == wanted {
         return Ok(true);
     }
-    // Equal by value all the same: 3 and 3.0.
+    // Different encodings may still be equal by value, such as 3 and 3.0.
     Ok(value(&mut MsgpackReader::new(shown), NESTING_MAX)? == value(&mut MsgpackReader::new(wanted), NESTING_MAX)?)
 }
 
-/// The members of what is reported here, if it is an object.
+/// A cursor over the members of the reported node `shown`, if it is an object.
 fn object<'a>(
     reported: &StoredSection<'a>,
     shown: Option<MsgpackReader<'a>>,

@@ -1,6 +1,7 @@
-//! Single fields of a twin, read from its rows where they lie: a question about a million twins builds no document.
+//! Reads single fields of a twin directly from its rows, so that a query over a million twins builds no documents.
 //!
-//! **Invariant:** a field shows what [`Twin::document`](crate::twin::Twin::document) shows of the same twin; the property tests compare the two.
+//! **Invariant:** a field has the same value as in [`Twin::document`](crate::twin::Twin::document) of the same twin;
+//! the property tests compare the two.
 
 use super::converge::{PackedConvergenceInputs, state_at};
 use super::stored::{EnteredNode, LastChange, StoredSection, StoredSectionKind, skip, text};
@@ -15,7 +16,7 @@ use crate::rows::{FORMAT, RowKind};
 use crate::section::{PackedReported, SectionKind};
 use crate::value::{Number, Value};
 
-/// A twin in its rows, as stored. What needs a row that is not given is an error.
+/// A twin's stored rows. An accessor fails if it needs a row that is not given.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct StoredTwin<'a> {
     /// [`RowKind::Head`]: site, tags, progress of desired.
@@ -26,7 +27,7 @@ pub struct StoredTwin<'a> {
     pub desired: Option<&'a [u8]>,
 }
 
-/// A field's value, as far as it can be compared with others.
+/// A field's value, in the form used for comparisons.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Scalar<'a> {
     /// `true`, `false`
@@ -37,9 +38,9 @@ pub enum Scalar<'a> {
     Float(f64),
     /// A string.
     Text(&'a str),
-    /// A moment, which documents show as text.
+    /// A timestamp, which documents show as text.
     Time(WallTime),
-    /// An object, an array, or a null in one.
+    /// An object, an array or a null.
     Other,
 }
 
@@ -75,7 +76,7 @@ struct HeadRowPrefix<'a> {
     incarnation: Incarnation,
     /// A reader at the tags.
     rest: MsgpackReader<'a>,
-    /// Fields of the row, with those before.
+    /// The total number of fields in the row.
     fields: usize,
 }
 
@@ -85,12 +86,12 @@ impl<'a> StoredTwin<'a> {
         Ok(self.head()?.site)
     }
 
-    /// Life of the id that the twin is.
+    /// The twin's incarnation.
     pub fn incarnation(&self) -> Result<Incarnation, ViewError> {
         Ok(self.head()?.incarnation)
     }
 
-    /// Name of the gateway that serves the device, with its site; `None`: none does.
+    /// The site and name of the gateway that serves the device; `None` if none does.
     pub fn gateway(&self) -> Result<Option<(&'a str, &'a str)>, ViewError> {
         self.marked_gateway(true)
     }
@@ -110,7 +111,7 @@ impl<'a> StoredTwin<'a> {
         Ok(Some((text(reader.text()?)?, text(reader.text()?)?)))
     }
 
-    /// When the device was last heard, as far as the rows say; `None`: never.
+    /// When the device was last heard, according to the stored rows; `None` if never.
     pub fn heard_at(&self) -> Result<Option<WallTime>, ViewError> {
         let reported = self.section(SectionKind::Reported)?;
         let reported_at = (reported.version.get() > self.incarnation()?.get()).then_some(reported.updated);
@@ -134,13 +135,13 @@ impl<'a> StoredTwin<'a> {
         Ok(self.head_from(15)?.map(|mut reader| reader.raw()).transpose()?.unwrap_or(&[0xc0]))
     }
 
-    /// The model that the device says it is, and why the back office enabled or disabled it. Empty: none.
+    /// The device's model id, and the reason why the back office enabled or disabled it. Each is empty if not set.
     pub fn notes(&self) -> Result<(&'a str, &'a str), ViewError> {
         let Some(mut reader) = self.head_from(12)? else { return Ok(("", "")) };
         Ok((text(reader.text()?)?, text(reader.text()?)?))
     }
 
-    /// Does the device keep other desired values, which it received after a restored backup?
+    /// Is the device held after a restore, so that it keeps the desired values that it received after the backup?
     pub fn is_held(&self) -> Result<bool, ViewError> {
         let (mut reader, 5..) = row(self.desired, RowKind::Desired, 1)? else { return Ok(false) };
         skip(&mut reader, 4)?;
@@ -157,12 +158,12 @@ impl<'a> StoredTwin<'a> {
         Ok(self.section(kind)?.version)
     }
 
-    /// When the node at a path last changed, as far as its section remembers.
+    /// When the node at a path last changed, if the node exists and its section stores timestamps.
     pub fn changed_at(&self, kind: SectionKind, at: &Path) -> Result<Option<WallTime>, ViewError> {
         Ok(self.changed(kind, at)?.and_then(|changed| changed.at))
     }
 
-    /// Version of its section that changed the node at a path last, as far as the section remembers.
+    /// The section version that last changed the node at a path, if the node exists and its section stores versions.
     pub fn changed_by(&self, kind: SectionKind, at: &Path) -> Result<Option<Version>, ViewError> {
         Ok(self.changed(kind, at)?.and_then(|changed| changed.version))
     }
@@ -182,7 +183,7 @@ impl<'a> StoredTwin<'a> {
         self.section(kind)?.value(at)
     }
 
-    /// How far the device has followed a property of `desired`; `None`: none is desired there.
+    /// The convergence state of a property; `None` if the path is not a leaf of `desired`.
     pub fn convergence(&self, at: &Path) -> Result<Option<Convergence>, ViewError> {
         let HeadRowPrefix { mut rest, fields, .. } = self.head()?;
         rest.raw()?;
@@ -206,14 +207,14 @@ impl<'a> StoredTwin<'a> {
         state_at(&progressed, at)
     }
 
-    /// How far the device has followed a change of many twins at a property.
+    /// The convergence state of a property that a change of many twins has written.
     pub fn follows(&self, touched: &FleetChangedProperty) -> Result<Convergence, ViewError> {
         let path = &touched.path;
         let applied_if = |is_left| if is_left { Convergence::Applied } else { Convergence::Superseded };
         match &touched.left {
             PropertyAfterChange::Tag(left) => Ok(applied_if(self.value(SectionKind::Tags, path)? == *left)),
             PropertyAfterChange::Desired(version) if self.changed_by(SectionKind::Desired, path)? == Some(*version) => {
-                // An object that was there has no state of its own.
+                // A non-empty object has no convergence state of its own.
                 Ok(self.convergence(path)?.unwrap_or(Convergence::Applied))
             }
             PropertyAfterChange::Desired(_) => Ok(Convergence::Superseded),
@@ -274,13 +275,14 @@ impl<'a> StoredTwin<'a> {
         Ok(HeadRowPrefix { site, incarnation: Incarnation::new(reader.unsigned()?), rest: reader, fields })
     }
 
-    /// The head row from this field on, of which the site is the first. `None`: the row was written before there was such a field.
+    /// A reader at the head row's field with this number, counting the site as 1. `None` if the row was written before
+    /// that field existed.
     fn head_from(&self, field: usize) -> Result<Option<MsgpackReader<'a>>, ViewError> {
         let HeadRowPrefix { mut rest, fields, .. } = self.head()?;
         if fields < field {
             return Ok(None);
         }
-        // The tags are the third.
+        // `rest` starts at the tags, which are field 3.
         for _ in 3..field {
             rest.raw()?;
         }
@@ -324,7 +326,8 @@ pub(super) fn scalar_at<'a>(section: &StoredSection<'a>, keys: &[Box<str>]) -> R
     }))
 }
 
-/// The value at a path of a live twin's `reported`, which was checked when it was read.
+/// The value at a path of an active twin's `reported`. Errors are ignored, since the section was validated when it was
+/// loaded.
 pub(crate) fn reported_scalar<'a>(reported: &'a PackedReported, at: &Path) -> Option<Scalar<'a>> {
     let kind = StoredSectionKind::Reported;
     let whole = reported.root_bytes();
@@ -334,20 +337,20 @@ pub(crate) fn reported_scalar<'a>(reported: &'a PackedReported, at: &Path) -> Op
     scalar_at(&StoredSection { kind, version, updated, root, whole }, at.keys()).ok().flatten()
 }
 
-/// Bytes of a view beside its sections, about.
+/// Approximate size of a view without its sections, in bytes.
 const ROOM_BYTES: usize = 192;
 
-/// Appends a section as bytes behind their length.
+/// Appends a section as MessagePack binary data with a length prefix.
 fn put_section(out: &mut Vec<u8>, section: &[u8]) {
     out.push(0xc6);
     out.extend_from_slice(&(section.len() as u32).to_be_bytes());
     out.extend_from_slice(section);
 }
 
-/// A list of nothing, as it is stored.
+/// An empty MessagePack array.
 const NONE: &[u8] = &[0x90];
 
-/// The fields of a row, and how many there are: at least `fields`.
+/// Opens a row that must have at least `fields` fields. Returns a reader at the first field, and the number of fields.
 fn row(bytes: Option<&[u8]>, kind: RowKind, fields: usize) -> Result<(MsgpackReader<'_>, usize), ViewError> {
     let wrong = |why: &str| ViewError::Record(format!("the {kind} row {why}"));
     let mut reader = match bytes.and_then(<[u8]>::split_first) {

@@ -1,5 +1,7 @@
-//! A view as JSON, written as it is read. **Invariant:** byte for byte what serde_json writes of the document's values: ETags
-//! are hashes of it, whichever way it was made.
+//! Streams a view as JSON, without building values.
+//!
+//! **Invariant:** the output is byte for byte what serde_json writes for the document's values. ETags are hashes of
+//! this text, and must not depend on which path produced it.
 
 use super::converge::{self, PropertyConvergence};
 use super::stored::{EnteredNode, LastChange, StoredSection, StoredSectionKind, key, skip, text};
@@ -102,7 +104,7 @@ impl OpenView<'_> {
 struct SectionJsonWriter<'a, 'o> {
     section: StoredSection<'a>,
     out: &'o mut Vec<u8>,
-    /// The time written last: most nodes of a section changed together.
+    /// The last timestamp written, with its text. Cached, since most nodes of a section changed together.
     time: Option<(WallTime, [u8; 24])>,
 }
 
@@ -111,7 +113,7 @@ impl<'a, 'o> SectionJsonWriter<'a, 'o> {
         Self { section: *section, out, time: None }
     }
 
-    /// The root with `$metadata` and `$version` among its members: all stand in the order of their keys.
+    /// Writes the root object, with `$metadata` and `$version` inserted among its members in key order.
     fn section(&mut self) -> Result<(), ViewError> {
         let (mut reader, _, members) = self.section.enter_root()?;
         let mut own = 0;
@@ -143,7 +145,7 @@ impl<'a, 'o> SectionJsonWriter<'a, 'o> {
         Ok(())
     }
 
-    /// The plain value of the node that comes next.
+    /// Writes the plain value of the next node.
     fn node(&mut self, reader: &mut MsgpackReader<'a>, levels: usize) -> Result<(), ViewError> {
         match self.section.enter(reader)? {
             EnteredNode::Leaf { behind, .. } => {
@@ -165,7 +167,7 @@ impl<'a, 'o> SectionJsonWriter<'a, 'o> {
         }
     }
 
-    /// When, and by which version, the node that comes next changed, and what is below it.
+    /// Writes the metadata (time and version of the last change) of the next node and its descendants.
     fn metadata(&mut self, reader: &mut MsgpackReader<'a>, levels: usize) -> Result<(), ViewError> {
         self.out.push(b'{');
         match self.section.enter(reader)? {
@@ -195,7 +197,7 @@ impl<'a, 'o> SectionJsonWriter<'a, 'o> {
         Ok(())
     }
 
-    /// The stamp's members, behind so many others; says how many.
+    /// Writes a stamp's members into an object that already has `behind` members. Returns the number written.
     fn stamp(&mut self, changed: LastChange, behind: usize) -> usize {
         let mut members = 0;
         if let Some(at) = changed.at {
@@ -220,7 +222,7 @@ impl<'a, 'o> SectionJsonWriter<'a, 'o> {
     }
 }
 
-/// The plain value that comes next.
+/// Writes the next MessagePack value as JSON.
 fn value(out: &mut Vec<u8>, reader: &mut MsgpackReader<'_>, levels: usize) -> Result<(), ViewError> {
     let below = || levels.checked_sub(1).ok_or(ViewError::Nesting);
     match reader.next_item()? {
@@ -273,7 +275,7 @@ fn string(out: &mut Vec<u8>, text: &str) {
     if escapes {
         return json(out, text);
     }
-    // Nearly all of them.
+    // Fast path: nearly all strings need no escapes.
     out.reserve(text.len() + 2);
     out.push(b'"');
     out.extend_from_slice(text.as_bytes());

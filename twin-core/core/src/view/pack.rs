@@ -1,4 +1,4 @@
-//! Writing a view: once, into one buffer, from the rows as they lie in memory.
+//! Writes a view in one pass, into one buffer, from a twin's in-memory rows.
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -10,7 +10,7 @@ use crate::numbers::{AttachmentNo, Incarnation, Version};
 use crate::rows::HeadRow;
 use crate::section::{PackedReported, Section, Versioned};
 
-/// Bytes of a view beside `reported`, about: numbers, and a small `desired`.
+/// Approximate size of a view without `reported`, in bytes: the counters and a small `desired`.
 const HEAD_BYTES: usize = 160;
 
 /// The fields to be packed into a view.

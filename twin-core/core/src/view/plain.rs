@@ -1,4 +1,4 @@
-//! Plain values of a stored section, and of a path in it.
+//! Decodes a stored section, or a path in it, to a plain value without metadata.
 
 use super::ViewError;
 use super::stored::{EnteredNode, StoredSection, key, skip, text};
@@ -33,7 +33,7 @@ impl<'a> StoredSection<'a> {
     }
 }
 
-/// The plain value that comes next.
+/// Decodes the next MessagePack value, nested at most `levels` deep.
 pub(super) fn value(reader: &mut MsgpackReader<'_>, levels: usize) -> Result<Value, ViewError> {
     let below = || levels.checked_sub(1).ok_or(ViewError::Nesting);
     Ok(match reader.next_item()? {
@@ -46,7 +46,7 @@ pub(super) fn value(reader: &mut MsgpackReader<'_>, levels: usize) -> Result<Val
         MsgpackToken::Binary(_) => return Err(MalformedMsgpack::Expected("a JSON value").into()),
         MsgpackToken::Array(elements) => {
             let levels = below()?;
-            // No capacity from the claim, which may be any.
+            // Do not preallocate: the declared length is untrusted.
             let mut items = Vec::new();
             for _ in 0..elements {
                 items.push(value(reader, levels)?);

@@ -27,17 +27,17 @@ pub(super) struct StoredSection<'a> {
     pub(super) whole: &'a [u8],
 }
 
-/// When a node last changed, as far as its section remembers.
+/// The time and version of a node's last change, as far as its section stores them.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LastChange {
     pub(super) at: Option<WallTime>,
     pub(super) version: Option<Version>,
 }
 
-/// A node that was entered; what it holds comes next.
+/// A node whose header and stamp have been read. The reader is positioned at its contents.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum EnteredNode {
-    /// A leaf, whose value comes next, followed by `behind` values that only a newer release knows.
+    /// A leaf. Its value comes next, followed by `behind` fields that a newer release has appended.
     Leaf { changed: LastChange, behind: usize },
     /// An object, whose `members` pairs of key and node come next.
     Object { changed: LastChange, members: usize },
@@ -57,14 +57,14 @@ impl<'a> StoredSection<'a> {
         MetadataBase { version: self.version, updated: self.updated }
     }
 
-    /// Enters the node that comes next.
+    /// Reads the header and stamp of the next node.
     pub(super) fn enter(&self, reader: &mut MsgpackReader<'a>) -> Result<EnteredNode, ViewError> {
         match reader.next_item()? {
             MsgpackToken::Array(fields @ 2..) => {
                 Ok(EnteredNode::Leaf { changed: self.stamp(reader, 2)?, behind: fields - 2 })
             }
             MsgpackToken::Map(pairs @ 1..) => {
-                // Written first, always.
+                // The stamp is always an object's first entry.
                 if reader.text()? != STAMP_KEY.as_bytes() {
                     return Err(MalformedMsgpack::Expected("an object's version metadata").into());
                 }
@@ -74,7 +74,7 @@ impl<'a> StoredSection<'a> {
         }
     }
 
-    /// Enters the root: its members.
+    /// Enters the root object. Returns a reader at its first member, its stamp, and the number of members.
     pub(super) fn enter_root(&self) -> Result<(MsgpackReader<'a>, LastChange, usize), ViewError> {
         let mut reader = self.root;
         match self.enter(&mut reader)? {
@@ -83,7 +83,7 @@ impl<'a> StoredSection<'a> {
         }
     }
 
-    /// Returns a reader at the node of these keys; `None`: nothing stands there. Paths do not go into arrays.
+    /// Returns a reader at the node with this path; `None` if there is none. Paths do not go into arrays.
     pub(super) fn node(&self, at: &[Box<str>]) -> Result<Option<MsgpackReader<'a>>, ViewError> {
         let mut reader = self.root;
         for wanted in at {
@@ -95,7 +95,7 @@ impl<'a> StoredSection<'a> {
         Ok(Some(reader))
     }
 
-    /// A stamp; of `desired` it has so many parts.
+    /// Reads a stamp. In `desired` it is an array of `parts` elements: 2 for a leaf, 3 for an object.
     fn stamp(&self, reader: &mut MsgpackReader<'a>, parts: usize) -> Result<LastChange, ViewError> {
         Ok(match self.kind {
             StoredSectionKind::Tags => {
@@ -118,7 +118,7 @@ impl<'a> StoredSection<'a> {
     }
 }
 
-/// Passes members, which stand in the order of their keys, up to the node of this one.
+/// Advances through the members, which are sorted by key, to the node of `wanted`. Returns whether it exists.
 fn find(reader: &mut MsgpackReader<'_>, members: usize, wanted: &str) -> Result<bool, ViewError> {
     for _ in 0..members {
         match compare_keys(reader.text()?, wanted) {
@@ -134,11 +134,11 @@ fn find(reader: &mut MsgpackReader<'_>, members: usize, wanted: &str) -> Result<
 #[inline]
 pub(super) fn compare_keys(key: &[u8], wanted: &str) -> Ordering {
     let wanted = wanted.as_bytes();
-    // Most keys differ in their first byte, which saves a call.
+    // Most keys differ in their first byte, so comparing it first saves a call to `memcmp`.
     key.first().cmp(&wanted.first()).then_with(|| key.cmp(wanted))
 }
 
-/// The key that comes next.
+/// Reads the next key.
 pub(super) fn key<'a>(reader: &mut MsgpackReader<'a>) -> Result<&'a str, ViewError> {
     text(reader.text()?)
 }
@@ -147,7 +147,7 @@ pub(super) fn text(bytes: &[u8]) -> Result<&str, ViewError> {
     std::str::from_utf8(bytes).map_err(|_| ViewError::Utf8)
 }
 
-/// Passes so many values.
+/// Skips this many values.
 pub(super) fn skip(reader: &mut MsgpackReader<'_>, values: usize) -> Result<(), ViewError> {
     for _ in 0..values {
         reader.raw()?;

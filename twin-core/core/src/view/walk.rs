@@ -10,14 +10,15 @@ use super::stored::{StoredSection, compare_keys};
 use crate::msgpack::MsgpackReader;
 use crate::path::Path;
 
-/// A section that remembers where the members of its root begin, as far as it has passed them.
+/// A reader of a stored section that caches the offsets of the root members it has passed, so that later lookups can
+/// jump to them.
 #[derive(Debug)]
 pub struct SectionWalk<'a> {
     section: StoredSection<'a>,
     /// The bytes from the first member on.
     members: &'a [u8],
     count: usize,
-    /// Offsets in `members`.
+    /// The offsets in `members` of the members reached so far.
     starts: SmallVec<[u32; 24]>,
 }
 

@@ -1,4 +1,4 @@
-//! Random values and operations over few keys, so that they meet often.
+//! Strategies for random values and operations. They use few keys, so that paths often collide.
 
 use proptest::prelude::*;
 use twin_core::op::Op;
@@ -26,7 +26,7 @@ pub(crate) fn leaf() -> impl Strategy<Value = Value> {
     ]
 }
 
-/// An object with up to `depth` levels; with nulls as a merge patch has them.
+/// An object with up to `depth` nested levels. With `nulls`, members may be null, as in a merge patch.
 pub(crate) fn object(depth: u32, nulls: bool) -> BoxedStrategy<Value> {
     let inner =
         if depth == 0 { scalar().boxed() } else { prop_oneof![2 => scalar(), 1 => object(depth - 1, nulls)].boxed() };
@@ -34,7 +34,7 @@ pub(crate) fn object(depth: u32, nulls: bool) -> BoxedStrategy<Value> {
     prop::collection::btree_map(key().prop_map(Box::from), member, 0..4).prop_map(Value::Object).boxed()
 }
 
-/// 1 to 3 keys.
+/// A path of 1 to 3 keys.
 pub(crate) fn path() -> impl Strategy<Value = Path> {
     prop::collection::vec(key(), 1..4).prop_map(Path::from_keys)
 }
@@ -50,7 +50,7 @@ pub(crate) fn op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// A valid list of operations, which may touch each other.
+/// A valid list of operations, whose paths may overlap.
 pub(crate) fn ops() -> impl Strategy<Value = Vec<Op>> {
     prop::collection::vec(op(), 0..4)
 }

@@ -1,4 +1,4 @@
-//! The fuzzer's corpus goes through the fuzzer's functions, without the fuzzer.
+//! Runs the fuzz targets over their corpus, without the fuzzer.
 
 use twin_core::rows::RowKind;
 use twin_core::view::ViewAudience;
@@ -65,7 +65,7 @@ fn the_corpus_is_written() {
     stored.patch("/show/old", twin_core::command::ChangeKind::Remove).answer.unwrap();
     keep("roamed", &stored);
 
-    // Set /a to 2; set /b/c to "y"; remove /c; replace /b; and what is longer than it need be.
+    // Reports that set /a and /b/c, remove /c, replace /b, use an overlong integer encoding, and set a float.
     let section = br#"{"a": 1, "b": {"c": "x", "d": true}, "c": 2.5}"#;
     for (name, ops) in [
         ("overwrite", &[0x92, 0x92, 0, 0x81, 0xa1, b's', 2, 0x92, 2, 0x81, 0xa1, b's', 0xa1, b'y'][..]),

@@ -30,7 +30,7 @@ proptest! {
                 apply_ops(&mut at_gateway, delta.ops);
                 prop_assert_eq!(&at_gateway, &desired.section().to_value(), "from {}", version);
             }
-            // A reader that knows nothing true gets a snapshot, which mends anything.
+            // A reader with an invalid version gets a snapshot, which repairs any copy.
             let mut wrong = Value::from("wrong");
             let delta = desired.delta(desired.section().version().next());
             prop_assert!(delta.snapshot);

@@ -1,4 +1,4 @@
-//! The entries that steps make for a twin's history, and the bounds of its row.
+//! Tests of the history entries that steps produce, and of the history row's limits.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ fn json(text: &str) -> Value {
     parse(text.as_bytes(), "test").unwrap()
 }
 
-/// A twin with its history's row, as an owner keeps them.
+/// A twin with its history row, stored as an owner would.
 struct Recorded {
     twin: Twin,
     row: Option<bytes::Bytes>,

@@ -1,4 +1,4 @@
-//! The twin against naive models, under random histories.
+//! Integration tests of the twin: scenarios, and random command sequences checked against naive models.
 
 mod arbitrary;
 mod corpus;

@@ -1,4 +1,4 @@
-//! Changes with an idempotency key: random histories against a naive model, and the rules one by one.
+//! Tests of changes with an idempotency key: each rule by itself, and random command sequences against a naive model.
 
 use std::time::Duration;
 
@@ -15,13 +15,13 @@ use twin_core::rows::TwinRows;
 use twin_core::twin::{StepContext, StepResult, Twin};
 use twin_core::value::Value;
 
-/// A twin that is stored after each step, its owners, and the time that passes for all of them.
+/// A test fixture: a twin whose rows are stored after each step, its current owner, and a global clock.
 struct Bench {
     twin: Twin,
     rows: TwinRows,
     floor: Floor,
     owner: OwnerTime,
-    /// Since the beginning; an owner's clock counts from its own start.
+    /// Global time since the test began. Each owner's clock has its own origin.
     now: Duration,
 }
 
@@ -47,7 +47,7 @@ impl Bench {
         self.owner.now += time;
     }
 
-    /// A restart: what is in memory is gone, and the new owner's clock begins at some moment of its own.
+    /// Simulates a restart: the twin is reloaded from its rows, and the new owner's clock starts at `clock_at`.
     fn restart(&mut self, clock_at: Duration) {
         self.pass_on(clock(self.owner.owner.term + 1), clock_at);
     }
@@ -211,7 +211,7 @@ fn only_changes_take_a_key() {
     }
 }
 
-/// The records go with the life; a condition binds a change to one.
+/// Key records are deleted with the incarnation. Only a precondition binds a change to one incarnation.
 #[test]
 fn a_repeat_that_meets_a_later_life_is_a_change_of_that_life_unless_its_condition_forbids_it() {
     let mut bench = Bench::new();
@@ -245,7 +245,7 @@ fn past_the_bound_a_key_is_refused_until_the_oldest_was_kept_long_enough_even_if
     assert_eq!(bench.n(), Some(7));
     assert!(bench.once("k0", 1, patch(0)).unwrap().replayed, "the oldest is remembered still");
     bench.plain(patch(50));
-    // What the refusal says is enough, also for a twin that was not in memory meanwhile.
+    // Waiting for the refusal's retry delay is enough, even if the twin was reloaded in the meantime.
     bench.twin = Twin::load(bench.twin.id().clone(), bench.rows.clone()).unwrap();
     bench.pass(Duration::from_millis(retry_after_ms));
     assert!(!bench.once("late", 1, patch(99)).unwrap().replayed);
@@ -260,7 +260,7 @@ fn after_a_restart_every_key_counts_as_new_whatever_the_clocks_say() {
         bench.once(&format!("k{n}"), 1, patch(n)).unwrap();
     }
     bench.pass(IDEMPOTENCY_KEPT_MIN);
-    // A process that has run for long becomes the owner.
+    // The new owner is a long-running process, whose clock is far ahead.
     bench.restart(Duration::from_secs(86_400));
     let refused = bench.once("late", 1, patch(99));
     assert_eq!(refused, Err(used_up("changes", IDEMPOTENCY_KEPT_MIN)));
@@ -292,7 +292,7 @@ enum Act {
 
 fn act() -> impl Strategy<Value = Act> {
     prop_oneof![
-        // Few keys that come again, mostly with their own body.
+        // Few keys, so that they recur, mostly with the same body.
         12 => (0u8..14, prop_oneof![9 => Just(0u8), 1 => Just(1)], any::<bool>(), any::<bool>())
             .prop_map(|(key, body, put, brief)| Act::Once { key, body, put, brief }),
         2 => (0u8..9).prop_map(Act::Plain),
@@ -303,10 +303,10 @@ fn act() -> impl Strategy<Value = Act> {
     ]
 }
 
-/// A naive model of an incarnation's memory: every change that ever had an effect in it, and when.
+/// A naive model of an incarnation's key records: every change that took effect in it, and when.
 #[derive(Default)]
 struct Model {
-    /// Key, body, when by the time of the world, and the answer's outcome.
+    /// Each change's key, body, global time and outcome.
     effects: Vec<(u8, u8, Duration, twin_core::once::IdempotentOutcome)>,
     n: i64,
 }
@@ -320,7 +320,7 @@ proptest! {
     ) {
         let mut bench = Bench::new();
         let mut model: Option<Model> = None;
-        // Since when the current owner rules, by the time of the world.
+        // The global time at which the current owner took over.
         let mut begun = Duration::ZERO;
         let mut values = 100;
         for act in acts {
@@ -341,7 +341,7 @@ proptest! {
                     begun = bench.now;
                 }
                 Act::Once { key, body, put: puts, brief } => {
-                    // A new value each time: an effect that should not be is seen.
+                    // Use a new value each time, so that an unexpected effect is visible.
                     values += 1;
                     let change = match patch(values) {
                         _ if puts => put(values),
@@ -362,7 +362,7 @@ proptest! {
                         }
                         continue;
                     };
-                    // The last eight are remembered; where there is room for all, all are.
+                    // The twin stores the last eight keys, or all if there are fewer.
                     let from = life.effects.len().saturating_sub(IDEMPOTENCY_KEYS_MAX);
                     let remembered = &life.effects[from..];
                     let known_for = |at: Duration| bench.now.saturating_sub(at.max(begun));
@@ -381,7 +381,7 @@ proptest! {
                     } else {
                         let answer = answer.unwrap();
                         prop_assert!(!answer.replayed && !answer.outcome.created);
-                        // The claim: only an old key takes effect a second time.
+                        // The property under test: a key takes effect a second time only after its minimum retention.
                         let young = |(known, _, at, _): &&(u8, u8, Duration, _)| *known == key && bench.now.saturating_sub(*at) < IDEMPOTENCY_KEPT_MIN;
                         prop_assert!(life.effects.iter().find(young).is_none());
                         life.effects.push((key, body, bench.now, answer.outcome));
@@ -474,7 +474,7 @@ mod calls {
         }
         assert_eq!(call(&mut bench, "one-more", 1), Err(used_up("method calls", IDEMPOTENCY_KEPT_MIN)));
         bench.pass(IDEMPOTENCY_KEPT_MIN);
-        // Of each kind its own oldest goes.
+        // A new key evicts only the oldest key of its own kind.
         opened(call(&mut bench, "one-more", 1));
         assert!(bench.once("change-0", 1, patch(0)).unwrap().replayed);
         bench.once("another", 1, patch(9)).unwrap();

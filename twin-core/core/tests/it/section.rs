@@ -32,10 +32,10 @@ proptest! {
             prop_assert_eq!(section.to_value(), model.clone());
             prop_assert_eq!(section.size_bytes(), compact_len(&section.to_value()));
             prop_assert_eq!(section.nodes(), node_count(&model));
-            // A change that changes nothing raises no version; what does raises it by one.
+            // An effective change raises the version by one; any other leaves it unchanged.
             prop_assert_eq!(effective.is_some(), model != before);
             prop_assert_eq!(section.version().get(), version.get() + u64::from(model != before));
-            // The effective operations say all of it, to a reader that had the state before.
+            // The effective operations alone bring a reader from the previous state to the new one.
             let mut heard = before;
             apply_ops(&mut heard, effective.into_iter().flatten());
             prop_assert_eq!(heard, model.clone());
@@ -130,7 +130,7 @@ fn a_section_may_be_exactly_as_large_as_its_limit_and_no_larger() {
     // {"a":"<4096>","b":"<...>"}
     let first = "x".repeat(4096);
     tags.apply(vec![set("a", first.as_str())], WallTime::new(0)).unwrap();
-    // Counted without the quotes, colons and braces of JSON, which is less.
+    // Use Azure IoT Hub's count, which is smaller since it omits JSON's quotes, colons and braces.
     let rest = TAGS_BYTES_MAX - hub_len(&tags.to_value()) - "b".len();
     let was = tags.clone();
     let too_much =
@@ -139,7 +139,7 @@ fn a_section_may_be_exactly_as_large_as_its_limit_and_no_larger() {
     assert_eq!(tags, was, "a refused change changes nothing, not even its first operation");
     tags.apply(vec![set("b", "y".repeat(rest).as_str())], WallTime::new(2)).unwrap();
     assert_eq!((hub_len(&tags.to_value()), tags.size_bytes()), (TAGS_BYTES_MAX, TAGS_BYTES_MAX + 13));
-    // At the limit, replacing by as much and shrinking still work.
+    // At the limit, a replacement of the same size and a removal still succeed.
     tags.apply(vec![set("b", "z".repeat(rest).as_str())], WallTime::new(3)).unwrap();
     tags.apply(vec![Op::Remove { path: Path::from_keys(["b"]) }], WallTime::new(4)).unwrap();
 }

@@ -1,4 +1,4 @@
-//! Views against the trees that define them.
+//! Checks views against the tree implementation, which is their reference.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -29,7 +29,7 @@ fn written(write: impl FnOnce(&mut Vec<u8>) -> Result<(), ViewError>) -> String 
     String::from_utf8(out).unwrap()
 }
 
-/// Every view of the twin shows what its document shows.
+/// Asserts that every view of the twin agrees with its document.
 pub(crate) fn check(twin: &Twin) {
     let Ok(document) = twin.document() else {
         assert!(matches!(twin.view(&ViewAudience::BackOffice), Err(Refusal::NotFound { .. })));
@@ -77,7 +77,7 @@ pub(crate) fn check(twin: &Twin) {
     assert!(gateways.write_tags_json(&mut Vec::new()).is_err());
 }
 
-/// Each field, read from the rows where they lie, is what the document shows.
+/// Asserts that each field that `StoredTwin` reads from the rows agrees with the document.
 fn check_fields(twin: &Twin) {
     let document = twin.document().unwrap();
     let images = twin.clone().encode(ChangedRows::ALL);
@@ -97,7 +97,7 @@ fn check_fields(twin: &Twin) {
     ] {
         let paths: Vec<_> = places(&plain(shown)).into_iter().flat_map(|(at, _)| [at.child("m"), at]).collect();
         let mut walk = stored.walk(kind).unwrap();
-        // Ahead of the walk, behind it, and ahead again.
+        // Look up paths out of order: one in the middle, then all in reverse, then all forwards.
         for at in paths[paths.len() / 2..].iter().take(1).chain(paths.iter().rev()).chain(&paths) {
             assert_eq!(walk.scalar(at), stored.scalar(kind, at), "{kind:?} {at}");
         }
@@ -135,7 +135,7 @@ fn check_fields(twin: &Twin) {
     assert_eq!(stored.convergence(&Path::from_keys(["nowhere"])), Ok(None));
 }
 
-/// Every place in an object, itself included.
+/// Every path in an object with its value, including the root.
 fn places(value: &Value) -> Vec<(Path, Value)> {
     let mut found = vec![(Path::root(), value.clone())];
     if let Value::Object(members) = value {
@@ -153,7 +153,7 @@ fn a_view_shows_what_the_document_shows_whatever_the_keys_are() {
     let who = sender("gw", 1, 1);
     let mut stored = Stored::new();
     check(&stored.twin);
-    // Keys that sort before `$metadata`, around '/', and that a pointer escapes.
+    // These keys sort before `$metadata`, sort around '/', or need escaping in a pointer.
     let desired = r##"{"!": 1, "#\"": {"x": 2}, "a": {"x": 3, "!": 4}, "a!": 5, "a~": {"k": [3]}, "a0": 7, "zz": {}, "ü": "é\n"}"##;
     stored.put(r##"{"shelf": {"row": 4}, "#!": [1.5, null]}"##, desired).answer.unwrap();
     check(&stored.twin);
@@ -230,7 +230,8 @@ fn a_damaged_view_is_an_error_and_never_a_panic() {
 fn what_nests_too_deep_is_refused_before_the_stack_is_used_up() {
     let stored = Stored::registered();
     let whole = stored.twin.view(&ViewAudience::Site(SiteId::new("store-1").unwrap())).unwrap().packed().to_vec();
-    // `reported` goes last but for the nil, behind its length; its version and time stay.
+    // Replace `reported` with a deeply nested section. It is the view's last field before the final nil, and has a
+    // 4-byte length prefix.
     let section = [&[0x93, 1, 1][..], &[0x82, 0xa1, b'$', 0, 0xa1, b'a'].repeat(100_000), &[0x92, 0, 1]].concat();
     let old =
         rmp_serde::to_vec(&stored.twin.view(&ViewAudience::BackOffice).unwrap().reported_section().unwrap()).unwrap();

@@ -1,4 +1,4 @@
-//! Alarms: numbered per stay, taken whichever gateway serves the device, kept for reading.
+//! Tests of alarms: numbered per stay, accepted from former gateways too, and stored for reading.
 
 use twin_core::alarm::{Alarm, RecordedAlarm, Severity};
 use twin_core::command::{CommandAnswer, MessageSender, Precondition, TwinCommand};
@@ -63,16 +63,16 @@ fn an_alarm_takes_effect_once_in_order_and_beside_state() {
     assert_eq!(alarm.taken_at, WallTime::new(twin.now));
     assert_eq!(twin.raise(&bs1, 1, warm(4.into())).answer, Ok(CommandAnswer::Duplicate));
     assert_eq!(twin.raise(&bs1, 3, warm(4.into())).answer, Err(Refusal::Gap { next: Seq::new(2) }));
-    // Nothing of the document changed, so no ETag did.
+    // An alarm changes no section, and so no version or etag.
     let after = twin.document();
     assert_eq!(
         (after.version, after.steering_etag, after.reported),
         (before.version, before.steering_etag, before.reported)
     );
-    // State has its own numbers, and writes no row of alarms.
+    // State messages are numbered separately, and do not write the alarms row.
     let step = twin.state(&bs1, 2, 2, twin_core::command::StateBody::Report(vec![set("/a", 2)]));
     assert_eq!(step.changed.iter().collect::<Vec<_>>(), [RowKind::Hot]);
-    // What the gateway lost holds up nothing.
+    // Numbers that the gateway declares lost do not block later alarms.
     assert_eq!(twin.lose(&bs1, 2, 4), Ok(CommandAnswer::Done));
     assert_eq!(twin.raise(&bs1, 5, warm(5.into())).answer, Ok(CommandAnswer::Done));
     assert_eq!(twin.alarms().iter().map(|taken| taken.number.get()).collect::<Vec<_>>(), [1, 2]);
@@ -149,7 +149,7 @@ fn numbers_of_alarms_never_come_again_in_a_later_life_or_lineage() {
     for number in 1..=9 {
         twin.raise(&bs1, number, warm(Value::Null)).answer.unwrap();
     }
-    // Restored: what is kept has the numbers that it was sent under, what comes is above.
+    // After a restore, stored alarms keep their numbers, and new ones are numbered in the new lineage.
     let raise = CounterRaise::past(1).unwrap();
     let mut rows = twin.rows.clone();
     for kind in RowKind::ALL {
@@ -161,7 +161,7 @@ fn numbers_of_alarms_never_come_again_in_a_later_life_or_lineage() {
     restored.raise(&bs1, 10, warm(Value::Null)).answer.unwrap();
     let numbers = restored.alarms().iter().map(|taken| taken.number.get()).collect::<Vec<_>>();
     assert_eq!((numbers[0], numbers[9]), (1, LINEAGE_SPAN + 10));
-    // Deleted and made again.
+    // After a delete and re-creation, numbering continues above the old alarms.
     twin.step(TwinCommand::Delete { precondition: Precondition::None }).answer.unwrap();
     assert_eq!(twin.rows.alarms, None);
     twin.put("{}", "{}").answer.unwrap();

@@ -1,4 +1,4 @@
-//! Desired and reported changed at once.
+//! Tests of `ChangeBoth`, which changes `desired` and `reported` atomically, and of unnumbered events.
 
 use twin_core::command::{ChangeKind, CommandAnswer, SectionChange, TwinCommand};
 use twin_core::event::TwinEventKind;
@@ -38,7 +38,7 @@ fn a_twin_that_such_a_change_makes_has_it_from_its_first_entry_on() {
     let Ok(CommandAnswer::BothChanged { view, before: 0 }) = step.answer else { panic!("{step:?}") };
     assert_eq!((view.desired(), view.reported()), (Ok(json(r#"{"a": 1}"#)), Ok(json(r#"{"a": 0}"#))));
     assert_eq!((step.changed, &step.events[0].kind), (ChangedRows::BORN, &TwinEventKind::Created));
-    // Another one was quicker.
+    // If the twin already exists, the same command only updates it.
     assert_eq!(twin.step(making(change(Some(r#"{"b": 2}"#), None, None))).changed, RowKind::Desired.into());
 }
 
@@ -65,7 +65,7 @@ fn both_sections_change_or_neither() {
     let kinds: Vec<_> = step.events.iter().map(|event| &event.kind).collect();
     assert!(matches!(kinds[..], [TwinEventKind::Desired { .. }, TwinEventKind::Reported { .. }]), "{kinds:?}");
     let before = twin.twin.clone();
-    // The one that is right goes with the one that is not, whichever it is; and an old version stops both.
+    // If either section's change is invalid, the valid one is refused too. An outdated version also refuses both.
     let bad = r#"{"bad.key": 1}"#;
     for refused in [change(Some(r#"{"a": 3}"#), Some(bad), None), change(Some(bad), Some(r#"{"a": 3}"#), None)] {
         assert!(matches!(twin.step(refused).answer, Err(Refusal::Rule(_))));
@@ -73,7 +73,7 @@ fn both_sections_change_or_neither() {
     }
     let old = twin.step(change(Some(r#"{"a": 3}"#), Some(r#"{"a": 3}"#), Some(1)));
     assert!(matches!(old.answer, Err(Refusal::PreconditionFailed { .. })) && twin.twin == before);
-    // What changes nothing leaves the version, one section raises it by one.
+    // A change without effect leaves the version unchanged. A change of one section raises it by one.
     let version = |twin: &mut Stored, command| match twin.step(command).answer {
         Ok(CommandAnswer::BothChanged { view, .. }) => view.state_version().unwrap(),
         other => panic!("{other:?}"),

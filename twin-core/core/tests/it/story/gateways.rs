@@ -52,10 +52,10 @@ fn a_roamed_devices_old_gateway_cannot_overwrite() {
     assert_eq!(twin.state(&bs1, 2, 2, StateBody::DesiredApplied(Version::new(1))).answer, Err(Refusal::Superseded));
     assert_eq!(twin.state(&bs1, 2, 2, StateBody::Lost).answer, Ok(CommandAnswer::Done));
     assert_eq!(twin.report(&bs2, 1, vec![set("/a", 2)]), Ok(CommandAnswer::Done));
-    // Its attach, sent again, gets its number again but not the device.
+    // The old gateway's retried attach gets its old number, but does not take the device back.
     assert_eq!(twin.attach(&bs1, 0), Ok(1));
     assert_eq!(twin.document().gateway, Some(gateway("bs2")));
-    // The device comes back: a new stay. The old one never returns.
+    // The device roams back with a new stay. The old stay remains superseded.
     let again = sender("bs1", 1, 2);
     assert_eq!(twin.attach(&again, 2), Ok(3));
     assert_eq!(twin.attach(&bs1, 3), Err(Refusal::Superseded));
@@ -85,7 +85,7 @@ fn a_gateway_that_lost_its_state_takes_its_devices_over_at_once() {
     let new = MessageSender { outbox: OutboxId([2; 16]), ..sender("bs1", 1, 1) };
     assert_eq!(twin.attach(&new, 0), Ok(2), "it has seen no number");
     assert_eq!(twin.report(&new, 1, vec![set("/a", 2)]), Ok(CommandAnswer::Done));
-    // What a copy of its disk held from before is not said again.
+    // A stay of an earlier boot from another outbox, as on a copied disk, cannot take over.
     let copied = MessageSender { outbox: OutboxId([3; 16]), ..sender("bs1", 1, 1) };
     assert_eq!(twin.attach_as(&copied, 0, false), Err(Refusal::Superseded));
 }
@@ -114,7 +114,7 @@ fn a_stay_of_an_earlier_boot_takes_a_device_from_no_other_gateway() {
         assert_eq!(twin.attach_as(&bs2, saw, false), Err(Refusal::Superseded), "what it holds may be weeks old");
     }
     assert_eq!(twin.document().gateway, Some(gateway("bs1")));
-    // Where no other had the device since, what it holds is the latest.
+    // If no other gateway has had the device since, the old stay's data is the latest, and it may attach.
     assert_eq!(twin.attach_as(&sender("bs1", 1, 2), 1, false), Ok(2));
     assert_eq!(twin.attach_as(&sender("bs1", 2, 1), 0, false), Ok(3), "nor where a crash forgot the number");
     assert_eq!(Stored::registered().attach_as(&bs2, 0, false), Ok(1));
@@ -163,7 +163,7 @@ fn events_are_numbered_per_boot_and_need_no_attachment() {
     assert_eq!(twin.event(&bs1, 1, 1), Ok(CommandAnswer::Done));
     assert_eq!(twin.event(&bs1, 1, 1), Ok(CommandAnswer::Duplicate));
     assert_eq!(twin.event(&bs1, 1, 3), Err(Refusal::Gap { next: Seq::new(2) }));
-    // They go on over attach and roam, and begin anew with a boot.
+    // Event numbers continue across attaching and roaming, and restart with each boot.
     twin.attach(&bs1, 0).unwrap();
     assert_eq!(twin.event(&bs1, 1, 2), Ok(CommandAnswer::Done));
     twin.attach(&sender("bs2", 1, 1), 1).unwrap();
@@ -171,7 +171,7 @@ fn events_are_numbered_per_boot_and_need_no_attachment() {
     assert_eq!(twin.event(&bs1, 1, 3), Ok(CommandAnswer::Done));
     assert_eq!(twin.event(&bs1, 2, 1), Ok(CommandAnswer::Done));
     assert_eq!(twin.event(&bs1, 1, 4), Err(Refusal::Superseded));
-    // A stay that was never attached stays unknown to the twin-state class.
+    // Unlike events, reports need an attached stay.
     assert_eq!(twin.report(&sender("bs3", 0, 0), 1, vec![]), Err(Refusal::NotAttached));
 }
 
@@ -221,7 +221,7 @@ fn method_calls_are_numbered_bounded_and_stale_after_a_load() {
     assert!(matches!(twin.step(call()).answer, Ok(CommandAnswer::CallOpened { call, .. }) if call.get() == 9));
 }
 
-/// Each step of the story takes a second.
+/// Each step of the scenario advances the clock by one second.
 #[test]
 fn a_takeover_is_told_the_age_of_the_latest_reading() {
     let age = |twin: &mut Stored, sender: &MessageSender, saw| {

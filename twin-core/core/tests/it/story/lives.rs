@@ -1,4 +1,4 @@
-//! Deletes and stored rows.
+//! Tests of deleting and recreating twins, and of loading damaged rows.
 
 use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
 use twin_core::event::TwinEventKind;
@@ -30,13 +30,13 @@ fn a_re_created_twin_starts_above_everything_of_its_earlier_life() {
             && new.reported_version > old.reported_version
             && new.desired_version > old.desired_version
     );
-    // What the gateway knew is no use, in numbers or in desired.
+    // The gateway's sequence numbers and its version of `desired` are invalid in the new incarnation.
     assert_eq!(twin.report(&bs1, 21, vec![]), Err(Refusal::NotAttached));
     let Ok(CommandAnswer::Delta(delta)) = twin.step(TwinCommand::ReadDelta { since: Version::new(1) }).answer else {
         panic!()
     };
     assert!(delta.snapshot);
-    // It attaches anew whatever it saw, as nobody else did.
+    // The first attach of the new incarnation succeeds whatever number the gateway saw.
     assert_eq!(twin.attach(&sender("bs1", 1, 2), 1), Ok(22));
 }
 

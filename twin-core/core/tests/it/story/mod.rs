@@ -1,4 +1,4 @@
-//! Stories of one twin, command by command.
+//! Scenario tests that drive one twin command by command.
 
 mod alarms;
 mod availability;
@@ -45,13 +45,13 @@ pub(crate) fn sender(name: &str, boot: u64, counter: u32) -> MessageSender {
     MessageSender { gateway: gateway(name), outbox: OutboxId([1; 16]), stay: Stay { boot: Boot::new(boot), counter } }
 }
 
-/// A twin whose rows are stored after each step, and compared to what a load of them gives.
+/// A twin whose rows are stored after each step. Loading those rows must give the same twin.
 pub(crate) struct Stored {
     pub(crate) twin: Twin,
     pub(crate) rows: TwinRows,
     pub(crate) floor: Floor,
     pub(crate) now: i64,
-    /// The gateway that serves the device is away.
+    /// The gateway that serves the device has been offline long enough for a takeover.
     pub(crate) gateway_away: bool,
 }
 

@@ -1,4 +1,4 @@
-//! A twin that was restored from a backup meets gateways that know more than it.
+//! Tests of a twin restored from a backup, whose gateways have seen later state.
 
 use twin_core::command::{ChangeKind, CommandAnswer, Precondition, StateBody, TwinCommand};
 use twin_core::numbers::{Floor, OutboxId, Seq, Version};
@@ -10,7 +10,7 @@ use twin_core::value::Value;
 
 use super::{Stored, json, sender, set};
 
-/// The twin as it was, in the next lineage.
+/// Restores the twin from `backup` into the next lineage.
 fn restored(backup: &Stored) -> Stored {
     let raise = CounterRaise::past(1).unwrap();
     let mut rows = TwinRows::default();
@@ -42,7 +42,7 @@ fn no_number_of_the_older_lineage_comes_again_and_the_content_stays() {
         live.patch("", merge(&format!(r#"{{"price": {n}}}"#))).answer.unwrap();
     }
     let (before, lost, now) = (backup.document(), live.document(), restored(&backup).document());
-    // As documents, without the versions and times that they are shown with.
+    // Compare the sections without `$version` and `$metadata`.
     for (section, now, before) in
         [("desired", &now.desired, &before.desired), ("reported", &now.reported, &before.reported)]
     {
@@ -57,7 +57,7 @@ fn no_number_of_the_older_lineage_comes_again_and_the_content_stays() {
     assert!(now.version > lost.version && now.desired_version > lost.desired_version, "{now:?}");
     assert!(now.reported_version > lost.reported_version && now.tags_version > lost.tags_version);
     assert!(now.incarnation > lost.incarnation && now.attachment > lost.attachment);
-    // Deleted and made again, too.
+    // Versions also stay higher if the restored twin is deleted and recreated.
     let mut again = restored(&backup);
     again.step(TwinCommand::Delete { precondition: Precondition::None }).answer.unwrap();
     again.put("{}", "{}").answer.unwrap();
@@ -92,7 +92,7 @@ fn what_the_device_acknowledged_is_not_known_any_more_until_it_says_so_again() {
     assert_eq!(live.convergence("/price"), "applied");
     let mut now = restored(&live);
     assert_eq!(now.convergence("/price"), "pending");
-    // An acknowledgement that waited in the gateway's outbox means a version of the older lineage.
+    // An acknowledgement that was queued in the gateway's outbox refers to a version of the older lineage.
     now.state(&bs1, 2, 2, StateBody::DesiredApplied(Version::new(7))).answer.unwrap();
     assert_eq!(now.convergence("/price"), "pending");
     let version = now.document().desired_version;
@@ -107,7 +107,7 @@ fn a_gateway_goes_on_after_the_numbers_that_were_lost() {
     live.attach(&bs1, 0).unwrap();
     live.report(&bs1, 1, vec![set("/a", 1)]).unwrap();
     let mut now = restored(&live);
-    // The same stay: its number is another, it is the device's gateway still.
+    // The same stay gets its number in the new lineage, and still serves the device.
     assert_eq!(now.attach(&bs1, 1), Ok(LINEAGE_SPAN + 1));
     assert_eq!(now.report(&bs1, 9, vec![set("/a", 9)]), Err(Refusal::Gap { next: Seq::new(2) }));
     assert_eq!(now.state(&bs1, 2, 8, StateBody::Lost).answer, Ok(CommandAnswer::Done));
@@ -122,7 +122,7 @@ fn a_stay_that_attached_after_the_backup_is_taken_and_not_thrown_away() {
     live.attach(&before, 0).unwrap();
     let mut now = restored(&live);
     assert_eq!(live.attach(&after, 1), Ok(2));
-    // In the older lineage it was attached as number 2, and still has something to say.
+    // The stay was attachment 2 in the older lineage, and still has reports to send.
     assert_eq!(now.attach(&after, 2), Ok(LINEAGE_SPAN + 3));
     assert_eq!(now.report(&after, 4, vec![]), Err(Refusal::Gap { next: Seq::new(1) }));
     assert_eq!(now.state(&after, 1, 3, StateBody::Lost).answer, Ok(CommandAnswer::Done));
@@ -134,7 +134,7 @@ fn of_two_gateways_that_attached_after_the_backup_the_later_one_wins_whichever_c
     let mut live = Stored::registered();
     live.attach(&sender("bs0", 1, 1), 0).unwrap();
     let (earlier, later) = (sender("bs1", 1, 1), sender("bs2", 1, 1));
-    // The older lineage went on: bs1 attached as 4, bs2 as 7.
+    // After the backup, bs1 attached as number 4 and bs2 as number 7.
     for order in [[(&earlier, 4), (&later, 7)], [(&later, 7), (&earlier, 4)]] {
         let mut now = restored(&live);
         for (gateway, saw) in order {
@@ -142,11 +142,11 @@ fn of_two_gateways_that_attached_after_the_backup_the_later_one_wins_whichever_c
             assert!(answer.is_ok() || (saw == 4 && matches!(answer, Err(Refusal::Conflict { .. }))), "{answer:?}");
         }
         assert_eq!(now.document().gateway, Some(later.gateway.clone()));
-        // Neither does the one that the backup knew take it back.
+        // The gateway that was attached in the backup cannot take the device back either.
         let _ = now.attach(&sender("bs0", 1, 1), 1);
         assert_eq!(now.document().gateway, Some(later.gateway.clone()));
     }
-    // One that saw less than the backup knows gets a conflict, as ever.
+    // A gateway that saw an older attachment than the backup's gets a conflict, as usual.
     let mut now = restored(&live);
     assert!(matches!(now.attach(&later, 0), Err(Refusal::Conflict { .. })));
 }
@@ -178,11 +178,11 @@ fn the_first_event_after_a_recovery_is_taken_whatever_its_number_and_no_event_tw
     assert_eq!(now.event(&bs1, 1, 9), Ok(CommandAnswer::Done), "3 to 8 are lost");
     assert_eq!(now.event(&bs1, 1, 9), Ok(CommandAnswer::Duplicate));
     assert_eq!(now.event(&bs1, 1, 11), Err(Refusal::Gap { next: Seq::new(10) }), "and no more");
-    // The same where the gateway was started again since.
+    // The same holds if the gateway has restarted since the backup.
     let mut now = restored(&live);
     assert_eq!(now.event(&bs1, 3, 5), Ok(CommandAnswer::Done));
     assert_eq!(now.event(&bs1, 3, 7), Err(Refusal::Gap { next: Seq::new(6) }));
-    // And one that the twin does not know attaches first.
+    // A gateway without a mark has to attach first.
     let mut unknown = sender("bs9", 1, 1);
     unknown.outbox = OutboxId([9; 16]);
     assert_eq!(restored(&live).event(&unknown, 1, 5), Err(Refusal::NotAttached));

@@ -111,13 +111,13 @@ fn the_hot_row_of_a_usual_report_stays_small() {
     assert!(row_bytes < 600, "{row_bytes} B for {json_bytes} B with metadata");
 }
 
-/// Up to 65,536 events are kept for observers that resume. None may keep alive the frame that it came in, with all the other reports in it.
+/// Up to 65,536 events are stored for observers that resume. An event must not keep its report's whole frame alive.
 #[test]
 fn an_event_keeps_neither_the_frame_that_its_report_came_in_nor_the_table_of_its_stream() {
     let (mut twin, g1) = (Stored::registered(), sender("g1", 1, 0));
     twin.attach(&g1, 0).unwrap();
     let table: Arc<[Path]> = ["/a", "/b", "/c"].map(path).into();
-    // New to the document, so made by the tree; and then merged into the bytes that stand.
+    // The first report adds a property, and goes through the tree. The second is merged into the stored bytes.
     for (seq, value) in [(1, 5), (2, 6)] {
         let mut frame = vec![0xc1; 68 * 1024];
         let report = [0x91, 0x92, 0x01, 0x81, 0xa1, b's', value];

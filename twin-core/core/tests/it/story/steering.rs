@@ -1,4 +1,4 @@
-//! The back office steers, the device follows.
+//! Tests of the back office's writes, and of the device's convergence on them.
 
 use twin_core::command::{ChangeKind, CommandAnswer, Precondition, SectionChange, StateBody, TwinCommand};
 use twin_core::event::TwinEventKind;
@@ -30,12 +30,12 @@ fn a_desired_price_is_pending_delivered_and_applied() {
     assert_eq!(twin.step(delivered(99, "bs1")).events[0].kind, TwinEventKind::Delivered { version: Version::new(2) });
     assert_eq!(twin.step(delivered(1, "bs1")).answer, Ok(CommandAnswer::Duplicate));
     assert_eq!(twin.convergence("/price"), "delivered");
-    // By showing the same value at the same path.
+    // A property is applied once the device reports the same value at the same path.
     twin.report(&bs1, 1, vec![set("/price", 5.0), set("/empty/inside", 1)]).unwrap();
     assert_eq!(twin.convergence("/price"), "applied");
     assert_eq!(twin.convergence("/empty"), "applied");
     assert_eq!(twin.convergence("/led/on"), "delivered");
-    // By saying so.
+    // A property is also applied once the device acknowledges its version.
     let step = twin.state(&bs1, 2, 2, StateBody::DesiredApplied(Version::new(2)));
     assert_eq!(step.events[0].kind, TwinEventKind::Applied { version: Version::new(2) });
     assert_eq!(twin.convergence("/led/on"), "applied");
@@ -88,7 +88,7 @@ fn a_rejection_stands_against_acknowledgements_until_the_property_is_set_anew_or
     assert_eq!((twin.convergence("/price"), twin.convergence("/name")), ("rejected".into(), "applied".into()));
     twin.patch("", ChangeKind::Merge(json(r#"{"price": 5}"#))).answer.unwrap();
     assert_eq!(twin.convergence("/price"), "pending");
-    // A rejection of what is not desired any more takes its number, and nothing else.
+    // A rejection of an overwritten value only consumes its sequence number.
     let step = twin.state(&bs1, 3, 3, reject(2));
     assert_eq!((step.answer, step.events.len()), (Ok(CommandAnswer::Done), 0));
     assert_eq!(twin.convergence("/price"), "pending");
@@ -285,7 +285,7 @@ fn a_rejected_object_means_its_properties_as_they_were() {
         (twin.convergence("/wifi/channel"), twin.convergence("/wifi/power")),
         ("pending".into(), "rejected".into())
     );
-    // Once none of them stands as it was, the rejection is forgotten.
+    // Once all of the rejected properties have been changed, the rejection is dropped.
     let step = twin.patch("/wifi/power", ChangeKind::Remove);
     assert!(step.changed.contains(RowKind::Head));
     assert!(twin.twin.progress().unwrap().rejections.is_empty());

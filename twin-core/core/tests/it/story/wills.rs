@@ -1,4 +1,4 @@
-//! Wills: kept for the latest attachment, and gone with their publication.
+//! Tests of wills, which belong to the latest attachment and are removed when they are published.
 
 use twin_core::alarm::{Alarm, Severity};
 use twin_core::command::{Precondition, TwinCommand};

@@ -26,7 +26,7 @@ pub(super) enum Act {
         saw: Saw,
         may_create: bool,
         is_new: bool,
-        /// The gateway that serves the device is away.
+        /// The gateway that serves the device has been offline long enough for a takeover.
         away: bool,
     },
     Detach {
@@ -38,7 +38,7 @@ pub(super) enum Act {
         length: u64,
         body: Body,
     },
-    /// `length` above 0: that many numbers more are lost with it.
+    /// An alarm message that covers `length + 1` sequence numbers. With `lost`, it declares them lost instead.
     Alarm {
         who: Who,
         from: i64,
@@ -65,7 +65,7 @@ pub(super) enum Body {
     Report(Vec<Op>),
     Lost,
     Applied(u64),
-    /// Breaks a rule.
+    /// A report that breaks a document rule.
     Bad,
 }
 
@@ -104,7 +104,7 @@ pub(super) fn act() -> impl Strategy<Value = Act> {
         6 => (who(), prop_oneof![4 => Just(Saw::Last), 1 => (0u64..6).prop_map(Saw::Raw)], any::<[bool; 3]>())
             .prop_map(|(who, saw, [may_create, is_new, away])| Act::Attach { who, saw, may_create, is_new, away }),
         1 => who().prop_map(|who| Act::Detach { who }),
-        // Mostly the next number; sometimes earlier, overlapping or too far.
+        // Mostly the next sequence number; sometimes a duplicate, an overlap or a gap.
         14 => (who(), prop_oneof![6 => Just(1i64), 1 => -2i64..4], 0u64..3, body)
             .prop_map(|(who, from, length, body)| Act::State { who, from, length, body }),
         5 => (who(), prop_oneof![6 => Just(1i64), 1 => -2i64..4], prop_oneof![4 => Just(0u64), 1 => 0u64..3], any::<bool>())

@@ -1,4 +1,4 @@
-//! The naive model of one life.
+//! The naive model of one incarnation of a twin.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,16 +22,16 @@ pub(super) struct Life {
     pub(super) versions: [u64; 3],
     pub(super) attachment: u64,
     pub(super) attached: bool,
-    /// Per gateway its stay and the number that it attached under.
+    /// For each gateway, its last stay and that stay's attachment number.
     pub(super) stays: BTreeMap<usize, (Who, u64)>,
-    /// Numbers that took effect or were lost, per stay under its attachment.
+    /// The state sequence numbers that took effect or were declared lost, by attachment number.
     pub(super) taken: BTreeMap<u64, BTreeSet<u64>>,
-    /// The last alarm number that was seen, per stay under its attachment.
+    /// The highest alarm sequence number seen, by attachment number.
     pub(super) alarm_marks: BTreeMap<u64, u64>,
-    /// Alarms taken in this life: the number of the last, and who raised each.
+    /// The number of this incarnation's last alarm. `alarms` has each alarm's number and gateway.
     pub(super) last_alarm: u64,
     pub(super) alarms: Vec<(u64, usize)>,
-    /// Events per (gateway, outbox, boot); and the highest boot heard of a gateway's last outbox.
+    /// The highest event number per (gateway, outbox, boot). `event_boot` has each gateway's latest outbox and boot.
     pub(super) events: BTreeMap<(usize, u8, u64), u64>,
     pub(super) event_boot: BTreeMap<usize, (u8, u64)>,
     pub(super) acked: u64,
@@ -143,7 +143,7 @@ impl Life {
         Expected::Attached(self.attachment)
     }
 
-    /// The attachment number of a stay that attached and is its gateway's last.
+    /// The attachment number of `who`, if that is its gateway's last attached stay. Otherwise the expected refusal.
     pub(super) fn stay(&self, who: Who) -> Result<u64, Expected> {
         match self.stays.get(&who.gateway) {
             Some((stay, number)) if *stay == who => Ok(*number),
@@ -189,7 +189,7 @@ impl Life {
         Expected::Done
     }
 
-    /// As state, but also from a gateway that no longer serves the device.
+    /// Models an alarm message. Unlike state, it is also accepted from a gateway that no longer serves the device.
     pub(super) fn alarm(&mut self, who: Who, first: u64, last: u64, lost: bool) -> Expected {
         if first == 0 || last < first || (!lost && first != last) {
             return Expected::Refused("invalid");
@@ -217,7 +217,7 @@ impl Life {
         if seq == 0 {
             return Expected::Refused("invalid");
         }
-        // A twin of a later life can't know what numbers a gateway used in an earlier one.
+        // A later incarnation cannot know which event numbers a gateway used with an earlier one.
         let heard = self.event_boot.get(&who.gateway).copied();
         if heard.is_none() && self.base > 0 {
             if seq != 1 && !self.stays.contains_key(&who.gateway) {

@@ -1,5 +1,5 @@
-//! Random commands on one twin id, against a model that is as naive as can be: plain JSON, counters, and a set of the
-//! numbers that took effect.
+//! Runs random commands on one twin id, and compares the twin with a naive model: plain JSON, counters, and a set of
+//! the sequence numbers that took effect.
 
 mod act;
 mod life;
@@ -41,7 +41,8 @@ struct Bench {
     rows: TwinRows,
     floor: u64,
     model: Option<Life>,
-    /// The highest versions that were ever shown.
+    /// The highest values so far of the three section versions, the attachment and alarm numbers, and the twin's
+    /// version.
     shown: [u64; 6],
     now: i64,
 }
@@ -254,7 +255,7 @@ impl Bench {
             assert!(floor.get() >= self.floor && self.shown[..5].iter().all(|shown| *shown <= floor.get()));
             self.floor = floor.get();
         }
-        // The rows that it says changed are all that changed.
+        // Storing only the rows that the step reports as changed must reproduce the twin.
         self.rows.apply(self.twin.encode(step.changed));
         assert_eq!(Twin::load(self.twin.id().clone(), self.rows.clone()).unwrap(), self.twin);
         assert_eq!(Twin::reload(self.twin.id().clone(), self.rows.clone()).unwrap(), self.twin);
@@ -277,7 +278,7 @@ impl Bench {
         };
         crate::view::check(&self.twin);
         let document = self.twin.document().unwrap();
-        // The latest of them, under numbers that never come again.
+        // The twin must hold the model's latest alarms, with the same numbers.
         let Ok(CommandAnswer::Alarms(alarms)) = self.twin.clone().step(TwinCommand::ReadAlarms, CONTEXT).answer else {
             panic!("a twin that exists tells its alarms")
         };
@@ -308,7 +309,7 @@ impl Bench {
             if value.as_object().is_some() {
                 continue;
             }
-            // The version of a leaf: since when it has had this value.
+            // A leaf's version is the one since which it has had its current value.
             let since = life.history.iter().rev().take_while(|(_, had)| life::at(had, &path) == Some(value));
             let version = *since.last().unwrap().0;
             let expected = if life::at(&life.reported, &path) == Some(value) || life.acked >= version {
@@ -322,7 +323,7 @@ impl Bench {
             assert_eq!(state["version"], Value::from(version.cast_signed()), "{pointer}");
             assert_eq!(state["state"], Value::from(expected), "{pointer}");
         }
-        // Nothing ever goes back, not even across lives.
+        // No counter ever decreases, even across incarnations.
         let now = [
             versions[0],
             versions[1],
