@@ -180,7 +180,7 @@ mod tests {
     use crate::ids::{GatewayName, SiteId};
 
     #[test]
-    fn an_alarm_is_open_until_one_of_its_name_says_that_it_is_over() {
+    fn an_info_alarm_clears_open_alarms_of_the_same_name() {
         let gateway = GatewayId { site: SiteId::new("s").unwrap(), name: GatewayName::new("g").unwrap() };
         let mut alarms = Alarms::default();
         let mut take = |name: &str, severity, at| {

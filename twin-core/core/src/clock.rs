@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn monotonic_time_goes_on_while_the_wall_clock_jumps_back() {
+    fn monotonic_time_is_unaffected_by_wall_clock_jumps() {
         let clock = ManualClock::new(WallTime::new(1_000_000));
         clock.advance(Duration::from_secs(5));
         clock.set_wall(WallTime::new(0));
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn the_system_clock_knows_that_it_is_past_2020() {
+    fn system_wall_clock_is_after_2020() {
         assert!(SystemClock::new().wall() > WallTime::new(1_577_836_800_000));
     }
 }

@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gateway_gets_only_what_it_missed() {
+    fn a_delta_has_only_the_changes_since_the_given_version() {
         let mut desired = desired();
         desired.apply(vec![set("/a", 1), set("/b/c", 2)], WallTime::new(1)).unwrap();
         desired.apply(vec![set("/b/d", 3)], WallTime::new(2)).unwrap();
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_set_again_to_what_it_is_is_sent_again_and_all_else_is_not() {
+    fn apply_again_resends_unchanged_values_and_apply_does_not() {
         let mut desired = desired();
         desired.apply(vec![set("/a", 1), set("/b/c", 2), set("/d", 4)], WallTime::new(1)).unwrap();
         let ops = || vec![set("/a", 1), set("/b/c", 3), Op::Remove { path: path("/d") }];
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_grave_goes_first_and_raises_the_floor() {
+    fn evicting_the_oldest_tombstone_raises_the_floor() {
         let mut desired = desired();
         for i in 0..=GRAVES_MAX {
             desired.apply(vec![set(&format!("/k{i}"), 1)], WallTime::new(1)).unwrap();
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_property_that_came_back_leaves_no_grave() {
+    fn setting_a_removed_property_drops_its_tombstone() {
         let mut desired = desired();
         for pointer in ["/a", "/b/c", "/d/e"] {
             desired.apply(vec![set(pointer, 1)], WallTime::new(1)).unwrap();
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_in_the_place_of_another_is_told_from_one_that_is_new() {
+    fn a_delta_distinguishes_replaced_objects_from_new_ones() {
         let mut desired = desired();
         let remove = |pointer| Op::Remove { path: path(pointer) };
         for ops in [vec![set("/a/b", 1), set("/c/d", 1)], vec![remove("/a")], vec![set("/c", 5)]] {
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn long_removed_paths_cannot_swell_the_row() {
+    fn tombstones_of_long_paths_are_bounded_in_bytes() {
         let mut desired = desired();
         for i in 0..20 {
             let pointer = format!("/{}{i}", "k".repeat(1000));

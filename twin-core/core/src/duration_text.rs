@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_length_reads_back_as_it_was_written() {
+    fn durations_round_trip_through_text() {
         for (text, ms) in [("PT30M", 1_800_000), ("P1DT12H", 129_600_000), ("PT1H1S", 3_601_000), ("PT0S", 0)] {
             assert_eq!((parse(text), write(ms).as_str()), (Some(ms), text));
         }
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_length_is_refused() {
+    fn invalid_durations_are_refused() {
         for text in [
             "",
             "P",

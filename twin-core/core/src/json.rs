@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_utf8_and_what_is_not_json_are_told_apart_with_their_place() {
+    fn utf8_and_syntax_errors_are_distinct_and_give_their_position() {
         assert_eq!(parse(b"{\"a\": \"\xff\"}", "the body"), Err(JsonError::Utf8 { what: "the body", at: 7 }));
         let error = parse(b"{\n  \"a\" 1}", "the body").unwrap_err();
         assert!(matches!(error, JsonError::Syntax { line: 2, column: 7, .. }), "{error:?}");
@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_unquoted_is_malformed_where_it_stands_and_no_number() {
+    fn an_unquoted_string_is_a_syntax_error_not_a_number_error() {
         for (text, at) in [
             ("{\"since\": 2026-01-05}", (1, 15)),
             ("{\n  \"card\": 0089491000001234567893}", (2, 12)),
@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_comes_twice_is_refused_with_its_pointer_however_it_is_written() {
+    fn a_duplicate_member_is_refused_with_its_pointer_however_it_is_escaped() {
         for (text, pointer) in [
             (r#"{"a": 1, "a": 1}"#, "/a"),
             (r#"{"x": [{"b": {"k": 1}}, {"b": {"k": 1, "m": {"k": 2}, "k": 3}}], "b": 1}"#, "/x/1/b/k"),

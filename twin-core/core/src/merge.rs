@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn the_translation_to_operations_agrees_with_the_table_where_sections_allow_it() {
+    fn path_operations_agree_with_the_object_examples_of_rfc_7396() {
         for (original, patch, result) in APPENDIX_A {
             if !original.starts_with('{') || !patch.starts_with('{') || original.contains("null") {
                 continue;
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_patch_that_only_removes_still_makes_an_object_of_a_scalar() {
+    fn a_patch_that_only_removes_still_turns_a_scalar_into_an_object() {
         let mut value = json(r#"{"a":1}"#);
         apply_ops(&mut value, ops_of_patch(json(r#"{"a":{"b":null}}"#)));
         assert_eq!(value, json(r#"{"a":{}}"#));
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_patch_that_is_no_object_is_left_for_the_rules_to_refuse() {
+    fn a_non_object_patch_is_refused_by_the_document_rules() {
         let ops = ops_of_patch(json("3"));
         let violation = crate::rules::check_ops(&ops, crate::section::SectionKind::Reported).unwrap_err();
         assert_eq!((violation.code.as_str(), violation.pointer.as_str()), ("not-an-object", "/reported"));

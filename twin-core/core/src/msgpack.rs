@@ -328,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_is_passed_whole_and_a_false_claim_at_once() {
+    fn raw_reads_one_whole_value_and_refuses_oversized_lengths() {
         let value = parse(br#"{"a": [1, {"b": "x"}, null], "c": -2.5, "d": {}}"#, "test").unwrap();
         let mut bytes = rmp_serde::to_vec(&value).unwrap();
         let length = bytes.len();
@@ -344,7 +344,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn arbitrary_bytes_never_panic_and_serde_agrees_on_what_a_value_is(bytes: Vec<u8>) {
+        fn raw_never_panics_and_accepts_every_value_that_serde_accepts(bytes: Vec<u8>) {
             let passed = MsgpackReader::new(&bytes).raw();
             let mut deserializer = rmp_serde::Deserializer::from_read_ref(&bytes);
             if serde::Deserialize::deserialize(&mut deserializer).map(|_: Value| ()).is_ok() {

@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_is_read_from_rows_that_name_an_owner() {
+    fn a_stored_owner_order_decodes_as_an_owner_clock() {
         let row = encode(&OwnerOrder { site_epoch: 1, lineage: 1, term: 7 });
         let clock: OwnerClock = decode(RowKind::Head, &row).expect("a row of ours");
         assert_eq!(clock, OwnerClock { cell: CellId::new(1), lineage: 1, term: 7 });

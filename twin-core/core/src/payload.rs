@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_is_a_value_where_that_says_the_same() {
+    fn a_text_payload_converts_to_a_value_only_if_lossless() {
         let text = |text: &str| Payload::Text(JsonText::parse(text.as_bytes(), "test").unwrap());
         assert_eq!(text(r#"{"b":1,"a":[true]}"#).to_value(), parse(br#"{"a":[true],"b":1}"#, "test"));
         for bad in [r#"{"a":1,"a":2}"#, "12345678901234567890"] {

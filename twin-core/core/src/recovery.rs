@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_number_of_an_older_lineage_is_carried_over_and_one_of_this_one_is_not() {
+    fn only_attachment_numbers_of_older_lineages_are_carried_over() {
         let number = |lineage: u64, n: u64| AttachmentNo::new(lineage * LINEAGE_SPAN + n);
         assert_eq!(carried_over(number(0, 7), number(1, 5)), Some(number(1, 7)));
         assert_eq!(carried_over(number(1, 7), number(3, 5)), Some(number(3, 7)));
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_version_fits_a_signed_integer_and_goes_on_above_in_a_later_lineage() {
+    fn short_versions_fit_an_i32_and_increase_across_lineages() {
         let raised = |version: u64, lineages| CounterRaise::past(lineages).unwrap().number(version);
         assert_eq!(
             [7, 8, u64::from(short_version(raised(7, 1)))].map(short_version),

@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_is_taken_apart_into_what_was_packed() {
+    fn a_packed_report_unpacks_to_the_same_operations() {
         let value = parse(br#"{"x": [1, null, "y"], "z": {}}"#, "test").unwrap();
         let ops = [
             Op::Set { path: Path::from_pointer("/b").unwrap(), value: Value::from(2.5) },
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_of_a_report_takes_no_more_than_it_has() {
+    fn a_report_reduced_to_its_effective_ops_has_no_spare_capacity() {
         let large = Value::from("x".repeat(60_000).as_str());
         let ops = [
             Op::Set { path: Path::from_pointer("/large").unwrap(), value: large },
@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn what_serde_would_refuse_is_refused() {
+    fn malformed_reports_are_refused_on_arrival() {
         let check = |bytes: &[u8]| PackedReport::new(paths(&["/a"]), &Bytes::copy_from_slice(bytes)).map(|_| ());
         assert_eq!(check(&[0x91, 0x92, 0x00, 0x81, 0xa1, b's', 0x01]), Ok(()));
         assert_eq!(check(&[0x91, 0x92, 0x05, 0xa1, b'd']), Err(ReportError::UnknownPath { index: 5, known: 1 }));

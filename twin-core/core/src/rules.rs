@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn each_broken_rule_is_named_with_its_place_and_limit() {
+    fn a_violation_names_its_rule_pointer_and_limit() {
         assert_eq!(violation("[1]"), ("not-an-object".into(), "/desired".into(), None));
         for key in ["a.b", "a$", "a b", "a\\u0007", "a\\u0085"] {
             assert_eq!(violation(&format!(r#"{{"x": {{"{key}": 1}}}}"#)).0, "key", "{key}");
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn operations_that_say_what_they_must_not_are_refused() {
+    fn invalid_operations_are_refused_with_their_rule_code() {
         let path = || Path::from_keys(["a"]);
         let object = parse(br#"{"b": 1}"#, "x").unwrap();
         let code = |op: Op| check_ops(&[op], SectionKind::Reported).map_err(|v| v.code);

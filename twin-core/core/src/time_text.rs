@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn every_day_of_eight_centuries_goes_there_and_back() {
+    fn every_day_of_eight_centuries_round_trips() {
         for days in days_from_civil(1600, 1, 1)..days_from_civil(2400, 1, 1) {
             let (y, m, d) = civil_from_days(days);
             assert_eq!(days_from_civil(y, m, d), days);

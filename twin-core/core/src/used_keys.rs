@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_found_again_and_stands_for_one_change() {
+    fn a_used_key_is_found_and_refused_for_a_different_change() {
         let mut keys = UsedIdempotencyKeys::default();
         assert_eq!(find(&keys, &change(1, 1), at(Duration::ZERO)), Ok(None));
         keys.remember(change(1, 1), true, at(Duration::ZERO), 2);
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_young_key_is_not_forgotten_for_a_new_one_and_an_old_one_is() {
+    fn a_key_is_evicted_only_after_its_minimum_retention() {
         let mut keys = UsedIdempotencyKeys::default();
         keys.remember(change(1, 1), true, at(Duration::ZERO), 2);
         keys.remember(change(2, 1), true, at(Duration::from_secs(1)), 2);

@@ -253,7 +253,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_deeply_nested_frame_is_refused_before_the_stack_is_used_up() {
+    fn a_deeply_nested_frame_is_refused_without_stack_overflow() {
         let nested = |depth: usize| {
             let mut bytes = vec![0x91; depth];
             bytes.push(0xc0);
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claimed_length_allocates_nothing() {
+    fn a_huge_declared_length_is_refused_without_preallocation() {
         for bytes in
             [&[0xdd, 0xff, 0xff, 0xff, 0xff][..], &[0xdf, 0xff, 0xff, 0xff, 0xff], &[0xdb, 0xff, 0xff, 0xff, 0xff]]
         {

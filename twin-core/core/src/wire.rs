@@ -71,13 +71,13 @@ mod tests {
     }
 
     #[test]
-    fn old_readers_skip_what_new_writers_add() {
+    fn old_readers_skip_appended_fields() {
         let bytes = rmp_serde::to_vec(&New { a: 1, b: "x".into(), c: Some(3), d: vec![1, 2] }).unwrap();
         assert_eq!(rmp_serde::from_slice::<Old>(&bytes).unwrap(), Old { a: 1, b: "x".into() });
     }
 
     #[test]
-    fn new_readers_fill_what_old_writers_lack() {
+    fn new_readers_default_missing_fields() {
         let bytes = rmp_serde::to_vec(&Old { a: 1, b: "x".into() }).unwrap();
         assert_eq!(rmp_serde::from_slice::<New>(&bytes).unwrap(), New { a: 1, b: "x".into(), c: None, d: vec![] });
     }

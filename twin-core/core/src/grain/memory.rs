@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_count_follows_grains_that_grow_shrink_and_go() {
+    fn the_total_tracks_charges_as_they_grow_shrink_and_drop() {
         let memory = GrainMemory::new(1000);
         let mut first = MemoryCharge::new(&memory);
         let mut second = first.sibling();

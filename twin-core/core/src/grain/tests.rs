@@ -111,7 +111,7 @@ fn take(turns: &mut TurnBatch<'_, Held>, grain: &Grain, command: TwinCommand, re
 }
 
 #[tokio::test]
-async fn a_reading_waits_for_the_change_in_flight_that_it_saw_and_the_grain_stays_until_then() {
+async fn an_in_flight_change_delays_reads_and_prevents_eviction() {
     let owner = Arc::<Held>::default();
     let grain = grain(&owner, "lamp");
     let (told, mut answered) = answers();
@@ -135,7 +135,7 @@ async fn a_reading_waits_for_the_change_in_flight_that_it_saw_and_the_grain_stay
 }
 
 #[tokio::test]
-async fn the_repeat_of_a_change_with_a_key_waits_for_the_change_in_flight() {
+async fn an_idempotent_retry_waits_for_the_original_commit() {
     let owner = Arc::<Held>::default();
     let grain = grain(&owner, "lamp");
     let (told, mut answered) = answers();
@@ -161,7 +161,7 @@ async fn the_repeat_of_a_change_with_a_key_waits_for_the_change_in_flight() {
 }
 
 #[tokio::test]
-async fn what_waited_is_carried_out_in_its_order_each_on_top_of_the_one_before() {
+async fn queued_commands_run_in_order_and_see_earlier_changes() {
     let owner = Arc::<Held>::default();
     let (lamp, door) = (grain(&owner, "lamp"), grain(&owner, "door"));
     let (told, mut answered) = answers();
@@ -194,7 +194,7 @@ async fn what_waited_is_carried_out_in_its_order_each_on_top_of_the_one_before()
 }
 
 #[tokio::test]
-async fn a_turn_that_panics_breaks_its_own_grain_and_the_batch_goes_on() {
+async fn a_panicking_turn_breaks_only_its_own_grain() {
     let owner = Arc::<Held>::default();
     let (faulty, sound) = (grain(&owner, "faulty"), grain(&owner, "sound"));
     let (told, mut answered) = answers();
@@ -219,7 +219,7 @@ async fn a_turn_that_panics_breaks_its_own_grain_and_the_batch_goes_on() {
 }
 
 #[test]
-fn two_batches_that_want_the_same_grains_do_not_wait_for_each_other() {
+fn trying_a_grain_locked_by_another_batch_does_not_block() {
     let owner = Arc::<Held>::default();
     let one = grain(&owner, "one");
     let (told, _answered) = answers();
@@ -234,7 +234,7 @@ fn two_batches_that_want_the_same_grains_do_not_wait_for_each_other() {
 const GRAIN_BYTES_MAX: i64 = 600;
 
 #[test]
-fn a_grain_keeps_little_beside_its_twin() {
+fn grain_memory_overhead_is_bounded() {
     const GRAINS: usize = 64;
     let owner = Arc::<Held>::default();
     let mut grains = Vec::with_capacity(GRAINS);

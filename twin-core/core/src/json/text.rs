@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_stays_as_it_was_written_but_for_white_space() {
+    fn json_text_is_preserved_except_for_white_space() {
         for (sent, kept) in [
             (r#"{"zone": 1, "area": 1.10}"#, r#"{"zone":1,"area":1.10}"#),
             (r#"{"a":1, "a":2}"#, r#"{"a":1,"a":2}"#),
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_json_is_refused() {
+    fn invalid_json_is_refused() {
         for bad in [&b""[..], b"{", b"{} x", b"01", b"NaN", b"\xff", b"\"a\nb\"", b"21.5 C"] {
             assert!(JsonText::parse(bad, "test").is_err(), "{bad:?}");
         }
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_is_made_of_texts() {
+    fn an_object_is_built_from_verbatim_members() {
         let text = |text: &str| JsonText::parse(text.as_bytes(), "test").unwrap();
         let object = JsonText::object([("body", text("1.10")), ("a\"b", text("{}"))]);
         assert_eq!(object.as_str(), r#"{"body":1.10,"a\"b":{}}"#);

@@ -151,7 +151,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_bytes_are_those_of_serde(attachment in number(), attached: bool, mark in prop::option::of(mark())) {
+        fn the_header_encoding_matches_serde(attachment in number(), attached: bool, mark in prop::option::of(mark())) {
             let attachment = AttachmentNo::new(attachment);
             // The fourth element is `reported`, which follows.
             let whole = rmp_serde::to_vec(&(attachment, attached, &mark, ())).unwrap();

@@ -25,7 +25,7 @@ mod tests {
     }
 
     #[test]
-    fn overlaps_are_found_in_any_order_and_siblings_are_none() {
+    fn overlaps_are_found_in_any_order_and_siblings_do_not_overlap() {
         let overlap = |pointers: &[&str]| any_overlap(&pointers.iter().map(|p| remove(p)).collect::<Vec<_>>());
         assert!(!overlap(&["/a", "/b", "/b-c", "/bc/d"]));
         assert!(!overlap(&["/b", "/a"]));

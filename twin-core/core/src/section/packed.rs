@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_there_already_changes_nothing_numbers_by_value() {
+    fn equal_values_change_nothing_and_numbers_compare_by_value() {
         let before = section(r#"{"a": 3, "b": {"c": "x"}, "z": 0.0}"#);
         for ops in [vec![], vec![set("/a", 3.0)], vec![set("/a", 3), set("/b/c", "x")], vec![set("/z", -0.0)]] {
             assert_eq!(overwritten(&before, &ops), OverwriteOutcome::Unchanged, "{ops:?}");
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_else_is_for_the_tree() {
+    fn operations_other_than_scalar_overwrites_need_the_tree() {
         let before = section(r#"{"a": 3, "b": {"c": "x"}}"#);
         let long = "x".repeat(STRING_BYTES_MAX + 1);
         for ops in [
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_and_texts_in_a_longer_form_than_ours_are_for_the_tree() {
+    fn non_canonical_encodings_need_the_tree() {
         let before = PackedReported::from(&section(r#"{"a": 3}"#));
         let report = |value: &[u8]| {
             let ops = [&[0x91, 0x92, 0x00, 0x81, 0xa1, b's'][..], value].concat();
@@ -322,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stored_section_is_read_back_and_what_follows_it_is_left() {
+    fn reading_a_stored_section_ignores_trailing_bytes() {
         let packed = PackedReported::from(&section(r#"{"a": {"b": [1, "x"]}, "c": -1}"#));
         let mut bytes = Vec::new();
         packed.write(&mut bytes);
@@ -354,7 +354,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_bytes_are_those_of_the_tree(reports in prop::collection::vec((prop::collection::vec(op(), 0..6), -5_i64..100_000), 1..12)) {
+        fn the_in_place_merge_matches_the_tree(reports in prop::collection::vec((prop::collection::vec(op(), 0..6), -5_i64..100_000), 1..12)) {
             let mut tree = Reported::new(Version::new(7), at(0));
             let mut now = 0;
             for (ops, later_ms) in reports {

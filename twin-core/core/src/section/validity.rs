@@ -93,7 +93,7 @@ mod tests {
         r#"{"a": 1, "b": {"c": "ü", "d": {"e": true}}, "f": -2.5, "g": [1, [null, "x"], 3000000000], "h": {}}"#;
 
     #[test]
-    fn what_is_stored_is_sound_and_what_lacks_something_is_not() {
+    fn stored_sections_pass_the_quick_check_and_incomplete_ones_fail() {
         for json in [DOCUMENT, "{}", r#"{"only": -70000}"#] {
             assert!(is_sound(&stored(json)), "{json}");
         }
@@ -104,7 +104,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_called_sound_is_read_by_the_tree(at: prop::sample::Index, byte: u8, cut: prop::sample::Index, is_cut: bool) {
+        fn bytes_that_pass_the_quick_check_decode_as_a_tree(at: prop::sample::Index, byte: u8, cut: prop::sample::Index, is_cut: bool) {
             let mut bytes = stored(DOCUMENT);
             *at.get_mut(&mut bytes) = byte;
             if is_cut {

@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_change_set_is_set_back_whole() {
+    fn undo_restores_both_sections_exactly() {
         for (tags, desired, new_tags, new_desired) in [
             ("{}", r#"{"price":1}"#, "{}", r#"{"price":2}"#),
             ("{}", "{}", r#"{"a":{"b":{"c":1}}}"#, r#"{"a":{"b":1,"c":2}}"#),
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_set_since_stays() {
+    fn undo_keeps_later_writes() {
         let mut twin = twin(r#"{"x":1,"y":1}"#, r#"{"price":1,"unit":"kg"}"#);
         let touched = change(&mut twin, merge(r#"{"x":2,"y":2}"#, r#"{"price":2,"unit":"g","new":{"a":1}}"#));
         change(&mut twin, merge(r#"{"y":3}"#, r#"{"price":3,"new":{"b":1}}"#));
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_so_before_is_recorded_and_not_set_back() {
+    fn an_unchanged_property_is_recorded_but_not_undone() {
         let mut twin = twin("{}", r#"{"price":2}"#);
         let touched = change(&mut twin, merge("{}", r#"{"price":2}"#));
         assert!(touched.len() == 1 && touched[0].before.is_none(), "{touched:?}");
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_twin_that_went_to_another_site_is_not_changed() {
+    fn a_step_is_refused_for_a_twin_in_another_site() {
         let mut twin = twin("{}", "{}");
         let step = FleetChangeStep {
             change: 1,
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_holds_back_only_its_properties_and_only_changes_that_started_before() {
+    fn a_write_supersedes_only_its_own_properties_in_earlier_changes() {
         let mut twin = twin("{}", r#"{"gone":0,"same":0,"unit":{"a":0}}"#);
         let step = twin.step(patch(r#"{"same":0}"#), with_open_changes(1));
         assert!(step.events.is_empty() && step.history.is_none() && !step.changed.is_empty());

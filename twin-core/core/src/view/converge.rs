@@ -255,7 +255,7 @@ mod tests {
     use crate::view::ViewAudience;
 
     #[test]
-    fn what_a_device_lacks_counts_from_its_oldest_property() {
+    fn unapplied_since_is_the_time_of_the_oldest_pending_property() {
         let mut twin = Twin::absent(TwinId::new("label").unwrap());
         let mut put = |desired: &str, at| {
             let json = |text: &str| parse(text.as_bytes(), "test").unwrap();

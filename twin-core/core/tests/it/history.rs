@@ -85,7 +85,7 @@ fn change() -> impl Strategy<Value = (Path, ChangeKind)> {
 
 proptest! {
     #[test]
-    fn patch_leads_to_the_new_section_and_before_leads_back(changes in prop::collection::vec(change(), 1..12)) {
+    fn patch_gives_the_new_section_and_before_reverts_it(changes in prop::collection::vec(change(), 1..12)) {
         let mut twin = Recorded::new();
         for (at, kind) in changes {
             let old = twin.desired();
@@ -104,7 +104,7 @@ proptest! {
 }
 
 #[test]
-fn the_last_32_changes_are_kept_and_fewer_where_they_are_large() {
+fn the_history_keeps_32_changes_or_fewer_if_they_are_large() {
     let mut twin = Recorded::new();
     let versions = |twin: &Recorded| twin.entries().iter().map(|entry| entry.version).collect::<Vec<_>>();
     for n in 2..=41 {
@@ -119,7 +119,7 @@ fn the_last_32_changes_are_kept_and_fewer_where_they_are_large() {
 }
 
 #[test]
-fn a_change_that_is_too_large_is_kept_in_short_and_leaves_the_others() {
+fn an_oversized_change_is_shortened_and_evicts_no_other_entry() {
     let mut twin = Recorded::new();
     twin.merge(r#"{"price":1}"#);
     twin.merge(&format!(r#"{{"price":2,"image":"{}"}}"#, "x".repeat(5000)));
@@ -142,7 +142,7 @@ fn a_change_of_any_size_around_the_bound_is_kept() {
 }
 
 #[test]
-fn a_row_that_an_earlier_life_left_behind_is_no_history_of_a_later_one() {
+fn a_history_row_of_an_earlier_incarnation_is_ignored() {
     let mut twin = Recorded::new();
     twin.merge(r#"{"price":1}"#);
     assert_eq!(History::of_life(LIFE.next(), twin.row.as_deref()).unwrap(), History::default());

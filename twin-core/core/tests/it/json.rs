@@ -6,14 +6,14 @@ use crate::arbitrary::object;
 
 proptest! {
     #[test]
-    fn a_text_has_the_length_that_was_computed_and_reads_back(value in object(3, true)) {
+    fn compact_text_matches_compact_len_and_round_trips(value in object(3, true)) {
         let text = to_compact(&value);
         prop_assert_eq!(text.len(), compact_len(&value));
         prop_assert_eq!(parse(text.as_bytes(), "test").unwrap(), value);
     }
 
     #[test]
-    fn any_string_float_and_integer_has_the_length_that_was_computed(text in any::<String>(), float in any::<f64>(), integer in any::<i64>()) {
+    fn compact_len_is_exact_for_any_string_float_and_integer(text in any::<String>(), float in any::<f64>(), integer in any::<i64>()) {
         for value in [Value::from(text.as_str()), Value::from(float), Value::from(integer)] {
             prop_assert_eq!(to_compact(&value).len(), compact_len(&value));
         }

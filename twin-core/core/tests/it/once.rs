@@ -130,7 +130,7 @@ fn patch_if(n: i64, precondition: Precondition) -> TwinCommand {
 }
 
 #[test]
-fn a_twin_that_is_put_in_bulk_is_made_once_and_the_repeat_says_that_it_was() {
+fn a_retried_brief_put_replays_its_created_outcome() {
     let mut bench = Bench::new();
     let brief = |n| match put(n) {
         TwinCommand::Put { site, tags, desired, precondition } => {
@@ -147,7 +147,7 @@ fn a_twin_that_is_put_in_bulk_is_made_once_and_the_repeat_says_that_it_was() {
 }
 
 #[test]
-fn a_repeat_is_answered_as_the_first_and_changes_nothing() {
+fn a_retry_gets_the_original_outcome_and_changes_nothing() {
     let mut bench = Bench::new();
     let first = bench.once("k", 1, put(1)).unwrap();
     assert!(first.outcome.created && !first.replayed);
@@ -161,7 +161,7 @@ fn a_repeat_is_answered_as_the_first_and_changes_nothing() {
 }
 
 #[test]
-fn the_same_key_with_another_body_is_refused_and_means_the_first_change_still() {
+fn a_key_reused_with_another_body_is_refused_and_keeps_its_record() {
     let mut bench = Bench::registered();
     bench.once("k", 1, patch(1)).unwrap();
     let used_for = "the change that created version 2 of twin label".into();
@@ -171,7 +171,7 @@ fn the_same_key_with_another_body_is_refused_and_means_the_first_change_still() 
 }
 
 #[test]
-fn a_repeat_does_not_fail_on_the_condition_that_the_first_time_ended() {
+fn a_retry_succeeds_although_the_first_attempt_changed_the_etag() {
     let mut bench = Bench::registered();
     let etag = Precondition::AnyOf(vec!["1-1-1".into()]);
     bench.once("k", 1, patch_if(1, etag.clone())).unwrap();
@@ -181,7 +181,7 @@ fn a_repeat_does_not_fail_on_the_condition_that_the_first_time_ended() {
 }
 
 #[test]
-fn what_was_refused_is_looked_at_anew() {
+fn a_refused_change_does_not_record_its_key() {
     let mut bench = Bench::new();
     assert!(matches!(bench.once("k", 1, patch(1)), Err(Refusal::NotFound { .. })));
     bench.plain(put(0));
@@ -189,7 +189,7 @@ fn what_was_refused_is_looked_at_anew() {
 }
 
 #[test]
-fn a_change_that_changed_nothing_is_remembered_too() {
+fn a_change_without_effect_still_records_its_key() {
     let mut bench = Bench::registered();
     bench.plain(patch(1));
     assert!(!bench.once("k", 1, patch(1)).unwrap().replayed);
@@ -203,7 +203,7 @@ fn used_up(what: &str, left: Duration) -> Refusal {
 }
 
 #[test]
-fn only_changes_take_a_key() {
+fn deletes_and_reads_refuse_an_idempotency_key() {
     let mut bench = Bench::registered();
     let delete = TwinCommand::Delete { precondition: Precondition::None };
     for command in [delete, TwinCommand::Read] {
@@ -213,7 +213,7 @@ fn only_changes_take_a_key() {
 
 /// Key records are deleted with the incarnation. Only a precondition binds a change to one incarnation.
 #[test]
-fn a_repeat_that_meets_a_later_life_is_a_change_of_that_life_unless_its_condition_forbids_it() {
+fn a_retry_applies_to_a_recreated_twin_unless_its_precondition_fails() {
     let mut bench = Bench::new();
     let create = || TwinCommand::Put {
         site: None,
@@ -232,7 +232,7 @@ fn a_repeat_that_meets_a_later_life_is_a_change_of_that_life_unless_its_conditio
 }
 
 #[test]
-fn past_the_bound_a_key_is_refused_until_the_oldest_was_kept_long_enough_even_if_the_grain_comes_and_goes() {
+fn at_the_key_limit_new_keys_wait_for_the_oldest_to_expire_across_reloads() {
     let mut bench = Bench::registered();
     let minute = Duration::from_secs(60);
     for n in 0..8 {
@@ -254,7 +254,7 @@ fn past_the_bound_a_key_is_refused_until_the_oldest_was_kept_long_enough_even_if
 }
 
 #[test]
-fn after_a_restart_every_key_counts_as_new_whatever_the_clocks_say() {
+fn key_retention_restarts_with_a_new_owner() {
     let mut bench = Bench::registered();
     for n in 0..8 {
         bench.once(&format!("k{n}"), 1, patch(n)).unwrap();
@@ -269,7 +269,7 @@ fn after_a_restart_every_key_counts_as_new_whatever_the_clocks_say() {
 }
 
 #[test]
-fn an_equal_term_of_another_group_or_life_is_another_clock() {
+fn the_same_term_in_another_cell_or_lineage_is_a_different_clock() {
     for owner in [OwnerClock { cell: CellId::new(2), ..clock(1) }, OwnerClock { lineage: 2, ..clock(1) }] {
         let mut bench = Bench::registered();
         for n in 0..8 {
@@ -315,7 +315,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn a_change_takes_effect_once_while_its_key_is_young_and_keys_go_in_order_only_when_old(
+    fn changes_apply_once_within_retention_and_keys_expire_in_order(
         acts in prop::collection::vec(act(), 0..120),
     ) {
         let mut bench = Bench::new();
@@ -443,7 +443,7 @@ mod calls {
     }
 
     #[test]
-    fn a_call_is_opened_once_and_its_repeats_hear_what_is_known() {
+    fn a_call_is_opened_once_and_retries_get_the_stored_outcome() {
         let mut bench = served();
         let number = opened(call(&mut bench, "k", 1));
         let unknown = Ok(CommandAnswer::CallKnown { call: number, answer: None });
@@ -462,7 +462,7 @@ mod calls {
     }
 
     #[test]
-    fn changes_leave_calls_their_keys_and_calls_leave_changes_theirs() {
+    fn changes_and_calls_have_separate_key_limits() {
         let mut bench = served();
         for n in 0..8 {
             bench.once(&format!("change-{n}"), 1, patch(n)).unwrap();
@@ -491,7 +491,7 @@ mod calls {
     }
 
     #[test]
-    fn the_answer_of_a_call_that_a_loaded_grain_took_for_stale_is_kept_all_the_same() {
+    fn a_late_answer_to_a_call_closed_as_stale_is_stored() {
         let mut bench = served();
         let number = opened(call(&mut bench, "k", 1));
         end(&mut bench, number, MethodCallOutcome::Unknown);
@@ -501,7 +501,7 @@ mod calls {
     }
 
     #[test]
-    fn a_large_answer_is_cut_and_says_so() {
+    fn a_large_answer_is_stored_without_payload_and_flagged() {
         let mut bench = served();
         let number = opened(call(&mut bench, "k", 1));
         let payload = "x".repeat(CALL_ANSWER_KEPT_BYTES_MAX).as_str().into();

@@ -22,7 +22,7 @@ fn set(key: &str, value: impl Into<Value>) -> Op {
 
 proptest! {
     #[test]
-    fn a_section_holds_what_plain_application_gives_and_counts_changes(history in prop::collection::vec(ops(), 1..12)) {
+    fn a_section_matches_a_plain_value_and_versions_each_effective_change(history in prop::collection::vec(ops(), 1..12)) {
         let mut section = section::<Versioned>();
         let mut model = Value::empty_object();
         for (step, ops) in history.into_iter().enumerate() {
@@ -60,7 +60,7 @@ proptest! {
     }
 
     #[test]
-    fn a_replacement_at_a_path_leaves_exactly_that_there(before in object(2, false), at in path(), value in object(2, true)) {
+    fn a_replacement_at_a_path_stores_exactly_the_given_value(before in object(2, false), at in path(), value in object(2, true)) {
         let mut section = section::<Versioned>();
         section.apply(vec![Op::Replace { path: Path::root(), value: before }], WallTime::new(1)).unwrap();
         let was = section.clone();
@@ -92,7 +92,7 @@ fn numbers_compare_by_value_so_three_and_three_point_zero_are_no_change() {
 }
 
 #[test]
-fn what_one_operation_does_and_another_undoes_is_no_change() {
+fn operations_that_cancel_out_are_no_change() {
     let mut section: Reported = section();
     section.apply(vec![set("a", 1)], WallTime::new(1)).unwrap();
     assert_eq!(section.apply(vec![set("a", 2), set("a", 1)], WallTime::new(2)), Ok(None));
@@ -100,7 +100,7 @@ fn what_one_operation_does_and_another_undoes_is_no_change() {
 }
 
 #[test]
-fn a_replacement_keeps_versions_of_what_stays() {
+fn a_replacement_keeps_the_versions_of_unchanged_properties() {
     let mut section = section::<Versioned>();
     section.apply(vec![set("a", 1), set("b", 1)], WallTime::new(1)).unwrap();
     let value = Value::Object([("a".into(), 1.into()), ("b".into(), 2.into())].into());
@@ -111,7 +111,7 @@ fn a_replacement_keeps_versions_of_what_stays() {
 }
 
 #[test]
-fn a_replacement_of_more_than_a_list_may_have_names_what_is_gone() {
+fn a_replacement_beyond_the_operation_limit_still_lists_removals() {
     let mut section = section::<Versioned>();
     let all = |name: &str| Value::Object((0..600_i64).map(|n| (format!("{name}{n}").into(), n.into())).collect());
     let replace = |value| vec![Op::Replace { path: Path::root(), value }];
@@ -145,7 +145,7 @@ fn a_section_may_be_exactly_as_large_as_its_limit_and_no_larger() {
 }
 
 #[test]
-fn small_numbers_count_as_their_json_where_that_is_less() {
+fn a_section_fits_if_its_json_size_is_within_the_limit_but_its_hub_size_is_not() {
     let mut tags: Tags = section();
     let numbers = |count: i64| Value::Array((0..count).map(|_| 1.into()).collect());
     tags.apply(vec![set("a", numbers(1020))], WallTime::new(0)).unwrap();
@@ -154,7 +154,7 @@ fn small_numbers_count_as_their_json_where_that_is_less() {
 }
 
 #[test]
-fn a_section_has_at_most_so_many_nodes_counting_array_elements() {
+fn the_node_limit_counts_array_elements() {
     let mut reported: Reported = section();
     reported.apply(vec![set("a", Value::Array(vec![0.into(); NODES_MAX - 1]))], WallTime::new(0)).unwrap();
     assert_eq!(reported.nodes(), NODES_MAX);
@@ -164,7 +164,7 @@ fn a_section_has_at_most_so_many_nodes_counting_array_elements() {
 }
 
 #[test]
-fn removing_nothing_over_rest_is_not_found_and_paths_through_leaves_are_refused() {
+fn removing_a_missing_path_and_writing_through_a_leaf_are_refused() {
     let mut section = section::<Versioned>();
     section.apply(vec![set("a", Value::Array(vec![1.into()])), set("n", 5)], WallTime::new(1)).unwrap();
     let at = |pointer: &str, kind| SectionChange { at: Path::from_pointer(pointer).unwrap(), kind };

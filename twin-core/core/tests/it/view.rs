@@ -149,7 +149,7 @@ fn places(value: &Value) -> Vec<(Path, Value)> {
 }
 
 #[test]
-fn a_view_shows_what_the_document_shows_whatever_the_keys_are() {
+fn views_match_the_document_for_unusual_keys() {
     let who = sender("gw", 1, 1);
     let mut stored = Stored::new();
     check(&stored.twin);
@@ -227,7 +227,7 @@ fn a_damaged_view_is_an_error_and_never_a_panic() {
 }
 
 #[test]
-fn what_nests_too_deep_is_refused_before_the_stack_is_used_up() {
+fn a_deeply_nested_view_is_refused_without_stack_overflow() {
     let stored = Stored::registered();
     let whole = stored.twin.view(&ViewAudience::Site(SiteId::new("store-1").unwrap())).unwrap().packed().to_vec();
     // Replace `reported` with a deeply nested section. It is the view's last field before the final nil, and has a

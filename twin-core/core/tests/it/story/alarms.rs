@@ -45,7 +45,7 @@ impl Stored {
 }
 
 #[test]
-fn an_alarm_takes_effect_once_in_order_and_beside_state() {
+fn alarms_apply_once_in_order_and_independently_of_state() {
     let mut twin = Stored::registered();
     let bs1 = sender("bs1", 1, 1);
     assert_eq!(twin.raise(&bs1, 1, warm(1.into())).answer, Err(Refusal::NotAttached));
@@ -79,7 +79,7 @@ fn an_alarm_takes_effect_once_in_order_and_beside_state() {
 }
 
 #[test]
-fn an_alarm_of_the_gateway_that_the_device_left_is_still_an_alarm() {
+fn an_alarm_from_a_former_gateway_is_accepted() {
     let mut twin = Stored::registered();
     let (bs1, bs2) = (sender("bs1", 1, 1), sender("bs2", 1, 1));
     twin.attach(&bs1, 0).unwrap();
@@ -99,7 +99,7 @@ fn an_alarm_of_the_gateway_that_the_device_left_is_still_an_alarm() {
 }
 
 #[test]
-fn the_latest_are_kept_within_a_number_and_bytes() {
+fn stored_alarms_are_bounded_in_count_and_bytes() {
     let mut twin = Stored::registered();
     let bs1 = sender("bs1", 1, 1);
     twin.attach(&bs1, 0).unwrap();
@@ -118,7 +118,7 @@ fn the_latest_are_kept_within_a_number_and_bytes() {
 }
 
 #[test]
-fn what_is_no_alarm_changes_nothing_and_says_why() {
+fn invalid_alarms_are_refused_and_change_nothing() {
     let mut twin = Stored::registered();
     let bs1 = sender("bs1", 1, 1);
     twin.attach(&bs1, 0).unwrap();
@@ -142,7 +142,7 @@ fn what_is_no_alarm_changes_nothing_and_says_why() {
 }
 
 #[test]
-fn numbers_of_alarms_never_come_again_in_a_later_life_or_lineage() {
+fn alarm_numbers_are_not_reused_in_a_later_incarnation_or_lineage() {
     let mut twin = Stored::registered();
     let bs1 = sender("bs1", 1, 1);
     twin.attach(&bs1, 0).unwrap();

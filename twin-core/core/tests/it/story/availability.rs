@@ -106,7 +106,7 @@ fn last_activity_is_stored_follows_only_evidence_and_never_goes_back() {
 }
 
 #[test]
-fn a_retained_value_fills_only_what_is_missing_and_not_faulty() {
+fn retained_values_fill_only_missing_properties_without_a_fault() {
     let mut twin = Stored::registered();
     let bs1 = sender("bs1", 1, 1);
     let attachment = twin.attach(&bs1, 0).unwrap();

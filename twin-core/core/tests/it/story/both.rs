@@ -20,7 +20,7 @@ fn change(desired: Option<&str>, reported: Option<&str>, state_version: Option<u
 }
 
 #[test]
-fn a_twin_that_such_a_change_makes_has_it_from_its_first_entry_on() {
+fn change_both_creates_a_twin_with_the_change_in_one_step() {
     let mut twin = Stored::new();
     let making = |command| match command {
         TwinCommand::ChangeBoth { desired, reported, state_version, .. } => {
@@ -43,7 +43,7 @@ fn a_twin_that_such_a_change_makes_has_it_from_its_first_entry_on() {
 }
 
 #[test]
-fn a_twin_of_another_site_is_refused_whether_one_may_be_made_or_not() {
+fn a_twin_of_another_site_is_refused_regardless_of_may_create() {
     let mut twin = Stored::registered();
     for may_create in [false, true] {
         let desired = Some(SectionChange { at: Path::root(), kind: ChangeKind::Merge(json(r#"{"a": 1}"#)) });

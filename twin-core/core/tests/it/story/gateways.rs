@@ -91,7 +91,7 @@ fn a_gateway_that_lost_its_state_takes_its_devices_over_at_once() {
 }
 
 #[test]
-fn another_gateway_takes_a_device_over_that_nobody_serves_any_more() {
+fn another_gateway_takes_over_if_the_holder_is_offline_or_has_detached() {
     let mut twin = Stored::registered();
     let (bs1, bs2, bs3) = (sender("bs1", 1, 1), sender("bs2", 1, 1), sender("bs3", 1, 1));
     twin.attach(&bs1, 0).unwrap();
@@ -105,7 +105,7 @@ fn another_gateway_takes_a_device_over_that_nobody_serves_any_more() {
 }
 
 #[test]
-fn a_stay_of_an_earlier_boot_takes_a_device_from_no_other_gateway() {
+fn a_stay_of_an_earlier_boot_cannot_take_over_from_another_gateway() {
     let mut twin = Stored::registered();
     let (bs1, bs2) = (sender("bs1", 1, 1), sender("bs2", 1, 1));
     twin.attach(&bs1, 0).unwrap();
@@ -176,7 +176,7 @@ fn events_are_numbered_per_boot_and_need_no_attachment() {
 }
 
 #[test]
-fn a_gateway_whose_mark_was_evicted_comes_back_only_by_attach() {
+fn a_gateway_whose_mark_was_evicted_must_attach_again() {
     let mut twin = Stored::registered();
     let first = sender("bs0", 1, 1);
     twin.attach(&first, 0).unwrap();

@@ -10,7 +10,7 @@ use twin_core::twin::Twin;
 use super::{Stored, sender, set};
 
 #[test]
-fn a_re_created_twin_starts_above_everything_of_its_earlier_life() {
+fn a_recreated_twin_starts_above_all_counters_of_the_deleted_one() {
     let mut twin = Stored::registered();
     let bs1 = sender("bs1", 1, 1);
     twin.attach(&bs1, 0).unwrap();
@@ -49,7 +49,7 @@ fn a_delete_never_lowers_the_floor_that_others_raised() {
 }
 
 #[test]
-fn rows_of_another_format_or_damaged_or_missing_are_refused_by_name() {
+fn load_errors_name_the_unsupported_corrupt_or_missing_row() {
     let twin = Stored::registered();
     let load = |change: &dyn Fn(&mut TwinRows)| {
         let mut rows = twin.rows.clone();

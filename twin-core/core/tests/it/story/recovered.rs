@@ -30,7 +30,7 @@ fn merge(text: &str) -> ChangeKind {
 }
 
 #[test]
-fn no_number_of_the_older_lineage_comes_again_and_the_content_stays() {
+fn a_restore_raises_all_counters_and_keeps_the_values() {
     let mut live = Stored::registered();
     let bs1 = sender("bs1", 1, 1);
     live.attach(&bs1, 0).unwrap();
@@ -65,7 +65,7 @@ fn no_number_of_the_older_lineage_comes_again_and_the_content_stays() {
 }
 
 #[test]
-fn whoever_knows_desired_of_the_older_lineage_gets_a_snapshot() {
+fn a_desired_version_of_an_older_lineage_gets_a_snapshot() {
     let mut live = Stored::registered();
     live.patch("", merge(r#"{"a": 1}"#)).answer.unwrap();
     let mut now = restored(&live);
@@ -83,7 +83,7 @@ fn whoever_knows_desired_of_the_older_lineage_gets_a_snapshot() {
 }
 
 #[test]
-fn what_the_device_acknowledged_is_not_known_any_more_until_it_says_so_again() {
+fn a_restore_resets_acknowledgements_until_the_device_acknowledges_again() {
     let mut live = Stored::registered();
     let bs1 = sender("bs1", 1, 1);
     live.attach(&bs1, 0).unwrap();
@@ -101,7 +101,7 @@ fn what_the_device_acknowledged_is_not_known_any_more_until_it_says_so_again() {
 }
 
 #[test]
-fn a_gateway_goes_on_after_the_numbers_that_were_lost() {
+fn a_gateway_resumes_after_declaring_the_gap_lost() {
     let mut live = Stored::registered();
     let bs1 = sender("bs1", 1, 1);
     live.attach(&bs1, 0).unwrap();
@@ -116,7 +116,7 @@ fn a_gateway_goes_on_after_the_numbers_that_were_lost() {
 }
 
 #[test]
-fn a_stay_that_attached_after_the_backup_is_taken_and_not_thrown_away() {
+fn a_stay_that_attached_after_the_backup_can_attach_again() {
     let mut live = Stored::registered();
     let (before, after) = (sender("bs1", 1, 1), sender("bs1", 1, 2));
     live.attach(&before, 0).unwrap();
@@ -152,7 +152,7 @@ fn of_two_gateways_that_attached_after_the_backup_the_later_one_wins_whichever_c
 }
 
 #[test]
-fn the_same_holds_for_a_twin_that_was_made_after_the_backup() {
+fn the_later_gateway_also_wins_for_a_twin_created_after_the_backup() {
     let (earlier, later) = (sender("bs1", 1, 1), sender("bs2", 1, 1));
     for order in [[(&earlier, 1), (&later, 2)], [(&later, 2), (&earlier, 1)]] {
         let mut now = Stored::new();
@@ -168,7 +168,7 @@ fn the_same_holds_for_a_twin_that_was_made_after_the_backup() {
 }
 
 #[test]
-fn the_first_event_after_a_recovery_is_taken_whatever_its_number_and_no_event_twice() {
+fn only_the_first_new_event_after_a_recovery_may_skip_numbers() {
     let mut live = Stored::registered();
     let bs1 = sender("bs1", 1, 1);
     live.event(&bs1, 1, 1).unwrap();

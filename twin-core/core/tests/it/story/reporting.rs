@@ -58,7 +58,7 @@ fn a_registered_device_attaches_reports_and_is_read() {
 }
 
 #[test]
-fn a_report_that_changes_nothing_takes_its_number_and_raises_no_version() {
+fn an_unchanged_report_consumes_its_sequence_number_but_no_version() {
     let mut twin = Stored::registered();
     let bs1 = sender("bs1", 1, 1);
     twin.attach(&bs1, 0).unwrap();
@@ -71,7 +71,7 @@ fn a_report_that_changes_nothing_takes_its_number_and_raises_no_version() {
 }
 
 #[test]
-fn numbers_take_effect_once_and_in_order_and_ranges_may_overlap_what_was_seen() {
+fn sequence_numbers_apply_once_in_order_and_ranges_may_overlap() {
     let mut twin = Stored::registered();
     let bs1 = sender("bs1", 1, 1);
     twin.attach(&bs1, 0).unwrap();
@@ -88,7 +88,7 @@ fn numbers_take_effect_once_and_in_order_and_ranges_may_overlap_what_was_seen() 
 }
 
 #[test]
-fn a_refused_report_moves_no_number_until_the_gateway_declares_it_lost() {
+fn a_refused_report_blocks_later_ones_until_it_is_declared_lost() {
     let mut twin = Stored::registered();
     let bs1 = sender("bs1", 1, 1);
     twin.attach(&bs1, 0).unwrap();
@@ -113,7 +113,7 @@ fn the_hot_row_of_a_usual_report_stays_small() {
 
 /// Up to 65,536 events are stored for observers that resume. An event must not keep its report's whole frame alive.
 #[test]
-fn an_event_keeps_neither_the_frame_that_its_report_came_in_nor_the_table_of_its_stream() {
+fn a_reported_event_retains_neither_the_frame_nor_the_path_table() {
     let (mut twin, g1) = (Stored::registered(), sender("g1", 1, 0));
     twin.attach(&g1, 0).unwrap();
     let table: Arc<[Path]> = ["/a", "/b", "/c"].map(path).into();

@@ -49,7 +49,7 @@ fn a_desired_price_is_pending_delivered_and_applied() {
 }
 
 #[test]
-fn what_a_device_listens_for_is_kept_with_its_twin() {
+fn device_subscriptions_are_stored_in_the_twin() {
     let mut twin = Stored::registered();
     twin.attach(&sender("bs1", 1, 1), 0).unwrap();
     let listens = |listens: u32, name: &str| TwinCommand::Listens { gateway: gateway(name), listens };
@@ -66,7 +66,7 @@ fn what_a_device_listens_for_is_kept_with_its_twin() {
 }
 
 #[test]
-fn a_rejection_stands_against_acknowledgements_until_the_property_is_set_anew_or_shown() {
+fn a_rejection_survives_acknowledgements_until_the_value_is_changed_or_reported() {
     let mut twin = Stored::registered();
     let bs1 = sender("bs1", 1, 1);
     twin.attach(&bs1, 0).unwrap();
@@ -131,7 +131,7 @@ fn preconditions_compare_the_steering_etag() {
 }
 
 #[test]
-fn a_twin_goes_with_the_gateway_that_served_it_last_and_with_no_other() {
+fn last_served_by_matches_only_the_last_gateway() {
     let delete = |name| TwinCommand::Delete { precondition: Precondition::LastServedBy(gateway(name)) };
     let mut twin = Stored::registered();
     assert!(matches!(twin.step(delete("bs1")).answer, Err(Refusal::PreconditionFailed { .. })), "none ever did");
@@ -142,7 +142,7 @@ fn a_twin_goes_with_the_gateway_that_served_it_last_and_with_no_other() {
 }
 
 #[test]
-fn steered_briefly_a_twin_changes_as_it_does_otherwise() {
+fn steer_briefly_has_the_same_effect_as_steer() {
     let (mut long, mut brief) = (Stored::registered(), Stored::registered());
     let change = |text: &str| Some(SectionChange { at: Path::root(), kind: ChangeKind::Merge(json(text)) });
     for (tags, desired, etag) in [
@@ -176,7 +176,7 @@ fn steered_briefly_a_twin_changes_as_it_does_otherwise() {
 }
 
 #[test]
-fn put_briefly_a_twin_is_made_and_replaced_as_it_is_otherwise() {
+fn put_briefly_has_the_same_effect_as_put() {
     let (mut long, mut brief) = (Stored::new(), Stored::new());
     let no_condition = || Precondition::None;
     for (site, tags, desired) in [
@@ -214,7 +214,7 @@ fn put_briefly_a_twin_is_made_and_replaced_as_it_is_otherwise() {
 }
 
 #[test]
-fn a_section_that_a_brief_put_lacks_stays_as_it_is() {
+fn put_briefly_leaves_omitted_sections_unchanged() {
     let mut twin = Stored::new();
     let mut put = |tags: Option<&str>, desired: Option<&str>| {
         let (tags, desired) = (tags.map(json), desired.map(json));
@@ -252,7 +252,7 @@ fn a_put_with_one_bad_section_changes_neither() {
 }
 
 #[test]
-fn a_put_of_what_was_read_changes_nothing() {
+fn putting_back_the_current_document_changes_nothing() {
     let mut twin = Stored::new();
     twin.put(r#"{"t": 1}"#, r#"{"a": {"b": 1, "gone": null}, "c": [null, {"d": null}]}"#).answer.unwrap();
     let document = twin.document();
@@ -268,7 +268,7 @@ fn a_put_of_what_was_read_changes_nothing() {
 }
 
 #[test]
-fn a_rejected_object_means_its_properties_as_they_were() {
+fn rejecting_an_object_rejects_each_property_until_it_changes() {
     let mut twin = Stored::registered();
     let bs1 = sender("bs1", 1, 1);
     twin.attach(&bs1, 0).unwrap();

@@ -343,7 +343,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn the_twin_does_what_the_naive_model_does(history in prop::collection::vec(act(), 1..60)) {
+    fn the_twin_matches_the_naive_model(history in prop::collection::vec(act(), 1..60)) {
         let mut bench = Bench::new();
         for act in &history {
             bench.play(act);
