@@ -435,7 +435,7 @@ impl TwinCommand {
     }
 
     /// May the command create or delete the twin? If so, its step needs the slot's floor.
-    pub fn may_begin_or_end(&self) -> bool {
+    pub fn may_create_or_delete(&self) -> bool {
         matches!(
             self.bare(),
             Self::Put { .. }

@@ -167,7 +167,7 @@ pub(crate) fn derive(
 
 /// Does the rejection still apply? True if any property at or below its path was last set at or before the rejected
 /// version.
-pub(crate) fn concerns(desired: &Section<Versioned>, rejection: &DesiredRejection) -> bool {
+pub(crate) fn rejection_applies(desired: &Section<Versioned>, rejection: &DesiredRejection) -> bool {
     fn oldest_leaf(object: &SectionTreeObject<Versioned>) -> Option<Version> {
         if object.members.is_empty() {
             return Some(object.stamp.version);
@@ -194,7 +194,7 @@ pub(crate) fn concerns(desired: &Section<Versioned>, rejection: &DesiredRejectio
 }
 
 /// Stores a rejection, replacing an earlier one for the same path. Evicts the oldest rejections beyond the limits.
-pub(crate) fn keep(rejections: &mut Vec<DesiredRejection>, rejection: DesiredRejection) {
+pub(crate) fn store_rejection(rejections: &mut Vec<DesiredRejection>, rejection: DesiredRejection) {
     rejections.retain(|standing| standing.path != rejection.path);
     rejections.push(rejection);
     let bytes = |all: &[DesiredRejection]| -> usize {

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use self::restored::Restored;
 use crate::command::DesiredDelta;
-use crate::limits::{GRAVES_BYTES_MAX, GRAVES_MAX, OPS_MAX};
+use crate::limits::{OPS_MAX, TOMBSTONES_BYTES_MAX, TOMBSTONES_MAX};
 use crate::numbers::{Version, WallTime};
 use crate::op::Op;
 use crate::path::Path;
@@ -72,7 +72,7 @@ impl Desired {
     }
 
     /// Discards all tombstones and raises the floor, so that all versions below the current one get a snapshot.
-    fn forget(&mut self) {
+    fn reset_delta_floor(&mut self) {
         self.floor = self.section.version();
         self.graves.clear();
         self.objects_gone.clear();
@@ -94,61 +94,62 @@ impl Desired {
         ops: Vec<Op>,
         now: WallTime,
     ) -> Result<Option<Vec<Op>>, Refusal> {
-        let stood = ops.iter().any(|op| self.may_end_objects(op)).then(|| self.section.clone());
+        let previous = ops.iter().any(|op| self.may_remove_objects(op)).then(|| self.section.clone());
         let effective = apply(&mut self.section, ops, now)?;
         for op in effective.iter().flatten() {
-            self.keep_graves(op);
-            let ended = |stood: &Section<Versioned>| matches!(stood.node(op.path()), Some(SectionTreeNode::Object(_)));
-            if !matches!(op, Op::Replace { .. }) && stood.as_ref().is_some_and(ended) {
+            self.update_tombstones(op);
+            let ended =
+                |previous: &Section<Versioned>| matches!(previous.node(op.path()), Some(SectionTreeNode::Object(_)));
+            if !matches!(op, Op::Replace { .. }) && previous.as_ref().is_some_and(ended) {
                 self.objects_gone.retain(|gone| gone.path != *op.path());
                 self.objects_gone.push(Tombstone { path: op.path().clone(), version: self.section.version() });
             }
         }
-        self.bound_graves();
+        self.evict_tombstones();
         Ok(effective)
     }
 
     /// May the operation remove or overwrite an object? A replacement always may, since it is applied as a diff that
     /// can touch anything below its path.
-    fn may_end_objects(&self, op: &Op) -> bool {
+    fn may_remove_objects(&self, op: &Op) -> bool {
         matches!(op, Op::Replace { .. }) || matches!(self.section.node(op.path()), Some(SectionTreeNode::Object(_)))
     }
 
-    fn keep_graves(&mut self, op: &Op) {
+    fn update_tombstones(&mut self, op: &Op) {
         let version = self.section.version();
         match op {
             Op::Remove { path } => {
-                self.graves.retain(|grave| !path.covers(&grave.path));
+                self.graves.retain(|tombstone| !path.covers(&tombstone.path));
                 self.graves.push(Tombstone { path: path.clone(), version });
             }
-            Op::Set { path, .. } => self.fill_graves(path),
+            Op::Set { path, .. } => self.drop_tombstones_at(path),
             Op::Replace { path, .. } => {
                 let born = match self.section.node(path) {
                     Some(SectionTreeNode::Object(object)) => object.born(),
                     _ => Version::default(),
                 };
                 if born == version {
-                    self.fill_graves(path);
+                    self.drop_tombstones_at(path);
                 } else {
                     // A replacement of an existing object summarises more operations than a list may have, so its
                     // removals may exceed the tombstone limit.
-                    self.forget();
+                    self.reset_delta_floor();
                 }
             }
         }
     }
 
     /// Removes the tombstones at, above and below a path that has just been set.
-    fn fill_graves(&mut self, path: &Path) {
-        self.graves.retain(|grave| !path.covers(&grave.path) && !grave.path.covers(path));
+    fn drop_tombstones_at(&mut self, path: &Path) {
+        self.graves.retain(|tombstone| !path.covers(&tombstone.path) && !tombstone.path.covers(path));
     }
 
-    fn bound_graves(&mut self) {
+    fn evict_tombstones(&mut self) {
         let bytes = |graves: &[Tombstone]| -> usize {
-            graves.iter().flat_map(|grave| grave.path.keys()).map(|key| key.len() + 2).sum()
+            graves.iter().flat_map(|tombstone| tombstone.path.keys()).map(|key| key.len() + 2).sum()
         };
         for graves in [&mut self.graves, &mut self.objects_gone] {
-            while graves.len() > GRAVES_MAX || bytes(graves) > GRAVES_BYTES_MAX {
+            while graves.len() > TOMBSTONES_MAX || bytes(graves) > TOMBSTONES_BYTES_MAX {
                 self.floor = self.floor.max(graves.remove(0).version);
             }
         }
@@ -167,10 +168,10 @@ impl Desired {
         let mut ops: Vec<Op> = self
             .graves
             .iter()
-            .filter(|grave| grave.version > since)
-            .map(|grave| Op::Remove { path: grave.path.clone() })
+            .filter(|tombstone| tombstone.version > since)
+            .map(|tombstone| Op::Remove { path: tombstone.path.clone() })
             .collect();
-        newer(self.section.root(), &Path::root(), since, &mut ops);
+        collect_newer_ops(self.section.root(), &Path::root(), since, &mut ops);
         if ops.len() > OPS_MAX {
             return self.snapshot(since);
         }
@@ -186,7 +187,7 @@ impl Desired {
     }
 }
 
-fn newer(object: &SectionTreeObject<Versioned>, path: &Path, since: Version, ops: &mut Vec<Op>) {
+fn collect_newer_ops(object: &SectionTreeObject<Versioned>, path: &Path, since: Version, ops: &mut Vec<Op>) {
     // A change stamps all of its ancestors, so an object that is not newer than `since` contains nothing newer.
     if object.stamp().version <= since {
         return;
@@ -200,7 +201,7 @@ fn newer(object: &SectionTreeObject<Versioned>, path: &Path, since: Version, ops
             SectionTreeNode::Object(child) if child.born() > since => {
                 ops.push(Op::Replace { path: path.child(key), value: child.to_value() });
             }
-            SectionTreeNode::Object(child) => newer(child, &path.child(key), since, ops),
+            SectionTreeNode::Object(child) => collect_newer_ops(child, &path.child(key), since, ops),
         }
     }
 }
@@ -263,14 +264,14 @@ mod tests {
     #[test]
     fn evicting_the_oldest_tombstone_raises_the_floor() {
         let mut desired = desired();
-        for i in 0..=GRAVES_MAX {
+        for i in 0..=TOMBSTONES_MAX {
             desired.apply(vec![set(&format!("/k{i}"), 1)], WallTime::new(1)).unwrap();
         }
         let before = desired.section().version();
-        for i in 0..=GRAVES_MAX {
+        for i in 0..=TOMBSTONES_MAX {
             desired.apply(vec![Op::Remove { path: path(&format!("/k{i}")) }], WallTime::new(1)).unwrap();
         }
-        assert_eq!(desired.graves.len(), GRAVES_MAX);
+        assert_eq!(desired.graves.len(), TOMBSTONES_MAX);
         assert_eq!(desired.floor(), before.next());
         assert!(desired.delta(before).snapshot);
         assert!(!desired.delta(before.next()).snapshot);
@@ -322,6 +323,6 @@ mod tests {
             desired.apply(vec![set(&pointer, 1)], WallTime::new(1)).unwrap();
             desired.apply(vec![Op::Remove { path: path(&pointer) }], WallTime::new(1)).unwrap();
         }
-        assert!(desired.graves.len() <= GRAVES_BYTES_MAX / 1000);
+        assert!(desired.graves.len() <= TOMBSTONES_BYTES_MAX / 1000);
     }
 }

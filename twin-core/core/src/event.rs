@@ -40,7 +40,7 @@ pub struct TwinEvent {
 
 impl TwinEvent {
     /// Approximate upper bound on the bytes that storing the event adds to its commit.
-    pub(crate) fn kept_bytes(&self) -> usize {
+    pub(crate) fn stored_bytes(&self) -> usize {
         match &self.kind {
             TwinEventKind::Event { name, payload } => name.len() + payload.len_at_most(),
             TwinEventKind::Alarm { alarm } => alarm.alarm.name.len() + compact_len_at_most(&alarm.alarm.payload),

@@ -127,7 +127,7 @@ impl FleetChangeAction {
 
 /// The value that an operation is about to overwrite: the one at its path, or at the first prefix of the path that is
 /// missing or not an object.
-pub(crate) fn before<S: PropertyMetadata>(section: &Section<S>, op: &Op) -> ValueBeforeChange {
+pub(crate) fn value_before<S: PropertyMetadata>(section: &Section<S>, op: &Op) -> ValueBeforeChange {
     let path = op.path();
     for keys in 1..=path.keys().len() {
         let place = Path::from_keys(path.keys()[..keys].iter().cloned());
@@ -142,7 +142,7 @@ pub(crate) fn before<S: PropertyMetadata>(section: &Section<S>, op: &Op) -> Valu
 /// Builds the merge patch that reverts the properties which are still as the change left them; `None` if there are
 /// none. `is_left` tells whether the node at a path (the property's own or an ancestor's) is still as the change left
 /// it.
-pub(crate) fn undoing<S: PropertyMetadata>(
+pub(crate) fn undo_patch<S: PropertyMetadata>(
     section: &Section<S>,
     touched: &[FleetChangedProperty],
     is_left: impl Fn(&Section<S>, &FleetChangedProperty, &Path) -> bool,

@@ -8,7 +8,7 @@ use std::io;
 use serde::de::DeserializeSeed as _;
 
 use crate::limits::NESTING_MAX;
-use crate::value::{MEMBER_TWICE, Number, Value, ValueVisitor};
+use crate::value::{DUPLICATE_MEMBER, Number, Value, ValueVisitor};
 
 pub use scan::is_rounded;
 pub use text::JsonText;
@@ -126,7 +126,7 @@ pub fn parse(bytes: &[u8], what: &'static str) -> Result<Value, JsonError> {
         },
         Err(error) => {
             let message = strip_position(&error.to_string());
-            let twice = if message == MEMBER_TWICE { scan::first_duplicate(text) } else { None };
+            let twice = if message == DUPLICATE_MEMBER { scan::first_duplicate(text) } else { None };
             let line = error.line();
             let column = error.column();
             Err(match (twice, scan::first_bad_number(text, Some(offset_of(text, line, column)))) {

@@ -33,7 +33,7 @@ impl OpenChanges {
 
     /// Can a write recorded with this order still make a change skip a property? An order above `latest` was recorded
     /// by a leader with a newer view of the changes, so it counts too.
-    fn is_concerned_by(self, order: ChangeOrder) -> bool {
+    fn is_affected_by(self, order: ChangeOrder) -> bool {
         order > self.latest || self.oldest.is_some_and(|oldest| oldest <= order)
     }
 }
@@ -87,7 +87,7 @@ impl LaterWrites {
         }
         let before = self.clone();
         let is_tag = kind == SectionKind::Tags;
-        self.0.retain(|record| write.open.is_concerned_by(record.order));
+        self.0.retain(|record| write.open.is_affected_by(record.order));
         if let Some(order) = write.recorded() {
             self.0.extend(paths.into_iter().map(|path| LaterWrite { is_tag, path, order }));
         }

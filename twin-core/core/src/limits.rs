@@ -74,9 +74,9 @@ pub const MARKS_MAX: usize = 16;
 /// Most tombstones (removed keys of `desired`) that are stored for deltas; beyond that, the delta floor rises. An Azure
 /// device that was offline learns of removals only from these. Each takes about a hundred bytes, and a twin without
 /// removals has none.
-pub const GRAVES_MAX: usize = 256;
+pub const TOMBSTONES_MAX: usize = 256;
 /// Most bytes of the keys in tombstones, so that long keys cannot make the `desired` row much larger than the section.
-pub const GRAVES_BYTES_MAX: usize = 8 * 1024;
+pub const TOMBSTONES_BYTES_MAX: usize = 8 * 1024;
 
 /// Most bytes of the paths that may be written while a restore holds a device: enough for more than a thousand
 /// properties.

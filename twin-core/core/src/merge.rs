@@ -26,13 +26,13 @@ pub fn merge_patch(target: &mut Value, patch: Value) {
 pub fn apply_op(target: &mut Value, op: Op) {
     match op {
         Op::Set { path, value } => {
-            let place = make_way(target, path.keys());
+            let place = create_path(target, path.keys());
             let keeps = matches!((&*place, &value), (Value::Object(_), Value::Object(new)) if new.is_empty());
             if !keeps {
                 *place = value;
             }
         }
-        Op::Replace { path, value } => *make_way(target, path.keys()) = value,
+        Op::Replace { path, value } => *create_path(target, path.keys()) = value,
         Op::Remove { path } => {
             let Some((last, way)) = path.keys().split_last() else {
                 *target = Value::empty_object();
@@ -68,7 +68,7 @@ fn object_at(place: &mut Value) -> &mut Members {
     }
 }
 
-fn make_way<'a>(target: &'a mut Value, keys: &[Box<str>]) -> &'a mut Value {
+fn create_path<'a>(target: &'a mut Value, keys: &[Box<str>]) -> &'a mut Value {
     let mut at = target;
     for key in keys {
         at = object_at(at).entry(key.clone()).or_default();

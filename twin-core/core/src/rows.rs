@@ -80,7 +80,7 @@ impl ChangedRows {
     pub const ALL: Self = Self(0b11_1111);
     /// The rows written when a twin is created: all but the alarms row. The previous incarnation's rows were deleted
     /// with it.
-    pub const BORN: Self = Self(0b1_1111);
+    pub const CREATED: Self = Self(0b1_1111);
 
     /// Adds a kind of row.
     pub fn insert(&mut self, kind: RowKind) {

@@ -48,7 +48,7 @@ use shadow_update::DesiredAndReportedChange;
 pub struct Twin {
     id: TwinId,
     /// The current incarnation, if the twin exists. Boxed, so that the many grains of ids without a twin stay small.
-    life: Option<Box<ExistingTwin>>,
+    existing: Option<Box<ExistingTwin>>,
     /// The stored row of the owner's hook, until the hook takes it. Boxed, as most twins have none.
     hook_row: Option<Box<bytes::Bytes>>,
 }
@@ -129,7 +129,7 @@ impl CommandEffect {
 impl Twin {
     /// A twin that does not exist.
     pub fn absent(id: TwinId) -> Self {
-        Self { id, life: None, hook_row: None }
+        Self { id, existing: None, hook_row: None }
     }
 
     /// The twin's id.
@@ -139,35 +139,35 @@ impl Twin {
 
     /// Does the twin exist?
     pub fn exists(&self) -> bool {
-        self.life.is_some()
+        self.existing.is_some()
     }
 
     /// The site that it is in, if it exists.
     pub fn site(&self) -> Option<&SiteId> {
-        self.life.as_deref().map(ExistingTwin::site)
+        self.existing.as_deref().map(ExistingTwin::site)
     }
 
     /// The version of its tags, if it exists.
     pub fn tags_version(&self) -> Option<Version> {
-        self.life.as_deref().map(|life| life.head.tags.version())
+        self.existing.as_deref().map(|existing| existing.head.tags.version())
     }
 
     /// The gateway that serves the device now, if one does.
     pub fn gateway(&self) -> Option<&GatewayId> {
-        self.life.as_deref().and_then(ExistingTwin::gateway)
+        self.existing.as_deref().and_then(ExistingTwin::gateway)
     }
 
     /// Prefetches the fields that a report needs into the CPU cache. The value returned means nothing.
     pub(crate) fn touch(&self) -> usize {
-        self.life.as_deref().map_or(0, |life| {
-            let mark = life.hot.mark.as_ref().map_or(0, |mark| mark.state.get() ^ mark.attachment.get());
-            (mark ^ life.hot.attachment.get() ^ life.hot.reported.version().get()) as usize
+        self.existing.as_deref().map_or(0, |existing| {
+            let mark = existing.hot.mark.as_ref().map_or(0, |mark| mark.state.get() ^ mark.attachment.get());
+            (mark ^ existing.hot.attachment.get() ^ existing.hot.reported.version().get()) as usize
         })
     }
 
     /// Prefetches the bytes of `reported` into the CPU cache. The value returned means nothing.
     pub(crate) fn touch_reported(&self) -> usize {
-        self.life.as_deref().map_or(0, |life| life.hot.reported.touch())
+        self.existing.as_deref().map_or(0, |existing| existing.hot.reported.touch())
     }
 
     /// Returns the twin with a report applied, so that its values can be evaluated without storing them.
@@ -175,7 +175,7 @@ impl Twin {
     /// # Errors
     /// The report breaks a document rule, or the twin does not exist.
     pub fn with_report(mut self, report: &crate::report::PackedReport, context: StepContext) -> Result<Self, Refusal> {
-        self.life_mut()?.report(report, context)?;
+        self.existing_mut()?.report(report, context)?;
         Ok(self)
     }
 
@@ -191,10 +191,10 @@ impl Twin {
         let evidence_at = self.activity_age_ms(&command).map(|age_ms| context.now.minus_ms(age_ms));
         let heard_before = self.heard_at();
         let mut effect = self.effect_of(command, context);
-        if let (Ok(effect), Some(life)) = (&mut effect, self.life.as_deref_mut())
+        if let (Ok(effect), Some(existing)) = (&mut effect, self.existing.as_deref_mut())
             && !effect.changed.is_empty()
         {
-            life.note_activity(heard_before, evidence_at, &mut effect.changed);
+            existing.note_activity(heard_before, evidence_at, &mut effect.changed);
         }
         self.step_of(effect, context)
     }
@@ -216,19 +216,19 @@ impl Twin {
     fn step_of(&self, effect: Result<CommandEffect, Refusal>, context: StepContext) -> StepResult {
         match effect {
             Ok(CommandEffect { answer, changed, events, credentials, will, history }) => {
-                let events = self.dress(events, context.now);
-                let life = self.life.as_deref();
-                let registered = credentials.zip(life).map(|(credentials, life)| {
+                let events = self.build_events(events, context.now);
+                let existing = self.existing.as_deref();
+                let registered = credentials.zip(existing).map(|(credentials, existing)| {
                     Box::new(CredentialRegistration {
-                        incarnation: life.head.incarnation,
+                        incarnation: existing.head.incarnation,
                         credentials: *credentials,
                         reserved_for: None,
                     })
                 });
-                let history = history.zip(life).map(|(entry, life)| {
-                    let entry = HistoryEntry { version: life.version(), at: context.now, ..*entry };
+                let history = history.zip(existing).map(|(entry, existing)| {
+                    let entry = HistoryEntry { version: existing.version(), at: context.now, ..*entry };
                     let is_first = changed.contains(RowKind::Home);
-                    Box::new(NewHistoryEntry { incarnation: life.head.incarnation, is_first, entry })
+                    Box::new(NewHistoryEntry { incarnation: existing.head.incarnation, is_first, entry })
                 });
                 let delete_floor = None;
                 let fleet_step = None;
@@ -246,22 +246,22 @@ impl Twin {
             }
             TwinCommand::PutBriefly { site, tags, desired, precondition, credentials } => {
                 let (effect, created) = self.put(site, tags, desired, &precondition, context)?;
-                Ok(CommandEffect { answer: self.life()?.steered(created), credentials, ..effect })
+                Ok(CommandEffect { answer: self.existing()?.steered(created), credentials, ..effect })
             }
             TwinCommand::Register(credentials) => {
-                self.life()?;
+                self.existing()?;
                 Ok(CommandEffect { credentials: Some(credentials), ..CommandEffect::unchanged(CommandAnswer::Done) })
             }
             TwinCommand::Steer { tags, desired, precondition } => {
                 self.check_precondition(&precondition)?;
-                let effect = self.life_mut()?.steer(tags, desired, context, None)?;
+                let effect = self.existing_mut()?.steer(tags, desired, context, None)?;
                 Ok(CommandEffect { answer: self.document_answer(false)?, ..effect })
             }
             TwinCommand::SteerBriefly { tags, desired, precondition } => {
                 self.check_precondition(&precondition)?;
-                let life = self.life_mut()?;
-                let effect = life.steer(tags, desired, context, None)?;
-                Ok(CommandEffect { answer: life.steered(false), ..effect })
+                let existing = self.existing_mut()?;
+                let effect = existing.steer(tags, desired, context, None)?;
+                Ok(CommandEffect { answer: existing.steered(false), ..effect })
             }
             TwinCommand::ChangeBoth { site, may_create, desired, reported, state_version } => {
                 let changes = DesiredAndReportedChange { desired, reported, state_version };
@@ -287,60 +287,62 @@ impl Twin {
             TwinCommand::Read => Ok(CommandEffect::unchanged(self.document_answer(false)?)),
             TwinCommand::View { audience } => Ok(CommandEffect::unchanged(self.view_answer(&audience)?)),
             TwinCommand::ReadDelta { since } => {
-                Ok(CommandEffect::unchanged(CommandAnswer::Delta(self.life()?.desired.delta(since))))
+                Ok(CommandEffect::unchanged(CommandAnswer::Delta(self.existing()?.desired.delta(since))))
             }
             TwinCommand::Attach { sender, saw, may_create, is_new, knows } => {
                 self.attach(&AttachAttempt { sender, saw, is_new, knows }, may_create, context)
             }
-            TwinCommand::Release => Ok(self.life_mut()?.release()),
-            TwinCommand::Detach { sender } => self.life_mut()?.detach(&sender),
+            TwinCommand::Release => Ok(self.existing_mut()?.release()),
+            TwinCommand::Detach { sender } => self.existing_mut()?.detach(&sender),
             TwinCommand::State { sender, first, last, body } => {
-                self.life_mut()?.state(&sender, first, last, body.into(), context)
+                self.existing_mut()?.state(&sender, first, last, body.into(), context)
             }
             TwinCommand::Report { sender, first, last, report } => {
-                self.life_mut()?.state(&sender, first, last, StateMessageContent::Report(report), context)
+                self.existing_mut()?.state(&sender, first, last, StateMessageContent::Report(report), context)
             }
             TwinCommand::Alarm { sender, first, last, alarm, .. } => {
-                self.life_mut()?.alarm(&sender, first, last, alarm, context)
+                self.existing_mut()?.alarm(&sender, first, last, alarm, context)
             }
             TwinCommand::ReadAlarms => {
-                Ok(CommandEffect::unchanged(CommandAnswer::Alarms(self.life()?.alarms.kept().cloned().collect())))
+                Ok(CommandEffect::unchanged(CommandAnswer::Alarms(self.existing()?.alarms.kept().cloned().collect())))
             }
             TwinCommand::Event { sender, boot, seq, name, payload, .. } => {
-                self.life_mut()?.event(sender, boot, seq, name, payload)
+                self.existing_mut()?.event(sender, boot, seq, name, payload)
             }
-            TwinCommand::UnnumberedEvent { site, name, payload } => self.life()?.unnumbered_event(&site, name, payload),
-            TwinCommand::DesiredDelivered { gateway, version } => self.life_mut()?.delivered(&gateway, version),
-            TwinCommand::Listens { gateway, listens } => self.life_mut()?.listens(&gateway, listens),
+            TwinCommand::UnnumberedEvent { site, name, payload } => {
+                self.existing()?.unnumbered_event(&site, name, payload)
+            }
+            TwinCommand::DesiredDelivered { gateway, version } => self.existing_mut()?.delivered(&gateway, version),
+            TwinCommand::Listens { gateway, listens } => self.existing_mut()?.listens(&gateway, listens),
             TwinCommand::Declare { gateway, declaration } if direct::is_direct(&gateway) => {
-                self.life_mut()?.declare_direct(&gateway, *declaration, context.now)
+                self.existing_mut()?.declare_direct(&gateway, *declaration, context.now)
             }
             TwinCommand::Declare { gateway, declaration } => {
-                self.life_mut()?.declare(&gateway, *declaration, context.now)
+                self.existing_mut()?.declare(&gateway, *declaration, context.now)
             }
-            TwinCommand::Note(note) => self.life_mut()?.note(note),
-            TwinCommand::Will(change) => self.life_mut()?.will(*change, context),
-            TwinCommand::CallMethod { method, payload, timeout_ms: _ } => self.life_mut()?.call(method, &payload),
-            TwinCommand::CloseCall { call, end } => Ok(self.life_mut()?.close_call(call, end)),
+            TwinCommand::Note(note) => self.existing_mut()?.note(note),
+            TwinCommand::Will(change) => self.existing_mut()?.will(*change, context),
+            TwinCommand::CallMethod { method, payload, timeout_ms: _ } => self.existing_mut()?.call(method, &payload),
+            TwinCommand::CloseCall { call, end } => Ok(self.existing_mut()?.close_call(call, end)),
         }
     }
 
-    fn life(&self) -> Result<&ExistingTwin, Refusal> {
-        self.life.as_deref().ok_or_else(|| Refusal::NotFound { twin: self.id.to_string() })
+    fn existing(&self) -> Result<&ExistingTwin, Refusal> {
+        self.existing.as_deref().ok_or_else(|| Refusal::NotFound { twin: self.id.to_string() })
     }
 
-    fn life_mut(&mut self) -> Result<&mut ExistingTwin, Refusal> {
-        self.life.as_deref_mut().ok_or_else(|| Refusal::NotFound { twin: self.id.to_string() })
+    fn existing_mut(&mut self) -> Result<&mut ExistingTwin, Refusal> {
+        self.existing.as_deref_mut().ok_or_else(|| Refusal::NotFound { twin: self.id.to_string() })
     }
 
-    fn dress(&self, kinds: Vec<TwinEventKind>, at: WallTime) -> Vec<TwinEvent> {
-        let Some(life) = &self.life else { return Vec::new() };
+    fn build_events(&self, kinds: Vec<TwinEventKind>, at: WallTime) -> Vec<TwinEvent> {
+        let Some(existing) = &self.existing else { return Vec::new() };
         kinds
             .into_iter()
             .map(|kind| TwinEvent {
                 twin: self.id.clone(),
-                site: life.head.site.clone(),
-                incarnation: life.head.incarnation,
+                site: existing.head.site.clone(),
+                incarnation: existing.head.incarnation,
                 at,
                 kind,
                 no: None,

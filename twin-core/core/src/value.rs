@@ -76,15 +76,18 @@ impl Value {
     /// its JSON.
     pub fn heap_bytes(&self) -> usize {
         /// The allocator's overhead per allocation.
-        const PIECE_BYTES: usize = 16;
+        const ALLOCATION_OVERHEAD_BYTES: usize = 16;
         /// The capacity of a `BTreeMap` node. In a map with several nodes, each is at least half full.
         const NODE_MEMBERS: usize = 11;
-        const NODE_BYTES: usize = PIECE_BYTES + 16 + NODE_MEMBERS * (size_of::<Box<str>>() + size_of::<Value>());
+        const NODE_BYTES: usize =
+            ALLOCATION_OVERHEAD_BYTES + 16 + NODE_MEMBERS * (size_of::<Box<str>>() + size_of::<Value>());
         match self {
             Self::Null | Self::Bool(_) | Self::Number(_) => 0,
-            Self::String(text) => PIECE_BYTES + text.len(),
+            Self::String(text) => ALLOCATION_OVERHEAD_BYTES + text.len(),
             Self::Array(items) => {
-                PIECE_BYTES + items.capacity() * size_of::<Self>() + items.iter().map(Self::heap_bytes).sum::<usize>()
+                ALLOCATION_OVERHEAD_BYTES
+                    + items.capacity() * size_of::<Self>()
+                    + items.iter().map(Self::heap_bytes).sum::<usize>()
             }
             Self::Object(members) => {
                 let nodes = match members.len() {
@@ -92,7 +95,8 @@ impl Value {
                     1..=NODE_MEMBERS => 1,
                     many => 1 + many / (NODE_MEMBERS / 2),
                 };
-                let below = members.iter().map(|(key, member)| PIECE_BYTES + key.len() + member.heap_bytes());
+                let below =
+                    members.iter().map(|(key, member)| ALLOCATION_OVERHEAD_BYTES + key.len() + member.heap_bytes());
                 nodes * NODE_BYTES + below.sum::<usize>()
             }
         }
@@ -159,7 +163,7 @@ pub(crate) struct ValueVisitor {
 }
 
 /// The strict reader's error message for a duplicate member.
-pub(crate) const MEMBER_TWICE: &str = "an object has a duplicate key";
+pub(crate) const DUPLICATE_MEMBER: &str = "an object has a duplicate key";
 
 impl ValueVisitor {
     /// The visitor for JSON from users and their programs, in which a duplicate member is an error.
@@ -235,7 +239,7 @@ impl<'de> Visitor<'de> for ValueVisitor {
         let mut members = Members::new();
         while let Some(key) = map.next_key::<Box<str>>()? {
             if members.insert(key, map.next_value_seed(below)?).is_some() && self.is_strict {
-                return Err(de::Error::custom(MEMBER_TWICE));
+                return Err(de::Error::custom(DUPLICATE_MEMBER));
             }
         }
         Ok(Value::Object(members))

@@ -48,7 +48,7 @@ impl Desired {
             earlier.map_or(Restored { is_held: false, holds_above, written: Vec::new() }, |earlier| *earlier);
         self.restored = Some(Box::new(Restored { is_held: false, ..restored }));
         self.section.raise(raise);
-        self.forget();
+        self.reset_delta_floor();
     }
 
     /// Holds all of the device's values, for a new twin that was not in the backup. With `is_held` the hold is active
@@ -80,7 +80,7 @@ impl Desired {
         let mut next = self.clone();
         if is_forked {
             next.section.skip_to(Version::new(knows.max(version).get() + RESYNC_SPAN));
-            next.forget();
+            next.reset_delta_floor();
         }
         if let Some(restored) = next.restored.as_mut().filter(|_| holds) {
             restored.is_held = true;
@@ -110,7 +110,7 @@ impl Desired {
         }
         self.restored = None;
         self.section.skip_to(self.section.version().next());
-        self.forget();
+        self.reset_delta_floor();
         Some(self.snapshot(Version::default()).ops)
     }
 

@@ -46,7 +46,7 @@ impl TwinCommit {
     /// and the maximum size of an existing history that is rewritten.
     pub(super) fn entry_bytes(&self) -> usize {
         self.rows.iter().filter_map(|(_, row)| row.as_ref()).map(bytes::Bytes::len).sum::<usize>()
-            + self.events.iter().map(TwinEvent::kept_bytes).sum::<usize>()
+            + self.events.iter().map(TwinEvent::stored_bytes).sum::<usize>()
             + self.history.last().filter(|new| !new.is_first).map_or(0, |_| HISTORY_BYTES_MAX)
             + self.hook_effects.iter().map(|(_, effects)| effects.bytes).sum::<usize>()
     }

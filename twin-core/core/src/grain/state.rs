@@ -61,7 +61,7 @@ impl Grain {
     /// Locks the grain if it is loaded, unlocked and not broken. Call this only while no command is queued, so that
     /// none is overtaken.
     pub fn try_sit(&self) -> Option<GrainGuard> {
-        self.0.try_lock_arc().filter(|seat| seat.twin.is_some() && !seat.is_broken)
+        self.0.try_lock_arc().filter(|guard| guard.twin.is_some() && !guard.is_broken)
     }
 
     /// Locks the grain, blocking if needed. The lock is only ever held for a few turns, and never across an await.
@@ -75,15 +75,15 @@ impl Grain {
     /// never resent, so they would only use up the twin's limit of open calls. If that commit fails, the grain is
     /// discarded and the next one closes them.
     pub fn settle_in(&self, owner: &impl OwningCell, loaded: Twin, now: WallTime) -> GrainGuard {
-        let mut seat = self.sit();
+        let mut guard = self.sit();
         if owner.closed(loaded.id(), loaded.site()).is_some() {
-            seat.twin = Some(loaded);
-            return seat;
+            guard.twin = Some(loaded);
+            return guard;
         }
-        for change in close_stale_calls(seat.twin.insert(loaded), now) {
-            seat.newest = owner.commit(vec![change], CommitCompletion::call(|_| ()));
+        for change in close_stale_calls(guard.twin.insert(loaded), now) {
+            guard.newest = owner.commit(vec![change], CommitCompletion::call(|_| ()));
         }
-        seat
+        guard
     }
 
     /// Has the twin been loaded? Blocks while the grain is locked.
@@ -99,13 +99,13 @@ impl Grain {
     /// Are all of the grain's commits applied, with no turn in progress? If so, and no command is queued, the grain may
     /// be evicted: the next activation reads all of its changes.
     pub fn is_applied(&self, is_applied: impl FnOnce(CommitTicket) -> bool) -> bool {
-        self.0.try_lock().is_some_and(|seat| is_applied(seat.newest))
+        self.0.try_lock().is_some_and(|guard| is_applied(guard.newest))
     }
 
     /// Did a step of the grain panic? Then it must be replaced.
     pub fn is_broken(&self) -> bool {
         // A locked grain has a turn in progress, which may still end normally.
-        self.0.try_lock().is_some_and(|seat| seat.is_broken)
+        self.0.try_lock().is_some_and(|guard| guard.is_broken)
     }
 }
 
@@ -269,7 +269,7 @@ impl GrainState {
         };
         self.is_broken = true;
         // Read the floor only for a creation or deletion, since all twins share its lock.
-        let floor = if command.may_begin_or_end() { owner.floor(twin.id()) } else { Floor::default() };
+        let floor = if command.may_create_or_delete() { owner.floor(twin.id()) } else { Floor::default() };
         // `observed` is read with the grain locked. So an observer that subscribes and then reads the twin either gets
         // this turn's report, or reads after this turn.
         let gateway_away = matches!(command, TwinCommand::Attach { .. })

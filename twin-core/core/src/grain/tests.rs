@@ -19,15 +19,15 @@ use crate::refusal::Refusal;
 use crate::twin::Twin;
 use crate::value::Value;
 
-/// A mock owner that keeps commits pending until [`Held::apply`].
+/// A mock owner that keeps commits pending until [`ManualOwner::apply`].
 #[derive(Default)]
-struct Held {
+struct ManualOwner {
     given: AtomicU64,
     applied: AtomicU64,
     waiting: Mutex<Vec<CommitCompletion<()>>>,
 }
 
-impl Held {
+impl ManualOwner {
     fn apply(&self) {
         self.applied.store(self.given.load(Ordering::SeqCst), Ordering::SeqCst);
         let waiting = std::mem::take(&mut *self.waiting.lock());
@@ -37,7 +37,7 @@ impl Held {
     }
 }
 
-impl OwningCell for Held {
+impl OwningCell for ManualOwner {
     type Admission = ();
 
     /// Panics for the twin `faulty`. It is called inside a turn that creates a twin, which lets a test make that turn
@@ -94,7 +94,7 @@ fn put() -> TwinCommand {
 }
 
 /// Creates a loaded grain, whose twin does not exist yet.
-fn grain(owner: &Arc<Held>, id: &str) -> Grain {
+fn grain(owner: &Arc<ManualOwner>, id: &str) -> Grain {
     let grain = Grain::new(&Arc::default());
     assert!(!grain.is_loaded() && grain.try_sit().is_none());
     drop(grain.settle_in(&**owner, Twin::absent(TwinId::new(id).unwrap()), WallTime::new(1)));
@@ -102,17 +102,17 @@ fn grain(owner: &Arc<Held>, id: &str) -> Grain {
     grain
 }
 
-fn turns(owner: &Arc<Held>) -> TurnBatch<'_, Held> {
+fn turns(owner: &Arc<ManualOwner>) -> TurnBatch<'_, ManualOwner> {
     TurnBatch::new(owner, WallTime::new(1))
 }
 
-fn take(turns: &mut TurnBatch<'_, Held>, grain: &Grain, command: TwinCommand, reply: ReplyHandle) {
+fn take(turns: &mut TurnBatch<'_, ManualOwner>, grain: &Grain, command: TwinCommand, reply: ReplyHandle) {
     turns.take(grain.try_sit().unwrap(), command, reply, &Span::none());
 }
 
 #[tokio::test]
 async fn an_in_flight_change_delays_reads_and_prevents_eviction() {
-    let owner = Arc::<Held>::default();
+    let owner = Arc::<ManualOwner>::default();
     let grain = grain(&owner, "lamp");
     let (told, mut answered) = answers();
     let is_quiet = || grain.is_applied(|ticket| owner.is_applied(ticket));
@@ -136,7 +136,7 @@ async fn an_in_flight_change_delays_reads_and_prevents_eviction() {
 
 #[tokio::test]
 async fn an_idempotent_retry_waits_for_the_original_commit() {
-    let owner = Arc::<Held>::default();
+    let owner = Arc::<ManualOwner>::default();
     let grain = grain(&owner, "lamp");
     let (told, mut answered) = answers();
     let once = || {
@@ -162,7 +162,7 @@ async fn an_idempotent_retry_waits_for_the_original_commit() {
 
 #[tokio::test]
 async fn queued_commands_run_in_order_and_see_earlier_changes() {
-    let owner = Arc::<Held>::default();
+    let owner = Arc::<ManualOwner>::default();
     let (lamp, door) = (grain(&owner, "lamp"), grain(&owner, "door"));
     let (told, mut answered) = answers();
     let ask = |index, command| QueuedCommand {
@@ -195,7 +195,7 @@ async fn queued_commands_run_in_order_and_see_earlier_changes() {
 
 #[tokio::test]
 async fn a_panicking_turn_breaks_only_its_own_grain() {
-    let owner = Arc::<Held>::default();
+    let owner = Arc::<ManualOwner>::default();
     let (faulty, sound) = (grain(&owner, "faulty"), grain(&owner, "sound"));
     let (told, mut answered) = answers();
     let mut batch = turns(&owner);
@@ -220,7 +220,7 @@ async fn a_panicking_turn_breaks_only_its_own_grain() {
 
 #[test]
 fn trying_a_grain_locked_by_another_batch_does_not_block() {
-    let owner = Arc::<Held>::default();
+    let owner = Arc::<ManualOwner>::default();
     let one = grain(&owner, "one");
     let (told, _answered) = answers();
     let mut batch = turns(&owner);
@@ -236,7 +236,7 @@ const GRAIN_BYTES_MAX: i64 = 600;
 #[test]
 fn grain_memory_overhead_is_bounded() {
     const GRAINS: usize = 64;
-    let owner = Arc::<Held>::default();
+    let owner = Arc::<ManualOwner>::default();
     let mut grains = Vec::with_capacity(GRAINS);
     let counted = allocation_counter::measure(|| {
         grains.extend((0..GRAINS).map(|at| grain(&owner, &format!("lamp-{at}"))));

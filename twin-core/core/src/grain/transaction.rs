@@ -56,13 +56,13 @@ struct Draft {
 /// an idempotency key. `done` is called once the result is committed or confirmed; it is dropped if the owner discards the commit.
 pub fn transact<O: OwningCell>(
     owner: &O,
-    mut seats: Vec<GrainGuard>,
+    mut guards: Vec<GrainGuard>,
     commands: Vec<(TwinId, TwinCommand)>,
     now: WallTime,
     done: impl FnOnce(TransactionResult) + Send + 'static,
 ) {
     let mut draft = Draft::default();
-    let result = catch_unwind(AssertUnwindSafe(|| draft.run(owner, &seats, commands, now))).unwrap_or_else(|_| {
+    let result = catch_unwind(AssertUnwindSafe(|| draft.run(owner, &guards, commands, now))).unwrap_or_else(|_| {
         let message = "internal error while running the transaction; see the node's log".into();
         Err(Refusal::Unavailable { message, retry_after_ms: 1000 }.into())
     });
@@ -70,14 +70,14 @@ pub fn transact<O: OwningCell>(
     let done = CommitCompletion::call(move |settled| done(settled.map_err(TransactionRefusal::from).and(result)));
     if !has_effect {
         // A transaction without changes, such as a refusal or a replay, is confirmed like a read of the twins.
-        return owner.confirm(seats.iter().any(|seat| seat.rests_on_in_flight(owner)), done);
+        return owner.confirm(guards.iter().any(|guard| guard.rests_on_in_flight(owner)), done);
     }
-    for (seat, state) in seats.iter_mut().zip(draft.states) {
-        **seat = state;
+    for (guard, state) in guards.iter_mut().zip(draft.states) {
+        **guard = state;
     }
     let ticket = owner.commit(draft.changes, done);
-    for seat in &mut seats {
-        seat.committed_as(ticket);
+    for guard in &mut guards {
+        guard.committed_as(ticket);
     }
 }
 
@@ -85,23 +85,23 @@ impl Draft {
     fn run(
         &mut self,
         owner: &impl OwningCell,
-        seats: &[GrainGuard],
+        guards: &[GrainGuard],
         commands: Vec<(TwinId, TwinCommand)>,
         now: WallTime,
     ) -> TransactionResult {
-        let site = seats.first().and_then(|seat| seat.twin()).and_then(Twin::site);
-        let mut answers = Vec::with_capacity(seats.len());
-        for (seat, (id, command)) in seats.iter().zip(commands) {
+        let site = guards.first().and_then(|guard| guard.twin()).and_then(Twin::site);
+        let mut answers = Vec::with_capacity(guards.len());
+        for (guard, (id, command)) in guards.iter().zip(commands) {
             let refused = |refusal| TransactionRefusal { twin: Some(id.clone()), refusal };
             // The first twin decides the site. A command that is limited to a site makes this check itself.
             if let Some(site) = site
-                && seat.twin().and_then(Twin::site) != Some(site)
+                && guard.twin().and_then(Twin::site) != Some(site)
                 && !matches!(command, TwinCommand::InSite { .. })
             {
                 let twin = format!("{id} in site {site}, where the transaction's first twin is");
                 return Err(refused(Refusal::NotFound { twin }));
             }
-            let mut state = seat.copy(owner);
+            let mut state = guard.copy(owner);
             let TurnResult { answer, change } = state.turn(owner, command, now);
             let answer = answer.map_err(refused)?;
             if matches!(&answer, CommandAnswer::Once(once) if once.replayed) {

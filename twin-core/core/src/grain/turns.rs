@@ -27,20 +27,20 @@ pub const SEATED_MAX: usize = 16;
 /// twin's changes in order.
 pub struct TurnBatch<'a, O: OwningCell> {
     /// The locked grains, each with whether its turn changed something.
-    seats: Vec<(GrainGuard, bool)>,
+    guards: Vec<(GrainGuard, bool)>,
     outcomes: TurnOutcomes<'a, O>,
 }
 
 impl<'a, O: OwningCell> TurnBatch<'a, O> {
     /// Creates a batch without turns.
     pub fn new(owner: &'a Arc<O>, now: WallTime) -> Self {
-        Self { seats: Vec::new(), outcomes: TurnOutcomes::new(owner, now) }
+        Self { guards: Vec::new(), outcomes: TurnOutcomes::new(owner, now) }
     }
 
     /// Does the batch hold no locks? If it holds some, a grain that could not be locked may be one that this batch has
     /// locked.
     pub fn is_empty(&self) -> bool {
-        self.seats.is_empty()
+        self.guards.is_empty()
     }
 
     /// Holds `admission` until the commands of the turns since the last [`TurnBatch::give`] are answered.
@@ -50,49 +50,49 @@ impl<'a, O: OwningCell> TurnBatch<'a, O> {
 
     /// Runs commands whose grains are already locked, in order. All of their twins are prefetched first, so that the
     /// cache misses overlap instead of being paid one after another.
-    pub fn take_seated(&mut self, seated: &mut LockedCommands, admission: &O::Admission, span: &Span) {
-        if seated.len() > 1 {
-            let lives: usize = seated.iter().map(|(seat, ..)| seat.touch()).sum();
-            let documents: usize = seated.iter().map(|(seat, ..)| seat.touch_reported()).sum();
-            std::hint::black_box((lives, documents));
+    pub fn take_seated(&mut self, locked: &mut LockedCommands, admission: &O::Admission, span: &Span) {
+        if locked.len() > 1 {
+            let twins: usize = locked.iter().map(|(guard, ..)| guard.touch()).sum();
+            let documents: usize = locked.iter().map(|(guard, ..)| guard.touch_reported()).sum();
+            std::hint::black_box((twins, documents));
         }
-        for (seat, command, reply) in seated.drain(..) {
+        for (guard, command, reply) in locked.drain(..) {
             if command.is_large_event() {
                 self.give();
             }
             if self.is_empty() {
                 self.hold(admission.clone());
             }
-            self.take(seat, command, reply, span);
+            self.take(guard, command, reply, span);
         }
     }
 
     /// Runs a command on the locked grain. If `span` is enabled, the turn and its commit get child spans.
-    pub fn take(&mut self, mut seat: GrainGuard, command: TwinCommand, reply: ReplyHandle, span: &Span) {
-        let has_changed = self.outcomes.turn(&mut seat, command, reply, span);
-        self.push(seat, has_changed);
+    pub fn take(&mut self, mut guard: GrainGuard, command: TwinCommand, reply: ReplyHandle, span: &Span) {
+        let has_changed = self.outcomes.turn(&mut guard, command, reply, span);
+        self.push(guard, has_changed);
     }
 
     /// Runs the commands that were queued for one grain, in order.
-    pub fn take_all(&mut self, mut seat: GrainGuard, asks: impl IntoIterator<Item = QueuedCommand<O::Admission>>) {
+    pub fn take_all(&mut self, mut guard: GrainGuard, queued: impl IntoIterator<Item = QueuedCommand<O::Admission>>) {
         let mut has_changed = false;
-        for (at, QueuedCommand { command, reply, admission, span }) in asks.into_iter().enumerate() {
+        for (at, QueuedCommand { command, reply, admission, span }) in queued.into_iter().enumerate() {
             // Submit the earlier turns first: this turn builds on the previous one, or is a large event that needs the
             // space in its entry.
             if (at > 0 || command.is_large_event())
                 && let Some(ticket) = self.give().filter(|_| has_changed)
             {
-                seat.committed_as(ticket);
+                guard.committed_as(ticket);
             }
             self.hold(admission);
-            has_changed = self.outcomes.turn(&mut seat, command, reply, &span);
+            has_changed = self.outcomes.turn(&mut guard, command, reply, &span);
         }
-        self.push(seat, has_changed);
+        self.push(guard, has_changed);
     }
 
-    fn push(&mut self, seat: GrainGuard, has_changed: bool) {
-        self.seats.push((seat, has_changed));
-        if self.seats.len() >= TURNS_MAX || self.outcomes.bytes >= TURNS_BYTES_MAX {
+    fn push(&mut self, guard: GrainGuard, has_changed: bool) {
+        self.guards.push((guard, has_changed));
+        if self.guards.len() >= TURNS_MAX || self.outcomes.bytes >= TURNS_BYTES_MAX {
             self.give();
         }
     }
@@ -100,9 +100,9 @@ impl<'a, O: OwningCell> TurnBatch<'a, O> {
     /// Submits the changes to the owner, and unlocks the grains. Returns the commit's ticket, if anything changed.
     pub fn give(&mut self) -> Option<CommitTicket> {
         let ticket = self.outcomes.give();
-        for (mut seat, has_changed) in self.seats.drain(..) {
+        for (mut guard, has_changed) in self.guards.drain(..) {
             if let Some(ticket) = ticket.filter(|_| has_changed) {
-                seat.committed_as(ticket);
+                guard.committed_as(ticket);
             }
         }
         ticket
@@ -152,13 +152,13 @@ impl<'a, O: OwningCell> TurnOutcomes<'a, O> {
     /// at once instead.
     ///
     /// A step that panics breaks only its own grain; the rest of the batch continues.
-    fn turn(&mut self, seat: &mut GrainState, command: TwinCommand, reply: ReplyHandle, parent: &Span) -> bool {
-        let span = child_of(parent, || match seat.twin() {
+    fn turn(&mut self, guard: &mut GrainState, command: TwinCommand, reply: ReplyHandle, parent: &Span) -> bool {
+        let span = child_of(parent, || match guard.twin() {
             Some(twin) => tracing::info_span!(parent: parent, "grain", twin = %twin.id()),
             None => Span::none(),
         });
         let inside = span.enter();
-        let turned = catch_unwind(AssertUnwindSafe(|| seat.turn(&**self.owner, command, self.now)));
+        let turned = catch_unwind(AssertUnwindSafe(|| guard.turn(&**self.owner, command, self.now)));
         drop(inside);
         let Ok(TurnResult { answer, change }) = turned else {
             let message = "internal error while running the twin's command; see the node's log".into();
@@ -167,7 +167,7 @@ impl<'a, O: OwningCell> TurnOutcomes<'a, O> {
         };
         let settled = ReadyAnswer { reply, answer };
         let Some(change) = change else {
-            let rests_on_in_flight = seat.rests_on_in_flight(&**self.owner);
+            let rests_on_in_flight = guard.rests_on_in_flight(&**self.owner);
             if rests_on_in_flight { &mut self.in_flight } else { &mut self.at_rest }.push(settled);
             return false;
         };
@@ -179,7 +179,7 @@ impl<'a, O: OwningCell> TurnOutcomes<'a, O> {
                 spans: vec![commit, span],
                 admissions: self.admissions.clone(),
             };
-            seat.committed_as(self.owner.commit(vec![change], CommitCompletion::answer(ready)));
+            guard.committed_as(self.owner.commit(vec![change], CommitCompletion::answer(ready)));
             return false;
         }
         if !span.is_none() {

@@ -23,8 +23,8 @@ impl<S: PropertyMetadata> Section<S> {
                 if self.node(&at).is_none() {
                     // An array element can be read by its path, so "not found" would mislead. Report instead that an
                     // array can only be replaced whole.
-                    if matches!(self.leaf_on_way(&at), Some((_, Value::Array(_)))) {
-                        self.check_way(&at)?;
+                    if matches!(self.leaf_ancestor(&at), Some((_, Value::Array(_)))) {
+                        self.check_ancestors(&at)?;
                     }
                     return Err(Refusal::PathNotFound { pointer: format!("/{}{at}", S::KIND.name()) });
                 }
@@ -32,11 +32,11 @@ impl<S: PropertyMetadata> Section<S> {
             }
             ChangeKind::Remove => vec![Op::Replace { path: at, value: Value::empty_object() }],
             ChangeKind::Merge(patch) => {
-                self.check_way(&at)?;
+                self.check_ancestors(&at)?;
                 ops_of_patch_at(&at, patch)
             }
             ChangeKind::Replace(value) => {
-                self.check_way(&at)?;
+                self.check_ancestors(&at)?;
                 vec![replacement(at, value)]
             }
             ChangeKind::Again(kind) => return self.ops_of(SectionChange { at, kind: *kind }),
@@ -46,8 +46,8 @@ impl<S: PropertyMetadata> Section<S> {
     }
 
     /// Checks that no ancestor of a path is a scalar or an array.
-    fn check_way(&self, at: &Path) -> Result<(), RuleViolation> {
-        let Some((leaf, value)) = self.leaf_on_way(at) else { return Ok(()) };
+    fn check_ancestors(&self, at: &Path) -> Result<(), RuleViolation> {
+        let Some((leaf, value)) = self.leaf_ancestor(at) else { return Ok(()) };
         let name = S::KIND.name();
         Err(RuleViolation {
             code: "path-through-leaf".to_owned(),
@@ -61,7 +61,7 @@ impl<S: PropertyMetadata> Section<S> {
     }
 
     /// The ancestor of `at` that is a scalar or an array, if there is one, with its value.
-    fn leaf_on_way(&self, at: &Path) -> Option<(Path, &Value)> {
+    fn leaf_ancestor(&self, at: &Path) -> Option<(Path, &Value)> {
         let (_, way) = at.keys().split_last()?;
         let mut object: &SectionTreeObject<S> = &self.root;
         for (depth, key) in way.iter().enumerate() {

@@ -169,13 +169,13 @@ impl<'a> PendingOps<'a> {
                 continue;
             }
             if op.keys.len() > trail.len() + 1 {
-                return MemberEffect::Holds;
+                return MemberEffect::ContainsTarget;
             }
             op.done = true;
             let scalar = op.scalar;
             self.left -= 1;
             self.hint = at + 1;
-            return MemberEffect::Is(at, scalar);
+            return MemberEffect::SetTo(at, scalar);
         }
         MemberEffect::Nothing
     }
@@ -185,9 +185,9 @@ impl<'a> PendingOps<'a> {
 enum MemberEffect<'a> {
     Nothing,
     /// The member is an object, and an operation concerns something inside it.
-    Holds,
+    ContainsTarget,
     /// The operation at this index sets the member to this scalar.
-    Is(usize, CanonicalScalar<'a>),
+    SetTo(usize, CanonicalScalar<'a>),
 }
 
 /// A single pass that merges a report into the stored object. Unchanged bytes are copied in runs, from one change to the next; every
@@ -252,8 +252,8 @@ impl<'a> InPlaceMerge<'a, '_> {
         let value = stored.raw()?;
         let change = match self.ops.take(trail, key) {
             MemberEffect::Nothing => None,
-            MemberEffect::Holds => return Err(InPlaceUpdateImpossible),
-            MemberEffect::Is(at, scalar) => (!scalar.equals(value)?).then_some((at, scalar)),
+            MemberEffect::ContainsTarget => return Err(InPlaceUpdateImpossible),
+            MemberEffect::SetTo(at, scalar) => (!scalar.equals(value)?).then_some((at, scalar)),
         };
         let Some((at, scalar)) = change else {
             self.age(age_at, value_at, age_ms.wrapping_add(self.later_ms));

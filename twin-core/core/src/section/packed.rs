@@ -7,7 +7,7 @@
 use bytes::Bytes;
 
 use super::overwrite::{InPlaceUpdateImpossible, merge};
-use super::validity::is_sound;
+use super::validity::is_certainly_valid;
 use super::{Reported, SectionKind};
 use crate::msgpack::{MalformedMsgpack, MsgpackReader};
 use crate::numbers::{Version, WallTime};
@@ -37,7 +37,7 @@ pub struct PackedReported {
 
 #[derive(Clone, Debug)]
 enum PackedRoot {
-    Kept(Bytes),
+    Shared(Bytes),
     /// A freshly merged root that is not yet part of a row. It starts after [`HEAD_ROOM_BYTES`] of headroom.
     Fresh(Vec<u8>),
 }
@@ -45,7 +45,7 @@ enum PackedRoot {
 impl PackedRoot {
     fn bytes(&self) -> &[u8] {
         match self {
-            Self::Kept(bytes) => bytes,
+            Self::Shared(bytes) => bytes,
             Self::Fresh(buffer) => &buffer[HEAD_ROOM_BYTES..],
         }
     }
@@ -79,7 +79,7 @@ impl PackedReported {
     /// inconclusive. Also returns the number of bytes read.
     pub fn read(bytes: &Bytes) -> Result<(Self, usize), rmp_serde::decode::Error> {
         let whole = MsgpackReader::new(bytes).raw().map_err(unreadable)?;
-        if !is_sound(whole) {
+        if !is_certainly_valid(whole) {
             rmp_serde::from_slice::<Reported>(whole)?;
         }
         Ok((Self::read_checked(bytes)?, whole.len()))
@@ -92,7 +92,7 @@ impl PackedReported {
         let version = Version::new(reader.unsigned().map_err(unreadable)?);
         let updated = WallTime::new(reader.integer().map_err(unreadable)?);
         let root = bytes.slice_ref(reader.raw().map_err(unreadable)?);
-        Ok(Self { version, updated, root: PackedRoot::Kept(root) })
+        Ok(Self { version, updated, root: PackedRoot::Shared(root) })
     }
 
     /// Appends the section's stored form.
@@ -104,7 +104,7 @@ impl PackedReported {
     /// Builds a row from `head` followed by the section's stored form. The section shares the row's memory from then
     /// on.
     pub(crate) fn row(&mut self, head: &[u8]) -> Bytes {
-        match std::mem::replace(&mut self.root, PackedRoot::Kept(Bytes::new())) {
+        match std::mem::replace(&mut self.root, PackedRoot::Shared(Bytes::new())) {
             PackedRoot::Fresh(mut buffer) if head.len() + SECTION_HEAD_BYTES_MAX <= HEAD_ROOM_BYTES => {
                 let mut section_head = [0; SECTION_HEAD_BYTES_MAX];
                 let mut room = &mut section_head[..];
@@ -115,7 +115,7 @@ impl PackedReported {
                 buffer[from..middle].copy_from_slice(head);
                 buffer[middle..HEAD_ROOM_BYTES].copy_from_slice(&section_head[..length]);
                 let row = Bytes::from(buffer);
-                self.root = PackedRoot::Kept(row.slice(HEAD_ROOM_BYTES..));
+                self.root = PackedRoot::Shared(row.slice(HEAD_ROOM_BYTES..));
                 row.slice(from..)
             }
             root => {
@@ -125,7 +125,7 @@ impl PackedReported {
                 let head_bytes = row.len();
                 row.extend_from_slice(root.bytes());
                 let row = Bytes::from(row);
-                self.root = PackedRoot::Kept(row.slice(head_bytes..));
+                self.root = PackedRoot::Shared(row.slice(head_bytes..));
                 row
             }
         }
@@ -160,7 +160,7 @@ impl PackedReported {
     /// nothing.
     pub(crate) fn touch(&self) -> usize {
         // Also prefetch the buffer's reference count, which is accessed when the buffer is dropped.
-        let is_shared = matches!(&self.root, PackedRoot::Kept(bytes) if !bytes.is_unique());
+        let is_shared = matches!(&self.root, PackedRoot::Shared(bytes) if !bytes.is_unique());
         self.root.bytes().iter().step_by(64).map(|byte| usize::from(*byte)).sum::<usize>() + usize::from(is_shared)
     }
 
@@ -202,7 +202,7 @@ impl From<&Reported> for PackedReported {
         }
         let mut head = Vec::with_capacity(SECTION_HEAD_BYTES_MAX);
         write_head(&mut head, section.version(), section.updated());
-        let root = PackedRoot::Kept(Bytes::from(stored).slice(head.len()..));
+        let root = PackedRoot::Shared(Bytes::from(stored).slice(head.len()..));
         Self { version: section.version(), updated: section.updated(), root }
     }
 }

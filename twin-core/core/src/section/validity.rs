@@ -8,21 +8,21 @@ use crate::msgpack::{MalformedMsgpack, MsgpackReader, MsgpackToken};
 
 /// Is `[version, updated, root]` certain to decode as a `reported` tree? `false` is inconclusive: only decoding the
 /// tree can tell.
-pub(super) fn is_sound(stored: &[u8]) -> bool {
+pub(super) fn is_certainly_valid(stored: &[u8]) -> bool {
     let mut reader = MsgpackReader::new(stored);
     let head = reader.array().and_then(|parts| reader.unsigned().and(reader.integer()).map(|_| parts));
     head == Ok(3) && reader.map().is_ok_and(|pairs| object(&mut reader, pairs, 0).is_ok()) && reader.is_at_end()
 }
 
-struct SoundnessUnknown;
+struct ValidityUnknown;
 
-impl From<MalformedMsgpack> for SoundnessUnknown {
+impl From<MalformedMsgpack> for ValidityUnknown {
     fn from(_: MalformedMsgpack) -> Self {
         Self
     }
 }
 
-fn object(reader: &mut MsgpackReader<'_>, pairs: usize, depth: usize) -> Result<(), SoundnessUnknown> {
+fn object(reader: &mut MsgpackReader<'_>, pairs: usize, depth: usize) -> Result<(), ValidityUnknown> {
     let mut has_stamp = false;
     for _ in 0..pairs {
         if key(reader)? == STAMP_KEY.as_bytes() {
@@ -36,21 +36,21 @@ fn object(reader: &mut MsgpackReader<'_>, pairs: usize, depth: usize) -> Result<
                 reader.integer()?;
                 value(reader, 0)?;
             }
-            _ => return Err(SoundnessUnknown),
+            _ => return Err(ValidityUnknown),
         }
     }
-    if has_stamp { Ok(()) } else { Err(SoundnessUnknown) }
+    if has_stamp { Ok(()) } else { Err(ValidityUnknown) }
 }
 
-fn key<'a>(reader: &mut MsgpackReader<'a>) -> Result<&'a [u8], SoundnessUnknown> {
+fn key<'a>(reader: &mut MsgpackReader<'a>) -> Result<&'a [u8], ValidityUnknown> {
     text(reader.text()?)
 }
 
-fn text(text: &[u8]) -> Result<&[u8], SoundnessUnknown> {
-    str::from_utf8(text).map(|_| text).map_err(|_| SoundnessUnknown)
+fn text(text: &[u8]) -> Result<&[u8], ValidityUnknown> {
+    str::from_utf8(text).map(|_| text).map_err(|_| ValidityUnknown)
 }
 
-fn value(reader: &mut MsgpackReader<'_>, depth: usize) -> Result<(), SoundnessUnknown> {
+fn value(reader: &mut MsgpackReader<'_>, depth: usize) -> Result<(), ValidityUnknown> {
     match reader.next_item()? {
         MsgpackToken::Null | MsgpackToken::Bool(_) | MsgpackToken::Integer(_) => {}
         MsgpackToken::Float(float) if float.is_finite() => {}
@@ -66,7 +66,7 @@ fn value(reader: &mut MsgpackReader<'_>, depth: usize) -> Result<(), SoundnessUn
                 value(reader, depth + 1)?;
             }
         }
-        _ => return Err(SoundnessUnknown),
+        _ => return Err(ValidityUnknown),
     }
     Ok(())
 }
@@ -95,10 +95,10 @@ mod tests {
     #[test]
     fn stored_sections_pass_the_quick_check_and_incomplete_ones_fail() {
         for json in [DOCUMENT, "{}", r#"{"only": -70000}"#] {
-            assert!(is_sound(&stored(json)), "{json}");
+            assert!(is_certainly_valid(&stored(json)), "{json}");
         }
         for wrong in [&b""[..], &[0x93, 1, 2, 0x80], &[0x93, 1, 2, 0x81, 0xa1, b'$'], &[0x92, 1, 2]] {
-            assert!(!is_sound(wrong), "{wrong:?}");
+            assert!(!is_certainly_valid(wrong), "{wrong:?}");
         }
     }
 
@@ -110,7 +110,7 @@ mod tests {
             if is_cut {
                 bytes.truncate(cut.index(bytes.len()));
             }
-            if is_sound(&bytes) {
+            if is_certainly_valid(&bytes) {
                 let read = rmp_serde::from_slice::<Reported>(&bytes);
                 prop_assert!(read.is_ok(), "{read:?}");
             }

@@ -5,7 +5,7 @@
 //!
 //! A gateway that has lost its state, or replaced a broken one, has seen no number, and a device that only listens
 //! gives it no occasion to learn one. So a stay of the gateway's current boot needs no number if no other gateway
-//! serves the device ([`ExistingTwin::is_free_for`]). A stay of an earlier boot may be weeks old, so it never takes the
+//! serves the device ([`ExistingTwin::may_take_over`]). A stay of an earlier boot may be weeks old, so it never takes the
 //! device from another gateway, whatever number it saw.
 
 use super::direct::is_direct;
@@ -34,9 +34,11 @@ pub(super) struct AttachAttempt {
 impl Twin {
     /// The other gateway that would lose the device if this stay were attached.
     pub(crate) fn displaced_by(&self, sender: &MessageSender) -> Option<&GatewayId> {
-        let life = self.life.as_deref()?;
-        let is_new_stay = life.mark_of(sender).is_none_or(|mark| mark.stay_of(sender) == StayRelation::Unknown);
-        life.gateway().filter(|holder| is_new_stay && **holder != sender.gateway && holder.site == sender.gateway.site)
+        let existing = self.existing.as_deref()?;
+        let is_new_stay = existing.mark_of(sender).is_none_or(|mark| mark.stay_of(sender) == StayRelation::Unknown);
+        existing
+            .gateway()
+            .filter(|holder| is_new_stay && **holder != sender.gateway && holder.site == sender.gateway.site)
     }
 
     pub(super) fn attach(
@@ -51,24 +53,24 @@ impl Twin {
                 message: "invalid request to attach a device: the gateway's boot number must be at least 1".to_owned(),
             });
         }
-        if let Some(life) = self.life.as_deref_mut() {
-            return life.attach(attaching, context);
+        if let Some(existing) = self.existing.as_deref_mut() {
+            return existing.attach(attaching, context);
         }
         if !may_create {
             return Err(Refusal::NotFound { twin: self.id.to_string() });
         }
-        let mut life = ExistingTwin::begin(sender.gateway.site.clone(), context.floor, context.now);
+        let mut existing = ExistingTwin::begin(sender.gateway.site.clone(), context.floor, context.now);
         // Assume that the twin was missing from the backup, and hold the device's values. The exception is a version in
         // this lineage up to the floor: that copy belongs to a twin deleted since the restore.
         let floor = context.floor.get();
         if attaching.knows.may_be_held
             && !(floor - floor % LINEAGE_SPAN..=floor).contains(&attaching.knows.version.get())
         {
-            life.desired.hold_all(false);
+            existing.desired.hold_all(false);
         }
-        let mut effect = life.attach(attaching, context)?;
-        self.life = Some(Box::new(life));
-        effect.changed = ChangedRows::BORN;
+        let mut effect = existing.attach(attaching, context)?;
+        self.existing = Some(Box::new(existing));
+        effect.changed = ChangedRows::CREATED;
         effect.events.insert(0, TwinEventKind::Created);
         Ok(effect)
     }
@@ -104,7 +106,7 @@ impl ExistingTwin {
         // After a restore, the gateway may have seen a later attachment than the backup contains: see `recovery`.
         let ahead = carried_over(*saw, last).filter(|seen| *seen >= last);
         // An incarnation's first attach displaces no gateway, so it skips the compare-and-set.
-        if last.get() != self.base() && ahead.is_none() && !self.is_free_for(attaching, context) {
+        if last.get() != self.base() && ahead.is_none() && !self.may_take_over(attaching, context) {
             let held = self.held().filter(|_| *is_new).ok_or(Refusal::Superseded)?;
             return Ok(CommandEffect::unchanged(CommandAnswer::Held(Box::new(held))));
         }
@@ -141,7 +143,7 @@ impl ExistingTwin {
                 if let Some(other) = other {
                     self.marks.put(other);
                 }
-                kept.unwrap_or_else(|| self.unknown_gateway(sender))
+                kept.unwrap_or_else(|| self.new_mark(sender))
             }
         };
         mark.begin(sender, attachment);
@@ -168,7 +170,7 @@ impl ExistingTwin {
     }
 
     /// May the stay take the device from the current attachment?
-    fn is_free_for(&self, attaching: &AttachAttempt, context: StepContext) -> bool {
+    fn may_take_over(&self, attaching: &AttachAttempt, context: StepContext) -> bool {
         let AttachAttempt { sender, saw, is_new, .. } = attaching;
         let saw_last = *saw == self.hot.attachment;
         match &self.hot.mark {
@@ -236,14 +238,14 @@ impl ExistingTwin {
 
     /// Creates a mark for a gateway that has none. If the twin may have lost an earlier mark of this gateway, events
     /// continue from whatever number the gateway sends. Otherwise they start at 1.
-    pub(super) fn unknown_gateway(&self, sender: &MessageSender) -> HighWaterMark {
-        let events = if self.may_have_forgotten() { None } else { Some(Seq::default()) };
+    pub(super) fn new_mark(&self, sender: &MessageSender) -> HighWaterMark {
+        let events = if self.may_have_lost_marks() { None } else { Some(Seq::default()) };
         HighWaterMark::new(sender.gateway.clone(), sender.outbox, events)
     }
 
     /// May a gateway without a mark have had one before, which was evicted or belonged to an earlier incarnation or
     /// lineage?
-    pub(super) fn may_have_forgotten(&self) -> bool {
+    pub(super) fn may_have_lost_marks(&self) -> bool {
         self.marks.evicted() || self.base() > 0
     }
 }

@@ -22,17 +22,17 @@ use crate::view::{Scalar, reported_scalar};
 impl Twin {
     /// The availability that the device's gateway has declared.
     pub fn availability(&self) -> Option<&StoredAvailability> {
-        self.life.as_deref()?.head.availability.as_deref()
+        self.existing.as_deref()?.head.availability.as_deref()
     }
 
     /// The time at which the device was last heard; zero: never.
     pub fn heard_at(&self) -> WallTime {
-        self.life.as_deref().map(ExistingTwin::heard_at).unwrap_or_default()
+        self.existing.as_deref().map(ExistingTwin::heard_at).unwrap_or_default()
     }
 
     /// The outbox of the latest attachment. A different outbox does not know which values this one has sent.
     pub fn outbox(&self) -> Option<OutboxId> {
-        Some(self.life.as_deref()?.hot.mark.as_ref()?.outbox)
+        Some(self.existing.as_deref()?.hot.mark.as_ref()?.outbox)
     }
 
     /// The age in milliseconds of the command's evidence that the device is alive; `None`: the command is no evidence.
@@ -169,7 +169,7 @@ impl ExistingTwin {
     }
 
     /// May a retained value be stored? Only where the twin has no value, and knows of no fault.
-    pub(super) fn is_filled_by(&self, op: &Op) -> bool {
+    pub(super) fn accepts_retained(&self, op: &Op) -> bool {
         let path = op.path();
         let scalar =
             |depth| reported_scalar(&self.hot.reported, &Path::from_keys(path.keys()[..depth].iter().cloned()));

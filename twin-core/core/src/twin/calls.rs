@@ -37,7 +37,7 @@ impl ExistingTwin {
         let open = self.head.open_calls.len();
         self.head.open_calls.retain(|open| open.call != call);
         // Record the outcome even if the call is no longer open: a reloaded grain closes all open calls as stale.
-        let is_news = self.call_ended(call, end);
+        let is_news = self.record_call_outcome(call, end);
         if self.head.open_calls.len() == open && !is_news {
             return CommandEffect::unchanged(CommandAnswer::Duplicate);
         }

@@ -3,7 +3,7 @@
 use super::incarnation::ExistingTwin;
 use super::{CommandEffect, StepContext};
 use crate::command::{CommandAnswer, DeviceNote, MessageSender, StateBody};
-use crate::convergence::{DesiredRejection, concerns, keep};
+use crate::convergence::{DesiredRejection, rejection_applies, store_rejection};
 use crate::event::TwinEventKind;
 use crate::ids::{GatewayId, SiteId};
 use crate::limits::{EVENT_BYTES_MAX, NOTE_BYTES_MAX, REASON_BYTES_MAX};
@@ -43,7 +43,7 @@ impl ExistingTwin {
         sender: &MessageSender,
         first: Seq,
         last: Seq,
-        said: StateMessageContent,
+        content: StateMessageContent,
         context: StepContext,
     ) -> Result<CommandEffect, Refusal> {
         check_range(first, last)?;
@@ -51,17 +51,17 @@ impl ExistingTwin {
         let seen = self.mark_of(sender).map(|mark| mark.state).unwrap_or_default();
         match place(seen, first, last) {
             SequencePosition::Duplicate => return Ok(CommandEffect::unchanged(CommandAnswer::Duplicate)),
-            SequencePosition::Gap { next } if current || said == StateMessageContent::Other(StateBody::Lost) => {
+            SequencePosition::Gap { next } if current || content == StateMessageContent::Other(StateBody::Lost) => {
                 return Err(Refusal::Gap { next });
             }
             SequencePosition::Gap { .. } | SequencePosition::Next => {}
         }
-        if !current && said != StateMessageContent::Other(StateBody::Lost) {
+        if !current && content != StateMessageContent::Other(StateBody::Lost) {
             return Err(Refusal::Superseded);
         }
-        let mut effect = match said {
+        let mut effect = match content {
             StateMessageContent::Report(report) if report.provenance().origin == ReportOrigin::Retained => {
-                self.report(&report.filtered(|op| self.is_filled_by(op)), context)?
+                self.report(&report.filtered(|op| self.accepts_retained(op)), context)?
             }
             // A late reading changes no property. Apply it to a copy, so that an invalid report is refused rather than
             // dropped.
@@ -142,13 +142,13 @@ impl ExistingTwin {
         }
         let version = version.min(self.desired.section().version());
         let rejection = DesiredRejection { path, version, reason };
-        if !concerns(self.desired.section(), &rejection) {
+        if !rejection_applies(self.desired.section(), &rejection) {
             // The rejection is obsolete: the property has since been overwritten or removed.
             return Ok(CommandEffect::done(ChangedRows::NONE));
         }
         self.head.delivered = self.head.delivered.max(version);
         let DesiredRejection { path, version, reason } = rejection.clone();
-        keep(&mut self.head.rejections, rejection);
+        store_rejection(&mut self.head.rejections, rejection);
         Ok(CommandEffect::done(RowKind::Head).event(TwinEventKind::Rejected { path, version, reason }))
     }
 
@@ -174,10 +174,10 @@ impl ExistingTwin {
                 if let Some(mark) = self.marks.get_mut(&sender.gateway) {
                     (RowKind::Marks, mark.take_event(sender.outbox, boot, seq)?)
                 } else {
-                    if self.may_have_forgotten() && seq != Seq::new(1) {
+                    if self.may_have_lost_marks() && seq != Seq::new(1) {
                         return Err(Refusal::NotAttached);
                     }
-                    let mut mark = self.unknown_gateway(&sender);
+                    let mut mark = self.new_mark(&sender);
                     let taken = mark.take_event(sender.outbox, boot, seq)?;
                     self.marks.put(mark);
                     (RowKind::Marks, taken)

@@ -4,8 +4,8 @@ use super::{StepContext, StepResult, Twin, refused};
 use crate::command::{ChangeKind, SectionChange};
 use crate::fleet_change::without_skipped;
 use crate::fleet_change::{
-    FleetChangeAction, FleetChangeStep, FleetChangedProperty, FleetStepDone, PropertyAfterChange, before,
-    is_left_in_desired, is_left_in_tags, undoing,
+    FleetChangeAction, FleetChangeStep, FleetChangedProperty, FleetStepDone, PropertyAfterChange, is_left_in_desired,
+    is_left_in_tags, undo_patch, value_before,
 };
 use crate::op::Op;
 use crate::path::Path;
@@ -16,62 +16,64 @@ use crate::value::Value;
 impl Twin {
     /// Applies the step, and returns the record to commit with it. There is a record even if the twin did not change.
     pub(super) fn fleet_step(&mut self, step: FleetChangeStep, context: StepContext) -> StepResult {
-        match self.carried_out(step, context) {
+        match self.apply_fleet_step(step, context) {
             Ok((effect, done)) => StepResult { fleet_step: Some(Box::new(done)), ..self.step_of(Ok(effect), context) },
             Err(refusal) => refused(refusal),
         }
     }
 
-    fn carried_out(
+    fn apply_fleet_step(
         &mut self,
         FleetChangeStep { change, order, site, work }: FleetChangeStep,
         context: StepContext,
     ) -> Result<(super::CommandEffect, FleetStepDone), Refusal> {
-        let life = self.life_mut()?;
-        if life.head.site != site {
-            return Err(Refusal::OtherSite { site: life.head.site.clone() });
+        let existing = self.existing_mut()?;
+        if existing.head.site != site {
+            return Err(Refusal::OtherSite { site: existing.head.site.clone() });
         }
         let mut is_selected = true;
         let mut skipped = Vec::new();
         let (tags, desired) = match work {
             FleetChangeAction::MergeIfTagged { tags, desired } => {
-                is_selected = tags.into_iter().all(|(path, value)| life.head.tags.get(&path) == Some(value));
+                is_selected = tags.into_iter().all(|(path, value)| existing.head.tags.get(&path) == Some(value));
                 (None, desired)
             }
             FleetChangeAction::Merge { tags, desired } => (tags, desired),
             FleetChangeAction::Undo(touched) => {
-                let tags = &life.head.tags;
-                let desired = life.desired.section();
+                let tags = &existing.head.tags;
+                let desired = existing.desired.section();
                 let overwritten = touched.iter().filter(|property| {
                     property.before.is_some()
                         && !is_left_in_tags(tags, property, &property.path)
                         && !is_left_in_desired(desired, property, &property.path)
                 });
                 skipped.extend(overwritten.map(|property| property.path.clone()));
-                (undoing(tags, &touched, is_left_in_tags), undoing(desired, &touched, is_left_in_desired))
+                (undo_patch(tags, &touched, is_left_in_tags), undo_patch(desired, &touched, is_left_in_desired))
             }
         };
         let mut remaining = |kind, patch: Option<Value>| {
             let is_skipped = |path: &Path| {
-                !is_selected || order.is_some_and(|order| life.head.later_writes.supersedes(kind, path, order))
+                !is_selected || order.is_some_and(|order| existing.head.later_writes.supersedes(kind, path, order))
             };
             let patch = without_skipped(patch?, &Path::root(), &is_skipped, &mut skipped)?;
             Some(SectionChange { at: Path::root(), kind: ChangeKind::Merge(patch) })
         };
         let tags = remaining(SectionKind::Tags, tags);
         let desired = remaining(SectionKind::Desired, desired);
-        let tag_ops = tags.clone().map_or(Ok(Vec::new()), |tags| life.head.tags.ops_of(tags))?;
-        let desired_ops = desired.clone().map_or(Ok(Vec::new()), |desired| life.desired.section().ops_of(desired))?;
-        let tags_before: Vec<_> = tag_ops.iter().map(|op| before(&life.head.tags, op)).collect();
-        let desired_before: Vec<_> = desired_ops.iter().map(|op| before(life.desired.section(), op)).collect();
-        let effect = life.steer(tags, desired, context, Some(order.unwrap_or_default()))?;
+        let tag_ops = tags.clone().map_or(Ok(Vec::new()), |tags| existing.head.tags.ops_of(tags))?;
+        let desired_ops =
+            desired.clone().map_or(Ok(Vec::new()), |desired| existing.desired.section().ops_of(desired))?;
+        let tags_before: Vec<_> = tag_ops.iter().map(|op| value_before(&existing.head.tags, op)).collect();
+        let desired_before: Vec<_> =
+            desired_ops.iter().map(|op| value_before(existing.desired.section(), op)).collect();
+        let effect = existing.steer(tags, desired, context, Some(order.unwrap_or_default()))?;
         let tag = |(op, before): (&Op, crate::fleet_change::ValueBeforeChange)| {
             let place = Path::from_keys(op.path().keys().iter().take(before.keys).cloned());
-            let is_new = life.head.tags.get(&place) != before.value;
-            let left = PropertyAfterChange::Tag(life.head.tags.get(op.path()));
+            let is_new = existing.head.tags.get(&place) != before.value;
+            let left = PropertyAfterChange::Tag(existing.head.tags.get(op.path()));
             FleetChangedProperty { path: op.path().clone(), left, before: is_new.then_some(before) }
         };
-        let section = life.desired.section();
+        let section = existing.desired.section();
         let property = |(op, before): (&Op, crate::fleet_change::ValueBeforeChange)| {
             let place = Path::from_keys(op.path().keys().iter().take(before.keys).cloned());
             let is_new = section.get(&place) != before.value;
@@ -130,8 +132,8 @@ mod tests {
     }
 
     fn sections(twin: &Twin) -> (String, String) {
-        let life = twin.life.as_ref().unwrap();
-        (to_compact(&life.head.tags.to_value()), to_compact(&life.desired.section().to_value()))
+        let existing = twin.existing.as_ref().unwrap();
+        (to_compact(&existing.head.tags.to_value()), to_compact(&existing.desired.section().to_value()))
     }
 
     #[test]
@@ -235,11 +237,11 @@ mod tests {
         for round in 0..2000 {
             twin.step(patch(&format!(r#"{{"absent-{round}":null}}"#)), with_open_changes(1));
         }
-        let head_bytes = |twin: &Twin| crate::rows::encode(&twin.life.as_ref().unwrap().head).len();
+        let head_bytes = |twin: &Twin| crate::rows::encode(&twin.existing.as_ref().unwrap().head).len();
         assert!(head_bytes(&twin) < 2 * crate::limits::LATER_WRITES_BYTES_MAX);
         let ended = StepContext { open_changes: OpenChanges { oldest: None, latest: ChangeOrder::new(1) }, ..CONTEXT };
         twin.step(patch(r#"{"a":1}"#), ended);
-        assert_eq!(twin.life.as_ref().unwrap().head.later_writes, crate::later_writes::LaterWrites::default());
+        assert_eq!(twin.existing.as_ref().unwrap().head.later_writes, crate::later_writes::LaterWrites::default());
         assert!(twin.step(patch(r#"{"a":1}"#), ended).changed.is_empty());
     }
 }

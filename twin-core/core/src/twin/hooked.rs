@@ -211,8 +211,8 @@ impl<'a> HookedTurn<'a> {
         self.add(step)?;
         // A template's defaults must not overwrite the values of a device that a restore holds, so forget them as
         // writes.
-        if let Some(life) = self.twin.life.as_deref_mut().filter(|life| life.desired.is_held()) {
-            life.desired.hold_all(true);
+        if let Some(existing) = self.twin.existing.as_deref_mut().filter(|existing| existing.desired.is_held()) {
+            existing.desired.hold_all(true);
         }
         if let (Ok(CommandAnswer::Attached { desired_version, .. }), Some(desired)) =
             (&mut self.step.answer, self.twin.desired())
@@ -227,7 +227,7 @@ impl<'a> HookedTurn<'a> {
     /// # Errors
     /// The report breaks a document rule, or the twin does not exist. Nothing has changed then.
     pub fn report(&mut self, report: &PackedReport) -> Result<(), Refusal> {
-        let effect = self.twin.life_mut()?.report(report, self.context);
+        let effect = self.twin.existing_mut()?.report(report, self.context);
         self.add(self.twin.step_of(effect, self.context))
     }
 
@@ -241,7 +241,7 @@ impl<'a> HookedTurn<'a> {
 
     /// Replaces the device's availability by the cluster's own declaration. Returns whether that is a change.
     pub fn declare(&mut self, declared: DeviceAvailability) -> bool {
-        let effect = self.twin.life_mut().map(|life| life.declare_own(declared, self.context.now));
+        let effect = self.twin.existing_mut().map(|existing| existing.declare_own(declared, self.context.now));
         let step = self.twin.step_of(effect, self.context);
         !step.changed.is_empty() && self.add(step).is_ok()
     }
@@ -249,9 +249,9 @@ impl<'a> HookedTurn<'a> {
     /// Records an alarm under the gateway name `source`, and publishes it. Returns its number, or `None` if the twin
     /// does not exist.
     pub fn record_alarm(&mut self, source: GatewayName, alarm: Alarm) -> Option<AlarmNo> {
-        let life = self.twin.life.as_deref_mut()?;
-        let gateway = GatewayId { site: life.site().clone(), name: source };
-        let recorded = life.alarms.take(life.base(), gateway, self.context.now, alarm).clone();
+        let existing = self.twin.existing.as_deref_mut()?;
+        let gateway = GatewayId { site: existing.site().clone(), name: source };
+        let recorded = existing.alarms.take(existing.base(), gateway, self.context.now, alarm).clone();
         let number = recorded.number;
         self.add_event(RowKind::Alarms.into(), TwinEventKind::Alarm { alarm: Box::new(recorded) });
         Some(number)

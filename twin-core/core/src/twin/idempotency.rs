@@ -27,13 +27,13 @@ impl Twin {
     }
 
     pub(super) fn has_key(&self, once: &KeyedChange) -> Result<bool, Refusal> {
-        Ok(self.life()?.remembered(&self.id, &once.key, once.fingerprint)?.is_some())
+        Ok(self.existing()?.remembered(&self.id, &once.key, once.fingerprint)?.is_some())
     }
 
     /// Records a new key among those of changes. The head row must then be written.
     pub(super) fn record_key(&mut self, once: KeyedChange, time: OwnerTime) -> Result<(), Refusal> {
-        self.life()?.check_room_for_key(&self.id, false, time)?;
-        self.life_mut()?.remember(once.key, once.fingerprint, false, None, time);
+        self.existing()?.check_room_for_key(&self.id, false, time)?;
+        self.existing_mut()?.remember(once.key, once.fingerprint, false, None, time);
         Ok(())
     }
 
@@ -50,24 +50,24 @@ impl Twin {
             let message = "idempotency keys apply only to method calls and to updates of tags or desired".to_owned();
             return Err(Refusal::Invalid { message });
         }
-        if let Some(life) = self.life.as_deref() {
+        if let Some(existing) = self.existing.as_deref() {
             // Look up the key before checking the precondition, which the first attempt may itself have invalidated.
-            if let Some(record) = life.remembered(&self.id, &key, fingerprint)? {
+            if let Some(record) = existing.remembered(&self.id, &key, fingerprint)? {
                 if let Some(IdempotentCall { call, answer }) = record.call.clone() {
                     return Ok(CommandEffect::unchanged(CommandAnswer::CallKnown { call, answer }));
                 }
                 let document = if is_brief { None } else { Some(Box::new(self.document()?)) };
-                let outcome = record.outcome(life.head.incarnation);
+                let outcome = record.outcome(existing.head.incarnation);
                 let answer = IdempotentAnswer { replayed: true, outcome, document };
                 return Ok(CommandEffect::unchanged(CommandAnswer::Once(Box::new(answer))));
             }
             // Check the capacity before applying the change, since a refused command must change nothing.
-            life.check_room_for_key(&self.id, is_call, time)?;
+            existing.check_room_for_key(&self.id, is_call, time)?;
         }
         let effect = self.effect_of(change, context)?;
         if let CommandAnswer::CallOpened { call, .. } = effect.answer {
-            let life = self.life_mut()?;
-            life.remember(key, fingerprint, false, Some(IdempotentCall { call, answer: None }), time);
+            let existing = self.existing_mut()?;
+            existing.remember(key, fingerprint, false, Some(IdempotentCall { call, answer: None }), time);
             return Ok(CommandEffect { changed: effect.changed.with(RowKind::Head), ..effect });
         }
         let (document, created) = match effect.answer {
@@ -75,8 +75,8 @@ impl Twin {
             CommandAnswer::Steered { created, .. } => (None, created),
             _ => (None, false),
         };
-        let life = self.life_mut()?;
-        let outcome = life.remember(key, fingerprint, created, None, time);
+        let existing = self.existing_mut()?;
+        let outcome = existing.remember(key, fingerprint, created, None, time);
         let answer = CommandAnswer::Once(Box::new(IdempotentAnswer { replayed: false, outcome, document }));
         Ok(CommandEffect { answer, changed: effect.changed.with(RowKind::Head), ..effect })
     }
@@ -153,7 +153,7 @@ impl ExistingTwin {
 
     /// Records the outcome of a call with an idempotency key. Returns whether the records changed: not if the call had
     /// no key, or its outcome is unknown or already recorded.
-    pub(super) fn call_ended(&mut self, call: CallNo, end: MethodCallOutcome) -> bool {
+    pub(super) fn record_call_outcome(&mut self, call: CallNo, end: MethodCallOutcome) -> bool {
         let keys = &mut self.head.keys;
         let of_call = |record: &KeyRecord| record.call.as_ref().is_some_and(|known| known.call == call);
         match end {

@@ -26,7 +26,7 @@ impl Twin {
 
     /// The registration that [reserves](crate::reservation) this twin's id for its site; `None`: there is no twin.
     pub(crate) fn reservation(&self, credentials: DeviceCredentials) -> Option<CredentialRegistration> {
-        let head = &self.life.as_deref()?.head;
+        let head = &self.existing.as_deref()?.head;
         Some(CredentialRegistration {
             incarnation: head.incarnation,
             credentials,

@@ -17,7 +17,7 @@ use crate::view::{TwinView, ViewAudience, ViewFields, pack};
 impl Twin {
     /// The gateway that attached the device last, whether it still serves it or not.
     pub fn last_gateway(&self) -> Option<&GatewayId> {
-        self.life.as_deref()?.hot.mark.as_ref().map(|mark| &mark.gateway)
+        self.existing.as_deref()?.hot.mark.as_ref().map(|mark| &mark.gateway)
     }
 
     /// Is this the [twin of a box](GatewayId::box_twin), and was it last served by that box's gateway?
@@ -27,32 +27,32 @@ impl Twin {
 
     /// The whole document.
     pub fn document(&self) -> Result<TwinDocument, Refusal> {
-        let life = self.life()?;
-        let desired = life.desired.section();
+        let existing = self.existing()?;
+        let desired = existing.desired.section();
         let progress = self.progress()?;
         let reported = &progress.reported;
         Ok(TwinDocument {
             id: self.id.clone(),
-            site: life.head.site.clone(),
-            incarnation: life.head.incarnation,
-            version: life.version(),
-            steering_etag: life.steering_etag(),
-            tags: life.head.tags.to_value(),
-            tags_version: life.head.tags.version(),
+            site: existing.head.site.clone(),
+            incarnation: existing.head.incarnation,
+            version: existing.version(),
+            steering_etag: existing.steering_etag(),
+            tags: existing.head.tags.to_value(),
+            tags_version: existing.head.tags.version(),
             desired: desired.to_json(),
             desired_version: desired.version(),
-            delivered: life.head.delivered,
-            acked: life.head.acked,
+            delivered: existing.head.delivered,
+            acked: existing.head.acked,
             reported: reported.to_json(),
             reported_version: reported.version(),
             convergence: progress.to_json(),
-            gateway: life.gateway().cloned(),
-            attachment: life.hot.attachment,
+            gateway: existing.gateway().cloned(),
+            attachment: existing.hot.attachment,
             reported_at: reported.updated(),
-            last_activity: life.heard_at(),
-            availability: life.head.availability.clone(),
-            model_id: life.head.model_id.clone(),
-            status_reason: life.head.status_reason.clone(),
+            last_activity: existing.heard_at(),
+            availability: existing.head.availability.clone(),
+            model_id: existing.head.model_id.clone(),
+            status_reason: existing.head.status_reason.clone(),
         })
     }
 
@@ -62,56 +62,56 @@ impl Twin {
 
     /// The whole document, packed for its audience.
     pub fn view(&self, audience: &ViewAudience) -> Result<TwinView, Refusal> {
-        let life = self.life()?;
+        let existing = self.existing()?;
         let office = match audience {
             // A gateway does not learn whether twins of other sites exist.
-            ViewAudience::Site(site) if *site != life.head.site => {
+            ViewAudience::Site(site) if *site != existing.head.site => {
                 return Err(Refusal::NotFound { twin: self.id.to_string() });
             }
             ViewAudience::Site(_) => None,
-            ViewAudience::BackOffice => Some((&life.head, life.gateway())),
+            ViewAudience::BackOffice => Some((&existing.head, existing.gateway())),
         };
         Ok(pack(&ViewFields {
-            incarnation: life.head.incarnation,
-            attachment: life.hot.attachment,
-            tags_version: life.head.tags.version(),
-            delivered: life.head.delivered,
-            acked: life.head.acked,
-            rejections: &life.head.rejections,
-            desired: life.desired.section(),
-            reported: &life.hot.reported,
+            incarnation: existing.head.incarnation,
+            attachment: existing.hot.attachment,
+            tags_version: existing.head.tags.version(),
+            delivered: existing.head.delivered,
+            acked: existing.head.acked,
+            rejections: &existing.head.rejections,
+            desired: existing.desired.section(),
+            reported: &existing.hot.reported,
             office,
         }))
     }
 
     pub(super) fn view_answer(&self, audience: &ViewAudience) -> Result<CommandAnswer, Refusal> {
-        let last_activity = self.life()?.heard_at();
+        let last_activity = self.existing()?.heard_at();
         Ok(CommandAnswer::View { view: self.view(audience)?, last_activity })
     }
 
     /// The latest alarms; `None`: there is no such twin.
     pub fn alarms(&self) -> Option<&Alarms> {
-        Some(&self.life.as_deref()?.alarms)
+        Some(&self.existing.as_deref()?.alarms)
     }
 
     /// The tags; `None`: there is no such twin.
     pub fn tags(&self) -> Option<&Tags> {
-        Some(&self.life.as_deref()?.head.tags)
+        Some(&self.existing.as_deref()?.head.tags)
     }
 
     /// The desired properties; `None`: there is no such twin.
     pub fn desired(&self) -> Option<&Section<Versioned>> {
-        Some(self.life.as_deref()?.desired.section())
+        Some(self.existing.as_deref()?.desired.section())
     }
 
     /// A copy of the reported properties; `None`: there is no such twin.
     pub fn reported(&self) -> Option<Reported> {
-        Some(self.life.as_deref()?.hot.reported.to_section())
+        Some(self.existing.as_deref()?.hot.reported.to_section())
     }
 
     /// The incarnation; `None`: there is no such twin.
     pub fn incarnation(&self) -> Option<Incarnation> {
-        Some(self.life.as_deref()?.head.incarnation)
+        Some(self.existing.as_deref()?.head.incarnation)
     }
 
     /// The value at a path of a section, without copying it; `None`: there is none.
@@ -125,29 +125,29 @@ impl Twin {
                 SectionTreeNode::Object(_) => Scalar::Other,
             })
         }
-        let life = self.life.as_deref()?;
+        let existing = self.existing.as_deref()?;
         match kind {
-            SectionKind::Tags => of_tree(&life.head.tags, at),
-            SectionKind::Desired => of_tree(life.desired.section(), at),
-            SectionKind::Reported => reported_scalar(&life.hot.reported, at),
+            SectionKind::Tags => of_tree(&existing.head.tags, at),
+            SectionKind::Desired => of_tree(existing.desired.section(), at),
+            SectionKind::Reported => reported_scalar(&existing.hot.reported, at),
         }
     }
 
     /// The inputs from which the convergence of `desired` is derived.
     pub fn progress(&self) -> Result<ConvergenceInputs<'_>, Refusal> {
-        let life = self.life()?;
+        let existing = self.existing()?;
         Ok(ConvergenceInputs {
-            desired: life.desired.section(),
-            reported: life.hot.reported.to_section(),
-            delivered: life.head.delivered,
-            acked: life.head.acked,
-            rejections: &life.head.rejections,
+            desired: existing.desired.section(),
+            reported: existing.hot.reported.to_section(),
+            delivered: existing.head.delivered,
+            acked: existing.head.acked,
+            rejections: &existing.head.rejections,
         })
     }
 
     /// The open method calls. Right after a load they are stale: they were sent before a crash or a move and no caller
     /// waits for them, so they are closed and not resent.
     pub fn stale_calls(&self) -> &[UnansweredCall] {
-        self.life.as_deref().map_or(&[], |life| &life.head.open_calls)
+        self.existing.as_deref().map_or(&[], |existing| &existing.head.open_calls)
     }
 }

@@ -36,20 +36,20 @@ impl Twin {
         context: StepContext,
     ) -> Result<(CommandEffect, u64), Refusal> {
         if self.exists() || !may_create {
-            let life = self.life_mut()?;
-            if site != life.head.site {
-                return Err(Refusal::OtherSite { site: life.head.site.clone() });
+            let existing = self.existing_mut()?;
+            if site != existing.head.site {
+                return Err(Refusal::OtherSite { site: existing.head.site.clone() });
             }
-            return life.change_both(changes, context);
+            return existing.change_both(changes, context);
         }
         if let Some(expected) = changes.state_version {
             let message = format!("the update expects version {expected}, but there is no twin {}", self.id);
             return Err(Refusal::PreconditionFailed { message });
         }
-        let mut life = ExistingTwin::begin(site, context.floor, context.now);
-        let (mut effect, before) = life.change_both(changes, context)?;
-        self.life = Some(Box::new(life));
-        effect.changed = ChangedRows::BORN;
+        let mut existing = ExistingTwin::begin(site, context.floor, context.now);
+        let (mut effect, before) = existing.change_both(changes, context)?;
+        self.existing = Some(Box::new(existing));
+        effect.changed = ChangedRows::CREATED;
         effect.events.insert(0, TwinEventKind::Created);
         Ok((effect, before))
     }

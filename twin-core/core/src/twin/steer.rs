@@ -3,7 +3,7 @@
 use super::incarnation::ExistingTwin;
 use super::{CommandEffect, StepContext, StepResult, Twin, refused};
 use crate::command::{ChangeKind, CommandAnswer, Precondition, SectionChange};
-use crate::convergence::concerns;
+use crate::convergence::rejection_applies;
 use crate::credentials::{CredentialRegistration, DeviceCredentials};
 use crate::delta::Desired;
 use crate::event::TwinEventKind;
@@ -24,15 +24,15 @@ use crate::will::StoredWillUpdate;
 impl Twin {
     pub(super) fn check_precondition(&self, precondition: &Precondition) -> Result<(), Refusal> {
         let failed = |message: String| Err(Refusal::PreconditionFailed { message });
-        match (precondition, self.life.as_deref()) {
+        match (precondition, self.existing.as_deref()) {
             (Precondition::None, _) | (Precondition::Exists, Some(_)) | (Precondition::Absent, None) => Ok(()),
             (Precondition::Exists, None) => failed(format!("If-Match: *, but there is no twin {}", self.id)),
             (Precondition::Absent, Some(_)) => failed(format!("If-None-Match: *, but twin {} already exists", self.id)),
             (Precondition::AnyOf(etags), None) => {
                 failed(format!("If-Match: {}, but there is no twin {}", shown(etags), self.id))
             }
-            (Precondition::AnyOf(etags), Some(life)) => {
-                let current = life.steering_etag();
+            (Precondition::AnyOf(etags), Some(existing)) => {
+                let current = existing.steering_etag();
                 if etags.contains(&current) {
                     return Ok(());
                 }
@@ -60,17 +60,17 @@ impl Twin {
     ) -> Result<(CommandEffect, bool), Refusal> {
         self.check_precondition(precondition)?;
         let whole = |value| SectionChange { at: Path::root(), kind: ChangeKind::Replace(value) };
-        if let Some(life) = self.life.as_deref_mut() {
-            if site.is_some_and(|site| site != life.head.site) {
-                return Err(Refusal::OtherSite { site: life.head.site.clone() });
+        if let Some(existing) = self.existing.as_deref_mut() {
+            if site.is_some_and(|site| site != existing.head.site) {
+                return Err(Refusal::OtherSite { site: existing.head.site.clone() });
             }
-            return Ok((life.steer(tags.map(whole), desired.map(whole), context, None)?, false));
+            return Ok((existing.steer(tags.map(whole), desired.map(whole), context, None)?, false));
         }
         let site = site.unwrap_or_else(SiteId::default_site);
         let or_empty = |section: Option<Value>| section.unwrap_or_else(Value::empty_object);
-        let life = ExistingTwin::with_sections(site, context, or_empty(tags), or_empty(desired))?;
-        let effect = CommandEffect { history: life.first_entry(), ..CommandEffect::done(ChangedRows::BORN) };
-        self.life = Some(Box::new(life));
+        let existing = ExistingTwin::with_sections(site, context, or_empty(tags), or_empty(desired))?;
+        let effect = CommandEffect { history: existing.first_entry(), ..CommandEffect::done(ChangedRows::CREATED) };
+        self.existing = Some(Box::new(existing));
         Ok((effect.event(TwinEventKind::Created), true))
     }
 
@@ -78,12 +78,13 @@ impl Twin {
         if let Err(refusal) = self.check_precondition(precondition) {
             return refused(refusal);
         }
-        let Some(life) = &self.life else {
+        let Some(existing) = &self.existing else {
             return refused(Refusal::NotFound { twin: self.id.to_string() });
         };
-        let floor = Floor::new(life.highest().max(context.floor.get()));
-        let events = self.dress(vec![TwinEventKind::Deleted { gateway: life.gateway().cloned() }], context.now);
-        self.life = None;
+        let floor = Floor::new(existing.highest().max(context.floor.get()));
+        let events =
+            self.build_events(vec![TwinEventKind::Deleted { gateway: existing.gateway().cloned() }], context.now);
+        self.existing = None;
         let changed = ChangedRows::ALL;
         StepResult {
             answer: Ok(CommandAnswer::Done),
@@ -98,7 +99,7 @@ impl Twin {
     }
 
     pub(super) fn deregister(&mut self, precondition: &Precondition, context: StepContext) -> StepResult {
-        let incarnation = self.life.as_ref().map(|life| life.head.incarnation);
+        let incarnation = self.existing.as_ref().map(|existing| existing.head.incarnation);
         let step = self.delete(precondition, context);
         let registered = incarnation.filter(|_| step.answer.is_ok()).map(|incarnation| {
             Box::new(CredentialRegistration {
@@ -121,21 +122,21 @@ fn shown(etags: &[String]) -> String {
 impl ExistingTwin {
     /// Creates a new incarnation with these initial sections.
     fn with_sections(site: SiteId, context: StepContext, tags: Value, desired: Value) -> Result<Self, Refusal> {
-        let mut life = Self::begin(site, context.floor, context.now);
+        let mut existing = Self::begin(site, context.floor, context.now);
         let write = WriteOrder { open: context.open_changes, change: None };
         if write.open.oldest.is_some() {
             for (kind, value) in [(SectionKind::Tags, &tags), (SectionKind::Desired, &desired)] {
                 let paths = write.paths(&[Op::Replace { path: Path::root(), value: value.clone() }]);
-                life.head.later_writes.record(kind, paths, write);
+                existing.head.later_writes.record(kind, paths, write);
             }
         }
         if let Some(filled) = first_version(tags, context)? {
-            life.head.tags = filled.into();
+            existing.head.tags = filled.into();
         }
         if let Some(filled) = first_version(desired, context)? {
-            life.desired = Desired::with_first(filled).into();
+            existing.desired = Desired::with_first(filled).into();
         }
-        Ok(life)
+        Ok(existing)
     }
 
     /// The history entry for a new incarnation's initial sections; `None` if both are empty.
@@ -211,7 +212,7 @@ impl ExistingTwin {
                 desired_paths.extend(write.paths(&ops));
                 let section = self.desired.section();
                 let rejections = self.head.rejections.len();
-                self.head.rejections.retain(|rejection| concerns(section, rejection));
+                self.head.rejections.retain(|rejection| rejection_applies(section, rejection));
                 if self.head.rejections.len() != rejections {
                     effect.changed.insert(RowKind::Head);
                 }

@@ -41,7 +41,7 @@ impl Twin {
         if home.incarnation != head.incarnation || head.incarnation.get() == 0 {
             return Err(RowError::Torn { home: home.incarnation, head: head.incarnation });
         }
-        let life = ExistingTwin {
+        let existing = ExistingTwin {
             hot: HotRow::decode_with(row(RowKind::Hot)?, is_checked)?,
             head,
             desired: match &row(RowKind::Desired)?[..] {
@@ -58,7 +58,7 @@ impl Twin {
             },
             row_sizes: RowSizes(RowKind::ALL.map(|kind| size(rows.get(kind)))),
         };
-        Ok(Self { id, life: Some(Box::new(life)), hook_row: None })
+        Ok(Self { id, existing: Some(Box::new(existing)), hook_row: None })
     }
 
     /// Attaches the stored row of the owner's hook, for [`HookedTurn::take_automation_row`](super::HookedTurn::take_automation_row).
@@ -74,9 +74,9 @@ impl Twin {
     /// Encodes the after-images of the given rows; `None` deletes the row.
     pub fn encode(&mut self, changed: ChangedRows) -> RowImages {
         let mut row = |kind| {
-            let life = self.life.as_deref_mut()?;
-            let row = life.row(kind);
-            life.row_sizes.0[kind as usize] = size(row.as_ref());
+            let existing = self.existing.as_deref_mut()?;
+            let row = existing.row(kind);
+            existing.row_sizes.0[kind as usize] = size(row.as_ref());
             row
         };
         changed.iter().map(|kind| (kind, row(kind))).collect()
@@ -85,10 +85,10 @@ impl Twin {
     /// Frees the trees of `tags` and `desired` until a command needs them. Returns an estimate of the twin's memory, in bytes.
     pub(crate) fn pack(&mut self) -> usize {
         let own_bytes = self.id.as_str().len() + self.hook_row.as_ref().map_or(0, |row| row.len());
-        let Some(life) = self.life.as_deref_mut() else { return own_bytes };
-        let tags = life.head.tags.pack();
-        let desired = life.desired.pack();
-        let row = |kind: RowKind| life.row_sizes.0[kind as usize] as usize;
+        let Some(existing) = self.existing.as_deref_mut() else { return own_bytes };
+        let tags = existing.head.tags.pack();
+        let desired = existing.desired.pack();
+        let row = |kind: RowKind| existing.row_sizes.0[kind as usize] as usize;
         let decoded = row(RowKind::Head).saturating_sub(tags) + row(RowKind::Marks) + row(RowKind::Alarms);
         let rows = row(RowKind::Hot) + tags + desired + decoded * DECODED_BYTES_PER_ROW_BYTE;
         own_bytes + size_of::<ExistingTwin>() + TWIN_OVERHEAD_BYTES + rows

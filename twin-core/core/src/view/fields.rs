@@ -190,7 +190,7 @@ impl<'a> StoredTwin<'a> {
         let delivered = Version::new(rest.unsigned()?);
         let acked = Version::new(rest.unsigned()?);
         let rejections = if fields < 8 {
-            NONE
+            EMPTY_ARRAY
         } else {
             for _ in ["last call", "open calls"] {
                 rest.raw()?;
@@ -237,7 +237,7 @@ impl<'a> StoredTwin<'a> {
         let tags = rest.raw()?;
         let delivered = rest.raw()?;
         let acked = rest.raw()?;
-        let mut later = [NONE; 5];
+        let mut later = [EMPTY_ARRAY; 5];
         for field in later.iter_mut().take(fields.saturating_sub(5)) {
             *field = rest.raw()?;
         }
@@ -253,7 +253,7 @@ impl<'a> StoredTwin<'a> {
         let mut site = row(self.head, RowKind::Head, 5)?.0;
         let number = |number: u64| rmp_serde::to_vec(&number).unwrap_or_default();
         let tags_version = number(self.version(SectionKind::Tags)?.get());
-        let mut out = Vec::with_capacity(ROOM_BYTES + desired.len() + reported.len() + tags.len());
+        let mut out = Vec::with_capacity(VIEW_OVERHEAD_BYTES + desired.len() + reported.len() + tags.len());
         out.push(0x99);
         for field in [&number(incarnation.get())[..], attachment, &tags_version, delivered, acked, rejections] {
             out.extend_from_slice(field);
@@ -338,7 +338,7 @@ pub(crate) fn reported_scalar<'a>(reported: &'a PackedReported, at: &Path) -> Op
 }
 
 /// Approximate size of a view without its sections, in bytes.
-const ROOM_BYTES: usize = 192;
+const VIEW_OVERHEAD_BYTES: usize = 192;
 
 /// Appends a section as MessagePack binary data with a length prefix.
 fn put_section(out: &mut Vec<u8>, section: &[u8]) {
@@ -348,7 +348,7 @@ fn put_section(out: &mut Vec<u8>, section: &[u8]) {
 }
 
 /// An empty MessagePack array.
-const NONE: &[u8] = &[0x90];
+const EMPTY_ARRAY: &[u8] = &[0x90];
 
 /// Opens a row that must have at least `fields` fields. Returns a reader at the first field, and the number of fields.
 fn row(bytes: Option<&[u8]>, kind: RowKind, fields: usize) -> Result<(MsgpackReader<'_>, usize), ViewError> {

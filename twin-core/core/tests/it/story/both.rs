@@ -37,7 +37,7 @@ fn change_both_creates_a_twin_with_the_change_in_one_step() {
     let step = twin.step(making(given()));
     let Ok(CommandAnswer::BothChanged { view, before: 0 }) = step.answer else { panic!("{step:?}") };
     assert_eq!((view.desired(), view.reported()), (Ok(json(r#"{"a": 1}"#)), Ok(json(r#"{"a": 0}"#))));
-    assert_eq!((step.changed, &step.events[0].kind), (ChangedRows::BORN, &TwinEventKind::Created));
+    assert_eq!((step.changed, &step.events[0].kind), (ChangedRows::CREATED, &TwinEventKind::Created));
     // If the twin already exists, the same command only updates it.
     assert_eq!(twin.step(making(change(Some(r#"{"b": 2}"#), None, None))).changed, RowKind::Desired.into());
 }
