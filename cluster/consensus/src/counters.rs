@@ -2,7 +2,7 @@
 
 use std::sync::atomic::AtomicU64;
 
-/// Plain counters, which the committer raises.
+/// Counters that the committer updates.
 #[derive(Debug, Default)]
 pub struct CommitCounters {
     /// Entries proposed.
@@ -11,7 +11,7 @@ pub struct CommitCounters {
     pub entry_changes: AtomicU64,
     /// Bytes in the proposed entries.
     pub entry_bytes: AtomicU64,
-    /// Entries proposed and not yet applied (level).
+    /// Entries proposed and not yet applied (a gauge).
     pub entries_in_flight: AtomicU64,
     /// Number of times that a chain broke.
     pub poisonings: AtomicU64,

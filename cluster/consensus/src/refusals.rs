@@ -1,11 +1,11 @@
-//! Answers to callers whose change or read a group does not take.
+//! The refusals for writes and reads that a group cannot serve.
 
 use twin_core::refusal::Refusal;
 use twin_storage::Backpressure;
 
 use crate::limits::{RETRY_DISK_FULL_MS, RETRY_UNAVAILABLE_MS};
 
-/// The refusal of whatever waited when its owner changed, or came while there was none.
+/// The refusal for a request that was pending during a leader change, or arrived while there was no leader.
 pub fn owner_changed() -> Refusal {
     Refusal::Unavailable {
         message: "no leader is ready to serve the request".into(),
@@ -13,8 +13,8 @@ pub fn owner_changed() -> Refusal {
     }
 }
 
-/// The answer to callers that wait for the log while it waits for room. Not a refusal for good, and not `Busy`, which says that nothing was
-/// done: the change may yet be committed, once there is room.
+/// The response to callers whose write is blocked by a full disk. Not a permanent refusal, and not `Busy`, which
+/// promises that nothing was done: the change may still be committed once space is freed.
 pub fn disk_full() -> Refusal {
     Refusal::Unavailable {
         message:
@@ -24,7 +24,7 @@ pub fn disk_full() -> Refusal {
     }
 }
 
-/// The answer to a change of rows for which the storage has no room.
+/// The refusal for a write that exceeds one of the storage budgets.
 pub fn out_of(pressure: &Backpressure) -> Refusal {
     let what = match pressure {
         Backpressure::Dirty { .. } => "too many writes are waiting for a checkpoint to disk",

@@ -1,11 +1,12 @@
-//! A backup as `twinctl` and `twind restore` read it.
+//! Fuzzes the backup reader of `twinctl` and `twind restore`.
 
 use ring::digest::{SHA256, digest};
 use twin_backup::{BackupFrame, BackupManifest, BackupReadError, BackupReader, BackupWriter};
 use twin_storage::read_rows;
 
-/// Any file; and one that goes on with these frames behind its first bytes and has the right end, which a fuzzer cannot make. What is read
-/// to its end is read again as the same when it is written anew, and is refused when its last byte is missing.
+/// Reads the input as a backup file, and then as frames between a valid header and end mark, which a fuzzer could not
+/// produce. A backup that parses must survive a round trip through the writer, and must be refused without its last
+/// byte.
 pub(super) fn backup(bytes: &[u8]) {
     let _any = read(bytes);
     let whole = ended(bytes);
@@ -41,7 +42,7 @@ fn read(bytes: &[u8]) -> Result<(BackupManifest, Vec<BackupFrame>), BackupReadEr
     Ok((manifest, frames))
 }
 
-/// The beginning of a backup, these frames, and the end mark that belongs behind them.
+/// Wraps the frames in a backup's header and the matching end mark.
 fn ended(frames: &[u8]) -> Vec<u8> {
     let mut whole = b"TWINBKUP\0\0\0\x01".to_vec();
     whole.extend_from_slice(frames);

@@ -1,5 +1,5 @@
-//! Fuzz targets, also run by `cargo test` over the corpus: opening loads or refuses any file without a panic, and finds the same content a
-//! second time.
+//! Fuzz targets, also run by `cargo test` over the corpus. Opening must load or refuse any file without a panic, and
+//! find the same content when repeated.
 
 mod backup;
 mod summed_file;
@@ -12,7 +12,7 @@ use twin_storage::redb::StorageBackend;
 use twin_storage::redb::backends::InMemoryBackend;
 use twin_storage::{DataFileKind, Disk, OpenError, read_rows, recovered_entries};
 
-/// Takes any bytes.
+/// A fuzz target, which must accept any input.
 pub type Body = fn(&[u8]);
 
 /// All targets, by the names of their corpora.
@@ -25,14 +25,14 @@ pub const TARGETS: [(&str, Body); 6] = [
     ("backup_rows", backup_rows),
 ];
 
-/// Bytes of a slot of the journals here: small, so that a few fit into what a fuzzer makes.
+/// Slot size of the fuzzed journals. Small, so that several slots fit into one fuzz input.
 pub const SLOT_BYTES: u64 = 2048;
-/// Bytes of a copy of the header.
+/// Size of one copy of the journal's header.
 pub const COPY_BYTES: usize = 4096;
 /// File offset of the first slot.
 pub const SLOTS_AT: usize = 2 * COPY_BYTES;
 
-/// A file in memory, and a disk on which there is nothing else. Clones are the same.
+/// An in-memory file that is also a disk with only this file. Clones share the content.
 #[derive(Clone, Debug)]
 struct MemoryFile(Arc<InMemoryBackend>);
 
@@ -90,7 +90,8 @@ fn recover(content: &[u8]) {
     }
 }
 
-/// A header that says that there are such slots, and that any frame may be of an opening before it.
+/// A valid journal header for slots of `SLOT_BYTES`. Its opening number is high, so that frames of many earlier
+/// openings are accepted.
 fn header() -> Vec<u8> {
     let mut said = vec![0x83];
     for (name, number) in [("opening", 1_000_000_u64), ("slot_bytes", SLOT_BYTES), ("slots", 0)] {
@@ -108,12 +109,12 @@ fn header() -> Vec<u8> {
     copy
 }
 
-/// Slots: behind a header that is whole.
+/// Recovers a journal with a valid header and the input as its slots.
 fn journal(bytes: &[u8]) {
     recover(&[&header()[..], bytes].concat());
 }
 
-/// Slots whose frames have sums that are right, whatever is in them: what a checksum keeps from the rest.
+/// Like `journal`, but fixes the frames' checksums, to reach the code that the checksums guard.
 fn journal_summed(bytes: &[u8]) {
     let mut content = [&header()[..], bytes].concat();
     for at in (SLOTS_AT..content.len()).step_by(512) {
@@ -122,7 +123,8 @@ fn journal_summed(bytes: &[u8]) {
     recover(&content);
 }
 
-/// Sums a frame as `storage/storage/src/log/journal/frame.rs` lays it out, if there is one.
+/// Fixes the checksums of the frame at the start of the slice, if there is one. The layout is that of
+/// `storage/storage/src/log/journal/frame.rs`.
 fn sum(frame: &mut [u8]) {
     let number = |frame: &[u8], at: usize| u32::from_be_bytes(std::array::from_fn(|byte| frame[at + byte])) as usize;
     if frame.len() < 48 || !frame.starts_with(b"TMjf") {
@@ -149,7 +151,8 @@ fn sum(frame: &mut [u8]) {
     frame[4..8].copy_from_slice(&check.to_be_bytes());
 }
 
-/// The two copies of a header, half of the bytes each, before nothing; and what they say, under a sum that is right.
+/// Recovers a journal without slots whose two header copies are the halves of the input: first unchanged, then with
+/// valid checksums.
 fn journal_header(bytes: &[u8]) {
     let (one, two) = bytes.split_at(bytes.len() / 2);
     let mut content = vec![0; SLOTS_AT];
@@ -168,7 +171,7 @@ fn journal_header(bytes: &[u8]) {
     recover(&content);
 }
 
-/// Rows as they lie in a backup.
+/// Parses the input as the rows of a backup.
 fn backup_rows(bytes: &[u8]) {
     if let Ok(rows) = read_rows(bytes.to_vec().into()) {
         assert!(rows.len() <= bytes.len() / 8, "each has a head and a key");

@@ -1,4 +1,4 @@
-//! A file with sums of its pages, laid out as in `storage/summed-file/src/place.rs`.
+//! Fuzzes the file with page checksums, laid out as in `storage/summed-file/src/place.rs`.
 
 use std::ops::Range;
 
@@ -8,18 +8,19 @@ use twin_summed_file::{ChecksumMismatch, ChecksummedFile};
 use super::MemoryFile;
 
 const PAGE_BYTES: usize = 4096;
-/// Of the header's sum. The header is behind it.
+/// Offset of the header's checksum, which the header follows.
 const HEADER_AT: usize = 512;
 /// The bytes that the header's checksum covers.
 const HEADER: Range<usize> = HEADER_AT + 4..HEADER_AT + 64;
-/// Bytes of the input that make a part of a file. The rest of a page is zero.
+/// Bytes of input per part of the file (magic, header or page). The rest of a page is zero.
 const PART_BYTES: usize = 64;
-/// Pages that are made of an input: far fewer than a block has sums.
+/// Most parts taken from one input: far fewer pages than one checksum block covers.
 const PAGES_MAX: usize = 100;
 const MAGIC: &[u8; 16] = b"redb+sums v1\r\n\x1a\n";
 
-/// The beginning, the header, a block of sums and pages, a part of the input each: what has its sum is read as it lies, all else is refused.
-/// Then all of them are given their sums, and can be read and written; and a bit that flips is found.
+/// Builds a file from the input: magic, header, a block of checksums, and pages. Data with a valid checksum must be
+/// read unchanged, and all else refused. Then fixes all checksums, and checks that pages can be read and written, and
+/// that a flipped bit is detected.
 pub(super) fn summed_file(bytes: &[u8]) {
     let mut content = laid(bytes);
     if let Ok(file) = ChecksummedFile::new(Box::new(MemoryFile::of(&content))) {
@@ -51,7 +52,7 @@ pub(super) fn summed_file(bytes: &[u8]) {
     assert!(!is_read(&open(), &content, changed), "a bit of page {changed} flipped");
 }
 
-/// The file that an input makes.
+/// Lays the input out as a file.
 fn laid(bytes: &[u8]) -> Vec<u8> {
     let mut parts = bytes.chunks(PART_BYTES).take(PAGES_MAX);
     let mut content = vec![0; PAGE_BYTES];
@@ -80,11 +81,11 @@ fn sum_page(content: &mut [u8], page: usize) {
     sum(content, PAGE_BYTES + (page - 2) * 4, page * PAGE_BYTES..(page + 1) * PAGE_BYTES);
 }
 
-/// Reads a page, or the header in the first one, and says whether that was allowed.
+/// Reads a page (for page 0, the header), and returns whether it passed its checksum.
 fn is_read(file: &ChecksummedFile, content: &[u8], page: usize) -> bool {
     let (at, lies) = match page {
         0 => (0, HEADER),
-        // Nobody reads sums.
+        // Page 1 holds the checksums, and is invisible to redb.
         1 => return false,
         _ => (seen_at(page), page * PAGE_BYTES..(page + 1) * PAGE_BYTES),
     };

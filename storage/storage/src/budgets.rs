@@ -1,4 +1,4 @@
-//! Counts the data that the storage has yet to write to disk, for admission.
+//! Admission control: counts dirty rows and log against their budgets, and checks free disk space.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,10 +9,10 @@ use crate::failure::DataFileKind;
 use crate::limits::{ALARM_HEADROOM_PART, BUDGET_RETRY_AFTER, DISK_RETRY_AFTER, LOG_BYTES_FLOOR, LOG_DISK_PART};
 use crate::space::DiskSpace;
 
-/// Why nothing may be proposed now.
+/// The reason why writes are not admitted at the moment.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Backpressure {
-    /// Applied rows wait for a checkpoint.
+    /// Too many applied rows are waiting for a checkpoint.
     #[error(
         "{used_bytes} bytes of writes are waiting for a checkpoint to disk, and the limit is {max_bytes}: try again \
          after the next checkpoint"
@@ -23,7 +23,7 @@ pub enum Backpressure {
         /// The budget.
         max_bytes: u64,
     },
-    /// The log waits to be purged.
+    /// The log has reached its budget, and must be purged first.
     #[error("the Raft log has {used_bytes} bytes, and the limit is {max_bytes}: try again after it is next purged")]
     Log {
         /// Bytes of log kept.
@@ -47,7 +47,7 @@ pub enum Backpressure {
 }
 
 impl Backpressure {
-    /// When asking again makes sense.
+    /// The delay after which a retry may succeed.
     pub fn retry_after(&self) -> Duration {
         match self {
             Self::Dirty { .. } | Self::Log { .. } => BUDGET_RETRY_AFTER,
@@ -56,21 +56,22 @@ impl Backpressure {
     }
 }
 
-/// Counts of the whole node against their bounds. Ask before proposing, for what is under way as well: what is proposed is never refused
-/// for want of room.
+/// The node's memory and log usage, with their budgets. Check admission before proposing, and include the bytes already
+/// in flight: a proposed entry is never refused for lack of space.
 #[derive(Debug)]
 pub struct StorageBudgets {
     dirty_bytes: AtomicU64,
     packed_bytes: AtomicU64,
     log_bytes: AtomicU64,
-    /// Log appended since the start, and how much of it the last checkpoint covers.
+    /// Bytes appended to the log since startup. `checkpointed_bytes` is the part of them that the last checkpoint
+    /// covers.
     appended_bytes: AtomicU64,
     checkpointed_bytes: AtomicU64,
     dirty_bytes_max: u64,
     log_bytes_max: u64,
-    /// Extra bytes of log that groups keep for replicas that were sent a copy.
+    /// Extra log budget that groups hold for replicas that are catching up from a snapshot.
     log_behind_copies_max: AtomicU64,
-    /// Groups that share the budget for the log.
+    /// Number of groups that share the log's budget.
     logs: AtomicU64,
     space: Arc<DiskSpace>,
 }
@@ -116,30 +117,30 @@ impl StorageBudgets {
         self.log_bytes_max.saturating_add(self.log_behind_copies_max.load(Ordering::Relaxed))
     }
 
-    /// Room on the disk, looked at now; `None` if that cannot be known.
+    /// Queries the free disk space; `None` if it is unknown.
     pub fn disk_free_bytes(&self) -> Option<u64> {
         self.space.look();
         self.space.free_bytes()
     }
 
-    /// Whether nothing is admitted for want of room on the disk.
+    /// Whether writes are refused for lack of disk space.
     pub fn disk_is_full(&self) -> bool {
         self.space.is_short()
     }
 
-    /// Why nothing is admitted for want of room on the disk, if it is so, looked at now.
+    /// Queries the free disk space, and returns the backpressure if it is too low.
     pub fn disk_pressure(&self) -> Option<Backpressure> {
         self.space.look();
         self.space.pressure()
     }
 
-    /// Whether the log waits for room on the disk: proposals that are under way take until there is some, and no deadline should run
-    /// meanwhile.
+    /// Whether a log write is blocked by a full disk. Proposals in flight then wait until there is space, and should
+    /// not time out.
     pub fn log_waits_for_room(&self) -> bool {
         self.space.file_waits(DataFileKind::Journal)
     }
 
-    /// How full the fuller of the two budgets is, in thousandths; 1000 where there is no room on the disk.
+    /// The usage of the fuller budget (dirty rows or log), in thousandths; 1000 if the disk is full.
     pub fn fill_permille(&self) -> u64 {
         if self.space.is_short() {
             return 1000;
@@ -148,12 +149,12 @@ impl StorageBudgets {
         fill(self.dirty_bytes(), self.dirty_bytes_max).max(fill(self.log_bytes(), self.log_bytes_max()))
     }
 
-    /// The pressure that would refuse `more_bytes`, if any.
+    /// Checks whether a write of `more_bytes` fits the budgets and the disk. Reserves nothing.
     pub fn admit(&self, more_bytes: u64) -> Result<(), Backpressure> {
         self.admit_within(more_bytes, self.space.pressure(), self.dirty_bytes_max, self.log_bytes_max())
     }
 
-    /// Admits alarms, like [`Self::admit`]: what they may use lies above what all others may.
+    /// Like [`Self::admit`], but with the extra headroom that only alarms may use.
     pub fn admit_alarms(&self, more_bytes: u64) -> Result<(), Backpressure> {
         let with_reserve = |max_bytes: u64| max_bytes.saturating_add(max_bytes / ALARM_HEADROOM_PART);
         let dirty_bytes_max = with_reserve(self.dirty_bytes_max);
@@ -195,24 +196,24 @@ impl StorageBudgets {
         saturating_sub(&self.dirty_bytes, bytes);
     }
 
-    /// A group's log is one of those that share the budget, with so many bytes.
+    /// Registers a group's log of size `bytes` as sharing the budget.
     pub(crate) fn begin_log(&self, bytes: u64) {
         self.logs.fetch_add(1, Ordering::Relaxed);
         self.add_log(bytes);
     }
 
-    /// Ends a log of this size, with all that was left of it.
+    /// Unregisters a group's log, and releases its remaining `bytes`.
     pub(crate) fn end_log(&self, bytes: u64) {
         self.logs.fetch_sub(1, Ordering::Relaxed);
         self.sub_log(bytes);
     }
 
-    /// Bytes that each group may usually keep of its log.
+    /// Each group's equal share of the log's budget, in bytes.
     pub(crate) fn log_share_bytes(&self) -> u64 {
         self.log_bytes_max / self.logs.load(Ordering::Relaxed).max(1)
     }
 
-    /// A group may keep `now` bytes for replicas that were sent a copy, and not `before` any more.
+    /// Changes a group's extra log allowance for snapshot catch-up from `before` to `now` bytes.
     pub(crate) fn allow_log_behind_copies(&self, before: u64, now: u64) {
         self.log_behind_copies_max.fetch_add(now, Ordering::Relaxed);
         self.log_behind_copies_max.fetch_sub(before, Ordering::Relaxed);
@@ -223,17 +224,17 @@ impl StorageBudgets {
         self.appended_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Log appended since the start.
+    /// Bytes appended to the log since startup.
     pub(crate) fn appended_bytes(&self) -> u64 {
         self.appended_bytes.load(Ordering::Relaxed)
     }
 
-    /// A checkpoint covers the log up to there, by [`Self::appended_bytes`].
+    /// Records that a checkpoint covers the log up to this value of [`Self::appended_bytes`].
     pub(crate) fn checkpointed(&self, appended_bytes: u64) {
         self.checkpointed_bytes.store(appended_bytes, Ordering::Relaxed);
     }
 
-    /// Log that no checkpoint covers, which a start after a kill applies.
+    /// Bytes of log that no checkpoint covers, which a start after a crash must replay.
     pub(crate) fn uncovered_log_bytes(&self) -> u64 {
         self.appended_bytes().saturating_sub(self.checkpointed_bytes.load(Ordering::Relaxed))
     }
@@ -250,7 +251,7 @@ impl StorageBudgets {
     }
 }
 
-/// The log's budget on a disk that has `room_bytes` for it, if that is known.
+/// Lowers the log's budget to suit a disk with `room_bytes` available, if that is known.
 pub(crate) fn log_budget_on_disk(wanted_bytes: u64, room_bytes: Option<u64>) -> u64 {
     room_bytes.map_or(wanted_bytes, |room| wanted_bytes.min((room / LOG_DISK_PART).max(LOG_BYTES_FLOOR)))
 }

@@ -1,29 +1,31 @@
-//! The chain rule: which committed entries apply.
+//! The chain rule, which decides whether a committed entry is applied.
 //!
-//! A leader decides on top of entries that are still in flight, so an entry is only good on exactly the
-//! entries it was decided on. openraft may refuse one entry and accept the next in the same term, and a
-//! proposal with an unknown outcome may commit late. Hence: an entry applies only if its term is its log
-//! id's and its number is next; only a barrier may skip numbers, forward. A leader that lost sight of an
-//! entry proposes a barrier above every number it ever gave out in the term; whatever of the old run
-//! commits before the barrier applied as a gapless prefix, whatever commits after it is refused.
+//! A leader computes changes on top of entries that are still in flight, so an entry is valid only after exactly those
+//! entries. But openraft may refuse one entry and accept the next in the same term, and a proposal with an unknown
+//! outcome may commit late. So an entry applies only if its term equals that of its log id and its number is the next.
+//! Only a barrier may skip numbers, and only forward.
+//!
+//! A leader that does not know an entry's outcome proposes a barrier above every number that it has issued in the term.
+//! Entries of the old chain that commit before the barrier are applied as a gapless prefix, and those that commit after
+//! it are refused.
 
 use crate::entry::{ChainLink, EntryChange, EntryData};
 
-/// An entry that does not fit.
+/// The error for an entry that does not continue the chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ChainMismatch {
     pub(crate) expected: ChainLink,
 }
 
-/// The chain after the entry `data`, committed in `log_term`, or why it does not fit behind `last`.
+/// Returns the chain's new last link if the entry `data`, committed in `log_term`, may follow `last`.
 pub(crate) fn follow(last: ChainLink, log_term: u64, data: &EntryData) -> Result<ChainLink, ChainMismatch> {
     let got = data.chain();
-    // A log's terms never fall, so `log_term >= last.term` always; a new term starts from any number.
+    // Terms never decrease in a log, so `log_term >= last.term`. A new term may start at any number.
     let expected = if log_term == last.term { last.next() } else { ChainLink { term: log_term, n: 0 } };
     let fits = got.term == log_term
         && match data.change() {
             EntryChange::Barrier => got >= expected,
-            // Each term opens with a barrier: a batch needs a chain that already runs in its term.
+            // Each term starts with a barrier, so a batch needs an existing chain in its term.
             EntryChange::Batch(_) => log_term == last.term && got == expected,
         };
     if fits { Ok(got) } else { Err(ChainMismatch { expected }) }
@@ -71,7 +73,8 @@ mod tests {
 
     #[test]
     fn an_entry_of_an_old_leader_that_commits_in_a_new_term_is_refused() {
-        // Forwarded or retried by openraft, it has the new term in its log id and the old one in its chain.
+        // An entry that openraft forwarded or retried has the new term in its log id, and the old term in its chain
+        // link.
         assert_eq!(follow(link(4, 0), 4, &batch(3, 1)), Err(ChainMismatch { expected: link(4, 1) }));
     }
 }

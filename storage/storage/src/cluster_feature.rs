@@ -128,7 +128,7 @@ impl ClusterFeature {
         self.format >= FORMAT_NAMED_FEATURES
     }
 
-    /// Does a node support the feature that announces this state format and these feature names?
+    /// Whether a node that announces this state format and these feature names supports the feature.
     pub fn is_supported_by(self, state_format: u32, names: &[String]) -> bool {
         state_format >= self.format && (!self.is_named() || names.iter().any(|name| name == self.name))
     }

@@ -1,4 +1,4 @@
-//! How our own records are laid down: a version byte, then compact MessagePack.
+//! The encoding of our own records: a version byte, then compact MessagePack.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 /// Version of every record that this release writes.
 const VERSION: u8 = 1;
 
-/// A record could not be read.
+/// A record could not be encoded or decoded.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CodecError {
     #[error("empty record")]

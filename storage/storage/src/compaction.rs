@@ -24,7 +24,7 @@ use crate::open_error::OpenError;
 use crate::space::DiskSpace;
 use crate::{log, state};
 
-/// The total size of the data files around a compaction.
+/// The total size of the data files before and after a compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CompactionOutcome {
@@ -38,7 +38,7 @@ pub struct CompactionOutcome {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CompactionError {
-    /// The directory is not that of a node which has run.
+    /// A data file is missing or empty, so no node has run in this directory.
     #[error("{path} is missing or empty; give the data directory of a stopped node")]
     Missing {
         /// A data file.

@@ -1,7 +1,7 @@
-//! Our side of openraft: the one place that names its types.
+//! Our openraft type configuration, and the only place that names its generic types.
 //!
-//! `leader_id_std` (one leader a term) is part of the chain rule's argument: the term in a log id then
-//! names the leader that proposed it.
+//! The chain rule relies on `leader_id_std` (one leader per term): the term in a log id then identifies the leader that
+//! proposed the entry.
 
 use std::fmt;
 
@@ -13,11 +13,11 @@ use crate::state::{SnapshotData, StateMachine};
 
 pub use openraft;
 
-/// A replica of a group. A fresh one for each join of a group, never the node's id: a wiped node that
-/// returned with an old id could elect itself alone.
+/// Identifies a replica of a group. A node gets a fresh id each time it joins, never its node id: a wiped node that
+/// returned with its old id could elect itself alone.
 pub type ReplicaId = u64;
 
-/// A node: one process, for the life of its data directory.
+/// Identifies a node, for the lifetime of its data directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct NodeId(u64);
@@ -80,7 +80,7 @@ pub type CommittedLeaderId = alias::CommittedLeaderIdOf<TypeConfig>;
 pub type Entry = alias::EntryOf<TypeConfig>;
 /// An entry's payload: blank, our data or a membership.
 pub type EntryPayload = openraft::EntryPayload<EntryData, ReplicaId, Peer>;
-/// A membership and the entry that brought it.
+/// A membership and the log id of the entry that introduced it.
 pub type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
 /// The replicas of a group.
 pub type Membership = openraft::Membership<ReplicaId, Peer>;

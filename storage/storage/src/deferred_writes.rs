@@ -1,8 +1,9 @@
-//! Keeps the disk out of redb's locks while a checkpoint is written in parts.
+//! Keeps disk I/O out of redb's locks while a checkpoint is written in parts.
 //!
-//! After a commit that is not durable, redb leaves the pages in its write buffer. A reader that misses the cache then takes that buffer's locks,
-//! and writes pages itself to make room. Writes to the state file sync, rest, and wait on a full disk, and readers would do so too. So the pages
-//! are held here, at most as many as the write buffer has, until the checkpointer writes them outside of redb.
+//! After a non-durable commit, redb leaves the pages in its write buffer. A reader that misses the cache then takes
+//! that buffer's locks, and writes pages itself to make space. Writes to the state file sync, sleep for pacing, and
+//! block on a full disk, so readers would stall too. The pages are therefore held here, at most as many as the write
+//! buffer has, until the checkpointer writes them outside of redb.
 //!
 //! **Invariant:** a read sees the held pages, and a sync writes them first.
 
@@ -22,7 +23,7 @@ type HeldPages = BTreeMap<u64, Arc<[u8]>>;
 #[derive(Clone, Debug)]
 pub(crate) struct DeferringFile {
     inner: Arc<dyn StorageBackend>,
-    /// `None`: writes go straight to the file.
+    /// The deferred pages; `None` while writes go straight to the file.
     held: Arc<RwLock<Option<HeldPages>>>,
 }
 
@@ -54,7 +55,7 @@ impl DeferringFile {
         Ok(())
     }
 
-    /// Writes the held pages, and later ones at once.
+    /// Writes the held pages, and lets later writes go straight to the file.
     pub(crate) fn stop_deferring(&self) -> io::Result<()> {
         loop {
             self.write_held()?;
@@ -78,7 +79,7 @@ impl StorageBackend for DeferringFile {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        // Looked up first: a page leaves the map only after it is in the file.
+        // Look up held pages before reading the file: a page leaves the map only after it is in the file.
         let held: Vec<(u64, Arc<[u8]>)> = (self.held.read().iter())
             .flat_map(|held| held.range(offset..offset + out.len() as u64))
             .map(|(at, page)| (*at, Arc::clone(page)))

@@ -10,27 +10,29 @@ use redb::{BackendError, StorageBackend};
 
 use crate::failure::DataFileKind;
 
-/// Hands out the backends of a node's files.
+/// Provides the backends of a node's files.
 pub trait Disk: Debug + Send + Sync {
-    /// Opens the file, or an empty one that is not in its place yet. Called once per file and open storage, but for a state file of an
-    /// earlier release. `WouldBlock`: another process has it.
+    /// Opens the file, or, if it does not exist, an empty temporary file for it. Called once per file when a storage
+    /// opens, and again for a state file that is converted from an earlier release. Fails with `WouldBlock` if another
+    /// process holds the file.
     fn open(&self, file: DataFileKind) -> io::Result<Box<dyn StorageBackend>>;
 
-    /// Opens an empty one that [`Self::put_in_place`] puts in the place of the one that is there. For compaction and for state
-    /// files of earlier releases; a simulated disk needs neither.
+    /// Opens an empty temporary file, with which [`Self::put_in_place`] will replace the existing one. Used for
+    /// compaction and for converting state files of earlier releases; a simulated disk needs neither.
     fn replace(&self, file: DataFileKind) -> io::Result<Box<dyn StorageBackend>> {
         let _ = file;
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Puts a file that was opened empty in its place, for good. Called when it is complete and durable, so that what is in
-    /// its place is always complete: a crash before leaves no file, and the next start begins anew.
+    /// Durably renames the temporary file to its final name. Called once the file is complete and durable, so that a
+    /// file under its final name is always complete. After a crash before the rename, the next start creates the file
+    /// again.
     fn put_in_place(&self, file: DataFileKind) -> io::Result<()>;
 
     /// The path that names the file in messages.
     fn path(&self, file: DataFileKind) -> PathBuf;
 
-    /// Bytes that this user can still write to the disk; `None` if that cannot be known.
+    /// Bytes that this user can still write to the disk; `None` if unknown.
     fn free_bytes(&self) -> io::Result<Option<u64>> {
         Ok(None)
     }
@@ -43,7 +45,7 @@ pub struct DirectoryDisk {
 }
 
 impl DirectoryDisk {
-    /// Files in `directory`, which is made (for the owner only) by the first open.
+    /// Uses `directory`, which the first open creates with access for its owner only.
     pub fn new(directory: impl AsRef<Path>) -> Self {
         Self { directory: directory.as_ref().to_path_buf() }
     }
@@ -69,7 +71,7 @@ impl DirectoryDisk {
         #[cfg(unix)]
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
         let file = options.open(path)?;
-        // A pipe would be waited for, and a device has no length to tell it from a file that was lost.
+        // A pipe would block, and a device has no length, so it would look like an emptied file.
         twin_small_file::check_regular(&file)?;
         FileBackend::new(file).map_err(|error| match error {
             redb::DatabaseError::Storage(redb::StorageError::Io(error)) => error,
@@ -81,20 +83,21 @@ impl DirectoryDisk {
         if file != DataFileKind::Journal {
             return Ok(Box::new(backend));
         }
-        // A handle of its own: closing it lets go of no lock, as locks belong to handles.
+        // A separate handle for `fallocate`. Closing it releases no lock, because locks belong to handles.
         let handle = std::fs::OpenOptions::new().write(true).open(path)?;
         Ok(Box::new(AllocatedFile { backend, handle }))
     }
 
-    /// Empties what a start that was cut short left under the file's first name.
+    /// Truncates the temporary file, which an interrupted start may have left behind.
     ///
-    /// **Invariant:** the process that holds the lock of an empty file opened it by its first name, and there is none in its place. Hence
-    /// the look at that place under the lock: another process may have put this very file there since it was opened.
+    /// **Invariant:** the file is truncated only under its lock, and only if nothing exists at the final path. That
+    /// path is checked under the lock, because another process may have renamed this very file there since it was
+    /// opened.
     fn emptied(&self, file: DataFileKind, backend: &FileBackend) -> io::Result<()> {
         let all = (Bound::Included(0), Bound::Unbounded);
         let locked = match backend.try_lock_range(all.0, all.1) {
             Ok(locked) => locked,
-            // Then redb cannot lock either, and does without.
+            // Without file locks, redb also proceeds unlocked.
             Err(BackendError::Unsupported) => return backend.set_len(0),
             Err(BackendError::Io(error)) => return Err(error),
             Err(other) => return Err(io::Error::other(other)),
@@ -118,9 +121,10 @@ fn inherit_owner(created: &std::fs::File, replaced: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// A file that has all its blocks on the disk, so that a write within its length finds room whatever becomes of the disk.
+/// A file whose blocks are all preallocated, so that a write within its length succeeds even on a full disk.
 ///
-/// Where a file system cannot do that (some of networks), or writes nothing over (btrfs, ZFS), such a write may find none.
+/// Such a write may still fail on file systems that cannot preallocate (some network file systems) or that copy on
+/// write (btrfs, ZFS).
 #[derive(Debug)]
 struct AllocatedFile {
     backend: FileBackend,
@@ -193,7 +197,8 @@ impl Disk for DirectoryDisk {
 
     fn replace(&self, file: DataFileKind) -> io::Result<Box<dyn StorageBackend>> {
         let path = self.new_path(file);
-        // Created anew, so that root does not write through a link that the directory's owner has put there.
+        // Remove and recreate the file, so that root does not write through a link that the directory's owner has
+        // planted.
         match std::fs::remove_file(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             removed => removed?,
@@ -210,7 +215,7 @@ impl Disk for DirectoryDisk {
 
     fn put_in_place(&self, file: DataFileKind) -> io::Result<()> {
         match std::fs::rename(self.new_path(file), self.path(file)) {
-            // It was empty in its place.
+            // There is no temporary file: the file already existed, empty, at its final path.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             renamed => renamed?,
         }
@@ -224,7 +229,8 @@ impl Disk for DirectoryDisk {
     #[cfg(unix)]
     fn free_bytes(&self) -> io::Result<Option<u64>> {
         let disk = rustix::fs::statvfs(&self.directory)?;
-        // Some file systems (of networks, of programs) do not count. What is kept for the superuser is not ours.
+        // Some file systems (network, FUSE) report no block counts. Blocks reserved for the superuser are not available
+        // to us.
         Ok((disk.f_blocks > 0).then(|| disk.f_bavail.saturating_mul(disk.f_frsize)))
     }
 }

@@ -10,12 +10,12 @@ use crate::families::Family;
 use crate::limits::{ENTRY_BYTES_MAX, ENTRY_ROW_OVERHEAD_BYTES, KEY_BYTES_MAX};
 use crate::sharing;
 
-/// Place of an entry in its group's chain: the term of the leader that made it, and its number.
+/// An entry's position in its group's chain: the term of the leader that created it, and its number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ChainLink {
     /// Term of the leader that made the entry. It must be the term of the entry's log id.
     pub term: u64,
-    /// Number within the group. Gapless, but for barriers.
+    /// The entry's number within the term. Consecutive, except that barriers may skip numbers.
     pub n: u64,
 }
 
@@ -47,12 +47,12 @@ pub struct RowChange {
 }
 
 impl RowChange {
-    /// The row has this value now.
+    /// A change that sets the row's value.
     pub fn put(family: Family, key: Bytes, value: Bytes) -> Self {
         Self { family, key, value: Some(value) }
     }
 
-    /// The row is gone now.
+    /// A change that deletes the row.
     pub fn delete(family: Family, key: Bytes) -> Self {
         Self { family, key, value: None }
     }
@@ -66,7 +66,8 @@ impl RowChange {
 /// The change that an entry makes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EntryChange {
-    /// Opens a term, or starts the chain anew behind a rejected or unknown entry. Changes no row.
+    /// Starts the chain in a new term, or restarts it after an entry that was refused or has an unknown outcome.
+    /// Changes no row.
     Barrier,
     /// Rows of one batch. Shared, so that log, replication and state hold one copy.
     Batch(Arc<Vec<RowChange>>),
@@ -175,9 +176,9 @@ impl fmt::Display for EntryData {
 pub enum ApplyOutcome {
     /// The entry's rows are now part of the state.
     Applied,
-    /// The entry did not fit the chain and changed nothing.
+    /// The entry did not continue the chain, and changed nothing.
     ChainRefused {
-        /// The link that a batch would have needed (for a barrier: the lowest).
+        /// The link that a batch would have needed, which is also the lowest that a barrier may have.
         expected: ChainLink,
         /// The link that the entry had.
         got: ChainLink,

@@ -1,4 +1,4 @@
-//! A storage that failed once never acks again.
+//! Storage failures. They are permanent: after the first, no write is acknowledged.
 
 use std::fmt;
 use std::io;
@@ -14,7 +14,7 @@ pub const RESTORE_A_BACKUP: &str =
 /// The data files of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum DataFileKind {
-    /// `log.redb`: whose log it is, how it is sealed, and where it begins.
+    /// `log.redb`: the log's owning node, its encryption header and salts, and its starting point after a restore.
     Log,
     /// `log.journal`: the log itself. Entries, votes and committed ids of all groups.
     Journal,
@@ -42,7 +42,7 @@ impl fmt::Display for DataFileKind {
     }
 }
 
-/// Why a node's storage stopped for good.
+/// The reason why a node's storage stopped permanently.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{file} failed: {cause}; no further writes are acknowledged: {}", self.way_out())]
 pub struct StorageFailure {
@@ -52,7 +52,7 @@ pub struct StorageFailure {
     pub cause: String,
     /// The file's content differs from what was written, which another disk would not fix.
     pub damaged: bool,
-    /// The disk had no room, and nobody waited for it any more, as while a node stops.
+    /// The disk was full, and writes had stopped waiting for space, as during shutdown.
     pub no_room: bool,
 }
 
@@ -74,12 +74,12 @@ impl From<StorageFailure> for std::io::Error {
     }
 }
 
-/// Did the disk have no room?
+/// Whether the error means a full disk or an exceeded quota.
 pub(crate) fn is_no_room(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Set once, by the thread that met the error; seen by everyone.
+/// The storage's first failure. Set once, by the thread that hit the error, and visible to all threads.
 #[derive(Clone, Debug)]
 pub(crate) struct FailureFlag {
     sender: Arc<watch::Sender<Option<StorageFailure>>>,
@@ -94,11 +94,12 @@ impl FailureFlag {
 
     /// Records a failure like [`Self::set`], from redb's error.
     pub(crate) fn set_error(&self, file: DataFileKind, error: &redb::Error) -> StorageFailure {
-        // redb gives the error itself to the first caller only, and `PreviousIo` to later ones, one of which may be the first here.
+        // redb returns the real error only to the first caller, and `PreviousIo` to later ones, one of which may get
+        // here first.
         if let (DataFileKind::State, redb::Error::PreviousIo, Some(damage)) = (file, error, self.damage.get()) {
             return self.set_io(file, &(*damage).into());
         }
-        // What leads behind the end of the file was never written there.
+        // A reference past the end of the file means corruption, not a disk error.
         let damaged = match error {
             redb::Error::Corrupted(_) => true,
             redb::Error::Io(error) => matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidData),
@@ -114,7 +115,7 @@ impl FailureFlag {
         self.fail(StorageFailure { file, cause: error.to_string(), damaged, no_room: is_no_room(error) })
     }
 
-    /// The first failure stays: it is the cause, later ones are its echoes.
+    /// Records a failure. Only the first is kept, since later ones are its consequences.
     pub(crate) fn set(&self, file: DataFileKind, cause: String) -> StorageFailure {
         self.fail(StorageFailure { file, cause, damaged: false, no_room: false })
     }

@@ -1,10 +1,11 @@
-//! Panics of redb's as errors.
+//! Converts redb's panics into errors.
 //!
-//! redb checks a page's sum when it repairs a file, not when it reads one: what a damaged page says is believed until it contradicts
-//! itself, which is found by assertions and by indexes that are out of bounds. `state.redb` has sums below redb (`twin_summed_file`), so
-//! what it is given there is what it wrote; still, whatever reads or writes a file of redb's does so in here.
+//! redb verifies a page's checksum when it repairs a file, not when it reads one. So it trusts a corrupt page until an
+//! assertion fails or an index is out of bounds. `state.redb` has its own checksums below redb (`twin_summed_file`), so
+//! redb reads back only what it wrote. Even so, accesses to redb files go through this guard.
 //!
-//! A damaged page stops the node, not single twins: a misread branch can look like a missing row, and the twin would be recreated over it.
+//! A damaged page stops the node, not single twins: a misread branch can look like a missing row, and the twin would be
+//! recreated over it.
 
 use std::any::Any;
 use std::cell::Cell;
@@ -21,11 +22,11 @@ use crate::failure::DataFileKind;
 use crate::pace::CheckpointPacer;
 
 thread_local! {
-    /// Is a panic of this thread one of redb's checks, which is returned as an error?
+    /// Whether this thread's panics are being caught and returned as errors, and so should not be printed.
     static QUIET: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Catches a panic, and keeps it from being printed: the error that it becomes is all there is to say.
+/// Runs `work`, and catches a panic without printing it. The caller reports it as an error.
 pub(crate) fn quietly<T>(work: impl FnOnce() -> T) -> std::thread::Result<T> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
@@ -42,7 +43,7 @@ pub(crate) fn quietly<T>(work: impl FnOnce() -> T) -> std::thread::Result<T> {
     outcome
 }
 
-/// Reads or writes a file of redb's: where its checks of a damaged one panic, it is an error.
+/// Runs an access to a redb file, and turns a panic on corrupt data into an error.
 pub(crate) fn guarded<T, E: From<redb::StorageError>>(work: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
     quietly(work).unwrap_or_else(|panic| Err(contradiction(&*panic).into()))
 }
@@ -54,17 +55,19 @@ pub(crate) fn contradiction(panic: &(dyn Any + Send)) -> redb::StorageError {
     redb::StorageError::Corrupted(format!("inconsistent file structure: {said}"))
 }
 
-/// A file of redb's that is open.
+/// An open redb file.
 ///
-/// redb reads and writes a last time when it is closed, and what it then panics with over a damaged page may panic again while it
-/// unwinds, which ends the process. **Invariant:** `log.redb` is not touched when it is closed. All that is in it was written by commits of
-/// its own, at the start and when the node stops; the next one finds it as after a kill, which is a matter of a millisecond.
+/// redb reads and writes once more when it closes a file. On a corrupt page it may panic again while unwinding, which
+/// aborts the process.
+///
+/// **Invariant:** `log.redb` is not accessed while it is closed. Everything in it was written by explicit commits, at
+/// startup and shutdown. The next start finds the file as after a crash, and recovers it in about a millisecond.
 #[derive(Debug)]
 pub(crate) struct OpenDatabase {
     file: DataFileKind,
     /// The database; `None` once it is closed.
     database: Option<Database>,
-    /// Ends all reading and writing of the file.
+    /// When set, disables all further reads and writes of the file.
     over: Arc<AtomicBool>,
     /// The first damage found in the file.
     damage: FirstChecksumMismatch,
@@ -103,7 +106,7 @@ impl OpenDatabase {
         self.over.store(true, Ordering::Relaxed);
     }
 
-    /// Closes the file; what redb panics with is an error.
+    /// Closes the file, and returns a panic in redb as an error.
     pub(crate) fn close(mut self) -> Result<(), redb::StorageError> {
         self.let_go()
     }
@@ -142,7 +145,7 @@ impl DerefMut for OpenDatabase {
 
 impl Drop for OpenDatabase {
     fn drop(&mut self) {
-        // There is no caller to return it to, as where a start was refused for another reason.
+        // There is no caller to return the error to, as when a start has already failed for another reason.
         if let Err(error) = self.let_go() {
             tracing::error!(file = %self.file, %error, "detected a corrupt file while closing it");
         }

@@ -59,7 +59,7 @@ pub use log_tail::{LogTail, LogTailError};
 pub use open::{FORMAT_CELLS, FORMAT_NAMED_FEATURES, FORMAT_READ, FORMAT_VERSION, FileOpenStats};
 pub use open_error::{FileLoss, OpenError};
 pub use options::StorageOptions;
-/// The file format below: a [`Disk`] hands out its backends.
+/// The underlying database. A [`Disk`] provides its backends.
 pub use redb;
 pub use restore::{RestoreError, Restorer};
 pub use seal::{InvalidStateKey, SEAL_OVERHEAD_BYTES, STATE_KEY_BYTES, SealOptions, StateKey};

@@ -1,52 +1,56 @@
-//! Every bound of the storage, with its reason.
+//! The limits and defaults of the storage, with their reasons.
 
 use std::time::Duration;
 
-/// Most encoded bytes of one entry's rows. One entry is one batch of about 256 changes of 300-450 B;
-/// the bound leaves room for a few large documents and keeps an RPC and a round small.
+/// Most encoded bytes of one entry's rows. A typical entry is a batch of about 256 changes of 300-450 B. The limit
+/// leaves space for a few large documents, and keeps RPCs and log rounds small.
 pub const ENTRY_BYTES_MAX: u64 = 1024 * 1024;
 /// Bytes that a row costs in an entry besides key and value: family, array and length markers.
 pub const ENTRY_ROW_OVERHEAD_BYTES: u64 = 16;
 /// Longest row key. The longest we build is a site (64), a NUL and a twin id (128).
 pub const KEY_BYTES_MAX: usize = 256;
 
-/// Entries kept in memory per group after they are durable. What openraft applies and what followers
-/// that keep up ask for comes from here; the bytes are shared with the dirty maps, so this is cheap.
+/// Bytes of recent entries that each group caches in memory after they are durable. Applying entries and replicating to
+/// up-to-date followers read from this cache. It is cheap, because its buffers are shared with the dirty rows.
 pub const LOG_TAIL_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// Most bytes of entries that one read returns when openraft lets us stop early (replication), and
-/// that a stream of entries holds at once.
+/// Bytes after which a read of entries stops, when openraft allows a partial result (replication) and for the buffer of
+/// an entry stream. Applies separately to the entries on disk and those in memory.
 pub const LOG_READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// Most bytes that one round commits: bounds the latency of its last callback (about 30 ms here).
+/// Most bytes that one log round (group commit) writes. Bounds the latency of its last callback, to about 30 ms as
+/// measured.
 pub const ROUND_BYTES_MAX: u64 = 8 * 1024 * 1024;
-/// Bytes of entries from which a round counts as shared by several writers: one report alone has some 500.
+/// Bytes of entries from which a log round is taken to serve several writers. A single report has about 500.
 pub const LOG_COMPANY_BYTES: u64 = 2 * 1024;
-/// Least time from the start of a round of `LOG_COMPANY_BYTES` or more to the start of the next. A round costs the same, whatever it
-/// carries, both in the log thread and in the thread that waits for it, so two small ones cost more than the wait.
+/// Minimum time from the start of a round of `LOG_COMPANY_BYTES` or more to the start of the next. A round has a fixed
+/// cost, both in the log thread and in the thread that waits for it, so two small rounds cost more than the wait.
 pub const LOG_ROUND_GAP: Duration = Duration::from_millis(1);
-/// Most bytes of a checkpoint that the disk is given at once, so that a round of the log does not wait for many: 16 pages, each in another
-/// place, are written in well under a millisecond.
+/// Most bytes that a paced checkpoint writes between two syncs, so that a log round never queues behind much: 16
+/// scattered pages are written in well under a millisecond.
 pub const STEADY_WRITE_BYTES: u64 = 64 * 1024;
-/// Most bytes of a checkpoint that the disk is given at once while the checkpoint hurries, see `pace.rs`.
+/// Bytes that a checkpoint writes between two syncs while it hurries; see `pace.rs`.
 pub const HASTY_WRITE_BYTES: u64 = 2 * 1024 * 1024;
-/// Rows that a checkpoint puts into the file's tree between two rests: about half a millisecond.
+/// Rows that a checkpoint inserts into the B-tree between two pauses: about half a millisecond of work.
 pub const PACE_ROWS: u64 = 256;
-/// Longest rest after a step: one that took longer was held up itself.
+/// Longest pause after a checkpoint step. A step that took longer was itself delayed.
 pub const PACE_REST_MAX: Duration = Duration::from_millis(5);
-/// Committed ids and purges that found no round to ride on are written after this much quiet.
+/// Idle time after which pending committed ids and purges are written in a round of their own.
 pub const LOG_IDLE_FLUSH_AFTER: Duration = Duration::from_millis(100);
-/// Log that a durable checkpoint covers is purged when there is more log than this: a start after a kill walks all that is there.
+/// Log size above which the entries that a durable checkpoint covers are purged. A start after a crash scans the whole
+/// log.
 pub const LOG_PURGE_BYTES: u64 = 8 * 1024 * 1024;
-/// Riders gathered without a round at which one is made anyway.
+/// Most commands in one log round. Reaching it starts a round even if no command forces one.
 pub const RIDERS_MAX: usize = 4096;
-/// Default bytes of a slot of the journal. What a start walks frame by frame is less than one of them; what is freed is freed by slots.
+/// Default size of a journal slot (segment). A start verifies at most one slot in full, and space is reclaimed in whole
+/// slots.
 pub const LOG_SLOT_BYTES: u64 = 8 * 1024 * 1024;
-/// Most bytes of a slot: what is read of a file is reserved by them.
+/// Largest slot size that is accepted from a file, since it bounds the allocations for reading the file.
 pub const LOG_SLOT_BYTES_MAX: u64 = 1024 * 1024 * 1024;
-/// Nothing in a journal counts so far: slots, frames, openings, entries. So that no sum of what a file says overflows.
+/// Upper bound on all counters in a journal (slots, frames, openings, entries), so that arithmetic on values from the
+/// file cannot overflow.
 pub const LOG_NUMBER_MAX: u64 = u64::MAX / 2;
-/// Bytes after which a round goes on in another frame, at most.
+/// Frame size at which a log round continues in a new frame. Lower in journals with small slots.
 pub const FRAME_BYTES: usize = 1024 * 1024;
-/// Most items of a frame: bounds what is reserved for one that is being read.
+/// Most items in a frame. Bounds the allocation for reading one.
 pub const FRAME_ITEMS_MAX: usize = 32 * 1024;
 /// Page cache of `log.redb`, which holds a few rows.
 pub const LOG_CACHE_BYTES: usize = 256 * 1024;
@@ -55,13 +59,15 @@ pub const LOG_CACHE_BYTES: usize = 256 * 1024;
 pub const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 /// Most intervals between two checkpoints: ten minutes by default.
 pub const CHECKPOINT_AGE_MAX_INTERVALS: u32 = 600;
-/// Intervals without a checkpoint after which the state file records the journal's length, so that a start notices an older journal.
+/// Intervals without a checkpoint after which the state file records the journal's last durable frame, so that a start
+/// detects an older journal.
 pub const JOURNAL_MARK_INTERVALS: u32 = 60;
-/// A checkpoint pays once the log that it would cover has this much for each dirty row: half of the page that a row may cost.
+/// A checkpoint is worthwhile once the log that it would cover has this many bytes per dirty row: half of the page that
+/// a row may cost.
 pub const CHECKPOINT_LOG_BYTES_PER_ROW: u64 = 2 * 1024;
 /// Size of a page of `state.redb`. A changed row rewrites at least one, unless it shares it with other changed rows.
 pub const STATE_PAGE_BYTES: u64 = 4096;
-/// Least bytes of pages in a part of a checkpoint, however small the cache is.
+/// Minimum bytes of pages in one part of a checkpoint, however small the cache is.
 pub const CHECKPOINT_PART_BYTES_MIN: u64 = 128 * 1024;
 /// Default page cache of `state.redb`.
 pub const CACHE_BYTES: usize = 32 * 1024 * 1024;
@@ -71,28 +77,31 @@ pub const DIRTY_BYTES_MAX: u64 = 128 * 1024 * 1024;
 pub const DIRTY_HOT_SHARDS: usize = 32;
 /// A checkpoint starts when dirty rows reach this share of their budget, in thousandths.
 pub const DIRTY_CHECKPOINT_PERMILLE: u64 = 400;
-/// A checkpoint under way hurries from this share on, which lies below the one at which gateways are slowed down.
+/// Share of the dirty rows' budget, in thousandths, from which a running checkpoint stops pausing. Lower than the share
+/// at which gateways are throttled.
 pub const DIRTY_HURRY_PERMILLE: u64 = 500;
-/// A checkpoint starts when the log that none covers reaches this share of the log's budget: a start after a kill applies that log.
+/// A checkpoint starts when the log since the last checkpoint reaches this share of the log's budget, in thousandths. A
+/// start after a crash must replay that log.
 pub const LOG_CHECKPOINT_PERMILLE: u64 = 250;
-/// A checkpoint under way hurries from this share on.
+/// Share of the log's budget, in thousandths, at which the log since the last checkpoint makes a running checkpoint
+/// stop pausing.
 pub const LOG_HURRY_PERMILLE: u64 = 375;
-/// Default budget of log that is not purged: bounds the disk and the re-apply at the next start.
+/// Default budget for the unpurged log. Bounds disk usage, and the replay at the next start.
 pub const LOG_BYTES_MAX: u64 = 2 * 1024 * 1024 * 1024;
-/// The log's budget is at most one part in this many of the disk space that is free at the start.
+/// The log's budget is at most 1/N of the disk space that is free at startup.
 pub const LOG_DISK_PART: u64 = 4;
 /// A small disk does not shrink the log's budget below this.
 pub const LOG_BYTES_FLOOR: u64 = 256 * 1024 * 1024;
-/// Once half of the room for log behind a copy is used, writes slow down as if the rest had to last for so many seconds: a copy of a million
-/// twins and what follows it take about a minute on two busy cores.
+/// Once the log retained after a snapshot fills half of its allowance, writes are throttled so that the rest would last
+/// about this many seconds. A snapshot of a million twins and the catch-up take about a minute on two busy cores.
 pub const LOG_LASTS_S: u64 = 60;
-/// Slowest pace to which writes are slowed, in bytes of log a second: some 20,000 small updates.
+/// Lowest rate to which writes are throttled, in bytes of log per second: some 20,000 small updates.
 pub const LOG_PACE_MIN: u64 = 4 * 1024 * 1024;
-/// Alarms get one part in this many of the budgets for dirty rows and for the log as extra headroom. Commands may run past a bound when
-/// their rows weigh more than they did, and alarms must fit above that as well.
+/// Alarms get 1/N of the budgets for dirty rows and for the log as extra headroom. Commands may overshoot a budget when
+/// their rows are larger than the size that was admitted, and alarms must fit above that too.
 pub const ALARM_HEADROOM_PART: u64 = 4;
-/// Room on the disk below which nothing is admitted: what was admitted before (64 MiB at most) still fits into the log. A checkpoint
-/// may need more, and waits.
+/// Free disk space below which no write is admitted. The writes admitted earlier (64 MiB at most) still fit into the
+/// log. A checkpoint may need more, and then waits.
 pub const DISK_RESERVE_BYTES: u64 = 64 * 1024 * 1024;
 /// Initial disk space of a node's files, besides the log's slots: two redb files of about 1 MiB, and room to rewrite them.
 pub const FIRST_FILES_BYTES: u64 = 8 * 1024 * 1024;
@@ -101,9 +110,11 @@ pub const FIRST_FILES_BYTES: u64 = 8 * 1024 * 1024;
 pub const DISK_LOOK_BYTES: u64 = 8 * 1024 * 1024;
 /// Interval between retries of a write that found the disk full.
 pub const DISK_RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// When a caller that was refused for want of room on the disk should ask again: room is made by people.
+/// Retry delay suggested to a caller that was refused because the disk is full. Long, because an operator has to free
+/// space.
 pub const DISK_RETRY_AFTER: Duration = Duration::from_secs(2);
-/// When a caller that was refused because dirty rows or log passed their budget should ask again: a checkpoint or a purge is about to end.
+/// Retry delay suggested to a caller that was refused because dirty rows or the log exceed their budget. Short, because
+/// a checkpoint or purge is about to finish.
 pub const BUDGET_RETRY_AFTER: Duration = Duration::from_millis(50);
 /// Memory that a dirty row costs besides key and value: tree slot and two reference-counted buffers.
 pub const DIRTY_ROW_OVERHEAD_BYTES: u64 = 160;
@@ -112,21 +123,23 @@ pub const DIRTY_ROW_OVERHEAD_BYTES: u64 = 160;
 pub const PACKED_OVERHEAD_BYTES: u64 = 240;
 /// A twin is packed only if its rows other than the hot one are this small, since a change of one copies them all.
 pub const PACKED_COLD_BYTES_MAX: u16 = 16 * 1024;
-/// Shards of a group's packed twins. One that grows is copied under the group's lock.
+/// Shards of a group's packed twins. A shard that grows is rehashed under the group's lock, so each must stay small.
 pub const PACKED_SHARDS: usize = 256;
-/// Twins of one load that must be read from the file before their neighbours are read too. A single request does not wait for that.
+/// Cache misses in one load from which the twins' neighbours are read ahead too. A single request thus never waits for
+/// read-ahead.
 pub const READ_AHEAD_MISSES_MIN: usize = 4;
 /// Bytes of rows that one load reads ahead: a few milliseconds.
 pub const READ_AHEAD_BYTES_MAX: u64 = 1024 * 1024;
-/// Bytes of rows that are read ahead of one twin: about a hundred neighbours, which are packed under the group's lock.
+/// Bytes of rows that are read ahead for one twin: about a hundred neighbours, which are packed under the group's lock.
 pub const READ_AHEAD_RUN_BYTES_MAX: u64 = 64 * 1024;
 
 /// Rows of a snapshot that are installed between two checkpoints of the other groups: some hundred milliseconds.
 pub const INSTALL_PART_ROWS: usize = 64 * 1024;
-/// Bytes of such a part, but for its last row.
+/// Byte limit of one part of a snapshot installation. The part's last row may exceed it.
 pub const INSTALL_PART_BYTES: usize = 8 * 1024 * 1024;
 
-/// Rows of a group that is gone which are deleted after each checkpoint: some ten milliseconds of its thread.
+/// Leftover rows (of a dropped or replaced group) that the checkpointer deletes per iteration: some ten milliseconds of
+/// work.
 pub const LEFTOVER_ROWS_DELETED: usize = 16 * 1024;
 
 /// Most rows that one scan returns.
@@ -134,34 +147,36 @@ pub const SCAN_ROWS_MAX: usize = 4096;
 /// Most bytes of keys and values that one scan returns.
 pub const SCAN_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Most families whose rows are read side by side: those of which a twin's document is made.
+/// Most families in one join: those that make up a twin's document.
 pub const JOINED_FAMILIES_MAX: usize = 3;
-/// Keys that are passed under a group's lock for each row that is wanted: beyond, as where a whole site was just deleted, the page ends.
+/// Most keys that a join visits under the group's lock per requested row. Beyond that, as when a whole site was just
+/// deleted, the page ends early.
 pub const JOINED_STEPS_PER_ROW: usize = 4;
 
 /// Bytes of one chunk of a snapshot's row stream.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 256 * 1024;
-/// A received snapshot is synced each time that it has grown by this much, so that the log's syncs never wait behind more.
+/// A received snapshot is synced each time it has grown by this much, so that the log's syncs never queue behind more.
 pub const SNAPSHOT_SYNC_BYTES: usize = 1024 * 1024;
 
 /// Bytes of one chunk of a backup. The checkpointer may have to wait while one is read: some milliseconds.
 pub const BACKUP_CHUNK_BYTES: usize = 256 * 1024;
-/// Most bytes of names of rows that changed behind the reading of a backup; beyond, the backup ends. Some 600,000 rows: ten times what a
-/// node writes in a second.
+/// Most memory for the keys of rows that changed after a backup read them; beyond it the backup fails. Some 600,000
+/// rows, ten times what a node writes in a second.
 pub const BACKUP_CHANGED_BYTES_MAX: u64 = 64 * 1024 * 1024;
-/// Memory that a changed row's name costs besides its bytes: its tree slot and the allocation.
+/// Memory that a changed row's key costs besides its bytes: its tree slot and the allocation.
 pub const BACKUP_CHANGED_ROW_OVERHEAD_BYTES: u64 = 56;
-/// When that divided by this is reached, every other chunk is of rows that changed.
+/// Once the changed keys take 1/N of `BACKUP_CHANGED_BYTES_MAX`, every other chunk of a backup rereads changed rows.
 pub const BACKUP_REREAD_DIVISOR: u64 = 4;
-/// Rows of such a chunk: about as many as of others.
+/// Rows in a chunk that rereads changed rows: about as many as in a normal chunk.
 pub const BACKUP_REREAD_ROWS: usize = 640;
-/// Most rows that are read from one checkpoint to end a group: what a node writes between two checkpoints.
+/// Most changed rows that a backup rereads from one checkpoint to finish a group: about what a node writes between two
+/// checkpoints.
 pub const BACKUP_END_ROWS_MAX: usize = 64 * 1024;
-/// Most bytes of the rows that end a group, which are held in memory.
+/// Most bytes of the changed rows that a backup rereads to finish a group. They are held in memory.
 pub const BACKUP_END_BYTES_MAX: u64 = 32 * 1024 * 1024;
-/// Most rounds in which a backup may find too many changed rows to end a group.
+/// Most attempts to finish a group's backup. An attempt fails if too many rows have changed.
 pub const BACKUP_ROUNDS_MAX: u32 = 64;
-/// Rows of each family that are looked at to estimate how large a backup will be.
+/// Rows of each family that are sampled to estimate a backup's size.
 pub const BACKUP_SAMPLE_ROWS: usize = 256;
 /// Rows that a compaction commits at once: redb keeps a record in memory of each page that a transaction writes.
 pub const COMPACTION_COMMIT_ROWS: usize = 100_000;

@@ -6,20 +6,20 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::budgets::StorageBudgets;
 use crate::limits::{LOG_LASTS_S, LOG_PACE_MIN, LOG_PURGE_BYTES};
 
-/// The log of one group, counted by itself: how long it is and what is kept of it for other replicas changes nothing for another group. What
-/// all groups keep together counts in [`StorageBudgets`].
+/// The size and budget of one group's log. Its length, and what it retains for other replicas, do not change another
+/// group's share. The total of all groups counts in [`StorageBudgets`].
 #[derive(Debug)]
 pub struct LogBudget {
     node: Arc<StorageBudgets>,
     bytes: AtomicU64,
-    /// Bytes allowed on top of the usual, while the log is kept for a replica that was sent a copy.
+    /// Extra bytes allowed while the log is retained for a replica that was sent a snapshot.
     behind_copies_max: AtomicU64,
-    /// A replica that was sent a copy still needs what follows it.
+    /// Whether a replica that was sent a snapshot still needs the log after it.
     is_awaited: AtomicBool,
 }
 
 impl LogBudget {
-    /// The budget of a group with so much log, which shares the node's with all others from here on.
+    /// Registers a group's log of size `bytes`, which from now on shares the node's budget with the other groups.
     pub(crate) fn new(node: Arc<StorageBudgets>, bytes: u64) -> Self {
         node.begin_log(bytes);
         Self {
@@ -35,7 +35,7 @@ impl LogBudget {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Usual bound of [`Self::bytes`]: an equal share of the node's.
+    /// The normal limit of [`Self::bytes`]: an equal share of the node's budget.
     pub fn bytes_max(&self) -> u64 {
         self.node.log_share_bytes()
     }
@@ -45,19 +45,20 @@ impl LogBudget {
         self.bytes().saturating_sub(self.bytes_max() / 2)
     }
 
-    /// Whether the log is long enough for a purge to be worth its while: time to snapshot. What is purged costs the same whenever that is;
-    /// what is not, a start after a kill walks.
+    /// Whether the log is long enough to trigger a snapshot and a purge. Purging costs the same at any time, but a
+    /// start after a crash must scan all unpurged entries.
     pub fn should_purge(&self) -> bool {
         self.bytes() > LOG_PURGE_BYTES.min(self.bytes_max() / 2)
     }
 
-    /// Allows `bytes` of log more than usual to be kept, for replicas that were sent a copy of the state.
+    /// Allows `bytes` of extra log for replicas that are catching up from a snapshot.
     pub fn keep_behind_copies(&self, bytes: u64) {
         self.allow_behind_copies(bytes);
         self.is_awaited.store(true, Ordering::Relaxed);
     }
 
-    /// Ends the extra allowance for copies. The excess goes by and by, and no more is added to it.
+    /// Ends the extra allowance for snapshots. Each call shrinks it to the current excess, so it goes away as the log
+    /// is purged, and never grows.
     pub fn end_behind_copies(&self) {
         self.is_awaited.store(false, Ordering::Relaxed);
         self.allow_behind_copies(self.excess_bytes().min(self.behind_copies_max.load(Ordering::Relaxed)));
@@ -68,15 +69,15 @@ impl LogBudget {
         self.node.allow_log_behind_copies(before, bytes);
     }
 
-    /// Most bytes of log a second while it is kept for replicas that were sent a copy, so that they catch up before the room for it is used
-    /// up; `None`: as many as come.
+    /// The write rate limit, in bytes of log per second, that lets replicas catch up from a snapshot before the extra
+    /// allowance is used up. `None` means unlimited.
     pub fn pace(&self) -> Option<u64> {
         if !self.is_awaited.load(Ordering::Relaxed) {
             return None;
         }
         let used = self.excess_bytes();
         let max = self.behind_copies_max.load(Ordering::Relaxed);
-        // From nothing at half of the room to all of it.
+        // Throttling grows from none, when half of the allowance is used, to its maximum, when all is used.
         let slowed = used.saturating_mul(2).checked_sub(max).filter(|slowed| *slowed > 0)?;
         let left = max.saturating_sub(used) / LOG_LASTS_S;
         let pace = u128::from(left) * u128::from(max) / u128::from(slowed);
@@ -96,7 +97,7 @@ impl LogBudget {
 }
 
 impl Drop for LogBudget {
-    /// The group is of no use any more: others have its share.
+    /// Returns the group's share to the other groups.
     fn drop(&mut self) {
         self.allow_behind_copies(0);
         self.node.end_log(self.bytes());

@@ -1,4 +1,4 @@
-//! Reads the log entries after the last checkpoint, for the recovery that makes a new cluster from a node's disk.
+//! Reads the log entries after the last checkpoint, for the recovery that creates a new cluster from a node's disk.
 
 use std::collections::VecDeque;
 use std::io;
@@ -14,11 +14,12 @@ use crate::log::LogReader;
 use crate::state::ReadError;
 use crate::storage::Storage;
 
-/// Rows of the entries behind a group's last checkpoint, committed or not: nobody can say any more what a majority had.
+/// Yields the rows of the entries after a group's last checkpoint, committed or not: it is no longer known which of
+/// them a majority had.
 #[derive(Debug)]
 pub struct LogTail {
     log: LogReader,
-    /// Read already.
+    /// Entries that are read and not yet returned.
     ready: VecDeque<Entry>,
     /// Indexes that were not read yet.
     left: std::ops::Range<u64>,
@@ -31,13 +32,13 @@ pub enum LogTailError {
     /// The state cannot be read, so the start of the tail is unknown.
     #[error(transparent)]
     State(#[from] ReadError),
-    /// The log's files.
+    /// The log cannot be read.
     #[error("the log cannot be read: {0}")]
     Log(#[from] io::Error),
 }
 
 impl Storage {
-    /// Reads what `cell` has behind its last checkpoint. No replica of it may run.
+    /// Reads the log of `cell` after its last checkpoint. No replica of the cell may be running.
     pub async fn log_tail(&self, cell: CellId) -> Result<LogTail, LogTailError> {
         let state = self.reader().group(cell)?;
         let mut log = self.group(cell).log;
@@ -49,7 +50,7 @@ impl Storage {
 }
 
 impl LogTail {
-    /// The rows of the next entry that changed any, in order; `None` after the last.
+    /// The rows of the next batch that continues the chain; `None` after the last.
     pub async fn next(&mut self) -> Result<Option<Vec<RowChange>>, LogTailError> {
         loop {
             if self.ready.is_empty() && !self.left.is_empty() {
@@ -63,7 +64,7 @@ impl LogTail {
             }
             let Some(entry) = self.ready.pop_front() else { return Ok(None) };
             let EntryPayload::Normal(data) = &entry.payload else { continue };
-            // As where entries are applied: one that does not fit changes nothing.
+            // As in the state machine, an entry that does not continue the chain changes nothing.
             let Ok(chain) = chain::follow(self.chain, *entry.log_id.leader_id, data) else { continue };
             self.chain = chain;
             if let EntryChange::Batch(rows) = data.change() {

@@ -1,4 +1,5 @@
-//! Opening a file: is it ours, can this release read it, has another process opened it?
+//! Opens or creates a redb file, and checks that it is ours, that this release can read it, and that no other process
+//! holds it.
 
 use std::io;
 use std::path::PathBuf;
@@ -25,7 +26,8 @@ use crate::write_through::PacedFile;
 
 /// Format of both redb files. Raised with any change of a key or record that an older release cannot read.
 ///
-/// 4: the directory's rows are in the cell's group. An older release would go on with those of the directory's own group, as they were before.
+/// Format 4 stores the directory's rows in the cell's group. An older release would use the stale rows in the
+/// directory's former group.
 pub const FORMAT_VERSION: u32 = 4;
 /// Format of a state file once the cluster has a second cell. An earlier release would lead the first cell without checking which ids the
 /// others have. From this format on, a group's rows may also be stored under another number than its own.
@@ -61,11 +63,11 @@ fn kind(file: DataFileKind) -> &'static str {
 pub struct FileOpenStats {
     /// Time that opening took.
     pub took: Duration,
-    /// Whether the whole file had to be read, because its last commit left no account of its pages.
+    /// Whether redb had to scan the whole file to repair it, because its last commit saved no allocator state.
     pub walked: bool,
 }
 
-/// Opens `file`, or makes it with the tables that `make_tables` opens.
+/// Opens `file`, or creates it with the tables that `make_tables` opens.
 pub(crate) fn open_file(
     disk: &dyn Disk,
     space: &Arc<DiskSpace>,
@@ -92,7 +94,7 @@ pub(crate) fn open_file(
         if file == DataFileKind::State && is_plain(&*backend).map_err(io)? {
             let mut plain = database(backend, false)?;
             check_format(&plain, file, path.clone(), seal, &make_tables)?;
-            // What was damaged before would be so with the right sum.
+            // Check first: existing corruption would otherwise get valid checksums.
             plain.check_integrity().map_err(refused)?;
             plain.close().map_err(|error| refused(error.into()))?;
             give_sums(disk, file)?;
@@ -102,7 +104,7 @@ pub(crate) fn open_file(
         if check_format(&database, file, path.clone(), seal, &make_tables)? == FoundContent::Nothing {
             disk.put_in_place(file).map_err(io)?;
         } else if file == DataFileKind::Log {
-            // Small, and read now or never: all of its pages, with their sums.
+            // The file is small, and is hardly read after startup, so verify the checksums of all its pages now.
             database.check_integrity().map_err(refused)?;
         }
         Ok((database, FileOpenStats { took: watch.elapsed(), walked: walked.load(Ordering::Relaxed) }))
@@ -110,7 +112,7 @@ pub(crate) fn open_file(
     opened.unwrap_or_else(|panic| Err(OpenError::Damaged { path, cause: contradiction(&*panic).to_string() }))
 }
 
-/// Opens a file of redb's, with sums of its pages or without.
+/// Opens a redb database, with our page checksums if `sums` is set.
 fn database(
     backend: Box<dyn StorageBackend>,
     sums: bool,
@@ -124,7 +126,7 @@ fn database(
     let over = room.over();
     let mut builder = redb::Builder::new();
     builder.set_cache_size(cache_bytes).set_repair_callback(move |_| noted.store(true, Ordering::Relaxed));
-    // The one that waits is the inner one: a sum finds no room as any other write.
+    // Waiting for space is the innermost layer, so that checksum writes wait on a full disk like any other write.
     let waiting = SpaceWaitingFile::new(backend, room);
     let pace = Arc::<CheckpointPacer>::default();
     if !sums {
@@ -230,7 +232,7 @@ fn check_format(
         return Err(OpenError::Older { path: path.clone(), found });
     }
     if found < FORMAT_VERSION {
-        // Later versions of the state only have more key families: their tables are made, and what is there stays as it is.
+        // Later formats only add key families: create their tables, and leave the existing data unchanged.
         drop((format, read));
         make(database, file, None, make_tables).map_err(damaged)?;
     }

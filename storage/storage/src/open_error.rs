@@ -1,4 +1,4 @@
-//! Why a storage is not opened: what was found, where, and what to do.
+//! The errors of opening a storage. Each says what was found, where, and what to do.
 
 use std::fmt;
 use std::io;
@@ -8,10 +8,10 @@ use twin_core::numbers::CellId;
 
 use crate::failure::{DataFileKind, RESTORE_A_BACKUP, is_no_room};
 
-/// Why a storage could not be opened. Nothing was changed.
+/// The reason why a storage could not be opened. The stored data is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Directory or file could not be made or read.
+    /// A directory or file could not be created or read.
     #[error(
         "cannot open {path}: {cause}; check that the data directory exists, is writable by this user and has free space"
     )]
@@ -21,7 +21,7 @@ pub enum OpenError {
         /// The operating system's error.
         cause: io::Error,
     },
-    /// The disk has no room for what a start writes.
+    /// The disk has no space for the writes of a start.
     #[error(
         "the disk of {path} is full: {} bytes are free, and a node needs {needed_bytes} to accept writes; make room \
          on the disk and restart{}", free_bytes.map_or_else(|| "too few".to_owned(), |bytes| bytes.to_string()), elsewhere(*is_first)
@@ -31,9 +31,9 @@ pub enum OpenError {
         path: PathBuf,
         /// Free disk space in bytes, if known.
         free_bytes: Option<u64>,
-        /// Free bytes with which the node starts.
+        /// Free bytes that the node needs to start.
         needed_bytes: u64,
-        /// Whether the directory has nothing of a node yet that would have to stay there.
+        /// Whether this is a first start, so that another data directory could be chosen.
         is_first: bool,
     },
     /// Another process holds the file.
@@ -42,15 +42,15 @@ pub enum OpenError {
         /// The file.
         path: PathBuf,
     },
-    /// The file is not one of this program.
+    /// The file is not a Twinmesh data file.
     #[error("{path} is not a Twinmesh data file ({cause}): use another data directory, or move the file away")]
     Foreign {
         /// The file.
         path: PathBuf,
-        /// How we know.
+        /// How the file was recognized as foreign.
         cause: String,
     },
-    /// Not a file of ours, where there was one.
+    /// The file is not a Twinmesh data file, although the other files show that there was one.
     #[error(
         "{path} is not a Twinmesh data file ({cause}), but the other files in the directory belong to a node: the \
          file was replaced, or its header is corrupt; put back a consistent copy of all data files, or \
@@ -59,7 +59,7 @@ pub enum OpenError {
     Replaced {
         /// The file.
         path: PathBuf,
-        /// How we know.
+        /// How the file was recognized as foreign.
         cause: String,
     },
     /// Written by a newer release.
@@ -69,10 +69,10 @@ pub enum OpenError {
         path: PathBuf,
         /// The format version found in the file.
         found: u32,
-        /// The newest that is read.
+        /// The newest format version that this release reads.
         reads: u32,
     },
-    /// Written by a release that kept its log in another way.
+    /// Written by an earlier release, whose log format is no longer supported.
     #[error(
         "{path} has format version {found}, whose log this release cannot read: start the release that wrote it, take \
          a backup with `twinctl backup`, and restore the backup with `twind restore` into an empty directory"
@@ -83,7 +83,7 @@ pub enum OpenError {
         /// The format version found in the file.
         found: u32,
     },
-    /// Ours, but broken.
+    /// The file is corrupt.
     #[error("{path} is corrupt ({cause}): {RESTORE_A_BACKUP}")]
     Damaged {
         /// The file.
@@ -91,7 +91,7 @@ pub enum OpenError {
         /// Description of the damage.
         cause: String,
     },
-    /// The state was lost or rolled back: the log has already let go of entries that it lacks.
+    /// The state file was lost or rolled back: the log has already purged entries that the state lacks.
     #[error(
         "{path} was emptied, or is older than the log: for Raft group {group} it has {}, but the log starts after entry \
          {purged}: put back a consistent copy of all data files, or {RESTORE_A_BACKUP}",
@@ -127,14 +127,14 @@ pub enum OpenError {
     LogBehind {
         /// The journal.
         path: PathBuf,
-        /// The file that knows: the state, or what is beside the journal.
+        /// The file that recorded the durable frame: `state.redb` or `log.redb`.
         witness: PathBuf,
-        /// Number of the last frame that is there.
+        /// Number of the journal's last frame.
         found: u64,
-        /// Number of a frame that was durable at the last checkpoint, or when the node stopped last.
+        /// Number of the frame that the witness recorded as durable.
         durable: u64,
     },
-    /// The log has lost one of its two files.
+    /// One of the log's two files is lost.
     #[error(
         "{lost} is {how}, but {left} exists, and the two files only work together: put back a consistent copy of all \
          data files, or {RESTORE_A_BACKUP}"
@@ -147,7 +147,7 @@ pub enum OpenError {
         /// The path of the file that is left.
         left: PathBuf,
     },
-    /// The files of two nodes.
+    /// The files belong to different nodes.
     #[error(
         "{path} belongs to node {node}, but {other} belongs to node {other_node}: use data files from a single node, or {RESTORE_A_BACKUP}"
     )]
@@ -161,7 +161,7 @@ pub enum OpenError {
         /// The node that the other file belongs to.
         other_node: String,
     },
-    /// A file of another node than the directory's.
+    /// A file belongs to a different node than the directory.
     #[error(
         "{path} belongs to node {found}, but this directory belongs to node {expected}: put back this node's own \
          files, or, to run with the other node's files, copy its node.json here as well"
@@ -174,7 +174,7 @@ pub enum OpenError {
         /// The node that the directory belongs to.
         expected: String,
     },
-    /// Sealed, and no key.
+    /// The file is encrypted, and no key was given.
     #[error(
         "{path} is sealed (encrypted), and cannot be read without its state key: provide the key with \
          --state-key-file FILE, TWIND_STATE_KEY in the environment, or the systemd credential state.key"
@@ -183,7 +183,7 @@ pub enum OpenError {
         /// The file.
         path: PathBuf,
     },
-    /// Sealed with another key.
+    /// The file is encrypted with a different key.
     #[error(
         "{path} is encrypted with a different key than the one given: provide the original state key, without \
          which the file cannot be read"
@@ -192,7 +192,7 @@ pub enum OpenError {
         /// The file.
         path: PathBuf,
     },
-    /// Sealing is asked for, but the directory is not sealed.
+    /// Encryption was requested, but the directory is not encrypted.
     #[error(
         "{path} is not sealed (encrypted), and encryption can only be enabled on a directory's first start: start without \
          --encrypt-state, take a backup with `twinctl backup`, and restore it with `twind restore --encrypt-state` \
@@ -202,13 +202,13 @@ pub enum OpenError {
         /// The file.
         path: PathBuf,
     },
-    /// The system gave no random bytes.
+    /// The system's random number generator failed.
     #[error("cannot encrypt {path}: the system random number generator failed")]
     Entropy {
         /// The file.
         path: PathBuf,
     },
-    /// The system gave no thread.
+    /// A thread could not be started.
     #[error("cannot start the thread for {file}: {cause}; raise the thread limit")]
     Thread {
         /// The file that the thread would serve.
@@ -228,7 +228,7 @@ impl OpenError {
     pub(crate) fn of_redb(path: PathBuf, error: redb::Error) -> Self {
         match error {
             redb::Error::Io(cause) => match cause.kind() {
-                // What leads behind the end of the file was never written there.
+                // A reference past the end of the file means corruption, not a disk error.
                 io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidData => {
                     Self::Damaged { path, cause: cause.to_string() }
                 }
@@ -247,7 +247,7 @@ impl OpenError {
         }
     }
 
-    /// Picks the want of room out of whatever else a disk may say. `free_bytes` is called only then.
+    /// Turns an I/O error that means a full disk into `NoRoom`. `free_bytes` is called only in that case.
     pub(crate) fn or_no_room(
         self,
         free_bytes: impl FnOnce() -> Option<u64>,

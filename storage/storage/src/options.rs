@@ -1,4 +1,4 @@
-//! How a storage is opened.
+//! The options for opening a storage.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub struct StorageOptions {
     pub disk: Arc<dyn Disk>,
     /// Interval at which the checkpointer asks whether a checkpoint is due, and so the shortest usual time between two.
     pub checkpoint_interval: Duration,
-    /// Bytes of a slot of the journal, where one is made. A multiple of 512; an entry must fit.
+    /// Slot size for a newly created journal. Must be a multiple of 512, and large enough for an entry.
     pub log_slot_bytes: u64,
     /// Memory for pages of `state.redb`: two thirds are its cache, and the rest holds pages that a checkpoint is writing.
     pub state_cache_bytes: usize,
@@ -29,25 +29,25 @@ pub struct StorageOptions {
     pub log_bytes_max: u64,
     /// While the disk has less than this left, nothing is admitted, see [`crate::Backpressure::Disk`].
     pub disk_reserve_bytes: u64,
-    /// The key of values that are sealed on the disk, and whether they are to be. Only a directory that begins so is, and without the key
-    /// it is not opened.
+    /// The key for encryption at rest, and whether to use it. Encryption can be enabled only when a directory is
+    /// created, and such a directory cannot be opened without the key.
     pub seal: Option<SealOptions>,
 }
 
 impl StorageOptions {
-    /// Files in a directory, which is made if it does not exist.
+    /// Default options for files in a directory, which is created if it does not exist.
     pub fn in_directory(directory: impl AsRef<Path>) -> Self {
         Self::on_disk(Arc::new(DirectoryDisk::new(directory)))
     }
 
-    /// Room on the disk that a first start needs: its files, and the reserve, below which nothing is admitted.
+    /// Disk space that a first start needs: its files, plus the reserve below which no write is admitted.
     pub fn first_start_bytes(&self) -> u64 {
-        // The slot that is written, and the spare one.
+        // Two slots: the current one and the spare.
         self.disk_reserve_bytes + 2 * self.log_slot_bytes + FIRST_FILES_BYTES
     }
 
-    /// Returns [`Self::first_start_bytes`] for a start that finds the directory as it is; `None`: no first start, as the log has all
-    /// that it needs to begin. What one that was cut short, or a restore, left counts as far as it goes.
+    /// The part of [`Self::first_start_bytes`] that is still needed, less any journal that an interrupted start has
+    /// left. `None` if this is not a first start, because all files exist and the journal has a slot.
     pub fn first_start_bytes_left(&self) -> Option<u64> {
         let bytes = |file| std::fs::metadata(self.disk.path(file)).map(|found| found.len()).ok();
         let files: Vec<Option<u64>> = DataFileKind::ALL.into_iter().map(bytes).collect();
@@ -56,7 +56,7 @@ impl StorageOptions {
         is_first.then(|| self.first_start_bytes().saturating_sub(log_bytes))
     }
 
-    /// Files of some other disk: the seam for simulations.
+    /// Default options for files on any disk, such as a simulated one.
     pub fn on_disk(disk: Arc<dyn Disk>) -> Self {
         Self {
             disk,

@@ -1,10 +1,12 @@
-//! How a checkpoint shares the machine with the reads and writes that callers wait for.
+//! Paces checkpoints, so that they do not delay the reads and writes that callers wait for.
 //!
-//! A checkpoint is many changes in one go: written as fast as can be it takes a core, and then the disk, for up to seconds, and all
-//! acks of that time wait 20 ms. So it works in small steps and rests after each for as long as that took. It hurries only where a caller
-//! waits for the checkpoint, or where rows or log grow faster than it writes them.
+//! A checkpoint writes many changes at once. At full speed it occupies a core and then the disk for up to seconds, and
+//! delays every acknowledgement in that time by 20 ms. So it works in small steps, and sleeps after each for as long as
+//! the step took. It *hurries* (skips the sleeps) only if a caller waits for the checkpoint, or if dirty rows or the
+//! log grow faster than it writes them.
 //!
-//! Log writes are paced too, because a hypervisor that meters CPU stalls all threads when some of them wake and write often.
+//! Log writes are paced too, because a hypervisor that meters CPU stalls all threads when some of them wake and write
+//! often.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -14,32 +16,32 @@ use crate::limits::{HASTY_WRITE_BYTES, PACE_REST_MAX, STEADY_WRITE_BYTES};
 /// Paces the one thread that writes the state file; shared with the callers that make it hurry.
 #[derive(Debug, Default)]
 pub(crate) struct CheckpointPacer {
-    /// Whether the thread takes rests. It hurries otherwise, and while a node starts, as nobody is served yet.
+    /// Whether the thread sleeps between steps. Initially `false`, since a starting node serves no requests yet.
     is_calm: AtomicBool,
 }
 
 impl CheckpointPacer {
-    /// Stops the rests until [`CheckpointPacer::calm`].
+    /// Disables the sleeps until [`CheckpointPacer::calm`].
     pub(crate) fn hurry(&self) {
         self.is_calm.store(false, Ordering::Relaxed);
     }
 
-    /// A checkpoint begins that nobody waits for.
+    /// Enables the sleeps, for a checkpoint that no caller waits for.
     pub(crate) fn calm(&self) {
         self.is_calm.store(true, Ordering::Relaxed);
     }
 
-    /// Does the thread take rests?
+    /// Whether the thread sleeps between steps.
     pub(crate) fn is_calm(&self) -> bool {
         self.is_calm.load(Ordering::Relaxed)
     }
 
-    /// Bytes that the disk is given at once.
+    /// Bytes to write between two syncs.
     pub(crate) fn write_bytes(&self) -> u64 {
         if self.is_calm() { STEADY_WRITE_BYTES } else { HASTY_WRITE_BYTES }
     }
 
-    /// Blocks, after a step that took so long.
+    /// Sleeps for as long as the last step took, up to a limit, unless the checkpoint hurries.
     pub(crate) fn rest(&self, worked: Duration) {
         if self.is_calm() {
             std::thread::sleep(worked.min(PACE_REST_MAX));
@@ -60,7 +62,7 @@ mod tests {
         assert_eq!(pace.write_bytes(), STEADY_WRITE_BYTES);
         let watch = Stopwatch::start();
         pace.rest(Duration::from_millis(2));
-        // No longer than it may, or this would never end.
+        // The sleep is capped, or this would never return.
         pace.rest(Duration::MAX);
         assert!(watch.elapsed() >= Duration::from_millis(2) + PACE_REST_MAX);
         pace.hurry();

@@ -1,4 +1,4 @@
-//! Writing a node's files anew from a backup.
+//! Creates a node's files from a backup.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -25,13 +25,13 @@ use crate::space::DiskSpace;
 use crate::state::{self, BackupRow, CheckpointMetadata};
 use crate::stats::StorageStats;
 
-/// The only member of a group that was restored: as if this node had founded it.
+/// The only member of a restored group, as if this node had founded it.
 const RESTORED_REPLICA: ReplicaId = 1;
 
-/// Why a storage could not be restored. What was written so far is of no use.
+/// The reason why a restore failed. The files written so far are unusable.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// A file cannot be made.
+    /// A file cannot be created.
     #[error(transparent)]
     Open(#[from] OpenError),
     /// A file cannot be written.
@@ -42,7 +42,7 @@ pub enum RestoreError {
         /// The underlying database error.
         cause: redb::Error,
     },
-    /// The backup contradicts itself.
+    /// The backup is inconsistent.
     #[error("the backup of group {group} {why}: use another backup")]
     Malformed {
         /// The group.
@@ -52,12 +52,12 @@ pub enum RestoreError {
     },
 }
 
-/// Writes `state.redb` and `log.redb` of an empty directory; the journal is made by the first start. Blocks.
+/// Writes `state.redb` and `log.redb` into an empty directory; the first start creates the journal. Blocks.
 ///
-/// The log is empty and begins behind what the rows cover, and the vote is the one under which that was written: a replica that starts on
-/// it goes on where the backup was, in a higher term.
+/// Each group's log is empty and starts after the last entry that the rows cover, and its vote has that entry's term.
+/// So a replica that starts on these files continues from the backup's position, in a higher term.
 ///
-/// Until [`Restorer::finish`] returns, the files are not whole: the caller must keep nodes from starting on them.
+/// The files are incomplete until [`Restorer::finish`] returns: the caller must keep nodes from starting on them.
 pub struct Restorer {
     disk: Arc<dyn Disk>,
     state: OpenDatabase,
@@ -75,7 +75,7 @@ impl fmt::Debug for Restorer {
 }
 
 impl Restorer {
-    /// Makes both files. They must not be there.
+    /// Creates both files, which must not exist yet.
     pub fn create(options: StorageOptions) -> Result<Self, RestoreError> {
         let disk = Arc::clone(&options.disk);
         let needed_bytes = options.first_start_bytes();
@@ -94,7 +94,7 @@ impl Restorer {
         Ok(Self { disk, state, state_seal, log, write: None, unwritten_bytes: 0, groups: Vec::new() })
     }
 
-    /// Writes rows of a group; of the same row, the last counts.
+    /// Writes rows of a group. If a row occurs more than once, the last value wins.
     pub fn put(&mut self, group: CellId, rows: Vec<BackupRow>) -> Result<(), RestoreError> {
         let write = self.take_write()?;
         match put_rows(&write, self.state_seal.as_deref(), group, rows) {
@@ -114,7 +114,7 @@ impl Restorer {
         self.read(family, |table, _| table.len())
     }
 
-    /// Reads the next keys of a group's family that follow `after`; none at the end.
+    /// Reads the next page of keys after `after` in a group's family. Empty at the end.
     pub fn keys(&mut self, group: CellId, family: Family, after: &[u8]) -> Result<Vec<Bytes>, RestoreError> {
         let mut from = Vec::new();
         state::put_row_key(&mut from, group.get(), after);
@@ -149,7 +149,8 @@ impl Restorer {
         })
     }
 
-    /// Ends a group after all its rows were put; `covered` came with their end.
+    /// Finishes a group after all its rows were written. `covered` is the checkpoint metadata from the group's end
+    /// chunk.
     pub fn end_group(&mut self, group: CellId, covered: &Bytes) -> Result<(), RestoreError> {
         let malformed = |why: String| RestoreError::Malformed { group, why };
         let covered: CheckpointMetadata = codec::decode(covered)
@@ -164,10 +165,11 @@ impl Restorer {
         Ok(())
     }
 
-    /// Writes what is left and that the files are of `node`, and closes them, durably. Nobody takes them for those of another one.
+    /// Commits the remaining rows, marks both files as belonging to `node`, and closes them durably. The mark keeps
+    /// them from being mixed with another node's files.
     pub fn finish(mut self, node: &str) -> Result<(), RestoreError> {
         let mut write = self.take_write()?;
-        // So that the first start opens it at once.
+        // Spares the first start a full repair scan.
         write.set_quick_repair(true);
         let covered =
             self.groups.iter().try_for_each(|(group, covered)| state::put_covered(&write, group.get(), covered));

@@ -1,7 +1,8 @@
-//! Decoding without copying: byte strings that are slices of the record they stand in.
+//! Zero-copy decoding: byte strings become slices of the record that contains them.
 //!
-//! A start reads every entry since the last checkpoint back, and most of its rows are replaced by later ones before they are read. So a
-//! row's key and value are not given buffers of their own while an entry is decoded; a caller that keeps one copies it.
+//! A start replays every entry since the last checkpoint, and most of their rows are overwritten by later ones before
+//! they are read. So decoding an entry does not allocate buffers for a row's key and value; a caller that keeps one
+//! must copy it.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -15,7 +16,7 @@ thread_local! {
     static RECORD: RefCell<Option<Bytes>> = const { RefCell::new(None) };
 }
 
-/// Makes what `decode` gives [`bytes()`] to read slices of `record`, where they lie in it.
+/// Runs `decode`, during which [`bytes()`] returns slices of `record` instead of copies.
 pub(crate) fn within<T>(record: &Bytes, decode: impl FnOnce() -> T) -> T {
     /// Clears the thread's shared record when dropped, also if decoding panics.
     struct SharedBufferGuard;
@@ -29,7 +30,7 @@ pub(crate) fn within<T>(record: &Bytes, decode: impl FnOnce() -> T) -> T {
     decode()
 }
 
-/// The bytes as a slice of the record, if they lie in it.
+/// Returns the bytes as a slice of the current record, if they lie within it.
 fn shared(bytes: &[u8]) -> Option<Bytes> {
     RECORD.with_borrow(|record| {
         let record = record.as_ref()?;

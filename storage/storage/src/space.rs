@@ -1,9 +1,10 @@
-//! Room on the disk: who waits for it, and what is refused meanwhile.
+//! Tracks free disk space, and handles a full disk.
 //!
-//! Two lines of defence. While less than a reserve is free, nothing new is admitted, and what was admitted before still fits. Where
-//! that was not enough (others fill disks, too), a write of ours waits below redb until there is room: redb takes an error of
-//! its file for the end of the file, and openraft an error of its log for the end of the group, so neither hears of it. Reads go on
-//! beside a write that waits. Both end by themselves when there is room again.
+//! There are two lines of defence. First, no new write is admitted while less than a reserve is free, and the writes
+//! admitted earlier still fit. If that is not enough (other programs fill disks too), the write blocks below redb until
+//! there is space. The error must not be passed up: redb treats an I/O error as fatal for the file, and openraft treats
+//! a log error as fatal for the group. Reads continue while a write is blocked. Both measures end automatically once
+//! there is space again.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -18,17 +19,17 @@ use crate::failure::DataFileKind;
 use crate::limits::{DISK_LOOK_BYTES, DISK_RETRY_INTERVAL};
 use crate::stats::StorageStats;
 
-/// No disk has so much left: the free space is not known.
+/// Sentinel for unknown free space.
 const UNKNOWN: u64 = u64::MAX;
 
-/// Room on the disk of a node's files.
+/// The free space on the disk of a node's files, and which files are waiting for space.
 #[derive(Debug)]
 pub(crate) struct DiskSpace {
     disk: Arc<dyn Disk>,
     stats: Arc<StorageStats>,
     reserve_bytes: u64,
     free_bytes: AtomicU64,
-    /// Does a write of this file wait?
+    /// For each file, whether a write is blocked by a full disk.
     waits: [AtomicBool; DataFileKind::ALL.len()],
     patience: WriteWaitSwitch,
 }
@@ -55,9 +56,9 @@ impl DiskSpace {
         space
     }
 
-    /// Asks the disk how much is free.
+    /// Queries the disk's free space, and caches the result.
     pub(crate) fn look(&self) {
-        // A disk that does not answer is looked after by the writes themselves.
+        // If the query fails, the writes themselves will detect a full disk.
         let free = self.disk.free_bytes().ok().flatten().unwrap_or(UNKNOWN);
         self.free_bytes.store(free, Ordering::Relaxed);
     }
@@ -71,50 +72,51 @@ impl DiskSpace {
         self.waits.iter().any(|waits| waits.load(Ordering::Relaxed))
     }
 
-    /// Does a write of this file wait?
+    /// Whether a write to this file is blocked by a full disk.
     pub(crate) fn file_waits(&self, file: DataFileKind) -> bool {
         self.waits[at(file)].load(Ordering::Relaxed)
     }
 
-    /// Is the free space less than the reserve?
+    /// Whether free space is below the reserve, or a write is blocked by a full disk.
     pub(crate) fn is_short(&self) -> bool {
         self.waits() || self.free_bytes.load(Ordering::Relaxed) < self.reserve_bytes
     }
 
-    /// Why nothing may be proposed for want of room, if it is so; `reserve_bytes`: so much must be left.
+    /// Returns the backpressure if less than `reserve_bytes` is free, or a write is blocked.
     fn pressure_below(&self, reserve_bytes: u64) -> Option<Backpressure> {
         let waits = self.waits();
         let free_bytes = self.free_bytes.load(Ordering::Relaxed);
         (waits || free_bytes < reserve_bytes).then(|| Backpressure::Disk {
             directory: self.disk.path(DataFileKind::State).parent().unwrap_or(Path::new(".")).to_path_buf(),
-            // A write that found none knows better than the file system.
+            // A write that failed for lack of space overrides the file system's figure.
             free_bytes: if waits { 0 } else { free_bytes },
             reserve_bytes,
         })
     }
 
-    /// Why nothing may be proposed for want of room, if it is so.
+    /// Returns the backpressure if the disk is too full for new writes.
     pub(crate) fn pressure(&self) -> Option<Backpressure> {
         self.pressure_below(self.reserve_bytes)
     }
 
-    /// Returns [`Self::pressure`] for alarms: they may take one part of the reserve. A write that waits for room holds them up, too,
-    /// for it is before them in the log.
+    /// Like [`Self::pressure`], but for alarms, which may use part of the reserve. A blocked write refuses alarms too,
+    /// because it precedes them in the log.
     pub(crate) fn alarm_pressure(&self) -> Option<Backpressure> {
         self.pressure_below(self.reserve_bytes - self.reserve_bytes / ALARM_RESERVE_PART)
     }
 
-    /// Makes writes wait for room, until [`Self::give_up`].
+    /// Makes writes wait for space on a full disk, until [`Self::give_up`].
     pub(crate) fn be_patient(&self) {
         self.patience.be_patient();
     }
 
-    /// Writes that wait fail, and none waits any more: the files are being closed.
+    /// Makes blocked and future writes fail on a full disk instead of waiting. Called when the files are about to be
+    /// closed.
     pub(crate) fn give_up(&self) {
         self.patience.give_up();
     }
 
-    /// A write of `file` found no room. Waits a moment, and says whether it is worth another try.
+    /// Called when a write to `file` found the disk full. Sleeps briefly, and returns whether to retry.
     fn wait(&self, file: DataFileKind) -> bool {
         let patient = self.patience.wait(DISK_RETRY_INTERVAL, || {
             if !self.waits[at(file)].swap(true, Ordering::Relaxed) {
@@ -132,9 +134,9 @@ impl DiskSpace {
         patient
     }
 
-    /// A write of `file` went through.
+    /// Records that a write to `file` succeeded.
     fn went_through(&self, file: DataFileKind) {
-        // Looked at first: this is asked at every write.
+        // Load before swapping, since this runs on every write.
         if self.waits[at(file)].load(Ordering::Relaxed) && self.waits[at(file)].swap(false, Ordering::Relaxed) {
             self.look();
             tracing::warn!(%file, "disk space is available again");
@@ -142,13 +144,13 @@ impl DiskSpace {
     }
 }
 
-/// The room of one of the files.
+/// One file's view of the free disk space.
 #[derive(Debug)]
 pub(crate) struct FileSpace {
     file: DataFileKind,
     space: Arc<DiskSpace>,
     written_bytes: AtomicU64,
-    /// Nothing touches the file any more.
+    /// When set, disables all further reads and writes of the file.
     is_over: Arc<AtomicBool>,
 }
 
@@ -157,7 +159,7 @@ impl FileSpace {
         Self { file, space, written_bytes: AtomicU64::new(0), is_over: Arc::default() }
     }
 
-    /// Set, it ends all reading and writing of the file.
+    /// Returns the flag that disables all further reads and writes of the file.
     pub(crate) fn over(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.is_over)
     }

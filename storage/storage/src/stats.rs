@@ -1,4 +1,4 @@
-//! Counters of the storage, for metrics and tests. Plain sums: the metrics make rates of them.
+//! Counters of the storage, for metrics and tests. They are plain totals, from which the metrics derive rates.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use crate::stopwatch::Stopwatch;
 
-/// A count that only rises.
+/// A monotonic counter.
 #[derive(Debug, Default)]
 pub struct StatCounter(AtomicU64);
 
@@ -34,17 +34,18 @@ pub struct LatencyHistogram {
 }
 
 impl LatencyHistogram {
-    /// How many of each bucket of [`LATENCY_BUCKETS_US`] (not cumulative), the last one being "above".
+    /// The count in each bucket of [`LATENCY_BUCKETS_US`] (not cumulative). The last bucket counts everything above the
+    /// highest bound.
     pub fn buckets(&self) -> [u64; LATENCY_BUCKETS_US.len() + 1] {
         std::array::from_fn(|at| self.buckets[at].get())
     }
 
-    /// Sum of all, in nanoseconds.
+    /// Sum of all recorded latencies, in nanoseconds.
     pub fn sum_ns(&self) -> u64 {
         self.sum_ns.get()
     }
 
-    /// How many.
+    /// Number of recorded latencies.
     pub fn count(&self) -> u64 {
         self.buckets().iter().sum()
     }
@@ -57,12 +58,12 @@ impl LatencyHistogram {
     }
 }
 
-/// Work that may never end, as a disk that hangs neither fails nor ends a write.
+/// Times an operation while it runs. Needed because a write to a hung disk neither fails nor completes.
 #[derive(Debug, Default)]
 pub struct InProgressTimer(Mutex<Option<Stopwatch>>);
 
 impl InProgressTimer {
-    /// How long the present piece of work has taken so far; `None`: there is none.
+    /// How long the current operation has been running; `None` if there is none.
     pub fn elapsed(&self) -> Option<Duration> {
         self.0.lock().as_ref().map(Stopwatch::elapsed)
     }
@@ -79,15 +80,15 @@ impl InProgressTimer {
 /// Counters of a node's storage since it was opened.
 #[derive(Debug, Default)]
 pub struct StorageStats {
-    /// Rounds of the log: syncs of the journal.
+    /// Log rounds (group commits), each with one sync of the journal.
     pub rounds: StatCounter,
     /// Appends (calls, not entries) that were committed by rounds.
     pub appends: StatCounter,
     /// Entries that were committed by rounds.
     pub entries: StatCounter,
-    /// Encoded bytes of those entries.
+    /// Encoded bytes of the entries that were committed by rounds.
     pub entry_bytes: StatCounter,
-    /// The round that is being written.
+    /// Times the round that is being written.
     pub round_under_way: InProgressTimer,
     /// Time of a round: gathering it into frames, writing and syncing.
     pub round_latency: LatencyHistogram,
@@ -107,9 +108,9 @@ pub struct StorageStats {
     pub applied_rows: StatCounter,
     /// Existing twins that were neither packed nor read ahead when they were activated.
     pub twins_read: StatCounter,
-    /// Committed entries that did not fit the chain.
+    /// Committed entries that were skipped because they did not continue the chain.
     pub chain_refused: StatCounter,
-    /// Entries read back from the journal because they had left the memory.
+    /// Entries read back from the journal because they were no longer in memory.
     pub log_disk_reads: StatCounter,
     /// Number of times that a file began to wait for disk space.
     pub disk_waits: StatCounter,

@@ -1,9 +1,9 @@
-//! The one place of this crate that asks for the time.
+//! The only place in this crate that reads the system's clock.
 
 use std::time::{Duration, Instant};
 
-/// Measures how long something took, for [`crate::StorageStats`] and for when disk work goes on (`pace.rs`, `log/rounds.rs`): nothing that
-/// is written or answered rests on it, which is why the clock is not handed in.
+/// Measures durations for [`crate::StorageStats`] and for pacing disk work (`pace.rs`, `log/rounds.rs`). No stored data
+/// or response depends on it, so the clock is not injected.
 #[derive(Debug)]
 pub(crate) struct Stopwatch(Instant);
 

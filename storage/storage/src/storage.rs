@@ -1,4 +1,4 @@
-//! A node's running storage: its groups, and how it ends.
+//! A node's running storage: its groups, and its shutdown.
 
 mod opened_files;
 
@@ -33,17 +33,18 @@ pub struct GroupStores {
     pub log: LogStore,
     /// The group's state.
     pub state_machine: StateMachine,
-    /// The last entry that a durable checkpoint covers. The log may be purged up to it, by a snapshot
-    /// (which is that checkpoint, and costs nothing to "build") and a purge.
+    /// The last entry that a durable checkpoint covers. The log may be purged up to this entry, by triggering a
+    /// snapshot (which is that checkpoint, and costs nothing to build) and then a purge.
     pub durable: watch::Receiver<Option<LogId>>,
 }
 
 /// A group's log and state in memory.
 type GroupLogAndState = (Arc<GroupLog>, Arc<GroupState>);
 
-/// The files of a node and their threads.
+/// A node's data files, with the log thread and the checkpoint thread.
 ///
-/// Dropping it ends both threads as a crash would: nothing acked is lost, the next start re-applies a bit.
+/// Dropping it stops both threads as a crash would: no acknowledged write is lost, and the next start replays the log
+/// since the last checkpoint.
 pub struct Storage {
     state: Arc<StateShared>,
     groups: Mutex<BTreeMap<CellId, GroupLogAndState>>,
@@ -64,7 +65,7 @@ impl fmt::Debug for Storage {
 }
 
 impl Storage {
-    /// Opens or makes a node's storage, without a look at which node's it is. Blocks for as long as the disk takes.
+    /// Opens or creates a node's storage, without checking which node it belongs to. Blocks.
     pub fn open(options: StorageOptions) -> Result<Self, OpenError> {
         OpenedFiles::open(options)?.start()
     }
@@ -85,20 +86,22 @@ impl Storage {
         Arc::new(GroupLog::new(cell, stored, checkpointed, file, seal, stats, budgets))
     }
 
-    /// Leaves the group's rows out of backups that begin in this run.
+    /// Hides a group's state for the rest of this run, so that backups leave it out. New readers and checkpoints no
+    /// longer see it either.
     pub fn set_aside(&self, cell: CellId) {
         self.state.groups.write().remove(&cell);
     }
 
-    /// Deletes all that this node has of a group: its state, its log and its votes. Shut its replica down first.
+    /// Deletes this node's state, log and votes of a group. Shut its replica down first.
     ///
-    /// Blocks until no start finds anything of the group; its rows go in parts behind that. A node that ends meanwhile goes on at its next
-    /// start. [`Self::group`] waits, and then makes the group anew, as on a node that never had it.
+    /// Blocks until the deletion is durable; the rows are then removed in the background, which resumes after a
+    /// restart. A concurrent [`Self::group`] waits, and then creates an empty group, as on a node that never had it.
     ///
-    /// **Invariant:** a replica that votes in the group again needs another number: nobody here remembers how the former one voted. And a group's
-    /// number is never given to another group, of which nodes that were away would take the old one for a part.
+    /// **Invariant:** a replica that votes in the group again needs a new id, because the former replica's votes are
+    /// forgotten. A group's number is never reused for another group, or nodes that were offline would take their old
+    /// replica for part of the new group.
     pub fn drop_group(&self, cell: CellId) -> Result<(), StorageFailure> {
-        // Held to the end, so that nobody makes it anew of what is on its way out.
+        // Hold the lock throughout, so that no caller recreates the group while it is half deleted.
         let mut groups = self.groups.lock();
         let Some((_, state)) = groups.get(&cell) else { return Ok(()) };
         let (reply, done) = sync_channel(1);
@@ -115,15 +118,15 @@ impl Storage {
         Ok(())
     }
 
-    /// The groups that this node has files of, or was asked for.
+    /// The groups that this node has stored, or has created in this run.
     pub fn groups(&self) -> Vec<CellId> {
         self.groups.lock().keys().copied().collect()
     }
 
-    /// A group's log and state, made if the node has none of it yet.
+    /// Returns a group's log and state, and creates them if the node has none yet.
     ///
-    /// Run one replica of a group at a time: after a replica was shut down, another may be started on a
-    /// second call, and goes on where the first one was.
+    /// Run one replica of a group at a time. After a replica has shut down, a second call returns stores on which
+    /// another can continue.
     pub fn group(&self, cell: CellId) -> GroupStores {
         let (log, state) = {
             let mut groups = self.groups.lock();
@@ -144,7 +147,7 @@ impl Storage {
         StateReader::new(Arc::clone(&self.state))
     }
 
-    /// Begins backups.
+    /// Returns the handle that starts backups.
     pub fn backups(&self) -> BackupSource {
         BackupSource::new(Arc::clone(&self.state))
     }
@@ -159,7 +162,7 @@ impl Storage {
         Arc::clone(&self.stats)
     }
 
-    /// Turns to `Some` when the storage failed for good: stop the node.
+    /// A watch that becomes `Some` when the storage has failed permanently. The node must then stop.
     pub fn failure(&self) -> watch::Receiver<Option<StorageFailure>> {
         self.failure.watch()
     }
@@ -180,24 +183,25 @@ impl Storage {
         F: FnOnce(oneshot::Sender<Result<(), StorageFailure>>) -> state::CheckpointCommand,
     {
         let (reply, done) = oneshot::channel();
-        // Where the thread is gone, the reply is dropped.
+        // If the thread has exited, the reply sender is dropped, and the future fails.
         drop(self.state.send(command(reply)));
         async { done.await.unwrap_or_else(|_| Err(shut_down())) }
     }
 
-    /// From here on a write that finds no room on the disk fails rather than waits, and those that wait do. For a node that is about to
-    /// shut down: replicas that wait for a vote or an entry would not end.
+    /// Makes blocked and future writes fail on a full disk instead of waiting. Call before shutting down a node:
+    /// replicas that wait for a vote or an entry to be written would never stop.
     pub fn give_up_waiting(&self) {
         self.space.give_up();
     }
 
-    /// Writes a last checkpoint and all that the log still owes, ends both threads and closes the files.
-    /// Blocks. Shut the groups' replicas down first. On a full disk it fails rather than waits: what was acked is in the log.
+    /// Writes a last checkpoint and all pending log writes, stops both threads and closes the files. Blocks. Shut the
+    /// groups' replicas down first. On a full disk it fails instead of waiting, which is safe: all acknowledged writes
+    /// are in the log.
     pub fn shutdown(mut self) -> Result<(), StorageFailure> {
         self.space.give_up();
         let (reply, _done) = oneshot::channel();
-        // The checkpoint first: the log thread's last round then purges what it covers. A thread that is
-        // gone has failed, and the failure says so.
+        // Checkpoint first, so that the log thread's last round can purge what the checkpoint covers. Send errors are
+        // ignored: a thread that has exited has recorded its failure.
         self.state.pace.hurry();
         let _ = self.state.send(state::CheckpointCommand::Stop { reply });
         if let Some(checkpointer) = self.threads.pop() {

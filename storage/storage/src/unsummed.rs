@@ -1,4 +1,4 @@
-//! State files of earlier releases, which have no sums: copied once, with them.
+//! Converts state files of earlier releases, which have no page checksums, by copying them once.
 
 use std::io;
 
@@ -9,8 +9,9 @@ use crate::disk::Disk;
 use crate::failure::{DataFileKind, is_no_room};
 use crate::open_error::OpenError;
 
-/// Puts a copy with sums in the place of `file`, which is whole and closed, or leaves it as it is. A crash before that leaves both, and
-/// the next start begins anew. No other process comes in between: the log is opened first, and this process holds it.
+/// Replaces `file`, which must be intact and closed, by a copy with checksums. A failure leaves the file unchanged. A
+/// crash before the rename leaves both files, and the next start copies again. No other process can interfere, because
+/// this process already holds the log's lock.
 pub(crate) fn give_sums(disk: &dyn Disk, file: DataFileKind) -> Result<(), OpenError> {
     let path = disk.path(file);
     let failed = |cause| OpenError::Io { path: path.clone(), cause };
@@ -28,7 +29,7 @@ pub(crate) fn give_sums(disk: &dyn Disk, file: DataFileKind) -> Result<(), OpenE
 
 fn copy(disk: &dyn Disk, file: DataFileKind, plain: &dyn StorageBackend) -> io::Result<()> {
     copy_plain(plain, disk.replace(file)?).inspect_err(|_| {
-        // What there is of it is of no use, and may be all the room that was left.
+        // Empty the partial copy, which is useless and may have filled the disk.
         let _ = disk.replace(file);
     })?;
     disk.put_in_place(file)

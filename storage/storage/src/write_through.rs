@@ -1,10 +1,11 @@
-//! A file whose pages go to the disk as they are written, not all at once with the sync that ends a checkpoint.
+//! A file that syncs its pages in small batches as they are written, instead of all at once at the end of a checkpoint.
 //!
-//! The log is on the same disk. What a checkpoint wrote lay in memory until its sync gave all of it, tens of megabytes, to the disk, and a
-//! round of the log, with those who waited for its ack, stood behind it: 15 ms where its own sync takes 0.3. Now it stands behind
-//! [`crate::limits::STEADY_WRITE_BYTES`] at the most, and has the disk for itself while the checkpoint rests.
+//! The log is on the same disk. A single final sync would flush tens of megabytes, and a log round and its callers
+//! would queue behind it, for 15 ms instead of 0.3 ms. With small batches, a round queues behind at most
+//! [`crate::limits::STEADY_WRITE_BYTES`], and has the disk to itself while the checkpoint sleeps.
 //!
-//! A checkpoint that hurries does not wait for these syncs: it prepares the next pages while another thread syncs the previous ones.
+//! A checkpoint that hurries does not wait for these syncs: it prepares the next pages while another thread syncs the
+//! previous ones.
 
 use std::io;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ pub(crate) struct PacedFile<F> {
     inner: Arc<F>,
     /// The sync that runs in the background, or whose result is still to be taken.
     syncing: Mutex<Option<JoinHandle<io::Result<()>>>>,
-    /// Written since the last sync.
+    /// Bytes written since the last sync.
     behind_bytes: AtomicU64,
     pace: Arc<CheckpointPacer>,
 }
@@ -105,7 +106,7 @@ mod tests {
     use super::*;
     use crate::limits::{HASTY_WRITE_BYTES, STEADY_WRITE_BYTES};
 
-    /// Notes how much was written before each sync.
+    /// An in-memory file that records the most bytes written between two syncs.
     #[derive(Debug, Default)]
     struct Noting {
         memory: InMemoryBackend,

@@ -1,9 +1,9 @@
 //! The chain rule, the proposer's side.
 //!
-//! Every entry of a term carries (term, n), and the state machine applies it only if `n` is the next. So when one entry
-//! of a term is refused or its outcome is unknown, none proposed behind it can take effect: their commands were computed on
-//! top of changes that may not exist. The chain is then *poisoned*: everything in flight is given up, the grains are thrown
-//! away, and a barrier, which alone may skip numbers, starts anew.
+//! Every entry of a term carries (term, n), and the state machine applies it only if `n` is the next number. So when
+//! one entry of a term is refused or its outcome is unknown, no entry proposed after it can take effect: their commands
+//! were computed on top of changes that may not exist. The chain is then *poisoned*: all entries in flight are
+//! abandoned, the grains are discarded, and a barrier entry, which alone may skip numbers, starts a new chain.
 
 use twin_storage::ChainLink;
 
@@ -15,8 +15,8 @@ pub(super) struct TermChain {
 }
 
 impl TermChain {
-    /// The chain of `term`, behind everything that any earlier chain of the term can have numbered: `last` is the highest
-    /// number handed out in it.
+    /// Starts a chain in `term` that continues after `last`, the highest number that earlier chains of the term handed
+    /// out.
     pub(super) fn behind(term: u64, last: u64) -> Self {
         Self { term, last }
     }

@@ -1,17 +1,19 @@
-//! The committer of a Raft group: many changes, one entry, one chain.
+//! The committer of a Raft group, which batches changes into entries and numbers the entries in a chain.
 //!
-//! While earlier entries are in flight, what arrives is gathered; when one comes back, everything gathered goes out as ONE
-//! entry. So the batch grows with the load and a lone change waits for nobody.
+//! Changes queue up while no further entry may be proposed, and are then batched into one entry. So batches grow with
+//! the load, and a single change is proposed without delay.
 //!
 //! **Invariants**
-//! - Changes are applied in the order in which they were given, or not at all from some point on ([`super::chain`]).
+//! - Changes are applied in submission order. After one fails, no later change of the chain is applied
+//!   ([`super::chain`]).
 //! - `done(Ok)` is called only after the entry is applied, in the same order.
-//! - Work of an older [`LeaderEpoch`] is never proposed: it was computed on a state that was thrown away.
-//! - A read is answered only after a round that proves this node's lead (`super::reads`).
-//! - Every caller gets an answer: work that is dropped drops its `done`, which answers "unavailable".
-//! - A chain whose entries wait for room on the disk stalls, and is not broken: they are in the log's order, and are applied once there
-//!   is room. Callers learn within [`DISK_FULL_ANSWER_AFTER`] that the outcome is not known; what is computed goes on to rest on
-//!   those entries. Until they are applied, nothing that is *not* computed from what is in flight may be written ([`LeaderHandle::settled`]).
+//! - A change from an older [`LeaderEpoch`] is never proposed: it was computed on state that has been discarded.
+//! - A read is answered only after a ReadIndex round has confirmed this node's leadership (`super::reads`).
+//! - Every caller gets a response: dropping a request drops its `done`, which responds "unavailable".
+//! - A full disk stalls the chain but does not break it: the entries keep their place in the log, and are applied once
+//!   there is space. Callers learn within [`DISK_FULL_ANSWER_AFTER`] that the outcome is unknown, and grains keep
+//!   computing on top of those entries. Until the entries are applied, no write is allowed that was computed *without*
+//!   them ([`LeaderHandle::settled`]).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -47,10 +49,11 @@ use crate::limits::{
 };
 use crate::refusals::disk_full;
 
-/// When a barrier that was refused is tried again first.
+/// First backoff before a refused barrier is retried.
 const BARRIER_PAUSE: Duration = Duration::from_millis(5);
 
-/// How far behind a planted bug writes: longer than an answer takes to a gateway's outbox, as a commit itself is not.
+/// How long the planted bug `AckBeforeCommit` delays a write. Longer than an acknowledgement takes to reach a gateway's
+/// outbox; a normal commit is too fast for that.
 const PLANTED_WRITE_BEHIND: Duration = Duration::from_millis(20);
 
 /// The task that proposes for one group.
@@ -59,22 +62,22 @@ pub(crate) struct Committer<H> {
     host: Arc<H>,
     counters: Arc<CommitCounters>,
     planted: Option<PlantedBug>,
-    /// Room that the group's log has.
+    /// The size budget of the group's log.
     log: Arc<LogBudget>,
     handle: CommitterHandle,
     epoch: LeaderEpoch,
-    /// Highest number handed out, by term.
+    /// The latest chain's term, and the highest number handed out in that term.
     last: TermChain,
 }
 
 struct InFlightEntry {
     outcome: tokio::sync::oneshot::Receiver<ProposalResult>,
     deadline: tokio::time::Instant,
-    /// The time at which to check why the entry takes so long.
+    /// When to check next whether a full disk is delaying the entry.
     look_at: tokio::time::Instant,
-    /// The entry's last commit.
+    /// The ticket of the entry's last commit.
     newest: CommitTicket,
-    /// The entry's commits. One without a `CommitCallback` was answered already, see [`super::stall`].
+    /// The entry's commits. A commit without a `CommitCallback` has already been answered; see [`super::stall`].
     commits: Vec<(Vec<TwinEvent>, Option<CommitCallback>)>,
     confirms: Vec<CommitCallback>,
 }
@@ -88,7 +91,7 @@ enum EpochEndReason {
     Refused(String),
     #[error("Raft entry not accepted: {0}")]
     NotAccepted(String),
-    /// Another term began: the usual end where nodes are restarted, and no fault.
+    /// Another term began. This is normal when nodes are restarted, and does not count as a fault.
     #[error("leadership lost: {0}")]
     LeadOver(String),
     #[error("commit timed out after {COMMIT_DEADLINE:?}")]
@@ -135,7 +138,7 @@ impl<H: LeadershipHooks> Committer<H> {
             };
             let epoch = LeaderEpoch(self.epoch.0 + 1);
             self.epoch = epoch;
-            // All that was in flight before is applied before the barrier, or never will be.
+            // Every entry of earlier epochs was either applied before the barrier, or never will be.
             self.handle.stall.end();
             self.handle.reads.begin(epoch, chain.term(), is_sole_voter(&self.raft).await);
             self.host.begin(LeaderHandle { epoch, term: chain.term(), committer: self.handle.clone() });
@@ -159,15 +162,15 @@ impl<H: LeadershipHooks> Committer<H> {
         }
     }
 
-    /// Waits until this replica leads and its barrier is applied. Work that arrives meanwhile belongs to an older epoch
-    /// and is dropped.
+    /// Waits until this replica is the leader and its barrier is applied. Requests that arrive meanwhile belong to an
+    /// older epoch and are dropped.
     #[boxed_future]
     async fn lead(&mut self, queue: &mut mpsc::UnboundedReceiver<CommitterRequest>) -> TermChain {
-        // The same channel that `as_leader` reads: another one may show a change before this one has it, and the wake-up
-        // would be lost.
+        // Watch the channel that `as_leader` reads. Another channel might show a change earlier, and the wake-up would
+        // be lost.
         let mut metrics = self.raft.metrics();
-        // A write just after taking over can be refused once; one of a leader of before that has not heard of its successor is refused for
-        // longer.
+        // The first write after an election can be refused once. A deposed leader that does not yet know its successor
+        // is refused for longer, hence the backoff.
         let mut pause = BARRIER_PAUSE;
         loop {
             if let Ok(leader) = self.raft.as_leader() {
@@ -203,8 +206,8 @@ impl<H: LeadershipHooks> Committer<H> {
         }
     }
 
-    /// A barrier that waits for room on the disk, or for a quorum, is waited for: another one would stand behind it in the log. `None`:
-    /// another term began, or the group stopped.
+    /// Waits for a barrier's outcome without a timeout, even if it is blocked by a full disk or lacks a quorum: a
+    /// second barrier would only queue behind it in the log. Returns `None` if another term began or the group stopped.
     async fn outcome_of_barrier(
         &self,
         term: u64,
@@ -216,7 +219,7 @@ impl<H: LeadershipHooks> Committer<H> {
             tokio::select! {
                 outcome = &mut outcome => return outcome.ok(),
                 changed = metrics.changed() => if changed.is_err() { return None },
-                // Of an older epoch.
+                // The request belongs to an older epoch.
                 Some(dropped) = queue.recv() => drop(dropped),
             }
         }
@@ -255,11 +258,12 @@ impl<H: LeadershipHooks> Committer<H> {
         quorum_looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut in_flight: VecDeque<InFlightEntry> = VecDeque::new();
         let mut gathered = Vec::new();
-        // Work that did not fit into the entry before.
+        // Requests taken from the queue and not yet put into an entry.
         let mut held: VecDeque<CommitterRequest> = VecDeque::new();
         let mut pace = ProposalPacer::default();
         loop {
-            // Once stopping, what is in flight is finished and nothing is added. What waits for room is not waited for: it was answered.
+            // On shutdown, finish the entries in flight and propose no more. Do not wait for entries blocked by a full
+            // disk whose callers have been answered.
             let idle = in_flight.is_empty() || stop.is_cancelled() && self.answered_all(&in_flight);
             let is_due = pace.is_due();
             let may_propose = is_due && in_flight.len() < ENTRIES_IN_FLIGHT_MAX && !stop.is_cancelled();
@@ -299,7 +303,7 @@ impl<H: LeadershipHooks> Committer<H> {
                         if let Some(entry) = in_flight.front_mut() {
                             entry.look_at = now + DISK_FULL_ANSWER_AFTER;
                             if waits_for_room {
-                                // It has failed nobody: it may take until there is some.
+                                // A full disk is not a failure: extend the deadline until there is space.
                                 entry.deadline = now + COMMIT_DEADLINE;
                             }
                             if now < entry.deadline {
@@ -314,7 +318,7 @@ impl<H: LeadershipHooks> Committer<H> {
                             ApplyOutcome::Applied => self.complete(entry),
                             refused @ ApplyOutcome::ChainRefused { .. } => return EpochEndReason::Refused(format!("{refused:?}")),
                         },
-                        // Only a node that does not lead, or no longer, refuses an entry.
+                        // Raft refuses an entry only if this node is not the leader.
                         Ok(Ok(Err(error))) => {
                             tracing::debug!(%error, "Raft refused an entry");
                             return EpochEndReason::LeadOver("this node is no longer the leader".into());
@@ -347,7 +351,7 @@ impl<H: LeadershipHooks> Committer<H> {
         }
     }
 
-    /// Makes one entry of what is held (as far as it fits) and proposes it. Gives the bytes of its rows.
+    /// Builds one entry from as many held requests as fit, and proposes it. Returns the size of its rows in bytes.
     async fn propose_held(
         &mut self,
         held: &mut VecDeque<CommitterRequest>,
@@ -376,7 +380,7 @@ impl<H: LeadershipHooks> Committer<H> {
                 }
                 CommitterRequest::Confirm(epoch, done) if epoch == self.epoch => {
                     if commits.is_empty() && in_flight.is_empty() {
-                        // Nothing is in flight, so everything given before is applied.
+                        // Nothing is in flight, so all earlier changes are applied.
                         self.handle.reads.prove(epoch, done);
                     } else if commits.is_empty() {
                         if let Some(newest) = in_flight.back_mut() {
@@ -386,7 +390,7 @@ impl<H: LeadershipHooks> Committer<H> {
                         confirms.push(done);
                     }
                 }
-                // Of an older epoch: dropping it answers.
+                // The request belongs to an older epoch. Dropping it answers "unavailable".
                 CommitterRequest::Commit(_) | CommitterRequest::Confirm(..) => {}
             }
         }
@@ -398,7 +402,7 @@ impl<H: LeadershipHooks> Committer<H> {
         self.counters.entry_bytes.fetch_add(bytes, Ordering::Relaxed);
         let link: ChainLink = chain.next_link();
         self.last = *chain;
-        // Without the directory's rows a node does not even start.
+        // The planted bug affects only entries with twin rows: a node that loses directory rows would not even start.
         let is_early =
             self.planted.is_some_and(PlantedBug::acks_early) && rows.iter().any(|row| row.family == Family::TwinHot);
         let entry = EntryData::batch(link, rows).map_err(|error| EpochEndReason::NotAccepted(error.to_string()))?;
@@ -421,10 +425,10 @@ impl<H: LeadershipHooks> Committer<H> {
         Ok(bytes)
     }
 
-    /// Answers all callers that the log waits for room, and when to ask again. What was to be committed stays what it is and where it
-    /// is: grains have computed on it.
+    /// Tells all waiting callers that the disk is full, and when to retry. Their changes stay queued, unchanged and in
+    /// order, because grains have computed on top of them.
     ///
-    /// Bounded: while the log waits nothing that needs room is admitted.
+    /// `held` stays bounded: while the log is blocked, no write that needs space is admitted.
     fn answer_that_it_waits(&self, in_flight: &mut VecDeque<InFlightEntry>, held: &mut VecDeque<CommitterRequest>) {
         let mut answered: Vec<CommitCallback> = Vec::new();
         let mut newest = CommitTicket::default();
@@ -445,7 +449,8 @@ impl<H: LeadershipHooks> Committer<H> {
             }
         }
         *held = kept;
-        // Before the answers: a caller that has one, lets go of a lock and takes it again finds the stall.
+        // Mark the stall before responding, so that a caller that then releases a lock and takes it again sees the
+        // stall.
         if self.handle.stall.begin(newest) {
             tracing::error!("log write is blocked by a full disk; asking clients with pending commits to retry");
         }
@@ -454,16 +459,16 @@ impl<H: LeadershipHooks> Committer<H> {
         }
     }
 
-    /// Has every caller that waited for one of these its answer?
+    /// Whether the log is blocked by a full disk and every caller of these entries has been answered.
     fn answered_all(&self, in_flight: &VecDeque<InFlightEntry>) -> bool {
         let waits =
             |entry: &InFlightEntry| !entry.confirms.is_empty() || entry.commits.iter().any(|(_, done)| done.is_some());
         self.handle.budgets.log_waits_for_room() && !in_flight.iter().any(waits)
     }
 
-    /// The entry is applied: answers its callers, in order.
+    /// Answers the callers of an applied entry, in order.
     fn complete(&self, entry: InFlightEntry) {
-        // Before the answers: a caller that has one and reads finds nothing in flight.
+        // Update before responding, so that a caller's next read sees its commit as applied.
         self.handle.applied.store(entry.newest.0, Ordering::Release);
         for (events, done) in entry.commits {
             if !events.is_empty() {
@@ -472,7 +477,8 @@ impl<H: LeadershipHooks> Committer<H> {
             answer_if_any(done);
         }
         for done in entry.confirms {
-            // The entry may have been in flight before these were asked, and then it proves nothing.
+            // The entry may have been proposed before these reads arrived, so its commit does not confirm leadership
+            // for them.
             self.handle.reads.prove(self.epoch, done);
         }
     }

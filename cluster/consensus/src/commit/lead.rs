@@ -1,4 +1,5 @@
-//! Leading a group: what its host learns, and the way to the group's committer.
+//! The leader's interface: the hooks that notify the application of leadership, and the handles to the group's
+//! committer.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,46 +19,47 @@ use crate::refusals::{disk_full, out_of, owner_changed};
 /// A resource that a change holds until it is answered, such as its share of a budget.
 pub type CommitPermit = Arc<dyn Send + Sync>;
 
-/// Hears what became of a change, or of a read.
+/// Receives the outcome of a change or a read.
 pub type CommitCallback = twin_core::grain::CommitCompletion<CommitPermit>;
 
-/// Numbers the periods in which this replica led with an unbroken chain. 0: none yet.
+/// Numbers the periods in which this replica was the leader with an unbroken chain. 0 means none yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LeaderEpoch(pub u64);
 
-/// A change on its way into an entry.
+/// A change that is queued for an entry.
 pub(crate) struct Proposal {
     pub(crate) epoch: LeaderEpoch,
     pub(crate) ticket: CommitTicket,
     pub(crate) rows: Vec<RowChange>,
     pub(crate) events: Vec<TwinEvent>,
-    /// `None`: it was answered already, see [`UnknownOutcomeWatermark`].
+    /// `None` if the caller has already been answered; see [`UnknownOutcomeWatermark`].
     pub(crate) done: Option<CommitCallback>,
 }
 
 /// A request to the committer.
 pub(crate) enum CommitterRequest {
     Commit(Proposal),
-    /// Answered once everything given before is applied, and it is [proven](super::reads) that this node still leads.
+    /// Answered once all earlier changes are applied and this node's leadership is [confirmed](super::reads).
     Confirm(LeaderEpoch, CommitCallback),
 }
 
-/// Computes on the group's state: learns when it may, and when it must forget everything.
+/// Tells the application when it may compute on the group's state, and when it must discard what it has computed.
 pub trait LeadershipHooks: Send + Sync + 'static {
-    /// The barrier of a new epoch is applied: state may be read and computed on, and given to the committer.
+    /// Called once the barrier of a new epoch is applied. The application may now read the state and submit changes.
     fn begin(&self, lead: LeaderHandle);
 
-    /// The chain is broken: throw everything computed away. Nothing of that epoch will be committed any more.
+    /// Called when the chain is broken: the application must discard all computed state. No more changes of this epoch
+    /// will be proposed.
     fn end(&self, epoch: LeaderEpoch);
 
-    /// Called when this node leads no longer, or nobody answers it: others may commit from here on.
+    /// Called when this node is not the leader or has lost its quorum. Other nodes may commit from now on.
     fn lost(&self) {}
 
     /// Receives committed events. Called in the order of the commits.
     fn committed(&self, events: Vec<TwinEvent>);
 }
 
-/// An epoch, and the way to commit in it.
+/// A handle for committing and reading within one leader epoch.
 #[derive(Clone)]
 pub struct LeaderHandle {
     /// The number of this period of leadership.
@@ -68,17 +70,18 @@ pub struct LeaderHandle {
 }
 
 impl LeaderHandle {
-    /// Commits a change, of which the [`LeadershipHooks`] hears first, and then `done`.
+    /// Submits a change. Once it is applied, its events go to the [`LeadershipHooks`], and then `done` is called.
     pub fn commit(&self, rows: Vec<RowChange>, events: Vec<TwinEvent>, done: CommitCallback) -> CommitTicket {
         self.committer.commit(self.epoch, rows, events, done)
     }
 
-    /// Is this commit, and every one before it, applied? Of an epoch that ended the answer means nothing.
+    /// Whether this commit and all earlier ones are applied. The result is meaningless once the epoch has ended.
     pub fn is_applied(&self, ticket: CommitTicket) -> bool {
         ticket.0 <= self.committer.applied.load(Ordering::Acquire)
     }
 
-    /// Commits rows that no grain computed, and waits. Refused at once where rows, log or disk have no room for them.
+    /// Commits rows that do not come from a grain, and waits. Refused at once if they exceed the budget for dirty rows,
+    /// the log or the disk.
     #[boxed_future]
     pub async fn commit_rows(&self, rows: Vec<RowChange>) -> Result<(), Refusal> {
         let bytes = rows.iter().map(RowChange::size_bytes).sum();
@@ -88,8 +91,8 @@ impl LeaderHandle {
         receiver.await.unwrap_or_else(|_| Err(owner_changed()))
     }
 
-    /// Resolves once everything that was committed before can be read. What waits for room on the disk need not be: it is acknowledged
-    /// to nobody.
+    /// Resolves once all earlier commits are readable. Commits blocked by a full disk are exempt, since they have not
+    /// been acknowledged.
     pub async fn confirmed_committed(&self) -> Result<(), Refusal> {
         match self.confirmed().await {
             Err(_) if self.is_stalled() => self.proven().await,
@@ -97,41 +100,42 @@ impl LeaderHandle {
         }
     }
 
-    /// Resolves once it is proven that this node leads now.
+    /// Resolves once this node is confirmed to be the current leader.
     pub async fn proven(&self) -> Result<(), Refusal> {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         self.prove(complete(sender));
         receiver.await.unwrap_or_else(|_| Err(owner_changed()))
     }
 
-    /// Refuses while entries that were answered as "not known" are not applied. To be asked by code that reads rows, computes on them and
-    /// writes, behind the lock under which it does so: what wrote before it under that lock may be one of those entries.
+    /// Fails while entries whose callers were told "outcome unknown" are not yet applied. Read-modify-write code must
+    /// call this after taking its lock, because the previous holder's write may be among those entries.
     pub fn settled(&self) -> Result<(), Refusal> {
         if self.is_stalled() { Err(disk_full()) } else { Ok(()) }
     }
 
-    /// Do entries wait for room on the disk that were answered already?
+    /// Whether entries whose callers have already been answered are still blocked by a full disk.
     pub fn is_stalled(&self) -> bool {
         self.committer.stall.is_on(CommitTicket(self.committer.applied.load(Ordering::Acquire)))
     }
 
-    /// Notes that other nodes may lead. Call before a voter is added: from then on reads need a proof that this node
-    /// leads.
+    /// Notes that other nodes may become the leader. Call before adding a voter: from then on, reads need a ReadIndex
+    /// round.
     pub fn others_may_lead(&self) {
         self.committer.reads.no_longer_sole_voter();
     }
 
-    /// Calls `done` once it is proven that this node leads now, for an answer that rests on applied state alone.
+    /// Calls `done` once this node is confirmed to be the current leader. For responses that depend only on applied
+    /// state.
     pub fn prove(&self, done: CommitCallback) {
         self.committer.reads.prove(self.epoch, done);
     }
 
-    /// Calls `done` once everything given before is applied, and it is proven that this node still leads.
+    /// Calls `done` once all earlier changes are applied and this node is confirmed to still be the leader.
     pub fn confirm(&self, done: CommitCallback) {
         self.committer.confirm(self.epoch, done);
     }
 
-    /// Resolves once everything given before is applied.
+    /// Resolves once all earlier changes are applied and this node is confirmed to still be the leader.
     pub async fn confirmed(&self) -> Result<(), Refusal> {
         let (sender, receiver) = tokio::sync::oneshot::channel();
         self.confirm(complete(sender));
@@ -139,33 +143,34 @@ impl LeaderHandle {
     }
 }
 
-/// The right to read rows, compute on them and write them, held by one at a time.
+/// An exclusive guard for a read-modify-write of rows.
 ///
-/// **Invariant:** what was read under one lead is committed under that lead, or refused: another node may have written in between.
+/// **Invariant:** a write based on a read commits in the same leader epoch or is refused, since another node may have
+/// written between epochs.
 pub struct WriteGuard<'a> {
     lead: LeaderHandle,
     _lock: tokio::sync::MutexGuard<'a, ()>,
 }
 
 impl<'a> WriteGuard<'a> {
-    /// Refused while what the holder before wrote may not be applied yet.
+    /// Creates the guard. Fails during a stall, when the previous holder's write may not be applied yet.
     pub fn new(lead: LeaderHandle, lock: tokio::sync::MutexGuard<'a, ()>) -> Result<Self, Refusal> {
         lead.settled()?;
         Ok(Self { lead, _lock: lock })
     }
 
-    /// The lead under which it reads and writes.
+    /// The leader handle under which the guard reads and writes.
     pub fn lead(&self) -> &LeaderHandle {
         &self.lead
     }
 
-    /// Commits rows that were computed from what was read since.
+    /// Commits rows computed from reads made under this guard.
     #[boxed_future]
     pub async fn commit(&self, rows: Vec<RowChange>) -> Result<(), Refusal> {
         self.lead.commit_rows(rows).await
     }
 
-    /// Resolves once what was read since is proven to be the newest.
+    /// Resolves once the reads made under this guard are confirmed to be up to date.
     #[boxed_future]
     pub async fn confirm(&self) -> Result<(), Refusal> {
         self.lead.confirmed().await
@@ -179,10 +184,10 @@ fn complete(sender: tokio::sync::oneshot::Sender<Result<(), Refusal>>) -> Commit
     })
 }
 
-/// The way to a committer.
+/// The sending side of a committer's queue, and the state shared with the committer.
 #[derive(Clone)]
 pub(crate) struct CommitterHandle {
-    /// The queue, and the last ticket: tickets have the queue's order.
+    /// The queue and the last ticket issued. They share a lock, so that tickets are in queue order.
     pub(crate) work: Arc<Mutex<(mpsc::UnboundedSender<CommitterRequest>, CommitTicket)>>,
     /// Highest ticket that is applied.
     pub(crate) applied: Arc<AtomicU64>,
@@ -192,7 +197,7 @@ pub(crate) struct CommitterHandle {
 }
 
 impl CommitterHandle {
-    /// The queue has no bound of its own: what waits in it was admitted by bytes before.
+    /// Queues a change. The queue is unbounded, because each change has already been admitted against a byte budget.
     fn commit(
         &self,
         epoch: LeaderEpoch,
@@ -205,7 +210,8 @@ impl CommitterHandle {
         let ticket = work.1;
         let refused = work.0.send(CommitterRequest::Commit(Proposal { epoch, ticket, rows, events, done: Some(done) }));
         drop(work);
-        // A stopped committer drops the proposal, and `done` with it; outside the lock, as that answers.
+        // If the committer has stopped, dropping the proposal drops `done`, which answers the caller. That must happen
+        // outside the lock.
         drop(refused);
         ticket
     }

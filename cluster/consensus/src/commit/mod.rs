@@ -1,4 +1,4 @@
-//! Turns changes into committed entries, on the node that leads.
+//! Turns changes into committed Raft entries, on the leader.
 
 mod chain;
 mod committer;

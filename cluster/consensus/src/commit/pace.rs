@@ -1,13 +1,13 @@
-//! Entries wait for each other while the log is kept for a replica that catches up.
+//! Rate-limits proposals while the log is retained for a replica that is catching up from a snapshot.
 //!
-//! A follower that lags gets a snapshot and does not stop writes. Writes slow down only for a new node, whose snapshot would otherwise restart for
-//! ever under load.
+//! A follower that lags gets a snapshot and does not stop writes. Writes slow down only for a new node, whose snapshot
+//! would otherwise restart for ever under load.
 
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-/// Longest wait behind one entry, however big it was.
+/// Longest delay after one entry, whatever its size.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// When the next entry may be proposed; `None`: at once.
@@ -15,7 +15,7 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 pub(super) struct ProposalPacer(Option<Instant>);
 
 impl ProposalPacer {
-    /// An entry of so many bytes was proposed, and so many may be in a second; `None`: as many as come.
+    /// Records a proposed entry of `bytes`, and delays the next to keep within `bytes_per_s` (`None`: unlimited).
     pub(super) fn proposed(&mut self, bytes: u64, bytes_per_s: Option<u64>) {
         self.0 = bytes_per_s.map(|per_s| {
             let wait = Duration::from_micros(bytes.saturating_mul(1_000_000) / per_s.max(1));
@@ -23,7 +23,7 @@ impl ProposalPacer {
         });
     }
 
-    /// May the next one be proposed?
+    /// Whether the next entry may be proposed now.
     pub(super) fn is_due(&mut self) -> bool {
         self.0 = self.0.filter(|next| *next > Instant::now());
         self.0.is_none()

@@ -4,10 +4,10 @@
 /// A deliberate bug. A plain release build has no variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PlantedBug {
-    /// Answers from memory, and writes behind.
+    /// Acknowledges a change before it is written.
     #[cfg(any(debug_assertions, feature = "planted-bugs"))]
     AckBeforeCommit,
-    /// Answers reads without asking the others whether this node still leads.
+    /// Answers reads without a ReadIndex round.
     #[cfg(any(debug_assertions, feature = "planted-bugs"))]
     ReadWithoutProof,
 }
@@ -23,7 +23,7 @@ impl PlantedBug {
         }
     }
 
-    /// Are reads answered without the proof of the lead?
+    /// Are reads answered without confirming leadership?
     pub(super) const fn skips_proof(self) -> bool {
         match self {
             #[cfg(any(debug_assertions, feature = "planted-bugs"))]

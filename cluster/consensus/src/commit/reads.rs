@@ -1,11 +1,12 @@
-//! The proof that a read needs: that this node still led when it was asked.
+//! Linearizable reads: confirms that this node was still the leader when a request arrived.
 //!
-//! Reads, refusals, duplicates and "not found" change nothing, so no entry of their own shows that their state was the newest. A paused or
-//! cut-off old leader would answer them from the past.
+//! Reads, refusals, duplicates and "not found" change nothing, so they commit no entry that would show that their state
+//! was current. A paused or partitioned former leader would answer them from stale state.
 //!
-//! **Invariant:** such an answer leaves only after a ReadIndex round that began after the request came, in the term that its state was
-//! read under, while that epoch still runs. (Not by a lease: a paused machine stops its clocks, and a voter that was restarted
-//! votes again.) A sole voter needs no round, as nobody else can lead.
+//! **Invariant:** such a response is sent only after a ReadIndex round that began after the request arrived, in the
+//! term in which the state was read, and while that epoch is still running. Leases are not used: a paused machine stops
+//! its clocks, and a restarted voter votes again. A sole voter needs no round, since no other node can become the
+//! leader.
 
 use std::io;
 use std::sync::Arc;
@@ -21,10 +22,10 @@ use super::lead::{CommitCallback, LeaderEpoch};
 use super::planted::PlantedBug;
 use crate::refusals::owner_changed;
 
-/// Answers that wait for a round.
+/// A read that waits for a ReadIndex round.
 type PendingRead = (LeaderEpoch, CommitCallback);
 
-/// The way to the proof. Cheap to clone.
+/// A handle to the task that runs ReadIndex rounds. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct ReadConfirmer {
     state: Arc<ReadConfirmerState>,
@@ -38,7 +39,7 @@ struct ReadConfirmerState {
     is_sole_voter: AtomicBool,
     /// Number of the running epoch; 0: none.
     epoch: AtomicU64,
-    /// The Raft term of the current lead.
+    /// The Raft term of the running epoch.
     term: AtomicU64,
 }
 
@@ -58,7 +59,7 @@ impl ReadConfirmer {
         self.state.epoch.store(epoch.0, Ordering::Release);
     }
 
-    /// The epoch has ended: what was read under it is worth nothing.
+    /// Ends the epoch. Its reads that are still pending will be refused.
     pub(crate) fn end(&self) {
         self.state.epoch.store(0, Ordering::Release);
     }
@@ -74,9 +75,9 @@ impl ReadConfirmer {
         self.state.is_sole_voter.load(Ordering::Acquire)
     }
 
-    /// Calls `done` once it is proven that this node leads in the epoch, now or later.
+    /// Calls `done`, at once or after a round, with whether this node is still the leader in `epoch`.
     ///
-    /// The queue has no bound of its own: what waits in it was admitted by bytes before.
+    /// The queue is unbounded, because each request has already been admitted against a byte budget.
     pub(crate) fn prove(&self, epoch: LeaderEpoch, done: CommitCallback) {
         if self.is_sole_voter() || self.planted.is_some_and(PlantedBug::skips_proof) {
             return done.tell(self.state.verdict(epoch, None));
@@ -87,7 +88,8 @@ impl ReadConfirmer {
 }
 
 impl ReadConfirmerState {
-    /// `term` is the one in which a quorum answered this node as its leader.
+    /// Succeeds if `epoch` is still running. `term` is the term in which a quorum confirmed this leader; `None` if no
+    /// round was run.
     fn verdict(&self, epoch: LeaderEpoch, term: Option<u64>) -> Result<(), Refusal> {
         let is_current = self.epoch.load(Ordering::Acquire) == epoch.0
             && term.is_none_or(|term| self.term.load(Ordering::Acquire) == term);
@@ -133,10 +135,10 @@ async fn run(
     }
 }
 
-/// Index of an entry up to which all is committed that was acknowledged before the call.
+/// Runs a ReadIndex round. The returned log index covers every write that was acknowledged before the call.
 ///
 /// # Errors
-/// This node does not lead.
+/// This node is not the leader, or could not confirm that it is.
 pub async fn read_index(raft: &Raft) -> io::Result<u64> {
     let round = raft.get_read_linearizer(ReadPolicy::ReadIndex).await.map_err(io::Error::other)?;
     Ok(round.read_log_id().log_id().index)

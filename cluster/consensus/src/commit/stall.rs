@@ -1,17 +1,18 @@
-//! A chain that waits for room on the disk.
+//! Tracks a stall: a chain whose entries are blocked by a full disk.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use twin_core::grain::CommitTicket;
 
-/// Up to which commit callers were answered that the outcome is not known.
+/// The last commit whose caller was told that the outcome is unknown.
 ///
-/// **Invariant:** it is on before any caller is answered, and until the last of those commits is applied or its epoch has ended.
+/// **Invariant:** the stall is marked before any such caller is answered, and lasts until the last of those commits is
+/// applied or a new epoch begins.
 #[derive(Debug, Default)]
 pub(crate) struct UnknownOutcomeWatermark(AtomicU64);
 
 impl UnknownOutcomeWatermark {
-    /// Begins a stall: all commits up to this one are answered. `true`: the watermark rose.
+    /// Begins or extends a stall that covers all commits up to `newest`. Returns whether the watermark rose.
     pub(crate) fn begin(&self, newest: CommitTicket) -> bool {
         self.0.fetch_max(newest.0, Ordering::AcqRel) < newest.0
     }
@@ -21,7 +22,7 @@ impl UnknownOutcomeWatermark {
         self.0.load(Ordering::Acquire) > applied.0
     }
 
-    /// Ends the stall: none of its commits is under way any more.
+    /// Clears the stall, once none of its commits is in flight any more.
     pub(crate) fn end(&self) {
         self.0.store(0, Ordering::Release);
     }

@@ -20,7 +20,7 @@ use crate::counters::CommitCounters;
 use crate::limits::{ELECTION_MAX_MS, ELECTION_MIN_MS, HEARTBEAT_MS, SNAPSHOT_TIMEOUT_MS};
 use crate::peers::{GroupPeers, ReplicaClientFactory};
 
-/// The replica that founds a group. Replicas that join later draw their numbers.
+/// The id of the replica that founds a group. Replicas that join later pick random ids.
 pub const FOUNDING_REPLICA: ReplicaId = 1;
 
 /// Why a group does not start.
@@ -41,19 +41,20 @@ pub struct GroupOptions<H> {
     pub budgets: Arc<StorageBudgets>,
     /// The group's name, for display.
     pub name: String,
-    /// The host that computes on the state while this replica leads.
+    /// The application's hooks, which are notified of this replica's leadership.
     pub host: Arc<H>,
-    /// Raised by the committer.
+    /// The counters that the committer updates.
     pub counters: Arc<CommitCounters>,
     /// A bug planted for tests of the auditor.
     pub planted: Option<PlantedBug>,
     /// This replica's id.
     pub replica: ReplicaId,
-    /// The replicas that the group is to begin with, where this one founds it unless its storage holds it already. `None`: another one does.
+    /// The initial members, if this replica is to found the group. Ignored if the storage already holds the group.
+    /// `None` if another replica founds it.
     ///
-    /// **Invariant:** of a group one replica founds it, so that two never begin with other members.
+    /// **Invariant:** only one replica founds a group, so two replicas never start with different members.
     pub founders: Option<BTreeSet<ReplicaId>>,
-    /// The way to the others; `None`: there are none.
+    /// The links to the other replicas; `None` if there are none.
     pub peers: Option<GroupPeers>,
 }
 
@@ -106,13 +107,13 @@ impl RaftGroup {
         let store = log.clone();
         let raft = Raft::new(replica, config, ReplicaClientFactory(peers.clone()), files.log, files.state_machine);
         let raft = match &peers {
-            // Its tasks run where it is made.
+            // openraft spawns its tasks on the runtime on which the replica is created.
             Some(peers) => peers.links().on_threads(raft).await.map_err(|error| failed(&error))?,
             None => raft.await,
         };
         let raft = raft.map_err(|error| failed(&error))?;
         let stop = CancellationToken::new();
-        // It may wait from the first vote on.
+        // Start this early: the core can block on the disk as soon as it saves its first vote.
         let ticks = tokio::spawn(tick_while_the_core_hears(raft.clone(), log, stop.clone()));
         if let Some(founders) = founders
             && !raft.is_initialized().await.map_err(|error| failed(&error))?
@@ -121,8 +122,8 @@ impl RaftGroup {
                 founders.into_iter().map(|replica| (replica, Peer::default())).collect();
             raft.initialize(members).await.map_err(|error| failed(&error))?;
         }
-        // A sole voter has nobody to wait for. Where there are others, one may lead, and an election would depose it.
-        // A replica with a fence may be replaying the time when it voted alone.
+        // A sole voter elects itself at once. With other voters, one of them may be the leader, and an election would
+        // depose it. A replica with a fence may be replaying an old membership in which it was the sole voter.
         if peers.as_ref().and_then(GroupPeers::fence).is_none() && is_sole_voter(&raft).await {
             raft.runtime_config().elect(true);
             raft.trigger().elect(false).await.map_err(|error| failed(&error))?;
@@ -139,7 +140,7 @@ impl RaftGroup {
         self.raft.clone()
     }
 
-    /// Lets a leader of a higher term, which does not exist, take the group over for a moment. For tests of just that.
+    /// Briefly deposes this leader with a heartbeat from a fictitious leader of a higher term. For tests only.
     #[doc(hidden)]
     pub async fn usurp(raft: &Raft) {
         let term = raft.metrics().borrow_watched().current_term;
@@ -168,7 +169,8 @@ impl RaftGroup {
     }
 }
 
-/// Can nobody else lead? By the newest membership in the log, whether committed or not, as the core has it: metrics are behind.
+/// Whether this replica is the only voter in the newest membership in its log, committed or not. Asks openraft's core,
+/// because the metrics lag.
 #[boxed_future]
 pub async fn is_sole_voter(raft: &Raft) -> bool {
     let me = *raft.node_id();
@@ -176,30 +178,32 @@ pub async fn is_sole_voter(raft: &Raft) -> bool {
         let mut voters = state.membership_state.effective().voter_ids();
         voters.next() == Some(me) && voters.next().is_none()
     });
-    // A group that has stopped leads nobody.
+    // A stopped group has no sole voter.
     alone.await.unwrap_or(false)
 }
 
 fn config(name: &str, has_peers: bool) -> Config {
-    // Alone there are no elections to win, and nobody waits for a heartbeat.
+    // Without peers, neither elections nor heartbeats are urgent.
     let (heartbeat_interval, election_timeout_min, election_timeout_max) =
         if has_peers { (HEARTBEAT_MS, ELECTION_MIN_MS, ELECTION_MAX_MS) } else { (500, 2500, 5000) };
     Config {
         cluster_name: name.to_owned(),
         heartbeat_interval,
-        // Once it is known that the cluster does not go on elsewhere.
+        // Elections are enabled later, once it is known that the cluster has not continued elsewhere.
         enable_elect: false,
         election_timeout_min,
         election_timeout_max,
-        // A leader that no quorum answers falls silent, so that those who still hear it elect another one.
+        // A leader without a quorum stops its heartbeats, so that the followers that it still reaches can elect another
+        // leader.
         quorum_loss_probe_interval: has_peers.then_some(2 * election_timeout_max),
         install_snapshot_timeout: SNAPSHOT_TIMEOUT_MS,
-        // Snapshots are our durable checkpoints; the log keeper asks for them, and where there are others it also says what may go.
+        // Snapshots are our durable checkpoints. `LogPurger` triggers them and, if there are peers, also decides how
+        // far to purge.
         snapshot_policy: openraft::SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: if has_peers { u64::MAX } else { 0 },
         replication_lag_threshold: u64::MAX,
-        // The committer has a handful of writes in flight, so far shorter queues than the defaults of 65,536 are bound
-        // enough. It did not change the memory of an idle node.
+        // The committer has only a few writes in flight, so queues far shorter than the default of 65,536 suffice.
+        // Their size does not affect an idle node's memory.
         api_channel_size: Some(256),
         api_batch_capacity: 64,
         notification_channel_size: Some(1024),

@@ -5,19 +5,20 @@ use crate::limits::{LOG_KEPT_PART, LOG_SHED_PART};
 /// The facts that decide how much of the log is kept. Indexes are of log entries.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LogRetentionInput {
-    /// The durable checkpoint covers it up to here.
+    /// The last index that the durable checkpoint covers.
     pub(super) durable: u64,
-    /// The least that any other replica has.
+    /// The lowest index that any other replica has reached.
     pub(super) needed: u64,
-    /// The least that a replica has which was sent a copy and is catching up.
+    /// The lowest index reached by a replica that is catching up from a snapshot.
     pub(super) copied: Option<u64>,
-    /// Bytes of the covered log behind `needed`. Log that no checkpoint covers stays anyway, and counts against no replica.
+    /// Bytes of the log after `needed` that the checkpoint covers. Later entries must stay anyway, and count against no
+    /// replica.
     pub(super) bytes: u64,
     /// See [`twin_storage::LogBudget::excess_bytes`].
     pub(super) excess_bytes: u64,
-    /// The log's budget while no replica has been sent a copy.
+    /// The log's budget while no replica is catching up from a snapshot.
     pub(super) bytes_max: u64,
-    /// Most bytes that are kept behind a copy.
+    /// Most excess bytes that are retained for replicas that are catching up from a snapshot.
     pub(super) behind_copy_max: u64,
 }
 
@@ -26,9 +27,9 @@ pub(super) struct LogRetentionInput {
 pub(super) struct LogRetention {
     /// The log may be purged up to this index.
     pub(super) purge_upto: u64,
-    /// A replica that has less gets no more of it, but a copy; 0: all get it.
+    /// Replicas below this index are sent a snapshot instead of entries. 0: all replicas get entries.
     pub(super) shed_below: u64,
-    /// The replicas that were sent a copy are too slow and will need another one.
+    /// Whether the replicas that are catching up from a snapshot are too slow, and will need another snapshot.
     pub(super) gives_up_copies: bool,
 }
 

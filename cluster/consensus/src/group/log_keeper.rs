@@ -1,10 +1,10 @@
-//! Lets go of log entries that the durable checkpoint covers.
+//! Purges log entries that the durable checkpoint covers.
 //!
-//! **Invariant:** the log is never purged past the durable checkpoint of the state, as the state in memory beyond it is rebuilt from the
-//! log alone. openraft purges up to its snapshot only, and our snapshots are that checkpoint.
+//! **Invariant:** the log is never purged past the durable checkpoint of the state, because newer state exists only in
+//! memory and is rebuilt from the log. openraft purges only up to its snapshot, and our snapshots are that checkpoint.
 //!
-//! Where there are other replicas, the log is kept for those that are behind or away, up to a bound in bytes; past it they get a snapshot,
-//! and what follows that has a bound of its own (`kept_log.rs`).
+//! The log is retained for lagging or offline replicas, up to a limit in bytes. Past that limit they get a snapshot,
+//! and the log after the snapshot has its own limit (`kept_log.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,13 +27,13 @@ use crate::peers::GroupPeers;
 /// Keeps a group's log short.
 pub(super) struct LogPurger {
     pub(crate) raft: Raft,
-    /// Room on the disk, for all groups.
+    /// The budgets that all groups share, for the free disk space.
     pub(crate) budgets: Arc<StorageBudgets>,
-    /// The group's own share.
+    /// The budget of this group's log.
     pub(crate) log: Arc<LogBudget>,
     /// The group's log, for the sizes of its entries.
     pub(crate) store: LogStore,
-    /// `None`: nobody else needs the log.
+    /// `None` if no other replica needs the log.
     pub(crate) peers: Option<GroupPeers>,
 }
 
@@ -41,14 +41,15 @@ impl LogPurger {
     /// Runs until stopped.
     #[boxed_future]
     pub(super) async fn run(self, mut durable: watch::Receiver<Option<LogId>>, stop: CancellationToken) {
-        // The first checkpoint of a life covers what the life before it left: nobody needs that any more, and its pages leave the cache.
+        // `None` forces a purge at the first checkpoint after a start. That checkpoint covers the previous run's log,
+        // which is no longer needed, and purging it frees its cached pages.
         let mut purged: Option<u64> = None;
         loop {
             tokio::select! {
                 () = stop.cancelled() => return,
                 changed = durable.changed() => if changed.is_err() { return },
-                // A purge goes up to the snapshot before the one that it asks for. Where the log is full nothing is written, and no checkpoint
-                // would ask for the rest.
+                // A purge only reaches the snapshot before the one just triggered. If the log is full, nothing is
+                // written and no further checkpoint would trigger the purge of the rest, so poll.
                 () = sleep_until(Instant::now() + LOG_LOOK_INTERVAL), if self.log.should_purge() => {}
             }
             let Some(index) = durable.borrow_and_update().as_ref().map(|log_id| log_id.index) else { continue };
@@ -72,7 +73,8 @@ impl LogPurger {
     /// Tells openraft how far to purge, if other replicas may need the log. (Without peers, openraft purges what the snapshot covers.)
     async fn purge(&self, durable: u64) -> Result<(), openraft::errors::Fatal<twin_storage::consensus::TypeConfig>> {
         let Some(peers) = &self.peers else { return Ok(()) };
-        // Only the leader knows; a follower keeps the log for those that it may have to lead.
+        // Only the leader knows the replicas' progress. A follower assumes that they need the whole log, in case it
+        // becomes the leader.
         let matched = self.matched();
         let has = |replica: ReplicaId| matched.as_ref().and_then(|matched| matched.get(&replica)).copied();
         let needed = matched.as_ref().map_or(0, |matched| matched.values().copied().min().unwrap_or(durable));
@@ -109,7 +111,7 @@ impl LogPurger {
         self.raft.trigger().purge_log(purge_upto).await
     }
 
-    /// Has the replica answered no heartbeat for long?
+    /// Whether the replica's last response to a heartbeat is older than `COPY_AWAY_AFTER`.
     fn is_away(&self, replica: ReplicaId) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();

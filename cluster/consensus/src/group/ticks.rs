@@ -1,8 +1,8 @@
-//! A group's clock stands still while its replica waits for the disk.
+//! Pauses openraft's ticks while its core is blocked on the disk.
 //!
-//! openraft's core waits itself for a vote to be durable, and hears of nothing meanwhile. Its clock ticks on into the core's own queue,
-//! into which the core puts word of the vote afterwards; were that queue full by then (1,024 ticks, about 100 s), the core would wait for
-//! itself for ever.
+//! The core itself waits for a vote to become durable, and reads no notifications meanwhile. Ticks keep filling its
+//! notification queue, to which the core then sends the vote's completion. If that queue were full by then (1,024
+//! ticks, about 100 s), the core would deadlock.
 
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
@@ -11,7 +11,7 @@ use twin_storage::consensus::Raft;
 
 use crate::limits::CORE_LOOK_INTERVAL;
 
-/// Stops the clock for as long as the core waits, until stopped.
+/// Disables ticks whenever the core is waiting for the log. Runs until `stop`.
 pub(super) async fn tick_while_the_core_hears(raft: Raft, log: LogStore, stop: CancellationToken) {
     let mut looks = tokio::time::interval(CORE_LOOK_INTERVAL);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);

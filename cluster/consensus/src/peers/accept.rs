@@ -1,7 +1,7 @@
-//! Streams that other nodes open here.
+//! Accepts connections and serves streams from other nodes.
 //!
-//! A peer must prove its address first, because refusals are recorded by address, which can be forged. The protocol is extended by new kinds of
-//! stream, and a stream of an unknown kind is closed.
+//! A peer must first validate its address, because refusals are recorded by address, which can be forged. The protocol
+//! is extended by new kinds of stream, and a stream of an unknown kind is closed.
 
 use std::io;
 use std::net::SocketAddr;
@@ -31,17 +31,17 @@ use crate::boxed_future;
 use crate::commit::read_index;
 use crate::limits::{PEER_FRAME_BYTES_MAX, PEER_HEADER_TIMEOUT};
 
-/// A request that a standby sent on: its connection, and the client's address.
+/// A REST connection that a standby forwarded: its byte stream, and the client's address.
 pub type ForwardedStream = (Box<dyn ByteStream>, Option<SocketAddr>);
 
-/// Serves what standbys send on. Called on the node's runtime; must not block.
+/// Serves the connections that standbys forward. Called on the node's runtime; must not block.
 pub type OnForwarded = Arc<dyn Fn(ForwardedStream) + Send + Sync>;
 
-/// Answers a node that asks to become a member, known by its key and its address only, on the stream on which it asks.
+/// Serves the stream of a join request. The joining node is known only by its key and its address.
 pub type OnJoin =
     Arc<dyn Fn(([u8; 32], SocketAddr), SendStream, RecvStream) -> BoxFuture<'static, io::Result<()>> + Send + Sync>;
 
-/// Hears where something came from that was refused, and why: a node that is no member, or no node at all.
+/// Receives the address of each refused peer, and the reason: the peer is not a member, or not a node at all.
 pub type OnRefused = Arc<dyn Fn(SocketAddr, String) + Send + Sync>;
 
 impl PeerLinks {
@@ -57,13 +57,13 @@ impl PeerLinks {
         }
     }
 
-    /// Takes a connection that another node begins. What carries no Raft runs with the node's own work.
+    /// Accepts a connection from another node. Connections without Raft traffic run on the node's main runtime.
     ///
-    /// **Invariant:** what is refused here is held against an address that has answered. A packet can have any address written on it, and TLS
-    /// refuses some by the first packet. It costs each connection a round trip.
+    /// **Invariant:** a refusal is recorded only against a validated address. A packet's source address can be forged,
+    /// and TLS refuses some connections on their first packet. The validation costs each connection a round trip.
     fn accept(&self, incoming: Incoming) {
         if !incoming.remote_address_validated() {
-            // Then it may always be asked to show that it receives there.
+            // A QUIC Retry is always allowed for an unvalidated address.
             let _retried = incoming.retry();
             return;
         }
@@ -83,7 +83,7 @@ impl PeerLinks {
                 };
                 connecting.await
             };
-            // What fails is begun anew by the other side.
+            // After a failure, the peer reconnects.
             match timeout(PEER_HEADER_TIMEOUT, connected).await {
                 Ok(Ok(connection)) => peers.serve(connection).await,
                 Ok(Err(error)) => {
@@ -141,8 +141,10 @@ impl PeerLinks {
         }
     }
 
-    /// **Invariant:** a node that is no member, by its key, can ask for one thing: to become one. If it `is_ours`, by the CA, it also
-    /// learns which lineage this node lives in.
+    /// Serves one stream.
+    ///
+    /// **Invariant:** a peer whose key is not a member's can only ask to join. If our CA signed its certificate
+    /// (`is_ours`), it can also ask for this node's lineage.
     #[boxed_future]
     async fn answer(
         &self,
@@ -156,7 +158,7 @@ impl PeerLinks {
             let Some(on_join) = self.inner.on_join.get() else { return Err(io::ErrorKind::NotConnected.into()) };
             return on_join((key, remote), send, recv).await;
         }
-        // One that has not taken part yet may be about to stop, and speaks for no lineage.
+        // A node whose registry replica has not started may be about to stop, so it reports no lineage.
         let takes_part = || self.replication(self.inner.registry).is_some_and(|registry| registry.raft.get().is_some());
         if header.ask == PeerRequest::Presence && is_ours && takes_part() {
             wire::write(&mut send, &self.presence().await).await?;
@@ -206,7 +208,7 @@ impl PeerLinks {
             wire::write(&mut send, &replication.acknowledged.upto(member.replica)).await?;
             return send.finish().map_err(io::Error::other);
         }
-        // Its replica here may be about to start.
+        // The group's local replica may not have started yet.
         let Some(raft) = replication.as_ref().and_then(|replication| replication.raft.get()) else {
             return Err(io::ErrorKind::NotConnected.into());
         };
@@ -263,7 +265,7 @@ async fn reply<Q: DeserializeOwned, A: Serialize, E: std::error::Error + Send + 
     wire::write(send, &ask(request).await.map_err(io::Error::other)?).await
 }
 
-/// Requests are read while earlier ones wait for the disk; results go back in their order.
+/// Serves an append stream. Requests are read while earlier ones wait for the disk, and results are returned in order.
 async fn append(
     raft: &Raft,
     fence: Option<LogId>,
@@ -304,13 +306,13 @@ async fn install(
         received.finish()
     });
     loop {
-        // A stream that is cut is not installed: its end is an empty chunk.
+        // An empty chunk marks the end, so a truncated snapshot is never installed.
         let chunk = wire::read_bytes(recv, PEER_FRAME_BYTES_MAX).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
         if chunk.is_empty() {
             break;
         }
         if chunks.send(chunk).await.is_err() {
-            // The disk has no room for it, which the writer says.
+            // The writer has failed, as on a full disk, and returns its error below.
             break;
         }
     }

@@ -1,8 +1,8 @@
-//! Tracks how much of the committed log the other replicas have acknowledged. A replica that later lacks some of it was rolled back: its
-//! disk is an older image, or lost writes that it had called durable.
+//! Tracks how much of the committed log the other replicas have acknowledged. A replica that later lacks part of it was
+//! rolled back: its disk is an older image, or lost writes that it had reported as durable.
 //!
-//! **Invariant:** such a replica votes no more. What was committed with its acknowledgement may be on fewer disks than a majority, and its vote
-//! could make a leader that lacks it.
+//! **Invariant:** a rolled-back replica no longer votes. An entry committed with its acknowledgement may now be on
+//! fewer than a majority of the disks, so its vote could elect a leader that lacks the entry.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,10 +10,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use twin_storage::consensus::ReplicaId;
 
-/// The log indexes that replicas acknowledged. They count for as long as this process runs, whoever leads.
+/// The log indexes that replicas have acknowledged. Kept for the lifetime of this process, across leader changes.
 #[derive(Debug, Default)]
 pub(crate) struct AcknowledgedIndexes {
-    /// Index up to which this node has called entries committed while it led.
+    /// The highest commit index that this node has announced as the leader.
     committed: AtomicU64,
     replicas: Mutex<BTreeMap<ReplicaId, ReplicaProgress>>,
 }
@@ -30,7 +30,8 @@ impl AcknowledgedIndexes {
         self.committed.fetch_max(index, Ordering::Relaxed);
     }
 
-    /// A replica has the log up to this index. What is not committed may be replaced by the next leader, and is not held against it.
+    /// Records that a replica has the log up to `index`. Uncommitted entries are not counted, since the next leader may
+    /// replace them.
     pub(super) fn add(&self, replica: ReplicaId, index: u64) {
         let index = index.min(self.committed.load(Ordering::Relaxed));
         let mut replicas = self.replicas.lock();
@@ -38,15 +39,16 @@ impl AcknowledgedIndexes {
         known.upto = known.upto.max(index);
     }
 
-    /// Up to where a replica has acknowledged the log; 0: nothing is known.
+    /// The index up to which a replica has acknowledged the log; 0 if unknown.
     pub(super) fn upto(&self, replica: ReplicaId) -> u64 {
         self.replicas.lock().get(&replica).map_or(0, |known| known.upto)
     }
 
-    /// A replica says that it lacks this entry. `true`: it had it, and so was set back.
+    /// Records that a replica lacks the entry at `index`. Returns `true` if it had acknowledged that entry, and so was
+    /// rolled back.
     pub(super) fn lacks(&self, replica: ReplicaId, index: u64) -> bool {
         let mut replicas = self.replicas.lock();
-        // An empty replica acknowledges heartbeats, and lacks the entry of index 0 all the same.
+        // An empty replica acknowledges heartbeats although it lacks the entry at index 0.
         let Some(known) = replicas.get_mut(&replica).filter(|known| known.upto > 0 && index <= known.upto) else {
             return false;
         };
@@ -62,7 +64,7 @@ impl AcknowledgedIndexes {
         self.replicas.lock().retain(|replica, _| keep(*replica));
     }
 
-    /// Was the replica found to be set back?
+    /// Whether the replica was found to be rolled back.
     pub(super) fn is_set_back(&self, replica: ReplicaId) -> bool {
         self.replicas.lock().get(&replica).is_some_and(|known| known.is_set_back)
     }

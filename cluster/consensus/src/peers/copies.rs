@@ -1,4 +1,5 @@
-//! Replicas that were sent a copy of the state and have not caught up since. They need the log from where their copy ends.
+//! Tracks the replicas that were sent a snapshot and have not caught up yet. They need the log that follows their
+//! snapshot.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,29 +15,30 @@ pub(crate) struct SnapshotTransfers(Mutex<BTreeMap<ReplicaId, SnapshotTransfer>>
 struct SnapshotTransfer {
     /// The log index that the snapshot goes up to.
     upto: u64,
-    /// `None`: it is being sent or installed, and the replica answers no heartbeat meanwhile.
+    /// `None` while the snapshot is being sent or installed. The replica answers no heartbeats during that time.
     installed_at: Option<Instant>,
 }
 
 impl SnapshotTransfers {
-    /// A replica is being sent a copy; an earlier one counts no more.
+    /// Records that a snapshot is being sent to the replica, replacing any earlier record.
     pub(super) fn begin(&self, replica: ReplicaId, upto: u64) {
         self.0.lock().insert(replica, SnapshotTransfer { upto, installed_at: None });
     }
 
-    /// Records that the replica has installed its copy.
+    /// Records that the replica has installed its snapshot.
     pub(super) fn installed(&self, replica: ReplicaId) {
         if let Some(copy) = self.0.lock().get_mut(&replica) {
             copy.installed_at = Some(Instant::now());
         }
     }
 
-    /// Forgets the replica's copy, which did not arrive.
+    /// Forgets the replica's snapshot, whose transfer failed.
     pub(super) fn fail(&self, replica: ReplicaId) {
         self.0.lock().remove(&replica);
     }
 
-    /// Forgets those of which `is_over` says so, by how long ago they installed it. Gives the least that one of the others has, if there are any.
+    /// Drops the transfers for which `is_over`, given the time since installation, returns `true`. Returns the lowest
+    /// log index that the remaining replicas have through their snapshot or log, if any remain.
     pub(crate) fn least(
         &self,
         is_over: impl Fn(ReplicaId, Option<Duration>) -> bool,

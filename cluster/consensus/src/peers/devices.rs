@@ -1,7 +1,8 @@
-//! Connections of devices that reached a standby, on their way to the active node.
+//! Forwards the connections of devices from a standby to the active node.
 //!
-//! They have QUIC connections of their own, which run with the node's own work: thousands of devices that come again after a failover
-//! delay no heartbeat. A node that does not know [`PeerRequest::Device`] ends the stream, and then the standby has no answer for the device.
+//! Device traffic has its own QUIC connections, which run on the node's main runtime, so that thousands of devices
+//! reconnecting after a failover delay no heartbeat. A node that does not know [`PeerRequest::Device`] closes the
+//! stream, and the standby then has no response for the device.
 
 use std::io;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use twin_transports::link::ByteStream;
 use super::links::{PeerLinks, TrafficKind};
 use super::wire::{DeviceConnectionInfo, PeerRequest};
 
-/// Serves devices that standbys send on. Called on the node's runtime; must not block.
+/// Serves the device connections that standbys forward. Called on the node's runtime; must not block.
 pub type OnForwardedDevice = Arc<dyn Fn(Box<dyn ByteStream>, DeviceConnectionInfo) + Send + Sync>;
 
 impl PeerLinks {
@@ -21,7 +22,7 @@ impl PeerLinks {
         let _ = self.inner.on_device.set(serve);
     }
 
-    /// A connection to what serves devices on a replica's node, on behalf of one.
+    /// Opens a stream that forwards a device's connection to the node of replica `to`.
     pub async fn open_device(&self, to: ReplicaId, client: DeviceConnectionInfo) -> io::Result<Box<dyn ByteStream>> {
         let (send, recv) = self.open_to_node(TrafficKind::Devices, to, PeerRequest::Device(client)).await?;
         Ok(Box::new(tokio::io::join(recv, send)))

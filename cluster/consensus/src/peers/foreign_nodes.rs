@@ -1,7 +1,7 @@
-//! Nodes of another cluster: at the addresses of this one's members, and as callers of this node.
+//! Detects nodes of another cluster that answer at a member's address, or that connect to this node.
 //!
-//! A member that lost its disk, and was started as at its first start, founds a cluster of its own with a CA of its own. The others go on calling it,
-//! and each call ends in TLS: by that both sides learn of each other.
+//! A member that lost its disk and is started as on its first start founds its own cluster, with its own CA. The other
+//! members keep connecting to it, and each TLS handshake fails. Those failures tell both sides about each other.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -13,22 +13,22 @@ use twin_storage::consensus::ReplicaId;
 use super::links::PeerLinks;
 use crate::limits::{FOREIGN_CALLERS_MAX, FOREIGN_NODE_LIFE};
 
-/// Latest signs of nodes of another cluster.
+/// When nodes of another cluster were last seen.
 #[derive(Debug, Default)]
 pub(super) struct ForeignNodes {
-    /// Members at whose address one answered.
+    /// Members at whose address a foreign node answered.
     in_place_of: Mutex<BTreeMap<ReplicaId, Instant>>,
-    /// Addresses from which this node was called by some that do not trust its certificate.
+    /// Addresses of callers that did not trust this node's certificate.
     callers: Mutex<BTreeMap<IpAddr, Instant>>,
 }
 
 impl ForeignNodes {
-    /// A node of another cluster answers where this member should.
+    /// Records that a node of another cluster answered at this member's address.
     pub(super) fn met_in_place_of(&self, replica: ReplicaId) {
         self.in_place_of.lock().insert(replica, Instant::now());
     }
 
-    /// The member itself answers.
+    /// Records that the member itself answered at its address.
     pub(super) fn met_itself(&self, replica: ReplicaId) {
         self.in_place_of.lock().remove(&replica);
     }
@@ -50,7 +50,7 @@ impl PeerLinks {
         met.keys().copied().collect()
     }
 
-    /// The addresses of nodes of another cluster that take this node for a member of theirs.
+    /// The addresses of nodes of another cluster that connect to this node as if it were a member of theirs.
     pub fn called_by_foreign_nodes(&self) -> BTreeSet<IpAddr> {
         let mut callers = self.inner.foreign_nodes.callers.lock();
         callers.retain(|_, at| at.elapsed() < FOREIGN_NODE_LIFE);

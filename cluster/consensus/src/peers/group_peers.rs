@@ -1,4 +1,4 @@
-//! The links between nodes as one replicated group uses them: any number of groups share them.
+//! One Raft group's view of the links between nodes, which any number of groups share.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -15,11 +15,11 @@ use super::links::{PeerLinks, TrafficKind};
 use super::wire::{self, PeerRequest};
 use crate::boxed_future;
 
-/// The replication state of a group, as the links know it.
+/// The replication state that the links keep for one group.
 pub(super) struct ReplicationState {
-    /// This node's replica. Set as soon as there is one.
+    /// This node's replica. Unset until the replica is ready to serve messages.
     pub(super) raft: OnceLock<Raft>,
-    /// Replicas that lack entries below this index get no more of the log.
+    /// Replicas whose log ends below this index are sent no more entries.
     shed_below: watch::Sender<u64>,
     pub(super) copies: SnapshotTransfers,
     pub(super) acknowledged: AcknowledgedIndexes,
@@ -44,30 +44,31 @@ pub struct GroupPeers {
 }
 
 impl PeerLinks {
-    /// The links as this group uses them. Messages for its replica here are refused until there is one.
+    /// Returns a group's view of the links. Raft messages for the group are refused until its local replica is set.
     pub fn of_group(&self, group: CellId) -> GroupPeers {
         let replication = Arc::clone(self.inner.groups.write().entry(group).or_default());
         GroupPeers { peers: self.clone(), group, replication }
     }
 
-    /// Refuses messages for a group from now on, whose replica here ends.
+    /// Refuses further messages for a group whose local replica is stopping.
     pub fn forget_group(&self, group: CellId) {
         self.inner.groups.write().remove(&group);
     }
 
-    /// The group's replication; `None`: this node has no part in it.
+    /// The group's replication state; `None` if this node does not take part in the group.
     pub(super) fn replication(&self, group: CellId) -> Option<Arc<ReplicationState>> {
         self.inner.groups.read().get(&group).cloned()
     }
 
-    /// Is another node being sent a copy of any group, or catching up behind one?
+    /// Whether any group is sending another node a snapshot, or waiting for a node to catch up after one.
     pub fn has_copied(&self) -> bool {
         self.inner.groups.read().values().any(|replication| !replication.copies.are_none())
     }
 }
 
 impl GroupPeers {
-    /// Refuses leaders of terms before this committed entry, and candidates whose log ends before it. For a replica whose earlier files were deleted.
+    /// Sets a fence: the replica refuses leaders from terms before this committed entry, and candidates whose log ends
+    /// before it. Needed by a replica whose earlier files were deleted.
     #[must_use]
     pub fn with_fence(self, fence: Option<LogId>) -> Self {
         *self.replication.fence.lock() = fence;
@@ -79,7 +80,7 @@ impl GroupPeers {
         *self.replication.fence.lock()
     }
 
-    /// Forgets what the other replicas have acknowledged, apart from those to keep.
+    /// Forgets the acknowledged indexes of all replicas for which `keep` returns `false`.
     pub fn retain_acknowledged(&self, keep: impl Fn(ReplicaId) -> bool) {
         self.acknowledged().retain(keep);
     }
@@ -89,13 +90,13 @@ impl GroupPeers {
         &self.peers
     }
 
-    /// The replica that messages for the group are for. It hears, acknowledges and votes from now on.
+    /// Sets the local replica that receives the group's messages. From now on it accepts entries and votes.
     pub fn serve_raft(&self, raft: Raft) {
-        // There is one replica for a node's run.
+        // The replica is set only once; a repeated call is ignored.
         let _ = self.replication.raft.set(raft);
     }
 
-    /// Opens a stream to a replica of the group and says what it is for.
+    /// Opens a stream to a replica of the group, and sends the header with the request type.
     #[boxed_future]
     pub async fn open(&self, to: ReplicaId, ask: PeerRequest) -> io::Result<(SendStream, RecvStream)> {
         self.peers.open_on(TrafficKind::Nodes, self.group, to, ask).await
@@ -105,23 +106,25 @@ impl GroupPeers {
         &self.replication.acknowledged
     }
 
-    /// Up to which index this replica has acknowledged the committed log, as another node knows it; 0: it does not.
+    /// Asks another node up to which committed index this replica has acknowledged the log. 0 means that the node does
+    /// not know.
     pub async fn ask_acknowledged(&self, to: ReplicaId) -> io::Result<u64> {
         let (_open, mut answer) = self.open(to, PeerRequest::Acknowledged).await?;
         wire::read(&mut answer).await?.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
     }
 
-    /// Replicas that were sent a copy and have not caught up.
+    /// The replicas that were sent a snapshot and have not caught up.
     pub(crate) fn copies(&self) -> &SnapshotTransfers {
         &self.replication.copies
     }
 
-    /// Ends the sending of log to replicas that lack entries below this index.
+    /// Stops sending entries to replicas whose log ends below `index`.
     pub(crate) fn shed_below(&self, index: u64) {
         self.replication.shed_below.send_replace(index);
     }
 
-    /// Resolves once a replica that has the log up to `matched` is to get no more of it. One that was sent a copy gets what follows that.
+    /// Resolves once a replica that has the log up to `matched` must be sent no more entries. A replica that is
+    /// catching up from a snapshot is exempt.
     pub(super) async fn is_shed(&self, replica: ReplicaId, matched: u64) {
         let mut shed_below = self.replication.shed_below.subscribe();
         // The sender lives as long as this handle.

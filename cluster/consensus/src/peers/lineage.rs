@@ -1,4 +1,5 @@
-//! Asks which node is at an address, and in which lineage: before this node may stand for election, and at addresses where it was reached before.
+//! Probes which node is at an address, and its lineage. Used before this node may stand for election, and on this
+//! node's former addresses.
 
 use std::io;
 
@@ -17,22 +18,23 @@ use crate::limits::{PEER_CONNECT_TIMEOUT, PEER_HEADER_BYTES_MAX, PEER_HEADER_TIM
 /// Another node's lineage, and whether it leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerPresence {
-    /// The lineage of the node's cluster: one more with each restore and recovery.
+    /// The lineage of the node's cluster, which each restore and recovery increments.
     pub lineage: u64,
-    /// The node leads, and a quorum has just confirmed it.
+    /// The node is the leader, and a quorum has just confirmed that.
     pub leads: bool,
 }
 
 impl PeerLinks {
-    /// Asks the node at an address, whichever it is. It must have a certificate of the same CA.
+    /// Asks whichever node is at an address for its presence. That node must have a certificate from the same CA.
     #[boxed_future]
     pub async fn ask_presence(&self, peer: &str) -> io::Result<PeerPresence> {
         self.ask_at(peer, |_, _| ()).await.map(|(presence, ())| presence)
     }
 
-    /// Does another process answer with this key, which is this node's, at an address? This one may itself be reached there.
+    /// Whether another process answers at `peer` with `key`, which is this node's key. Reaching this process itself
+    /// does not count.
     pub async fn is_doubled_at(&self, peer: &str, key: [u8; 32]) -> io::Result<bool> {
-        // It answers after it has noted which connections show its own key.
+        // If the peer is this process, it has recorded the connection in `to_itself` before it responds.
         let is_double = move |peers: &Self, connection: &Connection| {
             let is_own = export(connection).map_or(true, |binding| peers.inner.to_itself.lock().contains(&binding));
             peer_key(connection) == Some(key) && !is_own
@@ -40,7 +42,7 @@ impl PeerLinks {
         self.ask_at(peer, is_double).await.map(|(_, is_double)| is_double)
     }
 
-    /// The presence of a node, and what follows from the connection to it.
+    /// Asks the node at `peer` for its presence, and runs `look` on the connection after the response.
     async fn ask_at<T: Send + 'static>(
         &self,
         peer: &str,

@@ -28,7 +28,7 @@ use super::wire::{self, DiskCondition, PeerRequest, PeerStreamHeader};
 use crate::boxed_future;
 use crate::limits::{CONDITION_LIFE, PEER_CONNECT_TIMEOUT};
 
-/// A connection's bytes, in both directions.
+/// A bidirectional byte stream.
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
@@ -43,9 +43,10 @@ pub(super) struct PeerLinksInner {
     threads: PeerRuntime,
     pub(super) endpoint: Endpoint,
     pub(super) nodes: Arc<dyn MemberLookup>,
-    /// The group whose replicas are all nodes. What concerns nodes and no group names this one.
+    /// The group that all nodes replicate. Streams that concern a node rather than a group name this group in their
+    /// header.
     pub(super) registry: CellId,
-    /// This node's number in each group that it replicates.
+    /// This node's replica id, which is the same in every group.
     pub(super) me: ReplicaId,
     pub(super) groups: RwLock<BTreeMap<CellId, Arc<ReplicationState>>>,
     pub(super) tls: PeerTls,
@@ -54,20 +55,21 @@ pub(super) struct PeerLinksInner {
     device_links: SideChannelConfig,
     request_links: SideChannelConfig,
     download_links: SideChannelConfig,
-    /// The runtime for the node's own work.
+    /// The node's main runtime.
     pub(super) node: Handle,
-    /// Replicas of nodes that said last that they leave the lead to others.
+    /// Replicas of the nodes that last reported being drained, which means that they avoid leadership.
     drained: Mutex<BTreeSet<ReplicaId>>,
-    /// When each other node was last heard.
+    /// When each other node last sent a message.
     heard_at: Mutex<BTreeMap<ReplicaId, Instant>>,
-    /// Latest condition that each other node told, and when.
+    /// The latest disk condition that each other node reported, and when.
     conditions: Mutex<BTreeMap<ReplicaId, (DiskCondition, Instant)>>,
     pub(super) on_forwarded: OnceLock<OnForwarded>,
     pub(super) on_device: OnceLock<OnForwardedDevice>,
     pub(super) on_join: OnceLock<OnJoin>,
     pub(super) on_question: OnceLock<OnPeerRequest>,
     pub(super) on_refused: OnceLock<OnRefused>,
-    /// Channel bindings of open connections that came with this node's own key: from itself, or from a copy of it.
+    /// Channel bindings of the open incoming connections that presented this node's own key. They come from this node
+    /// or from a clone of it.
     pub(super) to_itself: Mutex<BTreeSet<[u8; 32]>>,
     pub(super) foreign_nodes: ForeignNodes,
 }
@@ -75,21 +77,22 @@ pub(super) struct PeerLinksInner {
 /// The kind of traffic that a connection carries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum TrafficKind {
-    /// Raft, and what nodes ask each other.
+    /// Raft, and other requests between nodes.
     Nodes,
-    /// REST of clients that reached a standby.
+    /// REST connections of clients that reached a standby.
     Requests,
     /// Backups and exports for clients that reached a standby, and the files of contents.
     Downloads,
     Devices,
 }
 
-/// A connection to a node, made by the first stream that needs it.
+/// A connection to a node, opened by the first stream that needs it.
 type ConnectionSlot = Arc<tokio::sync::Mutex<Option<Connection>>>;
 
 impl PeerLinks {
-    /// Binds the endpoint at `addr`. It accepts once [`PeerLinks::run`] is called. `registry` is the group that all nodes replicate, and
-    /// `me` this node's replica of it and of any other; snapshots are put into `data_dir` while they arrive.
+    /// Binds the endpoint at `addr`. Connections are accepted once [`PeerLinks::run`] is called. `registry` is the
+    /// group that all nodes replicate, and `me` is this node's replica id in every group. Incoming snapshots are
+    /// buffered in `data_dir`.
     pub fn bind(
         addr: SocketAddr,
         tls: &PeerTls,
@@ -157,7 +160,8 @@ impl PeerLinks {
         let _ = self.inner.on_refused.set(notify);
     }
 
-    /// Connections of their own, with windows for what they carry. `None`: it goes with Raft.
+    /// The configuration, with its own flow-control windows, of the separate connections for a kind of traffic. `None`
+    /// for traffic on the Raft connection.
     pub(super) fn side_links(&self, carries: TrafficKind) -> Option<&SideChannelConfig> {
         match carries {
             TrafficKind::Nodes => None,
@@ -167,7 +171,7 @@ impl PeerLinks {
         }
     }
 
-    /// Replicas of the nodes that leave the lead to others, as far as they said so to this one: the active node knows all.
+    /// Replicas of the nodes that have told this node that they are drained. The active node knows all of them.
     pub fn drained(&self) -> BTreeSet<ReplicaId> {
         self.inner.drained.lock().clone()
     }
@@ -181,24 +185,25 @@ impl PeerLinks {
         }
     }
 
-    /// Sends another node this one's condition. A node that does not know what that is ends the stream.
+    /// Sends this node's disk condition to another node. A release that does not know this request closes the stream.
     pub async fn tell_condition(&self, to: ReplicaId, condition: DiskCondition) -> io::Result<()> {
         self.open_to_node(TrafficKind::Nodes, to, PeerRequest::Condition(condition)).await.map(drop)
     }
 
-    /// Conditions that other nodes told lately. Those of earlier releases say nothing, or only while this one is active.
+    /// The disk conditions that other nodes reported recently. Nodes of earlier releases report none, or only to the
+    /// active node.
     pub fn conditions(&self) -> BTreeMap<ReplicaId, DiskCondition> {
         let mut conditions = self.inner.conditions.lock();
         conditions.retain(|_, (_, heard_at)| heard_at.elapsed() < CONDITION_LIFE);
         conditions.iter().map(|(replica, (condition, _))| (*replica, *condition)).collect()
     }
 
-    /// Returns for how long each other node has said nothing, of those that were heard since this one started.
+    /// Returns the time since the last message of each node that has sent one since this node started.
     pub fn silences(&self) -> BTreeMap<ReplicaId, Duration> {
         self.inner.heard_at.lock().iter().map(|(replica, at)| (*replica, at.elapsed())).collect()
     }
 
-    /// Usual round trip to another node, as QUIC measures it under Raft's messages; `None`: there is no connection.
+    /// QUIC's estimate of the round-trip time on the Raft connection to a node; `None` if there is no connection.
     pub fn round_trip(&self, to: ReplicaId) -> Option<Duration> {
         let slot = Arc::clone(self.inner.links.lock().get(&(to, TrafficKind::Nodes))?);
         let connection = slot.try_lock().ok()?;
@@ -218,7 +223,7 @@ impl PeerLinks {
         let _ = self.inner.on_forwarded.set(serve);
     }
 
-    /// Opens a stream for what concerns a node and no group.
+    /// Opens a stream for a request that concerns a node rather than a group.
     #[boxed_future]
     pub(super) async fn open_to_node(
         &self,
@@ -242,14 +247,16 @@ impl PeerLinks {
         let header =
             PeerStreamHeader { life: self.inner.nodes.life(), group: group.get(), from: self.inner.me, to, ask };
         match header.ask {
-            // What is said of a device grows from release to release, and the active node may be of an earlier one.
+            // Device information gains fields from release to release, and the active node may run an earlier one, so
+            // send field names.
             PeerRequest::Device(_) => wire::write_named(&mut send, &header).await?,
             _ => wire::write(&mut send, &header).await?,
         }
         Ok((send, recv))
     }
 
-    /// A connection to the REST of a replica's node, on behalf of a client. `is_download`: for a backup or an export.
+    /// Opens a stream that forwards a client's REST connection to the node of replica `to`. `is_download` selects the
+    /// connection for backups and exports.
     pub async fn open_rest(
         &self,
         to: ReplicaId,
@@ -269,8 +276,9 @@ impl PeerLinks {
             return Ok(connection.clone());
         }
         let peers = self.clone();
-        // A connection's driver runs where it is made, and Raft's messages will take this one as well. It is made to its end also if nobody
-        // waits any more: a vote waits less long than a handshake takes on a busy machine, and the next one finds it.
+        // A connection's driver runs on the runtime that opens it, so spawn on the runtime for this kind of traffic.
+        // Spawning also completes the handshake if the caller gives up: on a busy machine a vote request times out
+        // sooner than a handshake takes, and the next request can then use the connection.
         let connecting = async move {
             let connecting = timeout(PEER_CONNECT_TIMEOUT, peers.connect(to, carries));
             let connection = connecting.await.map_err(io::Error::from)??;
@@ -315,7 +323,7 @@ impl PeerLinks {
         Err(last)
     }
 
-    /// Ends all connections.
+    /// Closes all connections.
     pub async fn shutdown(&self) {
         self.inner.endpoint.close(0_u32.into(), b"the node is shutting down");
         let _idle_or_late = timeout(PEER_CONNECT_TIMEOUT, self.inner.endpoint.wait_idle()).await;

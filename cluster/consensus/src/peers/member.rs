@@ -5,16 +5,16 @@ use twin_storage::consensus::ReplicaId;
 
 use super::wire::ClusterIncarnation;
 
-/// A node of the cluster, as others need to know it.
+/// The identity and addresses of a cluster node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterMember {
     /// The node's number, which is never reused.
     pub node: u64,
     /// The node's name, for display.
     pub name: String,
-    /// The node's replica of the group.
+    /// The node's replica id.
     pub replica: ReplicaId,
-    /// SHA-256 of the public half of the node's key.
+    /// SHA-256 of the node's public key.
     pub key: [u8; 32],
     /// The node's address for other nodes, `host:port`.
     pub peer: String,
@@ -24,12 +24,12 @@ pub struct ClusterMember {
     pub quic: String,
 }
 
-/// The nodes, as the links between them need to know them.
+/// Gives the links access to the cluster's members and identity.
 pub trait MemberLookup: Send + Sync + 'static {
-    /// The present life of the cluster.
+    /// The cluster's current incarnation.
     fn life(&self) -> ClusterIncarnation;
 
-    /// The lineage of this node's data; 0: there are no rows yet.
+    /// The lineage of this node's data; 0 if it has no rows yet.
     fn lineage(&self) -> u64;
 
     /// The node that has this replica.

@@ -1,21 +1,22 @@
-//! Traffic between nodes: Raft and joining, over one QUIC connection from each node to each other, and the traffic that a standby forwards
-//! for clients and devices, over further connections.
+//! Traffic between nodes: Raft and joining, over one QUIC connection from each node to each other, and the traffic that
+//! a standby forwards for clients and devices, over further connections.
 //!
-//! - [`wire`] says what lies on a stream: a header that names the cluster's life and the replica it is for, then what is asked;
-//! - `links` opens streams to other nodes, `accept` serves those that they open;
-//! - `group_peers` is what each of the groups that share them makes of them;
-//! - `devices` carries devices that reached a standby;
-//! - `network` is Raft's side of it;
-//! - `requests` is what else nodes ask each other about cells;
-//! - `copies` remembers who was sent a copy of the state, and `acknowledged` who had what of the log;
-//! - `lineage` asks nodes that may be of another cluster by now;
-//! - `foreign_nodes` notices nodes of another cluster that answer or call instead of members;
-//! - `member` says what a node knows of another;
-//! - `threads` are what all of this runs on.
+//! - [`wire`] is the stream format: a header that names the cluster's incarnation and the target replica, then the
+//!   request;
+//! - `links` opens streams to other nodes, and `accept` serves the streams that they open;
+//! - `group_peers` is one Raft group's view of the links, which all groups share;
+//! - `devices` forwards the connections of devices that reached a standby;
+//! - `network` implements openraft's network traits;
+//! - `requests` carries other requests between nodes;
+//! - `copies` tracks snapshot transfers, and `acknowledged` how much of the log each replica has acknowledged;
+//! - `lineage` probes nodes that may now belong to another lineage of the cluster;
+//! - `foreign_nodes` detects nodes of another cluster that answer or call instead of members;
+//! - `member` describes another node;
+//! - `threads` is the runtime for this traffic.
 //!
-//! **Invariant:** a message reaches a replica only if it names that replica, its group and the present life of the cluster. openraft's own
-//! messages name no target, and addresses are used again: otherwise one disk could vote as two replicas, and a restored backup could talk
-//! its way into the cluster that it was taken from.
+//! **Invariant:** a message reaches a replica only if it names that replica, its group and the cluster's current
+//! incarnation. openraft's own messages name no target, and addresses are reused. Without the check, one disk could
+//! vote as two replicas, and a node restored from a backup could rejoin the cluster that the backup was taken from.
 
 mod accept;
 mod acknowledged;

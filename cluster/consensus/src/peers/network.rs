@@ -1,4 +1,4 @@
-//! Raft between nodes.
+//! The openraft network implementation, over QUIC streams.
 
 use std::future::Future;
 use std::io;
@@ -25,14 +25,16 @@ use super::group_peers::GroupPeers;
 use super::wire::{self, PeerRequest};
 use crate::limits::{APPEND_RETRY_PAUSE, SET_BACK_PAUSE_MAX, SET_BACK_PAUSE_MIN};
 
-/// Priority of the stream that carries a copy; all others have 0: QUIC sends what is of higher priority first.
+/// Priority of a snapshot's stream. All other streams have 0, and QUIC sends higher priorities first.
 const COPY_PRIORITY: i32 = -1;
-/// After reading a chunk of a copy, the sender rests this many times as long, which leaves the cores to its clients.
+/// After reading a snapshot chunk, the sender sleeps this many times as long as the read took, which leaves the cores
+/// to clients.
 const COPY_RESTS_PER_WORK: u32 = 3;
-/// The longest such rest. It keeps a copy above 40 MB/s where the disk and the line allow it, so the log behind the copy stays short.
+/// Longest sleep between snapshot chunks. Keeps a transfer above 40 MB/s if disk and network allow, so that the log
+/// retained for it stays short.
 const COPY_REST_MAX: Duration = Duration::from_millis(5);
 
-/// Stands for a replica's last index until its first answer on a stream.
+/// Placeholder for a replica's matched index until its first response on a stream.
 const UNANSWERED: u64 = u64::MAX;
 
 /// The header of a snapshot's stream.
@@ -45,11 +47,11 @@ pub(super) struct SnapshotHead {
 /// The result of an append request.
 type AppendResult = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
-/// Makes links to replicas; `None`: a node by itself, which has nobody to reach.
+/// Creates the clients for other replicas. Holds `None` on a single node without peers.
 #[derive(Clone)]
 pub(crate) struct ReplicaClientFactory(pub(crate) Option<GroupPeers>);
 
-/// The way to one replica.
+/// The RPC client for one replica.
 pub(crate) struct ReplicaClient {
     peers: Option<GroupPeers>,
     target: ReplicaId,
@@ -86,7 +88,7 @@ impl ReplicaClient {
 impl RaftNetworkFactory<TypeConfig> for ReplicaClientFactory {
     type Network = ReplicaClient;
 
-    /// The address comes from the directory: the founding member has none in the membership.
+    /// Ignores the `Peer`: addresses come from the directory, because the founding member has none in the membership.
     async fn new_client(&mut self, target: ReplicaId, _: &Peer) -> ReplicaClient {
         ReplicaClient { peers: self.0.clone(), target }
     }
@@ -115,7 +117,7 @@ impl RaftNetworkV2<TypeConfig> for ReplicaClient {
         }
     }
 
-    /// Requests go out as they come, and results come back in their order: QUIC keeps it.
+    /// Pipelines requests on one QUIC stream, which returns their results in order.
     fn stream_append<S>(
         &mut self,
         mut input: S,
@@ -149,8 +151,10 @@ impl RaftNetworkV2<TypeConfig> for ReplicaClient {
                     () = peers.is_shed(target, matched) => Err(io::Error::other("the replica is too far behind the \
                         log, and will receive a snapshot")),
                 };
-                // openraft pauses within the stream of requests, of which a replica that does not run yet waits for none. A stream that ends
-                // behind an answer has not failed: a new leader finds a replica's last entry with some ten such streams, one after the other.
+                // Pause before reporting a failure. openraft backs off inside the request stream, which has no effect
+                // if a replica that is not running yet closes the stream without reading a request. A stream that ends
+                // after a response has not failed, and needs no pause: a new leader uses some ten such streams in a row
+                // to find a replica's last entry.
                 if result.as_ref().map_or(true, |answer| answer.is_none() && matched == UNANSWERED) {
                     sleep_until(again_at).await;
                 }
@@ -161,7 +165,8 @@ impl RaftNetworkV2<TypeConfig> for ReplicaClient {
                         peers.acknowledged().add(target, matched);
                         Some((Ok(Ok(matching)), Some((recv, sending, peers, matched))))
                     }
-                    // openraft would send it the same entries again at once, and for ever.
+                    // Report a rolled-back replica as unreachable. On a conflict, openraft would resend the same
+                    // entries at once, for ever.
                     Ok(Some(Err(StreamAppendError::Conflict(at)))) if peers.acknowledged().lacks(target, at.index) => {
                         Some((Err(unreachable(&io::Error::other("the replica's disk was rolled back")).into()), None))
                     }
@@ -173,7 +178,7 @@ impl RaftNetworkV2<TypeConfig> for ReplicaClient {
         })
     }
 
-    /// Pauses grow while the replica is refused for what it has lost.
+    /// Backs off exponentially for a replica whose disk was rolled back.
     fn backoff(&self) -> Option<Backoff> {
         let is_set_back = self.peers.as_ref().is_some_and(|peers| peers.acknowledged().is_set_back(self.target));
         let pauses = twin_backoff::Backoff::new(SET_BACK_PAUSE_MIN, SET_BACK_PAUSE_MAX);
@@ -232,10 +237,10 @@ impl RaftNetworkV2<TypeConfig> for ReplicaClient {
 }
 
 impl ReplicaClient {
-    /// Rows are read from the file while they are sent, a few chunks ahead.
+    /// Sends a snapshot. Its rows are read from the file during the transfer, a few chunks ahead.
     async fn send_snapshot(&self, vote: Vote, snapshot: Snapshot) -> io::Result<SnapshotResponse<TypeConfig>> {
         let (mut send, mut recv) = self.peers()?.open(self.target, PeerRequest::Snapshot).await?;
-        // Entries and heartbeats go first. It fails only where the stream is closed, which the next write says.
+        // Entries and heartbeats go first. This fails only if the stream is closed, which the next write reports.
         drop(send.set_priority(COPY_PRIORITY));
         wire::write(&mut send, &SnapshotHead { vote, meta: snapshot.meta }).await?;
         let (read, mut chunks) = mpsc::channel(2);

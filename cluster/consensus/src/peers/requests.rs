@@ -1,4 +1,5 @@
-//! Questions of nodes about cells, besides Raft: one question and its answer on a stream. Their content is the cluster's business.
+//! Requests between nodes other than Raft's: one request and its response per stream. Their content is opaque to this
+//! crate.
 
 use std::io;
 use std::sync::Arc;
@@ -13,16 +14,16 @@ use super::links::{PeerLinks, TrafficKind};
 use super::wire::{self, PeerRequest};
 use crate::limits::PEER_FRAME_BYTES_MAX;
 
-/// Answers a question of another member, in bytes as it came. Runs with the node's own work.
+/// Turns another member's encoded request into an encoded response. Runs on the node's main runtime.
 pub type OnPeerRequest = Arc<dyn Fn(Vec<u8>) -> BoxFuture<'static, Vec<u8>> + Send + Sync>;
 
 impl PeerLinks {
-    /// Sets the handler that answers questions.
+    /// Sets the handler for requests from other members.
     pub fn on_question(&self, answer: OnPeerRequest) {
         let _ = self.inner.on_question.set(answer);
     }
 
-    /// Asks a node. The caller says how long it waits.
+    /// Sends a request to a node and decodes the response. The caller must apply its own timeout.
     pub async fn ask<A: DeserializeOwned>(&self, node: ReplicaId, question: &impl Serialize) -> io::Result<A> {
         wire::read(&mut self.send_question(TrafficKind::Nodes, node, question).await?)
             .await?
@@ -51,7 +52,7 @@ impl PeerLinks {
         Ok(recv)
     }
 
-    /// Like [`Self::ask`], but leaves the answer encoded.
+    /// Like [`Self::ask`], but leaves the response encoded.
     pub async fn ask_encoded(&self, node: ReplicaId, question: &impl Serialize) -> io::Result<Vec<u8>> {
         let mut recv = self.send_question(TrafficKind::Nodes, node, question).await?;
         wire::read_bytes(&mut recv, PEER_FRAME_BYTES_MAX).await?.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())

@@ -1,5 +1,5 @@
-//! Threads of their own for Raft and the links between nodes: thousands of gateways that come at once must not delay a heartbeat, or the
-//! next election follows from the last.
+//! A dedicated runtime for Raft and the links between nodes. Thousands of gateways that reconnect at once must not
+//! delay a heartbeat, or one election would cause the next.
 
 use std::io;
 
@@ -8,7 +8,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 /// Two threads: one for Raft's core and the links, one for applying entries.
 const THREADS: usize = 2;
 
-/// The threads; they end when this is dropped.
+/// The dedicated runtime, which shuts down when dropped.
 pub(super) struct PeerRuntime(Option<Runtime>);
 
 impl PeerRuntime {
@@ -26,7 +26,7 @@ impl PeerRuntime {
 
 impl Drop for PeerRuntime {
     fn drop(&mut self) {
-        // Never waits: a task may be what drops it.
+        // Do not block: this may be dropped from within a task.
         if let Some(runtime) = self.0.take() {
             runtime.shutdown_background();
         }

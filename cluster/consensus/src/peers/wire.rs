@@ -12,7 +12,7 @@ use twin_storage::consensus::ReplicaId;
 
 use crate::limits::{PEER_FRAME_BYTES_MAX, PEER_HEADER_BYTES_MAX};
 
-/// A cluster's life: random, new with each restore and recovery.
+/// A random id of the cluster, which changes with each restore and recovery.
 pub type ClusterIncarnation = [u8; 16];
 
 /// The header at the start of every stream.
@@ -26,8 +26,8 @@ pub struct PeerStreamHeader {
 }
 
 impl PeerStreamHeader {
-    /// Makes the header of a request to a node that may be of another cluster, or from one that is no member yet: no
-    /// life and no replica is known.
+    /// Creates the header for a request to a node that may belong to another cluster, or from a node that is not a
+    /// member yet. The incarnation and the target replica are unknown, and left zero.
     pub fn to_stranger(from: ReplicaId, ask: PeerRequest) -> Self {
         Self { life: [0; 16], group: 0, from, to: 0, ask }
     }
@@ -38,77 +38,78 @@ impl PeerStreamHeader {
 pub enum PeerRequest {
     /// Requests to append entries, and their results in the same order.
     Append,
-    /// A vote.
+    /// A vote request.
     Vote,
     /// Asks whether a vote would be granted.
     PreVote,
-    /// The lead is given to this replica.
+    /// Transfers the leadership to another replica.
     TransferLeader,
-    /// A snapshot's head, then its chunks, then an empty one.
+    /// A snapshot: its header, its chunks, and an empty chunk that marks the end.
     Snapshot,
-    /// Up to which entry everything is committed by now. Asked by each standby once a second.
+    /// Asks for the current commit index. Each standby sends this once a second.
     ReadIndex {
-        /// The node that asks leaves the lead to others.
+        /// The sender is drained, and avoids leadership.
         is_drained: bool,
     },
-    /// Condition of the sender, told to each other node once a second. There is no answer.
+    /// The sender's disk condition, sent to each other node once a second. There is no response.
     Condition(DiskCondition),
-    /// A connection to the REST, on behalf of a client at this address.
+    /// A forwarded REST connection.
     Rest {
-        /// `None`: unknown.
+        /// The client's address, if known.
         client: Option<SocketAddr>,
     },
     /// The connection of a device that reached a standby.
     Device(DeviceConnectionInfo),
-    /// A question about a cell, and its answer.
+    /// An application request, such as one about a cell, and its response.
     Question,
-    /// A node that is not a member yet asks to become one. The only thing that a stranger may ask.
+    /// Asks to join the cluster. The only request that is open to any peer.
     Join,
     /// Asks for the node's lineage and whether it leads. Any node with a certificate of the CA may ask, even one of another lineage.
     Presence,
-    /// Up to which committed entry has the replica that asks acknowledged the log, as far as the other node knows? The answer is an index; 0: it
-    /// does not know.
+    /// Asks up to which committed index the sender has acknowledged the log, according to the receiver. The response is
+    /// an index, or 0 if unknown.
     Acknowledged,
 }
 
 record! {
-    /// How a node's disk is, as the active node needs to know it before it gives the lead away or relies on a voter.
+    /// The state of a node's disk, which the active node checks before it hands over leadership or relies on a voter.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct DiskCondition {
-        /// The node's disk has room for writes, and has had for a while.
+        /// The disk has space for writes, and has had for a while.
         pub has_room: bool,
-        /// The usual duration of a round of the node's log, in microseconds, at its slowest recently. `None` if the node has written too
-        /// little, or runs an earlier release.
+        /// The highest recent value of the typical duration of a log round (write and fsync), in microseconds. `None`
+        /// if the node has written too little, or runs an earlier release.
         pub log_round_us: Option<u64> = None,
-        /// The disk has room at this moment. `None`: the node is of an earlier release.
+        /// The disk has space at this moment. `None` if the node runs an earlier release.
         pub has_room_now: Option<bool> = None,
-        /// A round of its log has been under way for so long that it may never end.
+        /// A log round has been running for so long that the disk may be hung.
         pub hangs: bool = false,
     }
 }
 
 impl DiskCondition {
-    /// Does the node's disk take writes at this moment?
+    /// Whether the node's disk accepts writes at this moment.
     pub fn takes_writes(&self) -> bool {
         self.has_room_now.unwrap_or(self.has_room) && !self.hangs
     }
 
-    /// The usual duration of a round of the node's log, if known.
+    /// The typical duration of a log round (write and fsync) on the node, if known.
     pub fn log_round(&self) -> Option<Duration> {
         self.log_round_us.map(Duration::from_micros)
     }
 }
 
-/// A device's side of a connection, as the standby knows it that the device reached.
+/// What a standby knows about a device's connection that it forwards.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeviceConnectionInfo {
     /// The device's address.
     pub addr: SocketAddr,
-    /// The certificate whose key it has proven to hold: SHA-256 of that key, and its end in milliseconds since 1970.
+    /// The client certificate whose key the device has proven to hold: the SHA-256 of that key, and the expiry in Unix
+    /// milliseconds.
     pub certificate: Option<([u8; 32], Option<i64>)>,
-    /// The protocol that was agreed on by ALPN.
+    /// The protocol negotiated by ALPN.
     pub alpn: Option<Vec<u8>>,
-    /// SHA-1 and SHA-256 of that certificate.
+    /// SHA-1 and SHA-256 of the client certificate.
     #[serde(default)]
     pub thumbprints: Option<([u8; 20], [u8; 32])>,
 }
@@ -122,12 +123,12 @@ pub async fn write(stream: &mut SendStream, message: &impl Serialize) -> io::Res
     Ok(stream.write_all(&frame).await?)
 }
 
-/// Writes one frame with the names of its fields: nodes of any release read it, whichever fields they know.
+/// Writes one frame with field names, so that any release can read the fields that it knows.
 pub async fn write_named(stream: &mut SendStream, message: &impl Serialize) -> io::Result<()> {
     write_bytes(stream, &rmp_serde::to_vec_named(message).map_err(io::Error::other)?).await
 }
 
-/// Writes bytes as they are, as a frame.
+/// Writes already encoded bytes as a frame.
 pub async fn write_bytes(stream: &mut SendStream, bytes: &[u8]) -> io::Result<()> {
     let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
     stream.write_all(&length.to_be_bytes()).await?;
@@ -162,7 +163,7 @@ pub async fn read_header(stream: &mut RecvStream) -> io::Result<PeerStreamHeader
     read_at_most(stream, PEER_HEADER_BYTES_MAX).await?.ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
 }
 
-/// Reads one frame of at most so many bytes.
+/// Reads one frame of at most `bytes_max` bytes; `None` at the end of the stream.
 pub async fn read_at_most<T: DeserializeOwned>(stream: &mut RecvStream, bytes_max: usize) -> io::Result<Option<T>> {
     let frame = read_bytes(stream, bytes_max).await?;
     let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
@@ -174,7 +175,7 @@ mod tests {
     use super::*;
 
     record! {
-        /// As the release before has it.
+        /// `DiskCondition` as the previous release defines it.
         #[derive(Debug, PartialEq)]
         struct Before {
             has_room: bool,

@@ -1,18 +1,18 @@
-//! The cluster's own row, in the directory: its identity and the counters from which ids are given out. What is registered about
-//! certificates of MQTT devices. And events and alarms of devices that are kept for observers who come back, in the order of their commits, and
-//! sessions of AWS's clients.
+//! The family that several types of row share:
 //!
-//! Claims: ids that the sites of further cells may have. Moves of sites between cells: what the registry says of each, what a cell remembers of a
-//! site that came or went, and copies that are not in use yet.
+//! - the cluster's own row, in the directory: its identity and the counters for new ids;
+//! - the registered certificates of MQTT devices, and the sessions of AWS clients;
+//! - device events and alarms, stored in commit order for observers that reconnect;
+//! - claims: the twin ids that sites of further cells may use;
+//! - site moves: the registry's record of each, a cell's record of a site that arrived or left, and copied parts that
+//!   are not installed yet;
+//! - changes of many twins: each change, its share of each site, and the progress of each twin;
+//! - wills of devices and histories of twins, under keys that releases without them leave out of backups.
 //!
-//! Changes of many twins: what each is, its share of each site, and how far each of its twins is.
+//! Key: one byte for the type of row, then the id of its subject. Key format version 1.
 //!
-//! Wills of devices and histories of twins, under keys that releases without them leave out of backups.
-//!
-//! Key: one byte says which kind of row it is, and behind it stands whose. Key format version 1.
-//!
-//! Certificates and events are here, and not in families of their own, because a node of an earlier release stops at a family that it does not know. Of
-//! this one it reads its own key only, and keeps and passes on the others.
+//! Certificates and events have no families of their own because a node of an earlier release stops at an unknown
+//! family. In this family it reads only the cluster's own key, and stores and replicates the others.
 
 use bytes::Bytes;
 use twin_core::event::EventNo;
@@ -28,12 +28,13 @@ pub(super) const DEVICE_CERTIFICATE: u8 = 1;
 pub(super) const AWS_CERTIFICATE: u8 = 2;
 pub(super) const EVENT: u8 = 3;
 pub(super) const EVENTS_GONE: u8 = 4;
-/// Second byte of other rows that earlier releases leave out of backups, as their keys begin with [`EVENTS_GONE`].
+/// Second key byte of AWS sessions. Their first byte is [`EVENTS_GONE`], so that earlier releases leave them out of
+/// backups.
 pub(super) const AWS_SESSION: u8 = 0;
-/// See [`AWS_SESSION`].
+/// Second key byte of wills, which follows `EVENTS_GONE` for the same reason as [`AWS_SESSION`].
 pub(super) const WILL: u8 = 1;
-/// Second byte of histories. This release backs them up; 56b42b77 passes over them in a backup, a restore and a recovery, where it would stop
-/// at another first byte.
+/// Second key byte of histories, after `EVENTS_GONE`. This release backs them up. The release at commit 56b42b77 skips
+/// them in a backup, restore or recovery, whereas an unknown first byte would make it fail.
 pub(super) const HISTORY: u8 = 24;
 pub(super) const ALARM: u8 = 5;
 pub(super) const SITE_MOVE: u8 = 6;
@@ -43,7 +44,8 @@ pub(super) const CHANGE: u8 = 16;
 pub(super) const CHANGE_SITE: u8 = 17;
 pub(super) const CHANGE_TWIN: u8 = 18;
 
-/// Kinds of what is kept for observers. Each has its keys, so that the oldest of one go without a look at the other.
+/// The kinds of event that are stored for observers. Each kind has its own key range, so that its oldest rows can be
+/// deleted without scanning the other's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventKind {
     /// Events of devices.
@@ -69,23 +71,23 @@ impl EventKind {
 pub enum ClusterRowKind {
     /// The cluster.
     Cluster,
-    /// The claim of a site of a further cell to this id.
+    /// A claim to this twin id by a site of a further cell.
     Claim(TwinId),
     /// The certificate of a device.
     DeviceCertificate(TwinId),
-    /// The certificate with this SHA-256 of its public key, of a client of AWS's device shadows.
+    /// The certificate of an AWS shadow client, by the SHA-256 of its public key.
     AwsCertificate([u8; 32]),
     /// An event or alarm with this number.
     Event(EventKind, EventNo),
     /// The row that tracks the stored events and alarms, and up to which number some were deleted.
     EventsGone,
-    /// The session of a client of AWS's device shadows: the SHA-256 of its certificate's public key, and its client id.
+    /// The session of an AWS shadow client: the SHA-256 of its certificate's public key, and its client id.
     AwsSession([u8; 32], String),
     /// The latest move of this site, in the registry.
     SiteMove(SiteId),
-    /// Memory of a cell of the latest move of this site.
+    /// A cell's record of the latest move of this site.
     SiteMark(SiteId),
-    /// Part of a copy of this site, with its number, which is not in use yet.
+    /// A numbered part of the copy of this incoming site, not installed yet.
     SitePart(SiteId, u64),
     /// A change of many twins.
     Change(ChangeId),
@@ -104,7 +106,8 @@ pub fn key() -> Bytes {
     Bytes::from_static(&[OWN])
 }
 
-/// The row that lets a site of a further cell have a twin of this id. It lies before all that a backup leaves out.
+/// The row that lets a site of a further cell have a twin with this id. It sorts before all rows that a backup leaves
+/// out.
 pub fn claim(twin: &TwinId) -> Bytes {
     [&[OWN], twin.as_str().as_bytes()].concat().into()
 }
@@ -119,17 +122,17 @@ pub fn device_certificates() -> Bytes {
     Bytes::from_static(&[DEVICE_CERTIFICATE])
 }
 
-/// The row of the certificate of a client of AWS's device shadows, by the SHA-256 of its public key.
+/// The row of an AWS shadow client's certificate, by the SHA-256 of its public key.
 pub fn aws_certificate(sha256: &[u8; 32]) -> Bytes {
     [&[AWS_CERTIFICATE], &sha256[..]].concat().into()
 }
 
-/// Prefix of the keys of all of those.
+/// Prefix of the keys of all AWS clients' certificates.
 pub fn aws_certificates() -> Bytes {
     Bytes::from_static(&[AWS_CERTIFICATE])
 }
 
-/// The row of an event or alarm. The keys of a kind have the order of the numbers, which both kinds share.
+/// The row of an event or alarm. Both kinds share one number sequence, and the keys of each kind sort by number.
 pub fn event(kind: EventKind, no: EventNo) -> Bytes {
     [&[kind.mark()], &no.term.to_be_bytes()[..], &no.n.to_be_bytes()].concat().into()
 }
@@ -139,13 +142,13 @@ pub fn events(kind: EventKind) -> Bytes {
     vec![kind.mark()].into()
 }
 
-/// The row that says what is kept of events and alarms, and up to which number some were deleted.
+/// The row that tracks the stored events and alarms, and up to which number some were deleted.
 pub fn events_gone() -> Bytes {
     Bytes::from_static(&[EVENTS_GONE])
 }
 
-/// The row of the session of a client of AWS's device shadows, by its certificate and its client id. It shares its first byte with [`events_gone`],
-/// since earlier releases leave out of backups what begins so, whatever stands behind it.
+/// The row of an AWS shadow client's session, by its certificate and its client id. It shares its first byte with
+/// [`events_gone`], because earlier releases leave all keys with that first byte out of backups.
 pub fn aws_session(sha256: &[u8; 32], client_id: &str) -> Bytes {
     [&aws_sessions_of(sha256), client_id.as_bytes()].concat().into()
 }
@@ -165,22 +168,22 @@ pub fn site_move(site: &SiteId) -> Bytes {
     [&[SITE_MOVE], site.as_str().as_bytes()].concat().into()
 }
 
-/// Prefix of the keys of all of those.
+/// Prefix of the keys of all site moves.
 pub fn site_moves() -> Bytes {
     Bytes::from_static(&[SITE_MOVE])
 }
 
-/// The row by which a cell remembers the latest move of a site that it has or had.
+/// The row in which a cell records the latest move of a site that it has or had.
 pub fn site_mark(site: &SiteId) -> Bytes {
     [&[SITE_MARK], site.as_str().as_bytes()].concat().into()
 }
 
-/// Prefix of the keys of all of those.
+/// Prefix of the keys of a cell's records of site moves.
 pub fn site_marks() -> Bytes {
     Bytes::from_static(&[SITE_MARK])
 }
 
-/// A part of the copy of a site that moves to this cell. They lie in their order.
+/// The row of one part of the copy of a site that is moving to this cell. Parts sort by number.
 pub fn site_part(site: &SiteId, number: u64) -> Bytes {
     [&site_parts(site)[..], &number.to_be_bytes()].concat().into()
 }
@@ -210,22 +213,22 @@ pub fn change_site(change: u64, site: &SiteId) -> Bytes {
     [&change_sites(change)[..], site.as_str().as_bytes()].concat().into()
 }
 
-/// Prefix of the keys of all of those of a change.
+/// Prefix of the keys of all sites' shares of a change.
 pub fn change_sites(change: u64) -> Bytes {
     [&[CHANGE_SITE], &change.to_be_bytes()[..]].concat().into()
 }
 
-/// The row of a twin of a change.
+/// The row of a twin's progress in a change.
 pub fn change_twin(change: u64, site: &SiteId, twin: &TwinId) -> Bytes {
     [&change_twins_of(change, site)[..], twin.as_str().as_bytes()].concat().into()
 }
 
-/// Prefix of the keys of all of those of a change.
+/// Prefix of the keys of all twins of a change.
 pub fn change_twins(change: u64) -> Bytes {
     [&[CHANGE_TWIN], &change.to_be_bytes()[..]].concat().into()
 }
 
-/// Prefix of the keys of those that are of one site.
+/// Prefix of the keys of a change's twins at one site.
 pub fn change_twins_of(change: u64, site: &SiteId) -> Bytes {
     [&change_twins(change)[..], site.as_str().as_bytes(), &[0]].concat().into()
 }
@@ -304,7 +307,7 @@ pub fn decode(key: &[u8]) -> Result<ClusterRowKind, KeyError> {
     }
 }
 
-/// A number of eight bytes, and what stands behind it.
+/// Splits off a leading big-endian number of eight bytes.
 fn numbered(bytes: &[u8]) -> (u64, &[u8]) {
     let (number, rest) = bytes.split_at(8);
     (number.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)), rest)

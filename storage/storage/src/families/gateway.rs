@@ -1,4 +1,4 @@
-//! Gateways of each site: credentials and what is known of them.
+//! The gateways of each site: their credentials and metadata.
 //!
 //! Key: the site as text, NUL, the gateway's name as text. Key format version 1.
 

@@ -1,4 +1,4 @@
-//! Floor of each home slot: everything of a twin id that is created again starts above it.
+//! The floor of each home slot: the counters of a recreated twin start above it.
 //!
 //! Key: the slot's number, two bytes, big-endian. Key format version 1.
 
@@ -9,7 +9,7 @@ use super::{Family, KeyError};
 /// The key family that this module describes.
 pub const FAMILY: Family = Family::HomeSlot;
 
-/// How many home slots there are. It is part of the data: a change moves every home row.
+/// The number of home slots. Part of the data format: changing it would move every home row.
 pub const HOME_SLOTS: u16 = 1024;
 
 /// A home slot, below [`HOME_SLOTS`].
@@ -22,7 +22,7 @@ impl HomeSlot {
         if number < HOME_SLOTS { Some(Self(number)) } else { None }
     }
 
-    /// The slot of a hash of a twin id. Which hash is the caller's business; it must never change.
+    /// The slot for a twin id's hash. The caller chooses the hash function, which must never change.
     pub const fn of_hash(hash: u64) -> Self {
         Self((hash % HOME_SLOTS as u64) as u16)
     }

@@ -1,6 +1,7 @@
 //! The lines of price lists that select twins by tags, in the registry, until their changes have found the twins.
 //!
-//! Key: the change's number, eight bytes, big-endian, then each key cell behind one byte of length. Key format version 1.
+//! Key: the change's number, eight bytes, big-endian, then each key cell, prefixed by one length byte. Key format
+//! version 1.
 
 use bytes::Bytes;
 

@@ -1,18 +1,19 @@
-//! The key families of the state, one file each: the folder shows the database.
+//! The key families of the state. Each has one source file, so this folder shows the database's schema.
 //!
-//! Each family is one table of `state.redb`, named as its file; the key on disk is the group's number
-//! (four bytes, big-endian) and then the family's key. One table a family, rather than one table for all:
-//! the keys are shorter by a byte, a family's rows and statistics stand by themselves (`home` rows of
-//! 40 B do not share leaves with documents), and a family can be dropped or rewritten by itself when its
-//! format changes. A checkpoint writes each table in key order, which is what redb is fastest at.
+//! Each family is one table of `state.redb`, named like its file. The key on disk is the group's number (four bytes,
+//! big-endian), then the family's key. Separate tables have three advantages over a single one: keys are a byte
+//! shorter, each family has its own pages and statistics (`home` rows of 40 B do not share leaves with documents), and
+//! a family can be dropped or rewritten alone when its format changes. A checkpoint writes each table in key order,
+//! which is fastest in redb.
 //!
-//! Values are opaque here: the owners encode them, with a version of their own in front. Key formats are
-//! versioned by the file's format version; a change of one raises it.
+//! Values are opaque here: their owners encode them, with their own version prefix. Key formats are versioned by the
+//! file's format version, which any change of a key format must raise.
 //!
 //! [`RowType`] declares the owner of every type of row in these families.
 //!
-//! To add a family, add a file like `list_line.rs`, append it to `families!` and raise `FAMILY_COUNT`. Append a [`RowType`] with its owner and
-//! `.needing(…)` for each type of row. Rows of [`RowOwner::Site`] move and are deleted with their site; start their keys with `site_prefix`.
+//! To add a family, add a file like `list_line.rs`, append it to `families!` and raise `FAMILY_COUNT`. Append a
+//! [`RowType`] with its owner and `.needing(…)` for each type of row. Rows of [`RowOwner::Site`] move and are deleted
+//! with their site; start their keys with `site_prefix`.
 
 pub mod automation;
 pub mod cell;
@@ -80,15 +81,15 @@ families! {
     TwinHead = 2, "twin_head";
     /// `desired` with its versions, see [`twin_desired`].
     TwinDesired = 3, "twin_desired";
-    /// Marks of other gateways, see [`twin_marks`].
+    /// High-water marks of a twin's former gateways, see [`twin_marks`].
     TwinMarks = 4, "twin_marks";
     /// Whether a twin exists and where, see [`home`].
     Home = 5, "home";
-    /// Floors, see [`home_slot`].
+    /// Version floors of recreated twins, see [`home_slot`].
     HomeSlot = 6, "home_slot";
     /// The listing index, see [`site_twin`].
     SiteTwin = 7, "site_twin";
-    /// Credentials, see [`gateway`].
+    /// Gateways and their credentials, see [`gateway`].
     Gateway = 8, "gateway";
     /// Directory: sites, see [`site`].
     Site = 9, "site";
@@ -96,7 +97,7 @@ families! {
     Cell = 10, "cell";
     /// Directory: nodes, see [`node`].
     Node = 11, "node";
-    /// Directory: the cluster's own row and certificates of MQTT devices; and kept events; see [`cluster`].
+    /// The cluster's own row, and many other row types such as device certificates and stored events, see [`cluster`].
     Cluster = 12, "cluster";
     /// Directory: admin tokens, see [`token`].
     Token = 13, "token";
@@ -129,7 +130,7 @@ impl Family {
         Self::ALL.get(usize::from(number).checked_sub(1)?).copied()
     }
 
-    /// Is this row of the family in backups, and taken over by a recovery?
+    /// Whether backups include the row with this key, and recoveries keep it.
     pub fn is_backed_up(self, key: &[u8]) -> bool {
         RowType::of(self, key).map_or(true, |row_type| row_type.is_backed_up)
     }
@@ -169,7 +170,7 @@ impl<'de> Deserialize<'de> for Family {
     }
 }
 
-/// A key on disk that its family cannot have written.
+/// A stored key that is invalid for its family.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("stored key {key:02x?} is not valid for record type {family}: {why}")]
 pub struct KeyError {

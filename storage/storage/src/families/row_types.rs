@@ -179,7 +179,7 @@ row_types! {
     SITE_ALARMS = Self::automation("SiteAlarms", &[11], RowOwner::Site(SiteLocator::Key));
     /// The counters of a site's queue for one sink.
     QUEUE = Self::automation("Queue", &[12], RowOwner::Site(SiteLocator::Key));
-    /// An item in such a queue.
+    /// An item in a site's queue for one sink.
     QUEUE_ITEM = Self::automation("QueueItem", &[13], RowOwner::Site(SiteLocator::Key));
     /// The properties that a site's boxes may edit.
     EDIT_POLICY = Self::automation("EditPolicy", &[32], RowOwner::Site(SiteLocator::Key)).needing(ClusterFeature::STORE_EDITS);

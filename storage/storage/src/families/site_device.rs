@@ -1,8 +1,8 @@
-//! Ids that the devices of a site may have, where its enrolment is a list. In the site's cell, like its twins: the directory grows
-//! with sites, not with devices.
+//! The twin ids that a site's devices may have, if its enrolment is `list`. Stored in the site's cell, like its twins,
+//! so that the directory grows with sites and not with devices.
 //!
-//! Key: the site as text, NUL, the twin id as text. No name contains a NUL, so a site's twins are one
-//! range and no site is a prefix of another's range. Key format version 1.
+//! Key: the site as text, NUL, the twin id as text. No name contains a NUL, so a site's twins are one range and no site
+//! is a prefix of another's range. Key format version 1.
 
 use bytes::Bytes;
 use twin_core::ids::{SiteId, TwinId};

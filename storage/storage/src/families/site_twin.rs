@@ -23,12 +23,12 @@ pub fn prefix(site: &SiteId) -> Bytes {
     super::joined(site.as_str(), "")
 }
 
-/// The prefix that those twins of a site share whose ids begin with `ids`, for scans.
+/// The scan prefix for a site's twins whose ids begin with `ids`.
 pub fn prefix_of_ids(site: &SiteId, ids: &str) -> Bytes {
     super::joined(site.as_str(), ids)
 }
 
-/// The key behind all twins of a site and before those of the next one. No row has it.
+/// A key that sorts after all twins of a site and before those of the next site. No row has this key.
 pub fn end(site: &SiteId) -> Bytes {
     let mut end = prefix(site).to_vec();
     end.push(0xff);

@@ -1,4 +1,4 @@
-//! Admin tokens, in the directory: scope, end, and a hash. The token itself is stored nowhere.
+//! Admin tokens, in the directory: scope, expiry and hash. The token itself is stored nowhere.
 //!
 //! Key: the token's name as text. Key format version 1.
 

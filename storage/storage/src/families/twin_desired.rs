@@ -1,4 +1,4 @@
-//! `desired` of a twin, with versions per leaf, births and graves.
+//! `desired` of a twin, with the versions at which its properties were changed, created and removed.
 //!
 //! Key: the twin id as text. Key format version 1.
 

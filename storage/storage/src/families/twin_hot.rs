@@ -1,4 +1,4 @@
-//! The only row that a report writes: attachment, reported section, the current mark.
+//! The only row that a report writes: the attachment, the reported section and the current high-water mark.
 //!
 //! Key: the twin id as text. Key format version 1.
 

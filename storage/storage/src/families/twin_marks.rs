@@ -1,4 +1,4 @@
-//! Marks of the gateways that served a twin before the current one.
+//! High-water marks of the gateways that served a twin before the current one.
 //!
 //! Key: the twin id as text. Key format version 1.
 

@@ -1,6 +1,6 @@
-//! Reading ahead: while one stretch of the log is applied, the next one is read back and decoded on another thread.
+//! Read-ahead: while one range of the log is applied, another thread reads and decodes the next.
 //!
-//! That is what a start does with all entries since the last checkpoint, and it cannot serve before it is done.
+//! This speeds up a start, which must replay all entries since the last checkpoint before it can serve.
 
 use std::io;
 use std::ops::Range;
@@ -11,7 +11,8 @@ use tokio::task::{JoinError, JoinHandle};
 use super::group::GroupLog;
 use crate::consensus::Entry;
 
-/// The stretch that will be wanted next, if reading goes on as it began. At most one, as long as the one before.
+/// The prefetch of the range that a sequential reader will need next. There is at most one, no longer than the previous
+/// range.
 #[derive(Default)]
 pub(super) struct ReadAhead(Option<PrefetchedEntries>);
 
@@ -23,12 +24,12 @@ struct PrefetchedEntries {
 }
 
 impl ReadAhead {
-    /// The entries of a range, as [`GroupLog::read`] has them.
+    /// Reads a range like [`GroupLog::read`], and prefetches the next.
     pub(super) async fn read(&mut self, group: &Arc<GroupLog>, range: Range<u64>) -> io::Result<Vec<Entry>> {
         let known = self.0.take().filter(|ahead| ahead.range.start == range.start && ahead.range.end >= range.end);
         let (taken_away, next) = group.with_view(|view| {
             let wanted = view.on_disk(&(range.end..range.end.saturating_add(range.end.saturating_sub(range.start))));
-            // A single entry is looked at, not read on from; and who reads the newest reads them from memory.
+            // Do not prefetch after the lookup of a single entry, or if the next entries are in memory.
             let goes_on = range.end.saturating_sub(range.start) > 1 && wanted.start == range.end && !wanted.is_empty();
             (view.taken_away(), goes_on.then_some(wanted))
         });
@@ -38,7 +39,7 @@ impl ReadAhead {
             let entries = tokio::task::spawn_blocking(move || group.read(range, u64::MAX));
             self.0 = Some(PrefetchedEntries { range: next, taken_away, entries });
         }
-        // Invariant: what was taken away is not read. So what was read before something was, is read again.
+        // Invariant: removed entries are never returned. So discard a prefetch that began before a truncation or purge.
         match known {
             Some(ahead) if ahead.taken_away == taken_away => {
                 let mut entries = ahead.entries.await.map_err(ended)??;

@@ -10,28 +10,28 @@ use tokio::sync::oneshot;
 use super::group::GroupLog;
 use crate::consensus::{LogId, TypeConfig};
 
-/// Gets the result once a vote or truncation is durable.
+/// Receives the result once a vote or truncation is durable.
 pub(crate) type DurableReply = oneshot::Sender<Result<(), io::Error>>;
 
 pub(crate) enum LogCommand {
-    /// Entries, encoded, with their indices. `seq` is the group's number for this append.
+    /// Appends encoded entries at their indexes. `seq` is the group's sequence number for this append.
     Append { group: Arc<GroupLog>, entries: Vec<(u64, Vec<u8>)>, bytes: u64, seq: u64, flushed: IOFlushed<TypeConfig> },
-    /// The group's vote, encoded.
+    /// Saves the group's encoded vote.
     Vote { group: Arc<GroupLog>, vote: Vec<u8>, reply: DurableReply },
     /// Removes all entries from this index on.
     Truncate { group: Arc<GroupLog>, from: u64, reply: DurableReply },
     /// Removes all entries up to the id.
     Purge { group: Arc<GroupLog>, upto: LogId },
-    /// Forget the group: it has no vote and no entries any more.
+    /// Deletes the group's vote and entries.
     Drop { group: u32, reply: SyncSender<Result<(), io::Error>> },
-    /// Write all that came before, and end.
+    /// Writes all earlier commands, and stops the thread.
     Stop,
-    /// End at once, as a crash would.
+    /// Stops the thread at once, as a crash would.
     Abandon,
 }
 
 impl LogCommand {
-    /// Whether openraft waits for this to be durable.
+    /// Whether a caller waits for this command to be durable, so that it must start a round.
     pub(super) fn forces_round(&self) -> bool {
         matches!(self, Self::Append { .. } | Self::Vote { .. } | Self::Truncate { .. } | Self::Drop { .. })
     }
@@ -43,7 +43,7 @@ impl LogCommand {
         }
     }
 
-    /// Gives openraft the result.
+    /// Reports the result to the waiting caller.
     pub(super) fn complete(self, result: Result<(), io::Error>) {
         match self {
             Self::Append { group, seq, flushed, .. } => {
@@ -52,7 +52,7 @@ impl LogCommand {
                 }
                 flushed.io_completed(result);
             }
-            // A receiver that is gone gave up waiting; the write stands.
+            // A dropped receiver has stopped waiting; the write still takes effect.
             Self::Vote { reply, .. } | Self::Truncate { reply, .. } => drop(reply.send(result)),
             Self::Drop { reply, .. } => drop(reply.send(result)),
             Self::Purge { .. } | Self::Stop | Self::Abandon => {}

@@ -27,7 +27,7 @@ pub(crate) type SharedFile = Arc<RwLock<Option<Arc<dyn StorageBackend>>>>;
 pub(crate) struct GroupLog {
     pub(crate) cell: CellId,
     view: Mutex<LogView>,
-    /// The journal locations of the durable entries. Only the log thread changes it, behind the view.
+    /// The journal locations of the durable entries. Only the log thread changes them, so they lag behind `view`.
     places: Mutex<EntryLocations>,
     /// Number of the last append that is durable.
     flushed_seq: AtomicU64,
@@ -50,12 +50,12 @@ struct EntryLocations {
 pub(super) struct LogView {
     pub(super) vote: Option<Vote>,
     pub(super) committed: Option<LogId>,
-    /// The disk has another committed id.
+    /// Whether `committed` has changed since it was last written.
     committed_is_new: bool,
     pub(super) purged: Option<LogId>,
     pub(super) last: Option<LogId>,
-    /// Index of the first entry, if there are any. Behind the purged id, except in a log that never had
-    /// its beginning.
+    /// Index of the first entry, if there are any. It directly follows the purged id, unless the log started at a later
+    /// index.
     first: u64,
     /// The newest entries, gapless up to `last`. Older ones are on disk.
     tail: VecDeque<TailEntry>,
@@ -110,8 +110,8 @@ impl GroupLog {
         change(&mut self.view.lock())
     }
 
-    /// The committed id, if it is to be written now: not before its entry is durable, so that no log on disk ends before what it calls
-    /// committed.
+    /// Takes the committed id if it has changed and its entry is durable. Waiting for the entry ensures that no log on
+    /// disk ends before its committed id.
     pub(super) fn take_committed(&self) -> Option<LogId> {
         let durable_end = {
             let places = self.places.lock();
@@ -123,7 +123,7 @@ impl GroupLog {
         Some(due)
     }
 
-    /// The append with this number is durable.
+    /// Records that the append with this sequence number is durable.
     pub(super) fn flushed(&self, seq: u64) {
         self.flushed_seq.store(seq, Ordering::Release);
     }
@@ -137,12 +137,12 @@ impl GroupLog {
         index < self.checkpointed.load(Ordering::Acquire)
     }
 
-    /// The entries of a range, gapless, from its first that is not purged. With `bytes_max`, stops at the
-    /// first entry that passes it, but returns at least one.
+    /// Reads consecutive entries of a range, from its first unpurged one. Stops after the entry that reaches
+    /// `bytes_max`, which counts separately for the parts on disk and in memory.
     pub(super) fn read(&self, range: Range<u64>, bytes_max: u64) -> io::Result<Vec<Entry>> {
         loop {
-            // Under the lock: which part is in memory, and that part. An entry leaves the memory only when it is
-            // durable, and then its place is known, so nothing falls between the two.
+            // Split the range and copy its in-memory part under the lock. An entry is evicted from memory only when it
+            // is durable, and its location is then known, so no entry is missed.
             let (disk_range, memory) = {
                 let view = self.view.lock();
                 let end = view.last.map_or(0, |id| id.index + 1);
@@ -166,14 +166,14 @@ impl GroupLog {
                     }
                     return Ok(entries);
                 }
-                // What was purged meanwhile may be written over: the range begins later now.
+                // Entries purged meanwhile may have been overwritten: retry from the new first entry.
                 Err(_) if self.view.lock().first > from => {}
                 Err(error) => return Err(error),
             }
         }
     }
 
-    /// An entry's record as it is written.
+    /// Encodes an entry for the journal, and encrypts it if the log is sealed.
     pub(super) fn record(&self, entry: &Entry, size_hint: usize) -> io::Result<Vec<u8>> {
         record::make(self.seal.as_deref(), self.number(), entry, size_hint)
     }
@@ -207,12 +207,12 @@ impl GroupLog {
         numbered.filter(|(index, _)| *index >= range.start).map(|(_, place)| u64::from(place.bytes)).sum()
     }
 
-    /// The entry is durable there. What it takes the place of, and what is no longer part of the log, is given back.
+    /// Records that an entry is durable at this location. Returns the locations that this makes obsolete.
     pub(super) fn written(&self, index: u64, place: EntryLocation) -> Vec<EntryLocation> {
         let mut places = self.places.lock();
         let next = places.first + places.places.len() as u64;
         if places.places.is_empty() || index > next {
-            // A log need not have its beginning; behind a snapshot it begins anew.
+            // A log may start at any index, and restarts after an installed snapshot.
             let before = std::mem::take(&mut places.places);
             places.first = index;
             places.places.push_back(place);
@@ -222,14 +222,14 @@ impl GroupLog {
             places.places.push_back(place);
             return Vec::new();
         }
-        // Written again without a truncation before: the later one counts, as it does when the file is opened.
+        // The entry was rewritten without a truncation. The later copy wins, as in recovery.
         match index.checked_sub(places.first).and_then(|at| places.places.get_mut(at as usize)) {
             Some(known) => vec![std::mem::replace(known, place)],
             None => vec![place],
         }
     }
 
-    /// The entry was carried from one place to another, durably. Which of them is of no use any more is given back.
+    /// Records that an entry was durably relocated. Returns whichever of the two locations is now obsolete.
     pub(super) fn carried(&self, index: u64, from: EntryLocation, to: EntryLocation) -> EntryLocation {
         let mut places = self.places.lock();
         let at = index.checked_sub(places.first).map(|at| at as usize);
@@ -239,14 +239,14 @@ impl GroupLog {
         }
     }
 
-    /// The log ends before this index, durably. What was behind is given back.
+    /// Records a durable truncation from this index on. Returns the locations of the removed entries.
     pub(super) fn truncated(&self, from: u64) -> Vec<EntryLocation> {
         let mut places = self.places.lock();
         let keep = (from.saturating_sub(places.first) as usize).min(places.places.len());
         places.places.split_off(keep).into()
     }
 
-    /// The log is purged up to this index, durably. What was there is given back.
+    /// Records a durable purge up to this index. Returns the locations of the removed entries.
     pub(super) fn purged(&self, upto: u64) -> Vec<EntryLocation> {
         let mut places = self.places.lock();
         let gone = ((upto + 1).saturating_sub(places.first) as usize).min(places.places.len());
@@ -259,7 +259,7 @@ impl GroupLog {
         std::mem::take(&mut self.places.lock().places).into()
     }
 
-    /// The entries whose places these are.
+    /// The indexes and locations of the entries whose location matches the predicate.
     pub(super) fn places_where(&self, is_wanted: impl Fn(&EntryLocation) -> bool) -> Vec<(u64, EntryLocation)> {
         let places = self.places.lock();
         let numbered = (places.first..).zip(places.places.iter().copied());
@@ -272,7 +272,7 @@ fn hole(cell: CellId, index: u64) -> io::Error {
 }
 
 impl LogView {
-    /// openraft says what is committed.
+    /// Records the committed id that openraft reports.
     pub(super) fn commit(&mut self, committed: Option<LogId>) {
         self.committed_is_new |= self.committed != committed;
         self.committed = committed;
@@ -317,8 +317,8 @@ impl LogView {
         self.tail.push_back(TailEntry { entry, bytes, seq });
     }
 
-    /// Lets go of the oldest entries above the bound. Never of one that is not durable yet: it is nowhere
-    /// else.
+    /// Evicts the oldest entries while the cache exceeds its limit. Keeps entries that are not durable yet, since they
+    /// exist nowhere else.
     pub(super) fn shrink_tail(&mut self, flushed_seq: u64) {
         while self.tail_bytes > LOG_TAIL_BYTES_MAX && self.tail.front().is_some_and(|front| front.seq <= flushed_seq) {
             self.pop_front();

@@ -1,9 +1,9 @@
-//! The log: all groups' entries, votes and committed ids, written by one thread in rounds.
+//! The Raft log: all groups' entries, votes and committed ids, written by one thread in *rounds* (group commits).
 //!
-//! Every write of every group goes through one FIFO to the thread, because their order is safety: a vote
-//! before the entries of its term, a truncation before what replaces the truncated. A round takes all that
-//! has gathered, appends it to the [`journal`] and syncs that once (one group commit for all cells of the node). Only
-//! appends, votes and truncations force a round; committed ids and purges ride along.
+//! All writes of all groups go through one FIFO to that thread, because safety depends on their order: a vote must
+//! precede the entries of its term, and a truncation must precede the replacement entries. A round takes all queued
+//! commands, appends them to the [`journal`], and syncs once for all cells of the node. Only appends, votes,
+//! truncations and drops force a round; committed ids and purges are added to the next one.
 
 mod ahead;
 mod command;

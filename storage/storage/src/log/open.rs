@@ -1,4 +1,4 @@
-//! Opening the log: the journal, and where it began.
+//! Opens the log: recovers the journal, and applies the starting points that a restore wrote.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,11 +43,11 @@ impl StoredGroup {
 pub(crate) struct OpenedLog {
     pub(crate) journal: Journal,
     pub(crate) groups: BTreeMap<u32, StoredGroup>,
-    /// Bytes of a write that was not finished, at the end.
+    /// Bytes of a torn write at the end of the journal.
     pub(crate) unfinished_bytes: u64,
 }
 
-/// Opens the journal, or makes it, and reads what there is of each group. `database` is `log.redb`.
+/// Opens or creates the journal, and recovers each group's log. `database` is `log.redb`.
 pub(crate) fn open_journal(
     database: &Database,
     disk: &dyn Disk,
@@ -66,7 +66,8 @@ pub(crate) fn open_journal(
     if !was_made {
         tables::journal_made(database).map_err(damaged)?;
     }
-    // The first slot takes over what a restore wrote. From then on a group that is not in the journal was dropped.
+    // The starting points that a restore wrote apply only until the first slot copies them. From then on, a group that
+    // is missing from the journal was dropped.
     if !journal.has_begun() {
         for (group, roots) in guarded(|| tables::founding(database)).map_err(damaged)? {
             recovered.entry(group).or_insert((roots, Vec::new()));

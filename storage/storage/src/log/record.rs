@@ -1,4 +1,4 @@
-//! An entry's record.
+//! Encodes and decodes an entry's record in the journal.
 
 use std::io;
 
@@ -17,7 +17,7 @@ fn place(group: u32, index: u64) -> [u8; 12] {
     place
 }
 
-/// The record as it is written. `size_hint`: about as many bytes.
+/// Encodes an entry, and encrypts it if `seal` is given. `size_hint` is its approximate size.
 pub(super) fn make(seal: Option<&ValueCipher>, group: u32, entry: &Entry, size_hint: usize) -> io::Result<Vec<u8>> {
     let record = codec::encode(entry, size_hint)?;
     Ok(match seal {
@@ -26,7 +26,8 @@ pub(super) fn make(seal: Option<&ValueCipher>, group: u32, entry: &Entry, size_h
     })
 }
 
-/// The entry. Its rows are slices of one buffer: a caller that keeps some of them copies them.
+/// Decrypts and decodes a record. The entry's rows are slices of one buffer, so a caller that keeps some of them should
+/// copy them.
 pub(super) fn read(seal: Option<&ValueCipher>, group: u32, index: u64, record: Vec<u8>) -> io::Result<Entry> {
     let record: Bytes = match seal {
         None => record.into(),

@@ -27,20 +27,21 @@ pub(crate) struct LogThread {
     journal: Journal,
     /// The journal's file, as the groups read it.
     file: SharedFile,
-    /// `log.redb`, whose lock is kept.
+    /// `log.redb`, kept open to hold its lock.
     origin: OpenDatabase,
     /// Each group's metadata, as of the last frame that was written.
     roots: BTreeMap<u32, LogMetadata>,
     groups: BTreeMap<u32, Arc<GroupLog>>,
     /// Purges that wait for a checkpoint.
     purges: BTreeMap<u32, (Arc<GroupLog>, LogId)>,
-    /// The last round wrote entries: that they are committed comes a little later, and nobody says so.
+    /// Whether the last round wrote entries. Their committed id will follow shortly, without a command that wakes the
+    /// thread.
     expects_committed: bool,
     /// Time since the last round began.
     last_began: Stopwatch,
     /// Bytes of entries in the last round.
     last_bytes: u64,
-    /// The frame that is being made; empty between rounds.
+    /// The frame that is being built; empty between rounds.
     frame: JournalFrameBuilder,
     /// The effects to apply, in order, once the round is durable; empty between rounds.
     effects: Vec<DurableLogEffect>,
@@ -76,7 +77,7 @@ enum DurableLogEffect {
     },
 }
 
-/// How a round ended.
+/// What the thread does after gathering commands.
 enum RoundOutcome {
     Go,
     Stop,
@@ -137,7 +138,7 @@ impl LogThread {
                 break next;
             }
         };
-        // openraft still waits for these.
+        // Fail the remaining commands, for which openraft is still waiting.
         for command in batch.drain(..).chain(receiver.try_iter()) {
             command.complete(Err(io::Error::other("the storage is shut down")));
         }
@@ -154,10 +155,11 @@ impl LogThread {
         }
     }
 
-    /// Writes into `log.redb` how far the journal went: an older one is known by it also where the state beside it is as old.
+    /// Records the journal's last durable frame in `log.redb`, so that an older journal is detected even if the state
+    /// file is equally old.
     ///
-    /// That file is read as a whole before: what was damaged since the start would have the right sum afterwards. Nothing else needs it
-    /// any more, so whatever is wrong with it is said by the next start.
+    /// Verifies `log.redb` first, or corruption since startup would get valid checksums. Errors are only logged: this
+    /// run no longer needs the file, and the next start reports any damage.
     fn note_end(&mut self) {
         let durable = self.journal.durable().load(Ordering::Acquire);
         let noted = guarded(|| {
@@ -170,15 +172,16 @@ impl LogThread {
         }
     }
 
-    /// Waits until there is a round to make, and takes what belongs to it.
+    /// Waits until a round is due, and moves its commands into `batch`.
     fn gather(&self, receiver: &Receiver<LogCommand>, batch: &mut Vec<LogCommand>) -> RoundOutcome {
         let mut forced = false;
         let mut bytes = 0;
         loop {
-            // A purge that waits for a checkpoint is looked at again after each idle time, committed ids after one.
+            // With pending work, wake up after an idle period: repeatedly for a purge that waits for a checkpoint, and
+            // once for committed ids.
             let owes = !batch.is_empty() || !self.purges.is_empty() || self.expects_committed;
-            // Waits only while nobody waits for us and nothing is left to purge: a round starts as soon as the
-            // last one is done.
+            // Block only if no caller is waiting and no purge is ready, so that a round starts as soon as the previous
+            // one is done.
             let received = if forced || self.can_purge() {
                 receiver.try_recv().map_err(|_| RecvTimeoutError::Timeout)
             } else if owes {
@@ -216,7 +219,7 @@ impl LogThread {
             self.expects_committed = false;
             return;
         }
-        // Invariant: after a failure nothing is acked, whatever the disk says later.
+        // Invariant: after a failure nothing is acknowledged, even if the disk recovers.
         let result = match self.failure.get() {
             Some(failure) => Err(failure),
             None => self.commit(batch, &committed).map_err(|error| self.failure.set_io(DataFileKind::Journal, &error)),
@@ -224,7 +227,8 @@ impl LogThread {
         for command in batch.drain(..) {
             command.complete(result.clone().map_err(StorageFailure::into));
         }
-        // When nobody waits any more, and between rounds: what a round truncates or purges must not come back behind that.
+        // Relocate entries after the callers are answered, and between rounds: a relocated copy written after a
+        // truncation or purge in the same round would bring the entry back.
         if result.is_ok()
             && let Err(error) = self.carry().and_then(|()| self.journal.keep_spare())
         {
@@ -269,7 +273,7 @@ impl LogThread {
                 LogCommand::Purge { group, upto } => {
                     let purge = self.purges.entry(group.number()).or_insert_with(|| (Arc::clone(group), *upto));
                     purge.1 = purge.1.max(*upto);
-                    // Before what is appended behind a snapshot.
+                    // The purge must precede the entries that are appended after a snapshot.
                     self.purge()?;
                 }
                 LogCommand::Drop { group, .. } => self.forget(*group)?,
@@ -291,7 +295,7 @@ impl LogThread {
         Ok(())
     }
 
-    /// Forgets a group of which something is left from before, durably.
+    /// Durably deletes the log of a group whose drop was interrupted in an earlier run.
     pub(crate) fn drop_group(&mut self, number: u32) -> io::Result<()> {
         self.forget(number)?;
         self.journal.sync()?;
@@ -299,9 +303,9 @@ impl LogThread {
         Ok(())
     }
 
-    /// Writes the roots without a group's: from there on nothing that the file has of it counts.
+    /// Writes the metadata of all groups except this one. Recovery then ignores the group's earlier records.
     fn forget(&mut self, number: u32) -> io::Result<()> {
-        // What came before belongs to the roots.
+        // Write the pending frame first, so that the metadata includes its items.
         self.write_frame()?;
         self.roots.remove(&number);
         self.purges.remove(&number);
@@ -311,7 +315,7 @@ impl LogThread {
         self.write_frame()
     }
 
-    /// Puts an item into the frame. `effect` is what will be true.
+    /// Adds an item to the frame. `effect` is applied once the round is durable.
     fn put(
         &mut self,
         kind: JournalItemKind,
@@ -343,12 +347,12 @@ impl LogThread {
             if item.kind == JournalItemKind::Entry {
                 let place = item.place(frame_at);
                 self.journal.hold(&place);
-                // There is one for each entry of the frame, in their order.
+                // Each entry of the frame has one effect without a location, in the same order.
                 if let Some(unplaced) = unplaced.next() {
                     *unplaced = Some(place);
                 }
             }
-            // They are as it says.
+            // A `Begin` item is a copy of the metadata, so there is nothing to apply.
             if item.kind != JournalItemKind::Begin {
                 let roots = self.roots.entry(item.group).or_default();
                 roots.apply(item.kind, item.index, self.frame.payload(item))?;
@@ -378,7 +382,7 @@ impl LogThread {
         Ok(())
     }
 
-    /// Carries what is of use in a slot with little of it into the current one, so that the slot can be written over.
+    /// Copies the live entries of a sparse slot into the current slot, so that the sparse one can be reused.
     fn carry(&mut self) -> io::Result<()> {
         let Some(slot) = self.journal.sparse() else { return Ok(()) };
         let groups = self.groups.clone();
@@ -396,7 +400,7 @@ impl LogThread {
         Ok(())
     }
 
-    /// The round is durable: what it said is true.
+    /// Applies the effects of a round that has become durable, and releases obsolete entries.
     fn settle(&mut self) {
         for effect in self.effects.drain(..) {
             let (released, counted) = match effect {
@@ -421,8 +425,8 @@ impl LogThread {
     }
 }
 
-/// How long a round waits before it takes what is queued. Where much is written, what comes within a moment goes together; a lone write
-/// does not wait.
+/// The delay before a round takes the queued commands. Under load it batches the writes that arrive close together; a
+/// single write is not delayed.
 fn wait_for_company(last_bytes: u64, since_last_began: Duration) -> Duration {
     if last_bytes >= LOG_COMPANY_BYTES { LOG_ROUND_GAP.saturating_sub(since_last_began) } else { Duration::ZERO }
 }

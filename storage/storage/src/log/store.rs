@@ -28,7 +28,7 @@ pub struct LogStore {
     group: Arc<GroupLog>,
     sender: Sender<LogCommand>,
     failure: FailureFlag,
-    /// Votes and truncations that are waited for.
+    /// Number of votes and truncations that openraft is waiting for.
     waited_for: Arc<AtomicUsize>,
 }
 
@@ -77,7 +77,8 @@ impl LogStore {
         self.group.bytes_of(range)
     }
 
-    /// Is a vote or a truncation waited for? openraft's core, which asked for it, hears of nothing else meanwhile. The same of all clones.
+    /// Whether openraft's core is waiting for a vote or truncation to become durable, during which it handles nothing
+    /// else. Shared by all clones.
     pub fn is_waited_for(&self) -> bool {
         self.waited_for.load(Ordering::Relaxed) > 0
     }
@@ -184,7 +185,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         .await
     }
 
-    /// Wakes no thread: a caller that waits for an entry waits behind this call. The log thread finds it at its next round.
+    /// Does not wake the log thread, because this call is on the path of callers that wait for an entry. The log thread
+    /// picks the id up in its next round.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         self.failure.check()?;
         self.group.with_view(|view| view.commit(committed));
@@ -205,7 +207,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut bytes = 0;
         let mut encoded = Vec::new();
         let mut fresh = Vec::new();
-        // An empty log may begin anywhere: a snapshot may have what comes before.
+        // An empty log may start at any index, since a snapshot may cover the earlier entries.
         let mut next = self.group.with_view(|view| view.last).map(|last| last.index + 1);
         for entry in entries {
             let index = entry.log_id.index;

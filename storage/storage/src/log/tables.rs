@@ -1,9 +1,9 @@
-//! How `log.redb` is laid out: where the logs begin.
+//! The tables of `log.redb`.
 //!
-//! - `groups`: group (four bytes, big-endian) and kind -> record. Kinds: 1 vote, 2 committed id, 3 purged id. Written by a restore alone;
-//!   what came later is in the journal.
-//! - `journal`: the row that says that the journal was made, so that a lost one is not begun anew.
-//! - `journal_durable`: how far the journal was durable when the node stopped last, so that an older one is known.
+//! - `groups`: group (four bytes, big-endian) and kind -> record. Kinds: 1 vote, 2 committed id, 3 purged id. Only a
+//!   restore writes these starting points; everything later is in the journal.
+//! - `journal`: a row that records that the journal was created, so that a lost journal is not silently recreated.
+//! - `journal_durable`: the journal's last durable frame at the last shutdown, so that an older journal is detected.
 
 use std::collections::BTreeMap;
 
@@ -17,8 +17,8 @@ const GROUPS: TableDefinition<'static, &[u8; 5], &[u8]> = TableDefinition::new("
 const JOURNAL: TableDefinition<'static, &str, u32> = TableDefinition::new("journal");
 /// The key and value of the row in `JOURNAL` which records that the journal was created.
 const MADE: (&str, u32) = ("made", 1);
-/// [`STOPPED`] -> number of the last frame. Made by the first stop; a release that does not know it leaves the number as it is, and it is
-/// still true.
+/// [`STOPPED`] -> number of the last durable frame. Created by the first shutdown. A release that does not know the
+/// table leaves the number unchanged, and it remains a valid lower bound.
 const JOURNAL_DURABLE: TableDefinition<'static, &str, u64> = TableDefinition::new("journal_durable");
 /// Key of the table's only row.
 const STOPPED: &str = "stopped";
@@ -39,7 +39,8 @@ pub(crate) fn make_tables(write: &redb::WriteTransaction) -> Result<(), redb::Er
     Ok(())
 }
 
-/// An empty log behind `applied`, under the vote of the replica that wrote it.
+/// Writes the starting point of an empty log that continues after `applied`, with a vote for `replica` in that entry's
+/// term.
 pub(crate) fn begin_behind(
     write: &redb::WriteTransaction,
     group: u32,
@@ -76,14 +77,14 @@ pub(super) fn founding(database: &Database) -> Result<BTreeMap<u32, LogMetadata>
     Ok(groups)
 }
 
-/// Was the journal made?
+/// Whether the journal is recorded as created.
 pub(super) fn has_journal(database: &Database) -> Result<bool, redb::Error> {
     let read = database.begin_read()?;
     let made = read.open_table(JOURNAL)?.get(MADE.0)?.is_some();
     Ok(made)
 }
 
-/// Writes that the journal was made, durably.
+/// Durably records that the journal was created.
 pub(super) fn journal_made(database: &Database) -> Result<(), redb::Error> {
     let mut write = database.begin_write()?;
     write.set_quick_repair(true);
@@ -92,7 +93,7 @@ pub(super) fn journal_made(database: &Database) -> Result<(), redb::Error> {
     Ok(())
 }
 
-/// Writes how far the journal is durable, as the node stops.
+/// Records the journal's last durable frame at shutdown.
 pub(super) fn put_journal_durable(database: &Database, frame: u64) -> Result<(), redb::Error> {
     let mut write = database.begin_write()?;
     write.set_quick_repair(true);
@@ -101,7 +102,7 @@ pub(super) fn put_journal_durable(database: &Database, frame: u64) -> Result<(),
     Ok(())
 }
 
-/// How far the journal was durable when the node stopped last; 0: nobody knows.
+/// The journal's last durable frame at the last shutdown; 0 if unknown.
 pub(crate) fn journal_durable(database: &Database) -> Result<u64, redb::Error> {
     match database.begin_read()?.open_table(JOURNAL_DURABLE) {
         Ok(table) => Ok(table.get(STOPPED)?.map_or(0, |row| row.value())),

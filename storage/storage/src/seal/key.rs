@@ -1,4 +1,4 @@
-//! The key of what a node holds at rest.
+//! The key for encryption at rest.
 
 use std::fmt;
 
@@ -9,13 +9,13 @@ use ring::hmac;
 /// Bytes of a key.
 pub const STATE_KEY_BYTES: usize = 32;
 
-/// Text that is no key. It is not shown: it may be one with a slip of the pen.
+/// The text is not a valid key. The error omits the text, which may be a real key with a typo.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid key: expected {} hexadecimal digits, as printed by `openssl rand -hex {STATE_KEY_BYTES}`", 2 * STATE_KEY_BYTES)]
 pub struct InvalidStateKey;
 
-/// The key that an operator keeps. Never used itself: each file, each start and each backup has a key of its own, derived from it.
-/// Shown by nothing.
+/// The operator's master key. It encrypts nothing directly: each file, start and backup uses a key derived from it. Its
+/// `Debug` output hides it.
 #[derive(Clone)]
 pub struct StateKey([u8; STATE_KEY_BYTES]);
 
@@ -52,7 +52,7 @@ impl StateKey {
         Ok(Self(key))
     }
 
-    /// A key for one purpose under one salt.
+    /// Derives a key for one purpose and salt, with HKDF-SHA256.
     pub fn derived(&self, salt: &[u8], purpose: &str) -> [u8; STATE_KEY_BYTES] {
         let mut key = [0; STATE_KEY_BYTES];
         let salt = Salt::new(HKDF_SHA256, salt);
@@ -70,7 +70,7 @@ impl StateKey {
         }
     }
 
-    /// Shows whether a key is the right one, and nothing else about it.
+    /// A check value that identifies the key without revealing it.
     pub(super) fn check(&self) -> [u8; 32] {
         let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.0), b"twinmesh state key check 1");
         std::array::from_fn(|at| tag.as_ref().get(at).copied().unwrap_or_default())

@@ -1,18 +1,22 @@
-//! Values at rest, sealed with an AEAD (AES-256-GCM of ring), under a key that is not in the directory.
+//! Encryption at rest (*sealing*), with ring's AES-256-GCM, under a key that is not stored in the data directory.
 //!
-//! **What is sealed:** the values of all rows in `state.redb`, and all entries in `log.journal` (whose salts and header are in `log.redb`).
-//! **What is not:** the keys of rows, which are
-//! the ids of twins, sites and gateways, in `state.redb`; votes, log ids and memberships in both; sizes and counts. Each value is bound to
-//! its place (file, family, group and key, or group and index), so that none passes for another's. An older value of the same place put
-//! back by hand is not noticed.
+//! **Encrypted:** the values of all rows in `state.redb`, and all entries in `log.journal` (whose salts and encryption
+//! header are in `log.redb`).
 //!
-//! **Nonces never repeat.** Each opening of a file draws a salt of 32 random bytes and makes it durable before anything is sealed under
-//! it; the cipher's key is derived from the operator's key, that salt and the file's name. Under it, nonces count from 0 in a counter of
-//! this process, which is never set back. After a crash, a start, a copy of the directory or a restore there is another salt, hence
-//! another key, and the count begins anew for that one. (A virtual machine that is set back *while it runs* keeps its process, and with
-//! it the counter: such snapshots must not be gone on with twice.)
+//! **Not encrypted:** row keys in `state.redb`, which are the ids of twins, sites and gateways; votes, log ids and
+//! memberships in both files; sizes and counts.
 //!
-//! Layout of a value: number of the salt (4 bytes), nonce (8), ciphertext, tag (16). [`SEAL_OVERHEAD_BYTES`] more than it was.
+//! Each value is bound to its location (file, family, group and key, or group and index), so it cannot be substituted
+//! for another. Replacing a value by an older one from the same location is not detected.
+//!
+//! **Nonces never repeat.** Each opening of a file generates a salt of 32 random bytes, and makes it durable before
+//! anything is encrypted with it. The cipher's key is derived from the operator's key, that salt and the file's name.
+//! Nonces count from 0, in an in-memory counter that is never reset. After a crash, a restart, a copy of the directory
+//! or a restore, there is a new salt and hence a new key. (A snapshot of a *running* virtual machine includes the
+//! counter, so it must not be resumed twice.)
+//!
+//! Layout of a value: number of the salt (4 bytes), nonce (8), ciphertext, tag (16). That is [`SEAL_OVERHEAD_BYTES`]
+//! more than the plaintext.
 
 mod key;
 
@@ -32,7 +36,7 @@ use crate::disk::Disk;
 use crate::failure::DataFileKind;
 use crate::open_error::OpenError;
 
-/// 0 -> format and the check of the key; others -> salts, by number.
+/// Row 0 holds the format and the key check value. The other rows hold the salts, by number.
 const SEAL: TableDefinition<'static, u32, &[u8]> = TableDefinition::new("seal");
 const HEADER: u32 = 0;
 /// Format of the table and of sealed values.
@@ -48,8 +52,8 @@ pub const SEAL_OVERHEAD_BYTES: usize = HEAD_BYTES + TAG_BYTES;
 pub struct SealOptions {
     /// The operator's key.
     pub key: StateKey,
-    /// New files are sealed, and those that are not are refused. Otherwise the key is for what is sealed already: as the files began, so
-    /// they go on.
+    /// Whether to encrypt new files and refuse unencrypted ones. If `false`, the key only opens files that are already
+    /// encrypted.
     pub is_wanted: bool,
     /// The source of randomness for salts.
     pub random: Arc<dyn SecureRandom + Send + Sync>,
@@ -61,7 +65,7 @@ impl fmt::Debug for SealOptions {
     }
 }
 
-/// Seals and opens the values of one file.
+/// Encrypts and decrypts the values of one file.
 pub(crate) struct ValueCipher {
     file: DataFileKind,
     key: StateKey,
@@ -71,16 +75,17 @@ pub(crate) struct ValueCipher {
     cipher: LessSafeKey,
     /// The next nonce.
     count: AtomicU64,
-    /// Ciphers of openings before, as they were needed.
+    /// Ciphers of earlier openings, derived on demand.
     older: RwLock<HashMap<u32, Arc<LessSafeKey>>>,
 }
 
-/// A value that cannot be opened.
+/// A value that cannot be decrypted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("an encrypted value in {0} is corrupt, or was copied from another location")]
 pub(crate) struct DecryptError(DataFileKind);
 
-/// Part of what makes a new file: it says that its values are sealed, and under which key, before there are any.
+/// Writes the encryption header into a new file, if encryption is wanted. The header marks the file as encrypted and
+/// identifies the key, before the file has any values.
 pub(crate) fn lay_down(write: &redb::WriteTransaction, seal: Option<&SealOptions>) -> Result<(), redb::Error> {
     let Some(seal) = seal.filter(|seal| seal.is_wanted) else { return Ok(()) };
     let mut header = vec![FORMAT];
@@ -90,7 +95,7 @@ pub(crate) fn lay_down(write: &redb::WriteTransaction, seal: Option<&SealOptions
 }
 
 impl ValueCipher {
-    /// How the file's values are sealed; `None`: they are not.
+    /// Checks the key, durably stores a new salt, and returns the file's cipher; `None` if the file is not encrypted.
     pub(crate) fn open(
         database: &Database,
         disk: &dyn Disk,
@@ -127,7 +132,7 @@ impl ValueCipher {
         Ok(Some(Arc::new(Self { file, key, salts, epoch, cipher, count, older })))
     }
 
-    /// The value as it is written to this place.
+    /// Encrypts a value, and binds it to its location `place`.
     pub(crate) fn seal(&self, place: &[&[u8]], value: &[u8]) -> Vec<u8> {
         let count = self.count.fetch_add(1, Ordering::Relaxed);
         let mut sealed = Vec::with_capacity(value.len() + SEAL_OVERHEAD_BYTES);
@@ -138,13 +143,13 @@ impl ValueCipher {
             self.cipher.seal_in_place_separate_tag(nonce(count), Aad::from(place.concat()), &mut sealed[HEAD_BYTES..]);
         match tag {
             Ok(tag) => sealed.extend_from_slice(tag.as_ref()),
-            // Only for values of 64 GiB.
+            // Encryption fails only for values of 64 GiB or more.
             Err(_) => unreachable!("rows and entries are bounded"),
         }
         sealed
     }
 
-    /// The value that was sealed for this place.
+    /// Decrypts a value that was encrypted for the location `place`.
     pub(crate) fn unseal(&self, place: &[&[u8]], sealed: &[u8]) -> Result<Vec<u8>, DecryptError> {
         let not_opened = DecryptError(self.file);
         let (head, rest) = sealed.split_at_checked(HEAD_BYTES).ok_or(not_opened)?;

@@ -1,4 +1,4 @@
-//! The file as of one checkpoint.
+//! A read-only view of the state file as of one checkpoint.
 
 use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
@@ -15,23 +15,24 @@ use crate::seal::ValueCipher;
 
 type ReadOnlyRowTable = ReadOnlyTable<&'static [u8], &'static [u8]>;
 
-/// A key, or a value, in its page.
+/// A key or value that is borrowed from its page.
 type PageGuard = AccessGuard<'static, &'static [u8]>;
 
-/// A consistent view of `state.redb`, shared by all reads until the next checkpoint, so that the tables are opened once a checkpoint, not once
-/// a read. It keeps the pages of its checkpoint alive, so the file carries at most one old generation for it, and longer only for a
-/// snapshot that is being sent.
+/// A consistent view of `state.redb`, shared by all reads until the next checkpoint, so that tables are opened once per
+/// checkpoint and not once per read. It pins the pages of its checkpoint, so the file holds at most one old generation
+/// for it, longer only while a snapshot is being sent.
 ///
-/// **Invariant:** all that is read of the file while the node runs is read here, and the first thing in it that cannot be read, or
-/// contradicts itself, ends the storage. One page that is damaged may be a row that is gone, on top of which a twin would be made anew; and
-/// what redb holds in memory after an error serves nobody any more. (A value that does not open is no more than that: its page is whole.)
+/// **Invariant:** all reads of the file while the node runs go through this view, and the first unreadable or
+/// inconsistent page fails the storage. A corrupt page could look like a missing row, over which a twin would be
+/// recreated, and redb's in-memory state is unusable after an error. (A value that cannot be decrypted fails only its
+/// own read, since its page is intact.)
 pub(crate) struct CheckpointView {
     /// `None`: the file predates the family, whose table is created with its first row.
     families: [Option<ReadOnlyRowTable>; FAMILY_COUNT],
     groups: ReadOnlyTable<u32, &'static [u8]>,
     seal: Option<Arc<ValueCipher>>,
     failure: FailureFlag,
-    /// The cause of the first read that failed: later reads give it again, and leave the file alone.
+    /// The cause of the first failed read. Later reads return it without touching the file.
     first_error: OnceLock<String>,
 }
 
@@ -51,7 +52,7 @@ impl CheckpointView {
         Ok(Self { families, groups: read.open_table(GROUPS)?, seal, failure, first_error: OnceLock::new() })
     }
 
-    /// Reads the file: what redb says of it, or panics with, ends the storage.
+    /// Runs a read of the file. An error or panic in redb fails the storage.
     fn read<T>(&self, work: impl FnOnce() -> Result<T, redb::StorageError>) -> Result<T, redb::StorageError> {
         if let Some(cause) = self.first_error.get() {
             return Err(redb::StorageError::Corrupted(cause.clone()));
@@ -63,7 +64,7 @@ impl CheckpointView {
         })
     }
 
-    /// The row's value. `whole_key` is room for its key on disk.
+    /// Reads a row's value. `whole_key` is a scratch buffer for the key on disk.
     pub(super) fn get(
         &self,
         family: Family,
@@ -82,7 +83,7 @@ impl CheckpointView {
         self.seal.is_some()
     }
 
-    /// A value of [`Self::range`], unsealed. `key` is that on disk.
+    /// Decrypts a value from [`Self::range`], if values are sealed. `key` is the key on disk.
     pub(super) fn value<'a>(
         &self,
         family: Family,
@@ -95,13 +96,13 @@ impl CheckpointView {
         }
     }
 
-    /// Rows of a group from `from` on (with its group number), in key order, up to the end of the table.
+    /// Iterates in key order from `from`, a key on disk with its group prefix, to the end of the table.
     pub(super) fn range(self: &Arc<Self>, family: Family, from: &[u8]) -> Result<CheckpointRange, redb::StorageError> {
         let range = self.read(|| self.families[family.at()].as_ref().map(|table| table.range(from..)).transpose())?;
         Ok(CheckpointRange { base: Arc::clone(self), range })
     }
 
-    /// Rows of a family, of all groups.
+    /// The number of rows in a family, over all groups.
     pub(super) fn count(&self, family: Family) -> Result<u64, redb::StorageError> {
         self.read(|| self.families[family.at()].as_ref().map_or(Ok(0), ReadableTableMetadata::len))
     }
@@ -113,12 +114,12 @@ impl CheckpointView {
     }
 }
 
-/// Looks at what is in the page, as what leads out of it is found only then.
+/// Accesses the guarded bytes now, because redb panics on an offset outside the page only when they are accessed.
 fn touch(guard: &PageGuard) {
     let _ = guard.value();
 }
 
-/// Rows of a table, key (with its group) and value.
+/// An iterator over a table's keys (with their group prefix) and values.
 pub(super) struct CheckpointRange {
     base: Arc<CheckpointView>,
     /// `None` after the first error, and for a table that does not exist.
@@ -139,7 +140,7 @@ impl Iterator for CheckpointRange {
             })
         });
         if next.is_err() {
-            // Not dropped either: it may be half of what it was.
+            // Leak the iterator: after an error it may be inconsistent, so even its destructor must not run.
             std::mem::forget(self.range.take());
         }
         next.transpose()

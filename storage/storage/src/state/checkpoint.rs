@@ -34,26 +34,26 @@ use crate::stopwatch::Stopwatch;
 
 /// A request to the checkpointer.
 pub(crate) enum CheckpointCommand {
-    /// A checkpoint before its time, because dirty rows or the log pass their share of the budget.
+    /// Makes a checkpoint ahead of schedule, because dirty rows or the log have passed their share of the budget.
     Early,
     /// Makes a checkpoint now, and replies when it is done.
     Now { reply: oneshot::Sender<Result<(), StorageFailure>> },
-    /// Raise the file to [`crate::FORMAT_CELLS`].
+    /// Raises the file's format to [`crate::FORMAT_CELLS`].
     RaiseFormat { reply: oneshot::Sender<Result<(), StorageFailure>> },
-    /// Replace a group's state.
+    /// Replaces a group's state with a snapshot.
     Install {
         group: Arc<GroupState>,
         meta: Box<SnapshotMeta>,
         snapshot: Box<SnapshotData>,
         reply: oneshot::Sender<io::Result<()>>,
     },
-    /// Take away a group's state.
+    /// Deletes a group's state.
     Drop { group: Arc<GroupState>, reply: SyncSender<Result<(), StorageFailure>> },
-    /// Nothing is left in the log either of a group that was dropped.
+    /// Finishes dropping a group, once its log is deleted too.
     DroppedFromLog { group: CellId, reply: SyncSender<Result<(), StorageFailure>> },
-    /// A last checkpoint, and end.
+    /// Makes a last checkpoint, and stops the thread.
     Stop { reply: oneshot::Sender<Result<(), StorageFailure>> },
-    /// End at once, as a crash would.
+    /// Stops the thread at once, as a crash would.
     Abandon,
 }
 
@@ -75,10 +75,10 @@ struct IntervalProgress {
     age_intervals: u32,
 }
 
-/// A group's rows on their way to the file.
+/// A group's dirty rows, frozen for a checkpoint.
 pub(super) struct FrozenRows {
     pub(super) group: Arc<GroupState>,
-    /// The number under which the file holds them.
+    /// The group's key prefix in the file.
     pub(super) prefix: u32,
     pub(super) rows: Arc<DirtyRows>,
     pub(super) covered: CheckpointMetadata,
@@ -99,10 +99,10 @@ impl Checkpointer {
         let mut took = Duration::ZERO;
         let mut progress = IntervalProgress::default();
         loop {
-            // Here, as nothing else may be written that would look.
+            // Check free space on every iteration, since there may be no writes that would trigger a check.
             self.shared.space.look();
-            // From beginning to beginning, so that a start after a kill has no more to apply because a checkpoint rested. An early or
-            // asked-for one starts the interval anew: it did the interval's work.
+            // Measure the interval from start to start, so that a checkpoint's pauses do not lengthen the replay after
+            // a crash. An early or requested checkpoint restarts the interval, since it did that interval's work.
             let command = receiver.recv_timeout(self.interval.saturating_sub(took).max(self.interval / 2));
             let watch = Stopwatch::start();
             match command {
@@ -116,7 +116,7 @@ impl Checkpointer {
             match command {
                 Err(RecvTimeoutError::Timeout) => drop(self.end_interval(&mut progress)),
                 Ok(CheckpointCommand::Early) => drop(self.checkpoint()),
-                // A receiver that is gone gave up waiting.
+                // A dropped receiver has stopped waiting.
                 Ok(CheckpointCommand::Now { reply }) => drop(reply.send(self.checkpoint())),
                 Ok(CheckpointCommand::Install { group, meta, snapshot, reply }) => {
                     drop(reply.send(self.install(&group, &meta, *snapshot)));
@@ -173,7 +173,7 @@ impl Checkpointer {
         Ok(())
     }
 
-    /// Freezes, writes, publishes. A failure is for good.
+    /// Freezes the dirty rows, writes them, and publishes the new view. A failure is permanent.
     pub(super) fn checkpoint(&self) -> Result<(), StorageFailure> {
         self.shared.failure.check()?;
         let watch = Stopwatch::start();
@@ -194,8 +194,8 @@ impl Checkpointer {
         Ok(())
     }
 
-    /// Takes what each group changed. Each at an entry boundary of its own: groups know nothing of each
-    /// other's order, and the transaction records how far each one is.
+    /// Freezes each group's dirty rows. Each group is frozen at its own entry boundary: there is no order between
+    /// groups, and the transaction records each group's position.
     fn freeze(&self) -> Vec<FrozenRows> {
         let groups: Vec<_> = self.shared.groups.read().values().cloned().collect();
         let mut frozen = Vec::new();
@@ -215,7 +215,7 @@ impl Checkpointer {
             drop(view);
             frozen.push(FrozenRows { group, prefix, rows, covered });
         }
-        // In the order of the tables.
+        // Sort by key prefix, which is the order of rows within a table.
         frozen.sort_unstable_by_key(|frozen| frozen.prefix);
         frozen
     }
@@ -224,8 +224,10 @@ impl Checkpointer {
         CheckpointView::open(&self.database, self.seal.clone(), self.shared.failure.clone())
     }
 
-    /// Invariant: the new base first, then `frozen` goes, under the group's lock. A reader in between
-    /// finds each row in either.
+    /// Publishes a written checkpoint.
+    ///
+    /// Invariant: the new base is installed first, and then `frozen` is dropped under the group's lock. A reader in
+    /// between finds each row in either.
     fn publish(&self, frozen: Vec<FrozenRows>, base: CheckpointView) {
         {
             let mut backups = self.shared.backup.lock();
@@ -248,7 +250,7 @@ impl Checkpointer {
         }
     }
 
-    /// Changes the file, durably.
+    /// Runs `change` in a durable write transaction.
     fn change<T>(&self, change: impl FnOnce(&WriteTransaction) -> Result<T, redb::Error>) -> Result<T, StorageFailure> {
         self.shared.failure.check()?;
         guarded(|| {
@@ -261,7 +263,7 @@ impl Checkpointer {
         .map_err(|error| self.shared.failure.set_error(DataFileKind::State, &error))
     }
 
-    /// Takes a group's state away. Its rows are deleted by and by.
+    /// Drops a group's state. Its rows are deleted gradually afterwards.
     fn drop_group(&self, group: &GroupState) -> Result<(), StorageFailure> {
         let number = group.cell.get();
         let prefix = group.view.read().prefix;
@@ -276,10 +278,10 @@ impl Checkpointer {
         Ok(())
     }
 
-    /// Deletes some rows that are of no use any more. `false`: there are none, or they cannot be deleted now.
+    /// Deletes a batch of leftover rows. Returns `false` if there are none, or they cannot be deleted now.
     pub(super) fn delete_leftovers(&self) -> bool {
         let Some(number) = self.shared.prefixes.lock().next_leftover() else { return false };
-        // Deleting takes room at first.
+        // A copy-on-write deletion needs disk space before it frees any.
         if self.shared.space.is_short() {
             return false;
         }
@@ -287,7 +289,7 @@ impl Checkpointer {
         if let Ok(true) = deleted {
             self.shared.prefixes.lock().leftover_gone(number);
         }
-        // The base that is open keeps what was deleted from being used again.
+        // Reopen the base, which would otherwise keep the freed pages from being reused.
         if deleted.is_ok() {
             match guarded(|| self.open_base()) {
                 Ok(base) => *self.shared.base.write() = Arc::new(base),
@@ -298,13 +300,13 @@ impl Checkpointer {
     }
 }
 
-/// The keys of a group's rows in every table.
+/// The key range of a group's rows in each table.
 pub(super) fn group_range(group: u32) -> Range<Vec<u8>> {
     let end = group.checked_add(1).map_or_else(|| vec![0xff; 5], |next| row_key(next, &[]));
     row_key(group, &[])..end
 }
 
-/// A row's value as it is written. `key` is that on disk.
+/// Encrypts a row's value if `seal` is given. `key` is the key on disk.
 pub(crate) fn sealed<'a>(seal: Option<&ValueCipher>, family: Family, key: &[u8], value: &'a [u8]) -> Cow<'a, [u8]> {
     match seal {
         None => Cow::Borrowed(value),

@@ -18,10 +18,10 @@ use crate::stopwatch::Stopwatch;
 /// A row in the layer: its key, and its value unless it was deleted.
 pub(super) type DirtyRow<'a> = (&'a Bytes, &'a Option<Bytes>);
 
-/// A layer of a group's dirty rows, by family and key. `None` is a row that was deleted.
+/// A layer of a group's dirty rows, by family and key. `None` is a deleted row.
 ///
-/// Hot rows, which every report writes and nobody lists, are hashed and put in order once, for the checkpoint; the other
-/// families are kept in order. The hash is keyed, as ids come from outside.
+/// Hot rows, which every report writes and no request lists, are in hash maps and are sorted once, for the checkpoint.
+/// The other families are kept sorted. The hash is keyed, because ids are untrusted input.
 #[derive(Debug, Default)]
 pub(super) struct DirtyRows {
     hot: [HashMap<Bytes, Option<Bytes>, RandomState>; DIRTY_HOT_SHARDS],
@@ -35,7 +35,8 @@ pub(super) struct DirtyRows {
 pub(super) enum BufferOwnership {
     /// Each row has its own buffers, which are shared and not copied.
     OfRows,
-    /// All rows share the entry's buffer, as it was read back: rows that are kept are copied, so that none holds its whole entry.
+    /// All rows share the buffer of an entry that was read from the log. Rows that are kept are copied, so that none
+    /// pins its whole entry.
     OfEntry,
 }
 
@@ -82,11 +83,11 @@ impl DirtyRows {
         self.shard_hasher.hash_one(key) as usize % DIRTY_HOT_SHARDS
     }
 
-    /// The row as changed; says by how much the cost rose, or fell.
+    /// Stores a changed row, and returns the change in the layer's memory cost.
     pub(super) fn put(&mut self, row: &RowChange, buffers: BufferOwnership) -> i64 {
         let added = cost(&row.key, row.value.as_ref());
         let value = row.value.as_ref().map(|value| buffers.keep(value));
-        // The key that is there stays: it is not touched if it need not be.
+        // Keep an existing hot key, to avoid copying it again.
         let before = match row.family {
             Family::TwinHot => {
                 let shard = &mut self.hot[self.hot_shard(&row.key)];
@@ -102,7 +103,7 @@ impl DirtyRows {
         added.cast_signed() - freed.cast_signed()
     }
 
-    /// `None`: this layer says nothing of the row. `Some(None)`: it is deleted.
+    /// Looks up a row: `None` if this layer has no change for it, `Some(None)` if it is deleted.
     pub(super) fn get(&self, family: Family, key: &[u8]) -> Option<&Option<Bytes>> {
         match family {
             Family::TwinHot => self.hot[self.hot_shard(key)].get(key),
@@ -110,7 +111,7 @@ impl DirtyRows {
         }
     }
 
-    /// Has the family no dirty row?
+    /// Whether the family has no dirty rows.
     fn is_empty(&self, family: Family) -> bool {
         match family {
             Family::TwinHot => self.hot.iter().all(HashMap::is_empty),
@@ -118,7 +119,7 @@ impl DirtyRows {
         }
     }
 
-    /// Has none of these families a dirty row?
+    /// Whether none of these families has dirty rows.
     pub(super) fn all_empty(&self, families: &[Family]) -> bool {
         families.iter().all(|family| self.is_empty(*family))
     }
@@ -130,7 +131,8 @@ impl DirtyRows {
         self.hot.iter().flat_map(HashMap::keys).map(|key| (Family::TwinHot, key)).chain(others)
     }
 
-    /// The family's rows, in key order. Hot rows are sorted shard by shard, with a rest after each: a million take a second.
+    /// The family's rows, in key order. Hot rows are sorted shard by shard with a pause after each, since sorting a
+    /// million takes a second.
     pub(super) fn in_order<'a>(
         &'a self,
         family: Family,

@@ -32,9 +32,10 @@ use crate::stats::StorageStats;
 /// The state that all groups of a node share.
 pub(crate) struct StateShared {
     pub(crate) groups: RwLock<BTreeMap<CellId, Arc<GroupState>>>,
-    /// The key prefixes under which the file holds rows. Only the checkpointer writes there, and a group that is made gets its number here.
+    /// The groups' key prefixes in the file. Only the checkpointer stores them in the file; a new group is assigned its
+    /// prefix here.
     pub(crate) prefixes: Mutex<GroupKeyPrefixes>,
-    /// The change tracking of the backups under way. This lock is taken before a group's and that of `base`.
+    /// The change trackers of running backups. Lock order: this lock comes before a group's lock and that of `base`.
     pub(crate) backup: Mutex<BackupTrackers>,
     /// The file as of the last checkpoint. Read it only under a group's lock, see [`GroupView`].
     pub(crate) base: RwLock<Arc<CheckpointView>>,
@@ -45,9 +46,9 @@ pub(crate) struct StateShared {
     pub(crate) journal_durable: Arc<AtomicU64>,
     pub(crate) failure: FailureFlag,
     pub(crate) sender: Mutex<Sender<CheckpointCommand>>,
-    /// Whether the checkpointer was asked to come early and has not yet.
+    /// Whether an early checkpoint was requested and has not completed yet.
     pub(crate) asked_early: AtomicBool,
-    /// The checkpointer's.
+    /// The checkpointer's pacer.
     pub(crate) pace: Arc<CheckpointPacer>,
 }
 
@@ -60,16 +61,16 @@ pub(crate) struct GroupState {
     checkpointed: Arc<AtomicU64>,
 }
 
-/// The layers above the file.
+/// A group's in-memory layers above the file.
 ///
-/// Invariant: a thread that holds the group's lock and takes {active, frozen, base} has one snapshot at an entry
-/// boundary. A checkpoint puts the new base in place before it drops `frozen` under the lock; in between,
-/// `frozen` hides rows of the new base that are equal to it.
+/// Invariant: a thread that takes {active, frozen, base} under the group's lock has a consistent snapshot at an entry
+/// boundary. A checkpoint installs the new base before it drops `frozen` under the lock. In between, `frozen` only
+/// shadows identical rows of the new base.
 #[derive(Default)]
 pub(super) struct GroupView {
     pub(super) active: DirtyRows,
     pub(super) frozen: Option<Arc<DirtyRows>>,
-    /// The number under which the file holds the group's rows, see [`GroupKeyPrefixes`].
+    /// The group's key prefix in the file, see [`GroupKeyPrefixes`].
     pub(super) prefix: u32,
     /// The part of the log that the active, frozen and base layers together cover.
     pub(super) covered: CheckpointMetadata,
@@ -105,7 +106,7 @@ impl StateShared {
         self.budgets.backlog_exceeds(DIRTY_CHECKPOINT_PERMILLE, LOG_CHECKPOINT_PERMILLE)
     }
 
-    /// Ends the checkpointer's rests if rows or log grow faster than it writes.
+    /// Stops the checkpointer's pauses if dirty rows or the log grow faster than it writes.
     pub(super) fn hurry_if_late(&self) {
         if self.budgets.backlog_exceeds(DIRTY_HURRY_PERMILLE, LOG_HURRY_PERMILLE) {
             self.pace.hurry();
@@ -137,13 +138,13 @@ impl GroupState {
         self.durable.subscribe()
     }
 
-    /// The checkpoint up to `applied` is committed: from here on the log may be purged up to it.
+    /// Announces that the checkpoint up to `applied` is durable, so that the log may be purged up to it.
     pub(super) fn publish_durable(&self, applied: Option<LogId>) {
         self.checkpointed.store(applied.map_or(0, |id| id.index + 1), Ordering::Release);
         self.durable.send_replace(applied);
     }
 
-    /// Applies one committed entry. Makes no check but the chain's, and never reads.
+    /// Applies one committed entry. Checks only the chain rule, and never reads the file.
     pub(super) fn apply(&self, entry: &Entry, buffers: BufferOwnership, shared: &StateShared) -> ApplyOutcome {
         let mut grew = 0;
         let mut rows_applied = 0;

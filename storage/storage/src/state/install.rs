@@ -1,11 +1,12 @@
-//! Replaces a group's rows by those of a snapshot, on the checkpointer's thread.
+//! Replaces a group's rows with those of a snapshot, on the checkpointer's thread.
 //!
-//! The rows go in parts under a [number](super::prefixes) that the file lists as a leftover, with the other groups' checkpoints in between, and
-//! the last part makes that number the group's.
+//! The rows are written in parts, under a new [key prefix](super::prefixes) that the file lists as a leftover. The
+//! other groups' checkpoints run between the parts, and the last part assigns the prefix to the group.
 //!
-//! **Invariant:** a stream that is not whole, or a crash, leaves the group as it was.
+//! **Invariant:** an incomplete stream or a crash leaves the group unchanged.
 //!
-//! A single transaction would stop the other cells' checkpoints, and write its pages twice. Installing a snapshot raises the state file to format 5.
+//! A single transaction would stop the other cells' checkpoints, and write its pages twice. Installing a snapshot
+//! raises the state file to format 5.
 
 use std::io;
 use std::ops::Bound;
@@ -30,12 +31,12 @@ use crate::stopwatch::Stopwatch;
 /// The rows of a snapshot that are not written yet.
 struct UnwrittenSnapshotRows {
     parser: SnapshotParser,
-    /// `None`: all are written, and the stream was whole.
+    /// The next row to write; `None` once all are written and the stream has ended correctly.
     next: Option<(Family, Bytes, Bytes)>,
 }
 
 impl Checkpointer {
-    /// Replaces a group's rows by those of a snapshot, durably, and drops what was dirty.
+    /// Durably replaces a group's rows with those of a snapshot, and discards its dirty rows.
     pub(super) fn install(&self, group: &GroupState, meta: &SnapshotMeta, snapshot: SnapshotData) -> io::Result<()> {
         self.shared.failure.check()?;
         let mut parser = SnapshotParser::new(snapshot);
@@ -72,14 +73,15 @@ impl Checkpointer {
         Ok(())
     }
 
-    /// Writes the rows under a new number, which it returns.
+    /// Writes the rows under a new key prefix, and returns that prefix.
     fn install_in_parts(
         &self,
         (group, before): (u32, u32),
         covered: &CheckpointMetadata,
         remaining: &mut UnwrittenSnapshotRows,
     ) -> io::Result<u32> {
-        // The new rows take the pages of earlier copies, so that these do not pile up.
+        // Delete leftovers first, so that the new rows reuse the pages of earlier snapshots instead of growing the
+        // file.
         while self.delete_leftovers() {
             self.checkpoint()?;
         }
@@ -135,7 +137,8 @@ impl Checkpointer {
         Ok(())
     }
 
-    /// Changes the file, durably. A change that fails leaves no trace, and is no failure of the storage: the stream may be at fault.
+    /// Runs `change` in a durable transaction. An error from `change` rolls back without failing the storage, since the
+    /// snapshot may be at fault.
     fn transact(&self, change: impl FnOnce(&WriteTransaction) -> io::Result<()>) -> io::Result<()> {
         let mut write = self.database.begin_write().map_err(|error| self.failed(error.into()))?;
         write.set_quick_repair(true);
@@ -143,7 +146,7 @@ impl Checkpointer {
         write.commit().map_err(|error| self.failed(error.into()))
     }
 
-    /// Notes that the file has failed for good.
+    /// Records a permanent failure of the state file.
     fn failed(&self, error: redb::Error) -> io::Error {
         self.shared.failure.set_error(DataFileKind::State, &error).into()
     }

@@ -1,10 +1,12 @@
-//! Rows of several families side by side, for what looks at all of a group: page by page, in key order, each page of one snapshot.
+//! Joins the rows of several families by key, for scans of a whole group. Results come in pages in key order, each from
+//! one snapshot.
 //!
-//! The file is read first, without any lock. Then what is dirty is looked up by key, under the group's lock: as many steps as a page has
-//! rows, however much is dirty. (A scan of one family puts all of its dirty hot rows in order under that lock.)
+//! The file is read first, without a lock. Dirty rows are then looked up by key under the group's lock, in as many
+//! steps as the page has rows, however many rows are dirty. (A plain scan of the hot family would sort all its dirty
+//! rows under that lock.)
 //!
-//! **Invariant:** a page is the state at the moment of that lock. Where another checkpoint was put in place since the file was read, its rows
-//! say nothing about that moment, and the page is read anew.
+//! **Invariant:** a page shows the state at the moment of that lock. If another checkpoint was published since the file
+//! was read, the file's rows may be stale, and the page is read again.
 
 use std::iter::Peekable;
 use std::ops::Deref;
@@ -66,7 +68,7 @@ pub struct SameKeyRows {
 }
 
 impl SameKeyRows {
-    /// The value of the family at this place among those asked for; `None`: it has no such row.
+    /// The value in the requested family at index `at`; `None` if that family has no row with this key.
     pub fn value(&self, at: usize) -> Option<&[u8]> {
         self.values.get(at)?.as_deref()
     }
@@ -77,21 +79,21 @@ impl SameKeyRows {
 pub struct JoinedPage {
     /// The rows, in key order.
     pub rows: Vec<SameKeyRows>,
-    /// Go on after this key; `None`: there are no more.
+    /// The key after which the next page starts; `None` if there are no more rows.
     pub next: Option<Bytes>,
 }
 
-/// A page that was read of the file.
+/// A page of rows as read from the file, before dirty rows are overlaid.
 struct FilePage {
     rows: Vec<SameKeyRows>,
-    /// Key of the last of them where there may be more; `None`: that was all.
+    /// The last row's key if more rows may follow; `None` at the end.
     last: Option<Bytes>,
 }
 
 impl GroupReader {
-    /// Rows of several families side by side whose keys begin with `prefix` and come after `after`. The first family says which keys there
-    /// are, and is kept in order in memory, too: any but [`Family::TwinHot`]. A page may have fewer than `limit` rows, or none, while more
-    /// come. Blocks.
+    /// Reads a page of rows, joined by key, whose keys begin with `prefix` and come after `after`. The first family
+    /// determines the keys. Its dirty rows must be sorted, so it may be any family except [`Family::TwinHot`]. A page
+    /// may have fewer than `limit` rows, or none, even if more follow. Blocks.
     pub fn join(
         &self,
         families: &[Family],
@@ -117,7 +119,7 @@ impl GroupReader {
                 }
                 return Ok(page);
             }
-            // Fewer are read sooner: a disk may be slower than checkpoints come.
+            // Retry with a smaller page, since a slow disk might otherwise never finish one between two checkpoints.
             limit = limit.div_ceil(2);
         }
     }
@@ -181,7 +183,7 @@ impl GroupReader {
     }
 }
 
-/// The group's number before each key on disk.
+/// Size of the group prefix of each key on disk.
 const GROUP_BYTES: usize = 4;
 
 type FileValue = AccessGuard<'static, &'static [u8]>;
@@ -194,7 +196,8 @@ fn opened(base: &Arc<CheckpointView>, family: Family, key: &[u8], value: FileVal
     Ok(Bytes::from(opened).into())
 }
 
-/// The value of this key on disk. Keys are asked for in order.
+/// Advances the range to the key on disk `wanted`, and returns its value if it exists. Keys must be requested in
+/// ascending order.
 pub(super) fn value_at(range: &mut Peekable<CheckpointRange>, wanted: &[u8]) -> Result<Option<FileValue>, ReadError> {
     while let Some(row) = range.next_if(|row| !matches!(row, Ok((key, _)) if key.value() > wanted)) {
         let (key, value) = row?;
@@ -205,7 +208,7 @@ pub(super) fn value_at(range: &mut Peekable<CheckpointRange>, wanted: &[u8]) -> 
     Ok(None)
 }
 
-/// Values that were not read with their page: the place of the row, and of the family.
+/// The values that must still be read from the file, as (row index, family index).
 type UnreadValueIndexes = Vec<(usize, usize)>;
 
 /// Overlays the dirty rows, as they stand under the lock, on a page read from the file. For a row that is new in the first family, the file
@@ -228,7 +231,7 @@ fn overlay(
         Some(after) if after >= prefix => std::ops::Bound::Excluded(after),
         _ => std::ops::Bound::Included(prefix),
     };
-    // Newest first.
+    // The newest layer comes first.
     let mut dirty: Vec<Peekable<Box<dyn Iterator<Item = DirtyRow<'_>> + '_>>> =
         layers.iter().map(|layer| layer.range(families[0], start, prefix).peekable()).collect();
     let mut file = page.rows.into_iter().peekable();

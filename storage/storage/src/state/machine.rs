@@ -42,12 +42,14 @@ impl StateMachine {
         Ok(done.await.map_err(|_| io::Error::other("the storage is shut down"))??)
     }
 
-    /// Waits while the dirty rows exceed this node's budget. Only leaders check budgets, and each checks its own.
+    /// Waits while the dirty rows exceed this node's budget. A follower needs this, because admission checks only the
+    /// leader's own budget.
     async fn wait_for_dirty_budget(&self) -> io::Result<()> {
         let budgets = &self.shared.budgets;
         let is_full = || budgets.dirty_bytes() > budgets.dirty_bytes_max();
         let mut checkpoint = pin!(self.checkpoint());
-        // A checkpoint that is under way already, or one between the parts of an installation, may make room first.
+        // A checkpoint that is already running, or one between the parts of a snapshot installation, may free the
+        // budget sooner.
         while is_full() {
             if let Ok(done) = tokio::time::timeout(BUDGET_RETRY_AFTER, &mut checkpoint).await {
                 return done;
@@ -76,8 +78,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotData = SnapshotData;
     type SnapshotBuilder = SnapshotBuilder;
 
-    /// Returns the applied state. After a start it is that of the durable checkpoint; openraft re-applies what the log
-    /// has behind it.
+    /// Returns the applied state. After a start this is the durable checkpoint's state, and openraft replays the log
+    /// after it.
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
         let view = self.group.view.read();
         Ok((view.covered.applied, view.covered.membership.clone()))
@@ -103,8 +105,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
-    /// Without `force`, what the last checkpoint holds is good enough, and nothing new is a reason to
-    /// wait. With `force`, a checkpoint is made first unless the last one is current.
+    /// Without `force`, uses the last checkpoint, and returns `None` if that is no newer than the last snapshot. With
+    /// `force`, first makes a checkpoint unless the last one is current.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<SnapshotBuilder> {
         let durable = *self.group.durable.borrow();
         let applied = self.group.view.read().covered.applied;
@@ -152,7 +154,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
-/// Hands out the snapshot that was chosen when the builder was made.
+/// Returns the snapshot that was chosen when the builder was created.
 pub struct SnapshotBuilder {
     snapshot: Option<io::Result<Snapshot>>,
 }

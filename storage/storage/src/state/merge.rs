@@ -1,11 +1,11 @@
-//! Merges three sorted layers: the newest layer that knows a key decides.
+//! Merges sorted layers of rows. For each key, the newest layer that has it wins.
 
 use bytes::Bytes;
 
 /// A row in a layer; `None` is a deletion.
 pub(super) type LayerRow = (Bytes, Option<Bytes>);
 
-/// The next rows of the merged layers, newest layer first. Deleted rows are skipped.
+/// An iterator over the merged rows, in key order. Deleted rows are skipped.
 pub(super) struct LayerMerge<'a, E> {
     layers: Vec<LayerCursor<'a, E>>,
 }

@@ -1,8 +1,8 @@
-//! The state file: all groups' rows, applied to memory and written by one thread in checkpoints.
+//! The state: all groups' rows, applied in memory, and written to the state file by one thread in checkpoints.
 //!
-//! Applying an entry touches memory only. When a checkpoint is [due](schedule), the checkpointer freezes what every group
-//! changed and writes it, sorted and atomically, with each group's last applied id. A reader
-//! looks at three layers as one snapshot: active, frozen, file.
+//! Applying an entry changes only the *active* layer in memory. When a checkpoint is [due](schedule), the checkpointer
+//! freezes every group's changed rows and writes them, sorted and atomically, with each group's last applied id. A
+//! reader sees three layers as one snapshot: active, frozen, and the file (the *base*).
 
 mod backup;
 mod base;

@@ -89,8 +89,8 @@ impl Checkpointer {
                 prefixes::put_prefix(&write, group.cell.get(), *prefix)?;
             }
         }
-        // **Invariant:** the frame is durable before it is written here, whatever of it the checkpoint covers. So a journal that ends before it,
-        // whenever the power went, is not the one that was beside this file.
+        // **Invariant:** the recorded frame is already durable, whether or not the checkpoint covers it. So even after
+        // a power failure, a journal that ends before this frame cannot be the one that belongs to this file.
         put_journal_durable(&write, self.shared.journal_durable.load(Ordering::Acquire))?;
         write.set_quick_repair(true);
         Ok(write.commit()?)

@@ -1,10 +1,11 @@
-//! Under which numbers the file holds the groups' rows.
+//! Maps groups to the key prefixes of their rows in the state file.
 //!
-//! A row's key on disk begins with four bytes: usually the number of its group. What was there under this number before may still be on its
-//! way out when the group begins anew; the new rows then get another number, as do those of a snapshot that is installed in parts.
+//! A row's key on disk begins with a four-byte prefix, usually its group's number. If a group is recreated while its
+//! old rows are still being deleted, the new rows get another prefix. So do the rows of a snapshot, which is installed
+//! in parts.
 //!
-//! **Invariant:** a number is either that of one group, or a leftover, whose rows nobody reads and which are deleted in parts. So there is
-//! never a moment at which a start would find half of what belongs together.
+//! **Invariant:** a prefix either belongs to one group, or is a *leftover*, whose rows are never read and are deleted
+//! in batches. So a start never finds a half-installed or half-deleted group.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,17 +17,17 @@ use crate::families::Family;
 use crate::limits::LEFTOVER_ROWS_DELETED;
 use crate::open::{FORMAT_CELLS, raise_format};
 
-/// Group -> the number that its rows have, where that is not the group's own.
+/// Group -> its key prefix, if that differs from the group's number.
 const PREFIXES: TableDefinition<'static, u32, u32> = TableDefinition::new("group_prefixes");
-/// Numbers whose rows are of no use any more.
+/// The prefixes whose rows are to be deleted.
 const LEFTOVERS: TableDefinition<'static, u32, ()> = TableDefinition::new("leftover_prefixes");
-/// Groups without a state of which there may be something in the log.
+/// Groups whose state is dropped, but whose log may still exist.
 const DROPPED: TableDefinition<'static, u32, ()> = TableDefinition::new("dropped_groups");
 
-/// The first number that is no group's own.
+/// The lowest prefix that is not a group's own number.
 const FIRST_OTHER: u32 = 1 << 31;
 
-/// Numbers under which the groups' rows stand in the file.
+/// The key prefixes that are in use in the file.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct GroupKeyPrefixes {
     /// The prefixes of groups whose rows are not under their own number.
@@ -35,7 +36,7 @@ pub(crate) struct GroupKeyPrefixes {
 }
 
 impl GroupKeyPrefixes {
-    /// Reads which numbers are in use; files of earlier releases have no such tables.
+    /// Reads the prefixes in use. Files of earlier releases have no such tables.
     pub(crate) fn load(database: &Database) -> Result<Self, redb::Error> {
         let read = database.begin_read()?;
         let moved = read_all(&read, PREFIXES)?.into_iter().collect();
@@ -43,7 +44,7 @@ impl GroupKeyPrefixes {
         Ok(Self { moved, leftovers })
     }
 
-    /// The number for a group's rows. A group that begins anew before its old rows are gone gets another one.
+    /// Returns a group's prefix. A group that is recreated before its old rows are deleted is assigned a new one.
     pub(crate) fn of(&mut self, group: u32) -> u32 {
         if let Some(number) = self.moved.get(&group) {
             return *number;
@@ -61,31 +62,31 @@ impl GroupKeyPrefixes {
         (FIRST_OTHER..=u32::MAX).find(|number| !used(number))
     }
 
-    /// A number without rows, which is a leftover until it has [replaced](Self::replaced) that of a group.
+    /// Allocates an unused prefix, which is a leftover until it has [replaced](Self::replaced) a group's prefix.
     pub(super) fn spare(&mut self) -> Option<u32> {
         let number = self.unused()?;
         self.leftovers.insert(number);
         Some(number)
     }
 
-    /// The group's rows are under this number now, and those that it had are of no use any more.
+    /// Assigns the prefix to the group, and makes the group's previous prefix a leftover.
     pub(super) fn replaced(&mut self, group: u32, number: u32) {
         self.dropped(group);
         self.leftovers.remove(&number);
         self.moved.insert(group, number);
     }
 
-    /// A number whose rows are to be deleted.
+    /// A prefix whose rows are to be deleted.
     pub(super) fn next_leftover(&self) -> Option<u32> {
         self.leftovers.first().copied()
     }
 
-    /// Forgets a number whose rows are gone.
+    /// Forgets a leftover prefix whose rows are all deleted.
     pub(super) fn leftover_gone(&mut self, number: u32) {
         self.leftovers.remove(&number);
     }
 
-    /// The group's rows are of no use any more.
+    /// Makes the group's prefix a leftover.
     pub(super) fn dropped(&mut self, group: u32) {
         let number = self.moved.remove(&group).unwrap_or(group);
         self.leftovers.insert(number);
@@ -110,7 +111,7 @@ where
         .collect()
 }
 
-/// Writes where the group's rows are, with the rows.
+/// Records a group's prefix, in the transaction that writes its rows.
 pub(super) fn put_prefix(write: &WriteTransaction, group: u32, number: u32) -> Result<(), redb::Error> {
     let mut prefixes = write.open_table(PREFIXES)?;
     if number == group {
@@ -118,17 +119,17 @@ pub(super) fn put_prefix(write: &WriteTransaction, group: u32, number: u32) -> R
         return Ok(());
     }
     prefixes.insert(group, number)?;
-    // An earlier release would not find them.
+    // An earlier release would not find rows under another prefix.
     raise_format(write, FORMAT_CELLS)
 }
 
-/// Lists a number whose rows a start is to delete.
+/// Records a prefix as a leftover, so that its rows are deleted even after a restart.
 pub(super) fn put_leftover(write: &WriteTransaction, number: u32) -> Result<(), redb::Error> {
     write.open_table(LEFTOVERS)?.insert(number, ())?;
     Ok(())
 }
 
-/// Gives a group the rows of a leftover, and makes a leftover of those that it had.
+/// Assigns the leftover prefix `number` to a group, and makes its previous prefix `before` a leftover.
 pub(super) fn replace_prefix(
     write: &WriteTransaction,
     group: u32,
@@ -140,7 +141,7 @@ pub(super) fn replace_prefix(
     put_prefix(write, group, number)
 }
 
-/// Takes the group's state away, in one go: its rows are a leftover from here on. The log is to follow.
+/// Atomically drops a group's state by making its prefix a leftover. Its log must be dropped next.
 pub(super) fn drop_group(write: &WriteTransaction, group: u32, number: u32) -> Result<(), redb::Error> {
     write.open_table(DROPPED)?.insert(group, ())?;
     write.open_table(GROUPS)?.remove(group)?;
@@ -148,12 +149,12 @@ pub(super) fn drop_group(write: &WriteTransaction, group: u32, number: u32) -> R
     put_prefix(write, group, group)
 }
 
-/// Groups that were being dropped when the node ended.
+/// The groups that were being dropped when the node stopped.
 pub(crate) fn dropped_groups(database: &Database) -> Result<Vec<u32>, redb::Error> {
     Ok(read_all(&database.begin_read()?, DROPPED)?.into_iter().map(|(group, ())| group).collect())
 }
 
-/// Finishes dropping a group, once nothing is left of it in the log either.
+/// Finishes dropping a group, once its log is deleted too.
 pub(crate) fn end_drop(database: &Database, group: u32) -> Result<(), redb::Error> {
     let mut write = database.begin_write()?;
     write.set_quick_repair(true);
@@ -162,7 +163,7 @@ pub(crate) fn end_drop(database: &Database, group: u32) -> Result<(), redb::Erro
     Ok(())
 }
 
-/// Deletes some rows of a leftover; says whether that were the last.
+/// Deletes a batch of a leftover's rows, and returns whether none remain.
 pub(super) fn delete_leftover(write: &WriteTransaction, number: u32) -> Result<bool, redb::Error> {
     let range = group_range(number);
     let mut left = LEFTOVER_ROWS_DELETED;

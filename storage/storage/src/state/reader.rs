@@ -1,4 +1,4 @@
-//! Reads: {active, frozen, file} as one snapshot, at an entry boundary.
+//! Reads rows from the active, frozen and file layers as one snapshot, at an entry boundary.
 
 use std::fmt;
 use std::io;
@@ -19,7 +19,7 @@ use crate::failure::RESTORE_A_BACKUP;
 use crate::families::Family;
 use crate::limits::{SCAN_BYTES_MAX, SCAN_ROWS_MAX};
 
-/// A read failed. It says nothing about the row.
+/// A failed read. It does not mean that the row is absent.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// This node has no such group open.
@@ -41,7 +41,7 @@ impl From<ReadError> for io::Error {
 pub struct ScanPage {
     /// Keys and values, in key order.
     pub rows: Vec<(Bytes, Bytes)>,
-    /// Whether the page ended at a bound: go on after its last key.
+    /// Whether the page ended at a limit. If so, continue after its last key.
     pub more: bool,
 }
 
@@ -100,8 +100,8 @@ impl StateReader {
     }
 }
 
-/// Reads rows of one group. Cheap to clone. A read may touch the disk: what is dirty is in memory, the
-/// rest is in redb's cache or behind it.
+/// Reads rows of one group. Cheap to clone. A read may block: dirty rows are in memory, but the rest come from redb's
+/// cache or the disk.
 #[derive(Clone)]
 pub struct GroupReader {
     pub(super) group: Arc<GroupState>,
@@ -133,10 +133,10 @@ impl GroupReader {
         Ok(base.get(family, prefix, key, &mut Vec::new())?)
     }
 
-    /// The values of many rows, all of one snapshot, in the order of the keys. Keys in their order are found sooner, since neighbours
-    /// share most of their way.
+    /// Reads many rows from one snapshot, and returns their values in the order of `keys`. Sorted keys are faster,
+    /// since neighbours share most of their B-tree path.
     pub fn get_many<K: AsRef<[u8]>>(&self, keys: &[(Family, K)]) -> Result<Vec<Option<Bytes>>, ReadError> {
-        // Under the lock, the dirty layers, for all keys at once; the file afterwards, for the others.
+        // Look up all keys in the dirty layers under the lock, and then read the rest from the file.
         let (dirty, base, prefix) = {
             let view = self.group.view.read();
             let look_up = |(family, key): &(Family, K)| {
@@ -208,8 +208,8 @@ impl GroupReader {
         Ok(scan)
     }
 
-    /// The layers, as one snapshot. Of the active one, a copy of just what a scan of `live_max` rows can
-    /// need: no row of the result lies behind that many live active rows.
+    /// Takes a snapshot of the layers. The active layer is copied only up to its first `live_max` live rows, since no
+    /// result of a scan of that size can come after them.
     fn layers(&self, family: Family, prefix: &[u8], start: Bound<&[u8]>, live_max: usize) -> SnapshotLayers {
         let view = self.group.view.read();
         let mut active = Vec::new();
@@ -226,13 +226,13 @@ impl GroupReader {
         SnapshotLayers { active, frozen, base, number: view.prefix }
     }
 
-    /// The file as of the last checkpoint, and the number under which it holds the group's rows.
+    /// The file as of the last checkpoint, and the group's key prefix in it.
     pub(super) fn base(&self) -> (Arc<CheckpointView>, u32) {
         let view = self.group.view.read();
         (Arc::clone(&self.shared.base.read()), view.prefix)
     }
 
-    /// The last entry that is applied to what this reads.
+    /// The log id of the last entry applied to the group's state.
     pub fn applied(&self) -> Option<LogId> {
         self.group.view.read().covered.applied
     }
@@ -248,7 +248,7 @@ struct SnapshotLayers {
     active: Vec<LayerRow>,
     frozen: Option<Arc<DirtyRows>>,
     base: Arc<CheckpointView>,
-    /// Under which `base` holds the group's rows.
+    /// The group's key prefix in `base`.
     number: u32,
 }
 

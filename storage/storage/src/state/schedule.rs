@@ -13,7 +13,7 @@ use crate::limits::{CHECKPOINT_AGE_MAX_INTERVALS, CHECKPOINT_LOG_BYTES_PER_ROW, 
 pub(super) struct Backlog {
     /// Rows that a checkpoint would write.
     pub(super) dirty_rows: u64,
-    /// Log that it would cover.
+    /// Bytes of log that a checkpoint would cover.
     pub(super) log_bytes: u64,
     /// Intervals since the last checkpoint.
     pub(super) age_intervals: u32,
@@ -42,7 +42,7 @@ impl Backlog {
 mod tests {
     use super::*;
 
-    /// A minute of a million twins that each report every ten minutes.
+    /// The backlog after one minute of a million twins that each report every ten minutes.
     fn cold_fleet() -> Backlog {
         let disk_free_bytes = Some(50 << 30);
         Backlog { dirty_rows: 100_000, log_bytes: 40_000_000, age_intervals: 60, disk_free_bytes, ..Backlog::default() }

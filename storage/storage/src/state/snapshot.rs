@@ -24,13 +24,13 @@ use crate::consensus::SnapshotMeta;
 use crate::families::Family;
 use crate::limits::{SNAPSHOT_CHUNK_BYTES, SNAPSHOT_SYNC_BYTES};
 
-/// Name of the file for as long as it has one.
+/// Name of the file for an incoming snapshot, which is unlinked right after its creation.
 const RECEIVED_FILE: &str = "snapshot.received";
 
-/// A stream that is not a snapshot of ours.
+/// The reason why a snapshot stream is invalid.
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    /// Ends early, or contradicts itself.
+    /// The stream is truncated or inconsistent.
     #[error("malformed snapshot: {0}; request it again")]
     Malformed(&'static str),
     /// The snapshot's header cannot be read.
@@ -44,11 +44,11 @@ impl From<SnapshotError> for io::Error {
     }
 }
 
-/// The rows of a snapshot: of our own last checkpoint, read when they are sent, or received, in a file.
+/// The rows of a snapshot: either our last checkpoint, read lazily as it is sent, or a received file.
 pub struct SnapshotData(SnapshotSource);
 
 enum SnapshotSource {
-    /// `prefix`: the number under which the file holds the rows.
+    /// A local checkpoint. `prefix` is the group's key prefix in the file.
     Base {
         cell: CellId,
         prefix: u32,
@@ -168,7 +168,7 @@ impl CheckpointChunks {
         Ok(chunk.freeze())
     }
 
-    /// Puts the next row; `false` at the end.
+    /// Appends the next row to the chunk. Returns `false` at the end.
     fn row(&mut self, chunk: &mut BytesMut) -> io::Result<bool> {
         loop {
             if let Some((family, rows)) = &mut self.rows {
@@ -197,8 +197,8 @@ impl CheckpointChunks {
     }
 }
 
-/// Gathers a snapshot that another replica sends, in a file: it may be larger than the memory. The file has no name, so that a crash leaves
-/// nothing behind.
+/// Buffers a snapshot from another replica in a file, since it may be larger than memory. The file is unlinked, so that
+/// a crash leaves nothing behind.
 #[derive(Debug)]
 pub struct SnapshotReceiver {
     file: File,
@@ -206,20 +206,21 @@ pub struct SnapshotReceiver {
 }
 
 impl SnapshotReceiver {
-    /// Creates an empty receiver. The file takes its room on the disk of this folder.
+    /// Creates an empty receiver, with its file in `folder`.
     pub fn create_in(folder: &Path) -> io::Result<Self> {
-        // Copies of several groups may arrive at once: the name is free again when the next one is made.
+        // Snapshots of several groups may arrive at once. The lock ensures that the name is unlinked before the next
+        // file is created.
         static NAMING: Mutex<()> = Mutex::new(());
         let _naming = NAMING.lock();
         let path = folder.join(RECEIVED_FILE);
-        // What a crash left between these calls.
+        // Remove a file left by a crash between creating and unlinking it.
         let _ = fs::remove_file(&path);
         let file = OpenOptions::new().read(true).write(true).create_new(true).open(&path)?;
         fs::remove_file(&path)?;
         Ok(Self { file, unsynced_bytes: 0 })
     }
 
-    /// The next chunk, as [`SnapshotData::into_chunks`] of the sender gave it. Blocks.
+    /// Appends the next chunk from the sender's [`SnapshotData::into_chunks`]. Blocks.
     pub fn push(&mut self, chunk: &[u8]) -> io::Result<()> {
         self.file.write_all(chunk)?;
         self.unsynced_bytes += chunk.len();
@@ -230,7 +231,7 @@ impl SnapshotReceiver {
         Ok(())
     }
 
-    /// Finishes receiving, once all chunks are here. Whether they are whole is checked at install, before anything
+    /// Finishes receiving, once all chunks have arrived. The stream is validated during installation, before the group
     /// changes.
     pub fn finish(mut self) -> io::Result<SnapshotData> {
         self.file.seek(SeekFrom::Start(0))?;
@@ -250,7 +251,7 @@ impl SnapshotParser {
         Self { chunks: snapshot.into_chunks(), buffer: BytesMut::new(), count: 0 }
     }
 
-    /// Makes sure that `need` bytes are there.
+    /// Buffers chunks until `need` bytes are available.
     fn fill(&mut self, need: usize) -> io::Result<()> {
         while self.buffer.len() < need {
             match self.chunks.next() {

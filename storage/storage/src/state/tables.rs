@@ -1,5 +1,5 @@
-//! How `state.redb` is laid out: one table per family, `groups` with what each checkpoint covers, and `journal` with how far the journal was
-//! durable then.
+//! The tables of `state.redb`: one per family, `groups` with each group's checkpoint metadata, and `journal` with the
+//! journal's last durable frame.
 
 use std::collections::BTreeMap;
 
@@ -18,8 +18,9 @@ pub(crate) type RowTable = TableDefinition<'static, &'static [u8], &'static [u8]
 /// Group -> record of [`CheckpointMetadata`].
 pub(super) const GROUPS: TableDefinition<'static, u32, &[u8]> = TableDefinition::new("groups");
 
-/// [`DURABLE`] -> number of the last frame of the journal that was durable when the checkpoint was written. Files of earlier releases have
-/// no such table until their first checkpoint; an earlier release leaves the number as it is, and it is still true.
+/// [`DURABLE`] -> number of the journal's last durable frame when the row was written. Files of earlier releases have
+/// no such table until their first checkpoint. An earlier release leaves the number unchanged, and it remains a valid
+/// lower bound.
 const JOURNAL: TableDefinition<'static, &str, u64> = TableDefinition::new("journal");
 /// Key of the table's only row.
 const DURABLE: &str = "durable";
@@ -50,21 +51,21 @@ pub(crate) struct CheckpointMetadata {
     pub(crate) chain: ChainLink,
 }
 
-/// Key on disk of a row.
+/// A row's key on disk: the group prefix, then the key.
 pub(super) fn row_key(group: u32, key: &[u8]) -> Vec<u8> {
     let mut whole = Vec::with_capacity(4 + key.len());
     put_row_key(&mut whole, group, key);
     whole
 }
 
-/// Puts the key on disk of a row into a buffer that is used again and again.
+/// Writes a row's key on disk into a reusable buffer.
 pub(crate) fn put_row_key(whole: &mut Vec<u8>, group: u32, key: &[u8]) {
     whole.clear();
     whole.extend_from_slice(&group.to_be_bytes());
     whole.extend_from_slice(key);
 }
 
-/// Writes what the file covers of a group.
+/// Writes a group's checkpoint metadata.
 pub(crate) fn put_covered(
     write: &redb::WriteTransaction,
     group: u32,
@@ -74,13 +75,13 @@ pub(crate) fn put_covered(
     Ok(())
 }
 
-/// Writes how far the journal is durable.
+/// Records the journal's last durable frame.
 pub(super) fn put_journal_durable(write: &redb::WriteTransaction, frame: u64) -> Result<(), redb::Error> {
     write.open_table(JOURNAL)?.insert(DURABLE, frame)?;
     Ok(())
 }
 
-/// How far the journal was durable at the last checkpoint; 0: nobody knows.
+/// The journal's last durable frame as recorded in the state file; 0 if unknown.
 pub(crate) fn journal_durable(database: &Database) -> Result<u64, redb::Error> {
     match database.begin_read()?.open_table(JOURNAL) {
         Ok(table) => Ok(table.get(DURABLE)?.map_or(0, |row| row.value())),
@@ -99,7 +100,7 @@ pub(crate) fn make_tables(write: &redb::WriteTransaction) -> Result<(), redb::Er
     Ok(())
 }
 
-/// Reads what the file covers of each group.
+/// Reads the checkpoint metadata of every group.
 pub(crate) fn load(database: &Database) -> Result<BTreeMap<u32, CheckpointMetadata>, redb::Error> {
     let read = database.begin_read()?;
     let table = read.open_table(GROUPS)?;

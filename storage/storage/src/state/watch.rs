@@ -24,13 +24,13 @@ struct WatchState {
     keys: Mutex<HashSet<Bytes, RandomState>>,
 }
 
-/// A group's watches. One that is removed from here is lost.
+/// A group's watches. A watch that is removed from this list reports itself as lost.
 #[derive(Default)]
 pub(super) struct KeyWatches(Vec<Arc<WatchState>>);
 
 impl GroupReader {
-    /// Watches the rows of these families whose keys begin with `prefix`. The watch is lost when more than `keys_max` keys wait, or when a
-    /// snapshot replaces the group's rows.
+    /// Watches the rows of these families whose keys begin with `prefix`. The watch is lost when more than `keys_max`
+    /// keys are waiting to be drained, or when a snapshot replaces the group's rows.
     pub fn watch(&self, families: Vec<Family>, prefix: Bytes, keys_max: usize) -> KeyWatch {
         let state = Arc::new(WatchState { families, prefix, keys_max, keys: Mutex::default() });
         self.group.view.write().watches.0.push(Arc::clone(&state));
@@ -56,7 +56,7 @@ impl KeyWatches {
             let mut keys = watch.keys.lock();
             for row in rows.iter().filter(|row| watch.families.contains(&row.family)) {
                 if row.key.starts_with(&watch.prefix) && !keys.contains(&row.key) {
-                    // Copied, as the key may hold on to its whole entry.
+                    // Copy the key, which might otherwise pin its whole entry's buffer.
                     keys.insert(Bytes::copy_from_slice(&row.key));
                 }
             }

@@ -27,20 +27,20 @@ use crate::state::{self, CheckpointMetadata, CheckpointView, Checkpointer, Group
 use crate::stats::StorageStats;
 use crate::stopwatch::Stopwatch;
 
-/// How the files were opened: what a start after a kill takes its time for, besides applying the log again.
+/// Statistics of opening the files, which is what a start after a crash spends its time on besides replaying the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StorageOpenStats {
     /// How long `log.redb` and the journal took together.
     pub log_took: Duration,
-    /// `state.redb`.
+    /// Statistics of opening `state.redb`.
     pub state: FileOpenStats,
     /// Bytes of entries that the log held.
     pub log_bytes: u64,
-    /// Bytes of a write at the end of the log that was not finished, and is dropped.
+    /// Bytes of a torn write that was discarded at the end of the log.
     pub log_unfinished_bytes: u64,
 }
 
-/// The files of a node, opened and found to belong together. This process has their locks; nothing runs yet.
+/// A node's files, opened, locked and verified to belong together. No thread runs yet.
 pub struct OpenedFiles {
     options: StorageOptions,
     stats: Arc<StorageStats>,
@@ -52,7 +52,7 @@ pub struct OpenedFiles {
     state_seal: Option<Arc<ValueCipher>>,
     stored: BTreeMap<u32, StoredGroup>,
     covered: BTreeMap<u32, CheckpointMetadata>,
-    /// Groups that were being dropped when the node ended.
+    /// The groups that were being dropped when the node stopped.
     dropped: Vec<u32>,
     openings: StorageOpenStats,
     node: Option<String>,
@@ -92,7 +92,8 @@ impl OpenedFiles {
         let log::OpenedLog { journal, groups: mut stored, unfinished_bytes } =
             log::open_journal(&log_file, disk, &space, options.log_slot_bytes)?;
         let log_took = watch.elapsed();
-        // As the log began, also where a first start was cut short between the two, and this one has other options.
+        // A new state file is encrypted if the log is, even if the first start was interrupted between the two files
+        // and this start has other options.
         let is_sealed = guarded(|| seal::is_sealed(&log_file)).map_err(damaged(disk, DataFileKind::Log))?;
         let state_options = seal.cloned().map(|seal| SealOptions { is_wanted: is_sealed, ..seal });
         let (state_file, state) = open_file(
@@ -108,7 +109,7 @@ impl OpenedFiles {
         let log_node = node_of(&log_file).map_err(damaged(disk, DataFileKind::Log))?;
         let state_node = node_of(&state_file).map_err(damaged(disk, DataFileKind::State))?;
         let journal_node = journal.node().map(ToOwned::to_owned);
-        // Looked at first: what does not belong together need not even fit together.
+        // Check the owners first: files of different nodes would fail the later checks with misleading errors.
         let claims =
             [(DataFileKind::Log, log_node), (DataFileKind::Journal, journal_node), (DataFileKind::State, state_node)];
         let mut claims = claims.into_iter().filter_map(|(file, node)| Some((file, node?)));
@@ -159,7 +160,7 @@ impl OpenedFiles {
         })
     }
 
-    /// How they were opened.
+    /// Statistics of opening the files.
     pub fn openings(&self) -> StorageOpenStats {
         self.openings
     }
@@ -169,18 +170,18 @@ impl OpenedFiles {
         self.node.as_deref()
     }
 
-    /// Are their values sealed?
+    /// Whether the files are encrypted.
     pub fn are_sealed(&self) -> bool {
         self.log_seal.is_some()
     }
 
-    /// Has a group ever run on them, here or where a backup was taken that they were restored from?
+    /// Whether the files hold any group, created here or restored from a backup.
     pub fn have_groups(&self) -> bool {
         self.stored.keys().any(|group| !self.dropped.contains(group))
     }
 
-    /// Writes into all files that they are of this node, unless they say so already. A crash in between leaves one that says so and one
-    /// that says nothing, and the next claim goes on.
+    /// Marks all files as belonging to this node, and fails if one belongs to another. After a crash in between, the
+    /// next claim marks the remaining files.
     pub fn claim(&mut self, node: &str) -> Result<(), OpenError> {
         let disk = &*self.options.disk;
         for (file, database) in [(DataFileKind::State, &self.state_file), (DataFileKind::Log, &self.log_file)] {
@@ -217,7 +218,7 @@ impl OpenedFiles {
 
         let prefixes = guarded(|| GroupKeyPrefixes::load(&state_file)).map_err(damaged(disk, DataFileKind::State))?;
 
-        // Now the directory is there.
+        // Check again, now that the directory is sure to exist.
         space.look();
         let log_room = space.free_bytes().map(|free| free.saturating_add(self.openings.log_bytes));
         let log_bytes_max = log_budget_on_disk(options.log_bytes_max, log_room);
@@ -279,12 +280,13 @@ impl OpenedFiles {
     }
 }
 
-/// Says whether a file has any bytes. False for a disk that is not the system's.
+/// Whether a file exists and is not empty. Always `false` on a simulated disk.
 fn has_bytes(path: &Path) -> bool {
     std::fs::metadata(path).is_ok_and(|file| file.len() > 0)
 }
 
-/// Refuses a journal without the file beside it, before that is made anew: what is refused stays as it is.
+/// Refuses a journal without its `log.redb`. Runs before opening would recreate that file, so that a refused directory
+/// stays unchanged.
 fn check_log_is_there(disk: &dyn Disk, has_journal: bool) -> Result<(), OpenError> {
     let lost = disk.path(DataFileKind::Log);
     let left = disk.path(DataFileKind::Journal);
@@ -296,7 +298,7 @@ fn check_log_is_there(disk: &dyn Disk, has_journal: bool) -> Result<(), OpenErro
     if has_journal { Err(OpenError::Lost { lost, how, left }) } else { Ok(()) }
 }
 
-/// Refuses a log and a state that cannot have been beside each other: one of them was lost or rolled back.
+/// Refuses a log and a state file that are inconsistent, because one of them was lost or rolled back.
 fn check_match(
     disk: &dyn Disk,
     stored: &BTreeMap<u32, StoredGroup>,

@@ -1,6 +1,8 @@
-//! Bits of the state file that flip at rest: an error, or of no effect; never a row that is missing or says something else.
+//! A bit that flips in the state file at rest causes an error or has no effect. It never yields a missing or altered
+//! row.
 //!
-//! `TWINMESH_FLIPS` (default 60): how many; `TWINMESH_SEED` (default 1): which, printed on a failure.
+//! `TWINMESH_FLIPS` (default 60) sets the number of flips, and `TWINMESH_SEED` (default 1) the seed, which is printed
+//! on a failure.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -19,12 +21,13 @@ const FAMILIES: [Family; 3] = [Family::TwinHot, Family::TwinHead, Family::Home];
 
 type Rows = BTreeMap<(Family, Bytes), Bytes>;
 
-/// Small slots: the log is copied as often as the state. And no page is kept in memory: what is read comes from the disk.
+/// Options with small slots, since the journal is copied for each flip, and without a page cache, so that every read
+/// hits the disk.
 fn small(directory: &Path) -> StorageOptions {
     StorageOptions { log_slot_bytes: 1 << 20, state_cache_bytes: 0, ..options(directory) }
 }
 
-/// A directory as a kill left it, with some checkpoints, and the rows of the last one.
+/// Returns a directory as left by a crash after several checkpoints, and the rows of the last checkpoint.
 async fn written() -> (TempDir, Rows) {
     let directory = tempfile::tempdir().expect("a directory");
     let storage = Storage::open(small(directory.path())).expect("new");
@@ -34,7 +37,7 @@ async fn written() -> (TempDir, Rows) {
     append(&mut group.log, vec![barrier(1, 0, 0)]).await;
     apply(&mut group.state_machine, vec![barrier(1, 0, 0)]).await;
     for n in 1..10 {
-        // All at first, then some of them, so that the file has pages of many ages.
+        // Write all twins first and then random ones, so that the file has pages of many ages.
         let twins: Vec<u64> =
             if n == 1 { (0..TWINS).collect() } else { (0..150).map(|_| chance.below(TWINS)).collect() };
         let changes: Vec<_> = twins
@@ -57,10 +60,10 @@ async fn written() -> (TempDir, Rows) {
     (copy, rows)
 }
 
-/// Everything, one by one and as a list; `None`: it was refused.
+/// Reads all rows by scans, and a sample by key. Returns `None` if a read fails.
 fn read_all(storage: &Storage, rows: &Rows) -> Option<Rows> {
     let reader = storage.reader().group(CELL).expect("open");
-    // Some by themselves: a listing takes another way through the file.
+    // Read some rows by key too, since lookups and scans take different paths through the file.
     for (family, key) in rows.keys().step_by(97) {
         if reader.get(*family, key).ok()?.as_ref() != rows.get(&(*family, key.clone())) {
             return Some(Rows::new());
@@ -104,7 +107,8 @@ impl Bit {
     }
 }
 
-/// Flips it before the start or behind it: redb reads the whole file at a start where it was built with its own assertions.
+/// Flips the bit before or after the start, and returns when it was detected. Flips after the start are needed because
+/// redb with debug assertions reads the whole file on opening.
 async fn flipped(directory: &Path, bit: &Bit, is_before: bool, rows: &Rows, when: &str) -> CorruptionDetectionTime {
     if is_before {
         bit.flip(directory);
@@ -127,7 +131,7 @@ async fn flipped(directory: &Path, bit: &Bit, is_before: bool, rows: &Rows, when
         return CorruptionDetectionTime::Later;
     };
     assert!(found == *rows, "{when}: rows are missing or changed, without a word");
-    // What is written on top rests on pages that nobody read so far.
+    // A further checkpoint touches pages that no read has visited.
     let entry = batch(1, 10, 10, vec![RowChange::put(Family::Token, bytes("new"), bytes("new"))]);
     apply(&mut storage.group(CELL).state_machine, vec![entry]).await;
     if storage.checkpoint().await.is_err() {

@@ -1,4 +1,4 @@
-//! Backups while all goes on, and what is restored from them.
+//! Online backups under concurrent writes, and restoring them.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -21,7 +21,8 @@ const RESTORED: &str = "restored";
 /// Rows of a group, by family and key.
 type Rows = BTreeMap<(Family, Vec<u8>), Vec<u8>>;
 
-/// Restores what is left of a backup into a directory.
+/// Restores the remaining chunks of a backup into a directory, calling `between` after each. Returns the number of row
+/// chunks.
 pub(crate) fn restore(backup: Backup, directory: &Path, between: impl FnMut()) -> usize {
     restore_for(RESTORED, backup, directory, between)
 }
@@ -66,7 +67,7 @@ fn rows_of(storage: &Storage, cell: CellId) -> Rows {
     rows
 }
 
-/// A group whose every state is remembered.
+/// A group with a record of all its entries, from which any past state can be rebuilt.
 struct Written {
     group: GroupStores,
     cell: CellId,
@@ -160,7 +161,7 @@ async fn a_backup_is_what_each_group_was_at_one_point_whatever_is_written_meanwh
     let chunks = tokio::task::block_in_place(|| {
         restore(backup, target.path(), || {
             handle.block_on(async {
-                // What was read and what was not, in both groups; and not only while there is more to read.
+                // Change rows on both sides of the scan position, in both groups, and also after the scan has finished.
                 for group in &mut groups {
                     group.write(300, 12_000).await;
                 }
@@ -207,7 +208,7 @@ async fn events_that_are_kept_for_observers_are_in_no_backup_whenever_they_are_w
     tokio::task::block_in_place(|| {
         restore(backup, target.path(), || {
             handle.block_on(async {
-                // New ones and others that are there, while the reading goes on behind and before them.
+                // Write new and existing events, on both sides of the scan position.
                 next += 250;
                 group.commit(events(next)).await;
                 storage.checkpoint().await.expect("the disk works");
@@ -288,7 +289,7 @@ async fn a_backup_that_stands_still_keeps_no_page_of_the_file() {
         group.write(500, 5_000).await;
     }
     let mut backup = storage.backups().begin().await.expect("none is under way");
-    // In the middle of the rows: its reader takes no more for the time being.
+    // Stop in the middle of the rows, as a stalled consumer would.
     for _ in 0..3 {
         tokio::task::block_in_place(|| backup.next_chunk()).expect("the disk works").expect("there is more");
     }
@@ -304,7 +305,7 @@ async fn a_backup_that_stands_still_keeps_no_page_of_the_file() {
     };
     assert_eq!(grown_over_60_checkpoints(&mut group).await, 0);
     drop(backup);
-    // What a reader of one checkpoint costs, were the backup one.
+    // For comparison, a reader that pins one checkpoint makes the file grow.
     let reader = group.group.state_machine.get_current_snapshot().await.expect("readable").expect("there is one");
     let mut chunks = reader.snapshot.into_chunks();
     chunks.next().expect("there are rows").expect("readable");

@@ -25,7 +25,7 @@ async fn a_checkpoint_gives_back_the_dirty_budget_and_tells_of_itself() {
     assert!(durable.has_changed().expect("the storage is open"));
     assert_eq!(*durable.borrow_and_update(), Some(log_id(1, 1)));
     assert_eq!(storage.stats().checkpoint_rows.get(), 2);
-    // Nothing new, nothing written.
+    // A checkpoint without changes writes nothing.
     storage.checkpoint().await.expect("the disk works");
     assert_eq!(storage.stats().checkpoints.get(), 1);
 }
@@ -45,7 +45,7 @@ async fn dirty_rows_past_their_share_bring_the_checkpoint_early() {
     tokio::time::timeout(PATIENCE, early).await.expect("in time").expect("open");
 }
 
-/// Calls to the disk until 200 rows, 800 kB in all, are in a checkpoint.
+/// Counts the disk calls until 200 rows, 800 kB in all, are checkpointed.
 async fn calls_of_a_checkpoint(interval: Duration, is_asked_for: bool) -> u64 {
     let disk = FaultyDisk::new();
     let options = StorageOptions { checkpoint_interval: interval, ..StorageOptions::on_disk(Arc::new(disk.clone())) };
@@ -67,7 +67,7 @@ async fn calls_of_a_checkpoint(interval: Duration, is_asked_for: bool) -> u64 {
 async fn a_checkpoint_takes_small_steps_unless_somebody_waits_for_it() {
     let by_itself = calls_of_a_checkpoint(Duration::from_millis(500), false).await;
     let asked_for = calls_of_a_checkpoint(Duration::from_secs(3600), true).await;
-    // A sync every 64 kB instead of one or two.
+    // A paced checkpoint syncs every 64 kB; a requested one only once or twice.
     assert!(by_itself >= asked_for + 8, "{by_itself} calls by itself, {asked_for} where it was asked for");
 }
 
@@ -92,7 +92,7 @@ async fn the_log_is_never_purged_past_the_durable_checkpoint() {
     append(&mut log, entries.clone()).await;
     apply(&mut state_machine, entries).await;
     let kept = storage.budgets().log_bytes();
-    // Ahead of the checkpoint: openraft sees it gone, the disk keeps it.
+    // Purge past the checkpoint: openraft sees the entries as purged, but the disk keeps them.
     log.purge(log_id(1, 8)).await.expect("open");
     append(&mut log, vec![barrier(1, 10, 10)]).await;
     assert!(storage.budgets().log_bytes() >= kept);
@@ -120,7 +120,7 @@ async fn a_large_purge_is_spread_over_rounds_and_survives_a_restart_in_the_middl
     apply(&mut state_machine, entries).await;
     storage.checkpoint().await.expect("the disk works");
     log.purge(log_id(1, 4998)).await.expect("open");
-    // One round of deletions at least, all of them not yet.
+    // Force a round, which also writes the purge.
     append(&mut log, vec![barrier(1, 5000, 5000)]).await;
     let copy = crash_copy(directory.path());
     let reopened = open(copy.path());

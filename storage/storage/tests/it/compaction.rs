@@ -14,7 +14,7 @@ use twin_storage::{
 use crate::sealed::sealed;
 use crate::world::{CELL, append, apply, barrier, batch, bytes, delete, fresh, log_id, put, state_database};
 
-/// Entries that put rows. As many again delete all rows but the first of each.
+/// Number of entries that put rows. As many further entries delete all rows but the first of each.
 const ENTRIES: u64 = 100;
 const ROWS_PER_ENTRY: u64 = 50;
 const APPLIED: u64 = 2 * ENTRIES;
@@ -29,7 +29,7 @@ fn value() -> String {
     "v".repeat(1000)
 }
 
-/// Leaves files that are mostly unused.
+/// Writes and deletes rows, leaving files that are mostly unused space.
 async fn grow_and_delete(directory: &Path) {
     let storage = open(directory);
     let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);

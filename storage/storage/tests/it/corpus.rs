@@ -1,4 +1,4 @@
-//! The fuzzer's corpus goes through the fuzzer's functions, without the fuzzer.
+//! Runs the fuzz targets over their corpus, without the fuzzer.
 
 use openraft::storage::{RaftLogStorage as _, RaftStateMachine as _};
 use twin_backup::limits::FRAME_BYTES_MAX;
@@ -13,7 +13,7 @@ use crate::world::{CELL, append, apply, barrier, batch, fresh, log_id, options, 
 #[allow(unreachable_pub, reason = "the fuzzer calls them, too")]
 mod fuzz;
 
-/// Far more than a file of a few KiB and what is read of it, far less than what such a file may claim.
+/// Memory limit for a target: far more than a file of a few KiB needs, and far less than its length fields may claim.
 const BYTES_MAX: u64 = 4 * 1024 * 1024;
 
 fn corpus() -> Corpus {
@@ -40,7 +40,7 @@ fn every_file_of_the_corpus_passes_its_target_within_its_memory() {
     ]);
 }
 
-/// A journal with small slots that went round them, as it lies on the disk.
+/// The bytes of a journal with small slots after `entries` appends, with purges that let it reuse slots.
 async fn journal(entries: u64) -> Vec<u8> {
     let directory = tempfile::tempdir().expect("a directory");
     let small = StorageOptions { log_slot_bytes: fuzz::SLOT_BYTES, ..options(directory.path()) };
@@ -83,7 +83,7 @@ async fn the_corpus_is_written() {
     corpus().write("backup_rows", "three", &rows);
     let backup = backup(rows);
     corpus().write("backup", "whole", &backup);
-    // Behind its first bytes, up to its end mark: what the target puts there itself.
+    // Only the frames: the target adds the header and the end mark itself.
     corpus().write("backup", "frames", &backup[12..backup.len() - 45]);
     let (directory, storage) = fresh();
     storage.shutdown().expect("clean");

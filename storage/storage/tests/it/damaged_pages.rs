@@ -1,4 +1,4 @@
-//! Pages of redb's files that are not what was written, met while the storage runs: reported as damage, and the end of it.
+//! Corrupt pages in the redb files. A running storage that hits one reports the damage and fails permanently.
 
 use std::path::Path;
 
@@ -21,12 +21,12 @@ fn rows(value: &str) -> Vec<RowChange> {
     (0..ROWS).map(|row| RowChange::put(Family::TwinHot, bytes(&key(row)), bytes(&value.repeat(30)))).collect()
 }
 
-/// With a page cache that holds next to nothing, so that what is on the disk is what is read.
+/// Options without a page cache, so that reads hit the disk.
 fn uncached(directory: &Path) -> StorageOptions {
     StorageOptions { state_cache_bytes: 0, ..options(directory) }
 }
 
-/// A checkpoint of rows that take a few hundred pages.
+/// Creates a directory with a checkpoint whose rows take a few hundred pages.
 async fn written() -> TempDir {
     let directory = tempfile::tempdir().expect("a directory");
     let storage = Storage::open(uncached(directory.path())).expect("ours");
@@ -40,16 +40,16 @@ async fn written() -> TempDir {
     directory
 }
 
-/// In which way a page is damaged.
+/// The kinds of damage to a page.
 #[derive(Clone, Copy, Debug)]
 enum Damage {
     /// Zeros, as a disk returns for a lost sector.
     Zeros,
     /// Ones, as flash returns for a lost sector.
     Ones,
-    /// Another kind of page, as a misdirected write leaves it.
+    /// A different page type, as after a misdirected write.
     Kind,
-    /// Counts and offsets that lead anywhere.
+    /// Garbage counts and offsets.
     Offsets,
 }
 
@@ -66,7 +66,7 @@ impl Damage {
     }
 }
 
-/// Damages every page but the header; in place, so that a storage that has the file open sees it.
+/// Damages every page except the header, in place, so that a storage that has the file open sees it.
 fn damage_all(directory: &Path, damage: Damage) {
     let path = directory.join("state.redb");
     let mut content = std::fs::read(&path).expect("there");
@@ -74,7 +74,7 @@ fn damage_all(directory: &Path, damage: Damage) {
     std::fs::write(&path, content).expect("written");
 }
 
-/// Damages those of the pages that hold rows.
+/// Damages the pages with rows that `which` selects by their position.
 fn damage_rows(directory: &Path, damage: Damage, which: impl Fn(usize) -> bool) {
     let path = directory.join("state.redb");
     let mut content = std::fs::read(&path).expect("there");
@@ -99,7 +99,7 @@ fn is_told(failure: &StorageFailure) {
     );
 }
 
-/// Reads all there is, in both ways; says whether anything was refused.
+/// Reads all rows, by key and by scan. Returns whether any read failed.
 fn read_all(storage: &Storage) -> bool {
     let reader = storage.reader().group(CELL).expect("open");
     let mut refused = false;
@@ -120,7 +120,7 @@ fn read_all(storage: &Storage) -> bool {
     }
 }
 
-/// Nothing that rests on it is acked any more.
+/// Asserts that the storage has failed permanently: it refuses appends and checkpoints.
 async fn has_ended(storage: &Storage, index: u64) {
     let mut group = storage.group(CELL);
     let (sent, _flushed) = TypeConfig::oneshot();
@@ -135,7 +135,7 @@ async fn one_damaged_page_that_is_read_ends_the_storage_with_words() {
     for how in Damage::ALL {
         for (first, part) in [(0, 1), (1, 7), (40, 1000), (60, 1000)] {
             let copy = crash_copy(whole.path());
-            // A start reads no rows, unless redb was built with its own assertions: hence afterwards.
+            // Damage the file after the start, because redb with debug assertions reads all rows on opening.
             let storage = Storage::open(uncached(copy.path())).expect("whole");
             damage_rows(copy.path(), how, |page| page >= first && (page - first).is_multiple_of(part));
             assert!(read_all(&storage), "{how:?} from page {first}");
@@ -181,7 +181,7 @@ async fn a_checkpoint_over_damaged_pages_is_told_and_covers_nothing() {
     }
 }
 
-/// `log.redb` is read as a whole when it is opened, and not touched after that.
+/// `log.redb` is verified in full when it is opened, and a running node does not depend on it.
 #[tokio::test]
 async fn a_damaged_page_of_the_small_file_beside_the_log_is_told_by_its_name_and_at_the_start() {
     let small = |directory: &Path| StorageOptions { log_slot_bytes: 16 * 1024, ..options(directory) };
@@ -199,7 +199,7 @@ async fn a_damaged_page_of_the_small_file_beside_the_log_is_told_by_its_name_and
             how.put(&mut damaged[page * PAGE_BYTES..(page + 1) * PAGE_BYTES]);
             let copy = crash_copy(directory.path());
             let storage = Storage::open(small(copy.path())).expect("whole");
-            // While it runs: there is nothing to be read or written there any more.
+            // Damage the file while the storage runs, which must not fail the shutdown.
             std::fs::write(copy.path().join("log.redb"), &damaged).expect("written");
             storage.shutdown().unwrap_or_else(|failure| panic!("page {page}, {how:?}: {failure}"));
             match Storage::open(small(copy.path())) {
@@ -209,7 +209,7 @@ async fn a_damaged_page_of_the_small_file_beside_the_log_is_told_by_its_name_and
                     assert!(matches!(error, OpenError::Damaged { .. }), "page {page}, {how:?}: {said}");
                     assert!(said.contains("log.redb is corrupt") && !said.contains("journal"), "{said}");
                 }
-                // It is a page of which nothing is used any more. Then it is so to the end.
+                // The damaged page is unused, so the storage must work until its shutdown.
                 Ok(storage) => storage.shutdown().unwrap_or_else(|failure| panic!("page {page}, {how:?}: {failure}")),
             }
         }

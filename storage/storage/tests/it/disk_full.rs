@@ -1,4 +1,5 @@
-//! A disk without room: writes are refused by name, reads go on, what is in flight is held, and all goes on when there is room.
+//! A full disk: new writes are refused with a specific error, reads continue, writes in flight wait, and everything
+//! resumes once there is space.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use crate::world::{CELL, PATIENCE, append, apply, barrier, batch, bytes, log_id,
 const A_WHILE: Duration = Duration::from_millis(400);
 
 fn options(disk: &FaultyDisk) -> StorageOptions {
-    // The least caches: reads go to the disk. Small slots: of what `large` makes one has room for one.
+    // No page cache, so that reads hit the disk. Small slots, which each hold one `large` entry.
     StorageOptions {
         log_slot_bytes: 64 * 1024,
         checkpoint_interval: Duration::from_millis(50),
@@ -26,7 +27,7 @@ fn options(disk: &FaultyDisk) -> StorageOptions {
     }
 }
 
-/// An entry that takes room.
+/// An entry of at least 50 kB.
 fn large(index: u64) -> twin_storage::consensus::Entry {
     batch(1, index, index, vec![put(&format!("key-{index}"), &format!("{index}").repeat(50_000))])
 }
@@ -36,7 +37,7 @@ async fn with_rows(disk: &FaultyDisk, options: StorageOptions) -> Storage {
     let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
     let entries = vec![barrier(1, 0, 0), large(1)];
     append(&mut log, entries.clone()).await;
-    // The first round is followed by a slot to spare; this one comes after it.
+    // The spare slot is allocated after the first round. Wait for a second round, so that it exists.
     log.save_vote(&impls::Vote { leader_id: LeaderId { term: 1, voted_for: 1 }, committed: true })
         .await
         .expect("durable");
@@ -55,7 +56,7 @@ async fn a_full_disk_holds_what_is_in_flight_refuses_what_comes_and_lets_reads_g
     assert_eq!(budgets.admit(1), Ok(()));
     disk.leave_room(Some(0));
 
-    // In flight when the room ends: neither acked nor failed.
+    // An append that is in flight when the disk fills is neither acknowledged nor failed.
     let (sent, flushed) = TypeConfig::oneshot();
     log.append([large(2), large(3)], IOFlushed::signal(sent)).await.expect("taken");
     until("the refusal", || budgets.disk_is_full()).await;
@@ -68,7 +69,7 @@ async fn a_full_disk_holds_what_is_in_flight_refuses_what_comes_and_lets_reads_g
     tokio::time::timeout(A_WHILE, &mut flushed).await.expect_err("an ack without room");
     assert!(storage.failure().borrow().is_none(), "a full disk is not a failed disk");
 
-    // From the file, from memory, and from the log.
+    // Reads of the state and of the log still work.
     let read = |key: &str| storage.reader().get(CELL, Family::TwinHot, key.as_bytes()).expect("readable");
     assert_eq!(read("key-1"), Some(bytes(&"1".repeat(50_000))));
     assert_eq!(read("key-2"), None);
@@ -91,16 +92,16 @@ async fn a_checkpoint_waits_for_room_and_the_log_goes_on() {
     let disk = FaultyDisk::new();
     let storage = with_rows(&disk, options(&disk)).await;
     let GroupStores { mut log, mut state_machine, durable } = storage.group(CELL);
-    // The log may use what a purge left behind, the checkpoint needs more than there is.
+    // The entries are already in the log, but the checkpoint needs more space than is left.
     append(&mut log, vec![large(2), large(3), large(4)]).await;
     disk.leave_room(Some(64 * 1024));
     apply(&mut state_machine, vec![large(2), large(3), large(4)]).await;
     until("the checkpoint waits", || storage.stats().disk_waits.get() > 0).await;
     assert_eq!(*durable.borrow(), Some(log_id(1, 1)), "a checkpoint that waits is not durable");
-    // Frozen rows that wait are read like any other.
+    // The frozen rows of a blocked checkpoint are still readable.
     let read = storage.reader().get(CELL, Family::TwinHot, b"key-4").expect("readable");
     assert_eq!(read, Some(bytes(&"4".repeat(50_000))));
-    // A backup begins with a checkpoint. It is refused, and holds up nothing.
+    // A backup begins with a checkpoint, so it is refused. The refused backup must not block the next one.
     for _ in 0..2 {
         let refused = storage.backups().begin().await.err();
         assert!(matches!(refused, Some(BackupError::DiskFull)), "{refused:?}");
@@ -121,12 +122,12 @@ async fn below_the_reserve_nothing_new_is_admitted_and_what_was_admitted_fits() 
     disk.leave_room(Some(RESERVE + 100_000));
     until("it is looked", || budgets.disk_free_bytes() == Some(RESERVE + 100_000 - (RESERVE + 100_000) % 4096)).await;
     assert_eq!(budgets.admit(1), Ok(()));
-    // Others fill the disk.
+    // Other programs fill the disk.
     disk.leave_room(Some(RESERVE - 4096));
     until("it is looked", || budgets.disk_is_full()).await;
     let refused = budgets.admit(1).expect_err("the reserve");
     assert!(matches!(refused, Backpressure::Disk { reserve_bytes: RESERVE, .. }), "{refused}");
-    // Admitted before: goes through, without a wait.
+    // A write that was admitted earlier completes without waiting.
     append(&mut log, vec![large(2)]).await;
     apply(&mut state_machine, vec![large(2)]).await;
     storage.checkpoint().await.expect("it fits");
@@ -155,7 +156,7 @@ async fn a_storage_that_waits_for_room_ends_when_it_is_told_to() {
         let ended = tokio::time::timeout(PATIENCE, ended).await.expect("in time").expect("no panic");
         assert_eq!(ended.is_err(), shut_down, "{ended:?}");
         flushed.await.expect("called").expect_err("it is not durable");
-        // What was acked is there, and the disk has room again.
+        // Once the disk has space again, the acknowledged entries are still there.
         disk.leave_room(None);
         let storage = Storage::open(options(&disk)).expect("whole");
         let last = storage.group(CELL).log.get_log_state().await.expect("readable").last_log_id;
@@ -163,7 +164,7 @@ async fn a_storage_that_waits_for_room_ends_when_it_is_told_to() {
     }
 }
 
-/// The life before used up its slot and waited for another one; the disk has not a byte for this one.
+/// The previous run filled its slot and was waiting for another. The next runs must start without a single free byte.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_life_begins_on_a_disk_without_a_free_byte() {
     let disk = FaultyDisk::new();
@@ -198,7 +199,7 @@ async fn a_life_begins_on_a_disk_without_a_free_byte() {
         assert_eq!(read, Some(bytes(&"1".repeat(50_000))));
         assert!(!storage.budgets().log_waits_for_room());
     }
-    // There is room: the log goes on, and keeps a spare slot again.
+    // With space available again, the log grows normally.
     disk.leave_room(None);
     let storage = Storage::open(options(&disk)).expect("whole");
     let GroupStores { mut log, .. } = storage.group(CELL);
@@ -222,7 +223,7 @@ async fn a_start_on_a_full_disk_says_so_at_once() {
             starts_from = Some(left);
             break;
         };
-        // Wherever that was met, it is the disk, and never the file.
+        // Whichever write hits the full disk, the error must blame the disk and not the file.
         assert!(matches!(error, OpenError::NoRoom { needed_bytes: 1.., .. }), "{left} bytes left: {error}");
         let said = error.to_string();
         assert!(said.contains("is full") && said.contains("make room"), "{said}");
@@ -232,7 +233,7 @@ async fn a_start_on_a_full_disk_says_so_at_once() {
     assert!(starts_from.is_some_and(|bytes| bytes > 0), "{starts_from:?}");
 }
 
-/// A disk that takes its time, and a load that knows no pause but the admission's.
+/// A slow disk under a load that pauses only when admission refuses it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_disk_is_pushed_back_on_and_memory_stays_within_its_budgets() {
     const DIRTY_MAX: u64 = 600_000;
@@ -254,7 +255,7 @@ async fn a_slow_disk_is_pushed_back_on_and_memory_stays_within_its_budgets() {
         if let Err(pressure) = budgets.admit(ENTRY) {
             assert!(!matches!(pressure, Backpressure::Disk { .. }), "slow is not full");
             refused += 1;
-            // As the cluster's log keeper does.
+            // Purge as the cluster's log purger does.
             let covered = *durable.borrow_and_update();
             if covered > purged {
                 purged = covered;
@@ -273,7 +274,7 @@ async fn a_slow_disk_is_pushed_back_on_and_memory_stays_within_its_budgets() {
         index += 1;
     }
     assert!(refused > 0, "3 MB went into 0.6 MB without a refusal");
-    // What was in flight when a budget was reached: one entry.
+    // A budget may be exceeded by the one entry that was in flight.
     assert!(most_dirty <= DIRTY_MAX + ENTRY, "{most_dirty}");
     assert!(most_log <= LOG_MAX + ENTRY, "{most_log}");
     disk.be_slow(Duration::ZERO);

@@ -1,4 +1,4 @@
-//! Groups that a node leaves.
+//! Dropping a group from a node.
 
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftStateMachine};
 use twin_core::numbers::CellId;
@@ -35,7 +35,7 @@ async fn nothing_is_left_of_a_dropped_group_and_it_can_begin_anew() {
     assert_eq!(storage.groups(), [CELL]);
     assert!(storage.budgets().log_bytes() < log_bytes / 100, "its log is nobody's any more");
 
-    // At once, while its old rows are on their way out.
+    // Recreate the group at once, while its old rows are still being deleted.
     let GroupStores { mut log, mut state_machine, .. } = storage.group(OTHER);
     assert_eq!(log.get_log_reader().await.read_vote().await.expect("readable"), None);
     assert_eq!(log.get_log_state().await.expect("readable").last_log_id, None);

@@ -1,4 +1,4 @@
-//! A disk that fails: callers get an error, and nothing is acked afterwards, whatever the disk says later.
+//! A failing disk: callers get an error, and nothing is acknowledged afterwards, even if the disk recovers.
 
 use std::io;
 use std::path::PathBuf;
@@ -14,7 +14,7 @@ use twin_storage::{DataFileKind, DirectoryDisk, Disk, GroupStores, Storage, Stor
 
 use crate::world::{CELL, append, apply, barrier, crash_copy, log_id, open};
 
-/// A real disk whose fsync of one file fails while the switch is on.
+/// A real disk on which the fsync of one file fails while `fails` is set.
 #[derive(Debug)]
 struct FaultyDisk {
     real: DirectoryDisk,
@@ -89,7 +89,7 @@ async fn after_a_failed_fsync_of_the_log_nothing_is_acked() {
     let (directory, storage, fails) = on_faulty(DataFileKind::Journal);
     let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
     append(&mut log, vec![barrier(1, 0, 0)]).await;
-    // The first round is followed by a slot to spare; this one comes after it.
+    // The spare slot is allocated after the first round. Wait for a second round, so that it exists.
     log.save_vote(&Vote { leader_id: LeaderId { term: 1, voted_for: 1 }, committed: true }).await.expect("durable");
     fails.store(true, Ordering::Relaxed);
     let (sent, flushed) = TypeConfig::oneshot();
@@ -99,7 +99,7 @@ async fn after_a_failed_fsync_of_the_log_nothing_is_acked() {
     assert_eq!(failure.file, DataFileKind::Journal);
     assert!(failure.cause.contains("on fire"), "{failure}");
 
-    // The disk recovers; we do not: what is on it is unknown.
+    // The disk recovers, but the storage stays failed, because the disk's content is unknown.
     fails.store(false, Ordering::Relaxed);
     let (sent, _flushed) = TypeConfig::oneshot();
     log.append([barrier(1, 2, 2)], IOFlushed::signal(sent)).await.expect_err("failed for good");

@@ -1,4 +1,4 @@
-//! The faulty disk as the storage's.
+//! Adapts the shared faulty disk to the storage's `Disk` trait.
 
 use std::io;
 use std::ops::Deref;
@@ -8,7 +8,7 @@ pub(crate) use twin_faulty_disk::{PowerCutEffect, PowerCuts, SeededRng};
 use twin_storage::redb::StorageBackend;
 use twin_storage::{DataFileKind, Disk};
 
-/// A disk in memory that can lose power, run full and be slow. Clones are the same.
+/// An in-memory disk that can lose power, fill up and be slow. Clones share the same disk.
 #[derive(Clone, Debug)]
 pub(crate) struct FaultyDisk(twin_faulty_disk::FaultyDisk);
 

@@ -1,4 +1,4 @@
-//! The storage from outside: against openraft's own suite, against a model, across restarts.
+//! Integration tests of the storage: against openraft's own suite, against a model, and across restarts and faults.
 #![allow(clippy::disallowed_methods, reason = "tests")]
 
 mod at_rest;

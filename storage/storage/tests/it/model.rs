@@ -1,4 +1,4 @@
-//! The three layers against one naive map, under random freezes.
+//! Compares reads of the three state layers with a plain map, under random checkpoints.
 
 use std::collections::BTreeMap;
 
@@ -119,7 +119,7 @@ proptest! {
                     }
                 }
             }
-            // What is in the file is the model too.
+            // After a checkpoint, the file alone must match the model too.
             storage.checkpoint().await.expect("the disk works");
             let reopened = open(crash_copy(directory.path()).path());
             for of in [Family::TwinHot, Family::SiteTwin] {
@@ -131,7 +131,7 @@ proptest! {
     }
 }
 
-/// All rows behind a key, in pages of at most so many.
+/// Collects all joined rows after a key, in pages of at most `limit`.
 fn joined(
     reader: &GroupReader,
     prefix: &[u8],
@@ -155,13 +155,13 @@ fn joined(
     }
 }
 
-/// Readers beside a writer and a checkpointer: every read is of one entry boundary.
+/// With a concurrent writer and checkpointer, every read sees the state at one entry boundary.
 #[test]
 fn a_read_never_sees_half_an_entry() {
     let (_directory, storage) = fresh();
     let GroupStores { mut state_machine, .. } = storage.group(CELL);
     let reader = storage.reader().group(CELL).expect("open");
-    // Groups behind the one that is read: they stretch the moment in which a checkpoint is published.
+    // Further groups, which lengthen the time that a checkpoint takes to publish.
     let mut behind: Vec<_> = (2..400).map(|cell| storage.group(CellId::new(cell)).state_machine).collect();
     let done = std::sync::atomic::AtomicBool::new(false);
     std::thread::scope(|scope| {

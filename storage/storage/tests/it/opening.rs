@@ -1,4 +1,4 @@
-//! Files that are not ours, not readable, or in use: a typed refusal, never a panic.
+//! Opening files that are foreign, corrupt or in use returns a typed error, and never panics.
 
 use std::path::Path;
 
@@ -35,7 +35,8 @@ fn a_file_in_use_is_refused() {
     assert!(error.to_string().contains("log.redb"), "{error}");
 }
 
-/// A file that a start which was cut short left: of the right length, without redb's magic number, which is written last.
+/// Writes a file as an interrupted start leaves it: with a length, but without redb's magic number, which is written
+/// last.
 fn half_made(directory: &Path, file: &str) {
     std::fs::write(directory.join(file), vec![0; 64 * 1024]).expect("written");
 }
@@ -59,7 +60,7 @@ fn what_a_start_that_was_cut_short_left_is_made_anew() {
 #[test]
 fn a_file_is_in_its_place_only_when_it_is_complete() {
     let directory = tempfile::tempdir().expect("a directory");
-    // The state cannot be made, the log can.
+    // The log can be created, but the state file cannot.
     std::fs::create_dir(directory.path().join("state.redb.new")).expect("made");
     refused(directory.path());
     assert!(directory.path().join("log.redb").exists());
@@ -109,7 +110,7 @@ fn swapped_files_are_refused() {
     assert!(matches!(error, OpenError::Replaced { .. }), "{error}");
 }
 
-/// An operator who reads that the file is not Twinmesh's would move away what is left of it.
+/// An error that called the file foreign would lead the operator to move away what is left of it.
 #[tokio::test]
 async fn a_state_whose_beginning_is_damaged_is_told_as_damaged_with_the_way_out() {
     let (directory, storage) = fresh();
@@ -122,7 +123,8 @@ async fn a_state_whose_beginning_is_damaged_is_told_as_damaged_with_the_way_out(
         damaged[..bytes].fill(0);
         std::fs::write(&path, damaged).expect("written");
         let error = refused(directory.path());
-        // Without its first sums nothing in so small a file shows whose it is, but what is beside it does.
+        // Without its first checksum block, so small a file is unrecognizable, and only the other files show that it
+        // was ours.
         let is_told = if is_known { "state.redb is corrupt" } else { "or its header is corrupt" };
         let said = error.to_string();
         assert!(said.contains(is_told) && said.contains("twind restore --from FILE"), "{bytes} bytes: {said}");
@@ -182,14 +184,14 @@ async fn a_lost_log_file_is_noticed() {
         "{error}"
     );
     assert!(!directory.path().join("log.redb").exists(), "what is refused is left as it is");
-    // There, without a byte.
+    // The file exists, but is empty.
     for _ in 0..2 {
         std::fs::write(directory.path().join("log.redb"), "").expect("written");
         let error = refused(directory.path());
         assert!(error.to_string().contains("log.redb is empty, but"), "{error}");
         assert!(error.to_string().contains("twind restore --from FILE"), "{error}");
     }
-    // One that is new.
+    // The file is new, and has no record of a journal.
     std::fs::remove_file(directory.path().join("log.redb")).expect("there");
     let (other, fresh) = fresh();
     drop(fresh);
@@ -202,7 +204,7 @@ async fn a_lost_log_file_is_noticed() {
     std::fs::copy(other.path().join("log.redb"), directory.path().join("log.redb")).expect("copied");
     let error = refused(directory.path());
     assert!(matches!(error, OpenError::Lost { how: FileLoss::New, .. }), "{error}");
-    // Both of the log's.
+    // Both files of the log are missing.
     std::fs::remove_file(directory.path().join("log.redb")).expect("there");
     std::fs::remove_file(directory.path().join("log.journal")).expect("removed");
     let error = refused(directory.path());
@@ -287,7 +289,7 @@ async fn a_damaged_file_never_panics() {
     storage.shutdown().expect("clean");
     for file in ["log.redb", "log.journal", "state.redb"] {
         let whole = std::fs::read(directory.path().join(file)).expect("there");
-        // Bytes of the header and of the first pages, in turn; and the file cut short.
+        // Corrupt sampled bytes of the header and of the first pages, one at a time, and also truncate the file there.
         for at in (0..4096).step_by(211).chain((4096..whole.len().min(1 << 20)).step_by(131_101)) {
             let damaged = tempfile::tempdir().expect("a directory");
             for other in ["log.redb", "log.journal", "state.redb"] {
@@ -296,7 +298,7 @@ async fn a_damaged_file_never_panics() {
             let mut bytes = whole.clone();
             bytes[at] ^= 0xff;
             std::fs::write(damaged.path().join(file), &bytes).expect("written");
-            // Opened or refused; what matters is that it is one of the two.
+            // Opening may succeed or fail, as long as it does not panic.
             drop(Storage::open(StorageOptions::in_directory(damaged.path())));
             std::fs::write(damaged.path().join(file), &whole[..at.max(1)]).expect("written");
             drop(Storage::open(StorageOptions::in_directory(damaged.path())));
@@ -318,13 +320,13 @@ async fn what_was_durable_and_is_damaged_is_never_taken_for_the_end_of_the_log()
     for n in 0..80 {
         append(&mut group.log, vec![batch(1, n, n, vec![put("a", &"x".repeat(300))])]).await;
     }
-    // Killed: what a stop leaves says of the last frame as well that it was durable.
+    // Simulate a crash: a clean shutdown would record the last frame as durable too.
     drop(storage);
     let path = directory.path().join("log.journal");
     let whole = std::fs::read(&path).expect("there");
     let frames = frames(&whole);
     assert!(frames.len() > 82, "{} frames, in some slots", frames.len());
-    // The last one was written by nobody's leave: that it is torn is nothing. All others were durable before it.
+    // No later frame records the last one as durable, so it may be torn. Damage to any other frame must be detected.
     let (last, durable) = frames.split_last().expect("some");
     for at in durable.iter().flat_map(|at| [*at + 20, *at + 50]) {
         let mut damaged = whole.clone();
@@ -333,7 +335,7 @@ async fn what_was_durable_and_is_damaged_is_never_taken_for_the_end_of_the_log()
         match Storage::open(small(directory.path())) {
             Err(OpenError::Damaged { .. }) => {}
             Err(other) => panic!("byte {at}: {other}"),
-            // What an entry says in a slot that is not written any more is looked at when it is read.
+            // Payloads in older slots are verified only when they are read.
             Ok(storage) => {
                 let read = storage.group(CELL).log.get_log_reader().await.try_get_log_entries(0..80).await;
                 assert!(read.is_err(), "byte {at}");
@@ -369,11 +371,11 @@ async fn a_journal_that_was_cut_short_is_refused_wherever_that_was() {
     assert_eq!(last, Some(log_id(1, 19)));
 }
 
-/// Also the newer one, without which nobody knows of the opening that the last frames were written in; and also its version.
+/// This includes the newer copy, which alone has the opening number of the last frames, and a copy's version field.
 #[tokio::test]
 async fn one_damaged_copy_of_the_header_loses_nothing() {
     let (directory, storage) = fresh();
-    // The header changes while the log begins; what comes last is of the newest copy.
+    // The header changes during the first rounds, so the last frames have the newest copy's opening number.
     for n in 0..3 {
         append(&mut storage.group(CELL).log, vec![barrier(1, n, n)]).await;
     }
@@ -421,7 +423,7 @@ fn a_journal_that_is_empty_or_no_file_is_told_as_what_it_is() {
     }
 }
 
-/// A write that a power cut left half done is dropped, and that is said; what lies there from an earlier round of the slot is not.
+/// A torn write is discarded and its size reported. Stale data in a reused slot is not counted.
 #[tokio::test]
 async fn the_end_of_the_log_that_is_dropped_is_told_in_bytes() {
     let small = |directory: &Path| StorageOptions { log_slot_bytes: 16 * 1024, ..options(directory) };
@@ -438,24 +440,25 @@ async fn the_end_of_the_log_that_is_dropped_is_told_in_bytes() {
             append(&mut group.log, vec![entry.clone()]).await;
             apply(&mut machine, vec![entry]).await;
             if n % 50 == 25 {
-                // So that slots are written over.
+                // Purge, so that slots are reused.
                 storage.checkpoint().await.expect("written");
                 group.log.purge(log_id(1, n - 5)).await.expect("covered");
             }
         }
-        // Killed. After a clean stop a checkpoint covers the last frame: that it is torn is no power cut, and refused.
+        // Simulate a crash. After a clean shutdown the last frame is recorded as durable, and tearing it would be
+        // refused as corruption.
         drop(storage);
         assert_eq!(unfinished(directory.path()), 0, "{entries} entries, all whole");
         let path = directory.path().join("log.journal");
         let whole = std::fs::read(&path).expect("there");
         let last = frames(&whole).into_iter().max_by_key(|at| whole[at + 16..at + 24].to_vec()).expect("some");
-        // Of two sectors the second did not arrive.
+        // The second of the frame's two sectors was not written.
         let mut torn = whole.clone();
         torn[last + 512..last + 1024].fill(0);
         std::fs::write(&path, &torn).expect("written");
         let told = unfinished(directory.path());
         assert!((49..=1024).contains(&told), "{entries} entries: {told}");
-        // Neither did the first: the rest is counted only where no earlier round had written.
+        // The first sector was not written. The rest is counted only if the slot was never reused.
         torn[last..last + 512].fill(0);
         torn[last + 600] = 1;
         std::fs::write(&path, &torn).expect("written");
@@ -467,7 +470,7 @@ async fn the_end_of_the_log_that_is_dropped_is_told_in_bytes() {
 #[test]
 fn files_that_nobody_has_claimed_are_claimed_once_and_those_of_two_nodes_are_refused() {
     let (one, two) = (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
-    // As an earlier release left them.
+    // Create unclaimed files, as an earlier release did.
     drop(open(one.path()));
     let claimed = |directory: &std::path::Path, node: &str| {
         let mut files = OpenedFiles::open(options(directory))?;
@@ -484,7 +487,7 @@ fn files_that_nobody_has_claimed_are_claimed_once_and_those_of_two_nodes_are_ref
     std::fs::copy(two.path().join("log.redb"), one.path().join("log.redb")).expect("it is there");
     let refused = OpenedFiles::open(options(one.path())).expect_err("two nodes").to_string();
     assert!(refused.contains("log.redb belongs to node bbbb") || refused.contains("belongs to node bbbb"), "{refused}");
-    // A crash between the two left one that says nothing: the claim goes on.
+    // A crash during the claim left one file unclaimed. The next claim completes it.
     drop(open(two.path()));
     let fresh = tempfile::tempdir().expect("a directory");
     drop(open(fresh.path()));

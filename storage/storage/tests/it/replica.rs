@@ -12,7 +12,7 @@ use twin_testkit::until;
 
 use crate::world::{CELL, PATIENCE, bytes, crash_copy, fresh, open, put};
 
-/// A sole voter has nobody to talk to.
+/// A network without peers, for a sole voter.
 struct Nobody;
 
 impl openraft::RaftNetworkFactory<TypeConfig> for Nobody {

@@ -25,7 +25,7 @@ async fn a_crash_loses_nothing_that_was_acked() {
     log.save_committed(Some(log_id(1, 2))).await.expect("open");
     append(&mut log, vec![batch(1, 3, 3, vec![])]).await;
 
-    // No shutdown: the files as they are at this moment.
+    // Copy the files without a shutdown, as a crash would leave them.
     let copy = crash_copy(directory.path());
     let storage = open(copy.path());
     let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
@@ -46,7 +46,7 @@ async fn a_dropped_storage_can_be_opened_again_at_once() {
     append(&mut log, vec![barrier(1, 0, 0)]).await;
     let reader = storage.reader();
     drop(storage);
-    // Handles that outlive it fail, they do not hang and do not hold the files.
+    // Handles that outlive the storage fail instead of hanging, and do not keep the files locked.
     assert!(log.purge(log_id(1, 0)).await.is_err());
     let storage = open(directory.path());
     assert_eq!(storage.groups(), [CELL]);
@@ -83,14 +83,14 @@ async fn the_log_that_a_start_after_a_kill_walks_is_short() {
         append(&mut log, entries.clone()).await;
         apply(&mut state_machine, entries).await;
         n += 20;
-        // As a checkpoint a second does, and who keeps the log short when it was made.
+        // Checkpoint and purge, as the checkpointer and the log purger do.
         storage.checkpoint().await.expect("the disk works");
         if log.budget().should_purge() {
             log.purge(log_id(1, n - 1)).await.expect("open");
             purges += 1;
         }
     }
-    // Long before a thousand entries, or half of the budget: these have 50 MB.
+    // These 50 MB are purged several times, long before a thousand entries or half of the budget.
     assert!(purges >= 4, "purged {purges} times");
     let copy = crash_copy(directory.path());
     let opened = OpenedFiles::open(options(copy.path())).expect("ours").openings();
@@ -101,7 +101,7 @@ async fn the_log_that_a_start_after_a_kill_walks_is_short() {
     assert!(!stopped.state.walked, "{stopped:?}");
 }
 
-/// A log of `count` entries on the disk, read back by nobody yet.
+/// Creates a directory with a log of `count` entries, none of them applied.
 async fn written(count: u64) -> (tempfile::TempDir, Vec<Entry>) {
     let (directory, storage) = fresh();
     let GroupStores { mut log, .. } = storage.group(CELL);
@@ -143,7 +143,7 @@ async fn what_was_read_ahead_of_a_truncation_is_not_the_log() {
     let GroupStores { mut log, .. } = storage.group(CELL);
     let mut reader = log.get_log_reader().await;
     reader.try_get_log_entries(0..STRETCH).await.expect("readable");
-    // Another leader's entry takes the place of the second stretch.
+    // Another leader's entry replaces the second range.
     log.truncate_after(Some(log_id(1, STRETCH - 1))).await.expect("open");
     let other = batch(2, STRETCH, STRETCH, vec![put("label-0", "another")]);
     append(&mut log, vec![other.clone()]).await;

@@ -1,4 +1,4 @@
-//! A journal that is not the one which was beside the state: an older copy of it, or one whose end was overwritten.
+//! A journal that is behind the state file: an older copy, or one whose end was overwritten.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use twin_storage::{OpenError, Storage, StorageOptions};
 
 use crate::world::{CELL, append, apply, batch, crash_copy, log_id, open, options, put};
 
-/// Small slots: the log goes on in several.
+/// Options with small slots, so that the log spans several.
 fn small(directory: &Path) -> StorageOptions {
     StorageOptions { log_slot_bytes: 16 * 1024, ..options(directory) }
 }
@@ -16,7 +16,7 @@ fn journal(directory: &Path) -> std::path::PathBuf {
     directory.join("log.journal")
 }
 
-/// Appends and applies entries, a round each.
+/// Appends and applies entries, one per log round.
 async fn commit(storage: &Storage, entries: std::ops::Range<u64>) {
     let mut group = storage.group(CELL);
     for n in entries {
@@ -55,7 +55,7 @@ async fn an_older_copy_of_the_journal_is_refused_and_the_newest_is_taken_again()
         commit(&storage, life * 10 + 5..life * 10 + 10).await;
         storage.checkpoint().await.expect("written");
         copies.push(std::fs::read(&path).expect("there"));
-        // Killed.
+        // Simulate a crash.
         drop(storage);
     }
     let newest = copies.pop().expect("some");
@@ -68,7 +68,7 @@ async fn an_older_copy_of_the_journal_is_refused_and_the_newest_is_taken_again()
     assert_eq!(storage.reader().applied(CELL).expect("open"), Some(log_id(1, 39)));
 }
 
-/// Two files of three: each is the other's, and only the third one knows better.
+/// The older journal and state file match each other, so only `log.redb` can reveal the rollback.
 #[tokio::test]
 async fn an_older_journal_with_a_state_as_old_is_refused_by_what_the_last_stop_left_beside_them() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -101,7 +101,7 @@ async fn an_older_journal_with_a_state_as_old_is_refused_by_what_the_last_stop_l
     assert_eq!(storage.reader().applied(CELL).expect("open"), Some(log_id(1, 4)));
 }
 
-/// A group's entries are not all that the log holds: a vote alone must not be rolled back either.
+/// The journal holds votes as well as entries, and losing only a vote must be detected too.
 #[tokio::test]
 async fn a_copy_that_lacks_a_vote_alone_is_refused() {
     use openraft::storage::RaftLogStorage as _;
@@ -119,7 +119,7 @@ async fn a_copy_that_lacks_a_vote_alone_is_refused() {
     assert!(matches!(error, OpenError::LogBehind { .. }), "{error}");
 }
 
-/// 40 entries, each a frame; the last checkpoint covers all but `uncovered` of them.
+/// Writes 40 entries, one per frame. The last checkpoint covers all but `uncovered` of them.
 async fn written(uncovered: u64) -> (TempDir, Vec<u8>, Vec<usize>) {
     let directory = tempfile::tempdir().expect("a directory");
     let storage = Storage::open(small(directory.path())).expect("new");
@@ -134,14 +134,15 @@ async fn written(uncovered: u64) -> (TempDir, Vec<u8>, Vec<usize>) {
     (directory, whole, frames)
 }
 
-/// After a clean stop all is covered; after a kill, what the last checkpoint covers. Behind that the file alone does not show it.
+/// After a clean shutdown, the loss of any frame is detected. After a crash, only that of frames up to the last
+/// checkpoint.
 #[tokio::test]
 async fn an_end_overwritten_with_zeros_is_refused_wherever_a_checkpoint_covers_it() {
     for uncovered in [0, 3] {
         let (directory, mut damaged, frames) = written(uncovered).await;
         assert!(frames.len() > 40, "{} frames, in some slots", frames.len());
         for (gone, at) in (1_u64..).zip(frames.iter().rev()).take(20) {
-            // All that was written of it.
+            // Zero the whole frame.
             let end = (*at + 4096).min(damaged.len());
             let next = frames.iter().filter(|next| *next > at).min().copied().unwrap_or(end);
             damaged[*at..next.min(end)].fill(0);
@@ -156,7 +157,7 @@ async fn an_end_overwritten_with_zeros_is_refused_wherever_a_checkpoint_covers_i
     }
 }
 
-/// Anything after a hole was written when the hole's content was already on disk.
+/// A frame after a hole proves that the hole's frames were durable.
 #[tokio::test]
 async fn a_hole_of_zeros_with_anything_behind_it_is_refused_also_where_no_checkpoint_covers_it() {
     let (directory, whole, frames) = written(39).await;

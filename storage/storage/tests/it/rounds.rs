@@ -14,7 +14,7 @@ use twin_storage::{Storage, StorageOptions};
 use crate::faulty_disk::FaultyDisk;
 use crate::world::{CELL, PATIENCE, append, barrier, batch, crash_copy, fresh, log_id, open, put};
 
-/// A storage on a disk that can be held, whose checkpoints happen only when asked for.
+/// A storage on a disk that can be paused, with checkpoints only on request.
 fn holding() -> (FaultyDisk, Storage) {
     let disk = FaultyDisk::new();
     let options = StorageOptions {
@@ -42,7 +42,7 @@ async fn many_groups_share_a_durable_commit() {
         flushed.await.expect("called").expect("durable");
     }
     let rounds = storage.stats().rounds.get() - before;
-    // One was under way with the first of them, and the next takes all others.
+    // One round may be in progress with the first append, and the next takes all others.
     assert!(rounds <= 2, "{GROUPS} concurrent appends took {rounds} rounds");
     assert_eq!(storage.stats().appends.get(), u64::from(GROUPS));
     assert_eq!(storage.stats().commit_latency.count(), storage.stats().rounds.get());
@@ -97,7 +97,7 @@ async fn committed_and_purge_force_no_round_of_their_own() {
     let mut log = storage.group(CELL).log;
     append(&mut log, vec![barrier(1, 0, 0)]).await;
     let before = storage.stats().rounds.get();
-    // They may wait for company as long as they like: if this takes long, one round is written for them.
+    // Committed ids can wait for a later round. If this test runs slowly, the idle flush writes one round for them.
     disk.hold();
     for _ in 0..100 {
         log.save_committed(Some(log_id(1, 0))).await.expect("open");
@@ -133,11 +133,11 @@ async fn entries_that_left_the_memory_are_read_from_the_file() {
     let all = reader.try_get_log_entries(0..20).await.expect("gapless");
     assert_eq!(all.iter().map(|entry| entry.log_id.index).collect::<Vec<_>>(), (0..20).collect::<Vec<_>>());
     assert!(storage.stats().log_disk_reads.get() > 0, "10 MiB of entries stayed in memory");
-    // Replication may be given fewer, bounded by bytes, but never none.
+    // Replication may get fewer entries, limited by bytes, but always at least one.
     let some = reader.limited_get_log_entries(0, 20).await.expect("some");
     assert!((1..=9).contains(&some.len()), "{} entries of 512 KiB at once", some.len());
     assert_eq!(some[0].log_id.index, 0);
-    // Mixed: the end of the file's part and the part in memory.
+    // A range that spans the entries on disk and those in memory.
     let mixed = reader.try_get_log_entries(5..20).await.expect("gapless");
     assert_eq!(mixed.len(), 15);
 }

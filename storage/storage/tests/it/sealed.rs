@@ -1,4 +1,4 @@
-//! Values at rest that are sealed.
+//! Encryption at rest.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -34,7 +34,7 @@ fn open(directory: &Path) -> Storage {
     Storage::open(sealed(directory, 7)).expect("our key")
 }
 
-/// Writes the row under a number, and then that number of rows more.
+/// Writes a barrier at index `first`, then `count` entries that each update the row `KEY` and one other row.
 async fn write(storage: &Storage, first: u64, count: u64) {
     let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
     let value = |n: u64| format!("{VALUE} {n}");
@@ -66,7 +66,7 @@ async fn no_value_is_in_either_file_and_ids_are_only_in_the_state() {
         assert!(!contains(file, VALUE), "{}", file.display());
     }
     assert!(contains(&state, KEY) && !contains(&log, KEY));
-    // Out of the files again: rows, by key and in order, and entries that left the memory.
+    // Rows (by key and by scan) and log entries can be decrypted from the files.
     assert_eq!(read(&storage).as_deref(), Some(&*format!("{VALUE} 21")));
     let scan = storage.reader().scan(CELL, Family::TwinHot, b"k", None, 100).expect("readable");
     assert!(scan.rows.len() == 7 && scan.rows.iter().all(|(_, value)| value.starts_with(VALUE.as_bytes())));
@@ -115,7 +115,7 @@ async fn without_the_key_or_with_another_it_is_refused_and_so_is_a_directory_tha
     drop(crate::world::open(plain.path()));
 }
 
-/// As where the operator has a key for other secrets.
+/// An operator may have a key for other secrets without asking to encrypt the state.
 #[tokio::test]
 async fn with_a_key_alone_files_go_on_as_they_began() {
     let key_alone = |directory: &Path, key| {
@@ -127,7 +127,7 @@ async fn with_a_key_alone_files_go_on_as_they_began() {
         let directory = tempfile::tempdir().expect("a directory");
         let first = if is_sealed { sealed(directory.path(), 7) } else { key_alone(directory.path(), 7) };
         drop(Storage::open(first).expect("new"));
-        // A first start that was cut short between its files.
+        // Simulate a first start that was interrupted before it created the state file.
         std::fs::remove_file(directory.path().join("state.redb")).expect("it is there");
         let storage = Storage::open(key_alone(directory.path(), 7)).expect("as it began");
         write(&storage, 1, 5).await;
@@ -145,7 +145,7 @@ async fn with_a_key_alone_files_go_on_as_they_began() {
 #[tokio::test]
 async fn no_nonce_is_used_twice_under_a_key() {
     let directory = tempfile::tempdir().expect("a directory");
-    // A copy of the directory, gone on with beside it: the same numbers, other salts.
+    // Each round also continues a copy of the directory, which uses the same salt numbers with different salts.
     let (mut salts, mut used) = (Vec::new(), 0);
     let mut first = 1;
     for round in 0..4 {
@@ -157,7 +157,7 @@ async fn no_nonce_is_used_twice_under_a_key() {
         let beside = open(copy.path());
         write(&beside, first, 3).await;
         beside.checkpoint().await.expect("the disk works");
-        // Each is ended in its own way.
+        // Alternate between a clean shutdown and a crash.
         if round % 2 == 0 {
             storage.shutdown().expect("the disk works");
         } else {
@@ -171,12 +171,13 @@ async fn no_nonce_is_used_twice_under_a_key() {
     }
     assert!(used > 100, "{used}");
     let (all, different) = (salts.len(), salts.iter().collect::<BTreeSet<_>>().len());
-    // Each directory's later salts, and those that the copies have in common with it.
+    // A salt occurs more than once because copies share the earlier ones, but each opening adds a new one.
     assert!(all >= different && different >= 16, "{different} of {all}");
     assert!(salts.iter().all(|(salt, _)| salt.len() == 32));
 }
 
-/// Checks that no two values of a file have the same nonce under the same salt; how many there were. Adds the file's salts.
+/// Asserts that no two values of a file share a salt number and nonce, and returns the number of values. Adds the
+/// file's salts to `salts`.
 async fn nonces(directory: &Path, name: &str, salts: &mut Vec<(Vec<u8>, u32)>) -> usize {
     let open = || if name == "state.redb" { state_database(directory) } else { Database::open(directory.join(name)) };
     until("the file is closed", || open().is_ok()).await;

@@ -77,7 +77,7 @@ async fn a_snapshot_is_installed_in_parts_between_which_other_groups_have_checkp
         receiver.push(stream).expect("there is room");
         receiver.finish().expect("readable")
     };
-    // Questions read the file by a way of their own.
+    // Check joins too, since queries read the file through their own code path.
     let rows = |storage: &twin_storage::Storage| {
         let group = storage.reader().group(CELL).expect("open");
         let joined = group.join(&[Family::TwinHead], b"", None, 10).expect("readable").rows.len();
@@ -99,7 +99,7 @@ async fn a_snapshot_is_installed_in_parts_between_which_other_groups_have_checkp
 
     to.install_snapshot(&snapshot.meta, received(&whole)).await.expect("installed");
     assert_eq!(rows(&target), (2, [false, true, true]));
-    // Each deletes some of what is left of the old rows, and of the first attempt.
+    // After each checkpoint, some leftovers of the old rows and of the failed attempt are deleted.
     for _ in 0..3 {
         target.checkpoint().await.expect("the disk works");
     }

@@ -1,4 +1,4 @@
-//! State files of earlier releases, which have no sums of their pages.
+//! State files of earlier releases, which have no page checksums.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use crate::world::{CELL, append, apply, barrier, batch, bytes, fresh, open, opti
 
 const PAGE_BYTES: usize = 4096;
 
-/// Makes the state file what an earlier release would have written.
+/// Rewrites the state file without checksums, as an earlier release would have written it.
 fn take_sums_away(directory: &Path) {
     let path = directory.join("state.redb");
     let file = ChecksummedFile::at(&path).expect("ours");
@@ -18,7 +18,7 @@ fn take_sums_away(directory: &Path) {
     file.read(0, &mut plain[..320]).expect("its header");
     for (at, page) in plain.chunks_mut(PAGE_BYTES).enumerate().skip(1) {
         if file.read((at * PAGE_BYTES) as u64, page).is_err() {
-            // Never written.
+            // The page was never written.
             page.fill(0);
         }
     }
@@ -41,7 +41,7 @@ async fn the_first_start_gives_it_sums_and_a_start_that_was_killed_meanwhile_is_
     storage.shutdown().expect("clean");
     take_sums_away(directory.path());
     assert!(!has_sums(directory.path()));
-    // The half of a copy.
+    // Leave half a copy, as an interrupted conversion would.
     let whole = std::fs::read(directory.path().join("state.redb")).expect("there");
     std::fs::write(directory.path().join("state.redb.new"), &whole[..whole.len() / 2]).expect("written");
     for _ in 0..2 {

@@ -18,7 +18,7 @@ use twin_summed_file::ChecksummedFile;
 
 pub(crate) const CELL: CellId = CellId::new(1);
 pub(crate) const OTHER: CellId = CellId::new(2);
-/// Longest wait for anything.
+/// The timeout for every wait in these tests.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A storage whose checkpoints happen only when asked for.
@@ -36,7 +36,8 @@ pub(crate) fn fresh() -> (TempDir, Storage) {
     (directory, storage)
 }
 
-/// Copies the files as a power cut at this moment would leave them. Nothing is being written: each change of the files is waited for.
+/// Copies the files as a crash at this moment would leave them. Callers wait for their writes first, so the files do
+/// not change during the copy.
 pub(crate) fn crash_copy(directory: &Path) -> TempDir {
     let copy = tempfile::tempdir().expect("a temporary directory");
     for file in ["log.redb", "log.journal", "state.redb"] {
@@ -45,7 +46,7 @@ pub(crate) fn crash_copy(directory: &Path) -> TempDir {
     copy
 }
 
-/// The state file, by itself.
+/// Opens the state file directly with redb.
 pub(crate) fn state_database(directory: &Path) -> Result<Database, DatabaseError> {
     let file = ChecksummedFile::at(&directory.join("state.redb")).expect("ours");
     Database::builder().create_with_backend(file)

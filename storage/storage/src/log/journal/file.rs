@@ -1,4 +1,4 @@
-//! Writing the file: frames, slots, and what is of use in them.
+//! Writes the journal: appends frames, allocates slots, and counts each slot's live entries.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,30 +16,30 @@ use crate::codec;
 use crate::limits::FRAME_BYTES;
 use crate::space::FileSpace;
 
-/// A slot that holds less than one part in so many of what it could is emptied into another one before the file grows.
+/// A slot whose live entries fill less than 1/N of it is emptied by relocating them, before the file grows.
 const SPARSE_PART: u64 = 4;
 
 /// The least number of full frames that fit into a slot.
 const FRAMES_A_SLOT_MIN: u64 = 8;
 
-/// A part of the file.
+/// A fixed-size segment of the journal.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct JournalSlot {
-    /// The order in which slots were begun, from 1; 0: never.
+    /// The order in which slots were started, from 1; 0 if this slot was never used.
     pub(super) sequence: u64,
-    /// Entries in the slot that are still of use.
+    /// Number of live entries in the slot.
     entries: u64,
     /// Total bytes of the slot's live entries.
     bytes: u64,
 }
 
-/// The file, as its one writer has it.
+/// The journal file, as seen by its single writer.
 #[derive(Debug)]
 pub(crate) struct Journal {
     pub(super) file: Arc<SpaceWaitingFile<FileSpace>>,
     pub(super) header: JournalHeader,
     pub(super) slots: Vec<JournalSlot>,
-    /// The slot that is being written; `None`: none ever was.
+    /// The slot that is being written; `None` if nothing was ever written.
     pub(super) current: Option<usize>,
     /// File offset of the next frame.
     pub(super) end: u64,
@@ -49,7 +49,7 @@ pub(crate) struct Journal {
     pub(super) durable: u64,
     /// The number of the last durable frame, shared with the checkpointer.
     pub(super) durable_told: Arc<AtomicU64>,
-    /// The last unused slot is kept for the next life.
+    /// Whether the last unused slot is reserved for the next run.
     pub(super) keeps_spare: bool,
 }
 
@@ -69,7 +69,7 @@ impl Journal {
         self.current.is_some()
     }
 
-    /// Number of the last frame that is durable, as it rises.
+    /// The shared counter that follows the number of the last durable frame.
     pub(crate) fn durable(&self) -> Arc<AtomicU64> {
         Arc::clone(&self.durable_told)
     }
@@ -79,7 +79,7 @@ impl Journal {
         self.last
     }
 
-    /// Bytes after which a round goes on in another frame.
+    /// The frame size at which a round continues in a new frame.
     pub(in crate::log) fn frame_bytes(&self) -> usize {
         FRAME_BYTES.min((self.header.slot_bytes / FRAMES_A_SLOT_MIN) as usize)
     }
@@ -91,12 +91,13 @@ impl Journal {
         self.header.write(&*self.file)
     }
 
-    /// Lets go of the file's lock.
+    /// Closes the file, which releases its lock.
     pub(crate) fn close(&self) -> io::Result<()> {
         self.file.close()
     }
 
-    /// Writes a frame; says where it is. `roots` is what was known before it. Durable after the next [`Self::sync`].
+    /// Writes a frame, and returns its offset. `roots` is the groups' metadata before this frame, with which a new slot
+    /// would start. The frame is durable after the next [`Self::sync`].
     pub(in crate::log) fn append(
         &mut self,
         frame: &mut JournalFrameBuilder,
@@ -108,7 +109,7 @@ impl Journal {
         self.write(frame)
     }
 
-    /// Makes durable what was written.
+    /// Makes all written frames durable.
     pub(in crate::log) fn sync(&mut self) -> io::Result<()> {
         if self.durable < self.last {
             self.file.sync_data()?;
@@ -146,9 +147,9 @@ impl Journal {
         Ok(at)
     }
 
-    /// Goes on in another slot, which begins with the roots.
+    /// Switches to another slot, and writes the groups' metadata as its first frame.
     fn begin_slot(&mut self, wanted_bytes: u64, roots: &BTreeMap<u32, LogMetadata>) -> io::Result<()> {
-        // **Invariant:** where there is a slot with a whole beginning, all before it is there.
+        // **Invariant:** if a slot's first frame is intact, all earlier frames are durable.
         self.sync()?;
         let mut begin = JournalFrameBuilder::new();
         begin.push(JournalItemKind::Begin, 0, 0, &codec::encode(roots, 0)?);
@@ -175,7 +176,7 @@ impl Journal {
         (0..self.slots.len()).filter(|at| self.slots[*at].entries == 0 && Some(*at) != self.current)
     }
 
-    /// The oldest slot in which nothing is of use.
+    /// The oldest slot without live entries.
     fn unused(&self) -> Option<usize> {
         self.all_unused().min_by_key(|at| self.slots[*at].sequence)
     }
@@ -184,10 +185,10 @@ impl Journal {
         self.all_unused().count()
     }
 
-    /// Makes a spare slot, if there is none and the disk has room for one now.
+    /// Adds a spare slot if there is none and the disk has space for one now.
     ///
-    /// **Invariant:** what a life needs to begin (votes, barriers) finds room also where the disk has none: the life before waited for
-    /// room rather than take the last slot.
+    /// **Invariant:** the writes that a start needs (votes, barriers) succeed even on a full disk, because the previous
+    /// run waited for space rather than use the last slot.
     pub(in crate::log) fn keep_spare(&mut self) -> io::Result<()> {
         if !self.keeps_spare && self.has_begun() {
             self.keeps_spare = self.count_unused() > 0;
@@ -205,7 +206,8 @@ impl Journal {
         self.add_slot()
     }
 
-    /// The header says so only when it is durable, and before there is anything in it.
+    /// Registers the slot by which the file has just grown. The header counts it only after the new length is durable,
+    /// and before any frame is written to it.
     fn add_slot(&mut self) -> io::Result<usize> {
         let slot = self.slots.len();
         self.file.sync_data()?;
@@ -221,7 +223,7 @@ impl Journal {
     pub(crate) fn copy_live_slots(&self, target: &dyn StorageBackend) -> io::Result<()> {
         let is_live = |at: &usize| self.slots[*at].entries > 0 || Some(*at) == self.current;
         let mut live: Vec<usize> = (0..self.slots.len()).filter(is_live).collect();
-        // Recovery takes a slot whose position matches its sequence number for one that was never reused.
+        // Recovery assumes that a slot whose position matches its sequence number was never reused.
         live.sort_unstable_by_key(|at| self.slots[*at].sequence);
         target.set_len(self.slot_at(live.len() + 1))?;
         let mut bytes = vec![0; self.header.slot_bytes as usize];
@@ -238,7 +240,8 @@ impl Journal {
         Ok(())
     }
 
-    /// A slot in which little is of use, where another one will soon be wanted. Its entries should be appended again.
+    /// Returns the oldest slot with few live entries, if no free slot is left besides the spare. Its entries should be
+    /// relocated.
     pub(in crate::log) fn sparse(&self) -> Option<usize> {
         if self.count_unused() > usize::from(self.keeps_spare) {
             return None;

@@ -1,4 +1,4 @@
-//! A frame: what is written in one go.
+//! A journal frame, the unit of writing.
 //!
 //! ```text
 //! head    magic 4 | check 4 | sequence of the slot 8 | number 8 | durable 8 | opening 8 | items 4 | bytes of the body 4
@@ -7,7 +7,8 @@
 //! zeros   up to the next sector
 //! ```
 //!
-//! Numbers are big-endian, checks CRC-32 (IEEE). The head's check is of all behind it in the head, and of the table; each item's of what it says.
+//! Numbers are big-endian, and checksums are CRC-32 (IEEE). The head's checksum covers the rest of the head and the
+//! table. Each item's checksum covers its payload in the body.
 
 use std::io;
 
@@ -28,9 +29,9 @@ const CHECKED_FROM: usize = 8;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(in crate::log) enum JournalItemKind {
-    /// The roots of all groups that there are. A slot begins with them, and they are written again when a group was dropped.
+    /// The metadata of all groups. Starts each slot, and is written again when a group is dropped.
     Begin = 0,
-    /// An entry. One that was there already was carried here from a slot that is to be written over.
+    /// An entry. A second copy of an existing entry was relocated here from a slot that is to be reused.
     Entry = 1,
     /// The vote.
     Vote = 2,
@@ -38,7 +39,7 @@ pub(in crate::log) enum JournalItemKind {
     Committed = 3,
     /// The id up to which the log is purged.
     Purged = 4,
-    /// The log ends before this index.
+    /// A truncation: the log ends before this index.
     Truncated = 5,
 }
 
@@ -78,11 +79,11 @@ pub(super) struct JournalFrameHeader {
     pub(super) number: u64,
     /// The number up to which all frames were durable when this one was written.
     pub(super) durable: u64,
-    /// During which opening of the file it was written.
+    /// The number of the file's opening in which the frame was written.
     pub(super) opening: u64,
 }
 
-/// A frame that is being made, and made anew: its memory stays.
+/// Builds frames, and reuses its buffers from one to the next.
 #[derive(Debug)]
 pub(in crate::log) struct JournalFrameBuilder {
     bytes: Vec<u8>,
@@ -168,7 +169,7 @@ fn check(head: &[u8], table: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// A frame that was found.
+/// A frame's header and item table, as read from the file.
 #[derive(Debug)]
 pub(super) struct ParsedJournalFrame {
     pub(super) head: JournalFrameHeader,
@@ -178,7 +179,7 @@ pub(super) struct ParsedJournalFrame {
 }
 
 impl ParsedJournalFrame {
-    /// Does the frame hold what its items say?
+    /// Whether the payloads of all items match their checksums.
     pub(super) fn is_whole(&self, file: &dyn StorageBackend, at: u64) -> io::Result<bool> {
         for item in &self.items {
             match item.place(at).read(file) {
@@ -196,7 +197,7 @@ pub(super) fn begins_like_one(bytes: &[u8]) -> bool {
     bytes.starts_with(&MAGIC)
 }
 
-/// The frame at `at`, which ends before `end`, if there is one there. What its items say is not looked at.
+/// Reads the frame at offset `at`, if a valid one starts there and ends by `end`. Does not verify the items' payloads.
 pub(super) fn read(file: &dyn StorageBackend, at: u64, end: u64) -> io::Result<Option<ParsedJournalFrame>> {
     let room = end.saturating_sub(at);
     if room < HEAD_BYTES as u64 {
@@ -242,7 +243,8 @@ pub(super) fn read(file: &dyn StorageBackend, at: u64, end: u64) -> io::Result<O
     Ok(Some(ParsedJournalFrame { head, items, file_bytes }))
 }
 
-/// The bytes that a frame at `at` says it has, if it says that it is this one of this slot, whole or not; 0: it does not.
+/// The size that the header at `at` claims, if it has this slot sequence and frame number; otherwise 0. Verifies no
+/// checksum, so it also measures a torn frame.
 pub(super) fn claimed(file: &dyn StorageBackend, at: u64, end: u64, sequence: u64, number: u64) -> io::Result<u64> {
     let room = end.saturating_sub(at);
     if room < HEAD_BYTES as u64 {
@@ -302,7 +304,7 @@ mod tests {
                 Some(found) => found.is_whole(&file, 0).expect("readable"),
                 None => false,
             };
-            // Zeros behind the table say nothing.
+            // No checksum covers the padding after the table.
             let says_something = at < HEAD_BYTES as u64 + 708 + 3 * ITEM_BYTES as u64;
             assert_eq!(whole, !says_something, "byte {at}");
             file.write(at, &byte).expect("memory");

@@ -1,6 +1,6 @@
-//! The header of the file: that it is ours, whose it is, how it is divided, how often it was opened.
+//! The journal's header: magic, owning node, slot layout and opening number.
 //!
-//! It is there twice, a page each, and written in turn, so that one copy is whole whatever becomes of a write.
+//! There are two copies of one page each, which are written alternately, so that one stays intact if a write is torn.
 
 use std::io;
 
@@ -15,26 +15,26 @@ const COPY_BYTES: u64 = 4096;
 const MAGIC: &[u8; 16] = b"twinmesh journal";
 /// Format of the file. Raised with any change that an older release cannot read.
 pub(crate) const JOURNAL_VERSION: u32 = 2;
-/// First version whose check covers the version as well.
+/// First version whose checksum also covers the version field.
 const CHECKED_VERSION_SINCE: u32 = 2;
-/// Magic, version, check and length stand before what the header says.
+/// Size of the magic, version, checksum and length that precede the header's content.
 const PREFIX_BYTES: usize = 28;
 
 /// The content of the journal's header. Written as a map, so that a later release can add fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct JournalHeader {
-    /// Counts the openings and whatever else changed the header. The first is 1.
+    /// Incremented each time the file is opened or the header changes. The first is 1.
     pub(super) opening: u64,
     /// Bytes of a slot.
     pub(super) slot_bytes: u64,
-    /// How many slots the file has at least: a file that is shorter was cut.
+    /// The minimum number of slots in the file. A shorter file was truncated.
     #[serde(default)]
     pub(super) slots: u64,
     /// The node that the file belongs to, once claimed.
     pub(super) node: Option<String>,
 }
 
-/// The check of a copy: CRC-32 of its version, as it is written, and of what it says.
+/// The checksum of a header copy: CRC-32 of its encoded version and its content.
 fn check(version: u32, said: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     if version >= CHECKED_VERSION_SINCE {
@@ -76,9 +76,9 @@ impl JournalHeader {
         file.sync_data()
     }
 
-    /// Reads the newer copy that is whole. Where the other one is damaged, or nothing (as before it is first written), it may have been
-    /// newer, so what was written during the opening that it was of counts, and the next one is written in its place: hence an opening that
-    /// is higher by two.
+    /// Reads the newer intact copy. If the other copy is corrupt or blank (as before its first write), it may have been
+    /// the newer one. The opening number is then raised by two, so that frames from that copy's opening are accepted,
+    /// and the next write replaces the bad copy.
     pub(super) fn read(file: &dyn StorageBackend) -> io::Result<FoundHeader> {
         let len = file.len()?;
         if len == 0 {

@@ -1,28 +1,34 @@
-//! The journal: what all groups' logs are on the disk, as frames appended to one file.
+//! The journal: the logs of all groups on disk, as frames appended to one file.
 //!
-//! `log.journal` begins with a header and goes on with *slots* of equal size. One slot is written at a time, frame behind frame;
-//! when a frame does not fit, another slot begins: one in which nothing is of use any more, or a new one at the end of the file.
-//! So the file is written in order, mostly over itself, and a durable round costs one write and one fsync. (As a B-tree's commit it
-//! took several writes all over the file, and ten times as long.)
+//! `log.journal` has a header, followed by *slots* (segments) of equal size. Frames are appended to one slot at a time.
+//! When a frame does not fit, writing continues in a slot without live entries, or in a new one at the end of the file.
+//! So writes are sequential and mostly overwrite old space, and a durable round costs one write and one fsync. (A
+//! B-tree commit needs several scattered writes, and takes ten times as long.)
 //!
-//! - A slot begins with a frame that says all there is to know of every group but its entries ([`LogMetadata`]). So the newest slot, and whichever
-//!   others hold entries that are not purged, are all that counts.
-//! - Frames are numbered. The log ends before the first frame that is missing or not whole.
-//! - **Invariant:** nothing durable is ever taken for the torn end. A frame says up to which number all was durable when it was written;
-//!   if one is found behind the end that says so of something missing, the file is damaged, and is refused.
-//! - **Invariant:** what a crash left half-written is never taken for what came later in its place. Each opening has a number, made durable
-//!   before its first frame; numbers of openings never fall from frame to frame.
-//! - **Invariant:** a slot begins only when everything before it is durable, and is written over only when what it held is durably
-//!   purged, truncated or elsewhere.
-//! - A slot has its blocks on the disk from when it is made, where the file system can do that, and one unused slot is kept as a spare: so
-//!   a log that has begun finds room for votes and barriers on a disk that has none.
-//! - Frames begin at sectors, so that no write touches one in which there is something durable.
+//! - A slot starts with a frame that holds the metadata of every group ([`LogMetadata`]). So recovery needs only the
+//!   newest slot, and the other slots that hold unpurged entries.
+//! - Frames are numbered. The log ends before the first frame that is missing or corrupt.
+//! - **Invariant:** the loss of a durable frame is never mistaken for a torn write if a later frame vouches for it.
+//!   Each frame records the last frame that was durable when it was written. If a frame past the apparent end records a
+//!   missing frame as durable, the file is refused as corrupt.
+//! - **Invariant:** frames that a crash left half-written are never mistaken for those written later in their place.
+//!   Each *opening* of the file has a number, which is durable before its first frame, and opening numbers never
+//!   decrease from frame to frame.
+//! - **Invariant:** a slot is started only when all earlier frames are durable, and is reused only when its entries are
+//!   durably purged, truncated or relocated.
+//! - A slot's blocks are preallocated if the file system supports that, and one unused slot is kept as a spare. So an
+//!   existing log has space for votes and barriers even on a full disk.
+//! - Frames start at sector boundaries, so that no write touches a sector with durable data.
 //!
-//! **An end that is missing altogether** is nothing that the file shows: zeros with nothing behind them are what was never written. So each
-//! checkpoint writes into `state.redb` which frame was durable then, and a journal that ends before that is refused, be it an older copy or
-//! one whose end was overwritten. A stop writes it into `log.redb` as well, for an older copy that comes with a state as old. What was acknowledged behind the last checkpoint (a second's worth, after a kill; nothing, after a
-//! stop) is in the journal alone, and if just that is overwritten with zeros, or an older copy lacks just that, it is missing without a
-//! word. To know of it there would have to be a mark outside of the file for each round, durable: a second fsync each.
+//! **A tail that is missing entirely** cannot be detected from the file, because trailing zeros look like space that
+//! was never written. So `state.redb` records the last durable frame at each checkpoint, and at least once a minute by
+//! default. A journal that ends before that frame is refused, whether it is an older copy or its tail was overwritten.
+//! A shutdown also records the frame in `log.redb`, to detect an older journal that comes with an equally old state
+//! file.
+//!
+//! Writes acknowledged since that record (up to a minute's worth after a crash, none after a shutdown) are known only
+//! to the journal. If just those are zeroed, or an older copy lacks just those, they are lost silently. Detecting that
+//! would need a durable mark outside the file for each round, and so a second fsync.
 
 mod file;
 mod frame;

@@ -15,7 +15,7 @@ pub(in crate::log) struct EntryLocation {
 }
 
 impl EntryLocation {
-    /// The record; `InvalidData`: another one is there, or it is damaged.
+    /// Reads the record. Fails with `InvalidData` if it was overwritten or is corrupt.
     pub(in crate::log) fn read(&self, file: &dyn StorageBackend) -> io::Result<Vec<u8>> {
         let mut record = vec![0; self.bytes as usize];
         file.read(self.at, &mut record)?;

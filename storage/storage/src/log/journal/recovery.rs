@@ -1,4 +1,4 @@
-//! Opening the file: finding what is in it, and where it ends.
+//! Journal recovery: opens the file, and finds its entries and its end.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,7 +20,7 @@ use crate::limits::LOG_SLOT_BYTES_MAX;
 use crate::open_error::{FileLoss, OpenError};
 use crate::space::{DiskSpace, FileSpace};
 
-/// How much is read at once where frames are looked for.
+/// Size of one read when scanning for frames.
 const LOOK_BYTES: u64 = 1024 * 1024;
 
 /// Each group's metadata and the locations of its entries, from the first on.
@@ -30,11 +30,11 @@ pub(in crate::log) type RecoveredGroups = BTreeMap<u32, (LogMetadata, Vec<EntryL
 pub(in crate::log) struct OpenedJournal {
     pub(in crate::log) journal: Journal,
     pub(in crate::log) groups: RecoveredGroups,
-    /// Bytes of a write that was not finished, behind the last frame.
+    /// Bytes of a torn write after the last frame.
     pub(in crate::log) unfinished_bytes: u64,
 }
 
-/// Why the file is not opened.
+/// The reason why recovery failed.
 enum JournalOpenError {
     Io(io::Error),
     Damaged(String),
@@ -47,7 +47,8 @@ impl From<io::Error> for JournalOpenError {
 }
 
 impl Journal {
-    /// Opens the file, or makes it with slots of this size, unless it was made before.
+    /// Opens the journal. If it is missing or empty, creates it with slots of `slot_bytes`, unless `was_made` shows
+    /// that it was lost.
     pub(in crate::log) fn open(
         disk: &dyn Disk,
         space: &Arc<DiskSpace>,
@@ -90,9 +91,11 @@ impl Journal {
         header.opening += 1;
         header.write(&*file).map_err(io)?;
         opened.journal.header = header;
-        // What was found may have been in memory alone, as after a kill. That write took it to the disk.
+        // After a process crash, the recovered frames may have been only in the page cache. The header's sync has made
+        // them durable.
         opened.journal.is_durable();
-        // What copied or restored the file may have left holes in it. Where they cannot be filled now, a write into one waits for room.
+        // Copying or restoring the file may have left holes in it. If they cannot be allocated now, a later write into
+        // one waits for space.
         let len = file.len().map_err(io)?;
         file.set_len_if_it_fits(len).map_err(io)?;
         if is_new {
@@ -113,7 +116,7 @@ impl Journal {
 /// Locks the file for this process alone.
 fn lock(file: &dyn StorageBackend) -> io::Result<()> {
     match file.try_lock_range(Bound::Included(0), Bound::Unbounded) {
-        // Where there are no locks redb does without as well.
+        // Without file locks, proceed unlocked, as redb does.
         Ok(true) | Err(BackendError::Unsupported) => Ok(()),
         Ok(false) => Err(io::ErrorKind::WouldBlock.into()),
         Err(BackendError::Io(error)) => Err(error),
@@ -121,7 +124,7 @@ fn lock(file: &dyn StorageBackend) -> io::Result<()> {
     }
 }
 
-/// Frames of a slot, one behind the other.
+/// Reads the frames of a slot in order.
 struct SlotFrameReader<'a> {
     file: &'a dyn StorageBackend,
     sequence: u64,
@@ -135,7 +138,8 @@ struct SlotFrameReader<'a> {
 }
 
 impl SlotFrameReader<'_> {
-    /// Reads the next frame, with its position; `None`: it is not there, or not whole.
+    /// Reads the next frame and its offset; `None` if it is missing or corrupt. `looks_inside` also verifies the items'
+    /// payloads.
     fn next(&mut self, looks_inside: bool) -> io::Result<Option<(u64, ParsedJournalFrame)>> {
         let at = self.at;
         let Some(found) = frame::read(self.file, at, self.end)? else { return Ok(None) };
@@ -159,7 +163,8 @@ fn recover(file: Arc<SpaceWaitingFile<FileSpace>>, header: JournalHeader) -> Res
     if !slot_bytes.contains(&header.slot_bytes) || !header.slot_bytes.is_multiple_of(SECTOR_BYTES) {
         return Err(JournalOpenError::Damaged(format!("invalid log segment size of {} bytes", header.slot_bytes)));
     }
-    // **Invariant:** the file is never shorter than its header says, as it grew durably before that was written.
+    // **Invariant:** the file is never shorter than its header says, because it grows durably before the header is
+    // updated.
     let len_min = header.slots.saturating_mul(header.slot_bytes).saturating_add(SLOTS_AT);
     if header.opening > 0 && len < len_min {
         return Err(JournalOpenError::Damaged(format!("the file is truncated: expected {len_min} bytes, found {len}")));
@@ -170,7 +175,7 @@ fn recover(file: Arc<SpaceWaitingFile<FileSpace>>, header: JournalHeader) -> Res
         let end = (at + header.slot_bytes).min(len);
         SlotFrameReader { file: &*file, sequence, opening_max: header.opening, at, end, last: None }
     };
-    // In the order in which they were begun.
+    // The sequence number and position of each started slot, sorted below by sequence number.
     let mut begun: Vec<(u64, usize)> = Vec::new();
     for slot in 0..count {
         let at = SLOTS_AT + slot as u64 * header.slot_bytes;
@@ -188,7 +193,8 @@ fn recover(file: Arc<SpaceWaitingFile<FileSpace>>, header: JournalHeader) -> Res
         slots[*slot].sequence = *sequence;
     }
     let unbegun: Vec<usize> = (0..count).filter(|slot| slots[*slot].sequence == 0).collect();
-    // One that was being made when the last life ended has nothing in it, and maybe no room on the disk: it is made anew.
+    // A slot that was being added when the previous run ended is empty, and may not be allocated on disk. Drop it, so
+    // that it is added again.
     let made = header.slots as usize;
     while slots.len() > made && slots.last().is_some_and(|slot| slot.sequence == 0) {
         slots.pop();
@@ -203,7 +209,7 @@ fn recover(file: Arc<SpaceWaitingFile<FileSpace>>, header: JournalHeader) -> Res
     let durable_told = Arc::default();
     let mut journal =
         Journal { file: file_of, header: header_of, slots, current, end, last, durable, durable_told, keeps_spare };
-    // Slots whose beginning is not whole: torn, or damaged?
+    // A slot without a valid first frame is unused, torn or corrupt. Scan such slots for frames that prove corruption.
     let look_into_others = |sequence: u64, last: u64| {
         unbegun
             .iter()
@@ -216,7 +222,8 @@ fn recover(file: Arc<SpaceWaitingFile<FileSpace>>, header: JournalHeader) -> Res
         return Ok(OpenedJournal { journal, groups: RecoveredGroups::new(), unfinished_bytes });
     };
 
-    // Entries of the slots before: which of them count, the newest one says. A later one takes an earlier one's place.
+    // Collect the entries of the older slots; the newest slot's metadata decides which are live. A later copy of an
+    // entry replaces an earlier one.
     let mut places: BTreeMap<u32, BTreeMap<u64, EntryLocation>> = BTreeMap::new();
     for (sequence, slot) in older {
         let mut walk = walk(*slot, *sequence);
@@ -266,10 +273,11 @@ fn recover(file: Arc<SpaceWaitingFile<FileSpace>>, header: JournalHeader) -> Res
     journal.last = last.number;
     look(&*file, walk.at..walk.end, newest.0..=newest.0, last.number)?;
     look_into_others(newest.0, last.number)?;
-    // Slots are begun in order until the first is begun again: up to there, what is not zero behind the end is of this round.
+    // Until a slot is first reused, slots are started in file order, so any non-zero bytes after the end come from a
+    // torn write.
     let is_first_round = newest.0 == newest.1 as u64 + 1;
     let mut unfinished_bytes = unfinished(&*file, &walk, is_first_round)?;
-    // Or it was the beginning of another slot.
+    // The torn write may also have been the start of another slot.
     for slot in unbegun {
         let other = SlotFrameReader { last: walk.last, ..of_slot(slot, newest.0 + 1) };
         unfinished_bytes += unfinished(&*file, &other, is_first_round)?;
@@ -293,10 +301,11 @@ fn recover(file: Arc<SpaceWaitingFile<FileSpace>>, header: JournalHeader) -> Res
     Ok(OpenedJournal { journal, groups: recovered, unfinished_bytes })
 }
 
-/// Bytes of a write behind the last frame that is whole, which are to be dropped: as many as the frame that begins there says that it
-/// has, if it is the one that comes next. Where `rest_is_zero` unless something was written, all up to the last byte that is not.
+/// Measures the torn write after the last intact frame, which is discarded. If `rest_is_zero` (the space was never used
+/// before), it extends to the last non-zero byte. Otherwise it has the size that the header there claims, if that
+/// header is the next frame's.
 ///
-/// Otherwise a write whose first sector is missing looks the same as what an earlier round left there, and is not counted.
+/// In a reused slot, a write whose first sector is missing looks like old data, and is not counted.
 fn unfinished(file: &dyn StorageBackend, behind: &SlotFrameReader<'_>, rest_is_zero: bool) -> io::Result<u64> {
     if rest_is_zero {
         let mut at = behind.at;
@@ -319,7 +328,8 @@ fn unfinished(file: &dyn StorageBackend, behind: &SlotFrameReader<'_>, rest_is_z
     frame::claimed(file, behind.at, behind.end, behind.sequence, number)
 }
 
-/// Is there a frame of such a slot that could only be written when what is missing, behind the `last` one, was durable?
+/// Scans `part` for a frame, from a slot in `sequences`, that records a frame after `last` as durable. Fails if there
+/// is one, since a durable frame has then been lost.
 fn look(
     file: &dyn StorageBackend,
     part: Range<u64>,

@@ -14,12 +14,12 @@ pub(in crate::log) struct LogMetadata {
     pub(in crate::log) purged: Option<LogId>,
     /// Index of the first entry.
     pub(in crate::log) first: u64,
-    /// Index behind the last entry. The same as `first`: there is none.
+    /// Index after the last entry. Equal to `first` if there are no entries.
     pub(in crate::log) next: u64,
 }
 
 impl LogMetadata {
-    /// Takes what an item of the group says.
+    /// Applies one of the group's journal items.
     pub(in crate::log) fn apply(
         &mut self,
         kind: JournalItemKind,
@@ -44,13 +44,13 @@ impl LogMetadata {
 
     fn appended(&mut self, index: u64) {
         if index > self.next || self.first == self.next && index == self.next {
-            // A log need not have its beginning; behind a snapshot it begins anew.
+            // A log may start at any index, and restarts after an installed snapshot.
             self.first = index;
             self.next = index + 1;
         } else if index == self.next {
             self.next += 1;
         }
-        // Otherwise it was carried here from elsewhere.
+        // Otherwise the item is a relocated copy of an earlier entry.
     }
 }
 

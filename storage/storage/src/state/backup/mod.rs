@@ -1,25 +1,26 @@
-//! A backup of all groups while they work.
+//! Online backups of all groups.
 //!
-//! Neither the log nor a read transaction is held on to for as long as a backup takes: the one would stop writes at its budget, the
-//! other would keep every page alive that is replaced meanwhile (at full load, hundreds of megabytes a second). Instead each chunk is
-//! read from the checkpoint of its moment, and what is written *behind* the reading is read again:
+//! A backup pins neither the log nor a read transaction for its whole duration. Pinning the log would stop writes once
+//! it reaches its budget, and a read transaction would keep every replaced page alive (hundreds of megabytes a second
+//! at full load). Instead, each chunk is read from the latest checkpoint, and rows that change *after* they were read
+//! are read again:
 //!
-//! 1. The group's rows are read in key order, a chunk at a time. From the first chunk on the checkpointer notes which of the rows that
-//!    were read before it replaces ([`tracking`]). Their keys are all that a backup keeps, and they have a bound.
-//! 2. Where they grow to a share of it, a chunk of theirs is read again before the reading goes on.
-//! 3. At the end of the group, what is still noted is read at once from one checkpoint, which is thereby **the group's point**. Rows
-//!    that did not change since they were read last are as that checkpoint has them, and the others are read from it.
+//! 1. The group's rows are read in key order, one chunk at a time. From the first chunk on, the checkpointer records
+//!    which of the rows already read it replaces ([`tracking`]). A backup keeps only their keys, up to a limit.
+//! 2. When those keys reach a share of the limit, a chunk of their rows is reread before the scan continues.
+//! 3. At the end of the group, all remaining changed rows are read from one checkpoint, which becomes **the group's
+//!    point** in time. The other rows have not changed since they were last read, so they match that checkpoint too.
 //!
-//! A row may therefore come several times, and the last time counts; one that is gone comes as gone. The first thing that a backup
-//! does is to ask for a checkpoint, so everything that was acknowledged before it began is in it. Groups come with the directory last,
-//! so that what the cells refer to is in it.
+//! A row may therefore occur several times, and its last occurrence wins; a deleted row occurs as a tombstone. A backup
+//! first requests a checkpoint, so it includes everything that was acknowledged before it began. The directory comes
+//! last, so that it contains everything that the cells refer to.
 //!
 //! For a backup of several cells, the caller chooses the point of each [`part`].
 //!
-//! Events that are kept for observers are [left out](crate::Family::is_backed_up).
+//! Events that are stored for observers are [left out](crate::Family::is_backed_up).
 //!
-//! **What it costs:** it reads the state file once through its page cache; the checkpointer waits for one chunk at most; a read
-//! transaction lives for a chunk, or for what is read at the end of a group ([`BACKUP_END_BYTES_MAX`]).
+//! **Cost:** the state file is read once through its page cache; the checkpointer waits for at most one chunk; and a
+//! read transaction lasts for one chunk, or for the final reread of a group ([`BACKUP_END_BYTES_MAX`]).
 //!
 //! [`BACKUP_END_BYTES_MAX`]: crate::limits::BACKUP_END_BYTES_MAX
 

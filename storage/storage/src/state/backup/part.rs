@@ -32,7 +32,8 @@ impl BackupPart {
         Self { backup, group, queued: VecDeque::new(), point: None, has_ended: false }
     }
 
-    /// Queues the rows that have changed since they were read. With `only_if_many`, it does so only if they near their bound.
+    /// Queues the rows that have changed since they were read. With `only_if_many`, does so only if their keys take a
+    /// large share of their limit.
     pub fn queue_changed(&mut self, only_if_many: bool) -> Result<(), BackupError> {
         let names = self.backup.tracking(|tracker, _| {
             Ok(if only_if_many && !tracker.is_crowded() { Vec::new() } else { tracker.take(usize::MAX) })
@@ -41,8 +42,8 @@ impl BackupPart {
         Ok(())
     }
 
-    /// Fixes the group's point behind everything that was applied before the call, and queues the rows that differ there.
-    /// [`Self::next_chunk`] must have returned `None` before.
+    /// Fixes the group's point at a checkpoint that includes everything applied before the call, and queues the rows
+    /// that have changed since they were read. [`Self::next_chunk`] must have returned `None` before.
     pub async fn fix_point(&mut self) -> Result<(), BackupError> {
         self.backup.checkpoint().await?;
         let (names, point) = self.backup.tracking(|tracker, base| {
@@ -67,8 +68,8 @@ impl BackupPart {
         Ok(())
     }
 
-    /// The next chunk: of all rows in key order, then of the queued ones, and the end once the point is fixed. `None`: there is none for
-    /// now. Blocks.
+    /// Returns the next chunk: first all rows in key order, then the queued rows, and finally the end chunk once the
+    /// point is fixed. `None` means that no chunk is available for now. Blocks.
     pub fn next_chunk(&mut self) -> Result<Option<BackupChunk>, BackupError> {
         if let Some(chunk) = self.backup.next_before_point()? {
             return Ok(Some(chunk));

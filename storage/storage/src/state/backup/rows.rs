@@ -1,5 +1,5 @@
-//! How rows lie in a backup: family (1 byte), length of the key (2), length of the value (4; all bits set: the row is gone), key, value.
-//! Numbers are big-endian.
+//! The encoding of rows in a backup: family (1 byte), key length (2), value length (4; all bits set for a deleted row),
+//! key, value. Numbers are big-endian.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -7,19 +7,19 @@ use super::BackupError;
 use crate::families::Family;
 use crate::limits::KEY_BYTES_MAX;
 
-/// Instead of a value's length.
+/// The value length that marks a deleted row.
 const GONE: u32 = u32::MAX;
 /// Bytes before key and value.
 const HEAD_BYTES: usize = 7;
 
-/// A row as a backup has it.
+/// A row in a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupRow {
     /// The key family.
     pub family: Family,
     /// The key, without the group.
     pub key: Bytes,
-    /// The value; `None`: the row is gone, if it came before.
+    /// The value; `None` deletes any earlier occurrence of the row.
     pub value: Option<Bytes>,
 }
 
@@ -47,7 +47,8 @@ pub(super) fn row_bytes(key: usize, value: usize) -> u64 {
     (HEAD_BYTES + key + value) as u64
 }
 
-/// Rows as a [`super::BackupChunk::Rows`] has them. None has a longer key or value than one that was read.
+/// Encodes rows for a [`super::BackupChunk::Rows`]. Lengths are not checked, so keys and values must be no longer than
+/// those that a backup can hold.
 pub fn write_rows(rows: &[BackupRow]) -> Bytes {
     let mut chunk = RowsChunk::default();
     for BackupRow { family, key, value } in rows {

@@ -23,7 +23,7 @@ use crate::state::checkpoint::CheckpointCommand;
 use crate::state::group::StateShared;
 use crate::state::tables::row_key;
 
-/// The number of the one backup that may be under way besides parts.
+/// The tracker number of the exclusive backup. Only parts may run beside it.
 const EXCLUSIVE: u64 = 0;
 
 /// The reason why a backup cannot begin or go on.
@@ -32,12 +32,12 @@ pub enum BackupError {
     /// Another backup is under way. Only one runs at a time, as each reads the whole file.
     #[error("another backup is in progress: wait for it to finish")]
     UnderWay,
-    /// The checkpoint that a backup begins with waits.
+    /// The checkpoint that the backup needs is blocked by a full disk.
     #[error(
         "the node's disk is full, and changes are waiting to be written to state.redb: make room on the disk and retry"
     )]
     DiskFull,
-    /// Changes come faster than the backup is taken.
+    /// Rows change faster than the backup can copy them.
     #[error(
         "data is changing faster than the backup can copy it (the backlog of changed row keys reached the limit of \
          {BACKUP_CHANGED_BYTES_MAX} bytes): use a faster link, or retry under lower load"
@@ -55,7 +55,7 @@ pub enum BackupError {
     /// The file cannot be read.
     #[error("state.redb cannot be read: {0}; check the disk, or {RESTORE_A_BACKUP}")]
     File(redb::Error),
-    /// The system gave no random bytes.
+    /// The system's random number generator failed.
     #[error("cannot encrypt the backup: the system random number generator failed")]
     Entropy,
     /// The backup contains data that is not a valid row.
@@ -86,14 +86,14 @@ impl std::fmt::Debug for BackupSource {
     }
 }
 
-/// A part of a backup.
+/// One piece of a backup's stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BackupChunk {
     /// Rows of this group follow.
     Group(CellId),
-    /// Rows, see [`super::read_rows`]. One may have come before: this is how it is now.
+    /// Rows, see [`super::read_rows`]. A row that occurred before is superseded.
     Rows {
-        /// How many.
+        /// The number of rows.
         count: u32,
         /// Encoded rows, about [`BACKUP_CHUNK_BYTES`].
         bytes: Bytes,
@@ -107,19 +107,20 @@ pub enum BackupChunk {
     },
 }
 
-/// A backup under way. Dropped, it ends.
+/// A running backup. Dropping it cancels the backup.
 pub struct Backup {
     shared: Arc<StateShared>,
-    /// The key of its tracker.
+    /// The key of this backup's change tracker.
     number: u64,
-    /// Still to be read, the directory last.
+    /// The groups still to be read. They are popped from the end, so the directory is read last.
     groups: Vec<CellId>,
-    /// The number under which the file holds the rows of the group under way. It stays: a backup ends where they are replaced.
+    /// The key prefix of the group that is being read. It cannot go stale: the backup fails if the group's rows are
+    /// replaced.
     pub(super) prefix: u32,
     phase: BackupPhase,
-    /// Read already.
+    /// Chunks that are read and not yet returned.
     ready: VecDeque<BackupChunk>,
-    /// The last chunk was of rows that changed.
+    /// Whether the last chunk reread changed rows.
     reread: bool,
 }
 
@@ -134,7 +135,7 @@ enum BackupPhase {
     Next,
     /// Reading the group in key order.
     Rows(CellId),
-    /// Rereads the rows that changed meanwhile until no more do; counts the rounds that were not enough.
+    /// Rereading changed rows until one checkpoint yields them all. Counts the failed attempts.
     Settle(CellId, u32),
 }
 
@@ -167,7 +168,7 @@ impl BackupSource {
                 return Err(BackupError::UnderWay);
             }
             trackers.insert(number, BackupChangeTracker::default());
-            // By number, the highest first: group 0 is the directory.
+            // In ascending order. They are popped from the end, so group 0, the directory, is read last.
             let groups = self.shared.groups.read().keys().copied().filter(|group| wants(*group)).collect();
             Backup {
                 shared: Arc::clone(&self.shared),
@@ -196,19 +197,19 @@ impl Backup {
                     done.map_err(|_| BackupError::ShutDown)??;
                     return Ok(());
                 }
-                // It may for days, and nobody else could take one.
+                // The disk may stay full for days, during which this backup would block others.
                 Err(_) if self.shared.space.file_waits(DataFileKind::State) => return Err(BackupError::DiskFull),
                 Err(_) => {}
             }
         }
     }
 
-    /// About how many rows and bytes of rows there will be. Reads a little of the file.
+    /// Estimates the backup's number of rows and their bytes, by sampling the file.
     pub fn estimate(&self) -> Result<(u64, u64), BackupError> {
         let base = Arc::clone(&self.shared.base.read());
         let mut rows = 0;
         let mut bytes = 0;
-        // Of the cluster's family only histories count: hardly any other row is in a backup where there are many.
+        // In the cluster family, count only histories (below): its other numerous rows are mostly left out of backups.
         for family in Family::ALL.into_iter().filter(|family| *family != Family::Cluster) {
             let count = base.count(family)?;
             let mut sampled = 0;
@@ -225,7 +226,8 @@ impl Backup {
         Ok((rows + histories, bytes + histories_bytes))
     }
 
-    /// The next chunk; `None` after the last. Reads the file: call it off the runtime's threads. After an error there is no more.
+    /// Returns the next chunk; `None` after the last. Reads the file, so call it off the runtime's threads. After an
+    /// error the backup cannot continue.
     pub fn next_chunk(&mut self) -> Result<Option<BackupChunk>, BackupError> {
         loop {
             let chunk = self.next_before_point()?;
@@ -251,7 +253,7 @@ impl Backup {
             match self.phase {
                 BackupPhase::Next => {
                     let Some(group) = self.groups.pop() else { return Ok(None) };
-                    // Dropped meanwhile: it is in no backup.
+                    // A group that was dropped meanwhile is left out.
                     let Some(state) = self.shared.group(group) else { continue };
                     self.prefix = self.tracking(|tracking, _| {
                         tracking.begin(group);
@@ -271,7 +273,8 @@ impl Backup {
         }
     }
 
-    /// Does `work` with what is noted and the checkpoint of this moment, which nobody replaces meanwhile.
+    /// Runs `work` with the change tracker and the current checkpoint, under the lock that keeps a new checkpoint from
+    /// being published.
     pub(super) fn tracking<T>(
         &self,
         work: impl FnOnce(&mut BackupChangeTracker, Arc<CheckpointView>) -> Result<T, BackupError>,
@@ -283,10 +286,11 @@ impl Backup {
         work(tracking, base)
     }
 
-    /// The next rows in key order, or some that changed where many did; `None`: all were read.
+    /// Reads the next rows in key order, or rereads changed rows if there are many. Returns `None` once the scan is
+    /// complete.
     fn rows(&mut self) -> Result<Option<BackupChunk>, BackupError> {
         let prefix = self.prefix;
-        // Never twice in a row, so that the reading gets on whatever happens behind it.
+        // Never reread twice in a row, so that the scan makes progress however many rows change.
         let may_reread = !std::mem::replace(&mut self.reread, false);
         let (chunk, reread) = self.tracking(|tracking, base| {
             if may_reread && tracking.is_crowded() {
@@ -302,13 +306,14 @@ impl Backup {
         Ok(rows_chunk(chunk))
     }
 
-    /// Reads what changed. If that was all, at one checkpoint, the group is done.
+    /// Rereads changed rows. If it can read all of them from one checkpoint, the group is finished.
     fn settle(&mut self, group: CellId, rounds: u32) -> Result<(), BackupError> {
         let (names, base, were_all) = self.tracking(|tracking, base| {
             let names = tracking.take(BACKUP_END_ROWS_MAX);
             Ok((names, base, tracking.is_unchanged()))
         })?;
-        // Not under the lock: what is replaced from here on is noted, and counts only if this was not all.
+        // Read outside the lock. Rows replaced from now on are still tracked, but matter only if this attempt does not
+        // finish the group.
         let mut chunk = RowsChunk::default();
         let mut bytes = 0;
         let mut done = 0;
@@ -351,7 +356,7 @@ impl Drop for Backup {
     }
 }
 
-/// The end of a group's rows, whose point is this checkpoint.
+/// The chunk that ends a group, whose point is this checkpoint.
 pub(super) fn end_chunk(point: &CheckpointView, group: CellId) -> Result<BackupChunk, BackupError> {
     let covered = point.covered(group.get()).map_err(BackupError::File)?;
     let covered =
@@ -391,7 +396,7 @@ fn read_again(base: &CheckpointView, prefix: u32, names: &[RowName]) -> Result<R
     Ok(chunk)
 }
 
-/// Fills the chunk with the rows behind those that were read, and says how far it came.
+/// Fills the chunk with the rows after those already read, and returns the new progress.
 fn read_on(
     base: &Arc<CheckpointView>,
     number: u32,
@@ -403,7 +408,7 @@ fn read_on(
         BackupReadProgress::Nothing => (Family::ALL[0], row_key(number, &[])),
         BackupReadProgress::UpTo((family, key)) => {
             let mut behind = row_key(number, key);
-            // The next key there can be.
+            // Appending a zero byte gives the smallest greater key.
             behind.push(0);
             (*family, behind)
         }

@@ -9,16 +9,16 @@ use crate::families::Family;
 use crate::limits::{BACKUP_CHANGED_BYTES_MAX, BACKUP_CHANGED_ROW_OVERHEAD_BYTES, BACKUP_REREAD_DIVISOR};
 use crate::state::dirty::DirtyRows;
 
-/// A row of the group under way.
+/// The family and key of a row in the group that is being read.
 pub(super) type RowName = (Family, Box<[u8]>);
 
 /// The trackers of all backups under way, by their numbers.
 pub(crate) type BackupTrackers = BTreeMap<u64, BackupChangeTracker>;
 
-/// How far the group under way was read.
+/// How far the backup has scanned the current group.
 #[derive(Debug, Default)]
 pub(super) enum BackupReadProgress {
-    /// Nothing of it: whatever changes will be read yet.
+    /// No row was read, so the scan will see every change.
     #[default]
     Nothing,
     /// Up to this row, which is included.
@@ -29,9 +29,9 @@ pub(super) enum BackupReadProgress {
 
 /// The changed rows that the checkpointer records for a backup.
 ///
-/// **Invariant:** it notes under the same lock under which the reading takes a checkpoint's view and says how far it came, and before
-/// that view is replaced. So a row that a checkpoint replaces was either read before, and is noted, or is read from that checkpoint or a
-/// later one.
+/// **Invariant:** the checkpointer records changes before it replaces the view, under the same lock under which the
+/// backup takes a view and updates its progress. So a row that a checkpoint replaces was either read before and is
+/// recorded, or will be read from that checkpoint or a later one.
 #[derive(Debug, Default)]
 pub(crate) struct BackupChangeTracker {
     group: Option<CellId>,
@@ -53,17 +53,17 @@ fn weight(name: &RowName) -> u64 {
 }
 
 impl BackupChangeTracker {
-    /// Rows of this group are read from here on; those of groups before it no more.
+    /// Starts tracking this group, and stops tracking the previous one.
     pub(super) fn begin(&mut self, group: CellId) {
         *self = Self { group: Some(group), broken: self.broken, ..Self::default() };
     }
 
-    /// The group's point is fixed.
+    /// Stops tracking, because the group's point is fixed.
     pub(super) fn end(&mut self) {
         *self = Self { broken: self.broken, ..Self::default() };
     }
 
-    /// How far the reading came.
+    /// Records the scan's progress.
     pub(super) fn read_to(&mut self, read: BackupReadProgress) {
         self.read = read;
     }
@@ -81,7 +81,7 @@ impl BackupChangeTracker {
         }
     }
 
-    /// A checkpoint that is about to be published replaces these rows.
+    /// Records those rows of an upcoming checkpoint that the backup has already read.
     pub(in crate::state) fn note(&mut self, group: CellId, rows: &DirtyRows) {
         if self.group != Some(group) || self.broken.is_some() {
             return;
@@ -109,7 +109,7 @@ impl BackupChangeTracker {
         }
     }
 
-    /// Interrupts the backup, since changes come faster than it takes them.
+    /// Interrupts the backup, because rows change faster than it can copy them.
     pub(super) fn overtaken(&mut self) {
         self.broken = Some(BackupInterruption::Overtaken);
         self.changed.clear();
@@ -128,14 +128,14 @@ impl BackupChangeTracker {
         self.changed_bytes > BACKUP_CHANGED_BYTES_MAX / BACKUP_REREAD_DIVISOR
     }
 
-    /// The next rows that changed, at most `count`, in key order.
+    /// Removes and returns the keys of up to `count` changed rows, in key order.
     pub(super) fn take(&mut self, count: usize) -> Vec<RowName> {
         let taken: Vec<RowName> = std::iter::from_fn(|| self.changed.pop_first()).take(count).collect();
         self.changed_bytes -= taken.iter().map(weight).sum::<u64>();
         taken
     }
 
-    /// Has none changed?
+    /// Whether no changed rows are waiting to be reread.
     pub(super) fn is_unchanged(&self) -> bool {
         self.changed.is_empty()
     }
@@ -192,7 +192,7 @@ mod tests {
         tracking.note(GROUP, &dirty((0..rows).map(|n| (Family::TwinHot, format!("{n:0200}")))));
         assert!(matches!(tracking.check(), Err(BackupError::Overtaken)));
         assert!(tracking.is_unchanged() && tracking.changed_bytes == 0);
-        // Also for the groups that are left.
+        // The failure also applies to the remaining groups.
         tracking.begin(CellId::new(0));
         assert!(tracking.check().is_err());
     }

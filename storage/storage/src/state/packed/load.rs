@@ -24,8 +24,9 @@ impl GroupReader {
         Ok(stored)
     }
 
-    /// Reads twins for their activation, and keeps them packed. If many were not, also packs their neighbours, with about `spare_bytes` of rows
-    /// at most. The caller must [`Self::evict_packed`] to keep its budget, and [`Self::forget_packed`] a twin that it cannot decode. Blocks.
+    /// Reads twins for their activation, and keeps them packed. If many miss the cache, also packs their neighbours, up
+    /// to about `spare_bytes` of rows. The caller must [`Self::evict_packed`] to keep its budget, and
+    /// [`Self::forget_packed`] a twin that it cannot decode. Blocks.
     pub fn load_twins(&self, twins: &[TwinId], spare_bytes: u64) -> Result<Vec<StoredTwin>, ReadError> {
         let mut stored = vec![StoredTwin::default(); twins.len()];
         let mut missed: Vec<usize> = (0..twins.len()).collect();
@@ -38,7 +39,8 @@ impl GroupReader {
         if missed.len() >= READ_AHEAD_MISSES_MIN && spare_bytes > 0 {
             let bytes = READ_AHEAD_RUN_BYTES_MAX.min(READ_AHEAD_BYTES_MAX.min(spare_bytes) / missed.len() as u64);
             for at in &missed {
-                // A neighbour's unreadable row is no error of this twin, whose own comes again below.
+                // Ignore errors: a neighbour's unreadable row must not fail this twin, and this twin's own error recurs
+                // below.
                 drop(self.read_ahead(id_of(&twins[*at]), bytes));
             }
             take_packed(&mut missed);
@@ -103,7 +105,8 @@ impl GroupReader {
         Ok(indexes.iter().enumerate().map(|(place, at)| (*at, take(place))).collect())
     }
 
-    /// Packs a twin of the file and those after it, which share its pages, up to the next one that is packed.
+    /// Packs the twin `first` and the twins that follow it in the file, which share its pages. Stops at `bytes_max` or
+    /// at a twin that is already packed.
     fn read_ahead(&self, first: &[u8], bytes_max: u64) -> Result<(), ReadError> {
         let (base, group) = self.base();
         let mut prefixes = ROW_TYPES.each_ref().map(|row_type| row_key(group, row_type.prefix));
@@ -136,7 +139,7 @@ impl GroupReader {
         Ok(())
     }
 
-    /// Packs twins that were read while `base` was the file.
+    /// Packs twins that were read from `base`, unless a newer checkpoint has replaced it.
     fn pack<'a>(&self, base: &Arc<CheckpointView>, twins: impl ExactSizeIterator<Item = (&'a [u8], &'a Rows<Bytes>)>) {
         if twins.len() == 0 {
             return;

@@ -14,7 +14,7 @@ use crate::entry::RowChange;
 use crate::limits::{PACKED_OVERHEAD_BYTES, PACKED_SHARDS};
 use crate::state::dirty::DirtyRows;
 
-/// The number of no layer of dirty rows.
+/// The layer number of a hot row that was never shared with dirty rows.
 const CLEAN: u32 = 0;
 
 struct HotRow {
@@ -37,7 +37,7 @@ pub(in crate::state) struct PackedTwins {
     count: usize,
     /// Counts evictions. Its hash chooses the next twin.
     draws: u64,
-    /// The memory that no dirty row shares, and how much of it `budgets` has been told.
+    /// The memory that is not shared with dirty rows. `charged_bytes` is the amount last reported to `budgets`.
     own_bytes: u64,
     charged_bytes: u64,
     active: SharedLayer,
@@ -98,8 +98,8 @@ impl PackedTwins {
         }
     }
 
-    /// Follows a row that is being applied. Returns the copy of a hot row that the dirty rows must take in its place: a grain's own buffer
-    /// has spare room.
+    /// Updates the packed twin for a row that is being applied. For a hot row, returns an exact-size copy that the
+    /// dirty rows must store instead, because a grain's own buffer has spare capacity.
     pub(in crate::state) fn apply(&mut self, RowChange { family, key, value }: &RowChange) -> Option<RowChange> {
         let at = ROW_TYPES.iter().position(|row_type| row_type.family == *family)?;
         let id = key.strip_prefix(ROW_TYPES[at].prefix)?;
@@ -179,7 +179,7 @@ impl PackedTwins {
         Some((cold, hot))
     }
 
-    /// The count that includes the hot rows of a layer.
+    /// The byte counter to which the hot rows of this layer are charged.
     fn bytes_of(&mut self, layer: u32) -> &mut u64 {
         let mut shared = std::iter::once(&mut self.active).chain(&mut self.frozen);
         shared.find(|shared| shared.number == layer).map_or(&mut self.own_bytes, |shared| &mut shared.bytes)

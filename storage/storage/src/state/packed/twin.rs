@@ -1,4 +1,4 @@
-//! The rows of one twin, as a reader gets them and as they are kept.
+//! The rows of one twin, as returned to readers and as packed in memory.
 
 use std::borrow::Borrow;
 use std::hash::{Hash, Hasher};
@@ -44,12 +44,13 @@ impl StoredTwin {
     }
 }
 
-/// A twin's id and all its rows but the hot one, in one allocation. A header has the end of each, and the id stands in the hot row's place.
-/// Compares and hashes as the id.
+/// A twin's id and all its rows except the hot one, in one allocation. A header holds each row's end offset, and the id
+/// takes the hot row's position. Compares and hashes as the id.
 pub(super) struct ColdRows(Box<[u8]>);
 
 impl ColdRows {
-    /// `None`: the twin does not exist or is too large, or a row is empty, which here would mean that it is absent.
+    /// Packs the rows. Returns `None` if the twin does not exist or is too large, or if a row is empty, which this
+    /// encoding would read as absent.
     pub(super) fn new<'a>(id: &'a [u8], mut rows: Rows<&'a [u8]>) -> Option<Self> {
         rows[HOME]?;
         rows[HOT] = Some(id);

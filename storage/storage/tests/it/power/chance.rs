@@ -1,6 +1,7 @@
-//! Scripts drawn by a seed, long enough that the log goes round its slots several times, ended at a call drawn as well.
+//! Random scripts, long enough for the journal to reuse its slots several times, each cut at a random disk call.
 //!
-//! `TWINMESH_POWER_SEEDS` (default 40): how many; `TWINMESH_SEED` (default 1): the first, printed on a failure.
+//! `TWINMESH_POWER_SEEDS` (default 40) sets the number of scripts, and `TWINMESH_SEED` (default 1) the first seed. The
+//! seed is printed on a failure.
 
 use std::io;
 
@@ -14,13 +15,13 @@ use super::witness::Witness;
 use crate::faulty_disk::{FaultyDisk, PowerCutEffect, SeededRng};
 use crate::world::{CELL, OTHER, barrier, batch, log_id};
 
-/// A group that does something once, and then nothing: its entries must not keep the file from being written over.
+/// A group that writes once and then stays idle. Its entries must not prevent the reuse of slots.
 const QUIET: CellId = CellId::new(3);
 const STEPS: u64 = 70;
-/// Cuts are drawn below this; a script that ends before is not cut.
+/// The power is cut at a random call below this number. A script that ends sooner is not cut.
 const CALLS: u64 = 260;
 
-/// A group, and where it stands.
+/// An active group, and its position in the log.
 struct Busy {
     replica: Replica,
     term: u64,
@@ -28,7 +29,7 @@ struct Busy {
     next: u64,
     /// Number of the next entry in its term.
     n: u64,
-    /// Index of the last entry that a checkpoint covers, and its term.
+    /// Term and index of the last entry that a checkpoint covers.
     covered: Option<(u64, u64)>,
     purged: u64,
 }
@@ -46,7 +47,7 @@ impl Busy {
         Ok(())
     }
 
-    /// Some batches in one append.
+    /// Appends `count` batches at once, and applies them.
     async fn commit(&mut self, count: u64) -> io::Result<()> {
         let numbered = |at| batch(self.term, self.next + at, self.n + at, rows(self.next + at));
         let entries: Vec<_> = (0..count).map(numbered).collect();
@@ -59,7 +60,7 @@ impl Busy {
         Ok(())
     }
 
-    /// Entries of a leader that falls, and the next one.
+    /// Appends entries of a leader that is then deposed: the next leader truncates them and starts a new term.
     async fn fall(&mut self, count: u64) -> io::Result<()> {
         let lost: Vec<_> = (0..count).map(|at| batch(self.term, self.next + at, self.n + at, rows(900 + at))).collect();
         self.replica.append(&lost).await?;
@@ -111,7 +112,7 @@ async fn steps(
     Ok(())
 }
 
-/// Runs a script until its end or the first error, and says what it saw.
+/// Runs a script until its end or the first error, and returns each group's witness.
 async fn run(disk: &FaultyDisk, seed: u64) -> Vec<Witness> {
     let Ok(storage) = Storage::open(options(disk)) else { return Vec::new() };
     let mut groups = [CELL, OTHER].map(|cell| Busy::of(&storage, cell));
@@ -172,7 +173,7 @@ async fn the_journal_is_written_over_although_quiet_groups_keep_old_entries() {
     }
 }
 
-/// Opens what a cut left, compares, and gives it back.
+/// Reopens the storage after a power cut, verifies it against the witnesses, and returns it.
 async fn opened(disk: &FaultyDisk, witnesses: &[&Witness], when: &str) -> Storage {
     disk.power_on();
     let storage = Storage::open(options(disk)).unwrap_or_else(|error| panic!("{when}: {error}"));
@@ -198,7 +199,7 @@ async fn a_slot_is_not_written_over_before_what_was_in_it_is_durably_purged() {
             group.replica.witness.checkpointed();
             group.covered = Some((group.term, group.next - 1));
             disk.cut_at(disk.calls() + calls, fate, before);
-            // In one round, mostly; where the slot is full, with the beginning of another one.
+            // The purge and the append usually share a round, which starts another slot if the current one is full.
             let ended = async {
                 group.purge().await?;
                 group.commit(3).await
@@ -220,7 +221,7 @@ async fn what_a_cut_left_behind_the_end_is_not_taken_for_what_came_later() {
         let mut group = Busy::of(&storage, CELL);
         group.open_term().await.expect("it has power");
         group.commit(1).await.expect("it has power");
-        // Two frames, the first with two entries; the cut is at the sync.
+        // The append writes two frames, the first with two entries. Cut the power at their sync.
         disk.cut_at(disk.calls() + 2, PowerCutEffect::Mixed, seed);
         group.commit(3).await.expect_err("no power");
         drop(storage);
@@ -230,7 +231,8 @@ async fn what_a_cut_left_behind_the_end_is_not_taken_for_what_came_later() {
             continue;
         }
         left_behind += 1;
-        // A frame of the same length in the place of the first, and the power goes once more: the second one may still be there.
+        // Overwrite the lost first frame with one of the same length, and cut the power again. The stale second frame
+        // may still follow it.
         let again = [0, 1].map(|at| batch(group.term, last + 1 + at, group.n + at, rows(last + 1 + at)));
         Replica::of(&storage, CELL).append(&again).await.expect("it has power");
         drop(storage);

@@ -1,4 +1,5 @@
-//! The cuts: at a sample of the calls, or at all of them, and again while the files are opened. See [`PowerCuts`] for how to choose.
+//! Cuts the power at a sample of the script's disk calls, or at all of them, and again during recovery. See
+//! [`PowerCuts`] for the settings.
 
 use openraft::storage::RaftLogStorage;
 use twin_storage::consensus::openraft;
@@ -9,13 +10,14 @@ use super::witness::Witness;
 use crate::faulty_disk::{FaultyDisk, PowerCutEffect, PowerCuts, SeededRng};
 use crate::world::{CELL, append, apply, barrier};
 
-/// Second cuts come within so many calls: opening takes few.
+/// The second cut comes within this many disk calls, since opening takes few.
 const OPENING_CALLS: u64 = 24;
 
-/// Of a script's calls so many are one that meets a cut, unless all do.
+/// By default, the power is cut at one in this many of the script's disk calls.
 const STRIDE: u64 = 4;
 
-/// The power goes at this call of the script and once more while the files are opened again. Says whether the script came so far.
+/// Cuts the power at this call of the script, and again while the files are reopened. Returns whether the script
+/// reached the call.
 async fn cut(sent: &Sent, call: u64, fate: PowerCutEffect, seed: u64) -> bool {
     let when = format!("seed {seed}, {fate:?} at call {call}");
     let disk = FaultyDisk::new();
@@ -26,7 +28,7 @@ async fn cut(sent: &Sent, call: u64, fate: PowerCutEffect, seed: u64) -> bool {
 
     let mut chance = SeededRng(seed ^ call.rotate_left(32));
     disk.cut_at(chance.below(OPENING_CALLS), fate, chance.next());
-    // It may open before its power goes.
+    // The opening may finish before the second cut.
     drop(Storage::open(options(&disk)));
     disk.power_on();
 
@@ -43,7 +45,7 @@ async fn goes_on(storage: Storage, disk: &FaultyDisk, witnesses: &[Witness], whe
     let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
     let state = log.get_log_state().await.expect("readable");
     let index = state.last_log_id.map_or(0, |last| last.index + 1);
-    // Openraft closes a gap between a purged log and what it appends; a fresh group has none.
+    // Without witnesses the first opening failed, so the log must be empty.
     if witnesses.is_empty() {
         assert_eq!(index, 0, "{when}: a file that was never opened holds something");
     }
@@ -57,7 +59,7 @@ async fn goes_on(storage: Storage, disk: &FaultyDisk, witnesses: &[Witness], whe
     assert_eq!(storage.reader().applied(CELL).expect("open"), Some(entry.log_id), "{when}, later");
 }
 
-/// Cuts at every `step`th call, from `first` on, until the script ends before it; says how many calls that were.
+/// Cuts at every `step`th call from `first` on. Returns the first such call that the script does not reach.
 async fn cut_all(sent: &Sent, cuts: PowerCuts, first: u64, step: u64) -> u64 {
     let mut call = first;
     loop {

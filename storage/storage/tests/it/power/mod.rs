@@ -1,4 +1,4 @@
-//! Power cuts: a script of everything that a node does with its storage, ended at each call to the disk; and scripts drawn by a seed.
+//! Power cuts: a fixed script of all storage operations, cut at each disk call, and random scripts from a seed.
 
 mod chance;
 mod cuts;

@@ -1,4 +1,4 @@
-//! A checkpoint and an installation that take several transactions, with the power cut at each call and with a full disk.
+//! Checkpoints and snapshot installations that take several transactions, under power cuts and on a full disk.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use twin_testkit::until;
 use crate::faulty_disk::{FaultyDisk, PowerCuts};
 use crate::world::{CELL, PATIENCE, append, apply, barrier, batch, bytes, fresh, put};
 
-/// With the smallest parts, these rows take five for a checkpoint, and three for an installation.
+/// With the smallest part size, this many rows take five parts for a checkpoint, and three for an installation.
 const ROWS: usize = 150;
 const VALUE_BYTES: usize = 2000;
 
@@ -32,7 +32,7 @@ fn options(disk: &FaultyDisk) -> StorageOptions {
     }
 }
 
-/// The entry that sets every row to its own index.
+/// An entry that sets every row to a value derived from the entry's index.
 fn rewrite(index: u64) -> Entry {
     let value = index.to_string().repeat(VALUE_BYTES);
     batch(1, index, index, (0..ROWS).map(|n| put(&format!("twin-{n:03}"), &value)).collect())
@@ -48,7 +48,7 @@ async fn snapshot() -> (SnapshotMeta, Vec<Bytes>) {
     (snapshot.meta, snapshot.snapshot.into_chunks().map(|chunk| chunk.expect("read")).collect())
 }
 
-/// A storage whose file has entry 1.
+/// A storage whose state file covers entry 1.
 async fn prepared(disk: &FaultyDisk) -> (Storage, StateMachine) {
     let storage = Storage::open(options(disk)).expect("a fresh disk");
     let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
@@ -77,7 +77,7 @@ async fn run(
     machine.install_snapshot(meta, receiver.finish().expect("readable")).await.is_ok()
 }
 
-/// The entry that the file says it covers, after checking that every row is of that entry.
+/// Reopens the storage, checks that all rows match the checkpoint's last entry, and returns that entry's index.
 fn covered(disk: &FaultyDisk, when: &str) -> u64 {
     disk.power_on();
     let storage = Storage::open(options(disk)).unwrap_or_else(|error| panic!("{when}: {error}"));
@@ -149,7 +149,7 @@ async fn the_file_is_read_while_a_checkpoint_in_parts_waits_for_room() {
     let entries = heads.chunks(ROWS).zip(1..).map(|(rows, index)| batch(1, index, index, rows.to_vec()));
     apply(&mut machine, std::iter::once(barrier(1, 0, 0)).chain(entries).collect()).await;
     storage.checkpoint().await.expect("there is room yet");
-    // Enough for the first parts.
+    // Leave enough space for the first parts only.
     disk.leave_room(Some(140_000));
     apply(&mut machine, vec![rewrite(5)]).await;
     let reads = async {

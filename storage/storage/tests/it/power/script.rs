@@ -1,5 +1,5 @@
-//! Everything that a node does with its storage, in a small way: votes, rounds of one group and of several, checkpoints, purges,
-//! a new term that truncates, a snapshot that is installed, a clean stop.
+//! A short script of everything that a node does with its storage: votes, rounds of one group and of several,
+//! checkpoints, purges, a new term that truncates, a snapshot installation, a dropped group, and a clean shutdown.
 
 use std::io;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::world::{CELL, OTHER, apply, barrier, batch, fresh, log_id};
 const JOINED: CellId = CellId::new(7);
 
 pub(crate) fn options(disk: &FaultyDisk) -> StorageOptions {
-    // A small cache: more of it goes over the disk. Small slots: the log goes round them.
+    // A small cache causes more disk calls, and small slots make the journal reuse them.
     StorageOptions {
         checkpoint_interval: Duration::from_secs(3600),
         log_slot_bytes: 32 * 1024,
@@ -52,7 +52,7 @@ fn put(rows: &mut Rows, changes: &[RowChange]) {
     }
 }
 
-/// Rows that change with `n`: a twin in each round, one that comes back, one that goes, and a large one.
+/// The rows of entry `n`: a new twin, an overwritten counter, a large row, and the deletion of an earlier twin.
 pub(super) fn rows(n: u64) -> Vec<RowChange> {
     vec![
         row(Family::TwinHot, &format!("twin-{n}"), &format!("version {n}")),
@@ -80,7 +80,7 @@ fn vote(term: u64) -> Vote {
     impls::Vote { leader_id: LeaderId { term, voted_for: 1 }, committed: true }
 }
 
-/// A replica of one group, by hand.
+/// A replica of one group, driven by the test instead of openraft.
 pub(super) struct Replica {
     log: LogStore,
     state_machine: StateMachine,
@@ -100,9 +100,9 @@ impl Replica {
         Ok(())
     }
 
-    /// Hands the entries to the log; the future ends when they are durable.
+    /// Submits entries to the log. The returned future resolves when they are durable.
     async fn hand_in(&mut self, entries: &[Entry]) -> io::Result<impl Future<Output = io::Result<()>> + use<>> {
-        // Entries are kept in their order, not all or none.
+        // An append is not atomic: any prefix of its entries may survive.
         for entry in entries {
             self.witness.try_log(|log| log.push(entry.clone()));
         }
@@ -157,7 +157,7 @@ impl Replica {
 
     async fn install(&mut self, sent: &Sent) -> io::Result<()> {
         let last = sent.meta.last_log_id.expect("it covers something");
-        // It is no file of the node's: what a power cut leaves of it is nothing.
+        // The receiver's file is outside the simulated disk, since it is unlinked and never survives a power cut.
         let folder = tempfile::tempdir()?;
         let mut receiver = SnapshotReceiver::create_in(folder.path())?;
         for chunk in &sent.chunks {
@@ -170,11 +170,11 @@ impl Replica {
     }
 }
 
-/// Runs the script on a fresh disk until its end or the first error, and says what it saw.
+/// Runs the script on a fresh disk until its end or the first error, and returns each group's witness.
 pub(crate) async fn run(disk: &FaultyDisk, sent: &Sent) -> Vec<Witness> {
     let Ok(storage) = Storage::open(options(disk)) else { return Vec::new() };
     let mut replicas = [CELL, OTHER, JOINED].map(|cell| Replica::of(&storage, cell));
-    // Whatever it is, it began with the power.
+    // Any error must come from the power cut.
     let ended = steps(&storage, &mut replicas, sent).await;
     if ended.is_ok() {
         match storage.shutdown() {
@@ -204,7 +204,7 @@ async fn steps(storage: &Storage, replicas: &mut [Replica; 3], sent: &Sent) -> i
         one.commit(1, index, index).await?;
     }
     one.committed(log_id(1, 3)).await?;
-    // Two groups in a round.
+    // Two groups share a round.
     other.vote(2).await?;
     let (first, second) = (batch(1, 4, 4, rows(4)), barrier(2, 0, 0));
     let flushed_one = one.hand_in(std::slice::from_ref(&first)).await?;
@@ -221,14 +221,14 @@ async fn steps(storage: &Storage, replicas: &mut [Replica; 3], sent: &Sent) -> i
     one.purge(log_id(1, 3)).await?;
     one.commit(1, 5, 5).await?;
     other.commit(2, 1, 1).await?;
-    // Entries of a leader that fell: never applied, and truncated by the next.
+    // Entries of a deposed leader, which are never applied and which the next leader truncates.
     let lost = [batch(1, 6, 6, rows(60)), batch(1, 7, 7, rows(61))];
     one.append(&lost).await?;
     one.vote(3).await?;
     one.truncate_after(log_id(1, 5)).await?;
     one.open_term(3, 6).await?;
     one.commit(3, 7, 1).await?;
-    // A purge that the checkpoint does not cover yet waits for it.
+    // A purge past the checkpoint waits for the next checkpoint.
     one.purge(log_id(3, 7)).await?;
     other.commit(2, 2, 2).await?;
     checkpoint(storage, replicas).await?;

@@ -14,7 +14,7 @@ use crate::world::apply;
 /// Rows by family and key.
 pub(crate) type Rows = BTreeMap<(Family, Bytes), Bytes>;
 
-/// A state of the group: after which entry, its rows, and whether the group certainly got there.
+/// A state of the group: its last applied entry, its rows, and whether the group certainly reached it.
 struct State {
     applied: Option<LogId>,
     rows: Rows,
@@ -26,7 +26,7 @@ pub(crate) struct Witness {
     pub(crate) cell: CellId,
     votes: Vec<Option<Vote>>,
     vote_acked: usize,
-    /// Every version of the log, in order, as of after each change.
+    /// Every version of the log, one per attempted change.
     logs: Vec<Vec<Entry>>,
     log_acked: usize,
     purge_tried: Option<LogId>,
@@ -53,7 +53,7 @@ impl Witness {
         }
     }
 
-    /// All of the group is about to go: from here on there is nothing of it, or everything.
+    /// Records an attempt to drop the group. From now on, either all of it or none of it may survive.
     pub(crate) fn try_drop(&mut self) {
         self.drop_tried = true;
     }
@@ -66,7 +66,7 @@ impl Witness {
         self.vote_acked = self.votes.len() - 1;
     }
 
-    /// The log is about to be changed.
+    /// Records an attempt to change the log.
     pub(crate) fn try_log(&mut self, change: impl FnOnce(&mut Vec<Entry>)) {
         let mut log = self.logs.last().cloned().unwrap_or_default();
         change(&mut log);
@@ -85,22 +85,23 @@ impl Witness {
         self.committed.push(Some(committed));
     }
 
-    /// Another state: of an entry that was applied (its append was acked), or of a snapshot that is about to be installed.
+    /// Records a new state, from an applied entry (whose append was acknowledged) or from a snapshot that is about to
+    /// be installed.
     pub(crate) fn state(&mut self, applied: LogId, sure: bool, change: impl FnOnce(&mut Rows)) {
         let mut rows = self.states.last().map(|state| state.rows.clone()).unwrap_or_default();
         change(&mut rows);
         self.states.push(State { applied: Some(applied), rows, sure });
     }
 
-    /// The newest state is in a durable checkpoint.
+    /// Records that the newest state is in a durable checkpoint.
     pub(crate) fn checkpointed(&mut self) {
         self.checkpointed = self.states.len() - 1;
         self.states[self.checkpointed].sure = true;
     }
 
-    /// **Acked means kept**, in the words of the storage: the vote is the acked one or a later one that was tried; the log is one
-    /// of the versions from the acked one on, but for what was purged; the checkpoint is a whole state from the acked one on; and
-    /// checkpoint and log together bring the group to every state it was in. So nothing of it went back.
+    /// Asserts that **no acknowledged write is lost**. The vote, the log (apart from purged entries) and the checkpoint
+    /// must each be the last acknowledged version or a later attempted one. Replaying the log from the checkpoint must
+    /// pass through the recorded states, up to the last that was certainly reached.
     pub(crate) async fn verify(&self, storage: &Storage, when: &str) {
         let cell = self.cell;
         let GroupStores { mut log, mut state_machine, .. } = storage.group(cell);
