@@ -273,7 +273,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_full_budget_is_named_with_its_figures() {
+    fn backpressure_names_the_full_budget_and_its_usage() {
         let budgets = budgets(0);
         assert_eq!(budgets.admit(100), Ok(()));
         budgets.add_dirty(60);
@@ -284,7 +284,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_checkpoint_starts_for_log_that_none_covers_and_not_for_log_that_is_kept_for_others() {
+    fn only_log_since_the_last_checkpoint_triggers_a_checkpoint() {
         let budgets = budgets(0);
         budgets.add_log(251);
         assert!(budgets.backlog_exceeds(1000, 250));
@@ -303,7 +303,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn what_is_full_for_all_others_has_a_share_left_for_alarms() {
+    fn alarms_have_headroom_above_a_full_budget() {
         let budgets = budgets(0);
         budgets.add_dirty(100);
         assert!(budgets.admit(1).is_err());
@@ -319,7 +319,7 @@ pub(crate) mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn a_real_disk_tells_how_much_is_left() {
+    fn free_space_below_the_reserve_refuses_writes_on_a_real_disk() {
         let free = budgets(0).disk_free_bytes().expect("the directory is there");
         let refused = budgets(free.saturating_mul(2)).admit(1).expect_err("no disk has twice of what is left");
         assert!(matches!(refused, Backpressure::Disk { .. }), "{refused}");

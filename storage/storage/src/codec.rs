@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_of_a_newer_version_is_refused_by_name() {
+    fn record_of_a_newer_version_fails_with_version_error() {
         let mut bytes = encode(&7_u32, 0).expect("numbers encode");
         assert_eq!(decode::<u32>(&bytes).expect("it was just written"), 7);
         bytes[0] = 2;

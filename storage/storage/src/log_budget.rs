@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn the_log_has_more_room_while_it_is_kept_for_a_copy_and_gives_it_back() {
+    fn log_budget_grows_for_snapshot_catch_up_and_shrinks_afterwards() {
         let node = node(1000);
         let log = LogBudget::new(node.clone(), 0);
         log.keep_behind_copies(500);
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn one_group_does_not_end_what_another_one_keeps() {
+    fn snapshot_allowances_of_groups_are_independent() {
         let node = node(1000);
         let [copied, other] = [0, 0].map(|bytes| LogBudget::new(node.clone(), bytes));
         copied.keep_behind_copies(500);
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_slow_down_while_the_log_that_a_copy_needs_fills_its_room() {
+    fn writes_are_throttled_as_the_snapshot_allowance_fills() {
         let log = LogBudget::new(node(1000), 0);
         let room = 1000 * LOG_PACE_MIN;
         log.add(room / 2);
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_is_worth_a_purge_long_before_its_budget_is_used_up() {
+    fn purge_is_due_long_before_the_log_budget_is_full() {
         let log = LogBudget::new(node(LOG_BYTES_MAX), 0);
         log.add(LOG_PURGE_BYTES);
         assert!(!log.should_purge());

@@ -55,7 +55,7 @@ mod tests {
     use crate::stopwatch::Stopwatch;
 
     #[test]
-    fn whoever_is_calm_rests_as_long_as_it_worked_and_takes_small_steps() {
+    fn steady_pacer_sleeps_between_small_writes() {
         let pace = CheckpointPacer::default();
         assert_eq!(pace.write_bytes(), HASTY_WRITE_BYTES);
         pace.calm();

@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rows_of_a_record_are_slices_of_it() {
+    fn decoded_rows_share_the_record_buffer() {
         let rows = vec![row(), RowChange::delete(Family::Home, Bytes::from_static(b"label-2"))];
         let record = Bytes::from(codec::encode(&rows, 0).expect("rows encode"));
         let decode = || codec::decode::<Vec<RowChange>>(&record).expect("it was just written");
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_lie_elsewhere_are_copied() {
+    fn bytes_outside_the_shared_record_are_copied() {
         let (record, other) = (Bytes::from(vec![0; 64]), codec::encode(&row(), 0).expect("rows encode"));
         let decoded: RowChange = within(&record, || codec::decode(&other).expect("it was just written"));
         assert_eq!(decoded, row());

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn no_sync_of_a_large_commit_finds_much_to_write() {
+    fn large_commit_is_synced_in_bounded_batches() {
         const PAGES: u64 = 3 * HASTY_WRITE_BYTES / 4096;
         let pace = Arc::<CheckpointPacer>::default();
         let file = PacedFile::new(Noting::default(), Arc::clone(&pace));

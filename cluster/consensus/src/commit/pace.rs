@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn an_entry_waits_as_long_as_the_one_before_takes_at_the_pace() {
+    async fn pacer_delays_next_entry_by_size_over_rate() {
         let mut pace = ProposalPacer::default();
         pace.proposed(1000, None);
         assert!(pace.is_due());

@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_on_until_the_last_that_was_answered_is_applied() {
+    fn stall_lasts_until_last_answered_commit_is_applied() {
         let stall = UnknownOutcomeWatermark::default();
         assert!(!stall.is_on(CommitTicket(0)));
         assert!(stall.begin(CommitTicket(7)));

@@ -66,7 +66,7 @@ mod tests {
     };
 
     #[test]
-    fn a_replica_that_is_away_holds_up_nobody() {
+    fn offline_replica_delays_purge_only_up_to_a_limit() {
         assert_eq!(LOG.keep(), LogRetention { purge_upto: 200, shed_below: 0, gives_up_copies: false });
         assert_eq!(LogRetentionInput { bytes: 30, ..LOG }.keep().purge_upto, 900);
         assert_eq!(LogRetentionInput { bytes: 60, ..LOG }.keep().shed_below, 900);
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn what_follows_a_copy_is_kept_until_the_replica_has_it() {
+    fn log_after_a_snapshot_is_retained_up_to_its_limit() {
         let log = LogRetentionInput { needed: 0, copied: Some(500), bytes: 800, excess_bytes: 750, ..LOG };
         assert_eq!(log.keep(), LogRetention { purge_upto: 500, shed_below: 500, gives_up_copies: false });
         let too_long = LogRetentionInput { excess_bytes: 1001, ..log };

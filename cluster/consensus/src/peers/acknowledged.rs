@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_empty_replica_that_answered_a_heartbeat_was_not_set_back() {
+    fn empty_replica_that_acks_a_heartbeat_is_not_rolled_back() {
         let acknowledged = AcknowledgedIndexes::default();
         acknowledged.committed(10);
         acknowledged.add(2, 0);
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_replica_that_lacks_what_was_committed_and_acknowledged_was_set_back() {
+    fn only_losing_a_committed_acknowledged_entry_counts_as_rollback() {
         let acknowledged = AcknowledgedIndexes::default();
         acknowledged.committed(10);
         acknowledged.add(2, 15);

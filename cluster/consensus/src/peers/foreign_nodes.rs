@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn callers_are_bounded_and_forgotten_once_they_are_silent() {
+    async fn foreign_callers_are_bounded_and_expire() {
         let nodes = ForeignNodes::default();
         let from = |last: usize| IpAddr::from(Ipv4Addr::new(10, 0, 0, last as u8));
         for last in 0..2 * FOREIGN_CALLERS_MAX {

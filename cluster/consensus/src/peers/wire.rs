@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_node_says_of_its_disk_is_understood_by_the_release_before_and_the_other_way_round() {
+    fn disk_condition_is_compatible_with_the_previous_release_both_ways() {
         let now = DiskCondition { has_room: true, log_round_us: Some(300), has_room_now: Some(false), hangs: true };
         let read: Before = rmp_serde::from_slice(&rmp_serde::to_vec(&now).unwrap()).unwrap();
         assert_eq!(read, Before { has_room: true });

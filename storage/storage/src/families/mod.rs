@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn every_key_reads_back_as_what_it_was_made_of() {
+    fn every_key_round_trips() {
         let twin = TwinId::new("shelf-1*'(a)").expect("a valid id");
         let site = SiteId::new("store.17").expect("a valid id");
         let gateway = GatewayId { site: site.clone(), name: GatewayName::new("bs-3").expect("a valid name") };
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn events_lie_in_the_order_of_their_numbers_behind_all_that_a_backup_has() {
+    fn event_keys_sort_by_number_and_are_not_backed_up() {
         let numbers = [(0, u64::MAX), (1, 0), (1, 255), (1, 256), (2, 1), (256, 0)];
         let events = numbers.map(|(term, n)| EventNo { term, n });
         for kind in cluster::EventKind::ALL {
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_history_is_backed_up_under_a_key_that_the_release_before_passes_over() {
+    fn history_is_backed_up_under_a_key_that_the_previous_release_skips() {
         let lamp = TwinId::new("lamp-7").expect("a valid id");
         let key = cluster::history(&lamp);
         assert_eq!(cluster::decode(&key), Ok(cluster::ClusterRowKind::History(lamp)));
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_foreign_key_is_refused_with_its_family() {
+    fn invalid_key_error_names_its_family() {
         assert_eq!(home::decode(b"a b").map_err(|e| e.family), Err(Family::Home));
         assert_eq!(site_twin::decode(b"site").map_err(|e| e.family), Err(Family::SiteTwin));
         assert_eq!(cell::decode(b"123").map_err(|e| e.family), Err(Family::Cell));

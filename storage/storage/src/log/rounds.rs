@@ -436,7 +436,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_rounds_with_company_wait_and_no_longer_than_the_gap() {
+    fn round_is_delayed_only_after_a_large_round_and_at_most_by_the_gap() {
         let half = LOG_ROUND_GAP / 2;
         assert_eq!(wait_for_company(LOG_COMPANY_BYTES, half), half);
         assert_eq!(wait_for_company(LOG_COMPANY_BYTES, LOG_ROUND_GAP * 9), Duration::ZERO);

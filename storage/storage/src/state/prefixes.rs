@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_group_that_begins_anew_shares_no_number_with_what_is_left_of_it() {
+    fn recreated_group_shares_no_prefix_with_its_leftover_rows() {
         let mut prefixes = GroupKeyPrefixes::default();
         assert_eq!(prefixes.of(3), 3);
         prefixes.dropped(3);

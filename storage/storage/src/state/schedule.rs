@@ -49,14 +49,14 @@ mod tests {
     }
 
     #[test]
-    fn a_cold_fleet_waits_and_hot_twins_do_not() {
+    fn checkpoint_is_deferred_for_sparse_updates_but_not_for_hot_twins() {
         assert!(!cold_fleet().is_due());
         assert!(!Backlog { disk_free_bytes: None, ..cold_fleet() }.is_due());
         assert!(Backlog { dirty_rows: 10_000, age_intervals: 1, ..cold_fleet() }.is_due());
     }
 
     #[test]
-    fn each_bound_ends_the_wait() {
+    fn each_limit_forces_a_checkpoint() {
         for backlog in [
             Backlog { age_intervals: 600, ..cold_fleet() },
             Backlog { disk_free_bytes: Some(800_000_000), ..cold_fleet() },

@@ -142,7 +142,7 @@ async fn flipped(directory: &Path, bit: &Bit, is_before: bool, rows: &Rows, when
 }
 
 #[tokio::test]
-async fn a_flipped_bit_is_told_or_of_no_effect_wherever_it_is() {
+async fn flipped_bit_in_the_state_file_is_detected_or_harmless() {
     let number = |name: &str, default| std::env::var(name).ok().and_then(|n| n.parse().ok()).unwrap_or(default);
     let (seed, flips) = (number("TWINMESH_SEED", 1), number("TWINMESH_FLIPS", 60));
     let (directory, rows) = written().await;

@@ -145,7 +145,7 @@ fn change(rows: &mut Rows, changes: &[RowChange]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_is_what_each_group_was_at_one_point_whatever_is_written_meanwhile() {
+async fn backup_is_point_in_time_per_group_under_concurrent_writes() {
     let (_directory, storage) = fresh();
     let mut groups = [Written::new(&storage, CellId::new(0)).await, Written::new(&storage, CELL).await];
     for _ in 0..30 {
@@ -190,7 +190,7 @@ async fn a_backup_is_what_each_group_was_at_one_point_whatever_is_written_meanwh
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn events_that_are_kept_for_observers_are_in_no_backup_whenever_they_are_written() {
+async fn stored_events_are_never_backed_up() {
     let (_directory, storage) = fresh();
     let mut group = Written::new(&storage, CELL).await;
     let put = |key, value: &str| RowChange::put(Family::Cluster, key, bytes(value));
@@ -223,7 +223,7 @@ async fn events_that_are_kept_for_observers_are_in_no_backup_whenever_they_are_w
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_goes_on_where_the_backup_was() {
+async fn restored_replica_continues_from_the_backup_position() {
     let (_directory, storage) = fresh();
     let mut group = Written::new(&storage, CELL).await;
     group.write(10, 10).await;
@@ -248,7 +248,7 @@ async fn a_replica_goes_on_where_the_backup_was() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_restored_is_of_one_node_from_the_beginning() {
+async fn restored_files_are_claimed_by_their_node() {
     let (_directory, storage) = fresh();
     Written::new(&storage, CELL).await.write(10, 10).await;
     let [one, two] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
@@ -268,7 +268,7 @@ async fn what_is_restored_is_of_one_node_from_the_beginning() {
 }
 
 #[tokio::test]
-async fn there_is_one_backup_at_a_time_and_a_dropped_one_is_over() {
+async fn only_one_backup_runs_at_a_time_and_dropping_it_ends_it() {
     let (_directory, storage) = fresh();
     let mut group = Written::new(&storage, CELL).await;
     group.write(10, 10).await;
@@ -282,7 +282,7 @@ async fn there_is_one_backup_at_a_time_and_a_dropped_one_is_over() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_that_stands_still_keeps_no_page_of_the_file() {
+async fn stalled_backup_pins_no_pages() {
     let (directory, storage) = fresh();
     let mut group = Written::new(&storage, CELL).await;
     for _ in 0..20 {
@@ -316,7 +316,7 @@ async fn a_backup_that_stands_still_keeps_no_page_of_the_file() {
 }
 
 #[tokio::test]
-async fn groups_of_no_backup_are_not_in_it() {
+async fn backup_contains_only_existing_groups() {
     let (_directory, storage) = fresh();
     let mut group = Written::new(&storage, OTHER).await;
     group.write(3, 10).await;

@@ -9,7 +9,7 @@ fn value(storage: &twin_storage::Storage, key: &str) -> Option<bytes::Bytes> {
 }
 
 #[tokio::test]
-async fn an_entry_behind_a_lost_one_changes_nothing() {
+async fn entry_after_a_gap_in_the_chain_changes_nothing() {
     let (_directory, storage) = fresh();
     let GroupStores { mut state_machine, .. } = storage.group(CELL);
     apply(
@@ -35,7 +35,7 @@ async fn an_entry_behind_a_lost_one_changes_nothing() {
 }
 
 #[tokio::test]
-async fn a_restarted_replica_refuses_what_the_others_refuse() {
+async fn chain_position_survives_a_restart() {
     let (directory, storage) = fresh();
     let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
     let entries = vec![barrier(3, 0, 0), batch(3, 1, 1, vec![put("a", "1")])];

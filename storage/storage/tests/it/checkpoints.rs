@@ -14,7 +14,7 @@ use crate::world::{
 };
 
 #[tokio::test]
-async fn a_checkpoint_gives_back_the_dirty_budget_and_tells_of_itself() {
+async fn checkpoint_frees_the_dirty_budget_and_updates_the_durable_watch() {
     let (_directory, storage) = fresh();
     let GroupStores { mut state_machine, mut durable, .. } = storage.group(CELL);
     assert_eq!(*durable.borrow_and_update(), None);
@@ -31,7 +31,7 @@ async fn a_checkpoint_gives_back_the_dirty_budget_and_tells_of_itself() {
 }
 
 #[tokio::test]
-async fn dirty_rows_past_their_share_bring_the_checkpoint_early() {
+async fn too_many_dirty_rows_trigger_an_early_checkpoint() {
     let directory = tempfile::tempdir().expect("a directory");
     let options = StorageOptions { dirty_bytes_max: 40_000, ..options(directory.path()) };
     let storage = Storage::open(options).expect("a fresh directory");
@@ -64,7 +64,7 @@ async fn calls_of_a_checkpoint(interval: Duration, is_asked_for: bool) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_checkpoint_takes_small_steps_unless_somebody_waits_for_it() {
+async fn checkpoint_is_paced_unless_a_caller_waits() {
     let by_itself = calls_of_a_checkpoint(Duration::from_millis(500), false).await;
     let asked_for = calls_of_a_checkpoint(Duration::from_secs(3600), true).await;
     // A paced checkpoint syncs every 64 kB; a requested one only once or twice.
@@ -72,7 +72,7 @@ async fn a_checkpoint_takes_small_steps_unless_somebody_waits_for_it() {
 }
 
 #[tokio::test]
-async fn a_full_budget_names_itself() {
+async fn full_log_budget_returns_log_backpressure() {
     let directory = tempfile::tempdir().expect("a directory");
     let options = StorageOptions { dirty_bytes_max: 1000, log_bytes_max: 600, ..options(directory.path()) };
     let storage = Storage::open(options).expect("a fresh directory");
@@ -112,7 +112,7 @@ async fn the_log_is_never_purged_past_the_durable_checkpoint() {
 }
 
 #[tokio::test]
-async fn a_large_purge_is_spread_over_rounds_and_survives_a_restart_in_the_middle() {
+async fn large_purge_survives_a_crash() {
     let (directory, storage) = fresh();
     let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
     let entries: Vec<_> = (0..5000).map(|n| barrier(1, n, n)).collect();
@@ -164,7 +164,7 @@ async fn a_replica_with_less_memory_than_its_leader_applies_within_its_own_budge
 }
 
 #[tokio::test]
-async fn a_watch_has_the_changed_keys_until_too_many_wait() {
+async fn watch_collects_changed_keys_until_it_overflows() {
     let (_directory, storage) = fresh();
     let mut machine = storage.group(CELL).state_machine;
     let watch = storage.reader().group(CELL).expect("open").watch(vec![Family::TwinHot], bytes("a"), 2);

@@ -29,7 +29,7 @@ fn bounded(target: &str, bytes: &[u8]) {
 }
 
 #[test]
-fn every_file_of_the_corpus_passes_its_target_within_its_memory() {
+fn fuzz_corpus_passes_within_the_memory_limit() {
     corpus().pass(&[
         ("journal", |bytes| bounded("journal", bytes)),
         ("journal_summed", |bytes| bounded("journal_summed", bytes)),

@@ -130,7 +130,7 @@ async fn has_ended(storage: &Storage, index: u64) {
 }
 
 #[tokio::test]
-async fn one_damaged_page_that_is_read_ends_the_storage_with_words() {
+async fn reading_a_corrupt_page_fails_the_storage_with_advice() {
     let whole = written().await;
     for how in Damage::ALL {
         for (first, part) in [(0, 1), (1, 7), (40, 1000), (60, 1000)] {
@@ -146,7 +146,7 @@ async fn one_damaged_page_that_is_read_ends_the_storage_with_words() {
 }
 
 #[tokio::test]
-async fn where_nothing_is_left_but_the_header_it_is_told_as_well() {
+async fn corruption_of_all_pages_but_the_header_fails_the_storage() {
     for how in Damage::ALL {
         let directory = written().await;
         let storage = Storage::open(uncached(directory.path())).expect("whole");
@@ -160,7 +160,7 @@ async fn where_nothing_is_left_but_the_header_it_is_told_as_well() {
 }
 
 #[tokio::test]
-async fn a_checkpoint_over_damaged_pages_is_told_and_covers_nothing() {
+async fn checkpoint_over_corrupt_pages_fails_and_is_not_durable() {
     for how in Damage::ALL {
         let directory = written().await;
         let storage = Storage::open(uncached(directory.path())).expect("whole");
@@ -183,7 +183,7 @@ async fn a_checkpoint_over_damaged_pages_is_told_and_covers_nothing() {
 
 /// `log.redb` is verified in full when it is opened, and a running node does not depend on it.
 #[tokio::test]
-async fn a_damaged_page_of_the_small_file_beside_the_log_is_told_by_its_name_and_at_the_start() {
+async fn corrupt_page_in_log_redb_is_reported_at_startup() {
     let small = |directory: &Path| StorageOptions { log_slot_bytes: 16 * 1024, ..options(directory) };
     let directory = tempfile::tempdir().expect("a directory");
     let storage = Storage::open(small(directory.path())).expect("ours");
@@ -220,7 +220,7 @@ async fn a_damaged_page_of_the_small_file_beside_the_log_is_told_by_its_name_and
 
 /// A page can be well-formed and still wrong: its checksum shows it.
 #[test]
-fn a_flipped_bit_of_a_value_of_the_small_file_beside_the_log_is_not_believed() {
+fn flipped_bit_in_a_log_redb_value_is_detected() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut files = OpenedFiles::open(options(directory.path())).expect("new");
     files.claim("node-of-this-test").expect("nobody's");

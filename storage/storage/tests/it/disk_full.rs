@@ -48,7 +48,7 @@ async fn with_rows(disk: &FaultyDisk, options: StorageOptions) -> Storage {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_disk_holds_what_is_in_flight_refuses_what_comes_and_lets_reads_go_on() {
+async fn full_disk_blocks_pending_writes_refuses_new_ones_and_serves_reads() {
     let disk = FaultyDisk::new();
     let storage = with_rows(&disk, options(&disk)).await;
     let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
@@ -88,7 +88,7 @@ async fn a_full_disk_holds_what_is_in_flight_refuses_what_comes_and_lets_reads_g
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_checkpoint_waits_for_room_and_the_log_goes_on() {
+async fn checkpoint_waits_for_disk_space_and_then_completes() {
     let disk = FaultyDisk::new();
     let storage = with_rows(&disk, options(&disk)).await;
     let GroupStores { mut log, mut state_machine, durable } = storage.group(CELL);
@@ -113,7 +113,7 @@ async fn a_checkpoint_waits_for_room_and_the_log_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn below_the_reserve_nothing_new_is_admitted_and_what_was_admitted_fits() {
+async fn disk_reserve_refuses_new_writes_and_fits_admitted_ones() {
     const RESERVE: u64 = 4 * 1024 * 1024;
     let disk = FaultyDisk::new();
     let storage = with_rows(&disk, StorageOptions { disk_reserve_bytes: RESERVE, ..options(&disk) }).await;
@@ -137,7 +137,7 @@ async fn below_the_reserve_nothing_new_is_admitted_and_what_was_admitted_fits() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_storage_that_waits_for_room_ends_when_it_is_told_to() {
+async fn storage_blocked_by_a_full_disk_can_be_stopped() {
     for shut_down in [false, true] {
         let disk = FaultyDisk::new();
         let storage = with_rows(&disk, options(&disk)).await;
@@ -166,7 +166,7 @@ async fn a_storage_that_waits_for_room_ends_when_it_is_told_to() {
 
 /// The previous run filled its slot and was waiting for another. The next runs must start without a single free byte.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_life_begins_on_a_disk_without_a_free_byte() {
+async fn restart_succeeds_on_a_completely_full_disk() {
     let disk = FaultyDisk::new();
     let storage = with_rows(&disk, options(&disk)).await;
     let mut log = storage.group(CELL).log;
@@ -214,7 +214,7 @@ async fn a_life_begins_on_a_disk_without_a_free_byte() {
 }
 
 #[tokio::test]
-async fn a_start_on_a_full_disk_says_so_at_once() {
+async fn first_start_on_a_full_disk_fails_with_no_room() {
     let mut starts_from = None;
     for left in (0..10_000_u64).map(|step| step * 16 * 1024) {
         let disk = FaultyDisk::new();
@@ -235,7 +235,7 @@ async fn a_start_on_a_full_disk_says_so_at_once() {
 
 /// A slow disk under a load that pauses only when admission refuses it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_slow_disk_is_pushed_back_on_and_memory_stays_within_its_budgets() {
+async fn slow_disk_causes_backpressure_and_budgets_hold() {
     const DIRTY_MAX: u64 = 600_000;
     const LOG_MAX: u64 = 500_000;
     const ENTRY: u64 = 60_000;

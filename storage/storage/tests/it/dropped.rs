@@ -25,7 +25,7 @@ async fn rows_in_file(storage: &Storage) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_left_of_a_dropped_group_and_it_can_begin_anew() {
+async fn dropped_group_is_fully_deleted_and_can_be_recreated() {
     let (directory, storage) = fresh();
     fill(&storage, CELL, 10).await;
     fill(&storage, OTHER, 20_000).await;
@@ -61,7 +61,7 @@ async fn nothing_is_left_of_a_dropped_group_and_it_can_begin_anew() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_group_that_a_restored_node_dropped_stays_away() {
+async fn group_dropped_after_a_restore_does_not_reappear() {
     let (_directory, storage) = fresh();
     fill(&storage, CELL, 10).await;
     fill(&storage, OTHER, 10).await;
@@ -78,7 +78,7 @@ async fn a_group_that_a_restored_node_dropped_stays_away() {
 }
 
 #[tokio::test]
-async fn copies_of_several_groups_arrive_at_once() {
+async fn snapshot_receivers_can_be_created_concurrently() {
     let folder = tempfile::tempdir().expect("a folder");
     std::thread::scope(|scope| {
         for _ in 0..8 {

@@ -14,7 +14,7 @@ fn refused(directory: &Path) -> OpenError {
 }
 
 #[test]
-fn a_directory_is_made_for_the_owner_only() {
+fn data_directory_is_created_with_owner_only_permissions() {
     let parent = tempfile::tempdir().expect("a directory");
     let directory = parent.path().join("a/b");
     drop(open(&directory));
@@ -42,7 +42,7 @@ fn half_made(directory: &Path, file: &str) {
 }
 
 #[test]
-fn what_a_start_that_was_cut_short_left_is_made_anew() {
+fn temporary_files_of_an_interrupted_start_are_recreated() {
     let directory = tempfile::tempdir().expect("a directory");
     for file in ["log.redb.new", "log.journal.new", "state.redb.new"] {
         half_made(directory.path(), file);
@@ -58,7 +58,7 @@ fn what_a_start_that_was_cut_short_left_is_made_anew() {
 }
 
 #[test]
-fn a_file_is_in_its_place_only_when_it_is_complete() {
+fn file_gets_its_final_name_only_when_complete() {
     let directory = tempfile::tempdir().expect("a directory");
     // The log can be created, but the state file cannot.
     std::fs::create_dir(directory.path().join("state.redb.new")).expect("made");
@@ -70,7 +70,7 @@ fn a_file_is_in_its_place_only_when_it_is_complete() {
 }
 
 #[test]
-fn a_file_that_another_process_makes_is_left_to_it() {
+fn file_being_created_by_another_process_is_left_untouched() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("log.redb.new");
     let other = Database::create(&path).expect("made");
@@ -112,7 +112,7 @@ fn swapped_files_are_refused() {
 
 /// An error that called the file foreign would lead the operator to move away what is left of it.
 #[tokio::test]
-async fn a_state_whose_beginning_is_damaged_is_told_as_damaged_with_the_way_out() {
+async fn corrupt_state_header_is_reported_with_restore_advice() {
     let (directory, storage) = fresh();
     append(&mut storage.group(CELL).log, vec![barrier(1, 0, 0)]).await;
     storage.shutdown().expect("clean");
@@ -135,7 +135,7 @@ async fn a_state_whose_beginning_is_damaged_is_told_as_damaged_with_the_way_out(
 }
 
 #[test]
-fn a_newer_format_is_refused_by_name() {
+fn newer_format_is_refused_with_its_version() {
     let (directory, storage) = fresh();
     storage.shutdown().expect("clean");
     let format: TableDefinition<'_, &str, u32> = TableDefinition::new("format");
@@ -222,7 +222,7 @@ async fn a_lost_journal_is_noticed_also_if_nothing_was_checkpointed() {
 }
 
 #[test]
-fn a_journal_of_somebody_else_or_of_a_newer_release_is_refused_by_name() {
+fn foreign_or_newer_journal_is_refused_with_a_specific_error() {
     let (directory, storage) = fresh();
     storage.shutdown().expect("clean");
     let path = directory.path().join("log.journal");
@@ -250,7 +250,7 @@ fn a_journal_of_somebody_else_or_of_a_newer_release_is_refused_by_name() {
 }
 
 #[test]
-fn a_log_of_before_the_journal_is_refused_with_the_way_out() {
+fn pre_journal_log_format_is_refused_with_backup_advice() {
     let (directory, storage) = fresh();
     storage.shutdown().expect("clean");
     let format: TableDefinition<'_, &str, u32> = TableDefinition::new("format");
@@ -312,7 +312,7 @@ fn frames(journal: &[u8]) -> Vec<usize> {
 }
 
 #[tokio::test]
-async fn what_was_durable_and_is_damaged_is_never_taken_for_the_end_of_the_log() {
+async fn corrupt_durable_frame_is_never_mistaken_for_a_torn_write() {
     let small = |directory: &Path| StorageOptions { log_slot_bytes: 16 * 1024, ..options(directory) };
     let directory = tempfile::tempdir().expect("a directory");
     let storage = Storage::open(small(directory.path())).expect("new");
@@ -351,7 +351,7 @@ async fn what_was_durable_and_is_damaged_is_never_taken_for_the_end_of_the_log()
 }
 
 #[tokio::test]
-async fn a_journal_that_was_cut_short_is_refused_wherever_that_was() {
+async fn truncated_journal_is_refused_at_any_length() {
     let (directory, storage) = fresh();
     let mut group = storage.group(CELL);
     for n in 0..20 {
@@ -403,7 +403,7 @@ async fn one_damaged_copy_of_the_header_loses_nothing() {
 }
 
 #[test]
-fn a_journal_that_is_empty_or_no_file_is_told_as_what_it_is() {
+fn empty_journal_and_non_regular_files_get_specific_errors() {
     let (directory, storage) = fresh();
     drop(storage);
     let journal = directory.path().join("log.journal");
@@ -425,7 +425,7 @@ fn a_journal_that_is_empty_or_no_file_is_told_as_what_it_is() {
 
 /// A torn write is discarded and its size reported. Stale data in a reused slot is not counted.
 #[tokio::test]
-async fn the_end_of_the_log_that_is_dropped_is_told_in_bytes() {
+async fn size_of_a_discarded_torn_write_is_reported() {
     let small = |directory: &Path| StorageOptions { log_slot_bytes: 16 * 1024, ..options(directory) };
     let unfinished = |directory: &Path| {
         OpenedFiles::open(small(directory)).expect("its end is torn at most").openings().log_unfinished_bytes
@@ -468,7 +468,7 @@ async fn the_end_of_the_log_that_is_dropped_is_told_in_bytes() {
 }
 
 #[test]
-fn files_that_nobody_has_claimed_are_claimed_once_and_those_of_two_nodes_are_refused() {
+fn unclaimed_files_are_claimed_once_and_files_of_two_nodes_are_refused() {
     let (one, two) = (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
     // Create unclaimed files, as an earlier release did.
     drop(open(one.path()));

@@ -15,7 +15,7 @@ fn state_format(directory: &Path) -> u32 {
 }
 
 #[tokio::test]
-async fn a_state_gets_the_format_for_cells_only_when_it_is_asked_to_and_keeps_it() {
+async fn state_format_is_raised_for_cells_only_on_request_and_persists() {
     let (directory, storage) = fresh();
     storage.shutdown().expect("clean");
     assert_eq!(state_format(directory.path()), FORMAT_VERSION);

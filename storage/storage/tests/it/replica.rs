@@ -93,7 +93,7 @@ fn term(raft: &Raft) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_sole_voter_acked_is_there_after_a_crash() {
+async fn writes_acked_by_a_sole_voter_survive_a_crash() {
     let (directory, storage) = fresh();
     let (raft, _) = start(&storage).await;
     let first = term(&raft);
@@ -124,7 +124,7 @@ async fn what_a_sole_voter_acked_is_there_after_a_crash() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_of_the_checkpoint_lets_the_log_go() {
+async fn snapshot_of_the_checkpoint_purges_the_log() {
     let (directory, storage) = fresh();
     let (raft, mut durable) = start(&storage).await;
     let term = term(&raft);

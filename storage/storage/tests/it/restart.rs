@@ -56,7 +56,7 @@ async fn a_dropped_storage_can_be_opened_again_at_once() {
 }
 
 #[tokio::test]
-async fn a_clean_stop_leaves_nothing_to_apply_again() {
+async fn clean_shutdown_leaves_nothing_to_replay() {
     let (directory, storage) = fresh();
     let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
     let entries = vec![barrier(1, 0, 0), batch(1, 1, 1, vec![put("a", "1")])];
@@ -71,7 +71,7 @@ async fn a_clean_stop_leaves_nothing_to_apply_again() {
 }
 
 #[tokio::test]
-async fn the_log_that_a_start_after_a_kill_walks_is_short() {
+async fn purging_bounds_the_log_scanned_after_a_crash() {
     let (directory, storage) = fresh();
     let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
     let value = "v".repeat(100_000);
@@ -115,7 +115,7 @@ async fn written(count: u64) -> (tempfile::TempDir, Vec<Entry>) {
 }
 
 #[tokio::test]
-async fn what_is_read_ahead_at_a_start_is_the_log() {
+async fn read_ahead_returns_all_entries_and_reads_each_once() {
     let (directory, entries) = written(5 * STRETCH + 7).await;
     let storage = open(directory.path());
     let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
@@ -137,7 +137,7 @@ async fn what_is_read_ahead_at_a_start_is_the_log() {
 }
 
 #[tokio::test]
-async fn what_was_read_ahead_of_a_truncation_is_not_the_log() {
+async fn truncation_invalidates_read_ahead() {
     let (directory, entries) = written(3 * STRETCH).await;
     let storage = open(directory.path());
     let GroupStores { mut log, .. } = storage.group(CELL);

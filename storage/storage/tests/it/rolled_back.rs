@@ -44,7 +44,7 @@ fn is_behind(directory: &Path, when: &str) {
 }
 
 #[tokio::test]
-async fn an_older_copy_of_the_journal_is_refused_and_the_newest_is_taken_again() {
+async fn older_journal_is_refused_and_the_newest_is_accepted() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = journal(directory.path());
     let mut copies = Vec::new();
@@ -70,7 +70,7 @@ async fn an_older_copy_of_the_journal_is_refused_and_the_newest_is_taken_again()
 
 /// The older journal and state file match each other, so only `log.redb` can reveal the rollback.
 #[tokio::test]
-async fn an_older_journal_with_a_state_as_old_is_refused_by_what_the_last_stop_left_beside_them() {
+async fn older_journal_and_state_are_detected_by_log_redb() {
     let directory = tempfile::tempdir().expect("a directory");
     let mut copies = Vec::new();
     for life in 0..3 {
@@ -103,7 +103,7 @@ async fn an_older_journal_with_a_state_as_old_is_refused_by_what_the_last_stop_l
 
 /// The journal holds votes as well as entries, and losing only a vote must be detected too.
 #[tokio::test]
-async fn a_copy_that_lacks_a_vote_alone_is_refused() {
+async fn journal_that_lacks_only_a_vote_is_refused() {
     use openraft::storage::RaftLogStorage as _;
     use twin_storage::consensus::{LeaderId, openraft, openraft::impls};
 
@@ -137,7 +137,7 @@ async fn written(uncovered: u64) -> (TempDir, Vec<u8>, Vec<usize>) {
 /// After a clean shutdown, the loss of any frame is detected. After a crash, only that of frames up to the last
 /// checkpoint.
 #[tokio::test]
-async fn an_end_overwritten_with_zeros_is_refused_wherever_a_checkpoint_covers_it() {
+async fn zeroed_journal_tail_is_refused_if_a_checkpoint_covers_it() {
     for uncovered in [0, 3] {
         let (directory, mut damaged, frames) = written(uncovered).await;
         assert!(frames.len() > 40, "{} frames, in some slots", frames.len());
@@ -159,7 +159,7 @@ async fn an_end_overwritten_with_zeros_is_refused_wherever_a_checkpoint_covers_i
 
 /// A frame after a hole proves that the hole's frames were durable.
 #[tokio::test]
-async fn a_hole_of_zeros_with_anything_behind_it_is_refused_also_where_no_checkpoint_covers_it() {
+async fn zeroed_frames_before_an_intact_frame_are_refused_without_a_checkpoint() {
     let (directory, whole, frames) = written(39).await;
     let count = frames.len();
     for first in 1..count - 1 {

@@ -49,7 +49,7 @@ async fn many_groups_share_a_durable_commit() {
 }
 
 #[tokio::test]
-async fn rounds_that_carry_much_leave_room_for_company() {
+async fn large_rounds_are_spaced_by_the_round_gap() {
     const ROUNDS: u32 = 20;
     let (_directory, storage) = fresh();
     let mut log = storage.group(CELL).log;
@@ -74,7 +74,7 @@ async fn an_entry_is_readable_before_it_is_durable() {
 }
 
 #[tokio::test]
-async fn a_committed_id_that_no_round_follows_is_written_all_the_same() {
+async fn committed_id_is_flushed_when_the_log_is_idle() {
     let (directory, storage) = fresh();
     let mut log = storage.group(CELL).log;
     append(&mut log, vec![barrier(1, 0, 0)]).await;
@@ -122,7 +122,7 @@ async fn a_vote_is_durable_when_it_is_granted() {
 }
 
 #[tokio::test]
-async fn entries_that_left_the_memory_are_read_from_the_file() {
+async fn evicted_entries_are_read_from_the_journal() {
     let (_directory, storage) = fresh();
     let mut log = storage.group(CELL).log;
     let large = "x".repeat(512 * 1024);
@@ -143,7 +143,7 @@ async fn entries_that_left_the_memory_are_read_from_the_file() {
 }
 
 #[tokio::test]
-async fn what_was_truncated_never_comes_back() {
+async fn truncated_entries_stay_removed_after_a_crash() {
     let (directory, storage) = fresh();
     let mut log = storage.group(CELL).log;
     for index in 0..10 {

@@ -56,7 +56,7 @@ fn contains(file: &Path, text: &str) -> bool {
 }
 
 #[tokio::test]
-async fn no_value_is_in_either_file_and_ids_are_only_in_the_state() {
+async fn values_are_encrypted_and_plaintext_keys_are_only_in_the_state_file() {
     let directory = tempfile::tempdir().expect("a directory");
     let storage = open(directory.path());
     write(&storage, 1, 20).await;
@@ -78,7 +78,7 @@ async fn no_value_is_in_either_file_and_ids_are_only_in_the_state() {
 }
 
 #[tokio::test]
-async fn a_crash_loses_nothing_of_what_is_sealed() {
+async fn encrypted_data_survives_a_crash() {
     let directory = tempfile::tempdir().expect("a directory");
     let storage = open(directory.path());
     write(&storage, 1, 5).await;
@@ -94,7 +94,7 @@ async fn a_crash_loses_nothing_of_what_is_sealed() {
 }
 
 #[tokio::test]
-async fn without_the_key_or_with_another_it_is_refused_and_so_is_a_directory_that_was_not_sealed() {
+async fn missing_key_wrong_key_and_late_encryption_are_refused() {
     let directory = tempfile::tempdir().expect("a directory");
     let storage = open(directory.path());
     write(&storage, 1, 5).await;
@@ -117,7 +117,7 @@ async fn without_the_key_or_with_another_it_is_refused_and_so_is_a_directory_tha
 
 /// An operator may have a key for other secrets without asking to encrypt the state.
 #[tokio::test]
-async fn with_a_key_alone_files_go_on_as_they_began() {
+async fn key_without_encryption_request_keeps_the_existing_mode() {
     let key_alone = |directory: &Path, key| {
         let mut options = sealed(directory, key);
         options.seal.as_mut().expect("a key").is_wanted = false;
@@ -219,7 +219,7 @@ fn entry_heads(journal: &[u8]) -> Vec<Vec<u8>> {
 }
 
 #[tokio::test]
-async fn a_value_at_anothers_place_or_with_a_bit_flipped_is_not_read() {
+async fn moved_or_corrupt_ciphertext_fails_to_decrypt() {
     let directory = tempfile::tempdir().expect("a directory");
     let storage = open(directory.path());
     write(&storage, 1, 8).await;

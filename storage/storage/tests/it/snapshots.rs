@@ -10,7 +10,7 @@ use crate::world::{
 };
 
 #[tokio::test]
-async fn a_snapshot_replaces_a_groups_state_whole_and_durably() {
+async fn snapshot_replaces_group_state_completely_and_durably() {
     let (_source_directory, source) = fresh();
     let GroupStores { state_machine: mut from, .. } = source.group(CELL);
     let rows = (0..500).map(|n| put(&format!("twin-{n:04}"), &"v".repeat(1000))).collect();
@@ -108,7 +108,7 @@ async fn a_snapshot_is_installed_in_parts_between_which_other_groups_have_checkp
 }
 
 #[tokio::test]
-async fn a_cut_snapshot_changes_nothing() {
+async fn truncated_snapshot_changes_nothing() {
     let (_source_directory, source) = fresh();
     let GroupStores { state_machine: mut from, .. } = source.group(CELL);
     apply(&mut from, vec![barrier(1, 0, 0), batch(1, 1, 1, vec![put("a", "1"), put("b", "2")])]).await;
@@ -129,7 +129,7 @@ async fn a_cut_snapshot_changes_nothing() {
 }
 
 #[tokio::test]
-async fn without_force_a_snapshot_waits_for_news() {
+async fn unforced_snapshot_needs_a_newer_checkpoint() {
     let (_directory, storage) = fresh();
     let GroupStores { mut state_machine, .. } = storage.group(CELL);
     assert!(state_machine.try_create_snapshot_builder(false).await.is_none());

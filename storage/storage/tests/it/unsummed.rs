@@ -31,7 +31,7 @@ fn has_sums(directory: &Path) -> bool {
 }
 
 #[tokio::test]
-async fn the_first_start_gives_it_sums_and_a_start_that_was_killed_meanwhile_is_begun_anew() {
+async fn start_adds_checksums_even_after_an_interrupted_conversion() {
     let (directory, storage) = fresh();
     let mut group = storage.group(CELL);
     let rows = (0..2000).map(|n| put(&format!("label-{n}"), &format!("{n} ").repeat(50))).collect();
@@ -55,7 +55,7 @@ async fn the_first_start_gives_it_sums_and_a_start_that_was_killed_meanwhile_is_
 
 /// A damaged page would otherwise get a valid checksum.
 #[tokio::test]
-async fn what_was_damaged_before_is_given_no_sum() {
+async fn corrupt_file_is_refused_instead_of_checksummed() {
     let (directory, storage) = fresh();
     let mut group = storage.group(CELL);
     let entries = vec![barrier(1, 0, 0), batch(1, 1, 1, vec![put("label", "a price of 199")])];

@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_is_found_as_it_was_written() {
+    fn frame_round_trips() {
         let (file, frame, end) = written(1024);
         let found = read(&file, 1024, end).expect("readable").expect("there");
         assert_eq!((found.head, &*found.items, found.file_bytes), (HEAD, frame.items(), end - 1024));
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn no_flipped_bit_is_taken_for_a_whole_frame() {
+    fn flipped_bit_in_a_frame_is_detected() {
         let (file, _, end) = written(0);
         for at in 0..end - 300 {
             let mut byte = [0];

@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn they_know_which_entries_there_are() {
+    fn metadata_tracks_the_range_of_entries() {
         use JournalItemKind::{Entry, Purged, Truncated};
         assert_eq!(range(&[]), (0, 0));
         assert_eq!(range(&[(Entry, 0), (Entry, 1)]), (0, 2));

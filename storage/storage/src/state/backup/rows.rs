@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_read_back_as_they_were_put_and_what_is_cut_is_refused() {
+    fn rows_round_trip_and_truncated_rows_are_refused() {
         let mut chunk = RowsChunk::default();
         chunk.put(Family::TwinHot, b"label-1", Some(b"hot"));
         chunk.put(Family::Home, b"label-2", None);
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_family_of_a_newer_release_is_named() {
+    fn unknown_family_error_names_its_number() {
         let refused = read_rows(Bytes::from_static(&[99, 0, 1, 0, 0, 0, 0, b'x'])).expect_err("nobody knows it");
         assert!(refused.to_string().contains("99"), "{refused}");
     }

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_was_read_before_is_noted() {
+    fn only_changes_to_rows_already_read_are_tracked() {
         let mut tracking = BackupChangeTracker::default();
         let rows = || {
             dirty(
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn more_names_than_the_bound_end_the_backup_and_take_no_memory() {
+    fn too_many_changed_keys_fail_the_backup_and_are_freed() {
         let mut tracking = BackupChangeTracker::default();
         tracking.begin(GROUP);
         tracking.read_to(BackupReadProgress::All);

@@ -124,7 +124,7 @@ async fn run(disk: &FaultyDisk, seed: u64) -> Vec<Witness> {
 }
 
 #[tokio::test]
-async fn a_power_cut_of_any_script_loses_nothing_acked_while_the_log_goes_round() {
+async fn power_cut_in_random_scripts_loses_no_acked_write() {
     let number = |name: &str| std::env::var(name).ok().and_then(|number| number.parse::<u64>().ok());
     let (first, count) = (number("TWINMESH_SEED").unwrap_or(1), number("TWINMESH_POWER_SEEDS").unwrap_or(40));
     for seed in first..first + count {
@@ -143,7 +143,7 @@ async fn a_power_cut_of_any_script_loses_nothing_acked_while_the_log_goes_round(
 }
 
 #[tokio::test]
-async fn the_journal_is_written_over_although_quiet_groups_keep_old_entries() {
+async fn slots_are_reused_although_idle_groups_keep_old_entries() {
     let disk = FaultyDisk::new();
     let storage = Storage::open(options(&disk)).expect("it has power");
     let slot_bytes = options(&disk).log_slot_bytes;
@@ -184,7 +184,7 @@ async fn opened(disk: &FaultyDisk, witnesses: &[&Witness], when: &str) -> Storag
 }
 
 #[tokio::test]
-async fn a_slot_is_not_written_over_before_what_was_in_it_is_durably_purged() {
+async fn slot_is_not_reused_before_its_purge_is_durable() {
     for (before, calls) in (1..14).flat_map(|before| (0..5).map(move |calls| (before, calls))) {
         for fate in PowerCutEffect::ALL {
             let when = format!("{before} batches, {fate:?} {calls} calls later");
@@ -212,7 +212,7 @@ async fn a_slot_is_not_written_over_before_what_was_in_it_is_durably_purged() {
 }
 
 #[tokio::test]
-async fn what_a_cut_left_behind_the_end_is_not_taken_for_what_came_later() {
+async fn stale_frame_from_a_power_cut_is_not_recovered_later() {
     let mut left_behind = 0;
     for seed in 0..64 {
         let when = format!("seed {seed}");

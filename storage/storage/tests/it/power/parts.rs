@@ -139,7 +139,7 @@ async fn a_disk_that_fills_between_parts_delays_the_job_and_a_stop_keeps_the_old
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_file_is_read_while_a_checkpoint_in_parts_waits_for_room() {
+async fn reads_continue_while_a_multi_part_checkpoint_waits_for_disk_space() {
     let disk = FaultyDisk::new();
     let storage = Storage::open(StorageOptions { state_cache_bytes: 300_000, ..options(&disk) }).expect("a fresh disk");
     let mut machine = storage.group(CELL).state_machine;
