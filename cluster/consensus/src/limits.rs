@@ -21,13 +21,13 @@ pub const DISK_FULL_ANSWER_AFTER: Duration = Duration::from_secs(1);
 /// Retry delay suggested to callers while the disk is full. Long, because an operator has to free space.
 pub const RETRY_DISK_FULL_MS: u64 = 2000;
 /// Interval at which a leader checks whether a quorum has answered it.
-pub const QUORUM_LOOK_INTERVAL: Duration = Duration::from_millis(200);
+pub const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// A leader stops serving after this long without a response from a quorum. Longer than a lease, after which another
 /// node may lead.
 pub const QUORUM_LOST_AFTER: Duration = Duration::from_millis(1200);
 /// Interval between checks of whether openraft's core is blocked on the disk. Its queue holds the ticks of a hundred
 /// such intervals.
-pub const CORE_LOOK_INTERVAL: Duration = Duration::from_secs(1);
+pub const CORE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Retry delay suggested to callers after a leader change.
 pub const RETRY_UNAVAILABLE_MS: u64 = 200;
 /// The leader's heartbeat interval when there are other nodes, in milliseconds.
@@ -45,17 +45,17 @@ pub const LOG_KEPT_PART: u64 = 4;
 pub const LOG_SHED_PART: u64 = 2;
 /// Most log that is retained for a replica while it installs a snapshot and catches up. A million twins take a minute
 /// on two slow cores under a light load, and several when the cores are saturated.
-pub const LOG_BEHIND_COPY_BYTES_MAX: u64 = 1024 * 1024 * 1024;
+pub const CATCH_UP_LOG_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 /// The log retained after a snapshot takes at most 1/N of the disk space available to the log.
-pub const LOG_BEHIND_COPY_DISK_PART: u64 = 4;
+pub const CATCH_UP_LOG_DISK_PART: u64 = 4;
 /// The log is no longer retained for a replica that has installed a snapshot and then answers no heartbeat for this
 /// long.
-pub const COPY_AWAY_AFTER: Duration = Duration::from_secs(10);
+pub const SNAPSHOT_REPLICA_OFFLINE_AFTER: Duration = Duration::from_secs(10);
 /// Number of entries since the last purge at which a checkpoint triggers another purge. There is also a limit in bytes
 /// ([`twin_storage::LogBudget::should_purge`]).
 pub const LOG_PURGE_ENTRIES: u64 = 1000;
 /// Interval at which a long log is checked while no checkpoint completes.
-pub const LOG_LOOK_INTERVAL: Duration = Duration::from_secs(1);
+pub const LOG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Largest frame between nodes. Sized for one read of the log (usually 4 MiB, plus the entry that crosses that limit),
 /// or one snapshot chunk.
 pub const PEER_FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -64,17 +64,17 @@ pub const PEER_HEADER_BYTES_MAX: usize = 4096;
 /// Timeout for a peer's handshake, and for the header of each of its streams.
 pub const PEER_HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a node's report of its disk condition stays valid: three reporting intervals.
-pub const CONDITION_LIFE: Duration = Duration::from_secs(3);
+pub const DISK_CONDITION_TTL: Duration = Duration::from_secs(3);
 /// How long a node of another cluster is remembered after it was last seen. Members call each other once a second, and
 /// an unanswered call may take several seconds.
-pub const FOREIGN_NODE_LIFE: Duration = Duration::from_secs(15);
+pub const FOREIGN_NODE_TTL: Duration = Duration::from_secs(15);
 /// Most addresses remembered of callers from another cluster. No cluster has more nodes.
 pub const FOREIGN_CALLERS_MAX: usize = 16;
 /// First backoff before entries are sent again to a replica whose disk was rolled back. The replica announces itself
 /// when it rejoins.
-pub const SET_BACK_PAUSE_MIN: Duration = Duration::from_millis(200);
+pub const ROLLED_BACK_BACKOFF_MIN: Duration = Duration::from_millis(200);
 /// Longest backoff before entries are sent again to a rolled-back replica. The backoff doubles each time.
-pub const SET_BACK_PAUSE_MAX: Duration = Duration::from_secs(10);
+pub const ROLLED_BACK_BACKOFF_MAX: Duration = Duration::from_secs(10);
 /// How long connecting to another node may take.
 pub const PEER_CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Minimum delay between a failed append stream to a replica and the next. Without it the leader would retry in a busy

@@ -70,7 +70,7 @@ pub struct StorageBudgets {
     dirty_bytes_max: u64,
     log_bytes_max: u64,
     /// Extra log budget that groups hold for replicas that are catching up from a snapshot.
-    log_behind_copies_max: AtomicU64,
+    log_catch_up_bytes_max: AtomicU64,
     /// Number of groups that share the log's budget.
     logs: AtomicU64,
     space: Arc<DiskSpace>,
@@ -86,7 +86,7 @@ impl StorageBudgets {
             checkpointed_bytes: AtomicU64::new(0),
             dirty_bytes_max,
             log_bytes_max,
-            log_behind_copies_max: AtomicU64::new(0),
+            log_catch_up_bytes_max: AtomicU64::new(0),
             logs: AtomicU64::new(0),
             space,
         }
@@ -114,12 +114,12 @@ impl StorageBudgets {
 
     /// Budget of [`Self::log_bytes`].
     pub fn log_bytes_max(&self) -> u64 {
-        self.log_bytes_max.saturating_add(self.log_behind_copies_max.load(Ordering::Relaxed))
+        self.log_bytes_max.saturating_add(self.log_catch_up_bytes_max.load(Ordering::Relaxed))
     }
 
     /// Queries the free disk space; `None` if it is unknown.
     pub fn disk_free_bytes(&self) -> Option<u64> {
-        self.space.look();
+        self.space.refresh();
         self.space.free_bytes()
     }
 
@@ -130,7 +130,7 @@ impl StorageBudgets {
 
     /// Queries the free disk space, and returns the backpressure if it is too low.
     pub fn disk_pressure(&self) -> Option<Backpressure> {
-        self.space.look();
+        self.space.refresh();
         self.space.pressure()
     }
 
@@ -214,9 +214,9 @@ impl StorageBudgets {
     }
 
     /// Changes a group's extra log allowance for snapshot catch-up from `before` to `now` bytes.
-    pub(crate) fn allow_log_behind_copies(&self, before: u64, now: u64) {
-        self.log_behind_copies_max.fetch_add(now, Ordering::Relaxed);
-        self.log_behind_copies_max.fetch_sub(before, Ordering::Relaxed);
+    pub(crate) fn change_catch_up_allowance(&self, before: u64, now: u64) {
+        self.log_catch_up_bytes_max.fetch_add(now, Ordering::Relaxed);
+        self.log_catch_up_bytes_max.fetch_sub(before, Ordering::Relaxed);
     }
 
     pub(crate) fn add_log(&self, bytes: u64) {

@@ -93,7 +93,7 @@ impl DirectoryDisk {
     /// **Invariant:** the file is truncated only under its lock, and only if nothing exists at the final path. That
     /// path is checked under the lock, because another process may have renamed this very file there since it was
     /// opened.
-    fn emptied(&self, file: DataFileKind, backend: &FileBackend) -> io::Result<()> {
+    fn truncate_temporary(&self, file: DataFileKind, backend: &FileBackend) -> io::Result<()> {
         let all = (Bound::Included(0), Bound::Unbounded);
         let locked = match backend.try_lock_range(all.0, all.1) {
             Ok(locked) => locked,
@@ -191,7 +191,7 @@ impl Disk for DirectoryDisk {
         }
         let path = self.new_path(file);
         let backend = Self::backend(&path, true)?;
-        self.emptied(file, &backend)?;
+        self.truncate_temporary(file, &backend)?;
         Self::of(file, &path, backend)
     }
 

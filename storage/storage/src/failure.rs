@@ -44,7 +44,7 @@ impl fmt::Display for DataFileKind {
 
 /// The reason why a node's storage stopped permanently.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("{file} failed: {cause}; no further writes are acknowledged: {}", self.way_out())]
+#[error("{file} failed: {cause}; no further writes are acknowledged: {}", self.advice())]
 pub struct StorageFailure {
     /// The file.
     pub file: DataFileKind,
@@ -57,7 +57,7 @@ pub struct StorageFailure {
 }
 
 impl StorageFailure {
-    fn way_out(&self) -> &'static str {
+    fn advice(&self) -> &'static str {
         if self.damaged {
             RESTORE_A_BACKUP
         } else if self.no_room {

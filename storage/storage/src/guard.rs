@@ -27,7 +27,7 @@ thread_local! {
 }
 
 /// Runs `work`, and catches a panic without printing it. The caller reports it as an error.
-pub(crate) fn quietly<T>(work: impl FnOnce() -> T) -> std::thread::Result<T> {
+pub(crate) fn catch_silently<T>(work: impl FnOnce() -> T) -> std::thread::Result<T> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let before = std::panic::take_hook();
@@ -45,11 +45,11 @@ pub(crate) fn quietly<T>(work: impl FnOnce() -> T) -> std::thread::Result<T> {
 
 /// Runs an access to a redb file, and turns a panic on corrupt data into an error.
 pub(crate) fn guarded<T, E: From<redb::StorageError>>(work: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
-    quietly(work).unwrap_or_else(|panic| Err(contradiction(&*panic).into()))
+    catch_silently(work).unwrap_or_else(|panic| Err(panic_to_error(&*panic).into()))
 }
 
 /// Turns a panic in redb into an error about its file.
-pub(crate) fn contradiction(panic: &(dyn Any + Send)) -> redb::StorageError {
+pub(crate) fn panic_to_error(panic: &(dyn Any + Send)) -> redb::StorageError {
     let said = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
     let said = said.and_then(|said| said.lines().next()).unwrap_or("no reason given");
     redb::StorageError::Corrupted(format!("inconsistent file structure: {said}"))
@@ -108,10 +108,10 @@ impl OpenDatabase {
 
     /// Closes the file, and returns a panic in redb as an error.
     pub(crate) fn close(mut self) -> Result<(), redb::StorageError> {
-        self.let_go()
+        self.close_database()
     }
 
-    fn let_go(&mut self) -> Result<(), redb::StorageError> {
+    fn close_database(&mut self) -> Result<(), redb::StorageError> {
         if self.file == DataFileKind::Log {
             self.abandon();
         }
@@ -146,7 +146,7 @@ impl DerefMut for OpenDatabase {
 impl Drop for OpenDatabase {
     fn drop(&mut self) {
         // There is no caller to return the error to, as when a start has already failed for another reason.
-        if let Err(error) = self.let_go() {
+        if let Err(error) = self.close_database() {
             tracing::error!(file = %self.file, %error, "detected a corrupt file while closing it");
         }
     }

@@ -20,9 +20,9 @@ pub const LOG_READ_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// measured.
 pub const ROUND_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// Bytes of entries from which a log round is taken to serve several writers. A single report has about 500.
-pub const LOG_COMPANY_BYTES: u64 = 2 * 1024;
-/// Minimum time from the start of a round of `LOG_COMPANY_BYTES` or more to the start of the next. A round has a fixed
-/// cost, both in the log thread and in the thread that waits for it, so two small rounds cost more than the wait.
+pub const LOG_BUSY_ROUND_BYTES: u64 = 2 * 1024;
+/// Minimum time from the start of a round of `LOG_BUSY_ROUND_BYTES` or more to the start of the next. A round has a
+/// fixed cost, both in the log thread and in the thread that waits for it, so two small rounds cost more than the wait.
 pub const LOG_ROUND_GAP: Duration = Duration::from_millis(1);
 /// Most bytes that a paced checkpoint writes between two syncs, so that a log round never queues behind much: 16
 /// scattered pages are written in well under a millisecond.
@@ -39,7 +39,7 @@ pub const LOG_IDLE_FLUSH_AFTER: Duration = Duration::from_millis(100);
 /// log.
 pub const LOG_PURGE_BYTES: u64 = 8 * 1024 * 1024;
 /// Most commands in one log round. Reaching it starts a round even if no command forces one.
-pub const RIDERS_MAX: usize = 4096;
+pub const ROUND_COMMANDS_MAX: usize = 4096;
 /// Default size of a journal slot (segment). A start verifies at most one slot in full, and space is reclaimed in whole
 /// slots.
 pub const LOG_SLOT_BYTES: u64 = 8 * 1024 * 1024;
@@ -94,7 +94,7 @@ pub const LOG_DISK_PART: u64 = 4;
 pub const LOG_BYTES_FLOOR: u64 = 256 * 1024 * 1024;
 /// Once the log retained after a snapshot fills half of its allowance, writes are throttled so that the rest would last
 /// about this many seconds. A snapshot of a million twins and the catch-up take about a minute on two busy cores.
-pub const LOG_LASTS_S: u64 = 60;
+pub const LOG_PACE_HORIZON_S: u64 = 60;
 /// Lowest rate to which writes are throttled, in bytes of log per second: some 20,000 small updates.
 pub const LOG_PACE_MIN: u64 = 4 * 1024 * 1024;
 /// Alarms get 1/N of the budgets for dirty rows and for the log as extra headroom. Commands may overshoot a budget when
@@ -107,7 +107,7 @@ pub const DISK_RESERVE_BYTES: u64 = 64 * 1024 * 1024;
 pub const FIRST_FILES_BYTES: u64 = 8 * 1024 * 1024;
 /// Free disk space is checked each time this many bytes were written to a file, and once in each checkpoint interval. Some writers fill a
 /// reserve within a second.
-pub const DISK_LOOK_BYTES: u64 = 8 * 1024 * 1024;
+pub const DISK_CHECK_BYTES: u64 = 8 * 1024 * 1024;
 /// Interval between retries of a write that found the disk full.
 pub const DISK_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Retry delay suggested to a caller that was refused because the disk is full. Long, because an operator has to free

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::budgets::StorageBudgets;
-use crate::limits::{LOG_LASTS_S, LOG_PACE_MIN, LOG_PURGE_BYTES};
+use crate::limits::{LOG_PACE_HORIZON_S, LOG_PACE_MIN, LOG_PURGE_BYTES};
 
 /// The size and budget of one group's log. Its length, and what it retains for other replicas, do not change another
 /// group's share. The total of all groups counts in [`StorageBudgets`].
@@ -13,9 +13,9 @@ pub struct LogBudget {
     node: Arc<StorageBudgets>,
     bytes: AtomicU64,
     /// Extra bytes allowed while the log is retained for a replica that was sent a snapshot.
-    behind_copies_max: AtomicU64,
+    catch_up_bytes_max: AtomicU64,
     /// Whether a replica that was sent a snapshot still needs the log after it.
-    is_awaited: AtomicBool,
+    is_catching_up: AtomicBool,
 }
 
 impl LogBudget {
@@ -25,8 +25,8 @@ impl LogBudget {
         Self {
             node,
             bytes: AtomicU64::new(bytes),
-            behind_copies_max: AtomicU64::new(0),
-            is_awaited: AtomicBool::new(false),
+            catch_up_bytes_max: AtomicU64::new(0),
+            is_catching_up: AtomicBool::new(false),
         }
     }
 
@@ -52,34 +52,34 @@ impl LogBudget {
     }
 
     /// Allows `bytes` of extra log for replicas that are catching up from a snapshot.
-    pub fn keep_behind_copies(&self, bytes: u64) {
-        self.allow_behind_copies(bytes);
-        self.is_awaited.store(true, Ordering::Relaxed);
+    pub fn begin_catch_up(&self, bytes: u64) {
+        self.set_catch_up_allowance(bytes);
+        self.is_catching_up.store(true, Ordering::Relaxed);
     }
 
     /// Ends the extra allowance for snapshots. Each call shrinks it to the current excess, so it goes away as the log
     /// is purged, and never grows.
-    pub fn end_behind_copies(&self) {
-        self.is_awaited.store(false, Ordering::Relaxed);
-        self.allow_behind_copies(self.excess_bytes().min(self.behind_copies_max.load(Ordering::Relaxed)));
+    pub fn end_catch_up(&self) {
+        self.is_catching_up.store(false, Ordering::Relaxed);
+        self.set_catch_up_allowance(self.excess_bytes().min(self.catch_up_bytes_max.load(Ordering::Relaxed)));
     }
 
-    fn allow_behind_copies(&self, bytes: u64) {
-        let before = self.behind_copies_max.swap(bytes, Ordering::Relaxed);
-        self.node.allow_log_behind_copies(before, bytes);
+    fn set_catch_up_allowance(&self, bytes: u64) {
+        let before = self.catch_up_bytes_max.swap(bytes, Ordering::Relaxed);
+        self.node.change_catch_up_allowance(before, bytes);
     }
 
     /// The write rate limit, in bytes of log per second, that lets replicas catch up from a snapshot before the extra
     /// allowance is used up. `None` means unlimited.
     pub fn pace(&self) -> Option<u64> {
-        if !self.is_awaited.load(Ordering::Relaxed) {
+        if !self.is_catching_up.load(Ordering::Relaxed) {
             return None;
         }
         let used = self.excess_bytes();
-        let max = self.behind_copies_max.load(Ordering::Relaxed);
+        let max = self.catch_up_bytes_max.load(Ordering::Relaxed);
         // Throttling grows from none, when half of the allowance is used, to its maximum, when all is used.
         let slowed = used.saturating_mul(2).checked_sub(max).filter(|slowed| *slowed > 0)?;
-        let left = max.saturating_sub(used) / LOG_LASTS_S;
+        let left = max.saturating_sub(used) / LOG_PACE_HORIZON_S;
         let pace = u128::from(left) * u128::from(max) / u128::from(slowed);
         Some(u64::try_from(pace).unwrap_or(u64::MAX).max(LOG_PACE_MIN))
     }
@@ -99,7 +99,7 @@ impl LogBudget {
 impl Drop for LogBudget {
     /// Returns the group's share to the other groups.
     fn drop(&mut self) {
-        self.allow_behind_copies(0);
+        self.set_catch_up_allowance(0);
         self.node.end_log(self.bytes());
     }
 }
@@ -122,16 +122,16 @@ mod tests {
     fn log_budget_grows_for_snapshot_catch_up_and_shrinks_afterwards() {
         let node = node(1000);
         let log = LogBudget::new(node.clone(), 0);
-        log.keep_behind_copies(500);
+        log.begin_catch_up(500);
         log.add(1400);
         assert_eq!((node.log_bytes_max(), node.admit(1)), (1500, Ok(())));
-        log.end_behind_copies();
+        log.end_catch_up();
         assert_eq!(node.log_bytes_max(), 1500, "it is full of what has not gone yet");
         log.add(500);
-        log.end_behind_copies();
+        log.end_catch_up();
         assert_eq!(node.log_bytes_max(), 1500, "it never grows by this");
         log.sub(1700);
-        log.end_behind_copies();
+        log.end_catch_up();
         assert_eq!(node.log_bytes_max(), 1000);
     }
 
@@ -139,12 +139,12 @@ mod tests {
     fn snapshot_allowances_of_groups_are_independent() {
         let node = node(1000);
         let [copied, other] = [0, 0].map(|bytes| LogBudget::new(node.clone(), bytes));
-        copied.keep_behind_copies(500);
-        other.end_behind_copies();
+        copied.begin_catch_up(500);
+        other.end_catch_up();
         assert_eq!(node.log_bytes_max(), 1500);
         copied.add(650);
         assert!(copied.pace().is_some() && other.pace().is_none(), "only writes of the group that is copied slow down");
-        other.keep_behind_copies(300);
+        other.begin_catch_up(300);
         assert_eq!(node.log_bytes_max(), 1800);
         drop(copied);
         assert_eq!((node.log_bytes_max(), node.log_bytes(), other.bytes_max()), (1300, 0, 1000));
@@ -156,7 +156,7 @@ mod tests {
         let room = 1000 * LOG_PACE_MIN;
         log.add(room / 2);
         assert_eq!(log.pace(), None, "nobody waits for it");
-        log.keep_behind_copies(room);
+        log.begin_catch_up(room);
         assert_eq!(log.pace(), None, "half of the room is left");
         let mut before = u64::MAX;
         for _ in 0..5 {
@@ -166,7 +166,7 @@ mod tests {
             before = pace;
         }
         assert_eq!(before, LOG_PACE_MIN, "never to a halt");
-        log.end_behind_copies();
+        log.end_catch_up();
         assert_eq!(log.pace(), None);
     }
 

@@ -15,13 +15,13 @@ use twin_waiting_file::SpaceWaitingFile;
 use crate::deferred_writes::DeferringFile;
 use crate::disk::Disk;
 use crate::failure::DataFileKind;
-use crate::guard::{OpenDatabase, contradiction, guarded, quietly};
+use crate::guard::{OpenDatabase, catch_silently, guarded, panic_to_error};
 use crate::open_error::OpenError;
 use crate::pace::CheckpointPacer;
 use crate::seal::{self, SealOptions};
 use crate::space::{DiskSpace, FileSpace};
 use crate::stopwatch::Stopwatch;
-use crate::unsummed::give_sums;
+use crate::unsummed::add_checksums;
 use crate::write_through::PacedFile;
 
 /// Format of both redb files. Raised with any change of a key or record that an older release cannot read.
@@ -90,14 +90,14 @@ pub(crate) fn open_file(
     let refused = |error| refused(path.clone(), error);
     let database = |backend, sums| database(backend, sums, file, cache_bytes, space, &walked).map_err(refused);
     // redb checks its own structures with assertions: on a damaged file they become an error, not a crash.
-    let opened = quietly(|| {
+    let opened = catch_silently(|| {
         if file == DataFileKind::State && is_plain(&*backend).map_err(io)? {
             let mut plain = database(backend, false)?;
             check_format(&plain, file, path.clone(), seal, &make_tables)?;
             // Check first: existing corruption would otherwise get valid checksums.
             plain.check_integrity().map_err(refused)?;
             plain.close().map_err(|error| refused(error.into()))?;
-            give_sums(disk, file)?;
+            add_checksums(disk, file)?;
             backend = open()?;
         }
         let mut database = database(backend, file == DataFileKind::State)?;
@@ -109,7 +109,7 @@ pub(crate) fn open_file(
         }
         Ok((database, FileOpenStats { took: watch.elapsed(), walked: walked.load(Ordering::Relaxed) }))
     });
-    opened.unwrap_or_else(|panic| Err(OpenError::Damaged { path, cause: contradiction(&*panic).to_string() }))
+    opened.unwrap_or_else(|panic| Err(OpenError::Damaged { path, cause: panic_to_error(&*panic).to_string() }))
 }
 
 /// Opens a redb database, with our page checksums if `sums` is set.
@@ -266,7 +266,7 @@ fn make(
     let mut write = database.begin_write()?;
     write.set_quick_repair(true);
     write.open_table(FORMAT)?.insert(kind(file), FORMAT_VERSION)?;
-    seal::lay_down(&write, seal)?;
+    seal::write_header(&write, seal)?;
     make_tables(&write)?;
     write.commit()?;
     Ok(())

@@ -179,7 +179,7 @@ impl Restorer {
         write.set_quick_repair(true);
         for (group, covered) in &self.groups {
             let Some(applied) = covered.applied else { continue };
-            log::begin_behind(&write, group.get(), applied, RESTORED_REPLICA)
+            log::put_starting_point(&write, group.get(), applied, RESTORED_REPLICA)
                 .map_err(|error| self.failed(DataFileKind::Log, error))?;
         }
         claim_with(&write, node).map_err(|error| self.failed(DataFileKind::Log, error))?;

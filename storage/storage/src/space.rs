@@ -16,7 +16,7 @@ use twin_waiting_file::{FreeSpace, WriteWaitSwitch};
 use crate::budgets::Backpressure;
 use crate::disk::Disk;
 use crate::failure::DataFileKind;
-use crate::limits::{DISK_LOOK_BYTES, DISK_RETRY_INTERVAL};
+use crate::limits::{DISK_CHECK_BYTES, DISK_RETRY_INTERVAL};
 use crate::stats::StorageStats;
 
 /// Sentinel for unknown free space.
@@ -52,12 +52,12 @@ impl DiskSpace {
             waits: Default::default(),
             patience: WriteWaitSwitch::default(),
         };
-        space.look();
+        space.refresh();
         space
     }
 
     /// Queries the disk's free space, and caches the result.
-    pub(crate) fn look(&self) {
+    pub(crate) fn refresh(&self) {
         // If the query fails, the writes themselves will detect a full disk.
         let free = self.disk.free_bytes().ok().flatten().unwrap_or(UNKNOWN);
         self.free_bytes.store(free, Ordering::Relaxed);
@@ -130,7 +130,7 @@ impl DiskSpace {
                 );
             }
         });
-        self.look();
+        self.refresh();
         patient
     }
 
@@ -138,7 +138,7 @@ impl DiskSpace {
     fn went_through(&self, file: DataFileKind) {
         // Load before swapping, since this runs on every write.
         if self.waits[at(file)].load(Ordering::Relaxed) && self.waits[at(file)].swap(false, Ordering::Relaxed) {
-            self.look();
+            self.refresh();
             tracing::warn!(%file, "disk space is available again");
         }
     }
@@ -168,8 +168,8 @@ impl FileSpace {
 impl FreeSpace for FileSpace {
     fn writes(&self, _: u64, bytes: u64) {
         let before = self.written_bytes.fetch_add(bytes, Ordering::Relaxed);
-        if before / DISK_LOOK_BYTES != (before + bytes) / DISK_LOOK_BYTES {
-            self.space.look();
+        if before / DISK_CHECK_BYTES != (before + bytes) / DISK_CHECK_BYTES {
+            self.space.refresh();
         }
     }
 

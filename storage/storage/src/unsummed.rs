@@ -12,7 +12,7 @@ use crate::open_error::OpenError;
 /// Replaces `file`, which must be intact and closed, by a copy with checksums. A failure leaves the file unchanged. A
 /// crash before the rename leaves both files, and the next start copies again. No other process can interfere, because
 /// this process already holds the log's lock.
-pub(crate) fn give_sums(disk: &dyn Disk, file: DataFileKind) -> Result<(), OpenError> {
+pub(crate) fn add_checksums(disk: &dyn Disk, file: DataFileKind) -> Result<(), OpenError> {
     let path = disk.path(file);
     let failed = |cause| OpenError::Io { path: path.clone(), cause };
     let plain = disk.open(file).map_err(failed)?;

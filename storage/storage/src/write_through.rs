@@ -25,20 +25,20 @@ pub(crate) struct PacedFile<F> {
     /// The sync that runs in the background, or whose result is still to be taken.
     syncing: Mutex<Option<JoinHandle<io::Result<()>>>>,
     /// Bytes written since the last sync.
-    behind_bytes: AtomicU64,
+    unsynced_bytes: AtomicU64,
     pace: Arc<CheckpointPacer>,
 }
 
 impl<F: StorageBackend> PacedFile<F> {
     pub(crate) fn new(inner: F, pace: Arc<CheckpointPacer>) -> Self {
-        Self { inner: Arc::new(inner), syncing: Mutex::default(), behind_bytes: AtomicU64::new(0), pace }
+        Self { inner: Arc::new(inner), syncing: Mutex::default(), unsynced_bytes: AtomicU64::new(0), pace }
     }
 
     /// Starts a sync in the background, once the previous one has ended.
     fn start_sync(&self) -> io::Result<()> {
         let mut syncing = self.syncing.lock();
         join(&mut syncing)?;
-        self.behind_bytes.store(0, Ordering::Relaxed);
+        self.unsynced_bytes.store(0, Ordering::Relaxed);
         let inner = Arc::clone(&self.inner);
         match std::thread::Builder::new().name("twin-sync".to_owned()).spawn(move || inner.sync_data()) {
             Ok(thread) => *syncing = Some(thread),
@@ -71,14 +71,14 @@ impl<F: StorageBackend> StorageBackend for PacedFile<F> {
 
     fn sync_data(&self) -> io::Result<()> {
         join(&mut self.syncing.lock())?;
-        self.behind_bytes.store(0, Ordering::Relaxed);
+        self.unsynced_bytes.store(0, Ordering::Relaxed);
         self.inner.sync_data()
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
         self.inner.write(offset, data)?;
         let bytes = data.len() as u64;
-        if self.behind_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes >= self.pace.write_bytes() {
+        if self.unsynced_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes >= self.pace.write_bytes() {
             if !self.pace.is_calm() {
                 return self.start_sync();
             }
@@ -108,14 +108,14 @@ mod tests {
 
     /// An in-memory file that records the most bytes written between two syncs.
     #[derive(Debug, Default)]
-    struct Noting {
+    struct RecordingFile {
         memory: InMemoryBackend,
         written: AtomicU64,
         most: AtomicU64,
         fails_once: AtomicBool,
     }
 
-    impl StorageBackend for Noting {
+    impl StorageBackend for RecordingFile {
         fn len(&self) -> io::Result<u64> {
             self.memory.len()
         }
@@ -142,7 +142,8 @@ mod tests {
 
     #[test]
     fn a_failed_background_sync_fails_the_commit() {
-        let file = PacedFile::new(Noting { fails_once: true.into(), ..Noting::default() }, Arc::default());
+        let file =
+            PacedFile::new(RecordingFile { fails_once: true.into(), ..RecordingFile::default() }, Arc::default());
         file.set_len(HASTY_WRITE_BYTES).unwrap();
         file.write(0, &vec![7; HASTY_WRITE_BYTES as usize]).unwrap();
         assert_eq!(file.sync_data().unwrap_err().to_string(), "lost write");
@@ -152,7 +153,7 @@ mod tests {
     fn large_commit_is_synced_in_bounded_batches() {
         const PAGES: u64 = 3 * HASTY_WRITE_BYTES / 4096;
         let pace = Arc::<CheckpointPacer>::default();
-        let file = PacedFile::new(Noting::default(), Arc::clone(&pace));
+        let file = PacedFile::new(RecordingFile::default(), Arc::clone(&pace));
         file.set_len(PAGES * 4096).unwrap();
         let most_at_once = || {
             for at in 0..PAGES {

@@ -45,7 +45,7 @@ use crate::counters::CommitCounters;
 use crate::group::is_sole_voter;
 use crate::limits::{
     COMMIT_DEADLINE, DISK_FULL_ANSWER_AFTER, ENTRIES_IN_FLIGHT_MAX, ENTRY_FILL_BYTES, ENTRY_ROWS_MAX,
-    PROPOSALS_GATHERED_MAX, QUORUM_LOOK_INTERVAL, QUORUM_LOST_AFTER,
+    PROPOSALS_GATHERED_MAX, QUORUM_CHECK_INTERVAL, QUORUM_LOST_AFTER,
 };
 use crate::refusals::disk_full;
 
@@ -74,7 +74,7 @@ struct InFlightEntry {
     outcome: tokio::sync::oneshot::Receiver<ProposalResult>,
     deadline: tokio::time::Instant,
     /// When to check next whether a full disk is delaying the entry.
-    look_at: tokio::time::Instant,
+    check_at: tokio::time::Instant,
     /// The ticket of the entry's last commit.
     newest: CommitTicket,
     /// The entry's commits. A commit without a `CommitCallback` has already been answered; see [`super::stall`].
@@ -195,7 +195,7 @@ impl<H: LeadershipHooks> Committer<H> {
                     }
                 }
                 tokio::time::sleep_until(tokio::time::Instant::now() + pause).await;
-                pause = Backoff::new(BARRIER_PAUSE, QUORUM_LOOK_INTERVAL).after(pause);
+                pause = Backoff::new(BARRIER_PAUSE, QUORUM_CHECK_INTERVAL).after(pause);
                 continue;
             }
             self.host.lost();
@@ -254,8 +254,8 @@ impl<H: LeadershipHooks> Committer<H> {
         let leader = leader.to_committed_leader_id();
         let mut metrics = self.raft.server_metrics();
         let begun = tokio::time::Instant::now();
-        let mut quorum_looks = tokio::time::interval(QUORUM_LOOK_INTERVAL);
-        quorum_looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut quorum_checks = tokio::time::interval(QUORUM_CHECK_INTERVAL);
+        quorum_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut in_flight: VecDeque<InFlightEntry> = VecDeque::new();
         let mut gathered = Vec::new();
         // Requests taken from the queue and not yet put into an entry.
@@ -284,7 +284,9 @@ impl<H: LeadershipHooks> Committer<H> {
             }
             let oldest = async {
                 match in_flight.front_mut() {
-                    Some(entry) => tokio::time::timeout_at(entry.deadline.min(entry.look_at), &mut entry.outcome).await,
+                    Some(entry) => {
+                        tokio::time::timeout_at(entry.deadline.min(entry.check_at), &mut entry.outcome).await
+                    }
                     None => std::future::pending().await,
                 }
             };
@@ -298,10 +300,10 @@ impl<H: LeadershipHooks> Committer<H> {
                             while let Ok(work) = queue.try_recv() {
                                 held.push_back(work);
                             }
-                            self.answer_that_it_waits(&mut in_flight, &mut held);
+                            self.answer_disk_full(&mut in_flight, &mut held);
                         }
                         if let Some(entry) = in_flight.front_mut() {
-                            entry.look_at = now + DISK_FULL_ANSWER_AFTER;
+                            entry.check_at = now + DISK_FULL_ANSWER_AFTER;
                             if waits_for_room {
                                 // A full disk is not a failure: extend the deadline until there is space.
                                 entry.deadline = now + COMMIT_DEADLINE;
@@ -335,7 +337,7 @@ impl<H: LeadershipHooks> Committer<H> {
                         return EpochEndReason::LeadOver("a new leader election started".into());
                     }
                 }
-                _ = quorum_looks.tick(), if !self.handle.reads.is_sole_voter() => {
+                _ = quorum_checks.tick(), if !self.handle.reads.is_sole_voter() => {
                     let acked = self.raft.as_leader().ok().and_then(|leader| leader.last_quorum_acked());
                     let silent_for = acked.map_or(begun.elapsed(), |acked| acked.elapsed().min(begun.elapsed()));
                     if silent_for > QUORUM_LOST_AFTER && !is_sole_voter(&self.raft).await {
@@ -419,8 +421,8 @@ impl<H: LeadershipHooks> Committer<H> {
         };
         let now = tokio::time::Instant::now();
         let deadline = now + COMMIT_DEADLINE;
-        let look_at = now + DISK_FULL_ANSWER_AFTER;
-        in_flight.push_back(InFlightEntry { outcome, deadline, look_at, newest, commits, confirms });
+        let check_at = now + DISK_FULL_ANSWER_AFTER;
+        in_flight.push_back(InFlightEntry { outcome, deadline, check_at, newest, commits, confirms });
         self.counters.entries_in_flight.store(in_flight.len() as u64, Ordering::Relaxed);
         Ok(bytes)
     }
@@ -429,7 +431,7 @@ impl<H: LeadershipHooks> Committer<H> {
     /// order, because grains have computed on top of them.
     ///
     /// `held` stays bounded: while the log is blocked, no write that needs space is admitted.
-    fn answer_that_it_waits(&self, in_flight: &mut VecDeque<InFlightEntry>, held: &mut VecDeque<CommitterRequest>) {
+    fn answer_disk_full(&self, in_flight: &mut VecDeque<InFlightEntry>, held: &mut VecDeque<CommitterRequest>) {
         let mut answered: Vec<CommitCallback> = Vec::new();
         let mut newest = CommitTicket::default();
         for entry in in_flight {

@@ -13,7 +13,7 @@ use twin_storage::consensus::{Peer, Raft, ReplicaId, Vote};
 use twin_storage::{GroupStores as GroupFiles, LogBudget, StorageBudgets};
 
 use super::log_keeper::LogPurger;
-use super::ticks::tick_while_the_core_hears;
+use super::ticks::pause_ticks_while_core_is_blocked;
 use crate::boxed_future;
 use crate::commit::{Committer, LeadershipHooks, PlantedBug};
 use crate::counters::CommitCounters;
@@ -114,7 +114,7 @@ impl RaftGroup {
         let raft = raft.map_err(|error| failed(&error))?;
         let stop = CancellationToken::new();
         // Start this early: the core can block on the disk as soon as it saves its first vote.
-        let ticks = tokio::spawn(tick_while_the_core_hears(raft.clone(), log, stop.clone()));
+        let ticks = tokio::spawn(pause_ticks_while_core_is_blocked(raft.clone(), log, stop.clone()));
         if let Some(founders) = founders
             && !raft.is_initialized().await.map_err(|error| failed(&error))?
         {

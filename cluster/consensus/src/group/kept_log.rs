@@ -19,7 +19,7 @@ pub(super) struct LogRetentionInput {
     /// The log's budget while no replica is catching up from a snapshot.
     pub(super) bytes_max: u64,
     /// Most excess bytes that are retained for replicas that are catching up from a snapshot.
-    pub(super) behind_copy_max: u64,
+    pub(super) catch_up_bytes_max: u64,
 }
 
 /// The decision on how much of the log to keep.
@@ -30,12 +30,12 @@ pub(super) struct LogRetention {
     /// Replicas below this index are sent a snapshot instead of entries. 0: all replicas get entries.
     pub(super) shed_below: u64,
     /// Whether the replicas that are catching up from a snapshot are too slow, and will need another snapshot.
-    pub(super) gives_up_copies: bool,
+    pub(super) abandons_catch_ups: bool,
 }
 
 impl LogRetentionInput {
     pub(super) fn keep(&self) -> LogRetention {
-        let behind_copy = self.copied.filter(|_| self.excess_bytes <= self.behind_copy_max);
+        let behind_copy = self.copied.filter(|_| self.excess_bytes <= self.catch_up_bytes_max);
         let may_go = behind_copy.unwrap_or(self.durable).min(self.durable);
         let is_long = self.bytes > self.bytes_max / LOG_KEPT_PART;
         LogRetention {
@@ -46,7 +46,7 @@ impl LogRetentionInput {
             } else {
                 0
             },
-            gives_up_copies: self.copied.is_some() && behind_copy.is_none(),
+            abandons_catch_ups: self.copied.is_some() && behind_copy.is_none(),
         }
     }
 }
@@ -62,12 +62,12 @@ mod tests {
         bytes: 10,
         excess_bytes: 0,
         bytes_max: 100,
-        behind_copy_max: 1000,
+        catch_up_bytes_max: 1000,
     };
 
     #[test]
     fn offline_replica_delays_purge_only_up_to_a_limit() {
-        assert_eq!(LOG.keep(), LogRetention { purge_upto: 200, shed_below: 0, gives_up_copies: false });
+        assert_eq!(LOG.keep(), LogRetention { purge_upto: 200, shed_below: 0, abandons_catch_ups: false });
         assert_eq!(LogRetentionInput { bytes: 30, ..LOG }.keep().purge_upto, 900);
         assert_eq!(LogRetentionInput { bytes: 60, ..LOG }.keep().shed_below, 900);
         assert_eq!(LogRetentionInput { bytes: 30, excess_bytes: 1, ..LOG }.keep().shed_below, 900);
@@ -78,8 +78,8 @@ mod tests {
     #[test]
     fn log_after_a_snapshot_is_retained_up_to_its_limit() {
         let log = LogRetentionInput { needed: 0, copied: Some(500), bytes: 800, excess_bytes: 750, ..LOG };
-        assert_eq!(log.keep(), LogRetention { purge_upto: 500, shed_below: 500, gives_up_copies: false });
+        assert_eq!(log.keep(), LogRetention { purge_upto: 500, shed_below: 500, abandons_catch_ups: false });
         let too_long = LogRetentionInput { excess_bytes: 1001, ..log };
-        assert_eq!(too_long.keep(), LogRetention { purge_upto: 900, shed_below: 900, gives_up_copies: true });
+        assert_eq!(too_long.keep(), LogRetention { purge_upto: 900, shed_below: 900, abandons_catch_ups: true });
     }
 }

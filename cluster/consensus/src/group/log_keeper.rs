@@ -20,7 +20,8 @@ use twin_storage::{LogBudget, LogStore, StorageBudgets};
 use super::kept_log::{LogRetention, LogRetentionInput};
 use crate::boxed_future;
 use crate::limits::{
-    COPY_AWAY_AFTER, LOG_BEHIND_COPY_BYTES_MAX, LOG_BEHIND_COPY_DISK_PART, LOG_LOOK_INTERVAL, LOG_PURGE_ENTRIES,
+    CATCH_UP_LOG_BYTES_MAX, CATCH_UP_LOG_DISK_PART, LOG_CHECK_INTERVAL, LOG_PURGE_ENTRIES,
+    SNAPSHOT_REPLICA_OFFLINE_AFTER,
 };
 use crate::peers::GroupPeers;
 
@@ -50,7 +51,7 @@ impl LogPurger {
                 changed = durable.changed() => if changed.is_err() { return },
                 // A purge only reaches the snapshot before the one just triggered. If the log is full, nothing is
                 // written and no further checkpoint would trigger the purge of the rest, so poll.
-                () = sleep_until(Instant::now() + LOG_LOOK_INTERVAL), if self.log.should_purge() => {}
+                () = sleep_until(Instant::now() + LOG_CHECK_INTERVAL), if self.log.should_purge() => {}
             }
             let Some(index) = durable.borrow_and_update().as_ref().map(|log_id| log_id.index) else { continue };
             if purged.is_some_and(|purged| index < purged + LOG_PURGE_ENTRIES) && !self.log.should_purge() {
@@ -80,11 +81,11 @@ impl LogPurger {
         let needed = matched.as_ref().map_or(0, |matched| matched.values().copied().min().unwrap_or(durable));
         let bytes = self.log.bytes();
         let room = self.budgets.disk_free_bytes().unwrap_or_default().saturating_add(bytes);
-        let behind_copy_max = LOG_BEHIND_COPY_BYTES_MAX.min(room / LOG_BEHIND_COPY_DISK_PART);
-        let copied = peers.copies().least(
+        let catch_up_bytes_max = CATCH_UP_LOG_BYTES_MAX.min(room / CATCH_UP_LOG_DISK_PART);
+        let copied = peers.copies().lowest_index(
             |replica, installed_for| {
-                let was_there = installed_for.is_some_and(|time| time > COPY_AWAY_AFTER);
-                has(replica).is_none_or(|matched| matched >= durable) || was_there && self.is_away(replica)
+                let was_there = installed_for.is_some_and(|time| time > SNAPSHOT_REPLICA_OFFLINE_AFTER);
+                has(replica).is_none_or(|matched| matched >= durable) || was_there && self.is_offline(replica)
             },
             |replica| has(replica).unwrap_or_default(),
         );
@@ -95,28 +96,28 @@ impl LogPurger {
             bytes: self.store.bytes_of(&(needed + 1..durable + 1)),
             excess_bytes: self.log.excess_bytes(),
             bytes_max: self.log.bytes_max(),
-            behind_copy_max,
+            catch_up_bytes_max,
         };
-        let LogRetention { purge_upto, shed_below, gives_up_copies } = log.keep();
-        if gives_up_copies {
+        let LogRetention { purge_upto, shed_below, abandons_catch_ups } = log.keep();
+        if abandons_catch_ups {
             tracing::warn!(bytes, "replica cannot catch up with the log after its snapshot; sending a new snapshot");
-            peers.copies().least(|_, _| true, |_| 0);
+            peers.copies().lowest_index(|_, _| true, |_| 0);
         }
-        if copied.is_some() && !gives_up_copies {
-            self.log.keep_behind_copies(behind_copy_max);
+        if copied.is_some() && !abandons_catch_ups {
+            self.log.begin_catch_up(catch_up_bytes_max);
         } else {
-            self.log.end_behind_copies();
+            self.log.end_catch_up();
         }
         peers.shed_below(shed_below);
         self.raft.trigger().purge_log(purge_upto).await
     }
 
-    /// Whether the replica's last response to a heartbeat is older than `COPY_AWAY_AFTER`.
-    fn is_away(&self, replica: ReplicaId) -> bool {
+    /// Whether the replica's last response to a heartbeat is older than `SNAPSHOT_REPLICA_OFFLINE_AFTER`.
+    fn is_offline(&self, replica: ReplicaId) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let acked = metrics.heartbeat.as_ref().and_then(|heartbeat| heartbeat.get(&replica)).and_then(Option::as_ref);
-        acked.is_some_and(|acked| acked.elapsed() > COPY_AWAY_AFTER)
+        acked.is_some_and(|acked| acked.elapsed() > SNAPSHOT_REPLICA_OFFLINE_AFTER)
     }
 
     /// The log index that each other replica has reached; `None` if this replica does not lead.

@@ -9,21 +9,21 @@ use tokio_util::sync::CancellationToken;
 use twin_storage::LogStore;
 use twin_storage::consensus::Raft;
 
-use crate::limits::CORE_LOOK_INTERVAL;
+use crate::limits::CORE_CHECK_INTERVAL;
 
 /// Disables ticks whenever the core is waiting for the log. Runs until `stop`.
-pub(super) async fn tick_while_the_core_hears(raft: Raft, log: LogStore, stop: CancellationToken) {
-    let mut looks = tokio::time::interval(CORE_LOOK_INTERVAL);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+pub(super) async fn pause_ticks_while_core_is_blocked(raft: Raft, log: LogStore, stop: CancellationToken) {
+    let mut checks = tokio::time::interval(CORE_CHECK_INTERVAL);
+    checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut ticks = true;
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
-            _ = looks.tick() => {}
+            _ = checks.tick() => {}
         }
-        let hears = !log.is_waited_for();
-        if hears != ticks {
-            ticks = hears;
+        let is_responsive = !log.is_waited_for();
+        if is_responsive != ticks {
+            ticks = is_responsive;
             raft.runtime_config().tick(ticks);
         }
     }

@@ -196,7 +196,7 @@ impl PeerLinks {
             return Ok(());
         }
         if let PeerRequest::Condition(condition) = header.ask {
-            self.heard_of_condition(member.replica, condition);
+            self.record_condition(member.replica, condition);
             return Ok(());
         }
         if header.ask == PeerRequest::Question {
@@ -233,7 +233,7 @@ impl PeerLinks {
                 reply(&mut send, &mut recv, |request| raft.handle_transfer_leader(request)).await?;
             }
             PeerRequest::ReadIndex { is_drained } => {
-                self.heard_of_drain(member.replica, is_drained);
+                self.record_drain(member.replica, is_drained);
                 wire::write(&mut send, &read_index(raft).await?).await?;
             }
             PeerRequest::Question

@@ -21,7 +21,7 @@ pub(crate) struct AcknowledgedIndexes {
 #[derive(Clone, Copy, Debug, Default)]
 struct ReplicaProgress {
     upto: u64,
-    is_set_back: bool,
+    is_rolled_back: bool,
 }
 
 impl AcknowledgedIndexes {
@@ -52,7 +52,7 @@ impl AcknowledgedIndexes {
         let Some(known) = replicas.get_mut(&replica).filter(|known| known.upto > 0 && index <= known.upto) else {
             return false;
         };
-        if !std::mem::replace(&mut known.is_set_back, true) {
+        if !std::mem::replace(&mut known.is_rolled_back, true) {
             tracing::warn!(
                 "peer node lost log entries that it had acknowledged: its disk was rolled back; it will rejoin automatically"
             );
@@ -65,8 +65,8 @@ impl AcknowledgedIndexes {
     }
 
     /// Whether the replica was found to be rolled back.
-    pub(super) fn is_set_back(&self, replica: ReplicaId) -> bool {
-        self.replicas.lock().get(&replica).is_some_and(|known| known.is_set_back)
+    pub(super) fn is_rolled_back(&self, replica: ReplicaId) -> bool {
+        self.replicas.lock().get(&replica).is_some_and(|known| known.is_rolled_back)
     }
 }
 
@@ -79,7 +79,7 @@ mod tests {
         let acknowledged = AcknowledgedIndexes::default();
         acknowledged.committed(10);
         acknowledged.add(2, 0);
-        assert!(!acknowledged.lacks(2, 0) && !acknowledged.is_set_back(2));
+        assert!(!acknowledged.lacks(2, 0) && !acknowledged.is_rolled_back(2));
     }
 
     #[test]
@@ -89,8 +89,8 @@ mod tests {
         acknowledged.add(2, 15);
         assert!(!acknowledged.lacks(2, 12), "the next leader may have replaced it");
         assert!(!acknowledged.lacks(3, 5), "it never had it");
-        assert!(!acknowledged.is_set_back(2));
-        assert!(acknowledged.lacks(2, 10) && acknowledged.is_set_back(2));
+        assert!(!acknowledged.is_rolled_back(2));
+        assert!(acknowledged.lacks(2, 10) && acknowledged.is_rolled_back(2));
         assert_eq!((acknowledged.upto(2), acknowledged.upto(3)), (10, 0));
     }
 }

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use twin_storage::consensus::ReplicaId;
 
 use super::links::PeerLinks;
-use crate::limits::{FOREIGN_CALLERS_MAX, FOREIGN_NODE_LIFE};
+use crate::limits::{FOREIGN_CALLERS_MAX, FOREIGN_NODE_TTL};
 
 /// When nodes of another cluster were last seen.
 #[derive(Debug, Default)]
@@ -24,18 +24,18 @@ pub(super) struct ForeignNodes {
 
 impl ForeignNodes {
     /// Records that a node of another cluster answered at this member's address.
-    pub(super) fn met_in_place_of(&self, replica: ReplicaId) {
+    pub(super) fn record_displaced(&self, replica: ReplicaId) {
         self.in_place_of.lock().insert(replica, Instant::now());
     }
 
     /// Records that the member itself answered at its address.
-    pub(super) fn met_itself(&self, replica: ReplicaId) {
+    pub(super) fn clear_displaced(&self, replica: ReplicaId) {
         self.in_place_of.lock().remove(&replica);
     }
 
     pub(super) fn called_from(&self, address: IpAddr) {
         let mut callers = self.callers.lock();
-        callers.retain(|_, at| at.elapsed() < FOREIGN_NODE_LIFE);
+        callers.retain(|_, at| at.elapsed() < FOREIGN_NODE_TTL);
         if callers.len() < FOREIGN_CALLERS_MAX || callers.contains_key(&address) {
             callers.insert(address, Instant::now());
         }
@@ -46,14 +46,14 @@ impl PeerLinks {
     /// Members at whose addresses a node of another cluster answers instead.
     pub fn displaced(&self) -> BTreeSet<ReplicaId> {
         let mut met = self.inner.foreign_nodes.in_place_of.lock();
-        met.retain(|_, at| at.elapsed() < FOREIGN_NODE_LIFE);
+        met.retain(|_, at| at.elapsed() < FOREIGN_NODE_TTL);
         met.keys().copied().collect()
     }
 
     /// The addresses of nodes of another cluster that connect to this node as if it were a member of theirs.
     pub fn called_by_foreign_nodes(&self) -> BTreeSet<IpAddr> {
         let mut callers = self.inner.foreign_nodes.callers.lock();
-        callers.retain(|_, at| at.elapsed() < FOREIGN_NODE_LIFE);
+        callers.retain(|_, at| at.elapsed() < FOREIGN_NODE_TTL);
         callers.keys().copied().collect()
     }
 }
@@ -72,7 +72,7 @@ mod tests {
             nodes.called_from(from(last));
         }
         assert_eq!(nodes.callers.lock().len(), FOREIGN_CALLERS_MAX);
-        tokio::time::advance(FOREIGN_NODE_LIFE).await;
+        tokio::time::advance(FOREIGN_NODE_TTL).await;
         nodes.called_from(from(99));
         assert_eq!(nodes.callers.lock().keys().copied().collect::<Vec<_>>(), [from(99)]);
     }

@@ -26,7 +26,7 @@ use super::requests::OnPeerRequest;
 use super::threads::PeerRuntime;
 use super::wire::{self, DiskCondition, PeerRequest, PeerStreamHeader};
 use crate::boxed_future;
-use crate::limits::{CONDITION_LIFE, PEER_CONNECT_TIMEOUT};
+use crate::limits::{DISK_CONDITION_TTL, PEER_CONNECT_TIMEOUT};
 
 /// A bidirectional byte stream.
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -176,7 +176,7 @@ impl PeerLinks {
         self.inner.drained.lock().clone()
     }
 
-    pub(super) fn heard_of_drain(&self, replica: ReplicaId, is_drained: bool) {
+    pub(super) fn record_drain(&self, replica: ReplicaId, is_drained: bool) {
         let mut drained = self.inner.drained.lock();
         if is_drained {
             drained.insert(replica);
@@ -194,7 +194,7 @@ impl PeerLinks {
     /// active node.
     pub fn conditions(&self) -> BTreeMap<ReplicaId, DiskCondition> {
         let mut conditions = self.inner.conditions.lock();
-        conditions.retain(|_, (_, heard_at)| heard_at.elapsed() < CONDITION_LIFE);
+        conditions.retain(|_, (_, heard_at)| heard_at.elapsed() < DISK_CONDITION_TTL);
         conditions.iter().map(|(replica, (condition, _))| (*replica, *condition)).collect()
     }
 
@@ -214,7 +214,7 @@ impl PeerLinks {
         self.inner.heard_at.lock().insert(replica, Instant::now());
     }
 
-    pub(super) fn heard_of_condition(&self, replica: ReplicaId, condition: DiskCondition) {
+    pub(super) fn record_condition(&self, replica: ReplicaId, condition: DiskCondition) {
         self.inner.conditions.lock().insert(replica, (condition, Instant::now()));
     }
 
@@ -302,7 +302,7 @@ impl PeerLinks {
             let connected = match self.side_links(carries) {
                 None => connect_peer(&self.inner.endpoint, addr).await.map_err(|error| {
                     if error.is_of_other_ca() {
-                        self.inner.foreign_nodes.met_in_place_of(to);
+                        self.inner.foreign_nodes.record_displaced(to);
                     }
                     io::Error::other(error)
                 }),
@@ -310,7 +310,7 @@ impl PeerLinks {
             };
             match connected {
                 Ok(connection) if peer_key(&connection) == Some(member.key) => {
-                    self.inner.foreign_nodes.met_itself(to);
+                    self.inner.foreign_nodes.clear_displaced(to);
                     return Ok(connection);
                 }
                 Ok(connection) => {

@@ -23,16 +23,16 @@ use twin_storage::consensus::{Peer, ReplicaId, Snapshot, SnapshotMeta, TypeConfi
 
 use super::group_peers::GroupPeers;
 use super::wire::{self, PeerRequest};
-use crate::limits::{APPEND_RETRY_PAUSE, SET_BACK_PAUSE_MAX, SET_BACK_PAUSE_MIN};
+use crate::limits::{APPEND_RETRY_PAUSE, ROLLED_BACK_BACKOFF_MAX, ROLLED_BACK_BACKOFF_MIN};
 
 /// Priority of a snapshot's stream. All other streams have 0, and QUIC sends higher priorities first.
-const COPY_PRIORITY: i32 = -1;
+const SNAPSHOT_PRIORITY: i32 = -1;
 /// After reading a snapshot chunk, the sender sleeps this many times as long as the read took, which leaves the cores
 /// to clients.
-const COPY_RESTS_PER_WORK: u32 = 3;
+const SNAPSHOT_SLEEP_FACTOR: u32 = 3;
 /// Longest sleep between snapshot chunks. Keeps a transfer above 40 MB/s if disk and network allow, so that the log
 /// retained for it stays short.
-const COPY_REST_MAX: Duration = Duration::from_millis(5);
+const SNAPSHOT_SLEEP_MAX: Duration = Duration::from_millis(5);
 
 /// Placeholder for a replica's matched index until its first response on a stream.
 const UNANSWERED: u64 = u64::MAX;
@@ -180,9 +180,9 @@ impl RaftNetworkV2<TypeConfig> for ReplicaClient {
 
     /// Backs off exponentially for a replica whose disk was rolled back.
     fn backoff(&self) -> Option<Backoff> {
-        let is_set_back = self.peers.as_ref().is_some_and(|peers| peers.acknowledged().is_set_back(self.target));
-        let pauses = twin_backoff::Backoff::new(SET_BACK_PAUSE_MIN, SET_BACK_PAUSE_MAX);
-        is_set_back.then(|| Backoff::new((0..=u32::MAX).map(move |doublings| pauses.nth(doublings))))
+        let is_rolled_back = self.peers.as_ref().is_some_and(|peers| peers.acknowledged().is_rolled_back(self.target));
+        let pauses = twin_backoff::Backoff::new(ROLLED_BACK_BACKOFF_MIN, ROLLED_BACK_BACKOFF_MAX);
+        is_rolled_back.then(|| Backoff::new((0..=u32::MAX).map(move |doublings| pauses.nth(doublings))))
     }
 
     async fn vote(
@@ -241,7 +241,7 @@ impl ReplicaClient {
     async fn send_snapshot(&self, vote: Vote, snapshot: Snapshot) -> io::Result<SnapshotResponse<TypeConfig>> {
         let (mut send, mut recv) = self.peers()?.open(self.target, PeerRequest::Snapshot).await?;
         // Entries and heartbeats go first. This fails only if the stream is closed, which the next write reports.
-        drop(send.set_priority(COPY_PRIORITY));
+        drop(send.set_priority(SNAPSHOT_PRIORITY));
         wire::write(&mut send, &SnapshotHead { vote, meta: snapshot.meta }).await?;
         let (read, mut chunks) = mpsc::channel(2);
         tokio::task::spawn_blocking(move || {
@@ -251,7 +251,7 @@ impl ReplicaClient {
                 if read.blocking_send(chunk).is_err() {
                     return;
                 }
-                std::thread::sleep((worked * COPY_RESTS_PER_WORK).min(COPY_REST_MAX));
+                std::thread::sleep((worked * SNAPSHOT_SLEEP_FACTOR).min(SNAPSHOT_SLEEP_MAX));
                 begun = Instant::now();
             }
         });

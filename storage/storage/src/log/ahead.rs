@@ -18,8 +18,8 @@ pub(super) struct ReadAhead(Option<PrefetchedEntries>);
 
 struct PrefetchedEntries {
     range: Range<u64>,
-    /// [`super::group::LogView::taken_away`] when the prefetch began.
-    taken_away: u64,
+    /// [`super::group::LogView::removals`] when the prefetch began.
+    removals: u64,
     entries: JoinHandle<io::Result<Vec<Entry>>>,
 }
 
@@ -27,21 +27,21 @@ impl ReadAhead {
     /// Reads a range like [`GroupLog::read`], and prefetches the next.
     pub(super) async fn read(&mut self, group: &Arc<GroupLog>, range: Range<u64>) -> io::Result<Vec<Entry>> {
         let known = self.0.take().filter(|ahead| ahead.range.start == range.start && ahead.range.end >= range.end);
-        let (taken_away, next) = group.with_view(|view| {
+        let (removals, next) = group.with_view(|view| {
             let wanted = view.on_disk(&(range.end..range.end.saturating_add(range.end.saturating_sub(range.start))));
             // Do not prefetch after the lookup of a single entry, or if the next entries are in memory.
             let goes_on = range.end.saturating_sub(range.start) > 1 && wanted.start == range.end && !wanted.is_empty();
-            (view.taken_away(), goes_on.then_some(wanted))
+            (view.removals(), goes_on.then_some(wanted))
         });
         if let Some(next) = next {
             let group = Arc::clone(group);
             let range = next.clone();
             let entries = tokio::task::spawn_blocking(move || group.read(range, u64::MAX));
-            self.0 = Some(PrefetchedEntries { range: next, taken_away, entries });
+            self.0 = Some(PrefetchedEntries { range: next, removals, entries });
         }
         // Invariant: removed entries are never returned. So discard a prefetch that began before a truncation or purge.
         match known {
-            Some(ahead) if ahead.taken_away == taken_away => {
+            Some(ahead) if ahead.removals == removals => {
                 let mut entries = ahead.entries.await.map_err(ended)??;
                 entries.truncate(range.end.saturating_sub(range.start) as usize);
                 Ok(entries)

@@ -62,7 +62,7 @@ pub(super) struct LogView {
     tail_bytes: u64,
     last_seq: u64,
     /// Number of times that entries were removed, at either end.
-    taken_away: u64,
+    removals: u64,
 }
 
 struct TailEntry {
@@ -91,7 +91,7 @@ impl GroupLog {
             tail: VecDeque::new(),
             tail_bytes: 0,
             last_seq: 0,
-            taken_away: 0,
+            removals: 0,
         };
         let places =
             Mutex::new(EntryLocations { first: stored.roots.first, places: stored.places.iter().copied().collect() });
@@ -230,7 +230,7 @@ impl GroupLog {
     }
 
     /// Records that an entry was durably relocated. Returns whichever of the two locations is now obsolete.
-    pub(super) fn carried(&self, index: u64, from: EntryLocation, to: EntryLocation) -> EntryLocation {
+    pub(super) fn relocated(&self, index: u64, from: EntryLocation, to: EntryLocation) -> EntryLocation {
         let mut places = self.places.lock();
         let at = index.checked_sub(places.first).map(|at| at as usize);
         match at.and_then(|at| places.places.get_mut(at)) {
@@ -279,8 +279,8 @@ impl LogView {
     }
 
     /// Number of times that entries were removed, at either end: entries read earlier are valid only while this is unchanged.
-    pub(super) fn taken_away(&self) -> u64 {
-        self.taken_away
+    pub(super) fn removals(&self) -> u64 {
+        self.removals
     }
 
     /// The part of the range whose entries are only on disk.
@@ -333,7 +333,7 @@ impl LogView {
 
     /// Forgets all entries after `last`.
     pub(super) fn truncate_after(&mut self, last: Option<LogId>) {
-        self.taken_away += 1;
+        self.removals += 1;
         let keep = last.map_or(0, |id| id.index + 1);
         if self.last.is_none_or(|id| id.index < keep) {
             return;
@@ -348,7 +348,7 @@ impl LogView {
 
     /// Forgets all entries up to `upto`.
     pub(super) fn purge(&mut self, upto: LogId) {
-        self.taken_away += 1;
+        self.removals += 1;
         while self.tail.front().is_some_and(|front| front.entry.log_id.index <= upto.index) {
             self.pop_front();
         }

@@ -23,4 +23,4 @@ pub(crate) use journal::Journal;
 pub use open::recovered_entries;
 pub(crate) use open::{OpenedLog, StoredGroup, open_journal, read_last};
 pub(crate) use rounds::{LogThread, spawn};
-pub(crate) use tables::{begin_behind, journal_durable, make_tables};
+pub(crate) use tables::{journal_durable, make_tables, put_starting_point};

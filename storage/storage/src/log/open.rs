@@ -69,7 +69,7 @@ pub(crate) fn open_journal(
     // The starting points that a restore wrote apply only until the first slot copies them. From then on, a group that
     // is missing from the journal was dropped.
     if !journal.has_begun() {
-        for (group, roots) in guarded(|| tables::founding(database)).map_err(damaged)? {
+        for (group, roots) in guarded(|| tables::starting_points(database)).map_err(damaged)? {
             recovered.entry(group).or_insert((roots, Vec::new()));
         }
     }

@@ -18,7 +18,7 @@ use crate::codec;
 use crate::consensus::LogId;
 use crate::failure::{DataFileKind, FailureFlag, StorageFailure};
 use crate::guard::{OpenDatabase, guarded};
-use crate::limits::{LOG_COMPANY_BYTES, LOG_IDLE_FLUSH_AFTER, LOG_ROUND_GAP, RIDERS_MAX, ROUND_BYTES_MAX};
+use crate::limits::{LOG_BUSY_ROUND_BYTES, LOG_IDLE_FLUSH_AFTER, LOG_ROUND_GAP, ROUND_BYTES_MAX, ROUND_COMMANDS_MAX};
 use crate::stats::StorageStats;
 use crate::stopwatch::Stopwatch;
 
@@ -28,7 +28,7 @@ pub(crate) struct LogThread {
     /// The journal's file, as the groups read it.
     file: SharedFile,
     /// `log.redb`, kept open to hold its lock.
-    origin: OpenDatabase,
+    log_file: OpenDatabase,
     /// Each group's metadata, as of the last frame that was written.
     roots: BTreeMap<u32, LogMetadata>,
     groups: BTreeMap<u32, Arc<GroupLog>>,
@@ -58,7 +58,7 @@ enum DurableLogEffect {
         place: Option<EntryLocation>,
     },
     /// An entry was moved from one location to another.
-    Carried {
+    Relocated {
         group: Arc<GroupLog>,
         index: u64,
         from: EntryLocation,
@@ -98,7 +98,7 @@ impl LogThread {
     pub(crate) fn new(
         journal: Journal,
         file: SharedFile,
-        origin: OpenDatabase,
+        log_file: OpenDatabase,
         stored: &BTreeMap<u32, StoredGroup>,
         groups: BTreeMap<u32, Arc<GroupLog>>,
         (failure, stats): (FailureFlag, Arc<StorageStats>),
@@ -111,7 +111,7 @@ impl LogThread {
         Self {
             journal,
             file,
-            origin,
+            log_file,
             roots,
             groups,
             purges,
@@ -143,14 +143,14 @@ impl LogThread {
             command.complete(Err(io::Error::other("the storage is shut down")));
         }
         if matches!(last, RoundOutcome::Stop) && self.failure.check().is_ok() {
-            self.note_end();
+            self.record_journal_end();
         }
         // Closes the files, which frees their locks for the next start.
         *self.file.write() = None;
         if let Err(error) = self.journal.close() {
             tracing::warn!(%error, "failed to release the journal's file lock");
         }
-        if let Err(error) = self.origin.close() {
+        if let Err(error) = self.log_file.close() {
             self.failure.set_error(DataFileKind::Log, &error.into());
         }
     }
@@ -160,11 +160,11 @@ impl LogThread {
     ///
     /// Verifies `log.redb` first, or corruption since startup would get valid checksums. Errors are only logged: this
     /// run no longer needs the file, and the next start reports any damage.
-    fn note_end(&mut self) {
+    fn record_journal_end(&mut self) {
         let durable = self.journal.durable().load(Ordering::Acquire);
         let noted = guarded(|| {
-            self.origin.check_integrity()?;
-            tables::put_journal_durable(&self.origin, durable)
+            self.log_file.check_integrity()?;
+            tables::put_journal_durable(&self.log_file, durable)
         });
         if let Err(error) = noted {
             tracing::warn!(%error, "failed to record the end of the log in log.redb; the next start may not notice if the log file is \
@@ -196,11 +196,11 @@ impl LogThread {
                 Ok(command) => {
                     if command.forces_round() && !forced {
                         forced = true;
-                        std::thread::sleep(wait_for_company(self.last_bytes, self.last_began.elapsed()));
+                        std::thread::sleep(batching_delay(self.last_bytes, self.last_began.elapsed()));
                     }
                     bytes += command.bytes();
                     batch.push(command);
-                    if bytes >= ROUND_BYTES_MAX || batch.len() >= RIDERS_MAX {
+                    if bytes >= ROUND_BYTES_MAX || batch.len() >= ROUND_COMMANDS_MAX {
                         return RoundOutcome::Go;
                     }
                 }
@@ -230,7 +230,7 @@ impl LogThread {
         // Relocate entries after the callers are answered, and between rounds: a relocated copy written after a
         // truncation or purge in the same round would bring the entry back.
         if result.is_ok()
-            && let Err(error) = self.carry().and_then(|()| self.journal.keep_spare())
+            && let Err(error) = self.relocate_sparse_slot().and_then(|()| self.journal.keep_spare())
         {
             self.failure.set_io(DataFileKind::Journal, &error);
         }
@@ -340,7 +340,7 @@ impl LogThread {
         let frame_at = self.journal.append(&mut self.frame, &self.roots)?;
         let mut unplaced = self.effects.iter_mut().filter_map(|effect| match effect {
             DurableLogEffect::Written { place: place @ None, .. }
-            | DurableLogEffect::Carried { place: place @ None, .. } => Some(place),
+            | DurableLogEffect::Relocated { place: place @ None, .. } => Some(place),
             _ => None,
         });
         for item in self.frame.items() {
@@ -383,14 +383,14 @@ impl LogThread {
     }
 
     /// Copies the live entries of a sparse slot into the current slot, so that the sparse one can be reused.
-    fn carry(&mut self) -> io::Result<()> {
+    fn relocate_sparse_slot(&mut self) -> io::Result<()> {
         let Some(slot) = self.journal.sparse() else { return Ok(()) };
         let groups = self.groups.clone();
         let file = self.journal.reader();
         for (number, group) in groups {
             for (index, from) in group.places_where(|place| self.journal.slot_of(place) == slot) {
                 let record = from.read(&*file)?;
-                let effect = DurableLogEffect::Carried { group: Arc::clone(&group), index, from, place: None };
+                let effect = DurableLogEffect::Relocated { group: Arc::clone(&group), index, from, place: None };
                 self.put(JournalItemKind::Entry, number, index, &record, Some(effect))?;
             }
         }
@@ -407,13 +407,13 @@ impl LogThread {
                 DurableLogEffect::Written { group, index, place: Some(place) } => {
                     (group.written(index, place), Some(group))
                 }
-                DurableLogEffect::Carried { group, index, from, place: Some(to) } => {
-                    (vec![group.carried(index, from, to)], None)
+                DurableLogEffect::Relocated { group, index, from, place: Some(to) } => {
+                    (vec![group.relocated(index, from, to)], None)
                 }
                 DurableLogEffect::Truncated { group, from } => (group.truncated(from), Some(group)),
                 DurableLogEffect::Purged { group, upto } => (group.purged(upto), Some(group)),
                 DurableLogEffect::Dropped { group } => (group.dropped(), Some(group)),
-                DurableLogEffect::Written { .. } | DurableLogEffect::Carried { .. } => continue,
+                DurableLogEffect::Written { .. } | DurableLogEffect::Relocated { .. } => continue,
             };
             for place in &released {
                 self.journal.release(place);
@@ -427,8 +427,8 @@ impl LogThread {
 
 /// The delay before a round takes the queued commands. Under load it batches the writes that arrive close together; a
 /// single write is not delayed.
-fn wait_for_company(last_bytes: u64, since_last_began: Duration) -> Duration {
-    if last_bytes >= LOG_COMPANY_BYTES { LOG_ROUND_GAP.saturating_sub(since_last_began) } else { Duration::ZERO }
+fn batching_delay(last_bytes: u64, since_last_began: Duration) -> Duration {
+    if last_bytes >= LOG_BUSY_ROUND_BYTES { LOG_ROUND_GAP.saturating_sub(since_last_began) } else { Duration::ZERO }
 }
 
 #[cfg(test)]
@@ -438,8 +438,8 @@ mod tests {
     #[test]
     fn round_is_delayed_only_after_a_large_round_and_at_most_by_the_gap() {
         let half = LOG_ROUND_GAP / 2;
-        assert_eq!(wait_for_company(LOG_COMPANY_BYTES, half), half);
-        assert_eq!(wait_for_company(LOG_COMPANY_BYTES, LOG_ROUND_GAP * 9), Duration::ZERO);
-        assert_eq!(wait_for_company(LOG_COMPANY_BYTES - 1, Duration::ZERO), Duration::ZERO);
+        assert_eq!(batching_delay(LOG_BUSY_ROUND_BYTES, half), half);
+        assert_eq!(batching_delay(LOG_BUSY_ROUND_BYTES, LOG_ROUND_GAP * 9), Duration::ZERO);
+        assert_eq!(batching_delay(LOG_BUSY_ROUND_BYTES - 1, Duration::ZERO), Duration::ZERO);
     }
 }

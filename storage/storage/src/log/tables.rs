@@ -41,7 +41,7 @@ pub(crate) fn make_tables(write: &redb::WriteTransaction) -> Result<(), redb::Er
 
 /// Writes the starting point of an empty log that continues after `applied`, with a vote for `replica` in that entry's
 /// term.
-pub(crate) fn begin_behind(
+pub(crate) fn put_starting_point(
     write: &redb::WriteTransaction,
     group: u32,
     applied: LogId,
@@ -58,7 +58,7 @@ pub(crate) fn begin_behind(
 }
 
 /// Reads the starting points of a restored node's logs.
-pub(super) fn founding(database: &Database) -> Result<BTreeMap<u32, LogMetadata>, redb::Error> {
+pub(super) fn starting_points(database: &Database) -> Result<BTreeMap<u32, LogMetadata>, redb::Error> {
     let read = database.begin_read()?;
     let mut groups: BTreeMap<u32, LogMetadata> = BTreeMap::new();
     for row in read.open_table(GROUPS)?.iter()? {

@@ -86,7 +86,7 @@ pub(crate) struct DecryptError(DataFileKind);
 
 /// Writes the encryption header into a new file, if encryption is wanted. The header marks the file as encrypted and
 /// identifies the key, before the file has any values.
-pub(crate) fn lay_down(write: &redb::WriteTransaction, seal: Option<&SealOptions>) -> Result<(), redb::Error> {
+pub(crate) fn write_header(write: &redb::WriteTransaction, seal: Option<&SealOptions>) -> Result<(), redb::Error> {
     let Some(seal) = seal.filter(|seal| seal.is_wanted) else { return Ok(()) };
     let mut header = vec![FORMAT];
     header.extend_from_slice(&seal.key.check());

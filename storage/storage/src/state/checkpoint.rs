@@ -100,7 +100,7 @@ impl Checkpointer {
         let mut progress = IntervalProgress::default();
         loop {
             // Check free space on every iteration, since there may be no writes that would trigger a check.
-            self.shared.space.look();
+            self.shared.space.refresh();
             // Measure the interval from start to start, so that a checkpoint's pauses do not lengthen the replay after
             // a crash. An early or requested checkpoint restarts the interval, since it did that interval's work.
             let command = receiver.recv_timeout(self.interval.saturating_sub(took).max(self.interval / 2));
@@ -151,7 +151,7 @@ impl Checkpointer {
         let checkpoints = shared.stats.checkpoints.get();
         let applied = shared.stats.applied.get();
         let age_intervals = if checkpoints == progress.checkpoints { progress.age_intervals + 1 } else { 1 };
-        let is_backed_up = !shared.backup.lock().is_empty();
+        let is_backup_running = !shared.backup.lock().is_empty();
         let groups: Vec<_> = shared.groups.read().values().cloned().collect();
         let backlog = Backlog {
             dirty_rows: groups.iter().map(|group| group.view.read().active.count()).sum(),
@@ -159,7 +159,7 @@ impl Checkpointer {
             age_intervals,
             fills_budget: shared.needs_checkpoint(),
             is_idle: applied == progress.applied,
-            is_backed_up,
+            is_backup_running,
             disk_free_bytes: shared.space.free_bytes(),
         };
         let is_due = backlog.is_due();

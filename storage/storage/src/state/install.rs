@@ -24,7 +24,7 @@ use super::watch::KeyWatches;
 use crate::consensus::SnapshotMeta;
 use crate::failure::DataFileKind;
 use crate::families::Family;
-use crate::guard::{contradiction, quietly};
+use crate::guard::{catch_silently, panic_to_error};
 use crate::limits::{INSTALL_PART_BYTES, INSTALL_PART_ROWS, PACE_ROWS};
 use crate::stopwatch::Stopwatch;
 
@@ -50,11 +50,11 @@ impl Checkpointer {
         let mut remaining = UnwrittenSnapshotRows { next: parser.row()?, parser };
         let number = group.cell.get();
         let before = group.view.read().prefix;
-        let installed = quietly(|| {
+        let installed = catch_silently(|| {
             let prefix = self.install_in_parts((number, before), &covered, &mut remaining)?;
             Ok::<_, io::Error>((self.open_base().map_err(|error| self.failed(error))?, prefix))
         });
-        let (base, prefix) = installed.unwrap_or_else(|panic| Err(self.failed(contradiction(&*panic).into())))?;
+        let (base, prefix) = installed.unwrap_or_else(|panic| Err(self.failed(panic_to_error(&*panic).into())))?;
         {
             let mut backups = self.shared.backup.lock();
             for backup in backups.values_mut() {
@@ -101,7 +101,7 @@ impl Checkpointer {
                 self.shared.prefixes.lock().replaced(group, prefix);
                 return Ok(prefix);
             }
-            self.shared.space.look();
+            self.shared.space.refresh();
             self.checkpoint()?;
         }
     }

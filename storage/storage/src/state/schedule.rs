@@ -22,7 +22,7 @@ pub(super) struct Backlog {
     /// Nothing was applied during the interval, so no further change is about to share the pages.
     pub(super) is_idle: bool,
     /// A backup is under way. Its bounds assume a checkpoint in each interval.
-    pub(super) is_backed_up: bool,
+    pub(super) is_backup_running: bool,
     /// Free disk space, if it is known.
     pub(super) disk_free_bytes: Option<u64>,
 }
@@ -34,7 +34,7 @@ impl Backlog {
         // Copy-on-write needs room for all rewritten pages, and a checkpoint that does not fit blocks the log's purge.
         let fills_disk = self.disk_free_bytes.is_some_and(|free| self.dirty_rows * STATE_PAGE_BYTES >= free / 2);
         let is_old = self.age_intervals >= CHECKPOINT_AGE_MAX_INTERVALS;
-        pays || fills_disk || is_old || self.fills_budget || self.is_idle || self.is_backed_up
+        pays || fills_disk || is_old || self.fills_budget || self.is_idle || self.is_backup_running
     }
 }
 
@@ -62,7 +62,7 @@ mod tests {
             Backlog { disk_free_bytes: Some(800_000_000), ..cold_fleet() },
             Backlog { fills_budget: true, ..cold_fleet() },
             Backlog { is_idle: true, ..cold_fleet() },
-            Backlog { is_backed_up: true, ..cold_fleet() },
+            Backlog { is_backup_running: true, ..cold_fleet() },
         ] {
             assert!(backlog.is_due(), "{backlog:?}");
         }

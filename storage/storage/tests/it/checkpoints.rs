@@ -10,7 +10,7 @@ use twin_testkit::until;
 
 use crate::faulty_disk::FaultyDisk;
 use crate::world::{
-    CELL, OTHER, PATIENCE, append, apply, barrier, batch, bytes, crash_copy, fresh, log_id, open, options, put,
+    CELL, OTHER, TIMEOUT, append, apply, barrier, batch, bytes, crash_copy, fresh, log_id, open, options, put,
 };
 
 #[tokio::test]
@@ -42,7 +42,7 @@ async fn too_many_dirty_rows_trigger_an_early_checkpoint() {
     apply(&mut state_machine, entries).await;
     // The interval is an hour: only the budget can have asked for it.
     let early = durable.wait_for(|id| id.is_some_and(|id| id.index > 0));
-    tokio::time::timeout(PATIENCE, early).await.expect("in time").expect("open");
+    tokio::time::timeout(TIMEOUT, early).await.expect("in time").expect("open");
 }
 
 /// Counts the disk calls until 200 rows, 800 kB in all, are checkpointed.
@@ -59,7 +59,7 @@ async fn calls_of_a_checkpoint(interval: Duration, is_asked_for: bool) -> u64 {
         storage.checkpoint().await.expect("the disk works");
     }
     let done = durable.wait_for(|id| id.is_some_and(|id| id.index == 1));
-    tokio::time::timeout(PATIENCE, done).await.expect("in time").expect("open");
+    tokio::time::timeout(TIMEOUT, done).await.expect("in time").expect("open");
     disk.calls() - before
 }
 

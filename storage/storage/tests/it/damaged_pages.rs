@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use twin_storage::consensus::{TypeConfig, openraft};
 use twin_storage::{DataFileKind, Family, OpenError, OpenedFiles, RowChange, Storage, StorageFailure, StorageOptions};
 
-use crate::world::{CELL, PATIENCE, append, apply, barrier, batch, bytes, crash_copy, log_id, options};
+use crate::world::{CELL, TIMEOUT, append, apply, barrier, batch, bytes, crash_copy, log_id, options};
 
 const ROWS: u64 = 2000;
 const PAGE_BYTES: usize = 4096;
@@ -90,7 +90,7 @@ fn damage_rows(directory: &Path, damage: Damage, which: impl Fn(usize) -> bool) 
     std::fs::write(&path, content).expect("written");
 }
 
-fn is_told(failure: &StorageFailure) {
+fn assert_reports_damage(failure: &StorageFailure) {
     assert_eq!(failure.file, DataFileKind::State);
     let said = failure.to_string();
     assert!(
@@ -121,7 +121,7 @@ fn read_all(storage: &Storage) -> bool {
 }
 
 /// Asserts that the storage has failed permanently: it refuses appends and checkpoints.
-async fn has_ended(storage: &Storage, index: u64) {
+async fn assert_has_failed(storage: &Storage, index: u64) {
     let mut group = storage.group(CELL);
     let (sent, _flushed) = TypeConfig::oneshot();
     let refused = group.log.append([barrier(2, index, 0)], IOFlushed::signal(sent)).await;
@@ -139,8 +139,8 @@ async fn reading_a_corrupt_page_fails_the_storage_with_advice() {
             let storage = Storage::open(uncached(copy.path())).expect("whole");
             damage_rows(copy.path(), how, |page| page >= first && (page - first).is_multiple_of(part));
             assert!(read_all(&storage), "{how:?} from page {first}");
-            is_told(&storage.failure().borrow().clone().expect("the node can see it"));
-            has_ended(&storage, 2).await;
+            assert_reports_damage(&storage.failure().borrow().clone().expect("the node can see it"));
+            assert_has_failed(&storage, 2).await;
         }
     }
 }
@@ -153,8 +153,8 @@ async fn corruption_of_all_pages_but_the_header_fails_the_storage() {
         assert!(!read_all(&storage));
         damage_all(directory.path(), how);
         assert!(read_all(&storage), "{how:?}");
-        is_told(&storage.failure().borrow().clone().expect("the node can see it"));
-        has_ended(&storage, 2).await;
+        assert_reports_damage(&storage.failure().borrow().clone().expect("the node can see it"));
+        assert_has_failed(&storage, 2).await;
         storage.shutdown().expect_err("it failed");
     }
 }
@@ -170,10 +170,10 @@ async fn checkpoint_over_corrupt_pages_fails_and_is_not_durable() {
         append(&mut group.log, entries.clone()).await;
         apply(&mut group.state_machine, entries).await;
         let failure = storage.checkpoint().await.expect_err("its pages are damaged");
-        is_told(&failure);
+        assert_reports_damage(&failure);
         assert_eq!(*group.durable.borrow(), Some(log_id(1, 1)), "{how:?}");
-        has_ended(&storage, 3).await;
-        tokio::time::timeout(PATIENCE, tokio::task::spawn_blocking(|| storage.shutdown()))
+        assert_has_failed(&storage, 3).await;
+        tokio::time::timeout(TIMEOUT, tokio::task::spawn_blocking(|| storage.shutdown()))
             .await
             .expect("it ends")
             .expect("without a panic")

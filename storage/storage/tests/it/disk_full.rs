@@ -11,7 +11,7 @@ use twin_storage::{Backpressure, BackupError, Family, GroupStores, OpenError, St
 use twin_testkit::until;
 
 use crate::faulty_disk::FaultyDisk;
-use crate::world::{CELL, PATIENCE, append, apply, barrier, batch, bytes, log_id, put};
+use crate::world::{CELL, TIMEOUT, append, apply, barrier, batch, bytes, log_id, put};
 
 /// Long enough to see that something does not happen.
 const A_WHILE: Duration = Duration::from_millis(400);
@@ -77,7 +77,7 @@ async fn full_disk_blocks_pending_writes_refuses_new_ones_and_serves_reads() {
     assert_eq!(entries, [large(1), large(2), large(3)]);
 
     disk.leave_room(None);
-    tokio::time::timeout(PATIENCE, flushed).await.expect("in time").expect("called").expect("durable");
+    tokio::time::timeout(TIMEOUT, flushed).await.expect("in time").expect("called").expect("durable");
     until("writes are taken again", || budgets.admit(1).is_ok()).await;
     apply(&mut state_machine, vec![large(2), large(3)]).await;
     storage.checkpoint().await.expect("there is room");
@@ -153,7 +153,7 @@ async fn storage_blocked_by_a_full_disk_can_be_stopped() {
             drop(storage);
             Ok(())
         });
-        let ended = tokio::time::timeout(PATIENCE, ended).await.expect("in time").expect("no panic");
+        let ended = tokio::time::timeout(TIMEOUT, ended).await.expect("in time").expect("no panic");
         assert_eq!(ended.is_err(), shut_down, "{ended:?}");
         flushed.await.expect("called").expect_err("it is not durable");
         // Once the disk has space again, the acknowledged entries are still there.
@@ -182,16 +182,14 @@ async fn restart_succeeds_on_a_completely_full_disk() {
         let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
         let last = log.get_log_state().await.expect("readable").last_log_id.expect("some").index;
         tokio::time::timeout(
-            PATIENCE,
+            TIMEOUT,
             log.save_vote(&impls::Vote { leader_id: LeaderId { term: life, voted_for: 1 }, committed: true }),
         )
         .await
         .expect("a vote waits for room")
         .expect("durable");
         let barrier = barrier(life, last + 1, 0);
-        tokio::time::timeout(PATIENCE, append(&mut log, vec![barrier.clone()]))
-            .await
-            .expect("a barrier waits for room");
+        tokio::time::timeout(TIMEOUT, append(&mut log, vec![barrier.clone()])).await.expect("a barrier waits for room");
         let entries = log.get_log_reader().await.try_get_log_entries(2..=last).await.expect("readable");
         apply(&mut state_machine, entries).await;
         apply(&mut state_machine, vec![barrier]).await;
@@ -206,7 +204,7 @@ async fn restart_succeeds_on_a_completely_full_disk() {
     let last = log.get_log_state().await.expect("readable").last_log_id.expect("some").index;
     for index in last + 1..last + 6 {
         let rows = vec![put("more", &"x".repeat(50_000))];
-        tokio::time::timeout(PATIENCE, append(&mut log, vec![batch(10, index, index, rows)]))
+        tokio::time::timeout(TIMEOUT, append(&mut log, vec![batch(10, index, index, rows)]))
             .await
             .expect("there is room");
     }
@@ -248,7 +246,7 @@ async fn slow_disk_causes_backpressure_and_budgets_hold() {
     disk.be_slow(Duration::from_micros(500));
     let budgets = storage.budgets();
     let (mut refused, mut most_dirty, mut most_log) = (0, 0, 0);
-    let until = tokio::time::Instant::now() + 3 * PATIENCE;
+    let until = tokio::time::Instant::now() + 3 * TIMEOUT;
     let (mut index, mut purged) = (1, None);
     while index <= 60 {
         assert!(until.elapsed().is_zero(), "stuck at {index}, {budgets:?}");

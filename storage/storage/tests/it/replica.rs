@@ -10,12 +10,12 @@ use twin_storage::consensus::{Peer, Raft, ReplicaId, Snapshot, TypeConfig, Vote}
 use twin_storage::{ApplyOutcome, ChainLink, EntryData, Family, GroupStores, Storage};
 use twin_testkit::until;
 
-use crate::world::{CELL, PATIENCE, bytes, crash_copy, fresh, open, put};
+use crate::world::{CELL, TIMEOUT, bytes, crash_copy, fresh, open, put};
 
 /// A network without peers, for a sole voter.
-struct Nobody;
+struct NoPeers;
 
-impl openraft::RaftNetworkFactory<TypeConfig> for Nobody {
+impl openraft::RaftNetworkFactory<TypeConfig> for NoPeers {
     type Network = Self;
 
     async fn new_client(&mut self, _: ReplicaId, _: &Peer) -> Self {
@@ -29,7 +29,7 @@ fn unreachable() -> RpcError {
     RpcError::Unreachable(openraft::errors::Unreachable::new(&std::io::Error::other("nobody is there")))
 }
 
-impl openraft::RaftNetworkV2<TypeConfig> for Nobody {
+impl openraft::RaftNetworkV2<TypeConfig> for NoPeers {
     type SnapshotData = twin_storage::SnapshotData;
 
     async fn append_entries(
@@ -75,11 +75,11 @@ pub(crate) async fn start(
     };
     let config = Arc::new(config.validate().expect("a sound config"));
     let GroupStores { log, state_machine, durable } = storage.group(CELL);
-    let raft = Raft::new(1, config, Nobody, log, state_machine).await.expect("a sound storage");
+    let raft = Raft::new(1, config, NoPeers, log, state_machine).await.expect("a sound storage");
     if !raft.is_initialized().await.expect("running") {
         raft.initialize(BTreeMap::from([(1, Peer::default())])).await.expect("the first start");
     }
-    raft.wait(Some(PATIENCE)).current_leader(1, "a sole voter leads").await.expect("in time");
+    raft.wait(Some(TIMEOUT)).current_leader(1, "a sole voter leads").await.expect("in time");
     (raft, durable)
 }
 
@@ -138,8 +138,8 @@ async fn snapshot_of_the_checkpoint_purges_the_log() {
     storage.checkpoint().await.expect("the disk works");
     let upto = durable.borrow_and_update().expect("a checkpoint");
     raft.trigger().snapshot().await.expect("running");
-    raft.wait(Some(PATIENCE)).snapshot(upto, "the checkpoint").await.expect("in time");
-    raft.wait(Some(PATIENCE)).purged(Some(upto), "up to it").await.expect("in time");
+    raft.wait(Some(TIMEOUT)).snapshot(upto, "the checkpoint").await.expect("in time");
+    raft.wait(Some(TIMEOUT)).purged(Some(upto), "up to it").await.expect("in time");
     until("the log lets go", || storage.budgets().log_bytes() <= full / 10).await;
     raft.shutdown().await.expect("it runs");
     tokio::task::spawn_blocking(|| storage.shutdown()).await.expect("no panic").expect("clean");

@@ -9,7 +9,7 @@ use twin_storage::{Family, GroupStores, OpenedFiles};
 use crate::world::{CELL, append, apply, barrier, batch, bytes, crash_copy, delete, fresh, log_id, open, options, put};
 
 /// Number of entries that openraft reads at a time at startup.
-const STRETCH: u64 = 64;
+const READ_ENTRIES: u64 = 64;
 
 #[tokio::test]
 async fn a_crash_loses_nothing_that_was_acked() {
@@ -116,7 +116,7 @@ async fn written(count: u64) -> (tempfile::TempDir, Vec<Entry>) {
 
 #[tokio::test]
 async fn read_ahead_returns_all_entries_and_reads_each_once() {
-    let (directory, entries) = written(5 * STRETCH + 7).await;
+    let (directory, entries) = written(5 * READ_ENTRIES + 7).await;
     let storage = open(directory.path());
     let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
     let mut reader = log.get_log_reader().await;
@@ -124,8 +124,8 @@ async fn read_ahead_returns_all_entries_and_reads_each_once() {
     let mut read = Vec::new();
     while (read.len() as u64) < end {
         let from = read.len() as u64;
-        let stretch = reader.try_get_log_entries(from..end.min(from + STRETCH)).await.expect("readable");
-        assert_eq!(stretch.len() as u64, STRETCH.min(end - from));
+        let stretch = reader.try_get_log_entries(from..end.min(from + READ_ENTRIES)).await.expect("readable");
+        assert_eq!(stretch.len() as u64, READ_ENTRIES.min(end - from));
         read.extend(stretch);
     }
     assert!(read == entries, "every entry, in order");
@@ -138,16 +138,16 @@ async fn read_ahead_returns_all_entries_and_reads_each_once() {
 
 #[tokio::test]
 async fn truncation_invalidates_read_ahead() {
-    let (directory, entries) = written(3 * STRETCH).await;
+    let (directory, entries) = written(3 * READ_ENTRIES).await;
     let storage = open(directory.path());
     let GroupStores { mut log, .. } = storage.group(CELL);
     let mut reader = log.get_log_reader().await;
-    reader.try_get_log_entries(0..STRETCH).await.expect("readable");
+    reader.try_get_log_entries(0..READ_ENTRIES).await.expect("readable");
     // Another leader's entry replaces the second range.
-    log.truncate_after(Some(log_id(1, STRETCH - 1))).await.expect("open");
-    let other = batch(2, STRETCH, STRETCH, vec![put("label-0", "another")]);
+    log.truncate_after(Some(log_id(1, READ_ENTRIES - 1))).await.expect("open");
+    let other = batch(2, READ_ENTRIES, READ_ENTRIES, vec![put("label-0", "another")]);
     append(&mut log, vec![other.clone()]).await;
-    let second = reader.try_get_log_entries(STRETCH..2 * STRETCH).await.expect("readable");
+    let second = reader.try_get_log_entries(READ_ENTRIES..2 * READ_ENTRIES).await.expect("readable");
     assert_eq!(second, [other]);
     assert_eq!(reader.try_get_log_entries(0..2).await.expect("readable"), entries[..2]);
 }

@@ -34,7 +34,7 @@ fn frames(journal: &[u8]) -> Vec<usize> {
     frames
 }
 
-fn is_behind(directory: &Path, when: &str) {
+fn assert_refused_as_behind(directory: &Path, when: &str) {
     let error = Storage::open(small(directory)).map(drop).expect_err(when);
     assert!(matches!(error, OpenError::LogBehind { found, durable, .. } if found < durable), "{when}: {error}");
     let said = error.to_string();
@@ -61,7 +61,7 @@ async fn older_journal_is_refused_and_the_newest_is_accepted() {
     let newest = copies.pop().expect("some");
     for (at, older) in copies.iter().enumerate() {
         std::fs::write(&path, older).expect("written");
-        is_behind(directory.path(), &format!("copy {at}"));
+        assert_refused_as_behind(directory.path(), &format!("copy {at}"));
     }
     std::fs::write(&path, newest).expect("written");
     let storage = Storage::open(small(directory.path())).expect("the newest");
@@ -148,7 +148,10 @@ async fn zeroed_journal_tail_is_refused_if_a_checkpoint_covers_it() {
             damaged[*at..next.min(end)].fill(0);
             std::fs::write(journal(directory.path()), &damaged).expect("written");
             if gone > uncovered {
-                is_behind(directory.path(), &format!("{gone} frames of {uncovered} that no checkpoint covers"));
+                assert_refused_as_behind(
+                    directory.path(),
+                    &format!("{gone} frames of {uncovered} that no checkpoint covers"),
+                );
             } else {
                 let storage = Storage::open(small(directory.path())).expect("nobody can know");
                 drop(storage);

@@ -12,7 +12,7 @@ use twin_storage::consensus::{TypeConfig, Vote};
 use twin_storage::{Storage, StorageOptions};
 
 use crate::faulty_disk::FaultyDisk;
-use crate::world::{CELL, PATIENCE, append, barrier, batch, crash_copy, fresh, log_id, open, put};
+use crate::world::{CELL, TIMEOUT, append, barrier, batch, crash_copy, fresh, log_id, open, put};
 
 /// A storage on a disk that can be paused, with checkpoints only on request.
 fn holding() -> (FaultyDisk, Storage) {
@@ -85,7 +85,7 @@ async fn committed_id_is_flushed_when_the_log_is_idle() {
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(PATIENCE, written).await.expect("it is written");
+    tokio::time::timeout(TIMEOUT, written).await.expect("it is written");
     let copy = crash_copy(directory.path());
     let mut log = open(copy.path()).group(CELL).log;
     assert_eq!(log.read_committed().await.expect("readable"), Some(log_id(1, 0)));

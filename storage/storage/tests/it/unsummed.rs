@@ -11,7 +11,7 @@ use crate::world::{CELL, append, apply, barrier, batch, bytes, fresh, open, opti
 const PAGE_BYTES: usize = 4096;
 
 /// Rewrites the state file without checksums, as an earlier release would have written it.
-fn take_sums_away(directory: &Path) {
+fn remove_checksums(directory: &Path) {
     let path = directory.join("state.redb");
     let file = ChecksummedFile::at(&path).expect("ours");
     let mut plain = vec![0; file.len().expect("readable") as usize];
@@ -39,7 +39,7 @@ async fn start_adds_checksums_even_after_an_interrupted_conversion() {
     append(&mut group.log, entries.clone()).await;
     apply(&mut group.state_machine, entries).await;
     storage.shutdown().expect("clean");
-    take_sums_away(directory.path());
+    remove_checksums(directory.path());
     assert!(!has_sums(directory.path()));
     // Leave half a copy, as an interrupted conversion would.
     let whole = std::fs::read(directory.path().join("state.redb")).expect("there");
@@ -62,7 +62,7 @@ async fn corrupt_file_is_refused_instead_of_checksummed() {
     append(&mut group.log, entries.clone()).await;
     apply(&mut group.state_machine, entries).await;
     storage.shutdown().expect("clean");
-    take_sums_away(directory.path());
+    remove_checksums(directory.path());
     let path = directory.path().join("state.redb");
     let mut content = std::fs::read(&path).expect("there");
     let places: Vec<usize> =

@@ -19,7 +19,7 @@ use twin_summed_file::ChecksummedFile;
 pub(crate) const CELL: CellId = CellId::new(1);
 pub(crate) const OTHER: CellId = CellId::new(2);
 /// The timeout for every wait in these tests.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A storage whose checkpoints happen only when asked for.
 pub(crate) fn open(directory: &Path) -> Storage {

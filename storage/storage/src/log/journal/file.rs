@@ -48,7 +48,7 @@ pub(crate) struct Journal {
     /// Number of the last frame that is durable.
     pub(super) durable: u64,
     /// The number of the last durable frame, shared with the checkpointer.
-    pub(super) durable_told: Arc<AtomicU64>,
+    pub(super) durable_shared: Arc<AtomicU64>,
     /// Whether the last unused slot is reserved for the next run.
     pub(super) keeps_spare: bool,
 }
@@ -71,7 +71,7 @@ impl Journal {
 
     /// The shared counter that follows the number of the last durable frame.
     pub(crate) fn durable(&self) -> Arc<AtomicU64> {
-        Arc::clone(&self.durable_told)
+        Arc::clone(&self.durable_shared)
     }
 
     /// Number of the last frame; 0: there is none.
@@ -113,15 +113,15 @@ impl Journal {
     pub(in crate::log) fn sync(&mut self) -> io::Result<()> {
         if self.durable < self.last {
             self.file.sync_data()?;
-            self.is_durable();
+            self.mark_durable();
         }
         Ok(())
     }
 
     /// Notes that all frames are on the disk.
-    pub(super) fn is_durable(&mut self) {
+    pub(super) fn mark_durable(&mut self) {
         self.durable = self.last;
-        self.durable_told.store(self.durable, Ordering::Release);
+        self.durable_shared.store(self.durable, Ordering::Release);
     }
 
     fn room(&self) -> u64 {

@@ -180,7 +180,7 @@ pub(super) struct ParsedJournalFrame {
 
 impl ParsedJournalFrame {
     /// Whether the payloads of all items match their checksums.
-    pub(super) fn is_whole(&self, file: &dyn StorageBackend, at: u64) -> io::Result<bool> {
+    pub(super) fn is_intact(&self, file: &dyn StorageBackend, at: u64) -> io::Result<bool> {
         for item in &self.items {
             match item.place(at).read(file) {
                 Ok(_) => {}
@@ -193,7 +193,7 @@ impl ParsedJournalFrame {
 }
 
 /// Could a frame begin with these bytes?
-pub(super) fn begins_like_one(bytes: &[u8]) -> bool {
+pub(super) fn has_magic(bytes: &[u8]) -> bool {
     bytes.starts_with(&MAGIC)
 }
 
@@ -210,7 +210,7 @@ pub(super) fn read(file: &dyn StorageBackend, at: u64, end: u64) -> io::Result<O
     let count = small(40) as usize;
     let body_bytes = u64::from(small(44));
     // The count is bounded before anything is reserved for it.
-    if !begins_like_one(&bytes) || count > FRAME_ITEMS_MAX {
+    if !has_magic(&bytes) || count > FRAME_ITEMS_MAX {
         return Ok(None);
     }
     let file_bytes = (HEAD_BYTES as u64 + body_bytes + (count * ITEM_BYTES) as u64).next_multiple_of(SECTOR_BYTES);
@@ -245,7 +245,13 @@ pub(super) fn read(file: &dyn StorageBackend, at: u64, end: u64) -> io::Result<O
 
 /// The size that the header at `at` claims, if it has this slot sequence and frame number; otherwise 0. Verifies no
 /// checksum, so it also measures a torn frame.
-pub(super) fn claimed(file: &dyn StorageBackend, at: u64, end: u64, sequence: u64, number: u64) -> io::Result<u64> {
+pub(super) fn claimed_bytes(
+    file: &dyn StorageBackend,
+    at: u64,
+    end: u64,
+    sequence: u64,
+    number: u64,
+) -> io::Result<u64> {
     let room = end.saturating_sub(at);
     if room < HEAD_BYTES as u64 {
         return Ok(0);
@@ -254,7 +260,7 @@ pub(super) fn claimed(file: &dyn StorageBackend, at: u64, end: u64, sequence: u6
     file.read(at, &mut bytes)?;
     let long = |at: usize| u64::from_be_bytes(std::array::from_fn(|byte| bytes[at + byte]));
     let small = |at: usize| u64::from(u32::from_be_bytes(std::array::from_fn(|byte| bytes[at + byte])));
-    if !begins_like_one(&bytes) || (long(8), long(16)) != (sequence, number) {
+    if !has_magic(&bytes) || (long(8), long(16)) != (sequence, number) {
         return Ok(0);
     }
     let file_bytes = HEAD_BYTES as u64 + small(44) + small(40) * ITEM_BYTES as u64;
@@ -286,7 +292,7 @@ mod tests {
         let (file, frame, end) = written(1024);
         let found = read(&file, 1024, end).expect("readable").expect("there");
         assert_eq!((found.head, &*found.items, found.file_bytes), (HEAD, frame.items(), end - 1024));
-        assert!(found.is_whole(&file, 1024).expect("readable"));
+        assert!(found.is_intact(&file, 1024).expect("readable"));
         assert_eq!(found.items[0].place(1024).read(&file).expect("whole"), b"an entry");
         assert!(end.is_multiple_of(SECTOR_BYTES));
         assert!(read(&file, 512, end).expect("readable").is_none());
@@ -301,7 +307,7 @@ mod tests {
             file.read(at, &mut byte).expect("memory");
             file.write(at, &[byte[0] ^ 0x10]).expect("memory");
             let whole = match read(&file, 0, end).expect("readable") {
-                Some(found) => found.is_whole(&file, 0).expect("readable"),
+                Some(found) => found.is_intact(&file, 0).expect("readable"),
                 None => false,
             };
             // No checksum covers the padding after the table.

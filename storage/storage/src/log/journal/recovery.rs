@@ -21,7 +21,7 @@ use crate::open_error::{FileLoss, OpenError};
 use crate::space::{DiskSpace, FileSpace};
 
 /// Size of one read when scanning for frames.
-const LOOK_BYTES: u64 = 1024 * 1024;
+const SCAN_CHUNK_BYTES: u64 = 1024 * 1024;
 
 /// Each group's metadata and the locations of its entries, from the first on.
 pub(in crate::log) type RecoveredGroups = BTreeMap<u32, (LogMetadata, Vec<EntryLocation>)>;
@@ -93,7 +93,7 @@ impl Journal {
         opened.journal.header = header;
         // After a process crash, the recovered frames may have been only in the page cache. The header's sync has made
         // them durable.
-        opened.journal.is_durable();
+        opened.journal.mark_durable();
         // Copying or restoring the file may have left holes in it. If they cannot be allocated now, a later write into
         // one waits for space.
         let len = file.len().map_err(io)?;
@@ -138,9 +138,9 @@ struct SlotFrameReader<'a> {
 }
 
 impl SlotFrameReader<'_> {
-    /// Reads the next frame and its offset; `None` if it is missing or corrupt. `looks_inside` also verifies the items'
-    /// payloads.
-    fn next(&mut self, looks_inside: bool) -> io::Result<Option<(u64, ParsedJournalFrame)>> {
+    /// Reads the next frame and its offset; `None` if it is missing or corrupt. `verifies_payloads` also verifies the
+    /// items' payloads.
+    fn next(&mut self, verifies_payloads: bool) -> io::Result<Option<(u64, ParsedJournalFrame)>> {
         let at = self.at;
         let Some(found) = frame::read(self.file, at, self.end)? else { return Ok(None) };
         let follows = match &self.last {
@@ -148,7 +148,7 @@ impl SlotFrameReader<'_> {
             None => found.items.first().is_some_and(|item| item.kind == JournalItemKind::Begin),
         };
         let is_ours = found.head.sequence == self.sequence && found.head.opening <= self.opening_max;
-        if !follows || !is_ours || looks_inside && !found.is_whole(self.file, at)? {
+        if !follows || !is_ours || verifies_payloads && !found.is_intact(self.file, at)? {
             return Ok(None);
         }
         self.at += found.file_bytes;
@@ -206,19 +206,19 @@ fn recover(file: Arc<SpaceWaitingFile<FileSpace>>, header: JournalHeader) -> Res
     let end = 0;
     let last = 0;
     let durable = 0;
-    let durable_told = Arc::default();
+    let durable_shared = Arc::default();
     let mut journal =
-        Journal { file: file_of, header: header_of, slots, current, end, last, durable, durable_told, keeps_spare };
+        Journal { file: file_of, header: header_of, slots, current, end, last, durable, durable_shared, keeps_spare };
     // A slot without a valid first frame is unused, torn or corrupt. Scan such slots for frames that prove corruption.
-    let look_into_others = |sequence: u64, last: u64| {
+    let check_unstarted_slots = |sequence: u64, last: u64| {
         unbegun
             .iter()
             .map(|slot| walk(*slot, 0))
-            .try_for_each(|other| look(&*file, other.at..other.end, sequence + 1.., last))
+            .try_for_each(|other| check_for_lost_frames(&*file, other.at..other.end, sequence + 1.., last))
     };
     let Some((newest, older)) = begun.split_last() else {
-        look_into_others(0, 0)?;
-        let unfinished_bytes = if count == 0 { 0 } else { unfinished(&*file, &walk(0, 1), true)? };
+        check_unstarted_slots(0, 0)?;
+        let unfinished_bytes = if count == 0 { 0 } else { torn_write_bytes(&*file, &walk(0, 1), true)? };
         return Ok(OpenedJournal { journal, groups: RecoveredGroups::new(), unfinished_bytes });
     };
 
@@ -271,16 +271,16 @@ fn recover(file: Arc<SpaceWaitingFile<FileSpace>>, header: JournalHeader) -> Res
     };
     (journal.current, journal.end) = (Some(newest.1), walk.at);
     journal.last = last.number;
-    look(&*file, walk.at..walk.end, newest.0..=newest.0, last.number)?;
-    look_into_others(newest.0, last.number)?;
+    check_for_lost_frames(&*file, walk.at..walk.end, newest.0..=newest.0, last.number)?;
+    check_unstarted_slots(newest.0, last.number)?;
     // Until a slot is first reused, slots are started in file order, so any non-zero bytes after the end come from a
     // torn write.
     let is_first_round = newest.0 == newest.1 as u64 + 1;
-    let mut unfinished_bytes = unfinished(&*file, &walk, is_first_round)?;
+    let mut unfinished_bytes = torn_write_bytes(&*file, &walk, is_first_round)?;
     // The torn write may also have been the start of another slot.
     for slot in unbegun {
         let other = SlotFrameReader { last: walk.last, ..of_slot(slot, newest.0 + 1) };
-        unfinished_bytes += unfinished(&*file, &other, is_first_round)?;
+        unfinished_bytes += torn_write_bytes(&*file, &other, is_first_round)?;
     }
 
     let mut recovered = RecoveredGroups::new();
@@ -306,13 +306,13 @@ fn recover(file: Arc<SpaceWaitingFile<FileSpace>>, header: JournalHeader) -> Res
 /// header is the next frame's.
 ///
 /// In a reused slot, a write whose first sector is missing looks like old data, and is not counted.
-fn unfinished(file: &dyn StorageBackend, behind: &SlotFrameReader<'_>, rest_is_zero: bool) -> io::Result<u64> {
+fn torn_write_bytes(file: &dyn StorageBackend, behind: &SlotFrameReader<'_>, rest_is_zero: bool) -> io::Result<u64> {
     if rest_is_zero {
         let mut at = behind.at;
         let mut end = behind.at;
-        let zeros = vec![0; LOOK_BYTES as usize];
+        let zeros = vec![0; SCAN_CHUNK_BYTES as usize];
         while at < behind.end {
-            let mut bytes = vec![0; LOOK_BYTES.min(behind.end - at) as usize];
+            let mut bytes = vec![0; SCAN_CHUNK_BYTES.min(behind.end - at) as usize];
             file.read(at, &mut bytes)?;
             // Comparing a whole block is many times faster than searching it.
             if !zeros.starts_with(&bytes)
@@ -325,12 +325,12 @@ fn unfinished(file: &dyn StorageBackend, behind: &SlotFrameReader<'_>, rest_is_z
         return Ok(end - behind.at);
     }
     let number = behind.last.map_or(1, |last| last.number + 1);
-    frame::claimed(file, behind.at, behind.end, behind.sequence, number)
+    frame::claimed_bytes(file, behind.at, behind.end, behind.sequence, number)
 }
 
 /// Scans `part` for a frame, from a slot in `sequences`, that records a frame after `last` as durable. Fails if there
 /// is one, since a durable frame has then been lost.
-fn look(
+fn check_for_lost_frames(
     file: &dyn StorageBackend,
     part: Range<u64>,
     sequences: impl RangeBounds<u64>,
@@ -338,10 +338,10 @@ fn look(
 ) -> Result<(), JournalOpenError> {
     let Range { start: mut at, end } = part;
     while at < end {
-        let mut bytes = vec![0; LOOK_BYTES.min(end - at) as usize];
+        let mut bytes = vec![0; SCAN_CHUNK_BYTES.min(end - at) as usize];
         file.read(at, &mut bytes)?;
         for sector in (0..bytes.len()).step_by(SECTOR_BYTES as usize) {
-            if !frame::begins_like_one(&bytes[sector..]) {
+            if !frame::has_magic(&bytes[sector..]) {
                 continue;
             }
             let found = frame::read(file, at + sector as u64, end)?;

@@ -36,7 +36,7 @@ impl BackupPart {
     /// large share of their limit.
     pub fn queue_changed(&mut self, only_if_many: bool) -> Result<(), BackupError> {
         let names = self.backup.tracking(|tracker, _| {
-            Ok(if only_if_many && !tracker.is_crowded() { Vec::new() } else { tracker.take(usize::MAX) })
+            Ok(if only_if_many && !tracker.needs_reread() { Vec::new() } else { tracker.take(usize::MAX) })
         })?;
         self.queued.extend(names);
         Ok(())

@@ -293,12 +293,12 @@ impl Backup {
         // Never reread twice in a row, so that the scan makes progress however many rows change.
         let may_reread = !std::mem::replace(&mut self.reread, false);
         let (chunk, reread) = self.tracking(|tracking, base| {
-            if may_reread && tracking.is_crowded() {
+            if may_reread && tracking.needs_reread() {
                 let names = tracking.take(BACKUP_REREAD_ROWS);
                 return Ok((read_again(&base, prefix, &names)?, true));
             }
             let mut chunk = RowsChunk::default();
-            let read = read_on(&base, prefix, tracking.read(), &mut chunk)?;
+            let read = read_next_rows(&base, prefix, tracking.read(), &mut chunk)?;
             tracking.read_to(read);
             Ok((chunk, false))
         })?;
@@ -397,7 +397,7 @@ fn read_again(base: &CheckpointView, prefix: u32, names: &[RowName]) -> Result<R
 }
 
 /// Fills the chunk with the rows after those already read, and returns the new progress.
-fn read_on(
+fn read_next_rows(
     base: &Arc<CheckpointView>,
     number: u32,
     read: &BackupReadProgress,

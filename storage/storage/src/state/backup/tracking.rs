@@ -124,7 +124,7 @@ impl BackupChangeTracker {
     }
 
     /// Have so many rows changed that some should be read again now?
-    pub(super) fn is_crowded(&self) -> bool {
+    pub(super) fn needs_reread(&self) -> bool {
         self.changed_bytes > BACKUP_CHANGED_BYTES_MAX / BACKUP_REREAD_DIVISOR
     }
 

@@ -22,7 +22,7 @@ const STEPS: u64 = 70;
 const CALLS: u64 = 260;
 
 /// An active group, and its position in the log.
-struct Busy {
+struct ActiveGroup {
     replica: Replica,
     term: u64,
     /// Index of the next entry.
@@ -34,7 +34,7 @@ struct Busy {
     purged: u64,
 }
 
-impl Busy {
+impl ActiveGroup {
     fn of(storage: &Storage, cell: CellId) -> Self {
         Self { replica: Replica::of(storage, cell), term: 0, next: 0, n: 0, covered: None, purged: 0 }
     }
@@ -61,7 +61,7 @@ impl Busy {
     }
 
     /// Appends entries of a leader that is then deposed: the next leader truncates them and starts a new term.
-    async fn fall(&mut self, count: u64) -> io::Result<()> {
+    async fn lose_leadership(&mut self, count: u64) -> io::Result<()> {
         let lost: Vec<_> = (0..count).map(|at| batch(self.term, self.next + at, self.n + at, rows(900 + at))).collect();
         self.replica.append(&lost).await?;
         self.replica.truncate_after(log_id(self.term, self.next - 1)).await?;
@@ -77,7 +77,7 @@ impl Busy {
 
 async fn steps(
     storage: &Storage,
-    groups: &mut [Busy; 2],
+    groups: &mut [ActiveGroup; 2],
     quiet: &mut Replica,
     chance: &mut SeededRng,
 ) -> io::Result<()> {
@@ -92,7 +92,7 @@ async fn steps(
         let at = chance.below(3).min(1) as usize;
         match chance.below(20) {
             0..11 => groups[at].commit(1 + chance.below(3)).await?,
-            11..13 => groups[at].fall(1 + chance.below(2)).await?,
+            11..13 => groups[at].lose_leadership(1 + chance.below(2)).await?,
             13 => groups[at].open_term().await?,
             14..16 => {
                 storage.checkpoint().await?;
@@ -115,7 +115,7 @@ async fn steps(
 /// Runs a script until its end or the first error, and returns each group's witness.
 async fn run(disk: &FaultyDisk, seed: u64) -> Vec<Witness> {
     let Ok(storage) = Storage::open(options(disk)) else { return Vec::new() };
-    let mut groups = [CELL, OTHER].map(|cell| Busy::of(&storage, cell));
+    let mut groups = [CELL, OTHER].map(|cell| ActiveGroup::of(&storage, cell));
     let mut quiet = Replica::of(&storage, QUIET);
     let ended = steps(&storage, &mut groups, &mut quiet, &mut SeededRng(seed)).await;
     assert!(ended.is_ok() || disk.is_off(), "seed {seed}: with power the script goes through: {ended:?}");
@@ -147,7 +147,7 @@ async fn slots_are_reused_although_idle_groups_keep_old_entries() {
     let disk = FaultyDisk::new();
     let storage = Storage::open(options(&disk)).expect("it has power");
     let slot_bytes = options(&disk).log_slot_bytes;
-    let mut group = Busy::of(&storage, CELL);
+    let mut group = ActiveGroup::of(&storage, CELL);
     let mut quiet = Vec::new();
     group.open_term().await.expect("the disk works");
     for round in 0..60 {
@@ -190,7 +190,7 @@ async fn slot_is_not_reused_before_its_purge_is_durable() {
             let when = format!("{before} batches, {fate:?} {calls} calls later");
             let disk = FaultyDisk::new();
             let storage = Storage::open(options(&disk)).expect("it has power");
-            let mut group = Busy::of(&storage, CELL);
+            let mut group = ActiveGroup::of(&storage, CELL);
             group.open_term().await.expect("it has power");
             for _ in 0..before {
                 group.commit(1).await.expect("it has power");
@@ -218,7 +218,7 @@ async fn stale_frame_from_a_power_cut_is_not_recovered_later() {
         let when = format!("seed {seed}");
         let disk = FaultyDisk::new();
         let storage = Storage::open(options(&disk)).expect("it has power");
-        let mut group = Busy::of(&storage, CELL);
+        let mut group = ActiveGroup::of(&storage, CELL);
         group.open_term().await.expect("it has power");
         group.commit(1).await.expect("it has power");
         // The append writes two frames, the first with two entries. Cut the power at their sync.

@@ -23,7 +23,7 @@ async fn cut(sent: &Sent, call: u64, fate: PowerCutEffect, seed: u64) -> bool {
     let disk = FaultyDisk::new();
     disk.cut_at(call, fate, seed ^ call);
     let witnesses = run(&disk, sent).await;
-    let came_so_far = disk.is_off();
+    let reached_cut = disk.is_off();
     disk.power_on();
 
     let mut chance = SeededRng(seed ^ call.rotate_left(32));
@@ -36,12 +36,12 @@ async fn cut(sent: &Sent, call: u64, fate: PowerCutEffect, seed: u64) -> bool {
     for witness in &witnesses {
         witness.verify(&storage, &when).await;
     }
-    goes_on(storage, &disk, &witnesses, &when).await;
-    came_so_far
+    check_accepts_writes(storage, &disk, &witnesses, &when).await;
+    reached_cut
 }
 
 /// Checks that a storage reopened after a power cut accepts and keeps further writes.
-async fn goes_on(storage: Storage, disk: &FaultyDisk, witnesses: &[Witness], when: &str) {
+async fn check_accepts_writes(storage: Storage, disk: &FaultyDisk, witnesses: &[Witness], when: &str) {
     let GroupStores { mut log, mut state_machine, .. } = storage.group(CELL);
     let state = log.get_log_state().await.expect("readable");
     let index = state.last_log_id.map_or(0, |last| last.index + 1);
@@ -63,11 +63,11 @@ async fn goes_on(storage: Storage, disk: &FaultyDisk, witnesses: &[Witness], whe
 async fn cut_all(sent: &Sent, cuts: PowerCuts, first: u64, step: u64) -> u64 {
     let mut call = first;
     loop {
-        let mut came_so_far = true;
+        let mut reached_cut = true;
         for fate in cuts.fates(call) {
-            came_so_far &= cut(sent, call, fate, cuts.seed).await;
+            reached_cut &= cut(sent, call, fate, cuts.seed).await;
         }
-        if !came_so_far {
+        if !reached_cut {
             return call;
         }
         call += step;

@@ -10,7 +10,7 @@ use twin_storage::{Family, GroupStores, RowChange, SnapshotReceiver, StateMachin
 use twin_testkit::until;
 
 use crate::faulty_disk::{FaultyDisk, PowerCuts};
-use crate::world::{CELL, PATIENCE, append, apply, barrier, batch, bytes, fresh, put};
+use crate::world::{CELL, TIMEOUT, append, apply, barrier, batch, bytes, fresh, put};
 
 /// With the smallest part size, this many rows take five parts for a checkpoint, and three for an installation.
 const ROWS: usize = 150;
@@ -156,7 +156,7 @@ async fn reads_continue_while_a_multi_part_checkpoint_waits_for_disk_space() {
         until("a write waits for room", || storage.stats().disk_waits.get() > 0).await;
         let reader = storage.reader();
         let count = move || (0..4 * ROWS).filter_map(|n| reader.get(CELL, Family::TwinHead, &key(n)).ok()?).count();
-        let found = tokio::time::timeout(PATIENCE, tokio::task::spawn_blocking(count)).await;
+        let found = tokio::time::timeout(TIMEOUT, tokio::task::spawn_blocking(count)).await;
         disk.leave_room(None);
         found
     };

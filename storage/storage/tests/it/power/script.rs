@@ -101,7 +101,7 @@ impl Replica {
     }
 
     /// Submits entries to the log. The returned future resolves when they are durable.
-    async fn hand_in(&mut self, entries: &[Entry]) -> io::Result<impl Future<Output = io::Result<()>> + use<>> {
+    async fn submit(&mut self, entries: &[Entry]) -> io::Result<impl Future<Output = io::Result<()>> + use<>> {
         // An append is not atomic: any prefix of its entries may survive.
         for entry in entries {
             self.witness.try_log(|log| log.push(entry.clone()));
@@ -112,7 +112,7 @@ impl Replica {
     }
 
     pub(super) async fn append(&mut self, entries: &[Entry]) -> io::Result<()> {
-        self.hand_in(entries).await?.await?;
+        self.submit(entries).await?.await?;
         self.witness.log_acked();
         Ok(())
     }
@@ -207,8 +207,8 @@ async fn steps(storage: &Storage, replicas: &mut [Replica; 3], sent: &Sent) -> i
     // Two groups share a round.
     other.vote(2).await?;
     let (first, second) = (batch(1, 4, 4, rows(4)), barrier(2, 0, 0));
-    let flushed_one = one.hand_in(std::slice::from_ref(&first)).await?;
-    let flushed_other = other.hand_in(std::slice::from_ref(&second)).await?;
+    let flushed_one = one.submit(std::slice::from_ref(&first)).await?;
+    let flushed_other = other.submit(std::slice::from_ref(&second)).await?;
     flushed_one.await?;
     one.witness.log_acked();
     flushed_other.await?;
