@@ -11,7 +11,7 @@ use twin_transports::intern::{InternReceiver, ReceivedBody};
 use twin_transports::limits::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES};
 use twin_transports::tls::{CaKeyCipher, UnsealError, opened_key};
 
-/// Takes any bytes.
+/// A fuzz target, which accepts arbitrary bytes.
 pub type Body = fn(&[u8]);
 
 /// All targets, by the names of their corpora.
@@ -33,7 +33,8 @@ fn frame(bytes: &[u8]) {
     }
 }
 
-/// Compared as bytes, in which a number that is none equals itself.
+/// Checks that a frame survives a round trip. Compares the encoded bytes, because NaN is not equal to itself as a
+/// value.
 fn stays_the_same(frame: &Frame) {
     let written = written(frame);
     let read = decode(&written[FRAME_HEADER_BYTES..]).expect("our own frame").expect("of a known kind");
@@ -42,19 +43,19 @@ fn stays_the_same(frame: &Frame) {
 
 fn written(frame: &Frame) -> BytesMut {
     let mut out = BytesMut::new();
-    // Floats of four bytes become eight, and what was as long as may be is twice that.
+    // Four-byte floats are re-encoded in eight bytes, so a frame of the maximum size can double.
     encode(frame, 2 * FRAME_BYTES_MAX, &mut out).expect("what is read can be written");
     out
 }
 
-/// A stream of frames with their lengths, as any client may send it.
+/// Reads a stream of length-prefixed frames, as any client may send it.
 fn stream(bytes: &[u8]) {
     let mut reader = FrameReader::new(bytes, FRAME_BYTES_MAX);
     while let Ok(Some(_frame)) = reader.next().now_or_never().expect("bytes in memory do not keep waiting") {}
     assert!(reader.bytes() <= bytes.len() as u64);
 }
 
-/// A stream of batches with their lengths: ids, paths and reports are resolved as the node does it.
+/// Reads a stream of length-prefixed batches, and resolves ids, paths and reports as the node does.
 fn uplink(bytes: &[u8]) {
     let mut left = Bytes::copy_from_slice(bytes);
     let mut tables = InternReceiver::new();
@@ -79,14 +80,14 @@ fn uplink(bytes: &[u8]) {
     }
 }
 
-/// A frame on the stream of readings, and the views in it.
+/// Decodes a frame of the readings stream, with its views.
 fn reading(bytes: &[u8]) {
     if let Ok(Some(frame)) = decode_reading(&Bytes::copy_from_slice(bytes)) {
         stays_the_same(&frame);
     }
 }
 
-/// A certificate as any client may show it, or as an operator registers it.
+/// Parses a certificate as a client presents it (DER), and as an operator registers it (PEM).
 fn certificate(bytes: &[u8]) {
     let _shown = read_certificate(&CertificateDer::from(bytes));
     if let Ok(text) = std::str::from_utf8(bytes) {
@@ -94,15 +95,16 @@ fn certificate(bytes: &[u8]) {
     }
 }
 
-/// The only text that was ever sealed under [`key_seal`]'s key: by the corpus.
+/// The only plaintext that the corpus has sealed under [`key_seal`]'s key.
 pub const SEALED_KEY: &str = "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n";
 
-/// Under a key that is no secret.
+/// A cipher with a fixed, publicly known key.
 pub fn key_seal() -> CaKeyCipher {
     CaKeyCipher::new(|salt| std::array::from_fn(|at| salt.get(at).copied().unwrap_or_default() ^ 0x5a))
 }
 
-/// A CA's key as it lies in its file: what opens is what was sealed, and never opens without a key; what is not sealed is left as it is.
+/// Opens a CA key file. A sealed key opens only with the cipher, and only to the sealed plaintext. Unsealed text is
+/// returned unchanged.
 fn sealed_key(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let without_key = opened_key(text, None);
@@ -113,7 +115,7 @@ fn sealed_key(bytes: &[u8]) {
     }
 }
 
-/// A credentials file.
+/// Parses a credentials file, and checks that it survives a round trip.
 fn credentials(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     if let Ok(credentials) = Credentials::from_json(text) {

@@ -1,17 +1,19 @@
-//! Credit in bytes: how much a gateway may send on a stream before the node has said more.
+//! Flow control by credit: how many bytes a gateway may send on a stream until the node grants more.
 //!
-//! **Why.** A node that is full answers `busy`, and the gateway sends the same again a moment later: work for both, and for nothing. With
-//! credit the message stays where it is safe, in the outbox, until the node has room for it.
+//! **Why.** A full node responds `busy`, and the gateway retries a moment later, which wastes work on both sides. With
+//! credit, the message stays safely in the outbox until the node has capacity for it.
 //!
-//! **How.** Both sides count the same from the opening of a stream: each batch costs the bytes of its frame and
-//! [`MESSAGE_CREDIT_BYTES`] for each message, which is about what the node's admission weighs it with. The node says up to which total
-//! the gateway may go. A batch may be sent while the total of those before it is below: the last may go over, so that no
-//! message is too large for its credit. The total never goes down, so both sides agree whatever is under way.
+//! **How.** Both sides keep the same count from the opening of a stream. Each batch costs the bytes of its frame plus
+//! [`MESSAGE_CREDIT_BYTES`] for each message, which is about its weight in the node's admission control. The node
+//! grants a cumulative total. A batch may be sent while the cost of all earlier batches is below that total. The last
+//! batch may exceed it, so no message is too large for its credit. The total never decreases, so both sides agree
+//! regardless of the frames in flight.
 //!
-//! **How much.** The total is what is answered plus a window: a part of the node's budget for commands under way, which gets smaller with
-//! the number of sessions up to a point, no more than a gateway can use and no less than a few messages. Windows shrink as the node fills, and
-//! where it is full there is nothing but a message now and then ([`PROBE_AFTER`](crate::limits::CREDIT_PROBE_AFTER)), so that no
-//! stream stands still for ever. Alarms have windows of their own, of the share that is kept for them, which nothing shrinks.
+//! **How much.** The total is the cost of the answered batches plus a window. The window is a share of the node's
+//! budget for commands in flight. It shrinks with the number of sessions down to a floor, and lies between a few
+//! messages and the most that a gateway can use. Windows also shrink as the node fills. A full node allows only an
+//! occasional probe ([`PROBE_AFTER`](crate::limits::CREDIT_PROBE_AFTER)), so that no stream stalls forever. Alarms have
+//! their own windows, taken from their reserved share, and these do not shrink as the node fills.
 
 use std::time::Duration;
 
@@ -28,34 +30,35 @@ pub const fn cost(frame_bytes: usize, messages: usize) -> u64 {
 /// How full the node is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeLoad {
-    /// Budget for commands under way, in bytes.
+    /// Budget for commands in flight, in bytes.
     pub budget_bytes: u64,
-    /// Fill of the node's fullest budget, in thousandths; 1000 and above: whatever comes is refused.
+    /// Fill of the node's fullest budget, in thousandths. From 1000 on, every command is refused.
     pub fill_permille: u64,
 }
 
 impl NodeLoad {
-    /// Is there room for events?
+    /// Whether the node has capacity for events.
     pub const fn takes_events(self) -> bool {
         self.fill_permille < EVENTS_FULL_PERMILLE
     }
 
-    /// The load as a stream of events has it: there is no window where they are refused.
+    /// The load for a stream of events, scaled so that the window is zero exactly when events are refused.
     #[must_use]
     pub const fn of_events(self) -> Self {
         let fill_permille = self.fill_permille.saturating_mul(CREDIT_FULL_PERMILLE) / EVENTS_FULL_PERMILLE;
         Self { fill_permille, ..self }
     }
 
-    /// The window of a stream, while so many sessions are open.
+    /// The window of one stream while `sessions` sessions are open.
     ///
-    /// **Invariant:** below [`CREDIT_FULL_PERMILLE`] it is at least [`CREDIT_WINDOW_BYTES_MIN`], so that every stream goes on.
+    /// **Invariant:** below [`CREDIT_FULL_PERMILLE`] the window is at least [`CREDIT_WINDOW_BYTES_MIN`], so every
+    /// stream makes progress.
     pub fn window_bytes(self, sessions: u64) -> u64 {
         if self.fill_permille >= CREDIT_FULL_PERMILLE {
             return 0;
         }
-        // Most sessions are silent at any time: an equal share of thousands would leave those that speak next to nothing. Should all of them
-        // speak at once, the node fills, and the windows shrink.
+        // Most sessions are idle at any time, so an equal share among thousands would starve the active ones. If all
+        // sessions send at once, the node fills and the windows shrink.
         let share = (self.budget_bytes / (2 * sessions.max(1))).max(self.budget_bytes / CREDIT_SPEAKERS);
         let whole = share.clamp(CREDIT_WINDOW_BYTES_MIN, CREDIT_WINDOW_BYTES_MAX);
         let left = CREDIT_FULL_PERMILLE - self.fill_permille.max(CREDIT_SHRINKS_PERMILLE);
@@ -63,7 +66,7 @@ impl NodeLoad {
     }
 }
 
-/// A batch that came without credit for it.
+/// A batch arrived on a stream that had no credit left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "flow-control credit exceeded: {granted} bytes granted, {received} used; send only while below the node's latest grant"
@@ -81,7 +84,7 @@ pub struct CreditGranter {
     granted: u64,
     received: u64,
     answered: u64,
-    /// The time since which no credit is left and nothing is under way.
+    /// Since when the stream has had no credit left and no batch in flight.
     starved_since: Option<Duration>,
 }
 
@@ -91,7 +94,7 @@ impl CreditGranter {
         Self { granted, received: 0, answered: 0, starved_since: None }
     }
 
-    /// A batch came.
+    /// Counts a received batch. Fails if the stream had no credit left.
     pub fn receive(&mut self, cost: u64) -> Result<(), CreditExceeded> {
         if self.received >= self.granted {
             return Err(CreditExceeded { granted: self.granted, received: self.received });
@@ -100,27 +103,27 @@ impl CreditGranter {
         Ok(())
     }
 
-    /// A batch is answered.
+    /// Counts a batch as answered.
     pub fn answer(&mut self, cost: u64) {
         self.answered += cost;
         debug_assert!(self.answered <= self.received, "{self:?}");
     }
 
-    /// Grants up to a window beyond what is answered; the total from now on.
+    /// Grants credit up to one window beyond the answered batches, and returns the new total.
     pub fn grant(&mut self, window_bytes: u64, now: Duration) -> u64 {
         self.granted = self.granted.max(self.answered + window_bytes);
         if !self.is_starved() {
             self.starved_since = None;
         } else if now.saturating_sub(*self.starved_since.get_or_insert(now)) >= CREDIT_PROBE_AFTER {
-            // Nothing to go by but the node's own figures says that it is still full: one message asks.
+            // Allow one batch as a probe, since only the node's own figures suggest that it is still full.
             self.granted = self.answered + 1;
             self.starved_since = None;
         }
         self.granted
     }
 
-    /// Is no credit left and nothing under way? Then no answer will bring the gateway more, so the node has to look again
-    /// by itself.
+    /// Whether the stream has no credit left and no batch in flight. No response will then carry more credit, so the
+    /// node must check again on a timer.
     pub fn is_starved(&self) -> bool {
         self.received >= self.granted && self.answered == self.received
     }
@@ -129,10 +132,10 @@ impl CreditGranter {
 /// The gateway's side of a stream.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CreditAllowance {
-    /// `None`: the node gives no credit, and takes what comes or says `busy`.
+    /// The granted total. `None`: the node does not use credit, and accepts each batch or responds `busy`.
     granted: Option<u64>,
     sent: u64,
-    /// Sent and not answered.
+    /// Cost of the batches that were sent and are not yet answered.
     under_way: u64,
 }
 
@@ -142,7 +145,8 @@ impl CreditAllowance {
         Self { granted, sent: 0, under_way: 0 }
     }
 
-    /// The node named a total; an older one that comes late changes nothing. `true`: it is news.
+    /// Raises the total to the node's grant, and ignores an older grant that arrives late. Returns whether the total
+    /// rose.
     pub fn raise(&mut self, total: u64) -> bool {
         let news = self.granted.is_some_and(|granted| total > granted);
         if news {
@@ -156,8 +160,9 @@ impl CreditAllowance {
         Some(self.granted?.saturating_sub(self.sent))
     }
 
-    /// May a batch go now? While others are under way it waits for a window's part that is worth a batch: else each answer
-    /// would be followed by as little as it granted, and batches would only ever become smaller.
+    /// Whether a batch may be sent now. While batches are in flight, this waits for credit of at least a quarter of
+    /// their cost. Otherwise each response would release only the little that it granted, and batches would keep
+    /// shrinking.
     pub fn may_send(&self) -> bool {
         match self.left() {
             None => true,
@@ -165,13 +170,13 @@ impl CreditAllowance {
         }
     }
 
-    /// A batch goes.
+    /// Counts a sent batch.
     pub fn send(&mut self, cost: u64) {
         self.sent += cost;
         self.under_way += cost;
     }
 
-    /// A batch was answered.
+    /// Counts a batch as answered.
     pub fn answered(&mut self, cost: u64) {
         self.under_way = self.under_way.saturating_sub(cost);
     }
@@ -262,8 +267,8 @@ mod tests {
     }
 
     proptest! {
-        /// Gateways with backlogs and a node with one budget: whatever the order of things, nobody overdraws, no more than the windows
-        /// (and a batch each) is ever under way, and all of it goes at last.
+        /// Models gateways with backlogs and a node with one budget. In any order of steps, no gateway exceeds its
+        /// credit, each has at most its window plus one batch in flight, and every backlog is sent in the end.
         #[test]
         fn nobody_overdraws_and_nobody_stands_still(
             steps in prop::collection::vec((0_usize..8, 0_u8..5, 1_u64..6000), 0..400),
@@ -288,7 +293,7 @@ mod tests {
                 let pair = &mut pairs[at];
                 match what {
                     0 if pair.waiting > 0 && pair.allowance.may_send() => {
-                        // As the gateway does: what is left, or one message.
+                        // Like the gateway, fill the remaining credit, but send at least one message.
                         let cost = size.min(pair.allowance.left().unwrap()).max(900);
                         pair.allowance.send(cost);
                         pair.up.push(cost);
@@ -322,7 +327,7 @@ mod tests {
                 assert!(under_way <= first + 900, "{under_way} of {first}");
             };
             for (step, (at, what, size)) in steps.into_iter().enumerate() {
-                // The disk stands still for a while.
+                // The disk stalls for a while.
                 act(&mut pairs, at % gateways, what, size, step > 100 && step < 200);
             }
             for _ in 0..2_000 {
@@ -335,7 +340,7 @@ mod tests {
             prop_assert!(pairs.iter().all(|pair| pair.waiting == 0 && pair.up.is_empty() && pair.at_node.is_empty()));
         }
 
-        /// With nothing but probes everything still goes.
+        /// Probes alone get every message through, at one message per probe interval.
         #[test]
         fn a_node_that_is_always_full_is_only_asked_now_and_then(messages in 1_u64..30) {
             let mut granter = CreditGranter::new(1);

@@ -1,7 +1,7 @@
-//! QUIC for devices that speak MQTT: one stream a connection, which the device opens.
+//! QUIC for devices that speak MQTT. Each connection has one stream, which the device opens.
 //!
-//! The node sends nothing to keep a connection alive. How long a device may be silent is what MQTT's keep-alive says, and a device that
-//! sleeps for half an hour is not woken by QUIC.
+//! The node sends no QUIC keep-alives. MQTT's keep-alive decides how long a device may be silent, so QUIC does not wake
+//! a device that sleeps for half an hour.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::limits::{
 use crate::reset::ResetKey;
 use crate::server::{GuardedSocket, ServerError};
 
-/// The endpoint that devices connect to. First packets that come too fast from one source are dropped unread.
+/// Creates the endpoint that devices connect to. First packets beyond a source's rate limit are dropped unread.
 pub fn device_endpoint(
     addr: SocketAddr,
     tls: rustls::ServerConfig,

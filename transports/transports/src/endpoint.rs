@@ -23,10 +23,10 @@ use crate::refuse::{is_of_certificate, is_of_standby};
 use crate::server::{GuardedSocket, TransportStats};
 use crate::tls::{TlsError, client_config_as};
 
-/// Why an endpoint or a connection could not be had.
+/// Why creating an endpoint or a connection failed.
 #[derive(Debug, thiserror::Error)]
 pub enum EndpointError {
-    /// The UDP socket.
+    /// The UDP socket could not be bound.
     #[error("cannot bind UDP {addr}: {source}")]
     Bind {
         /// The address that could not be bound.
@@ -34,13 +34,13 @@ pub enum EndpointError {
         /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// Certificates.
+    /// The TLS configuration could not be built from the certificates.
     #[error(transparent)]
     Tls(#[from] TlsError),
     /// The TLS configuration does not suit QUIC.
     #[error("the TLS configuration is incompatible with QUIC: {0}")]
     CipherSuite(#[from] NoInitialCipherSuite),
-    /// The connection could not be begun.
+    /// The connection attempt could not be started.
     #[error("cannot connect to {addr}: {source}")]
     Connect {
         /// The node's address.
@@ -48,7 +48,7 @@ pub enum EndpointError {
         /// The underlying QUIC error.
         source: quinn::ConnectError,
     },
-    /// The connection did not come to be.
+    /// The connection attempt failed.
     #[error("connection to {addr} failed: {source}")]
     Connection {
         /// The node's address.
@@ -59,21 +59,21 @@ pub enum EndpointError {
 }
 
 impl EndpointError {
-    /// Did the node answer that it offers no protocol of gateways? A standby does, see [`crate::tls::STANDBY_ALPN`].
+    /// Whether the node refused the gateway protocol in ALPN, as a standby does. See [`crate::tls::STANDBY_ALPN`].
     pub fn is_of_standby(&self) -> bool {
         let Self::Connection { source: ConnectionError::ConnectionClosed(close), .. } = self else { return false };
         is_of_standby(close.error_code)
     }
 
-    /// Does this side not trust the certificate of the other one? It is of another CA.
+    /// Whether this side refused the peer's certificate, usually because another CA issued it.
     pub fn is_of_other_ca(&self) -> bool {
         let Self::Connection { source: ConnectionError::TransportError(failed), .. } = self else { return false };
         is_of_certificate(failed.code)
     }
 }
 
-/// The node's endpoint. Port 0 lets the system choose. `quic` is what outlives connections, see [`crate::reset`]; `stats` count first packets
-/// that nobody reads.
+/// Creates the node's endpoint. Port 0 lets the system choose. `quic` holds the settings for stateless resets, see
+/// [`crate::reset`]. `stats` counts dropped first packets.
 pub fn server_endpoint(
     addr: SocketAddr,
     tls: rustls::ServerConfig,
@@ -88,7 +88,7 @@ pub fn server_endpoint(
         .map_err(bind)
 }
 
-/// The node's side of QUIC.
+/// The node's QUIC server configuration.
 pub(crate) fn server_config(tls: rustls::ServerConfig) -> Result<quinn::ServerConfig, EndpointError> {
     let crypto = QuicServerConfig::try_from(tls)?;
     let mut config = quinn::ServerConfig::with_crypto(Arc::new(crypto));
@@ -97,8 +97,8 @@ pub(crate) fn server_config(tls: rustls::ServerConfig) -> Result<quinn::ServerCo
     Ok(config)
 }
 
-/// A gateway's endpoint, on a free port. One serves any number of connections, one after the other or at once. It takes
-/// packets of the usual size only: room for 2,048 of the largest is set aside, and a gateway's box is small.
+/// Creates a gateway's endpoint on a free port, for any number of connections. It accepts only packets of the usual
+/// size, because buffers for 2,048 packets of the maximum size are allocated, and a gateway's box has little memory.
 pub fn client_endpoint(peer: SocketAddr) -> Result<Endpoint, EndpointError> {
     let addr = match peer {
         SocketAddr::V4(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
@@ -109,8 +109,8 @@ pub fn client_endpoint(peer: SocketAddr) -> Result<Endpoint, EndpointError> {
     Endpoint::new(EndpointConfig::default(), None, socket, Arc::new(TokioRuntime)).map_err(bind)
 }
 
-/// Connects, and verifies the node's certificate against the credentials' CA and server name. Nothing is said about who the
-/// gateway is: that is the handshake's, on the control stream. A certificate, where there is one, is shown.
+/// Connects, and verifies the node's certificate against the credentials' CA and server name. Presents the gateway's
+/// certificate if it has one. The gateway is authenticated later, by the handshake on the control stream.
 pub async fn connect(
     endpoint: &Endpoint,
     addr: SocketAddr,
@@ -133,7 +133,7 @@ pub async fn connect_with(
     connecting.await.map_err(|source| EndpointError::Connection { addr, source })
 }
 
-/// A gateway's side of QUIC, with large packets, for those who connect by themselves.
+/// A gateway's QUIC client configuration with large packets, for callers that do not use [`connect`].
 pub fn quic_client_config(ca_pem: &str) -> Result<quinn::ClientConfig, EndpointError> {
     client_config(ca_pem, None, true)
 }
@@ -153,10 +153,10 @@ fn client_config(
     Ok(config)
 }
 
-/// A socket that keeps what arrives while nobody reads, as far as the system lets it.
+/// Binds a UDP socket with a large receive buffer, as far as the system allows.
 ///
-/// One socket hears all gateways. With the system's usual 208 KiB a node that thousands of them speak to at once loses packets, and those
-/// who were not heard several times over lose their connections.
+/// One socket receives from all gateways. With the usual 208 KiB, a node drops packets when thousands of gateways send
+/// at once, and a gateway whose packets are dropped repeatedly loses its connection.
 pub(crate) fn socket(addr: SocketAddr) -> std::io::Result<UdpSocket> {
     let socket = UdpSocket::bind(addr)?;
     let options = SockRef::from(&socket);
@@ -171,7 +171,7 @@ pub(crate) fn socket(addr: SocketAddr) -> std::io::Result<UdpSocket> {
     Ok(socket)
 }
 
-/// Takes packets as large as [`transport`] looks for.
+/// Makes the endpoint accept packets as large as [`transport`] probes for.
 pub(crate) fn with_large_packets(mut config: EndpointConfig) -> EndpointConfig {
     let taken = config.max_udp_payload_size(PACKET_BYTES_MAX).is_ok();
     debug_assert!(taken, "every size from 1200 bytes up is allowed");

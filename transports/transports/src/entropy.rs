@@ -1,4 +1,4 @@
-//! Randomness, handed in.
+//! An injectable source of randomness.
 
 use ring::rand::{SecureRandom, SystemRandom};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// Streams that a node may have open to another on one connection: each forwarded request is one.
+/// Streams that a node may have open to another node on one connection. Each forwarded request takes one stream.
 pub const PEER_STREAMS_MAX: u32 = 4096;
 /// Bytes in flight on a stream between nodes: a few log entries of the largest size.
 pub const PEER_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
@@ -10,27 +10,32 @@ pub const PEER_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 pub const PEER_WINDOWS_BYTES: u32 = 4 * PEER_WINDOW_BYTES;
 /// Bytes in flight on a stream that carries a REST request between nodes: some 12 MB/s where the nodes are 10 ms apart.
 pub const REQUEST_STREAM_WINDOW_BYTES: u32 = 128 * 1024;
-/// Bytes in flight on all request streams together: the sum of their windows, so that clients who do not read their answers block nobody else.
+/// Bytes in flight on all request streams together: the sum of their windows, so that clients that do not read their
+/// responses block no other client.
 pub const REQUEST_STREAMS_WINDOW_BYTES: u32 = PEER_STREAMS_MAX * REQUEST_STREAM_WINDOW_BYTES;
 /// Bytes in flight on a stream that carries a backup or an export between nodes: some 40 MB/s where the nodes are 100 ms apart.
 pub const DOWNLOAD_STREAM_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
-/// Bytes in flight on all download streams together, and so the most that a standby buffers of them. A node serves one backup and eight
-/// exports at a time; the other streams are tails that clients have not read yet.
+/// Bytes in flight on all download streams together, and so the most that a standby buffers for them. A node serves one
+/// backup and eight exports at a time; the other streams hold the ends of finished downloads that clients have not read
+/// yet.
 pub const DOWNLOAD_STREAMS_WINDOW_BYTES: u32 = 16 * DOWNLOAD_STREAM_WINDOW_BYTES;
-/// Devices' connections that a standby may have open to the active node: all that it serves, and those that have not signed in.
+/// Device connections that a standby may relay to the active node: enough for all authenticated devices, plus the
+/// unauthenticated connections.
 pub const DEVICE_STREAMS_MAX: u32 = 16 * 1024;
 /// Bytes in flight on a stream that carries a device's connection between nodes: the largest message.
 pub const DEVICE_STREAM_WINDOW_BYTES: u32 = 64 * 1024;
-/// Bytes in flight on all device streams together: hundreds of devices that send more than is committed still leave room for the others.
+/// Bytes in flight on all device streams together. Hundreds of devices may send faster than the node commits, and still
+/// leave capacity for the others.
 pub const DEVICE_STREAMS_WINDOW_BYTES: u32 = 32 * 1024 * 1024;
 /// Bytes in flight to a device that speaks MQTT over QUIC: the largest message.
 pub const DEVICE_SEND_WINDOW_BYTES: u64 = 64 * 1024;
-/// Silence after which a device's QUIC connection is gone: longer than any keep-alive of MQTT, by which the node ends
-/// it.
+/// Idle timeout of a device's QUIC connection. It is longer than any MQTT keep-alive, so that the keep-alive decides
+/// when the node disconnects.
 pub const DEVICE_IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Keep-alive interval of an idle link between nodes: well within a leader's lease.
 pub const PEER_KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(250);
-/// A link between nodes that is silent for this long is dead: longer than a lease, so that a leader is lost before its links are.
+/// Idle timeout of a link between nodes. It is longer than a leader's lease, so that the lease expires before the links
+/// close.
 pub const PEER_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 use twin_core::limits::{DEPTH_MAX, NESTING_MAX};
@@ -39,7 +44,7 @@ use twin_core::limits::{DEPTH_MAX, NESTING_MAX};
 pub const FRAME_BYTES_MAX: usize = 1024 * 1024;
 /// Longest serial number of a box: a UUID fits.
 pub const SERIAL_BYTES_MAX: usize = 64;
-/// Longest self-test of a waiting box: one line of a table.
+/// Longest self-test result of a box that waits for enrolment: one line of a table.
 pub const SELF_TEST_BYTES_MAX: usize = 200;
 /// Largest frame before authentication: a hello is below 1 KiB.
 pub const FRAME_BYTES_MAX_UNAUTHENTICATED: usize = 4 * 1024;
@@ -51,27 +56,29 @@ pub const ATTACH_ITEMS_MAX: usize = 256;
 pub const FEATURE_REQUEST_BYTES_MAX: usize = 160 * 1024;
 /// Largest piece of a content in one response: four of them fill a stream's window.
 pub const CONTENT_PIECE_BYTES_MAX: u32 = 64 * 1024;
-/// Unfinished contents in a gateway's report: about a kilobyte.
+/// Most unfinished contents that a gateway lists in one poll: about a kilobyte.
 pub const CONTENT_WANTS_MAX: usize = 16;
-/// Gateways of a site that share contents: six times a usual store.
+/// Most gateways of a site that share contents: six times the number in a typical store.
 pub const CONTENT_GATEWAYS_MAX: usize = 64;
 /// Contents that a site's gateways are told to prefetch, and likewise to pin: 2 KiB of each poll's response.
 pub const CONTENT_PREFETCH_MAX: usize = 64;
 /// Most twins read by one frame: as many as a batch has messages.
 pub const READ_TWINS_MAX: usize = 256;
-/// Most bytes of views that answer one frame; of what is beyond, the node says when to ask again. A dozen twins of full size.
+/// Most bytes of views in the response to one frame: a dozen twins of full size. For the remaining twins the node
+/// returns a retry time.
 pub const READ_BYTES_MAX: usize = 1024 * 1024;
-/// Frames of readings that a gateway may have unanswered.
+/// Most read requests (frames) that a gateway may have unanswered.
 pub const READS_IN_FLIGHT_MAX: usize = 8;
-/// Views that wait to be sent, of a whole node: many thousand usual answers, and gateways that do not read theirs cannot make it
-/// more.
+/// Most bytes of views that wait to be sent, across the whole node: many thousands of typical responses. This bounds
+/// the memory that gateways can hold by not reading their responses.
 pub const VIEWS_WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// When to ask again where views take more than that: the time in which a link takes a window's worth.
+/// Retry time for twins whose views exceed [`READ_BYTES_MAX`] or [`VIEWS_WAITING_BYTES_MAX`]: about the time in which a
+/// link sends one window.
 pub const READ_AGAIN_AFTER_MS: u64 = 10;
-/// A frame of views is closed when it has this much: with the last view it is far below the largest frame, and the reader keeps
-/// its buffer.
+/// Size at which a frame of views is closed. With its last view the frame stays far below the largest frame, and
+/// usually small enough for the reader to keep its buffer.
 pub const VIEWS_FRAME_BYTES: usize = 48 * 1024;
-/// Most twin ids interned per stream (about 6 MB of ids at their longest is refused by this and the byte bound).
+/// Most twin ids interned per stream. [`INTERNED_BYTES_MAX`] also bounds their total size.
 pub const INTERNED_TWINS_MAX: usize = 16_384;
 /// Most paths interned per stream.
 pub const INTERNED_PATHS_MAX: usize = 16_384;
@@ -81,51 +88,52 @@ pub const INTERNED_BYTES_MAX: usize = 2 * 1024 * 1024;
 pub const BATCHES_IN_FLIGHT_MAX: usize = 8;
 /// Credit that a message costs on top of its bytes: its memory overhead while it waits on the node.
 pub const MESSAGE_CREDIT_BYTES: u64 = 768;
-/// Largest window of credit: more than a gateway has under way, which is [`BATCHES_IN_FLIGHT_MAX`] full batches of usual reports (about
-/// 2 MiB), so that it is never what holds up a gateway whose node has room.
+/// Largest credit window. It exceeds what a gateway can have in flight, [`BATCHES_IN_FLIGHT_MAX`] full batches of
+/// typical reports (about 2 MiB), so credit never limits a gateway while the node has capacity.
 pub const CREDIT_WINDOW_BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// However many sessions are open, a window is at least the budget divided by this: so many may speak at once as fast as they can.
+/// Divisor of the budget that gives a session's smallest share, however many sessions are open. This many sessions can
+/// send at full speed at once.
 pub const CREDIT_SPEAKERS: u64 = 32;
-/// Smallest window, as long as the node takes anything: a few usual messages.
+/// Smallest window while the node is not full: a few typical messages.
 pub const CREDIT_WINDOW_BYTES_MIN: u64 = 4 * 1024;
-/// Windows shrink where a budget of the node is fuller than this: the log is half full as a rule, and rows that wait for a checkpoint
-/// come and go by the second.
+/// Fill of a node's budget, in thousandths, above which windows shrink. It is this high because the log is normally
+/// half full, and the rows that wait for a checkpoint fluctuate from second to second.
 pub const CREDIT_SHRINKS_PERMILLE: u64 = 750;
-/// Fill of a node's budget, in thousandths, from which no credit is given: what is under way already fills the rest.
+/// Fill of a node's budget, in thousandths, from which no credit is granted: messages already in flight fill the rest.
 pub const CREDIT_FULL_PERMILLE: u64 = 950;
-/// Fill of a node's budget, in thousandths, from which events are refused. What is above is for reports, which would
-/// wait behind a storm of events otherwise.
+/// Fill of a node's budget, in thousandths, from which events are refused. The rest is reserved for reports, which
+/// would otherwise wait behind a flood of events.
 pub const EVENTS_FULL_PERMILLE: u64 = 750;
-/// Interval at which the node checks whether it can grant credit again to a stream that waits for nothing else.
+/// Interval at which the node checks whether it can grant credit to a starved stream, which has no credit and no batch
+/// in flight.
 pub const CREDIT_LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// A stream that got none for so long may send one batch all the same, and get `busy`.
+/// Time after which a starved stream may send one batch although the node is full. The batch may get `busy`.
 pub const CREDIT_PROBE_AFTER: Duration = Duration::from_secs(1);
 /// How long a handshake may take, from the connection to the welcome.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The heartbeat interval that the node asks for.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
-/// Devices attached through one session.
+/// Most devices attached through one session.
 pub const SESSION_TWINS_MAX: usize = 16_384;
 /// Longest agent text in a hello.
 pub const AGENT_BYTES_MAX: usize = 128;
 /// Longest product key.
 pub const PRODUCT_KEY_BYTES_MAX: usize = 64;
-/// Largest certificate of a gateway: one of RSA with 4096 bits and a few names has 2 KiB.
+/// Largest certificate of a gateway. A certificate with a 4096-bit RSA key and a few names takes 2 KiB.
 pub const CERTIFICATE_BYTES_MAX: usize = 8 * 1024;
-/// Most certificates that a gateway shows: its own, and issuers that nobody here looks at.
+/// Most certificates in a gateway's chain: its own, plus issuers, which the node ignores.
 pub const CERTIFICATE_CHAIN_MAX: usize = 4;
-/// Most bytes of a gateway's certificate chain: what QUIC keeps for a handshake whose packets overtake each other is
-/// not much more.
+/// Most bytes of a gateway's certificate chain: a little less than QUIC buffers for reordered handshake packets.
 pub const CERTIFICATE_CHAIN_BYTES_MAX: usize = 12 * 1024;
-/// Shortest RSA key in its encoding, which has a few bytes more: 2048 bits.
+/// Shortest encoded RSA key: 2048 bits. The encoding adds a few bytes to the modulus.
 pub const RSA_KEY_BYTES_MIN: usize = 256;
 /// Weakest signal that a gateway may report of itself, in dBm.
 pub const RSSI_DBM_MIN: i16 = -200;
-/// Strongest, likewise.
+/// Strongest signal that a gateway may report of itself, in dBm.
 pub const RSSI_DBM_MAX: i16 = 50;
-/// Fullest battery.
+/// Highest battery level.
 pub const BATTERY_PERCENT_MAX: u8 = 100;
-/// Highest load average, in hundredths: ten thousand processes that want to run.
+/// Highest load average, in hundredths: ten thousand runnable processes.
 pub const LOAD_HUNDREDTHS_MAX: u32 = 1_000_000;
 /// Largest PEM text of a gateway's certificates, or of its key.
 pub const PEM_BYTES_MAX: u64 = 64 * 1024;
@@ -135,11 +143,12 @@ pub const CREDENTIALS_BYTES_MAX: u64 = 64 * 1024;
 pub const NODE_PEM_BYTES_MAX: u64 = 256 * 1024;
 /// Length prefix of a frame on a stream.
 pub const FRAME_HEADER_BYTES: usize = 4;
-/// Levels of a frame around a value that it carries: frame, body, list, message, list of operations, operation, with room for
-/// fields that are still to come.
+/// Nesting levels that a frame adds around a value: frame, body, list, message, list of operations and operation, plus
+/// a reserve for future fields.
 const FRAME_LEVELS_MAX: usize = 16;
-/// Deepest nesting of a frame's MessagePack. **Invariant:** what the rules admit (a payload nests deepest) fits a frame, both
-/// ways, so that no application's value can end a session. Decoding recurses this deep at most, which a 2 MiB stack takes easily.
+/// Deepest nesting of a frame's MessagePack. **Invariant:** every value that the document rules allow (payloads nest
+/// deepest) fits a frame in both directions, so no application value can end a session. Decoding recurses at most this
+/// deep, which easily fits a 2 MiB stack.
 pub const FRAME_DEPTH_MAX: usize = NESTING_MAX + FRAME_LEVELS_MAX;
 const _: () = assert!(NESTING_MAX >= DEPTH_MAX + 2, "a section of a document nests in properties and in the document");
 /// Largest heartbeat datagram, so that it fits QUIC's smallest packet.
@@ -151,147 +160,163 @@ pub const READ_BYTES_MIN: usize = 4 * 1024;
 /// A reader or writer keeps its buffer for the next frame up to this size.
 pub const KEPT_BUFFER_BYTES: usize = 64 * 1024;
 
-/// Streams that a gateway may have open at once: control, state, alarms, telemetry, readings, and as many again while they are
-/// reopened.
+/// Streams that a gateway may have open at once: control, state, alarms, telemetry and readings, twice over so that
+/// each can be reopened.
 pub const STREAMS_MAX: u32 = 10;
 /// Unread bytes per stream: 5 MB/s at 50 ms round trip, far above a store's traffic.
 pub const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
-/// Unread bytes per connection: state and events that a node does not read fill two streams' windows, and the third is left for
-/// alarms, readings and control.
+/// Unread bytes per connection: three stream windows. If the node stops reading state and events, they fill two, and
+/// the third remains for alarms, readings and control.
 pub const CONNECTION_WINDOW_BYTES: u32 = 768 * 1024;
-/// Unacknowledged bytes that a side keeps per connection, likewise.
+/// Unacknowledged bytes that a sender buffers per connection: three stream windows, like [`CONNECTION_WINDOW_BYTES`].
 pub const SEND_WINDOW_BYTES: u64 = 768 * 1024;
-/// Largest UDP payload that a gateway may ask to probe for: networks with jumbo frames, and loopback, carry it, and an update in it costs a good
-/// part less than in five of the usual 1,452 bytes. Ten of them are handed to the system at once, which takes 64 KiB.
+/// Largest UDP payload that MTU discovery may probe for. Loopback and networks with jumbo frames carry it, and one such
+/// packet costs much less than five of the usual 1,452 bytes. Ten packets are passed to the kernel in one call, which
+/// is limited to 64 KiB.
 pub const PACKET_BYTES_MAX: u16 = 6500;
-/// The smallest gain for which another probe is sent, so that two probes reach the usual 1,452 bytes.
+/// Smallest increase of the packet size for which MTU discovery sends another probe, so that two probes reach the usual
+/// 1,452 bytes.
 pub const PACKET_PROBE_STEP_BYTES: u16 = 100;
-/// Memory for packets that a socket has heard and nobody has read, asked of the system: a dozen full connection windows' first bursts.
+/// Receive buffer requested for a UDP socket: enough for the first bursts of a dozen connections with full windows.
 pub const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
-/// Streams of a link over a byte stream: those of a QUIC connection, the link's own, and those of gateways that go through it. Each may have
-/// [`STREAM_WINDOW_BYTES`] unread.
+/// Streams of a link over a byte stream: as many as a QUIC connection has, the link's own stream, and one for each
+/// proxied gateway. Each may have [`STREAM_WINDOW_BYTES`] unread.
 pub const MULTIPLEXED_STREAMS_MAX: usize = (STREAMS_MAX + PASSENGERS_MAX) as usize + 1;
-/// Largest frame that multiplexed streams are cut into: what an alarm waits for, from each stream that has a backlog.
+/// Largest frame of the multiplexer. An alarm waits for one such frame from each stream that has a backlog.
 pub const MULTIPLEXED_BYTES_MAX: usize = 4 * 1024;
-/// Bytes that lie in a TCP socket and were not sent yet: an alarm waits for them, and on 10 Mbit/s they take 26 ms.
+/// Most unsent bytes in a TCP socket's buffer. An alarm waits behind them: 26 ms at 10 Mbit/s.
 pub const UNSENT_BYTES_MAX: u32 = 32 * 1024;
-/// Other gateways that go through one: a store's, several times over. Each is a stream of its link.
+/// Most gateways that connect through one proxy gateway: several times the number in a store. Each takes one stream of
+/// the proxy's link.
 pub const PASSENGERS_MAX: u32 = 32;
-/// Gateways of a site that learn each other's addresses.
+/// Most gateways of a site that learn each other's addresses.
 pub const NEIGHBOURS_MAX: usize = 64;
 /// Longest address of a gateway in its LAN: a host name has at most 253 bytes, and a port 5.
 pub const LAN_ADDRESS_BYTES_MAX: usize = 260;
-/// Largest frame between gateways: so many neighbours with the longest names.
+/// Largest frame between gateways: [`NEIGHBOURS_MAX`] neighbours with the longest names.
 pub const LAN_FRAME_BYTES_MAX: usize = 32 * 1024;
-/// Messages that a link over a byte stream keeps while others are written or read. Further ones are lost.
+/// Unreliable messages that a link over a byte stream queues in each direction. Further messages are dropped.
 pub const STREAM_MESSAGES_MAX: usize = 8;
-/// A link over a byte stream on which nothing was heard for this long is over: TCP itself would try for a quarter of an hour. A side that was
-/// silent for [`KEEP_ALIVE_INTERVAL`] is asked, and has the rest of the time to answer.
+/// Idle timeout of a link; TCP alone would keep retrying for a quarter of an hour. A peer that was silent for
+/// [`KEEP_ALIVE_INTERVAL`] is pinged, and has the rest of the timeout to answer.
 pub const LINK_SILENCE_MAX: Duration = Duration::from_secs(10);
-/// A gateway whose way through another one is known to be open asks the node itself after so much silence: only a fault between the two that neither
-/// of them sees is found by it.
+/// Longest silence before a side pings its peer while it sends messages that need no answer, as a proxied gateway does
+/// when its proxy vouches for the path. The ping only detects faults that nothing else reveals.
 pub const OPEN_WAY_SILENCE_MAX: Duration = Duration::from_secs(5 * 60);
 /// Interval at which the node checks a QUIC connection for incoming traffic; a silent one may end this much earlier than [`LINK_SILENCE_MAX`].
 pub const SILENCE_LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a link whose own session is over stays for the gateways that it carries: they ask the holder several times a second how it is, and
-/// move to its next link.
+/// How long a proxy's link stays open for its proxied gateways after the proxy's own session has ended. They poll the
+/// proxy several times a second, and move to its next link.
 pub const CARRIER_LINGERS_MAX: Duration = Duration::from_secs(5);
 /// Datagrams waiting to be read or sent, per connection: newer heartbeats push out older ones.
 pub const DATAGRAM_BUFFER_BYTES: usize = 8 * 1024;
-/// QUIC's own idle timeout. NAT and radio hiccups in stores last seconds. It begins anew with what a side sends after it heard the other last, so that
-/// the node ends a connection by [`LINK_SILENCE_MAX`] before.
+/// QUIC's own idle timeout; NAT and radio interruptions in stores last seconds. QUIC restarts this timer with the first
+/// packet sent after the last one received, so the node's check of [`LINK_SILENCE_MAX`] ends a silent connection
+/// earlier.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// A side that heard nothing for this long sends a ping: two fit into the idle timeout, and NAT bindings stay open. Longer than
-/// [`HEARTBEAT_INTERVAL`], since a heartbeat and its ack say as much: of thousands of gateways pings would be most of what a node hears.
+/// Silence after which a side sends a ping. It is well below the idle timeout, and keeps NAT bindings open. It is
+/// longer than [`HEARTBEAT_INTERVAL`], because a heartbeat and its ack already prove liveness; with thousands of
+/// gateways, pings would otherwise be most of a node's traffic.
 pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(6);
-/// Round trip that a gateway assumes before it knows: a first packet that met a node in the middle of its restart is sent again
-/// after three times as long, where QUIC's usual guess would cost a second. On a slower network a few hundred bytes go twice.
+/// Round-trip time that a gateway assumes before it has measured one. A first packet that was lost during a node's
+/// restart is retransmitted after three times this value, where QUIC's default would take a second. On a slower network
+/// a few hundred bytes are sent twice.
 pub const CLIENT_INITIAL_RTT: Duration = Duration::from_millis(150);
-/// First packets of connections that a node reads of one source at once; what is beyond is dropped unread. A gateway sends two or three when
-/// it connects, and again what was lost.
+/// Burst of first packets (QUIC Initial packets) that a node accepts from one source; the excess is dropped unread. A
+/// gateway sends two or three when it connects, plus retransmissions.
 pub const FIRST_PACKETS_AT_ONCE: u64 = 1_000;
-/// First packets that a node reads of one source each second, after `FIRST_PACKETS_AT_ONCE`.
+/// First packets per second that a node accepts from one source, after the burst of `FIRST_PACKETS_AT_ONCE`.
 pub const FIRST_PACKETS_PER_SECOND: u64 = 1_000;
-/// Further first packets that a source is allowed for each of its gateways that authenticated.
+/// First packets refunded to a source for each of its gateways that authenticates.
 pub const FIRST_PACKETS_GIVEN_BACK: u64 = 16;
-/// Connection attempts that may wait to be looked at; beyond, they are refused by QUIC itself.
+/// Connection attempts that may wait to be accepted. QUIC itself refuses further ones.
 pub const INCOMING_CONNECTIONS_MAX: usize = 1024;
 
-/// Connections that have not authenticated yet, per node: about a second's handshakes. Each costs about 40 KB for at most the handshake's time.
+/// Unauthenticated connections per node: about one second's handshakes. Each costs about 40 KB, for at most
+/// [`HANDSHAKE_TIMEOUT`].
 pub const UNAUTHENTICATED_MAX: usize = 1024;
-/// Unauthenticated connections of a source without sessions. Each session adds one, up to three quarters of all.
+/// Unauthenticated connections allowed to a source without sessions. Each session of the source adds one, up to three
+/// quarters of the node's limit.
 pub const SOURCE_UNAUTHENTICATED: usize = 192;
-/// Idle devices that all sessions of a node attach at a time: enough to fill a round trip, while a report waits 0.2 s behind them at worst.
+/// Idle devices that all sessions of a node may be attaching at a time: enough to fill a round trip, while a report
+/// waits at most 0.2 s behind them.
 pub const BACKGROUND_ATTACHES_MAX: usize = 4096;
-/// How long a granted quota is kept for a slow gateway. So at least 20,000 devices a second get their turn.
+/// How long a granted attach quota stays reserved for a slow gateway. So quotas for at least 20,000 devices are granted
+/// each second.
 pub const ATTACH_QUOTA_TIMEOUT: Duration = Duration::from_millis(200);
-/// With more handshakes than this under way, each quota is delayed by [`ATTACH_QUOTA_DELAY`].
+/// With more handshakes than this in progress, each attach quota is delayed by [`ATTACH_QUOTA_DELAY`].
 pub const QUIET_HANDSHAKES_MAX: u64 = 16;
-/// Leaves the CPU to handshakes, but still attaches 8,000 idle devices a second.
+/// Delay of an attach quota during many handshakes. It leaves the CPU to the handshakes, but still attaches 8,000 idle
+/// devices a second.
 pub const ATTACH_QUOTA_DELAY: Duration = Duration::from_millis(500);
-/// Most delays of one quota while gateways keep returning: as long as a crowd is spread.
+/// Most delays of one quota while gateways keep reconnecting. Together they last as long as [`RECONNECT_SPREAD_MAX`].
 pub const ATTACH_QUOTA_DELAYS_MAX: usize = 20;
-/// How long an address counts among those that do not trust the node's certificate: its gateway tries again every half a minute at least.
+/// How long the node remembers an address that refused its certificate. A gateway retries at least every half minute,
+/// which renews the entry.
 pub const DISTRUST_REMEMBERED: Duration = Duration::from_secs(5 * 60);
-/// Most such addresses that are remembered.
+/// Most remembered addresses that refused the node's certificate.
 pub const DISTRUSTING_MAX: usize = 1024;
-/// TCP connections that the system keeps until they are accepted: a store's gateways that return together, many times over.
+/// Listen backlog of the TCP socket: many times the gateways of a store that reconnect together.
 pub const TCP_BACKLOG: i32 = 1024;
-/// Connections that another listener of the port has handed over, and that wait to be looked at.
+/// Most connections that another listener on the port has handed over, and that wait to be accepted.
 pub const HANDED_OVER_MAX: usize = 64;
-/// How long nothing is accepted after it failed.
+/// Pause after accepting a TCP connection has failed.
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Attempts to get a system-chosen port that is free for TCP as well.
 pub const PORT_TRIES: usize = 16;
 /// Connections per node, unless its memory allows more: about 70 KB each.
 pub const CONNECTIONS_MAX: usize = 12_000;
-/// Requests on a control stream that may wait for their answers; beyond, the stream is not read.
+/// Most unanswered requests on a control stream. At this limit the node stops reading the stream.
 pub const REQUESTS_IN_FLIGHT_MAX: usize = 16;
 /// Method calls that may wait to be written to a session.
 pub const CALLS_QUEUED_MAX: usize = 64;
-/// Twins of a session whose desired changes are being fetched.
+/// Most twins of a session whose desired changes are being fetched at once.
 pub const DESIRED_IN_FLIGHT_MAX: usize = 64;
-/// Most deltas in one frame down.
+/// Most deltas in one frame to a gateway.
 pub const DESIRED_ITEMS_MAX: usize = 256;
-/// Encoded deltas of a session that wait to be written; beyond, changes are noted and fetched later. A busy gateway takes this in
-/// a few milliseconds, and ten thousand that take nothing hold 320 MB at the very most.
+/// Most bytes of encoded deltas that wait to be written to a session. Further changes are only noted, and fetched
+/// later. A busy gateway reads this much in a few milliseconds, and ten thousand gateways that read nothing hold at
+/// most 320 MB.
 pub const DELTAS_WAITING_BYTES: usize = WRITE_BYTES;
-/// Largest delta: a whole section of 32 KiB as MessagePack, or as many operations with long paths. What is larger as operations is
-/// fetched, where a snapshot may say it in less.
+/// Largest delta: a whole section of 32 KiB as MessagePack, or as operations with long paths. A change whose operations
+/// are larger is fetched instead, since a snapshot may be smaller.
 pub const DELTA_BYTES_MAX: usize = 256 * 1024;
-/// Deltas that follow a frame of deltas within this time wait for others, see `DELTAS_LINGER`.
+/// Deltas that arrive within this time after a frame of deltas are delayed for batching, see `DELTAS_LINGER`.
 pub const DELTAS_BUSY: Duration = Duration::from_millis(10);
-/// Time for which deltas that closely follow a frame wait for others: a change by itself goes at once, and many go
-/// together.
+/// How long deltas that closely follow a frame wait for further deltas. A lone change is sent at once, and a burst is
+/// batched.
 pub const DELTAS_LINGER: Duration = Duration::from_millis(2);
-/// Interval at which a session tells its twins which desired versions were delivered. A version that the device reports as applied within
-/// one to two intervals needs no such note: most devices follow at once, which saves a commit each.
+/// Interval at which a session records in its twins which desired versions were delivered. A version that the device
+/// reports as applied within one to two intervals needs no such record. Most devices apply a change at once, which
+/// saves a commit each.
 pub const DELIVERED_INTERVAL: Duration = Duration::from_millis(500);
 /// Frames are written together up to about this size.
 pub const WRITE_BYTES: usize = 32 * 1024;
 /// Interval between retries of a session's failed fetches.
 pub const FETCH_RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// When a gateway may connect again whose node has become a standby: a planned change of the active node takes milliseconds.
+/// Retry time for a gateway whose node has become a standby: a planned change of the active node takes milliseconds.
 pub const STANDBY_RETRY_AFTER: Duration = Duration::from_millis(50);
 /// The rate at which gateways that have lost their node together should reconnect: the handshakes that two cores manage.
 pub const RECONNECTS_PER_SECOND: u64 = 1_250;
-/// The longest time over which they are spread.
+/// Longest period over which reconnects are spread.
 pub const RECONNECT_SPREAD_MAX: Duration = Duration::from_secs(10);
-/// The gateways of a usual site, which are redirected together when it moves.
+/// Number of gateways in a typical site, which are redirected together when the site moves.
 pub const SITE_SESSIONS: u64 = 10;
-/// How long gateways wait at a node that has won the lead and does not serve yet: some round trips between the nodes.
+/// How long gateways wait at a node that has won the election but does not serve yet: a few round trips between the
+/// nodes.
 pub const TAKE_OVER_WAIT_MAX: Duration = Duration::from_millis(250);
 /// How long a gateway may take to read why its session ended.
 pub const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a stopping node waits for its sessions to end.
 pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Length of the connection ids that a node makes: enough that they never meet by chance.
+/// Length of the QUIC connection ids that a node generates: long enough to rule out collisions.
 pub const CONNECTION_ID_BYTES: usize = 12;
-/// Least interval between answers to packets of unknown connections: ten thousand gateways learn of a restart within a second,
-/// and forged packets cost little. (An answer is smaller than what it answers.)
+/// Minimum interval between stateless resets. Ten thousand gateways learn of a restart within a second, and forged
+/// packets cost little. (A reset is smaller than the packet that triggers it.)
 pub const STATELESS_RESET_INTERVAL_MIN: Duration = Duration::from_micros(50);
-/// Open files that devices and gateways leave to others: a hundred for the disk and the other nodes, and as many requests.
+/// File descriptors that connections of devices and gateways may not use: about a hundred for the disk and other nodes,
+/// and as many for REST requests.
 pub const OPEN_FILES_KEPT: u64 = 256;
 
 /// Nodes in one survey: the leaders of all cells, with room for clusters to grow.

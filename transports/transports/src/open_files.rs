@@ -1,34 +1,36 @@
-//! Open files that devices and gateways leave to others: the REST, by which an operator sees that there are too many of them, the other nodes, and the
-//! disk.
+//! Reserves file descriptors that connections of devices and gateways may not use: for the disk, the other nodes, and
+//! the REST API, through which an operator sees the overload.
 //!
-//! The system gives each file the lowest free number. So the number of a new connection says how many files are open at least.
+//! The system gives each new file the lowest free descriptor. So a new connection's descriptor is a lower bound on the
+//! number of open files.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::limits::OPEN_FILES_KEPT;
 
-/// Files that the process may have open; without a word no bound is known.
+/// The process's limit of open files; unlimited until [`set_limit`] is called.
 static LIMIT: AtomicU64 = AtomicU64::new(u64::MAX);
 
-/// Says how many files the process may have open.
+/// Records the process's limit of open files.
 pub fn set_limit(files: u64) {
     LIMIT.store(files, Ordering::Relaxed);
 }
 
-/// May a device or a gateway keep its new connection?
+/// Whether a new connection of a device or gateway leaves enough file descriptors free to be kept.
 #[cfg(unix)]
 pub fn may_keep(connection: &impl std::os::fd::AsRawFd) -> bool {
     leaves_enough(connection.as_raw_fd().unsigned_abs().into(), LIMIT.load(Ordering::Relaxed))
 }
 
-/// May a device or a gateway keep its new connection? Nothing is known of this system's files.
+/// Whether a new connection of a device or gateway may be kept. Always true on this system, where descriptors are not
+/// counted.
 #[cfg(not(unix))]
 pub fn may_keep<T>(_: &T) -> bool {
     true
 }
 
 fn leaves_enough(number: u64, limit: u64) -> bool {
-    // Where there are few in all, half of them.
+    // With a small limit, reserve only half of it.
     number < limit - OPEN_FILES_KEPT.min(limit / 2)
 }
 

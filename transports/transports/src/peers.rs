@@ -1,8 +1,9 @@
-//! QUIC between nodes: an endpoint of its own, so that nothing gateways do delays what the nodes say to each other.
+//! QUIC between nodes. It has its own endpoint, so that gateways' traffic never delays messages between nodes.
 //!
-//! Devices that reached a standby have a connection of their own to the active node, and so have REST requests: what is sent faster than it is
-//! committed, or than a client reads it, fills the windows of that one, and not those of Raft. Backups and exports have a third one, with
-//! windows for long ways: there are few of them, while any number of clients may read other answers slowly.
+//! A standby relays devices to the active node on a separate connection, and REST requests on another. Data that is
+//! sent faster than it is committed, or than a client reads it, then fills the windows of that connection and not
+//! Raft's. Backups and exports use a third connection, with windows large enough for long round trips. That is
+//! affordable because they are few, while any number of clients may read other responses slowly.
 
 use std::io;
 use std::net::SocketAddr;
@@ -32,7 +33,7 @@ use crate::tls::{PeerTls, SERVER_NAME};
 const FOR_DEVICES: [u8; 8] = *b"devices/";
 const FOR_REQUESTS: [u8; 8] = *b"requests";
 const FOR_DOWNLOADS: [u8; 8] = *b"download";
-/// Codes of QUIC for TLS alerts.
+/// The QUIC error codes that carry TLS alerts.
 const TLS_ALERTS: std::ops::Range<u64> = 0x100..0x200;
 
 /// An endpoint that accepts other nodes and connects to them. Port 0 lets the system choose.
@@ -59,7 +60,8 @@ pub async fn connect_peer(endpoint: &Endpoint, addr: SocketAddr) -> Result<Conne
     connecting.await.map_err(|source| EndpointError::Connection { addr, source })
 }
 
-/// Why TLS with whatever came to a node's port for others did not come to be. `None`: it went, or was cut off.
+/// Describes why an incoming TLS handshake on the peer port failed. `None` if the error is not a TLS alert, as when the
+/// peer disconnected.
 pub fn refusal_of_tls(error: &ConnectionError) -> Option<String> {
     match error {
         ConnectionError::TransportError(ours) if TLS_ALERTS.contains(&ours.code.into()) => {
@@ -72,7 +74,7 @@ pub fn refusal_of_tls(error: &ConnectionError) -> Option<String> {
     }
 }
 
-/// Did the other side refuse this node's certificate? It trusts another CA.
+/// Whether the peer refused this node's certificate, usually because it trusts another CA.
 pub fn distrusts_certificate(error: &ConnectionError) -> bool {
     matches!(error, ConnectionError::ConnectionClosed(theirs) if is_of_certificate(theirs.error_code))
 }
@@ -87,7 +89,7 @@ pub struct SideChannelConfig {
 }
 
 impl SideChannelConfig {
-    /// Configures the channel for devices that reached a standby. `tls` is what the node shows other nodes.
+    /// Configures the channel for devices that reached a standby. `tls` is the node's TLS identity towards other nodes.
     pub fn for_devices(tls: &PeerTls) -> Result<Self, EndpointError> {
         let windows = (DEVICE_STREAMS_MAX, DEVICE_STREAM_WINDOW_BYTES, DEVICE_STREAMS_WINDOW_BYTES);
         Self::new(FOR_DEVICES, tls, windows)
@@ -113,12 +115,12 @@ impl SideChannelConfig {
         let mut client = client(tls)?;
         client.transport_config(Arc::new(transport_of(streams_max, stream_window_bytes, window_bytes)));
         let mut serving = transport_of(streams_max, stream_window_bytes, window_bytes);
-        // Whose key it is shows later, so it may send no more at once than on any other connection.
+        // The peer's key is checked only later, so it gets no larger receive window than on any other connection.
         serving.receive_window(VarInt::from_u32(window_bytes.min(PEER_WINDOWS_BYTES)));
         Ok(Self { mark, server: Arc::new(server(tls, Arc::new(serving))?), client })
     }
 
-    /// Is the incoming connection one of this channel?
+    /// Whether the incoming connection belongs to this channel.
     pub fn are_begun(&self, incoming: &Incoming) -> bool {
         incoming.orig_dst_cid().starts_with(&self.mark)
     }
@@ -130,7 +132,7 @@ impl SideChannelConfig {
 
     /// Connects to a node of the cluster.
     pub async fn connect(&self, endpoint: &Endpoint, addr: SocketAddr) -> io::Result<Connection> {
-        // QUIC wants 8 bytes that nobody can guess.
+        // QUIC requires at least 8 unpredictable bytes in the first connection id.
         let random: [u8; 12] = random_array(&SystemEntropy::new()).map_err(io::Error::other)?;
         let id = ConnectionId::new(&[&self.mark[..], &random].concat());
         let mut client = self.client.clone();
@@ -140,13 +142,13 @@ impl SideChannelConfig {
     }
 }
 
-/// The certificate that the other side has proven to hold the key of; `None`: it showed none.
+/// The peer's certificate, whose key it has proven to hold. `None` if it presented none.
 pub fn peer_certificate(connection: &Connection) -> Option<CertificateDer<'static>> {
     let shown = connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
     shown.into_iter().next()
 }
 
-/// SHA-256 of that key.
+/// SHA-256 of the public key in the peer's certificate.
 pub fn peer_key(connection: &Connection) -> Option<[u8; 32]> {
     Some(read_certificate(&peer_certificate(connection)?).ok()?.sha256)
 }

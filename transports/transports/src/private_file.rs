@@ -1,10 +1,11 @@
-//! Small files that are written durably, most of them for their owner alone.
+//! Atomic, durable writes of small files, by default readable only by their owner.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
 use std::path::Path;
 
-/// The mode of a file that others than its owner may read. `None` also where the system has no modes, or does not say.
+/// The file's mode, if it grants any access to group or others. `None` also if the system has no modes, or the metadata
+/// is unreadable.
 pub(crate) fn exposed(path: &Path) -> Option<u32> {
     #[cfg(unix)]
     let mode = std::os::unix::fs::PermissionsExt::mode(&std::fs::metadata(path).ok()?.permissions());
@@ -13,7 +14,7 @@ pub(crate) fn exposed(path: &Path) -> Option<u32> {
     Some(mode & 0o777).filter(|mode| mode & 0o077 != 0)
 }
 
-/// Writes the file whole or not at all: to a new file of mode 0600 beside it, synced, then renamed.
+/// Writes the file atomically: creates a temporary file of mode 0600 beside it, syncs it, and renames it.
 pub fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     replace(path, bytes, 0o600)
 }
@@ -27,7 +28,7 @@ fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let mut name = path.file_name().ok_or(io::ErrorKind::InvalidInput)?.to_owned();
     name.push(".new");
     let new = path.with_file_name(name);
-    // A leftover of a crash could have been opened by others while its mode was different: begin afresh.
+    // Never reuse a temporary file left by a crash: another user could have opened it while it had a different mode.
     match std::fs::remove_file(&new) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
@@ -39,7 +40,7 @@ fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let mut file = options.open(&new)?;
     let written = file.write_all(bytes).and_then(|()| file.sync_all()).and_then(|()| std::fs::rename(&new, path));
     written.inspect_err(|_| drop(std::fs::remove_file(&new)))?;
-    // The rename itself is durable only with its folder.
+    // The rename is durable only once the directory is synced.
     if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
         File::open(folder)?.sync_all()?;
     }

@@ -32,7 +32,8 @@ macro_rules! codes {
                 match code { $( $code => Some(Self::$variant), )* _ => None }
             }
 
-            /// When trying again makes sense; `None`: not without a change on the gateway's side.
+            /// The delay after which a retry makes sense. `None`: a retry is useless until something changes on the
+            /// gateway's side.
             pub const fn retry_after(self) -> Option<Duration> {
                 match self { $( Self::$variant => $retry, )* }
             }
@@ -40,26 +41,26 @@ macro_rules! codes {
     };
 }
 
-/// Retry time where another node may serve already.
+/// Retry time when another node may already be serving.
 const AT_ONCE: Option<Duration> = Some(Duration::from_millis(100));
 const SOON: Option<Duration> = Some(Duration::from_secs(1));
 const LATER: Option<Duration> = Some(Duration::from_secs(5));
 
 codes! {
-    /// Unknown gateway, wrong product key, wrong secret, another site's name: one code and one text for all, so that nobody
-    /// learns which gateways exist.
+    /// Unknown gateway, wrong product key, wrong secret or wrong site. All share one code and one message, so that a
+    /// client cannot learn which gateways exist.
     BadCredential = 0x100, "bad-credential", Some(Duration::from_secs(60));
-    /// The backend says that the gateway may not speak for that site.
+    /// The backend does not allow the gateway to act for that site.
     OtherSite = 0x101, "other-site", None;
-    /// The protocol's version is not spoken here.
+    /// The node does not support this protocol version.
     UnsupportedProtocol = 0x102, "unsupported-protocol", None;
-    /// A frame that is not what the protocol says.
+    /// A frame violates the protocol.
     BadFrame = 0x103, "bad-frame", LATER;
     /// A frame longer than the limit.
     FrameTooLong = 0x104, "frame-too-long", LATER;
     /// The handshake took too long.
     HandshakeTimeout = 0x105, "handshake-timeout", SOON;
-    /// Something other than the handshake came before it was over.
+    /// Another frame arrived before the handshake was complete.
     NotAuthenticated = 0x106, "not-authenticated", LATER;
     /// The boot number is not above the committed one: the outbox needs a new id.
     StaleBoot = 0x107, "stale-boot", None;
@@ -67,7 +68,7 @@ codes! {
     Replaced = 0x108, "replaced", LATER;
     /// The credentials were revoked.
     Revoked = 0x109, "revoked", None;
-    /// The node stops.
+    /// The node is shutting down.
     ShuttingDown = 0x10a, "shutting-down", SOON;
     /// Too many connections, or another budget used up.
     Busy = 0x10b, "busy", LATER;
@@ -75,17 +76,17 @@ codes! {
     Unavailable = 0x10c, "unavailable", AT_ONCE;
     /// A fault of the node.
     Internal = 0x10d, "internal", LATER;
-    /// Another gateway has a session with these credentials, and the site lets no second one in.
+    /// Another gateway has a session with these credentials, and the site does not allow a second one.
     CredentialInUse = 0x10e, "credential-in-use", Some(Duration::from_secs(30));
-    /// A batch came for which its stream had no credit.
+    /// A batch arrived on a stream that had no credit left.
     CreditExceeded = 0x10f, "credit-exceeded", LATER;
-    /// The hello says that TLS showed a certificate, and it showed none.
+    /// The hello asks for authentication by certificate, but the client presented none in TLS.
     CertificateMissing = 0x120, "certificate-missing", Some(Duration::from_secs(60));
     /// The certificate's key is not the one that is registered for this gateway, or there is no such gateway.
     CertificateUnknown = 0x121, "certificate-unknown", Some(Duration::from_secs(60));
-    /// The certificate has ended.
+    /// The certificate has expired.
     CertificateExpired = 0x122, "certificate-expired", Some(Duration::from_secs(60));
-    /// The certificate, or the chain that it came with, is not taken: too large, no X.509, a key of another kind.
+    /// The certificate or its chain is not acceptable: too large, not X.509, or with an unsupported type of key.
     BadCertificate = 0x123, "bad-certificate", Some(Duration::from_secs(60));
 }
 
@@ -97,7 +98,8 @@ pub struct SessionRefusal {
     pub code: RefusalCode,
     /// The explanation for people.
     pub message: String,
-    /// When trying again makes sense; `None`: not without a change on the gateway's side.
+    /// The delay after which a retry makes sense. `None`: a retry is useless until something changes on the gateway's
+    /// side.
     pub retry_after: Option<Duration>,
     /// `host:port` of the node that serves gateways instead, where that is known.
     pub next: Option<String>,
@@ -109,7 +111,7 @@ impl SessionRefusal {
         Self { code, message: message.into(), retry_after: code.retry_after(), next: None }
     }
 
-    /// The only words for a credential that does not hold.
+    /// Creates the refusal for invalid credentials, whose message is the same for every cause.
     pub fn bad_credential() -> Self {
         Self::new(
             RefusalCode::BadCredential,
@@ -138,12 +140,12 @@ impl SessionRefusal {
         }
     }
 
-    /// The code in a peer's close of the connection, where it never read (or got) the frame.
+    /// Extracts the refusal from the peer's close of the connection, for when the `Refused` frame was not received.
     pub fn from_connection_error(error: &quinn::ConnectionError) -> Option<Self> {
         use quinn::ConnectionError::{ApplicationClosed, ConnectionClosed};
         let close = match error {
             ApplicationClosed(close) => close,
-            // What TLS refuses is refused before anything can be said, but in the close.
+            // TLS refuses a certificate before any frame can be sent, so only the close carries the reason.
             ConnectionClosed(close) if is_of_certificate(close.error_code) => {
                 let told = String::from_utf8_lossy(&close.reason);
                 return Some(Self::new(
@@ -158,19 +160,20 @@ impl SessionRefusal {
     }
 }
 
-/// TLS alerts about the other side's certificate: bad, unsupported, revoked, expired, unknown, of an unknown CA, and a signature that
-/// is not its key's (or not the CA's: each node's CA has the same name).
+/// TLS alerts about the peer's certificate: bad, unsupported, revoked, expired, unknown, unknown CA, and a bad
+/// signature. The last means that the peer lacks the certificate's key, or that another CA signed it, since all nodes'
+/// CAs have the same name.
 pub(crate) const CERTIFICATE_ALERTS: [u8; 7] = [42, 43, 44, 45, 46, 48, 51];
 
 /// The TLS alert of a server that speaks none of the protocols that the client named.
 const NO_APPLICATION_PROTOCOL: u8 = 120;
 
-/// Is this code the refusal by which a standby sends gateways on to the next node?
+/// Whether the code is the ALPN refusal with which a standby sends gateways on to the next node.
 pub(crate) fn is_of_standby(code: quinn::TransportErrorCode) -> bool {
     code == quinn::TransportErrorCode::crypto(NO_APPLICATION_PROTOCOL)
 }
 
-/// Is this code TLS's refusal of the other side's certificate?
+/// Whether the code is a TLS alert that refuses a certificate.
 pub(crate) fn is_of_certificate(code: quinn::TransportErrorCode) -> bool {
     CERTIFICATE_ALERTS.iter().any(|alert| code == quinn::TransportErrorCode::crypto(*alert))
 }

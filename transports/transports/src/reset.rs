@@ -1,9 +1,9 @@
-//! How gateways learn at once that their node was killed and started again.
+//! Stateless resets, by which gateways learn at once that their node was killed and restarted.
 //!
-//! A killed process says no goodbye, and without one a gateway would wait out the whole idle timeout. When the next process
-//! gets a packet of a connection that it does not know, it answers with QUIC's stateless reset. The gateway believes it only
-//! if it carries the token that the killed process had promised for that connection, so the key of these tokens must outlive
-//! the process, and connection ids of the killed process must not be dropped as foreign.
+//! A killed process does not close its connections, so a gateway would wait for the whole idle timeout. When the new
+//! process receives a packet of an unknown connection, it responds with a QUIC stateless reset. The gateway accepts the
+//! reset only if it carries the token that the killed process issued for that connection. So the key of these tokens
+//! must survive a restart, and the killed process's connection ids must not be dropped as invalid.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,8 @@ use ring::hmac;
 
 use crate::limits::{CONNECTION_ID_BYTES, STATELESS_RESET_INTERVAL_MIN};
 
-/// The key of a node's reset tokens, the same in each of its lives. With it any host can end the node's connections.
+/// The key of a node's reset tokens, which stays the same across restarts. Any host that knows it can end the node's
+/// connections.
 #[derive(Clone)]
 pub struct ResetKey(hmac::Key);
 
@@ -25,8 +26,8 @@ impl ResetKey {
         Self(hmac::Key::new(hmac::HMAC_SHA256, derived.as_ref()))
     }
 
-    /// An endpoint that resets what an earlier one with this key left behind. `nonce` must be new for each endpoint: it makes
-    /// connection ids that no other process makes.
+    /// Configures an endpoint that resets the connections of earlier endpoints with this key. `nonce` must be new for
+    /// each endpoint, so that its connection ids differ from those of any other process.
     pub(crate) fn endpoint_config(&self, nonce: [u8; 32]) -> EndpointConfig {
         let mut config = EndpointConfig::new(Arc::new(self.0.clone()));
         config.min_reset_interval(STATELESS_RESET_INTERVAL_MIN);
@@ -42,8 +43,8 @@ impl std::fmt::Debug for ResetKey {
     }
 }
 
-/// Ids that nobody can guess or link. Unlike the library's own they carry no mark of the process that made them, by which
-/// another would drop them.
+/// Generates connection ids that cannot be guessed or correlated. Unlike quinn's default ids, they carry no per-process
+/// signature, for which a restarted process would drop them.
 struct ConnectionIds {
     key: hmac::Key,
     made: u64,

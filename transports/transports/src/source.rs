@@ -1,8 +1,9 @@
-//! Whom an address stands for, where strangers have a share each.
+//! Groups IP addresses into sources, for the per-source limits on unauthenticated connections.
 
 use std::net::{IpAddr, Ipv6Addr};
 
-/// The source that an address belongs to: of IPv6 a /64, which one host usually has all of; of IPv4 the address, however it is written.
+/// The source that an address belongs to. For IPv6 this is the /64 prefix, which one host usually owns entirely. For
+/// IPv4, including IPv4-mapped IPv6, it is the address.
 pub fn source(from: IpAddr) -> IpAddr {
     match from.to_canonical() {
         IpAddr::V6(v6) => {

@@ -1,4 +1,5 @@
-//! Certificates that can be replaced while connections are open: those that are open go on, new ones get the new.
+//! Certificates that can be replaced at run time. Open connections continue, and new connections get the new
+//! certificate.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -33,7 +34,8 @@ impl SwappableCertificate {
         *self.0.write() = Arc::new(certificate);
     }
 
-    /// When the certificate or its issuer's expires. Later ones of the chain may be old cross-signatures.
+    /// The earlier expiry of the certificate and its issuer's. The rest of the chain is ignored, since it may hold old
+    /// cross-signatures.
     pub(crate) fn expiry(&self) -> Option<WallTime> {
         self.0.read().cert.iter().take(2).filter_map(|certificate| twin_x509::not_after(certificate)).min()
     }
@@ -57,17 +59,17 @@ impl ResolvesServerCert for SwappableCertificate {
     }
 }
 
-/// A certificate that comes from elsewhere: PEM files of the chain, its own first, and of its key.
+/// An externally issued certificate: the PEM files of its chain, leaf first, and of its key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateFiles {
-    /// The certificate, and those between it and its CA.
+    /// The file with the certificate and its intermediate certificates.
     pub chain: PathBuf,
     /// The file with the certificate's private key.
     pub key: PathBuf,
 }
 
 impl CertificateFiles {
-    /// Reads both. A chain without a certificate, and a key of another certificate, are refused.
+    /// Reads both files. Refuses an empty chain, and a key that does not match the first certificate.
     pub(crate) fn load(&self, provider: &CryptoProvider) -> Result<CertifiedKey, TlsError> {
         let bad = |path: &Path, message: String| TlsError::Pair { path: path.to_owned(), message };
         let read = |path: &Path| {
@@ -87,7 +89,8 @@ impl CertificateFiles {
         })
     }
 
-    /// Refuses a chain whose first certificate, or its issuer's, has expired or is not valid yet. Later ones may be old cross-signatures.
+    /// Refuses a chain whose first or second certificate has expired or is not valid yet. The rest of the chain is
+    /// ignored, since it may hold old cross-signatures.
     pub(crate) fn check_dates(&self, loaded: &CertifiedKey, now: UnixTime) -> Result<(), TlsError> {
         for (certificate, subject) in loaded.cert.iter().zip(["", "has an intermediate certificate that "]) {
             // The dates are checked before the issuer, so no roots are needed.

@@ -1,11 +1,13 @@
 //! Certificates and TLS configurations.
 //!
-//! A node makes its own CA at the first start: `ca.pem` (handed to gateways and REST clients) and `ca.key` (mode 0600, and sealed where the node has a key for that). The
-//! node's certificate is made anew at each start and reload, lives in memory, and so always carries the names of the configuration.
-//! REST clients may be shown another one, from files.
+//! A node creates its own CA at the first start: `ca.pem`, which gateways and REST clients get, and `ca.key`, which has
+//! mode 0600 and is sealed (encrypted) if the node has a key for that. The node's certificate is issued at each start,
+//! and at a reload that changes the CA. It lives only in memory, so it always carries the configured names. REST
+//! clients may get a different certificate, loaded from files.
 //!
-//! **No wall clock decides.** A gateway may boot in 1970. Certificates have no meaningful end (RFC 5280 section 4.1.2.5:
-//! 9999-12-31) and a gateway verifies them as of a fixed instant: trust rests on its one pinned CA, not on dates.
+//! **Verification never depends on the wall clock**, since a gateway may boot in 1970. Certificates do not expire (RFC
+//! 5280 section 4.1.2.5: 9999-12-31), and a gateway verifies them as of a fixed instant. Trust rests on its one pinned
+//! CA, not on dates.
 
 mod ca;
 mod error;
@@ -47,8 +49,8 @@ use crate::swap::{CertificateFiles, SwappableCertificate};
 
 /// Name of the protocol in TLS's ALPN. The number is the protocol's version.
 pub const ALPN: &[u8] = b"twinmesh/1";
-/// The ALPN name that a node offers instead of the usual one while it serves no gateways. TLS then refuses them at once, and they ask the
-/// next node. (With no name at all it would accept everybody.)
+/// The ALPN name that a node offers instead of [`ALPN`] while it serves no gateways. TLS then refuses gateways at once,
+/// and they try the next node. (With no name at all, TLS would accept every client.)
 pub const STANDBY_ALPN: &[u8] = b"twinmesh-standby/1";
 /// The name in a node's certificate unless configured otherwise. Gateways verify this name whatever address they dial.
 pub const SERVER_NAME: &str = "twinmesh-node";
@@ -58,33 +60,33 @@ pub const CA_FILE: &str = "ca.pem";
 /// File name of the CA's private key.
 pub const CA_KEY_FILE: &str = "ca.key";
 
-/// 2026-01-01T00:00:00Z: when a gateway believes it is, as far as certificates go.
+/// The fixed time at which a gateway verifies certificates: 2026-01-01T00:00:00Z.
 const VERIFIED_AS_OF: Duration = Duration::from_secs(1_767_225_600);
 
-/// A node's CA and its certificates: the one that gateways see, issued by that CA, and the one that REST clients see, which is the
-/// same unless it comes from files of its own.
+/// A node's CA and certificates. Gateways see a certificate issued by that CA. REST clients see the same certificate,
+/// unless one is loaded from files.
 pub struct NodeCertificates {
     dir: PathBuf,
     server_name: String,
     extra_names: Vec<String>,
     ca_pem: RwLock<String>,
-    /// SHA-256 of key and certificate of the CA that issued what gateways see.
+    /// SHA-256 over the key and certificate of the CA that issued the gateways' server certificate.
     issued_by: RwLock<Vec<u8>>,
     quic: Arc<SwappableCertificate>,
     rest: Option<(CertificateFiles, Arc<SwappableCertificate>)>,
     reset_key: ResetKey,
-    /// As of when it runs: its CA was there.
+    /// The options for reloads, which refuse a missing CA instead of creating one.
     ca: CaOptions,
 }
 
 /// The result of reloading the certificates.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReloadedCertificates {
-    /// The CA is another one than before: gateways need credentials that carry it.
+    /// The CA has changed: gateways need new credentials that contain it.
     pub ca_changed: bool,
     /// SHA-256 of the certificate that gateways see.
     pub quic_sha256: String,
-    /// SHA-256 of the certificate that REST clients see, where the REST is TLS.
+    /// SHA-256 of the certificate that REST clients see, if the REST API uses TLS.
     pub rest_sha256: String,
 }
 
@@ -95,13 +97,14 @@ impl std::fmt::Debug for NodeCertificates {
 }
 
 impl NodeCertificates {
-    /// Loads the CA from `dir` or makes it there, then issues the node's certificate for `server_name`, loopback and
+    /// Loads the CA from `dir` or creates it there, then issues the node's certificate for `server_name`, loopback and
     /// `extra_names` (host names or addresses).
     pub fn load_or_create(dir: &Path, server_name: &str, extra_names: &[String]) -> Result<Self, TlsError> {
         Self::open(dir, server_name, extra_names, CaOptions { absent: MissingCaPolicy::IsMade, seal: None, own: None })
     }
 
-    /// Opens the certificates like [`Self::load_or_create`], for a directory that may have been a node's.
+    /// Opens the certificates like [`Self::load_or_create`], with options for sealing the key and for a missing or
+    /// foreign CA.
     pub fn open(dir: &Path, server_name: &str, extra_names: &[String], ca: CaOptions) -> Result<Self, TlsError> {
         let (ca_key, ca_pem) = open_ca(dir, &ca, ForeignCaPolicy::IsRefused)?;
         let reset_key = ResetKey::derive(&ca_key.serialize_der());
@@ -121,34 +124,36 @@ impl NodeCertificates {
         })
     }
 
-    /// REST clients see the certificate in these files.
+    /// Serves the certificate in these files to REST clients and MQTT devices.
     pub fn with_rest_files(self, files: CertificateFiles) -> Result<Self, TlsError> {
         let loaded = files.load(&provider())?;
-        // Gateways do not see this certificate, and must not lose their node over it.
+        // Invalid dates only cause a warning: gateways do not see this certificate, and must not lose their node
+        // because of it.
         if let Err(TlsError::Pair { path, message }) = files.check_dates(&loaded, UnixTime::now()) {
             tracing::warn!("{} {message}: REST clients and MQTT devices will refuse this node", path.display());
         }
         Ok(Self { rest: Some((files, SwappableCertificate::new(loaded))), ..self })
     }
 
-    /// Reads the files again, issues a new certificate for gateways if the CA is another one, and shows new connections the new ones.
-    /// Either all of it or nothing: what is bad is refused, and the certificates in use stay.
+    /// Rereads the files, issues a new certificate for gateways if the CA has changed, and serves the new certificates
+    /// to new connections. The reload is atomic: on an error, the certificates in use stay.
     pub fn reload(&self) -> Result<ReloadedCertificates, TlsError> {
         let pem_path = self.dir.join(CA_FILE);
         if read_if_there(&pem_path)?.is_none() {
             return Err(TlsError::CaMissing { path: pem_path });
         }
-        // Before the CA: another one is noted in the directory at once.
+        // Load these before the CA, because opening a changed CA records it in the directory at once.
         let load = |files: &CertificateFiles| {
             let loaded = files.load(&provider())?;
             files.check_dates(&loaded, UnixTime::now()).map(|()| loaded)
         };
         let rest = self.rest.as_ref().map(|(files, _)| load(files)).transpose()?;
-        // The operator who asks for it has replaced the files, and hears whether the CA is another one.
+        // Accept a changed CA: the operator who reloads has replaced the files on purpose, and the result reports the
+        // change.
         let (ca_key, ca_pem) = open_ca(&self.dir, &self.ca, ForeignCaPolicy::IsTaken)?;
         let issued_by = digest_of(&ca_key, &ca_pem);
         let quic = if issued_by == *self.issued_by.read() {
-            // Clients that pin what a node shows would take a new one for another node.
+            // Keep the certificate: clients that pin it would mistake a new one for another node.
             None
         } else {
             let quic = issue(ca_key, &self.server_name, &self.extra_names)?;
@@ -184,8 +189,9 @@ impl NodeCertificates {
         self.ca.own.as_ref().map_or(Ok(None), |own| own.known())
     }
 
-    /// Returns the names and contents of the CA's files for a backup, with the key `in_clear`, or sealed if it is sealed here. Files that
-    /// are not those of the CA in use are refused: with them nothing could be restored.
+    /// Returns the names and contents of the CA's files for a backup. The key stays sealed if it is sealed on disk,
+    /// unless `in_clear` is set. Fails if the files are not those of the CA in use, since such a backup could not be
+    /// restored.
     pub fn ca_files(&self, in_clear: bool) -> Result<CaFiles, TlsError> {
         let (key, files) = read_ca(&self.dir, self.ca.seal.as_ref(), in_clear)?;
         if digest_of(&key, &files[0].1) != *self.issued_by.read() {
@@ -199,7 +205,7 @@ impl NodeCertificates {
         &self.server_name
     }
 
-    /// The QUIC endpoint's reset key, which lasts as long as the CA that the process started with.
+    /// The QUIC endpoint's reset key, derived from the CA that the process started with. A reload does not change it.
     pub fn reset_key(&self) -> ResetKey {
         self.reset_key.clone()
     }
@@ -208,10 +214,12 @@ impl NodeCertificates {
         self.rest.as_ref().map_or(&self.quic, |(_, certificate)| certificate)
     }
 
-    /// Builds the TLS configuration of the QUIC endpoint: TLS 1.3 and our protocol only. A client is asked for a certificate,
-    /// and may have none. No session tickets: sessions are long, and without resumption each connection has keys of its own.
+    /// Builds the TLS configuration of the QUIC endpoint: TLS 1.3 and our protocol only. A client certificate is
+    /// requested, but optional. There are no session tickets: sessions are long, and without resumption each connection
+    /// has its own keys.
     ///
-    /// **Invariant:** a certificate is proven on each connection anew. Without tickets nothing is resumed, and there is no early data.
+    /// **Invariant:** a client proves on every connection that it holds its certificate's key. Without tickets there is
+    /// no resumption and no early data.
     pub fn quic_server_config(&self) -> Result<ServerConfig, TlsError> {
         let provider = provider();
         let asked = OptionalClientCertVerifier::new(provider.signature_verification_algorithms);
@@ -226,20 +234,20 @@ impl NodeCertificates {
         Ok(config)
     }
 
-    /// Builds the TLS configuration of the REST.
+    /// Builds the TLS configuration of the REST API.
     pub fn https_server_config(&self) -> Result<ServerConfig, TlsError> {
         https_server_config(Arc::clone(self.rest_certificate()))
     }
 
-    /// The ends of validity of the CA, and of the certificate that REST clients and MQTT devices see.
+    /// The expiry times of the CA, and of the certificate that REST clients and MQTT devices see.
     pub fn expiries(&self) -> (Option<WallTime>, Option<WallTime>) {
         let ca = CertificateDer::from_pem_slice(self.ca_pem.read().as_bytes()).ok();
         (ca.and_then(|ca| twin_x509::not_after(&ca)), self.rest_certificate().expiry())
     }
 
-    /// Builds the TLS configuration for devices that speak MQTT, with the certificate of the REST: TLS 1.2 as well, which is all that some
-    /// SDKs know. A client is asked for a certificate, since AWS's end the handshake where they are not, and may have none. Nothing is
-    /// resumed.
+    /// Builds the TLS configuration for MQTT devices, with the REST API's certificate. It allows TLS 1.2, since some
+    /// SDKs support nothing newer. A client certificate is optional, but always requested, since AWS's SDKs abort the
+    /// handshake otherwise. Sessions are not resumed.
     pub fn mqtt_server_config(&self) -> Result<ServerConfig, TlsError> {
         let provider = provider();
         let asked = OptionalClientCertVerifier::new(provider.signature_verification_algorithms);
@@ -277,7 +285,7 @@ fn digest_of(ca_key: &KeyPair, ca_pem: &str) -> Vec<u8> {
     context.finish().as_ref().to_vec()
 }
 
-/// A new key and a certificate of it.
+/// Generates a key, and issues a server certificate for it.
 fn issue(ca_key: KeyPair, server_name: &str, extra_names: &[String]) -> Result<CertifiedKey, TlsError> {
     let issuer = Issuer::new(ca_params(), ca_key);
     let mut names = vec![server_name.to_owned(), "localhost".into(), "127.0.0.1".into(), "::1".into()];
@@ -294,7 +302,8 @@ fn issue(ca_key: KeyPair, server_name: &str, extra_names: &[String]) -> Result<C
     Ok(CertifiedKey::from_der(vec![certificate.der().clone()], der, &provider())?)
 }
 
-/// Would a gateway that is given this CA believe what it is shown? One wrong letter in the certificate's name, and it would not.
+/// Checks that a gateway with this CA certificate would trust the node's certificate. One damaged letter in the CA's
+/// name would break that.
 fn check_trusted(shown: &CertifiedKey, ca_pem: &str, path: &Path) -> Result<(), TlsError> {
     let believed = || {
         let roots = Arc::new(roots_of(ca_pem)?);
@@ -329,7 +338,8 @@ pub fn client_config(ca_pem: &str) -> Result<ClientConfig, TlsError> {
     client_config_as(ca_pem, None)
 }
 
-/// Builds the TLS configuration of a gateway that shows this certificate. Its own dates are not looked at.
+/// Builds the TLS configuration of a gateway that presents the certificate `shown`, if any. That certificate's dates
+/// are not checked.
 pub fn client_config_as(ca_pem: &str, shown: Option<&ClientCertificate>) -> Result<ClientConfig, TlsError> {
     let config = ClientConfig::builder_with_details(provider(), Arc::new(FixedTime))
         .with_protocol_versions(&[&TLS13])?
@@ -343,7 +353,7 @@ pub fn client_config_as(ca_pem: &str, shown: Option<&ClientCertificate>) -> Resu
     Ok(config)
 }
 
-/// Do a gateway's certificate and key go together?
+/// Pairs a gateway's certificate with its key, and fails if they do not match.
 pub(crate) fn certified(certificate: &ClientCertificate) -> Result<CertifiedKey, TlsError> {
     Ok(CertifiedKey::from_der(certificate.chain(), certificate.key(), &provider())?)
 }

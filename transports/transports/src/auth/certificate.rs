@@ -1,5 +1,5 @@
-//! A gateway's certificate, from its owner's own PKI. What is trusted is its public key, which an operator registered: not who
-//! signed it, nor what names are in it. So it may be renewed for the same key without a word to the node.
+//! A gateway's certificate from its owner's PKI. The node trusts the public key, which an operator registered, and
+//! ignores the issuer and the names. So the certificate can be renewed for the same key without telling the node.
 
 use std::fmt;
 
@@ -23,7 +23,7 @@ pub enum GatewayKey {
 }
 
 impl GatewayKey {
-    /// The fingerprint in hexadecimal, of a certificate's key.
+    /// The fingerprint of a certificate's key, in hexadecimal. `None` for a gateway with a secret.
     pub fn certificate_sha256(&self) -> Option<String> {
         match self {
             Self::Secret(_) => None,
@@ -43,10 +43,10 @@ pub struct CertificateKey {
     pub thumbprints: Thumbprints,
 }
 
-/// Fingerprints of a whole certificate: another one for the same key has others.
+/// Fingerprints of a whole certificate. A renewed certificate for the same key has different thumbprints.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Thumbprints {
-    /// SHA-1, which is what most tools show. Nobody can make a second certificate for a given one.
+    /// SHA-1, which most tools show. It is safe here, because second preimages are still infeasible.
     pub sha1: [u8; 20],
     /// SHA-256.
     pub sha256: [u8; SHA256_BYTES],
@@ -59,16 +59,17 @@ impl Thumbprints {
         Self { sha1, sha256: sha256(certificate) }
     }
 
-    /// Is `thumbprint` one of these thumbprints? One of zeros is a placeholder, which stands for no certificate.
+    /// Whether `thumbprint` is one of these thumbprints. An all-zero thumbprint is a placeholder, and matches no
+    /// certificate.
     pub fn has(&self, thumbprint: &[u8]) -> bool {
         thumbprint.iter().any(|byte| *byte != 0) && (thumbprint == self.sha1 || thumbprint == self.sha256)
     }
 }
 
-/// A certificate that cannot be a gateway's.
+/// Why a certificate is not acceptable for a gateway.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CertificateError {
-    /// Too large.
+    /// The certificate is too large.
     #[error(
         "the certificate has {bytes} bytes, the limit is {CERTIFICATE_BYTES_MAX}: reissue it with fewer names and extensions"
     )]
@@ -76,16 +77,16 @@ pub enum CertificateError {
         /// The input's size, in bytes.
         bytes: usize,
     },
-    /// Too many in the chain.
+    /// The chain has too many certificates.
     #[error(
         "the chain has {certificates} certificates, the limit is {CERTIFICATE_CHAIN_MAX}: only the gateway's own \
          certificate is needed"
     )]
     ChainTooLong {
-        /// How many.
+        /// The number of certificates in the chain.
         certificates: usize,
     },
-    /// Together too large.
+    /// The chain as a whole is too large.
     #[error(
         "the chain has {bytes} bytes, the limit is {CERTIFICATE_CHAIN_BYTES_MAX}: only the gateway's own certificate is needed"
     )]
@@ -99,7 +100,7 @@ pub enum CertificateError {
         /// Description of the PEM error.
         message: String,
     },
-    /// A private key where it should never be.
+    /// The PEM text contains a private key, which must never leave the gateway.
     #[error("the PEM text contains a private key: keep the key on the gateway and send only the certificate")]
     PrivateKey,
     /// Not an X.509 version 3 certificate that this node can read.
@@ -108,14 +109,14 @@ pub enum CertificateError {
         /// The reason why the certificate cannot be read.
         message: String,
     },
-    /// A key with which no signature can be verified here.
+    /// The key's type or size is not supported.
     #[error(
         "the certificate's key type is not supported: use ECDSA P-256 or P-384, Ed25519, or RSA with 2048 to 8192 bits"
     )]
     KeyKind,
 }
 
-/// Reads a certificate (DER) as far as a node needs it.
+/// Parses the fields of a DER certificate that a node needs.
 pub fn read_certificate(certificate: &CertificateDer<'_>) -> Result<CertificateKey, CertificateError> {
     let unreadable = |message: String| CertificateError::Unreadable { message };
     if certificate.len() > CERTIFICATE_BYTES_MAX {
@@ -138,7 +139,7 @@ pub fn read_certificate(certificate: &CertificateDer<'_>) -> Result<CertificateK
     Ok(CertificateKey { sha256: sha256(spki), ends_at, thumbprints: Thumbprints::of(certificate) })
 }
 
-/// The first certificate of a PEM text, which is the gateway's own where a chain follows it.
+/// Parses the first certificate of a PEM text, which is the gateway's own if a chain follows.
 pub fn read_certificate_pem(pem: &str) -> Result<CertificateKey, CertificateError> {
     if pem.contains("PRIVATE KEY-----") {
         return Err(CertificateError::PrivateKey);
@@ -157,7 +158,7 @@ pub(crate) fn chain_of(pem: &str) -> Result<Vec<CertificateDer<'static>>, Certif
     if chain.is_empty() { Err(failed("no certificate found".into())) } else { Ok(chain) }
 }
 
-/// The bounds of a chain.
+/// Checks the number of certificates in a chain, and their sizes.
 pub(crate) fn check_chain(chain: &[CertificateDer<'_>]) -> Result<(), CertificateError> {
     if chain.len() > CERTIFICATE_CHAIN_MAX {
         return Err(CertificateError::ChainTooLong { certificates: chain.len() });

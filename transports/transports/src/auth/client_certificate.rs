@@ -1,4 +1,4 @@
-//! Asking a gateway for a certificate within TLS.
+//! Optional client certificates in TLS.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,11 +14,12 @@ use rustls_pki_types::{CertificateDer, SubjectPublicKeyInfoDer, UnixTime};
 
 use super::certificate::{CertificateError, check_chain, read_certificate};
 
-/// Asks for a client's certificate and lets it have none.
+/// Requests a client certificate, but accepts clients without one.
 ///
-/// **Why that is safe.** TLS verifies with [`Self::verify_tls13_signature`] that a client holds the private key of the certificate that it
-/// shows, over this handshake's transcript: it cannot show another's, on this connection or another. Whose key it is, is not decided here
-/// but when the hello says who the client wants to be (`server/handshake.rs`): a certificate alone opens nothing.
+/// **Why that is safe.** TLS verifies with [`Self::verify_tls13_signature`], over this handshake's transcript, that the
+/// client holds the private key of the certificate that it presents. So a client cannot present another's certificate,
+/// or replay a proof. Whether the key is registered is checked later, when the hello names the gateway
+/// (`server/handshake.rs`). A certificate alone grants no access.
 #[derive(Debug)]
 pub(crate) struct OptionalClientCertVerifier(WebPkiSupportedAlgorithms);
 
@@ -37,7 +38,8 @@ impl ClientCertVerifier for OptionalClientCertVerifier {
         &[]
     }
 
-    /// Bounds what is kept with the connection. Dates and names are left alone.
+    /// Checks the chain's size, which bounds the connection's memory, and the key's type. Dates and names are not
+    /// checked.
     fn verify_client_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -83,7 +85,8 @@ impl ClientCertVerifier for OptionalClientCertVerifier {
     }
 }
 
-/// QUIC carries the text of a TLS error to the other side; rustls shows what it does not know by `Debug`.
+/// An error whose `Debug` output is its message. QUIC sends the text of a TLS error to the peer, and rustls formats
+/// custom errors with `Debug`.
 struct ReadableCertificateError(CertificateError);
 
 impl fmt::Debug for ReadableCertificateError {
@@ -104,7 +107,8 @@ fn refused(error: CertificateError) -> Error {
     Error::InvalidCertificate(TlsCertificateError::Other(OtherError(Arc::new(ReadableCertificateError(error)))))
 }
 
-/// The key by which a handshake is verified. It is the one that is pinned, and is read from a certificate of any version.
+/// Extracts the public key that verifies the handshake's signature, from a certificate of any X.509 version. This is
+/// the key that the node pins.
 fn key_of<'a>(certificate: &'a CertificateDer<'_>) -> Result<SubjectPublicKeyInfoDer<'a>, Error> {
     Ok(twin_x509::subject_public_key_info(certificate).ok_or(TlsCertificateError::BadEncoding)?.into())
 }

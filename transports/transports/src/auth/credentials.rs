@@ -1,6 +1,7 @@
-//! The credentials that a gateway needs to speak for its site; its owner gets them once, from `twinctl gateway add` or REST.
+//! The credentials with which a gateway authenticates to its site. Its owner gets them once, from `twinctl gateway add`
+//! or the REST API.
 //!
-//! [`super::credentials_format`] is their text, [`super::credentials_file`] the files that they are in.
+//! [`super::credentials_format`] defines their text format, and [`super::credentials_file`] loads and saves them.
 
 use std::path::PathBuf;
 

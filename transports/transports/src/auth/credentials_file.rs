@@ -1,4 +1,4 @@
-//! Credentials in a file of their owner's, read again when it is replaced.
+//! Loading, saving and reloading of credentials files.
 
 use std::path::Path;
 
@@ -30,7 +30,7 @@ impl Credentials {
         Ok(Self { file: Some(path.to_owned()), ..read.map_err(content)? })
     }
 
-    /// Says so where others than their owner can read what is secret.
+    /// Logs a warning if users other than the owner can read the secret or the private key.
     fn warn_if_exposed(&self) {
         match (&self.identity, &self.file) {
             (Identity::Certificate(certificate), _) => certificate.warn_if_exposed(),
@@ -133,7 +133,7 @@ pub(super) mod tests {
         for mode in [0o640, 0o604, 0o666] {
             std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();
             assert_eq!(private_file::exposed(&path), Some(mode));
-            // It works all the same: a container may leave no choice.
+            // Loading still succeeds: a container may not allow another mode.
             Credentials::load(&path).unwrap();
         }
     }
@@ -183,7 +183,7 @@ pub(super) mod tests {
         let again = folder.path().join("again.json");
         loaded.save(&again).unwrap();
         assert_eq!(Credentials::load(&again).unwrap(), Credentials { file: Some(again), ..loaded.clone() });
-        // Half written: what is there goes on.
+        // Only the certificate is replaced so far: the reload fails, and the caller keeps its credentials.
         std::fs::write(folder.path().join("gw.crt"), certificate().0).unwrap();
         let half = loaded.renewed().unwrap_err().to_string();
         assert!(half.contains("gw.key"), "{half}");
@@ -228,7 +228,7 @@ pub(super) mod tests {
         assert!(matches!(error, CredentialsError::OtherGateway { .. }), "{error}");
         std::fs::write(&path, "{").unwrap();
         assert!(loaded.renewed().unwrap_err().to_string().contains("gw.json"));
-        // What was in no file stays what it is.
+        // Credentials that were not loaded from a file are never renewed.
         assert_eq!(renewed.renewed().unwrap(), None);
     }
 
@@ -252,7 +252,7 @@ pub(super) mod tests {
         assert!(matches!(&error, CredentialsError::Content { path, .. } if *path == of), "{error}");
     }
 
-    /// The device never ends, and nobody ever writes into the pipe.
+    /// Reading would hang otherwise: `/dev/zero` never ends, and the pipe has no writer.
     #[cfg(unix)]
     #[test]
     fn endless_files_pipes_and_directories_are_refused_by_name_wherever_a_file_is_read() {

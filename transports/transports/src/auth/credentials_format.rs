@@ -1,4 +1,4 @@
-//! Credentials as text: with a secret, or with the names of a certificate's files.
+//! The JSON format of credentials, which holds either a secret or the paths of a certificate's files.
 
 use std::path::{Path, PathBuf};
 
@@ -12,10 +12,10 @@ use super::identity::{ClientCertificate, Identity};
 use super::secret::GatewaySecret;
 use crate::tls::client_config;
 
-/// Version of the file's format where it holds a secret.
+/// Format version of a file that holds a secret.
 pub(super) const FORMAT_VERSION: u32 = 1;
-/// Format version of a file that names a certificate's files: a release that knows secrets only refuses it by its
-/// version.
+/// Format version of a file that names a certificate's files. A release that supports only secrets refuses the file by
+/// this version.
 pub(super) const FORMAT_VERSION_CERTIFICATE: u32 = 2;
 
 /// The format of a credentials file: with a secret, or with the names of a certificate's files.
@@ -37,8 +37,8 @@ pub struct CredentialsFile {
 }
 
 impl CredentialsFile {
-    /// Creates the file of a gateway with a certificate of its own, which is to lie beside this file as `NAME.crt`, and its
-    /// key as `NAME.key`.
+    /// Creates the credentials file of a gateway with its own certificate. The certificate is expected beside this file
+    /// as `NAME.crt`, and its key as `NAME.key`.
     pub fn of_certificate(
         site: SiteId,
         name: GatewayName,
@@ -60,10 +60,10 @@ impl CredentialsFile {
     }
 
     pub(super) fn read(text: &str) -> Result<Self, CredentialsError> {
-        // Of an application that read the file by itself.
+        // An application that read the file itself may have left the byte order mark in.
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         let format = |error: serde_json::Error| CredentialsError::Format { message: error.to_string() };
-        /// The version is looked at first: another one may look like nothing that is known.
+        /// Reads only the version, which is checked first because another version may have any structure.
         #[derive(Deserialize)]
         struct FormatVersionProbe {
             version: u32,

@@ -51,7 +51,7 @@ impl From<GatewaySecret> for Identity {
 /// A certificate with its private key, which is never shown by `Debug`. Cheap to clone.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ClientCertificate {
-    /// The gateway's own one first.
+    /// The certificate chain, starting with the gateway's own certificate.
     chain: Arc<[CertificateDer<'static>]>,
     key: Arc<PrivateKeyDer<'static>>,
     /// The files that the certificate and the key were read from.
@@ -88,14 +88,14 @@ impl ClientCertificate {
         Ok(Self { files: Some((certificate.to_owned(), key.to_owned())), ..made })
     }
 
-    /// Pairs a certificate chain with its key, if they go together.
+    /// Pairs a certificate chain with its key, and fails if they do not match.
     fn made(chain: Vec<CertificateDer<'static>>, key: PrivateKeyDer<'static>) -> Result<Self, TlsError> {
         let made = Self { chain: chain.into(), key: Arc::new(key), files: None };
         certified(&made)?;
         Ok(made)
     }
 
-    /// Says so where others than their owner can read the key.
+    /// Logs a warning if users other than the owner can read the key file.
     pub(crate) fn warn_if_exposed(&self) {
         let Some((_, key)) = &self.files else { return };
         if let Some(mode) = private_file::exposed(key) {

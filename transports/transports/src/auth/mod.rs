@@ -1,14 +1,16 @@
-//! How a gateway proves who it is.
+//! Authentication of gateways.
 //!
-//! The gateway holds a 32-byte secret, the seed of an Ed25519 key pair; the node keeps the public key only. The node sends a
-//! nonce, the gateway signs [`proof_input`], which covers the whole hello, both nonces and this connection's TLS exporter.
+//! The gateway holds a 32-byte secret, the seed of an Ed25519 key pair; the node stores only the public key. The node
+//! sends a nonce, and the gateway signs [`proof_input`], which covers the identity in its hello, both nonces and this
+//! connection's TLS exporter.
 //!
-//! **Why that is safe.** The secret never crosses the wire. A proof is of use on one connection only: the exporter (RFC 8446
-//! section 7.5) differs for every TLS session, so a man in the middle, who has two sessions, cannot pass a proof on, and a
-//! recorded proof fits no later connection. A node whose disk is stolen leaks public keys.
+//! **Why that is safe.** The secret never crosses the wire. A proof is valid on one connection only, because the
+//! exporter (RFC 8446 section 7.5) differs for every TLS session. So a man in the middle, who has two sessions, cannot
+//! forward a proof, and a recorded proof cannot be replayed. A stolen node disk reveals only the gateways' public keys.
 //!
-//! The other way in is a certificate of the owner's own PKI: then TLS proves, for this connection only, that the gateway holds its
-//! key (`asked.rs`), the node keeps the SHA-256 of the public key, and nobody but the gateway ever had a secret.
+//! Alternatively, a gateway presents a certificate from its owner's PKI. TLS then proves, for this connection only,
+//! that the gateway holds the private key (`client_certificate.rs`). The node stores the SHA-256 of the public key, and
+//! only the gateway ever has a secret.
 
 mod certificate;
 mod client_certificate;

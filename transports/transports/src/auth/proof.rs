@@ -4,7 +4,7 @@ use crate::frames::session::{Challenge, Hello};
 
 /// Label of the TLS exporter that binds a proof to its connection.
 const EXPORTER_LABEL: &[u8] = b"EXPORTER-twinmesh-gateway-v1";
-/// First bytes of what is signed: no signature made for another purpose fits.
+/// Domain separator at the start of the signed message, so that no signature made for another purpose is valid.
 const DOMAIN: &[u8] = b"twinmesh gateway proof v1\0";
 
 /// Length of the exported channel binding.
@@ -27,7 +27,8 @@ pub(crate) fn export_tls<Data>(session: &rustls::ConnectionCommon<Data>) -> Resu
     session.export_keying_material([0; EXPORTER_BYTES], EXPORTER_LABEL, Some(&[])).map_err(|_| ExportError)
 }
 
-/// The bytes that the gateway signs. Every field of variable length has its length in front, so that no two hellos share them.
+/// The bytes that the gateway signs. Every field has a length prefix, so different field values never produce the same
+/// bytes.
 pub fn proof_input(hello: &Hello, challenge: &Challenge, exporter: &[u8; EXPORTER_BYTES]) -> Vec<u8> {
     let mut out = Vec::with_capacity(512);
     out.extend_from_slice(DOMAIN);

@@ -60,7 +60,7 @@ impl fmt::Debug for GatewaySecret {
     }
 }
 
-/// Does the signature fit the input and the public key?
+/// Whether `signature` is a valid signature of `input` under `public_key`.
 pub fn verify(public_key: &[u8; PUBLIC_KEY_BYTES], input: &[u8], signature: &[u8]) -> bool {
     UnparsedPublicKey::new(&ED25519, public_key).verify(input, signature).is_ok()
 }

@@ -1,9 +1,9 @@
 //! Errors in reading and writing frames.
 
-/// Why a frame could not be read or written. After any of these the stream is of no more use.
+/// Why a frame could not be read or written. After a read error or an I/O error the stream is unusable.
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
-    /// Longer than the limit that holds for this stream now. Nothing was allocated for it.
+    /// The frame exceeds the stream's current limit. A reader has allocated nothing for it.
     #[error(
         "frame length of {claimed_bytes} bytes exceeds the limit of {limit_bytes}; split the batch or shorten the text"
     )]
@@ -27,7 +27,7 @@ pub enum FrameError {
         /// Description and location of the error.
         message: String,
     },
-    /// The stream failed below the frames.
+    /// The underlying stream failed.
     #[error("I/O error on the network connection: {0}")]
     Io(#[from] std::io::Error),
 }

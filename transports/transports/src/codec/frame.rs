@@ -26,7 +26,7 @@ use crate::limits::{
 
 macro_rules! frames {
     ($( $(#[$doc:meta])* $number:literal => $kind:ident ),* $(,)?) => {
-        /// Any frame. The numbers of the kinds are part of the protocol: never moved, never used again.
+        /// Any frame. The kind numbers are part of the protocol, and must never be changed or reused.
         #[derive(Clone, Debug, PartialEq)]
         pub enum Frame {
             $( #[doc = concat!("Kind ", stringify!($number), ".")] $kind($kind), )*
@@ -43,7 +43,7 @@ macro_rules! frames {
                 match self { $( Self::$kind(body) => ($number, body).serialize(&mut serializer), )* }
             }
 
-            /// `None`: a kind that this release does not know.
+            /// Decodes a frame's body. Returns `None` for a kind that this release does not know.
             fn deserialize_body(kind: u64, body: &[u8]) -> Result<Option<Self>, rmp_serde::decode::Error> {
                 let mut deserializer = rmp_serde::Deserializer::from_read_ref(body);
                 deserializer.set_max_depth(FRAME_DEPTH_MAX + 1);
@@ -107,13 +107,14 @@ frames! {
 }
 
 impl Frame {
-    /// May the frame hold a value of any depth? Then the depth is looked at before it is sent: the other side would end the
-    /// session.
+    /// Whether the frame may hold an application value of any depth. If so, its depth is checked before sending, since
+    /// the peer would end the session over a frame that is too deep.
     fn carries_payload(&self) -> bool {
         matches!(self, Self::Call(_) | Self::CallResult(_) | Self::EventBatch(_))
     }
 
-    /// Bounds on element counts, for both directions: what we would refuse we do not send.
+    /// Checks the limits on element counts. Applies to encoding too, so that no frame is sent that the peer would
+    /// refuse.
     fn check_counts(&self) -> Result<(), FrameError> {
         let (what, count, max) = match self {
             Self::Attach(Attach { items, .. }) => ("attach items", items.len(), ATTACH_ITEMS_MAX),
@@ -204,15 +205,15 @@ pub fn decode(bytes: &[u8]) -> Result<Option<Frame>, FrameError> {
 /// A frame on a state or telemetry stream.
 #[derive(Debug)]
 pub enum UplinkFrame {
-    /// A batch of state messages, its reports as they came.
+    /// A batch of state messages, whose reports stay encoded.
     State(IncomingBatch),
     /// A frame of any other kind.
     Other(Frame),
 }
 
-/// Decodes like [`decode`], for the streams on which batches come up.
+/// Decodes like [`decode`], for the streams that carry batches to the node.
 pub fn decode_uplink(bytes: &Bytes) -> Result<Option<UplinkFrame>, FrameError> {
-    // A batch's reader keeps the bounds that the skim keeps for serde.
+    // A state batch needs no skim, because its own decoder enforces the same bounds.
     let (kind, body_at) = head(bytes)?;
     if kind != STATE_BATCH_KIND {
         return Ok(decode(bytes)?.map(UplinkFrame::Other));
@@ -222,9 +223,9 @@ pub fn decode_uplink(bytes: &Bytes) -> Result<Option<UplinkFrame>, FrameError> {
     Ok(Some(UplinkFrame::State(batch)))
 }
 
-/// Decodes like [`decode`], for the stream of readings: views are the frame's own bytes, not copies.
+/// Decodes like [`decode`], for the readings stream. Views share the frame's buffer instead of copying it.
 pub fn decode_reading(bytes: &Bytes) -> Result<Option<Frame>, FrameError> {
-    // Their readers keep the bounds that the skim keeps for serde.
+    // `Get` and `Views` need no skim, because their own decoders enforce the same bounds.
     let (kind, body_at) = head(bytes)?;
     let (frame, length) = match kind {
         GET_KIND => readings::read_get(&bytes[body_at..]).map(|(get, length)| (Frame::Get(get), length))?,
@@ -248,7 +249,7 @@ fn skip_behind(bytes: &[u8], kind: u64) -> Result<(), FrameError> {
     Ok(())
 }
 
-/// A heartbeat as a datagram: the frame without a length, because the datagram has one.
+/// Encodes a heartbeat as a datagram: the frame without its length prefix, since a datagram has its own length.
 pub fn encode_datagram(heartbeat: &Heartbeat) -> bytes::Bytes {
     let mut out = Vec::with_capacity(64);
     let result = (7, heartbeat).serialize(&mut rmp_serde::Serializer::new(&mut out));

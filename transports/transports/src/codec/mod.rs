@@ -1,8 +1,9 @@
-//! How frames lie on a stream: a 4-byte big-endian length and that many bytes of MessagePack `[kind, body]`.
+//! The encoding of frames on a stream: a 4-byte big-endian length, followed by that many bytes of MessagePack `[kind,
+//! body]`.
 //!
-//! Reading is bounded at every step: the length is checked against the limit before anything is allocated, the buffer grows
-//! with the bytes that really arrive, and one walk ahead of serde (`skim.rs`: no recursion, no allocation) sees to it that
-//! what serde sees afterwards is complete, not too deep and claims no more elements than there are bytes.
+//! Reading is bounded at every step. The length is checked against the limit before anything is allocated, and the
+//! buffer grows only with the bytes that arrive. A pass ahead of serde (`skim.rs`: no recursion, no allocation) ensures
+//! that the frame is complete, is not too deep, and declares no more elements than it has bytes.
 
 mod error;
 mod frame;

@@ -1,5 +1,5 @@
-//! MessagePack by hand, for what is encoded once and then only copied: the same bytes that rmp-serde writes, without serde's
-//! way through a result for each of them.
+//! A minimal MessagePack encoder, for data that is encoded once and then only copied. It writes the same bytes as
+//! rmp-serde, without serde's overhead of a `Result` for each value.
 
 use bytes::BufMut;
 use twin_core::value::{Number, Value};

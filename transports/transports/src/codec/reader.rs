@@ -1,4 +1,4 @@
-//! Frames off a stream.
+//! Reading frames from a stream.
 
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -6,7 +6,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use super::{Frame, FrameError, decode, decode_reading};
 use crate::limits::{FRAME_HEADER_BYTES, KEPT_BUFFER_BYTES, READ_BYTES_MIN, READ_CHUNK_BYTES};
 
-/// Reads frames. [`FrameReader::next`] may be dropped half-way (in a `select!`) without losing bytes.
+/// Reads frames. [`FrameReader::next`] is cancel-safe: dropping it in a `select!` loses no bytes.
 #[derive(Debug)]
 pub struct FrameReader<R> {
     stream: R,
@@ -43,12 +43,12 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         self.last_frame_bytes
     }
 
-    /// The stream back. Bytes that were read ahead are lost.
+    /// Returns the stream. Bytes that were read ahead are lost.
     pub fn into_inner(self) -> R {
         self.stream
     }
 
-    /// The stream back, and the bytes that were read ahead.
+    /// Returns the stream, and the bytes that were read ahead.
     pub(crate) fn into_parts(self) -> (R, BytesMut) {
         (self.stream, self.buffer)
     }
@@ -58,12 +58,13 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         self.next_as(|bytes| decode(bytes)).await
     }
 
-    /// Reads a frame like [`next`](Self::next), on the stream of readings: see [`decode_reading`].
+    /// Reads a frame like [`next`](Self::next), on the readings stream. See [`decode_reading`].
     pub async fn next_reading(&mut self) -> Result<Option<Frame>, FrameError> {
         self.next_as(decode_reading).await
     }
 
-    /// The next frame that `decode` knows (`None`: it does not). The bytes it is given are the frame's own, not a copy.
+    /// Reads the next frame, skipping those for which `decode` returns `None`. `decode` gets a slice of the reader's
+    /// buffer, not a copy.
     pub(crate) async fn next_as<T>(
         &mut self,
         decode: impl Fn(&Bytes) -> Result<Option<T>, FrameError>,
@@ -79,7 +80,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 bytes.advance(FRAME_HEADER_BYTES);
                 let frame = decode(&bytes);
                 if need > KEPT_BUFFER_BYTES {
-                    // A backlog sent after an outage may not leave a megabyte behind in every reader.
+                    // Release the large buffer, so that a backlog after an outage does not leave a megabyte in every
+                    // reader.
                     self.buffer = BytesMut::from(&self.buffer[..]);
                 }
                 self.bytes += need as u64;
@@ -90,7 +92,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 }
                 continue;
             }
-            // Grows with what arrives, not with what is claimed: a claim costs its sender as much as us.
+            // The buffer grows with the bytes that arrive, not with the claimed length, so a sender must really send
+            // what it makes us allocate.
             self.buffer.reserve((need - self.buffer.len()).clamp(READ_BYTES_MIN, READ_CHUNK_BYTES));
             if self.stream.read_buf(&mut self.buffer).await? == 0 {
                 if self.buffer.is_empty() {

@@ -1,8 +1,8 @@
 //! A single pass over a frame's MessagePack before serde decodes it.
 //!
-//! serde reserves memory by the length that an array *claims* and recurses as deep as the input says. After the skim both are
-//! bounded: a claim never exceeds the bytes that are left (each element takes at least one), and depth has a limit. The walk
-//! neither allocates nor recurses and costs about a nanosecond per element.
+//! serde reserves memory by the length that an array *claims*, and recurses as deep as the input nests. After the skim
+//! both are bounded: a claimed length never exceeds the remaining bytes (each element takes at least one), and the
+//! depth has a limit. The pass neither allocates nor recurses, and costs about a nanosecond per element.
 
 use super::FrameError;
 use crate::limits::FRAME_DEPTH_MAX;
@@ -99,7 +99,8 @@ impl SkimCursor<'_> {
         Ok(0)
     }
 
-    /// Passes one marker with what belongs to it; returns how many elements follow inside it.
+    /// Skips one marker with its length or scalar data. Returns the number of elements that follow if it begins an
+    /// array or map, and 0 otherwise.
     fn element(&mut self) -> Result<u64, FrameError> {
         match self.byte()? {
             0x00..=0x7f | 0xc0 | 0xc2 | 0xc3 | 0xe0..=0xff => Ok(0),

@@ -1,4 +1,4 @@
-//! Frames onto a stream.
+//! Writing frames to a stream.
 
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
@@ -12,7 +12,7 @@ use crate::limits::KEPT_BUFFER_BYTES;
 pub struct FrameWriter<W> {
     stream: W,
     buffer: BytesMut,
-    /// Most bytes that were in the buffer since it was made.
+    /// The most bytes that the buffer has held since it was allocated.
     peak_bytes: usize,
     limit_bytes: usize,
 }
@@ -50,14 +50,15 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         self.buffer.len()
     }
 
-    /// Writes what was put. May be dropped half-way and called again: what is written leaves the buffer.
+    /// Writes the buffered frames to the stream. Cancel-safe: written bytes leave the buffer, so a later call continues
+    /// where this one stopped.
     pub async fn flush(&mut self) -> Result<(), FrameError> {
         while self.buffer.has_remaining() {
             if self.stream.write_buf(&mut self.buffer).await? == 0 {
                 return Err(FrameError::Io(std::io::ErrorKind::WriteZero.into()));
             }
         }
-        // TLS may have kept some of it.
+        // TLS may have buffered some of the bytes.
         self.stream.flush().await?;
         if self.peak_bytes > KEPT_BUFFER_BYTES {
             self.buffer = BytesMut::new();
@@ -77,7 +78,7 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         &mut self.stream
     }
 
-    /// The stream back.
+    /// Returns the stream. Frames that were not flushed are lost.
     pub fn into_inner(self) -> W {
         self.stream
     }

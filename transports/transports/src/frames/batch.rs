@@ -17,7 +17,7 @@ use twin_core::refusal::Refusal;
 use twin_core::value::Value;
 
 record! {
-    /// Gateway to node, on the state stream; and on the stream of alarms, with bodies of that class.
+    /// Gateway to node: a batch on the state stream, or a batch of alarms on the alarm stream.
     #[derive(Clone, Debug, PartialEq)]
     pub struct StateBatch {
         /// Rises by one per batch on the stream; the ack names it.
@@ -36,9 +36,10 @@ record! {
 }
 
 record! {
-    /// A state message, which covers the numbers `first..=last` of (stay, state class).
+    /// A state message, which covers the sequence numbers `first..=first + more` of its stay and class.
     ///
-    /// A message that has waited, or does not come from the device itself, ends with its [`Provenance`], as an [`EventMessage`] does.
+    /// A message that has waited, or does not come from the device itself, ends with its [`Provenance`], as an
+    /// [`EventMessage`] does.
     #[derive(Clone, Debug, PartialEq)]
     pub struct StateMessage {
         /// Index into the table of twin ids.
@@ -47,17 +48,17 @@ record! {
         pub stay: Stay,
         /// First number covered.
         pub first: Seq,
-        /// How many numbers more; 0 unless coalesced or lost.
+        /// How many further numbers the message covers; 0 unless messages were coalesced or lost.
         pub more: u64,
         /// The message's content.
         pub body: WireBody,
     }
 }
 
-/// Body of a state message. One-letter names on the wire: they are in every message.
+/// Body of a state message. The variants have one-letter names on the wire, because every message carries one.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum WireBody {
-    /// Path operations on `reported`: index into the table of paths, and what to do there.
+    /// Path operations on `reported`, each with its index into the table of paths.
     #[serde(rename = "r")]
     Report(Vec<(u32, WireOp)>),
     /// See [`twin_core::command::StateBody::DesiredApplied`].
@@ -66,7 +67,7 @@ pub enum WireBody {
     /// See [`twin_core::command::StateBody::DesiredRejected`]: path index, version, reason.
     #[serde(rename = "x")]
     DesiredRejected(u32, Version, String),
-    /// See [`twin_core::command::StateBody::Lost`]. On the stream of alarms: alarms are lost.
+    /// See [`twin_core::command::StateBody::Lost`]. On the alarm stream it stands for lost alarms.
     #[serde(rename = "l")]
     Lost,
     /// An alarm; only on the stream of alarms.
@@ -74,7 +75,7 @@ pub enum WireBody {
     Alarm(Box<Alarm>),
 }
 
-/// A path operation whose path stands in the table.
+/// A path operation without its path, which is interned.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum WireOp {
     /// See [`twin_core::op::Op::Set`].
@@ -123,7 +124,7 @@ record! {
         pub age_ms: u64 = 0,
         /// Bit 0: the age is approximate; bits 1 to 7: the origin's code.
         pub flags: u64 = 0,
-        /// The rest of the age.
+        /// The part of the age that exceeds `age_ms`, in milliseconds.
         pub excess_ms: u64 = 0,
     }
 }
@@ -141,14 +142,14 @@ impl EventMessage {
 }
 
 record! {
-    /// Node to gateway: everything in the batch is committed (or was before), except what is listed.
+    /// Node to gateway: all messages of the batch are committed, now or earlier, except those in `refused`.
     #[derive(Clone, Debug, PartialEq)]
     pub struct BatchAck {
-        /// The batch.
+        /// The number of the batch.
         pub batch: u64,
-        /// Index of a message in the batch, and why it was not taken.
+        /// The refused messages: each one's index in the batch, and the reason.
         pub refused: Vec<(u32, Refusal)>,
-        /// Up to which total the stream may be used now, see [`crate::credit`]; 0: the session has no credit.
+        /// The stream's total credit, see [`crate::credit`]. 0 if the session does not use credit.
         pub credit: u64 = 0,
     }
 }

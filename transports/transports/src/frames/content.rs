@@ -2,8 +2,10 @@
 //!
 //! Bodies are MessagePack with field names, so a later release may add fields that have a default.
 //!
-//! Requests need no new frame or class of stream, and work over TCP and through proxies. Pieces share the control stream with desired changes, but
-//! the window bounds how long those wait, as it must in the line's router anyway. A gateway retries while an earlier node refuses the requests.
+//! Requests need no new frame or class of stream, and work over TCP and through proxies. Pieces share the control
+//! stream with desired changes. The fetcher's window bounds how long those changes wait, and is needed anyway to keep
+//! the queue in the site's router short. A gateway keeps retrying while a node of an earlier release refuses the
+//! requests.
 
 use std::net::SocketAddr;
 
@@ -80,7 +82,7 @@ pub struct Want {
     pub content: ContentId,
     /// The verified bytes, which begin at the file's start.
     pub have_bytes: u64,
-    /// Only a change wants the content so far.
+    /// So far the content is only prefetched for a change of many twins.
     pub is_prefetch: bool,
     /// The transfer's state.
     pub state: WantState,
@@ -118,13 +120,13 @@ pub struct SitePlan {
 /// The source from which a gateway downloads a content.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ContentSource {
-    /// From the node: the gateway has the site's line.
+    /// From the node: it is this gateway's turn to use the site's internet line.
     Node,
     /// From a neighbour that has more of the content.
     Copy(GatewayName),
     /// From a neighbour that is fetching the content.
     Follow(GatewayName),
-    /// From nowhere yet: the line is in use or paused.
+    /// No source yet: the site's internet line is in use, or downloads are paused.
     Wait,
 }
 

@@ -9,14 +9,15 @@ use twin_core::record;
 use twin_core::refusal::Refusal;
 
 record! {
-    /// Gateway to node: I serve these devices. Answered by [`AttachResults`] with the same request number.
+    /// Gateway to node: attach these devices. Answered by [`AttachResults`] with the same request number.
     #[derive(Clone, Debug, PartialEq)]
     pub struct Attach {
         /// Chosen by the gateway.
         pub request: u64,
         /// The items, at most [`crate::limits::ATTACH_ITEMS_MAX`].
         pub items: Vec<AttachItem>,
-        /// Whether alarms wait for this attach: a share of the node's budgets is kept for them.
+        /// Whether alarms wait for this attach, which may then use the share of the node's budgets that is reserved for
+        /// alarms.
         pub urgent: bool = false,
         /// The frame uses an [`AttachQuota`]: its devices were attached in an earlier session, and have nothing to report.
         pub background: bool = false,
@@ -47,11 +48,11 @@ record! {
     pub struct AttachItem {
         /// The device.
         pub twin: TwinId,
-        /// The stay to begin or to take up again.
+        /// The stay to begin or resume.
         pub stay: Stay,
-        /// The last attachment number the gateway saw for it; 0: none.
+        /// The device's last attachment number that the gateway saw; 0 if none.
         pub saw: AttachmentNo,
-        /// The `desired.$version` that the gateway knows; 0: nothing. The node sends what is newer.
+        /// The `desired.$version` that the gateway has; 0 if none. The node sends any newer changes.
         pub knows: Version,
     }
 }
@@ -70,8 +71,9 @@ record! {
 }
 
 record! {
-    /// Node to gateway: these devices are other gateways'. Sent to the gateway that loses one, at once, and after the answer to an attach
-    /// that does not get one. Earlier releases skip it, and learn of a loss from the refusal of their next message.
+    /// Node to gateway: other gateways serve these devices. Sent at once to a gateway that loses a device, and after
+    /// the response to an attach that failed for this reason. Earlier releases skip the frame, and learn of the loss
+    /// when their next message is refused.
     #[derive(Clone, Debug, PartialEq)]
     pub struct Roamed {
         /// The items, at most [`crate::limits::ATTACH_ITEMS_MAX`].
@@ -93,7 +95,7 @@ record! {
 }
 
 record! {
-    /// Gateway to node: I no longer serve these. Answered by [`DetachResults`].
+    /// Gateway to node: detach these devices. Answered by [`DetachResults`].
     #[derive(Clone, Debug, PartialEq)]
     pub struct Detach {
         /// Chosen by the gateway.
@@ -115,8 +117,9 @@ record! {
 }
 
 record! {
-    /// Node to gateway: `desired` of a device changed. Applied only if `from` is what the gateway knows or `snapshot` is set;
-    /// refused if `owner` is lower than one seen before. Confirmed by [`DesiredReceived`].
+    /// Node to gateway: `desired` of a device changed. The gateway applies the change only if it has version `from`, or
+    /// `snapshot` is set. It refuses the change if `owner` is lower than one it has seen. Confirmed by
+    /// [`DesiredReceived`].
     #[derive(Clone, Debug, PartialEq)]
     pub struct Desired {
         /// The device.
@@ -127,7 +130,7 @@ record! {
         pub from: Version,
         /// The version that the gateway has afterwards.
         pub to: Version,
-        /// `ops` replace everything known.
+        /// Whether `ops` replace the gateway's whole copy of `desired`.
         pub snapshot: bool,
         /// The changes.
         pub ops: Vec<Op>,
@@ -135,8 +138,8 @@ record! {
 }
 
 record! {
-    /// Node to gateway: as many [`Desired`] at once, each as if it had come by itself, in this order. Sent only to a gateway whose
-    /// hello says that it takes them.
+    /// Node to gateway: several [`Desired`] in one frame, to be handled in order like separate frames. Sent only to a
+    /// gateway whose hello sets `desired_many`.
     #[derive(Clone, Debug, PartialEq)]
     pub struct DesiredMany {
         /// The items, at most [`crate::limits::DESIRED_ITEMS_MAX`].
@@ -145,7 +148,7 @@ record! {
 }
 
 record! {
-    /// Gateway to node: these are in the application's hands ("delivered").
+    /// Gateway to node: the application has received these versions of `desired`, so they count as delivered.
     #[derive(Clone, Debug, PartialEq)]
     pub struct DesiredReceived {
         /// The items, at most [`crate::limits::ATTACH_ITEMS_MAX`].
@@ -154,8 +157,8 @@ record! {
 }
 
 record! {
-    /// Node to gateway: call a method of a device. Sent at most once, and not always in the order of the numbers. The gateway
-    /// ignores a number that it has seen; an older gateway ignores all below the highest.
+    /// Node to gateway: call a method of a device. Sent at most once, and not always in the order of the call numbers.
+    /// The gateway ignores a number that it has seen; an earlier release ignores all numbers below the highest seen.
     #[derive(Clone, Debug, PartialEq)]
     pub struct Call {
         /// The device.
@@ -174,7 +177,7 @@ record! {
 }
 
 record! {
-    /// Gateway to node: what came of a call.
+    /// Gateway to node: the result of a method call.
     #[derive(Clone, Debug, PartialEq)]
     pub struct CallResult {
         /// The device.
@@ -191,7 +194,7 @@ record! {
 pub enum CallOutcome {
     /// The handler answered.
     Answered {
-        /// Application status, mostly HTTP-like: 200 is good. Azure's SDKs have any signed number of 32 bits.
+        /// Application status, usually like HTTP's, where 200 is success. Azure's SDKs allow any signed 32-bit number.
         status: i32,
         /// Payload.
         payload: Payload,

@@ -1,4 +1,4 @@
-//! A gateway's requests to a feature of the node, on the control stream. Their bodies are the feature's own.
+//! A gateway's requests to a feature of the node, on the control stream. Each feature defines the format of the bodies.
 
 use bytes::Bytes;
 use twin_core::record;
@@ -18,7 +18,7 @@ record! {
 }
 
 record! {
-    /// Node to gateway.
+    /// Node to gateway: the response to a [`FeatureRequest`].
     #[derive(Clone, Debug, PartialEq)]
     pub struct FeatureResponse {
         /// The request answered.

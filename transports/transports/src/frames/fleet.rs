@@ -16,7 +16,7 @@ pub const OPEN_TUNNEL: &str = "\u{1}tunnel.open";
 /// The method that reads, writes or closes an open tunnel. Reserved like [`OPEN_TUNNEL`].
 pub const USE_TUNNEL: &str = "\u{1}tunnel.use";
 
-/// First bytes of the signed message, so that no signature made for another purpose fits.
+/// Domain separator at the start of the signed message, so that no signature made for another purpose is valid.
 const DOMAIN: &[u8] = b"twinmesh enrolment proof v1\0";
 
 record! {

@@ -1,4 +1,4 @@
-//! How a gateway's box, its link and its devices are, as its heartbeats say.
+//! The health of a gateway's box, link and devices, as reported in its heartbeats.
 
 use twin_core::record;
 
@@ -27,9 +27,9 @@ record! {
         pub battery_percent: Option<u8> = None,
         /// Whether the box runs on its battery now.
         pub on_battery: Option<bool> = None,
-        /// Devices that have waited for more than five seconds as another gateway serves them.
+        /// Devices that have waited more than five seconds to attach, because another gateway serves them.
         pub devices_elsewhere: Option<u16> = None,
-        /// Devices that have waited for more than five seconds as the node does not know them.
+        /// Devices that have waited more than five seconds to attach, because they are not registered.
         pub devices_unregistered: Option<u16> = None,
     }
 }

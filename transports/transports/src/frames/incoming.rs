@@ -1,5 +1,5 @@
-//! A [`StateBatch`](super::batch::StateBatch) as the node reads it: what is in every message is read without serde, and
-//! reports stay the bytes that they are.
+//! The node's decoder of a [`StateBatch`](super::batch::StateBatch). The fields that every message has are read without
+//! serde, and reports stay encoded.
 
 use bytes::Bytes;
 use serde::Deserialize;
@@ -22,7 +22,7 @@ pub(crate) const STATE_BATCH_KIND: u64 = 32;
 /// A batch whose indexes are not resolved yet.
 #[derive(Debug, PartialEq)]
 pub struct IncomingBatch {
-    /// See [`StateBatch::batch`](super::batch::StateBatch::batch), and so on.
+    /// The batch's number, see [`StateBatch::batch`](super::batch::StateBatch::batch).
     pub batch: u64,
     /// Empty the tables first.
     pub reset: bool,
@@ -45,7 +45,7 @@ pub struct IncomingMessage {
     pub stay: Stay,
     /// First number covered.
     pub first: Seq,
-    /// How many numbers more.
+    /// How many further numbers the message covers.
     pub more: u64,
     /// The message's content.
     pub body: IncomingBody,
@@ -62,7 +62,7 @@ pub enum IncomingBody {
     Other(WireBody),
 }
 
-/// Reads the body of a frame of this kind, without its kind; says how many bytes it took, too.
+/// Decodes the body of a state batch frame, and also returns the number of bytes consumed.
 pub(crate) fn read(body: &Bytes) -> Result<(IncomingBatch, usize), FrameError> {
     FrameBodyDecoder { bytes: body }
         .batch()
@@ -134,7 +134,7 @@ impl<'a> FrameBodyDecoder<'a> {
     }
 }
 
-/// A record has at least these fields; what a newer release adds is at its end.
+/// Reads an unsigned integer that must fit 32 bits.
 fn small(reader: &mut MsgpackReader<'_>) -> Result<u32, MalformedMsgpack> {
     u32::try_from(reader.unsigned()?).map_err(|_| MalformedMsgpack::Expected("a 32-bit integer"))
 }

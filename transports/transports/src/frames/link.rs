@@ -3,10 +3,10 @@
 use twin_core::record;
 
 record! {
-    /// Asks whether the other side is there.
+    /// A keep-alive probe, which the peer answers with a [`Pong`].
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Ping {
-        /// The stamp of the side that asks.
+        /// A value chosen by the sender, which the [`Pong`] echoes.
         pub stamp: u64,
     }
 }

@@ -1,5 +1,5 @@
-//! Readings of twins, on a stream of their own: what is written and read by hand, because views are many and stay the bytes
-//! that they are, from the twin's rows to the application's hands.
+//! Frames for reading twins, on their own stream. They are encoded and decoded without serde, because views are
+//! numerous and stay encoded all the way from the twin's rows to the application.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use serde::Deserialize;
@@ -12,9 +12,9 @@ use super::record::{BadRecord, fields, skip};
 use crate::codec::{FrameError, pack};
 use crate::limits::{FRAME_DEPTH_MAX, READ_TWINS_MAX};
 
-/// Kinds of the frames here, see [`Frame`](crate::codec::Frame).
+/// Kind of the [`Get`] frame, see [`Frame`](crate::codec::Frame).
 pub(crate) const GET_KIND: u64 = 26;
-/// See [`GET_KIND`].
+/// Kind of the [`Views`] frame.
 pub(crate) const VIEWS_KIND: u64 = 27;
 
 record! {
@@ -29,12 +29,13 @@ record! {
 }
 
 record! {
-    /// Node to gateway: linearizable readings. A request is answered by one frame or by several, in the order of its twins.
+    /// Node to gateway: the results of linearizable reads. A request is answered by one or more frames, in the order of
+    /// its twins.
     #[derive(Clone, Debug, PartialEq)]
     pub struct Views {
         /// The request answered.
         pub request: u64,
-        /// Place in the request of the first twin answered here.
+        /// Index in the request of the first twin that this frame answers.
         pub first: u32,
         /// For each twin a [`TwinView`](twin_core::view::TwinView), or why there is none.
         pub results: Vec<Result<Bytes, Refusal>>,
@@ -79,16 +80,16 @@ pub fn write_views(out: &mut BytesMut, request: u64, first: u32, results: &[Resu
     }
 }
 
-/// About what the answer to one twin takes in a frame.
+/// Estimates the bytes that one twin's result takes in a frame.
 pub fn result_bytes(result: &Result<Bytes, Refusal>) -> usize {
     match result {
         Ok(view) => OK.len() + 5 + view.len(),
-        // Clipped, see `server/clip.rs`: three texts at most.
+        // A refusal has at most three texts, which `server/truncate.rs` shortens.
         Err(_) => 4 * 1024,
     }
 }
 
-/// Reads the body of a [`Get`], without its kind; says how many bytes it took, too.
+/// Decodes the body of a [`Get`], and also returns the number of bytes consumed.
 pub(crate) fn read_get(body: &[u8]) -> Result<(Get, usize), FrameError> {
     let read = || {
         let mut reader = MsgpackReader::new(body);
@@ -112,7 +113,7 @@ pub(crate) fn read_get(body: &[u8]) -> Result<(Get, usize), FrameError> {
     })
 }
 
-/// Reads the body of a [`Views`], whose views stay the frame's bytes; says how many bytes it took, too.
+/// Decodes the body of a [`Views`], and also returns the number of bytes consumed. The views share the frame's buffer.
 pub(crate) fn read_views(body: &Bytes) -> Result<(Views, usize), FrameError> {
     let read = || {
         let mut reader = MsgpackReader::new(body);

@@ -1,4 +1,5 @@
-//! Records read by hand: arrays that only ever grow at the end, see [`twin_core::wire`].
+//! Helpers for decoding records without serde. A record is an array that only ever grows at the end, see
+//! [`twin_core::wire`].
 
 use twin_core::msgpack::{MalformedMsgpack, MsgpackReader};
 
@@ -11,13 +12,13 @@ pub(super) enum BadRecord {
     Short(&'static str),
 }
 
-/// Begins a record of which `known` fields are known; says how many it has.
+/// Reads a record's array header, and returns the number of fields. Fails if there are fewer than `known`.
 pub(super) fn fields(reader: &mut MsgpackReader<'_>, known: usize, what: &'static str) -> Result<usize, BadRecord> {
     let fields = reader.array()?;
     if fields < known { Err(BadRecord::Short(what)) } else { Ok(fields) }
 }
 
-/// Passes over what a newer release put at its end.
+/// Skips the fields that a newer release appended to a record.
 pub(super) fn skip(reader: &mut MsgpackReader<'_>, values: usize) -> Result<(), MalformedMsgpack> {
     (0..values).try_for_each(|_| reader.raw().map(|_| ()))
 }

@@ -1,4 +1,4 @@
-//! Opening a session and keeping it.
+//! Frames that open a session and keep it alive.
 
 use serde::{Deserialize, Serialize};
 use twin_core::ids::{GatewayName, SiteId};
@@ -7,24 +7,24 @@ use twin_core::record;
 
 use super::health::Health;
 
-/// Version of the protocol that this release speaks. Others are refused by name.
+/// The protocol version of this release. Any other version is refused with `unsupported-protocol`.
 pub const PROTOCOL_VERSION: u32 = 1;
 
 /// The purpose of a stream, declared in its first frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum StreamClass {
-    /// Handshake, attach, and everything that goes down.
+    /// The handshake, attaches, requests to features, and the frames that the node initiates.
     Control,
     /// Numbered messages of the twin-state class.
     State,
     /// Events.
     Telemetry,
-    /// Readings of twins and their answers.
+    /// Requests to read twins, and their responses.
     Readings,
-    /// Numbered messages of the alarm class. Only where the [`Welcome`] says that the node takes it.
+    /// Numbered messages of the alarm class. Allowed only if the [`Welcome`] says that the node accepts them.
     Alarms,
-    /// The link of another gateway of the site, which goes through this one. Only from a gateway that got its
-    /// [`Uplink`](super::uplink::Uplink).
+    /// The link of another gateway of the site, which uses this one as its proxy. Allowed only for a gateway that has
+    /// received an [`Uplink`](super::uplink::Uplink).
     Relayed,
 }
 
@@ -38,12 +38,12 @@ record! {
 }
 
 record! {
-    /// Gateway to node, on control: who I am. The secret never crosses the wire.
+    /// Gateway to node, on control: the gateway's identity and capabilities. The secret never crosses the wire.
     #[derive(Clone, Debug, PartialEq)]
     pub struct Hello {
         /// [`PROTOCOL_VERSION`] of the gateway.
         pub protocol: u32,
-        /// The site that the gateway wants to speak for: its own.
+        /// The gateway's site.
         pub site: SiteId,
         /// The gateway's name in the site.
         pub name: GatewayName,
@@ -65,7 +65,7 @@ record! {
         pub credit: bool = false,
         /// The gateway authenticates by its TLS certificate: the welcome follows without a challenge.
         pub by_certificate: bool = false,
-        /// The `host:port` at which other gateways of the site reach this one; `None` if they cannot go through it.
+        /// The `host:port` at which other gateways of the site reach this one; `None` if it cannot be their proxy.
         pub lan: Option<String> = None,
         /// The gateway has been trying to connect for a while, so other gateways of its site may have a backlog.
         pub follows_outage: bool = false,
@@ -73,7 +73,7 @@ record! {
 }
 
 record! {
-    /// Node to gateway: sign this.
+    /// Node to gateway: the nonce that the gateway's [`Proof`] must cover.
     #[derive(Clone, Debug, PartialEq)]
     pub struct Challenge {
         /// 32 random bytes.
@@ -98,7 +98,7 @@ record! {
     pub struct Welcome {
         /// Number of this session on the node, for logs.
         pub session: u64,
-        /// Position of this owner among all owners.
+        /// The rank of the session's node among the site's successive owners.
         pub owner: OwnerOrder,
         /// The heartbeat interval that the node asks for, in milliseconds.
         pub heartbeat_ms: u32,
@@ -114,7 +114,7 @@ record! {
         pub feature_requests: bool = false,
         /// The time on the node's wall clock, by which the gateway dates messages of its earlier boots.
         pub time: Option<WallTime> = None,
-        /// The node knows late readings. An earlier one would apply them as current values.
+        /// The node supports late readings. An earlier release would apply them as current values.
         pub history: bool = false,
         /// The milliseconds over which this node's gateways should spread their attempts if they all have to reconnect.
         pub spread_ms: u32 = 0,
@@ -124,37 +124,38 @@ record! {
 }
 
 record! {
-    /// Totals up to which the streams of a session may be used before the node has said more.
+    /// The total credit with which each stream of a session starts.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct FirstCredit {
         /// Credit of a [`StreamClass::State`] stream.
         pub state: u64,
         /// Credit of a [`StreamClass::Telemetry`] stream.
         pub telemetry: u64,
-        /// Credit of a [`StreamClass::Alarms`] stream: a share that is kept for it.
+        /// Credit of a [`StreamClass::Alarms`] stream, from the share that is reserved for alarms.
         pub alarms: u64,
     }
 }
 
 record! {
-    /// Node to gateway, on the stream that it is about: there is credit again up to this total. Only where no
-    /// [`BatchAck`](super::batch::BatchAck) is due that could say so.
+    /// Node to gateway: raises the credit of the stream on which it is sent. Used only when no
+    /// [`BatchAck`](super::batch::BatchAck) is due that could carry the credit.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Credit {
-        /// The total.
+        /// The stream's new total credit.
         pub total: u64,
     }
 }
 
 record! {
-    /// Node to gateway: no, or no more. The node closes the connection after it.
+    /// Node to gateway: the session is refused or ended. The node closes the connection after this frame.
     #[derive(Clone, Debug, PartialEq)]
     pub struct Refused {
         /// Stable code, see [`crate::refuse::SessionRefusal`].
         pub code: String,
         /// The explanation for people.
         pub message: String,
-        /// When trying again makes sense; `None`: not without a change on the gateway's side.
+        /// The delay after which a retry makes sense. `None`: a retry is useless until something changes on the
+        /// gateway's side.
         pub retry_after_ms: Option<u64>,
         /// `host:port` of the node that serves gateways instead, where that is known.
         pub next: Option<String> = None,
@@ -162,7 +163,7 @@ record! {
 }
 
 record! {
-    /// Node to gateway: something that its people should know. The session goes on.
+    /// Node to gateway: a warning for the gateway's operators. The session continues.
     #[derive(Clone, Debug, PartialEq)]
     pub struct Notice {
         /// Stable code, such as `credential-conflict`.
@@ -173,7 +174,7 @@ record! {
 }
 
 record! {
-    /// Datagram from gateway to node: alive, and how it is. Needs no ack.
+    /// Datagram from gateway to node: a sign of life, with the gateway's status. Needs no ack.
     #[derive(Clone, Debug, PartialEq, Default)]
     pub struct Heartbeat {
         /// Rises with each heartbeat of the boot; older ones that arrive late are ignored.
@@ -186,7 +187,7 @@ record! {
         pub backlog_bytes: u64,
         /// Cap of the outbox in bytes.
         pub backlog_bytes_max: u64,
-        /// Messages refused for good, kept for the gateway's owner.
+        /// Dead letters: permanently refused messages, which the gateway keeps for its owner.
         pub dead_letters: u64,
         /// Devices attached.
         pub devices: u64,

@@ -1,6 +1,7 @@
-//! Surveys: a node asks a gateway how far other nodes are from its store, so that the store's twins can live in the nearest cell.
+//! Surveys: a node asks a gateway for its round-trip times to other nodes, so that the site's twins can be placed in
+//! the nearest cell.
 //!
-//! A gateway of an earlier release skips the question, and never answers.
+//! A gateway of an earlier release skips the frame, and never answers.
 
 use twin_core::record;
 

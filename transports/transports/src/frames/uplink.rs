@@ -1,4 +1,5 @@
-//! A store's uplink: which gateway holds it for the others. Between node and gateways, and between the gateways of a LAN.
+//! Frames that decide which gateway holds a site's shared uplink: between the node and gateways, and among the gateways
+//! of a LAN.
 
 use twin_core::ids::GatewayName;
 use twin_core::record;
@@ -21,27 +22,28 @@ record! {
         pub neighbours: Vec<Neighbour> = Vec::new(),
         /// Whether all these gateways started a moment ago, as after a power cut.
         pub all_young: bool = false,
-        /// The node takes a [`Release`].
+        /// The node accepts a [`Release`].
         pub takes_release: bool = false,
     }
 }
 
 impl Uplink {
-    /// Takes the holder's address from those known before, where the node does not hear it any more: it may still be heard on the LAN.
+    /// Adds the holder's address from the previously `known` neighbours if the node no longer lists it. The holder may
+    /// still be reachable on the LAN.
     pub fn complete<'a>(&mut self, known: impl IntoIterator<Item = &'a Neighbour>) {
         if self.held_by().is_none()
             && let Some(holder) = &self.holder
         {
             let known = known.into_iter().find(|known| known.name == *holder).cloned();
             if known.is_some() {
-                // A frame names no more.
+                // Make room for the holder within the frame's limit on neighbours.
                 self.neighbours.truncate(NEIGHBOURS_MAX - 1);
             }
             self.neighbours.extend(known);
         }
     }
 
-    /// The holder, if it is known where others reach it.
+    /// The holder, if its LAN address is known.
     pub fn held_by(&self) -> Option<&Neighbour> {
         let holder = self.holder.as_ref()?;
         self.neighbours.iter().find(|neighbour| neighbour.name == *holder)
@@ -49,7 +51,7 @@ impl Uplink {
 }
 
 record! {
-    /// A gateway that others can go through.
+    /// A gateway that can be a proxy for others.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Neighbour {
         /// The gateway's name.
@@ -60,20 +62,21 @@ record! {
 }
 
 record! {
-    /// Gateway to node, on control: I want to hold the uplink. The answer is an [`Uplink`].
+    /// Gateway to node, on control: a request to become the holder of the uplink. The answer is an [`Uplink`].
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Claim {
         /// The epoch that the claim is to end.
         pub epoch: u64,
-        /// How many of its neighbours reach the gateway. (An earlier release counts those that it reaches.)
+        /// How many neighbours can reach the claiming gateway. (An earlier release counts the neighbours that it can
+        /// reach.)
         pub reached_by: u32,
-        /// The holder does not answer it on the LAN.
+        /// The current holder does not respond to the claiming gateway on the LAN.
         pub silent: bool,
     }
 }
 
 record! {
-    /// Gateway to node, on control: I hold the uplink, and stop. Let another one hold it. The answer is an [`Uplink`].
+    /// Gateway to node, on control: the holder is shutting down, and gives up the uplink. The answer is an [`Uplink`].
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Release {
         /// The epoch that ends.
@@ -82,7 +85,8 @@ record! {
 }
 
 record! {
-    /// Node to the holder, on control: another gateway claims the uplink. Is it still held?
+    /// Node to the holder, on control: another gateway claims the uplink, so the holder must confirm that it still
+    /// holds it.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct HolderAsked {
         /// The epoch that is to end.
@@ -94,7 +98,7 @@ record! {
     /// The holder's answer that it still holds the uplink.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct HolderAnswer {
-        /// The epoch of the question.
+        /// The epoch of the [`HolderAsked`].
         pub epoch: u64,
         /// How many of its neighbours reach the holder, counted as in a [`Claim`].
         pub reached_by: u32,
@@ -102,45 +106,50 @@ record! {
 }
 
 record! {
-    /// Gateway to gateway, on the LAN: how do you reach the node?
+    /// Gateway to gateway, on the LAN: asks for the neighbour's state of connection to the node.
     #[derive(Clone, Debug, PartialEq, Eq, Default)]
     pub struct NeighbourAsked {
-        /// Carry me: if the answer says that there is a session, what follows on the connection goes to the node.
+        /// Asks the neighbour to be the asker's proxy. If it agrees, the rest of the connection is relayed to the node.
         pub carry: bool,
         /// The asking gateway; `None` from an earlier release, which does not send it.
         pub from: Option<GatewayName> = None,
-        /// Ask me back before you answer, at the address that the node gives for me: do you reach me?
+        /// Asks the neighbour to check, before it answers, whether it can reach the asker at the address that the node
+        /// lists.
         pub ask_back: bool = false,
-        /// Only with `carry`: my heartbeats come just before yours, see [`NeighbourAnswer::beats_in_ms`]. They may wait for it.
+        /// Only with `carry`: the asker sends its heartbeats just before the proxy's, so the proxy may delay them until
+        /// its own. See [`NeighbourAnswer::beats_in_ms`].
         pub beats_along: bool = false,
-        /// Leave out the neighbours: I hear of them from the node. In a large store they are most of an answer.
+        /// Asks to omit the list of neighbours, which the asker gets from the node. In a large site the list is most of
+        /// an answer.
         pub is_brief: bool = false,
-        /// Only with `carry`: I ask for another gateway. Carry it on a link of your own, or not at all: no session takes a longer way.
+        /// Only with `carry`: the request is forwarded for another gateway. The neighbour must relay it on its own link
+        /// or refuse, so that no session passes more than two gateways.
         pub is_passed_on: bool = false,
     }
 }
 
 record! {
-    /// A neighbour's answer to a question on the LAN.
+    /// The response to a [`NeighbourAsked`].
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct NeighbourAnswer {
         /// The answering gateway.
         pub name: GatewayName,
         /// Time for which the gateway has had no link of its own to the node, in milliseconds; `None`: it has one.
         pub away_ms: Option<u64>,
-        /// The uplink's state as the answering gateway knows it, for gateways that cannot hear it from the node.
+        /// The uplink's state as the answering gateway knows it, for gateways that cannot get it from the node.
         pub uplink: Uplink,
-        /// Rises with each link that it has to the node, its own or through another gateway: those who go on an older one move to this.
+        /// Rises with each new link of this gateway to the node, direct or proxied. Gateways that it relays on an older
+        /// link then move to the new one.
         pub link: u64 = 0,
-        /// Whether the neighbour reached the asker when it asked back; `None`: it did not try, as an earlier release
+        /// Whether the neighbour could reach the asker, see `ask_back`. `None` if it did not try; an earlier release
         /// never does.
         pub reaches_asker: Option<bool> = None,
-        /// Time until the neighbour's next heartbeat goes to the node on a link of its own, in milliseconds: those who go through it send theirs
-        /// just before, so that all share a packet.
+        /// Milliseconds until the neighbour sends its next heartbeat on its own link to the node. Its proxied gateways
+        /// send theirs just before, so that all share a packet.
         pub beats_in_ms: Option<u64> = None,
         /// Whether the gateway relays as many neighbours as it can.
         pub is_full: bool = false,
-        /// The gateway has no link of its own, and passes relay requests on to the gateway that it goes through itself.
+        /// The gateway has no link of its own, and forwards relay requests to its own proxy.
         pub passes_on: bool = false,
     }
 }

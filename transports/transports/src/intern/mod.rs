@@ -1,10 +1,11 @@
-//! Twin ids and property paths as small numbers.
+//! Interning of twin ids and property paths as small integers.
 //!
-//! A store's few thousand ids and few dozen paths come again and again; after the first time each costs one to three bytes.
-//! Each stream has its own tables, which begin empty, so a reconnect needs no agreement on what the other side still knows.
+//! A site's few thousand ids and few dozen paths recur constantly. After its first use, each costs one to three bytes.
+//! Each stream has its own tables, which start empty, so a reconnect needs no agreement on what the peer still knows.
 //!
-//! [`BatchEncoder`] is the sending side: it makes batches of bodies that are encoded already, and keeps every bound of the receiving side.
-//! [`InternReceiver`] is the receiving side: it takes additions within the bounds and turns messages into commands' parts.
+//! [`BatchEncoder`] is the sending side: it builds batches from encoded bodies, within all limits of the receiving
+//! side. [`InternReceiver`] is the receiving side: it checks additions against the limits, and resolves the indexes in
+//! messages.
 
 mod receiver;
 mod size;

@@ -16,7 +16,7 @@ use crate::frames::batch::WireBody;
 use crate::frames::incoming::{IncomingBatch, IncomingBody, IncomingMessage};
 use crate::limits::{INTERNED_BYTES_MAX, INTERNED_PATHS_MAX, INTERNED_TWINS_MAX};
 
-/// A batch's invalid use of the intern tables. The peer breaks the protocol: the stream is of no more use.
+/// A batch used the intern tables incorrectly. This is a protocol violation, after which the stream is unusable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InternError {
     /// Too many twin ids.
@@ -37,7 +37,7 @@ pub enum InternError {
          {INTERNED_BYTES_MAX}; the gateway must reset them first"
     )]
     TooManyBytes(usize),
-    /// An index that no id was added under.
+    /// An index is not in the table of twin ids.
     #[error(
         "twin id index {index} is out of range: the dictionary of the gateway's message stream has {known} entries"
     )]
@@ -47,7 +47,7 @@ pub enum InternError {
         /// Entries in the table.
         known: usize,
     },
-    /// An index that no path was added under.
+    /// An index is not in the table of paths.
     #[error("path index {index} is out of range: the dictionary of the gateway's message stream has {known} entries")]
     UnknownPath {
         /// The index.
@@ -55,15 +55,15 @@ pub enum InternError {
         /// Entries in the table.
         known: usize,
     },
-    /// A report that is none.
+    /// A report is malformed.
     #[error(transparent)]
     Report(#[from] ReportError),
-    /// Numbers begin at 1 and fit 64 bits.
+    /// The sequence numbers start at 0, or overflow 64 bits.
     #[error("invalid sequence range {first} + {more}: sequence numbers must be from 1 to 2^64 - 1")]
     BadRange {
         /// First number.
         first: Seq,
-        /// How many more.
+        /// How many further numbers the message covers.
         more: u64,
     },
 }
@@ -73,7 +73,7 @@ pub enum InternError {
 pub enum ReceivedBody {
     /// A report, checked.
     Report(PackedReport),
-    /// Any other body of the twin-state class, or the note that alarms are lost.
+    /// Any other body of the twin-state class, or the marker for lost alarms.
     Other(StateBody),
     /// An alarm.
     Alarm(Box<Alarm>, Provenance),
@@ -104,7 +104,7 @@ pub struct ReceivedState {
 #[derive(Debug, Default)]
 pub struct InternReceiver {
     twins: Vec<TwinId>,
-    /// Shared with the reports that refer to it.
+    /// The table of paths, shared with the reports that refer to it.
     paths: Arc<[Path]>,
     weight_bytes: usize,
 }
@@ -115,7 +115,7 @@ impl InternReceiver {
         Self::default()
     }
 
-    /// Takes a batch's additions. On an error nothing was added.
+    /// Applies a batch's reset and additions. On an error nothing is added.
     pub fn add(&mut self, reset: bool, twins: Vec<TwinId>, paths: Vec<Path>) -> Result<(), InternError> {
         if reset {
             *self = Self::default();
@@ -155,7 +155,7 @@ impl InternReceiver {
         self.paths.get(index as usize).ok_or(InternError::UnknownPath { index, known: self.paths.len() })
     }
 
-    /// Takes a batch's additions and resolves its messages.
+    /// Applies a batch's additions, and resolves its messages.
     pub fn receive(&mut self, batch: IncomingBatch) -> Result<Vec<ReceivedState>, InternError> {
         self.add(batch.reset, batch.twins, batch.paths)?;
         batch.messages.into_iter().map(|message| self.state(message)).collect()
@@ -175,7 +175,7 @@ impl InternReceiver {
             }
             IncomingBody::Other(WireBody::Lost) => StateBody::Lost.into(),
             IncomingBody::Other(WireBody::Alarm(alarm)) => ReceivedBody::Alarm(alarm, provenance),
-            // A report whose map or key is not in its shortest form.
+            // Only a report whose map header or key is not in its shortest encoding gets here.
             IncomingBody::Other(WireBody::Report(_)) => {
                 return Err(ReportError::from(MalformedMsgpack::Expected("a report in its shortest encoding")).into());
             }

@@ -1,4 +1,4 @@
-//! Upper bounds of encoded sizes, and what an interned entry weighs. Cheap, and never too low.
+//! Cheap upper bounds of encoded sizes, and the weights of interned entries.
 
 use twin_core::ids::TwinId;
 use twin_core::path::Path;

@@ -1,9 +1,10 @@
-//! Batches of bodies that are encoded already.
+//! Builds batches from bodies that are already encoded.
 //!
-//! A sender that keeps messages for long keeps their bodies in the form that goes on the wire, and only copies them into a batch. For
-//! that a body's path indexes must mean the same on every stream: the sender has a dictionary of paths that only grows, and a
-//! stream's table of paths begins with as much of it as the stream's bodies use, in its order. Bodies with paths that the
-//! dictionary has no room for are translated, with entries after all of the dictionary's ([`BatchEncoder::push_translated`]).
+//! A sender that stores messages for a long time stores their bodies in wire format, and only copies them into a batch.
+//! So a body's path indexes must mean the same on every stream. The sender has an append-only dictionary of paths, and
+//! a stream's table of paths starts with the prefix of that dictionary which the stream's bodies use. A body with paths
+//! that did not fit the dictionary is re-encoded, with table entries that follow the whole dictionary
+//! ([`BatchEncoder::push_translated`]).
 
 use std::collections::HashMap;
 
@@ -21,7 +22,7 @@ use crate::frames::provenance::elements;
 use crate::frames::session::StreamClass;
 use crate::limits::{BATCH_MESSAGES_MAX, FRAME_BYTES_MAX, INTERNED_BYTES_MAX, INTERNED_PATHS_MAX, INTERNED_TWINS_MAX};
 
-/// Why a message is not in the batch.
+/// Why a message could not be added to the batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PushError {
     /// The batch is full: take it, send it, and push the message again.
@@ -38,19 +39,19 @@ pub enum PushError {
 /// A message's twin, stay and numbers.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchMessageStamp<'a> {
-    /// The sender's own number for the twin: small and dense. It may pass to another twin.
+    /// The sender's own index for the twin: small and dense. It may be reused for another twin.
     pub slot: u32,
     /// The twin.
     pub twin: &'a TwinId,
-    /// The stay that stamped the message; of an event only the boot counts.
+    /// The stay that stamped the message. For an event only the boot is used.
     pub stay: Stay,
     /// First number covered.
     pub first: Seq,
-    /// Last number covered; of an event the same.
+    /// Last number covered. For an event it equals `first`.
     pub last: Seq,
 }
 
-/// Makes the batches of one stream. A new stream needs a new one: tables and batch numbers begin anew.
+/// Builds the batches of one stream. Each stream needs a new encoder, since tables and batch numbers start over.
 #[derive(Debug)]
 pub struct BatchEncoder {
     class: StreamClass,
@@ -61,10 +62,10 @@ pub struct BatchEncoder {
     /// Each slot's twin, and its index in the stream's table.
     slots: Vec<Option<(TwinId, u32)>>,
     twins: usize,
-    /// How much of the dictionary the stream's table of paths begins with.
+    /// Length of the dictionary's prefix that the stream's table of paths starts with.
     defined: usize,
-    /// Paths that follow the dictionary's in the stream's table. **Invariant:** while there are any, no more of the
-    /// dictionary can be defined.
+    /// Paths that follow the dictionary's prefix in the stream's table. **Invariant:** while there are any, that prefix
+    /// cannot grow.
     extra: HashMap<Path, u32>,
     weight_bytes: usize,
     reset: bool,
@@ -113,13 +114,13 @@ impl BatchEncoder {
         self.count
     }
 
-    /// Does the batch have no messages yet?
+    /// Whether the batch has no messages yet.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// Adds a message whose body is encoded: a [`WireBody`], or an event's name and payload one after the other. `dictionary`
-    /// is the beginning of the sender's dictionary that the body's indexes point into.
+    /// Adds a message with an encoded body: a [`WireBody`], or an event's name followed by its payload. `dictionary` is
+    /// the prefix of the sender's dictionary that the body's indexes point into.
     pub fn push(&mut self, stamp: &BatchMessageStamp<'_>, body: &[u8], dictionary: &[Path]) -> Result<(), PushError> {
         check_range(stamp)?;
         let additions = self.make_room(stamp, dictionary, &[], MESSAGE_BYTES + body.len())?;
@@ -128,7 +129,7 @@ impl BatchEncoder {
         Ok(())
     }
 
-    /// Adds a message whose body has paths that are not in the dictionary. `dictionary` is all of it.
+    /// Adds a message whose body has paths that are not in the dictionary. `dictionary` must be the whole dictionary.
     pub fn push_translated(
         &mut self,
         stamp: &BatchMessageStamp<'_>,
@@ -153,8 +154,8 @@ impl BatchEncoder {
         Ok(())
     }
 
-    /// Writes the batch as a frame's MessagePack, if it has any message; returns its number. Acks name the number; refusals
-    /// name messages by the order of their pushes.
+    /// Finishes the batch, or returns `None` if it has no messages. Acks identify the batch by its number, and refusals
+    /// identify messages by the order in which they were pushed.
     pub fn take(&mut self, trace: Option<&str>) -> Option<EncodedBatch<'_>> {
         if self.count == 0 {
             return None;
@@ -163,7 +164,8 @@ impl BatchEncoder {
         Some(EncodedBatch { trace: trace.map(str::to_owned), splicer: self })
     }
 
-    /// Is there room for the message with all that it adds? Resets the tables for it at the beginning of a batch.
+    /// Checks that the message and its table entries fit, and returns those entries. If the tables are full and the
+    /// batch is empty, resets the tables first.
     fn make_room(
         &mut self,
         stamp: &BatchMessageStamp<'_>,
@@ -189,7 +191,7 @@ impl BatchEncoder {
         }
     }
 
-    /// `None`: the tables have no room for it.
+    /// The table entries that a message needs, or `None` if the tables cannot take them.
     fn additions(
         &self,
         stamp: &BatchMessageStamp<'_>,
@@ -254,7 +256,8 @@ impl BatchEncoder {
         self.count += 1;
     }
 
-    /// Empties the tables, on the other side too when the batch arrives. Only at the beginning of a batch.
+    /// Empties the tables, and flags the batch so that the receiver does the same. Allowed only while the batch is
+    /// empty.
     fn reset(&mut self) {
         self.slots.clear();
         self.twins = 0;
@@ -268,7 +271,7 @@ impl BatchEncoder {
     }
 }
 
-/// A batch that is ready to be written. It is over when this goes.
+/// A batch that is ready to be written. Dropping it clears the encoder for the next batch.
 #[derive(Debug)]
 pub struct EncodedBatch<'a> {
     splicer: &'a mut BatchEncoder,
@@ -281,7 +284,7 @@ impl EncodedBatch<'_> {
         self.splicer.count
     }
 
-    /// Never: one without messages is not taken.
+    /// Always `false`, since [`BatchEncoder::take`] returns no empty batch.
     pub fn is_empty(&self) -> bool {
         self.splicer.count == 0
     }
@@ -341,7 +344,7 @@ fn check_range(stamp: &BatchMessageStamp<'_>) -> Result<(), PushError> {
     if stamp.first.get() == 0 || stamp.last < stamp.first { Err(PushError::BadRange) } else { Ok(()) }
 }
 
-/// A body's paths, each once.
+/// The distinct paths of a body.
 fn paths_of(body: &StateBody) -> Vec<&Path> {
     let mut paths: Vec<&Path> = match body {
         StateBody::Report(ops) => ops.iter().map(twin_core::op::Op::path).collect(),
@@ -353,7 +356,7 @@ fn paths_of(body: &StateBody) -> Vec<&Path> {
     paths
 }
 
-/// A body with these indexes for its paths.
+/// Encodes a body, with `index` giving each path's index.
 fn encoded(body: &StateBody, index: impl Fn(&Path) -> u32) -> Vec<u8> {
     use twin_core::op::Op;
     let wire = match body {

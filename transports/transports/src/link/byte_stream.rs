@@ -47,12 +47,13 @@ impl TrafficMeter {
         }
     }
 
-    /// The current time, as a stamp that the other side gives back.
+    /// The current time, as a stamp for a ping that the peer echoes.
     pub(super) fn stamp(&self) -> u64 {
         u64::try_from(self.begun.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
 
-    /// A stamp came back. The usual round trip moves by an eighth, as TCP's does.
+    /// Records the echo of a stamp. The smoothed round-trip time moves an eighth of the way towards the sample, as in
+    /// TCP.
     pub(super) fn came_back(&self, stamp: u64) {
         let took = self.stamp().saturating_sub(stamp).max(1);
         let usual = match self.round_trip_us.load(Ordering::Relaxed) {
@@ -74,7 +75,7 @@ impl TrafficMeter {
         Duration::from_micros(self.round_trip_us.load(Ordering::Relaxed))
     }
 
-    /// When the other side was heard last.
+    /// When the peer last showed a sign of life.
     pub(super) fn heard_at(&self) -> Instant {
         self.begun + Duration::from_micros(self.heard_us.load(Ordering::Relaxed))
     }
@@ -89,10 +90,10 @@ impl TrafficMeter {
 /// an idle link the pings would be half of the traffic. Yamux keeps waiting for the first answer and so sends no other ping.
 const FIRST_PING: [u8; 12] = [0, 2, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0];
 
-/// A byte stream that notes what passes.
+/// A byte stream that records its traffic in a [`TrafficMeter`].
 pub(super) struct MeteredStream {
     stream: BoxedStream,
-    /// Bytes that were read before, and come first.
+    /// Bytes that were already read from the stream, and are returned first.
     ahead: BytesMut,
     traffic: Arc<TrafficMeter>,
     /// The stream accepts no more writes for now.
@@ -125,7 +126,8 @@ impl AsyncRead for MeteredStream {
 }
 
 impl AsyncWrite for MeteredStream {
-    /// A stream that was full and takes something again has brought what it had to the other side: that is as good as a word from there.
+    /// A write that succeeds after the stream was full counts as a sign of life, since the peer must have received
+    /// earlier data.
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         if !std::mem::replace(&mut this.has_begun, true) && bytes.starts_with(&FIRST_PING) {
@@ -149,8 +151,8 @@ impl AsyncWrite for MeteredStream {
         Pin::new(&mut self.get_mut().stream).poll_flush(cx)
     }
 
-    /// Says that nothing more comes, and reads on until the other side does so as well. TCP would otherwise answer what still arrives with a
-    /// reset, which may overtake the last words of this side.
+    /// Shuts down writing, then discards input until the peer shuts down too. Otherwise TCP would answer late data with
+    /// a reset, which can make the peer lose this side's last frames.
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         ready!(Pin::new(&mut this.stream).poll_shutdown(cx))?;

@@ -1,4 +1,4 @@
-//! A link that carries those of other gateways, each on a stream of its own.
+//! A proxy gateway's link, which carries the links of other gateways, each on its own stream.
 
 use std::sync::Arc;
 
@@ -11,8 +11,8 @@ use crate::limits::{
     CARRIER_LINGERS_MAX, CONNECTION_WINDOW_BYTES, PASSENGERS_MAX, SEND_WINDOW_BYTES, STREAM_WINDOW_BYTES, STREAMS_MAX,
 };
 
-/// A link that takes [`PASSENGERS_MAX`] others. Its windows grow with them, so that what one of them does not read stops nobody else. Cheap to
-/// clone.
+/// A link that carries up to [`PASSENGERS_MAX`] proxied links. Its windows grow with their number, so that one link
+/// whose data is not read blocks no other. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct ProxyUplink(Arc<ProxyUplinkInner>);
 
@@ -22,17 +22,17 @@ struct ProxyUplinkInner {
     passengers: watch::Sender<u32>,
 }
 
-/// A place on a link, until dropped.
+/// A slot for one proxied link, released when dropped.
 #[derive(Debug)]
 pub struct ProxyUplinkPermit(ProxyUplink);
 
 impl ProxyUplink {
-    /// The gateway's side.
+    /// Wraps the link on the proxy gateway's side.
     pub fn of_gateway(link: Link) -> Self {
         Self(Arc::new(ProxyUplinkInner { link, passengers: watch::Sender::default() }))
     }
 
-    /// The node's side: lets the gateway open streams for others.
+    /// Wraps the link on the node's side, and raises its stream limit for the proxied links.
     pub(crate) fn of_node(link: Link) -> Self {
         if let Link::Quic(connection) = &link {
             connection.set_max_concurrent_bi_streams(VarInt::from_u32(STREAMS_MAX + PASSENGERS_MAX));
@@ -63,7 +63,7 @@ impl ProxyUplink {
         has_place.then(|| ProxyUplinkPermit(self.clone()))
     }
 
-    /// Resolves when the last of them has left, or the link is gone; after [`CARRIER_LINGERS_MAX`] at the latest.
+    /// Waits until the last proxied link has left or this link has ended, but at most [`CARRIER_LINGERS_MAX`].
     pub async fn until_left(&self) {
         let mut passengers = self.0.passengers.subscribe();
         tokio::select! {
@@ -91,7 +91,8 @@ impl Drop for ProxyUplinkPermit {
 }
 
 impl ProxyUplinkInner {
-    /// A link over a byte stream has room for all from the start.
+    /// Sizes a QUIC link's windows for this many proxied links. A link over a byte stream has windows for the maximum
+    /// from the start.
     fn make_room(&self, passengers: u32) {
         if let Link::Quic(connection) = &self.link {
             let theirs = passengers * STREAM_WINDOW_BYTES;

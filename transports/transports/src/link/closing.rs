@@ -1,4 +1,4 @@
-//! How a link over a byte stream ends: once, for the first reason.
+//! The shutdown state of a link over a byte stream. A link ends once, and keeps the first reason.
 
 use std::sync::{Arc, OnceLock};
 
@@ -32,18 +32,18 @@ impl LinkState {
         }
     }
 
-    /// Closes the link from this side. The other side hears the refusal, if there is one.
+    /// Closes the link from this side, and sends the refusal to the peer, if there is one.
     pub(super) fn close(&self, refused: Option<Refused>) {
         *self.refused.lock() = refused;
         drop(self.error.set(LinkError::Lost("connection closed locally".into())));
-        // The link's own stream says goodbye before it ends with the others.
+        // Signal `closing` first, so that the link's own stream sends its last frames before all streams end.
         self.closing.cancel();
         self.ended.cancel();
     }
 
     /// Ends the link with this error, unless it has already ended.
     pub(super) fn end(&self, error: LinkError) {
-        // Only the first counts.
+        // Only the first error is kept.
         drop(self.error.set(error));
         self.ended.cancel();
     }
@@ -52,29 +52,29 @@ impl LinkState {
         self.error.get().cloned()
     }
 
-    /// Waits until the link is over.
+    /// Waits until the link has ended, and returns the reason.
     pub(super) async fn ended(&self) -> LinkError {
         self.ended.cancelled().await;
         self.error().unwrap_or_else(|| LinkError::Lost("connection lost".into()))
     }
 
-    /// Resolves when it is over, for those who keep it.
+    /// Returns an owned future that resolves when the link has ended.
     pub(super) fn over(&self) -> WaitForCancellationFutureOwned {
         self.ended.clone().cancelled_owned()
     }
 
-    /// Resolves when this side closes it, with what is to be said.
+    /// Waits until this side closes the link, and returns the refusal to send, if any.
     pub(super) async fn closing(&self) -> Option<Refused> {
         self.closing.cancelled().await;
         self.refused.lock().take()
     }
 
-    /// Waits until nothing of the link is left.
+    /// Waits until the link's I/O task has finished.
     pub(super) async fn gone(&self) {
         self.gone.cancelled().await;
     }
 
-    /// Returns a guard for the task that moves the bytes: however it ends, the link is over.
+    /// Returns a guard for the link's I/O task, which ends the link however the task exits.
     pub(super) fn gone_when_dropped(self: &Arc<Self>) -> LinkGoneGuard {
         LinkGoneGuard { life: Arc::clone(self), _gone: self.gone.clone().drop_guard() }
     }

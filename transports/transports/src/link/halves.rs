@@ -27,12 +27,13 @@ pub enum RecvStream {
 }
 
 impl SendStream {
-    /// Ends the stream for writing. The other side reads what was, and then the end.
+    /// Ends the stream for writing. The peer reads the remaining data, and then the end of the stream.
     pub async fn finish(&mut self) -> io::Result<()> {
         self.shutdown().await
     }
 
-    /// Waits until the other side has all of it, or is gone. Over a byte stream nothing is lost by closing the link, and this need not wait.
+    /// Waits until the peer has received all data, or is gone. Returns at once over a byte stream, where closing the
+    /// link loses nothing.
     pub async fn delivered(&mut self) {
         match self {
             Self::Quic(stream) => drop(stream.stopped().await),

@@ -1,10 +1,11 @@
 //! Links: the connections that sessions run on.
 //!
-//! A [`Link`] opens and accepts streams, carries small messages that may get lost, and ends. Sessions know nothing else of it, on the node
-//! and on the gateway.
+//! A [`Link`] opens and accepts streams, carries small unreliable messages, and can be closed. Sessions use only this
+//! interface, on the node and on the gateway.
 //!
-//! One kind is a QUIC connection. The other runs over any byte stream, such as a TCP connection: TLS 1.3 with the same checks and proofs, and
-//! [Yamux](https://github.com/hashicorp/yamux/blob/master/spec.md) in it. Ending a link ends nothing that carries it.
+//! One kind of link is a QUIC connection. The other runs over any byte stream, such as a TCP connection: TLS 1.3 with
+//! the same checks and proofs, and [Yamux](https://github.com/hashicorp/yamux/blob/master/spec.md) inside it. Closing a
+//! proxied link does not close the proxy's link.
 
 mod byte_stream;
 mod carrier;
@@ -49,21 +50,21 @@ pub enum Link {
     Stream(StreamLink),
 }
 
-/// The way that a link takes.
+/// The route that a link takes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LinkRoute {
     /// QUIC, from the gateway to its node.
     Direct,
-    /// TCP, where QUIC does not get through.
+    /// TCP, for networks that block QUIC.
     Tcp,
     /// Relayed on the link of this gateway of the same site.
     Via(GatewayName),
 }
 
-/// Why a link is gone.
+/// Why a link has ended.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum LinkError {
-    /// The node said no, or no more.
+    /// The peer refused or ended the session, with this reason.
     #[error("{}: {}", .0.code, .0.message)]
     Refused(Refused),
     /// The link failed, or one side closed it.
@@ -83,34 +84,34 @@ impl From<ConnectionError> for LinkError {
 /// A link's statistics about the network path to the other side.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PathStats {
-    /// The usual round trip.
+    /// The smoothed round-trip time.
     pub round_trip: Duration,
     /// Rises whenever something is sent.
     pub sent: u64,
-    /// Rises whenever the other side is heard.
+    /// Rises whenever something is received.
     pub received: u64,
-    /// Packets, where the link counts them.
+    /// Packet counts; only a QUIC link has them.
     pub packets: Option<PacketCounts>,
 }
 
 /// Packets of a link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PacketCounts {
-    /// Sent.
+    /// Packets that were sent.
     pub sent: u64,
     /// Packets that were lost.
     pub lost: u64,
 }
 
-/// Reason of a gateway that leaves a node for being older than one which it has reported to.
+/// The close reason of a gateway that leaves a node because it has already reported to a newer owner of the site.
 const STALE_OWNER: &str = "stale owner";
 
-/// QUIC sends what is of higher priority first; all else has 0.
+/// QUIC priority of alarm streams. Higher priorities are sent first, and all other streams have 0.
 const ALARM_PRIORITY: i32 = 1;
 
 impl Link {
-    /// Opens a stream of this class. The frame that says so is put and not flushed: it goes with the first that follows. What is written on a
-    /// stream of alarms goes before whatever else this side has to send.
+    /// Opens a stream of this class. Its `Open` frame is only buffered, and is sent with the first flush. Over QUIC, an
+    /// alarm stream has priority over all other data that this side sends.
     pub async fn open(
         &self,
         class: StreamClass,
@@ -119,7 +120,7 @@ impl Link {
             Self::Quic(connection) => {
                 let (send, recv) = connection.open_bi().await?;
                 if class == StreamClass::Alarms {
-                    // A stream that is gone says so at the first write.
+                    // Ignore the error: a closed stream also fails the first write.
                     drop(send.set_priority(ALARM_PRIORITY));
                 }
                 (SendStream::Quic(send), RecvStream::Quic(recv))
@@ -131,7 +132,7 @@ impl Link {
         Ok((writer, FrameReader::new(recv, FRAME_BYTES_MAX)))
     }
 
-    /// The next stream that the other side opens. Its first frame says its class.
+    /// Accepts the next stream that the peer opens. The stream's first frame declares its class.
     pub async fn accept(&self) -> Result<(SendStream, RecvStream), LinkError> {
         match self {
             Self::Quic(connection) => {
@@ -142,8 +143,8 @@ impl Link {
         }
     }
 
-    /// The gateway was welcomed, on the stream that these belong to, which is control. It goes on by what this gives: only now a link over a
-    /// byte stream has further streams.
+    /// Completes the link after the welcome. Takes the control stream, and returns the reader and writer to use for it
+    /// from now on. A link over a byte stream starts its multiplexer here, and has further streams only afterwards.
     pub async fn welcomed(
         &self,
         reader: FrameReader<RecvStream>,
@@ -155,8 +156,8 @@ impl Link {
         }
     }
 
-    /// Sends a message of at most [`DATAGRAM_BYTES_MAX`](crate::limits::DATAGRAM_BYTES_MAX), which may get lost: also here, where the link
-    /// cannot take it now, or never.
+    /// Sends an unreliable message of at most [`DATAGRAM_BYTES_MAX`](crate::limits::DATAGRAM_BYTES_MAX) bytes. A
+    /// message that the link cannot take, now or at all, is dropped without an error.
     pub fn send_message(&self, message: Bytes) -> Result<(), LinkError> {
         match self {
             Self::Quic(connection) => match connection.send_datagram(message) {
@@ -170,8 +171,8 @@ impl Link {
         }
     }
 
-    /// Sends a message like `send_message`, for when the path is known to be open: over a byte stream the other side neither answers nor is
-    /// probed. QUIC acknowledges every message.
+    /// Sends a message like `send_message`, for when the path is known to be open. Over a byte stream no ping follows
+    /// it, and the next keep-alive is postponed. QUIC acknowledges every message anyway.
     pub fn send_unanswered(&self, message: Bytes) -> Result<(), LinkError> {
         match self {
             Self::Quic(_) => self.send_message(message),
@@ -179,7 +180,7 @@ impl Link {
         }
     }
 
-    /// The next message. Those that came before the link's end are all given.
+    /// Receives the next message. Messages that arrived before the link ended are still returned.
     pub async fn read_message(&self) -> Result<Bytes, LinkError> {
         match self {
             Self::Quic(connection) => Ok(connection.read_datagram().await?),
@@ -187,7 +188,8 @@ impl Link {
         }
     }
 
-    /// Ends the link, and nothing that carries it. What was written and has not left may be lost. `reason` is for people.
+    /// Closes the link, but not a proxy's link that carries it. Data that was written but not yet sent may be lost.
+    /// `reason` is human-readable.
     pub fn close(&self, reason: &str) {
         match self {
             Self::Quic(connection) => connection.close(VarInt::from_u32(0), reason.as_bytes()),
@@ -195,7 +197,8 @@ impl Link {
         }
     }
 
-    /// Ends the link for a reason that the gateway hears, also if it never reads the frame that said so.
+    /// Closes the link with a refusal, whose code reaches the gateway even if it never reads the `Refused` frame on the
+    /// control stream.
     pub fn refuse(&self, refusal: &SessionRefusal) {
         match self {
             Self::Quic(connection) => {
@@ -205,7 +208,7 @@ impl Link {
         }
     }
 
-    /// Ends a gateway's link to a node that is older than one which the gateway has reported to.
+    /// Closes a gateway's link because the gateway has already reported to a newer owner of the site than this node.
     pub fn close_as_stale(&self) {
         match self {
             Self::Quic(_) => self.close(STALE_OWNER),
@@ -218,7 +221,7 @@ impl Link {
         }
     }
 
-    /// Did the gateway end the link by [`Self::close_as_stale`]?
+    /// Whether the gateway closed the link with [`Self::close_as_stale`].
     pub fn was_left_as_stale(&self) -> bool {
         match self {
             Self::Quic(connection) => {
@@ -231,7 +234,7 @@ impl Link {
         }
     }
 
-    /// Resolves when the link is gone, with the reason.
+    /// Waits until the link has ended, and returns the reason.
     pub async fn closed(&self) -> LinkError {
         match self {
             Self::Quic(connection) => connection.closed().await.into(),
@@ -239,7 +242,7 @@ impl Link {
         }
     }
 
-    /// Why the link is gone, where a stream of it ended before its time, by this error or without one.
+    /// Returns why the link ended, after one of its streams has ended unexpectedly, with `error` or without an error.
     pub async fn lost(&self, error: Option<FrameError>) -> LinkError {
         if let (Self::Stream(_), Some(FrameError::Io(error))) = (self, &error)
             && let Some(refused) = refusal_in(error)
@@ -249,7 +252,7 @@ impl Link {
         self.closed().await
     }
 
-    /// Resolves when a closed link has said all that it had to say. A QUIC connection leaves that to its endpoint.
+    /// Waits until a closed link has sent its remaining data. Returns at once for QUIC, whose endpoint does that.
     pub async fn gone(&self) {
         match self {
             Self::Quic(_) => {}
@@ -257,7 +260,7 @@ impl Link {
         }
     }
 
-    /// Why the link is gone, if it is.
+    /// Why the link has ended; `None` while it is open.
     pub fn close_reason(&self) -> Option<LinkError> {
         match self {
             Self::Quic(connection) => connection.close_reason().map(Into::into),
@@ -265,7 +268,7 @@ impl Link {
         }
     }
 
-    /// The usual round trip.
+    /// The smoothed round-trip time.
     pub fn round_trip(&self) -> Duration {
         match self {
             Self::Quic(connection) => connection.rtt(),
@@ -295,7 +298,7 @@ impl Link {
         }
     }
 
-    /// The way that it takes, as the node sees it.
+    /// The link's route, as the node sees it.
     pub fn way(&self) -> LinkRoute {
         match (self, self.carried_by()) {
             (Self::Quic(_), _) => LinkRoute::Direct,
@@ -320,7 +323,7 @@ impl Link {
         }
     }
 
-    /// The certificate that the other side has shown, and whose key it has proven to hold.
+    /// The certificate that the peer presented, and whose key it has proven to hold.
     pub fn peer_certificate(&self) -> Option<CertificateDer<'static>> {
         match self {
             Self::Quic(connection) => {

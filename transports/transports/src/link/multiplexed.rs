@@ -12,11 +12,12 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use super::closing::LinkState;
 
-/// A stream that ends with its link. Yamux by itself wakes nobody who waits for a stream of a connection that this side closes.
+/// A stream that ends with its link. Yamux itself does not wake tasks that wait on a stream when this side closes the
+/// connection.
 pub(super) struct MultiplexedStream {
     stream: Compat<yamux::Stream>,
     life: Arc<LinkState>,
-    /// Resolves when the link is over. Made when it is waited for.
+    /// Resolves when the link has ended. Created on first use.
     over: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
 }
 
@@ -43,7 +44,7 @@ impl AsyncRead for MultiplexedStream {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         match Pin::new(&mut this.stream).poll_read(cx, buf) {
-            // Nothing more comes: the stream's end.
+            // Once the link has ended, report the end of the stream.
             Poll::Pending => this.poll_over(cx).map(Ok),
             read @ Poll::Ready(_) => read,
         }

@@ -1,9 +1,11 @@
-//! Many streams on one byte stream, by Yamux.
+//! Multiplexes many streams onto one byte stream, with Yamux.
 //!
-//! Each stream has a window of its own, and what they have to send is taken in turn, in small frames: a stream of alarms waits for one frame of
-//! each other stream, and for what lies in the socket ([`UNSENT_BYTES_MAX`](crate::limits::UNSENT_BYTES_MAX)), whatever the others' backlog.
+//! Each stream has its own window, and streams take turns to send small frames. So however large the backlog of other
+//! streams is, an alarm waits only for one frame of each, and for the socket's unsent bytes
+//! ([`UNSENT_BYTES_MAX`](crate::limits::UNSENT_BYTES_MAX)).
 //!
-//! The gateway opens all streams. Its first one is the link's own ([`super::own_stream`]), the second one control.
+//! The gateway opens all streams. The first is the link's own stream ([`super::own_stream`]), and the second is the
+//! control stream.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -25,11 +27,11 @@ use crate::limits::{
     FAREWELL_TIMEOUT, MULTIPLEXED_BYTES_MAX, MULTIPLEXED_STREAMS_MAX, STREAM_MESSAGES_MAX, STREAM_WINDOW_BYTES,
 };
 
-/// Yamux puts this before each frame.
+/// Size of a Yamux frame header.
 const HEADER_BYTES: usize = 12;
-/// Number of the link's own stream: the first that a gateway opens.
+/// Yamux id of the link's own stream, the first that a gateway opens.
 const OWN: u32 = 1;
-/// Number of the control stream: the second one.
+/// Yamux id of the control stream, the second that a gateway opens.
 const CONTROL: u32 = 3;
 
 /// A link's handle to its multiplexer.
@@ -41,7 +43,7 @@ pub(super) struct Multiplexer {
 }
 
 impl Multiplexer {
-    /// Begins on the gateway. Gives the control stream, too.
+    /// Starts the multiplexer on the gateway, and also returns the control stream.
     pub(super) async fn of_gateway(
         stream: MeteredStream,
         life: Arc<LinkState>,
@@ -54,12 +56,12 @@ impl Multiplexer {
         let own = open().await?;
         let control = open().await?;
         let (given, taken) = oneshot::channel();
-        // Its receiver is right here.
+        // Cannot fail: the receiver is still in scope.
         drop(given.send(own));
         Ok((Self::start(connection, ExpectedStreams::default(), taken, life), control))
     }
 
-    /// Begins on the node, and waits for the control stream.
+    /// Starts the multiplexer on the node, and waits for the gateway to open the control stream.
     pub(super) async fn of_node(stream: MeteredStream, life: Arc<LinkState>) -> Result<(Self, BoxedStream), LinkError> {
         let (own, own_taken) = oneshot::channel();
         let (control, control_taken) = oneshot::channel();
@@ -87,25 +89,25 @@ impl Multiplexer {
         Self { orders, accepted: Mutex::new(accepted), messages_out, messages_in: Mutex::new(messages_in) }
     }
 
-    /// A new stream; `None`: the link is over.
+    /// Opens a stream. Returns `None` if the link has ended.
     pub(super) async fn open(&self) -> Option<BoxedStream> {
         let (order, opened) = oneshot::channel();
         self.orders.send(order).await.ok()?;
         opened.await.ok()
     }
 
-    /// The next stream that the other side opens; `None`: the link is over.
+    /// Accepts the next stream that the peer opens. Returns `None` if the link has ended.
     pub(super) async fn accept(&self) -> Option<BoxedStream> {
         self.accepted.lock().await.recv().await
     }
 
-    /// Sends a message, or drops it where others wait already.
+    /// Queues a message, or drops it if the queue is full.
     pub(super) fn send_message(&self, message: LinkControlMessage) {
-        // The sender knows that it may get lost.
+        // Messages are unreliable, so a drop is no error.
         drop(self.messages_out.try_send(message));
     }
 
-    /// The next message; `None`: the link is over, and all that came was given.
+    /// Receives the next message. Returns `None` once the link has ended and all received messages were returned.
     pub(super) async fn read_message(&self) -> Option<Bytes> {
         self.messages_in.lock().await.recv().await
     }
@@ -116,10 +118,10 @@ type MuxConnection = Connection<Compat<BufWriter<MeteredStream>>>;
 fn connection(stream: MeteredStream, mode: Mode) -> MuxConnection {
     let mut config = Config::default();
     config.set_max_num_streams(MULTIPLEXED_STREAMS_MAX);
-    // No more than each stream has from the start: windows do not grow.
+    // Allow only the sum of the streams' initial windows, so that no window grows.
     config.set_max_connection_receive_window(Some(MULTIPLEXED_STREAMS_MAX * STREAM_WINDOW_BYTES as usize));
     config.set_split_send_size(MULTIPLEXED_BYTES_MAX - HEADER_BYTES);
-    // A frame's header and body are written one after the other, and belong into one record of TLS.
+    // Yamux writes a frame's header and body separately. The buffer joins them into one TLS record.
     Connection::new(BufWriter::with_capacity(MULTIPLEXED_BYTES_MAX, stream).compat(), config, mode)
 }
 
@@ -127,14 +129,14 @@ fn boxed(stream: yamux::Stream, life: &Arc<LinkState>) -> BoxedStream {
     Box::new(MultiplexedStream::new(stream, Arc::clone(life)))
 }
 
-/// Streams that the gateway opens first, until they come.
+/// Where to deliver the gateway's first two streams. Each field is taken when its stream arrives.
 #[derive(Default)]
 struct ExpectedStreams {
     own: Option<oneshot::Sender<BoxedStream>>,
     control: Option<oneshot::Sender<BoxedStream>>,
 }
 
-/// Moves what the streams have to say, and what comes for them.
+/// Drives the Yamux connection: moves the streams' data, opens outbound streams, and accepts inbound ones.
 struct MultiplexerDriver {
     connection: MuxConnection,
     ordered: mpsc::Receiver<oneshot::Sender<BoxedStream>>,
@@ -144,15 +146,15 @@ struct MultiplexerDriver {
 }
 
 impl MultiplexerDriver {
-    /// Ready when the connection is over, with the reason.
+    /// Returns `Ready` with the reason once the connection has ended.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<String> {
         loop {
             while let Poll::Ready(Some(order)) = self.ordered.poll_recv(cx) {
                 match self.connection.poll_new_outbound(cx) {
-                    // Nobody waits for it any more: then it is closed.
+                    // If the caller no longer waits for the stream, dropping it closes it.
                     Poll::Ready(Ok(stream)) => drop(order.send(boxed(stream, &self.life))),
                     Poll::Ready(Err(error)) => return Poll::Ready(error.to_string()),
-                    // Only with more unacknowledged streams than there can be.
+                    // Unreachable in practice: Yamux's limit on unacknowledged streams is above our limit on streams.
                     Poll::Pending => {}
                 }
             }
@@ -171,7 +173,7 @@ impl MultiplexerDriver {
             _ => None,
         };
         let stream = boxed(stream, &self.life);
-        // What nobody takes is closed. There is a place for each stream that may be open.
+        // A stream without a receiver is closed. The queue has capacity for every stream that may be open.
         match awaited {
             Some(awaited) => drop(awaited.send(stream)),
             None => drop(self.accepting.try_send(stream)),
@@ -179,7 +181,7 @@ impl MultiplexerDriver {
     }
 }
 
-/// Runs until the link is over, and leaves with all that was written before it was closed.
+/// Runs until the link ends, then flushes the data that was written before the close.
 async fn drive(mut pump: MultiplexerDriver, own: LinkControlStream, life: Arc<LinkState>) {
     let _on_any_way_out = life.gone_when_dropped();
     let mut own = pin!(run_own_stream(own));
@@ -190,12 +192,12 @@ async fn drive(mut pump: MultiplexerDriver, own: LinkControlStream, life: Arc<Li
     };
     let error = match first {
         Ok(refused @ LinkError::Refused(_)) => {
-            // The node closes the connection when the rest of what it had to say is here, too.
+            // Keep reading until the peer closes the connection, since other streams may still have data on the way.
             let _lost_or_late = tokio::time::timeout(FAREWELL_TIMEOUT, poll_fn(|cx| pump.poll(cx))).await;
             refused
         }
         Ok(lost) => lost,
-        // What the other side said last is there to be read.
+        // The link's own stream may still hold the peer's refusal, which is the better reason.
         Err(lost) => match own.await {
             error @ LinkError::Refused(_) => error,
             LinkError::Lost(_) => LinkError::Lost(lost),

@@ -18,25 +18,25 @@ use crate::limits::MULTIPLEXED_BYTES_MAX;
 use crate::refuse::{CERTIFICATE_ALERTS, RefusalCode, SessionRefusal};
 use crate::tls::{TlsError, client_config_as};
 
-/// Why there is no link over a byte stream.
+/// Why the TLS handshake of a link over a byte stream failed.
 #[derive(Debug, thiserror::Error)]
 pub enum HandshakeFailure {
-    /// The node offers no protocol of gateways: it is a standby.
+    /// The node refused the gateway protocol in ALPN, because it is a standby.
     #[error("the node is a standby and does not accept gateways")]
     Standby,
-    /// The other side does not take the certificate that this one showed.
+    /// The peer refused this side's certificate.
     #[error("the peer refused the certificate: {0}")]
     Refused(io::Error),
-    /// This side does not take the other side's certificate.
+    /// This side does not trust the peer's certificate.
     #[error("the peer's certificate is not trusted: {0}")]
     NotTrusted(io::Error),
     /// The TLS session gives no channel binding.
     #[error(transparent)]
     Export(#[from] ExportError),
-    /// Certificates of this side.
+    /// This side's TLS configuration could not be built from its certificates.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The byte stream, or TLS in another way.
+    /// An I/O error, or any other TLS error.
     #[error(transparent)]
     Io(io::Error),
 }
@@ -74,7 +74,8 @@ pub(super) fn refusal_in(error: &io::Error) -> Option<LinkError> {
 }
 
 impl Link {
-    /// The node's side: accepts a gateway on a byte stream. `tls` is that of the QUIC endpoint; `address` says where the gateway is.
+    /// Accepts a gateway on a byte stream, on the node. `tls` is the QUIC endpoint's configuration, and `address` is
+    /// the gateway's.
     pub async fn accept_on(
         stream: impl ByteStream,
         address: SocketAddr,
@@ -96,8 +97,8 @@ impl Link {
         Ok(over(stream.into(), peer, true))
     }
 
-    /// The gateway's side: verifies the node's certificate against the credentials' CA and server name, and shows a certificate, where there is
-    /// one.
+    /// Connects over a byte stream, on the gateway. Verifies the node's certificate against the credentials' CA and
+    /// server name, and presents the gateway's certificate if it has one.
     pub async fn connect_on(
         stream: impl ByteStream,
         address: SocketAddr,
@@ -112,7 +113,7 @@ impl Link {
 }
 
 fn peer<Data>(address: SocketAddr, session: &mut ConnectionCommon<Data>) -> Result<LinkPeer, ExportError> {
-    // What waits here waits before alarms.
+    // Keep TLS's send buffer small, since alarms wait behind its content.
     session.set_buffer_limit(Some(MULTIPLEXED_BYTES_MAX));
     let exporter: [u8; EXPORTER_BYTES] = export_tls(session)?;
     let certificate = session.peer_certificates().and_then(|chain| chain.first()).cloned();

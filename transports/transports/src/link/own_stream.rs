@@ -1,8 +1,10 @@
-//! The stream that a link over a byte stream keeps for itself: messages, which are answered, whether the other side is there, and why it leaves.
+//! The management stream of a link over a byte stream. It replaces QUIC's datagrams, keep-alive and close reason.
 //!
-//! QUIC has all of it. Here a [`Ping`] follows each message that is to be answered, and is sent where the other side was silent for
-//! [`KEEP_ALIVE_INTERVAL`], or for [`OPEN_WAY_SILENCE_MAX`] where messages go that need no answer; it is answered at once with a [`Pong`]. [`LINK_SILENCE_MAX`] without anything ends the link. The last frame of a side that refuses the other is
-//! [`Refused`](crate::frames::session::Refused). Every other frame is a message.
+//! A [`Ping`] follows each message that wants an answer. One is also sent when the peer has been silent for
+//! [`KEEP_ALIVE_INTERVAL`]; sending messages that need no answer extends this to at most [`OPEN_WAY_SILENCE_MAX`]. The
+//! peer answers at once with a [`Pong`]. If nothing arrives in the rest of [`LINK_SILENCE_MAX`], the link ends. A side
+//! that refuses its peer sends [`Refused`](crate::frames::session::Refused) as its last frame. Every other frame is a
+//! message.
 
 use std::sync::Arc;
 
@@ -31,11 +33,11 @@ pub(super) struct LinkControlStream {
 /// A message to the other side.
 pub(super) struct LinkControlMessage {
     pub(super) bytes: Bytes,
-    /// The other side is to say that it is there.
+    /// Whether a ping follows the message, so that the peer proves that it is alive.
     pub(super) is_answered: bool,
 }
 
-/// Runs until the link is over, and says why.
+/// Serves the link's own stream until the link ends, and returns the reason.
 pub(super) async fn run_own_stream(own: LinkControlStream) -> LinkError {
     let LinkControlStream { stream, mut outgoing, incoming, life } = own;
     let stream = tokio::select! {
@@ -47,13 +49,13 @@ pub(super) async fn run_own_stream(own: LinkControlStream) -> LinkError {
     let mut reader = FrameReader::new(recv, FRAME_BYTES_MAX_UNAUTHENTICATED);
     let mut writer = FrameWriter::new(send, FRAME_BYTES_MAX_UNAUTHENTICATED);
     let traffic = &life.traffic;
-    // After a failed write what the other side said before is still read.
+    // After a failed write, keep reading what the peer has already sent.
     let mut can_write = true;
-    // When it was asked whether it is still there, and when it was heard last as of then.
+    // When the last keep-alive ping was sent, and when the peer had last been heard at that time.
     let mut asked: Option<(Instant, Instant)> = None;
-    // When a message went that needs no answer.
+    // When the last message that needs no answer was sent.
     let mut open_at: Option<Instant> = None;
-    // The node waits for this stream.
+    // Write at once: the node waits for this stream, and learns of it only by its first frame.
     put(&mut writer, Ping { stamp: traffic.stamp() });
     loop {
         let heard = traffic.heard_at();
@@ -69,7 +71,7 @@ pub(super) async fn run_own_stream(own: LinkControlStream) -> LinkError {
         tokio::select! {
             biased;
             refused = life.closing() => {
-                // A gateway's last message says how it leaves.
+                // Send the queued messages first: a gateway's last heartbeat reports its state at shutdown.
                 while let Ok(message) = outgoing.try_recv() {
                     drop(writer.put_encoded(|out| out.extend_from_slice(&message.bytes)));
                 }
@@ -80,13 +82,14 @@ pub(super) async fn run_own_stream(own: LinkControlStream) -> LinkError {
                 drop(timeout(FAREWELL_TIMEOUT, writer.flush()).await);
                 return closed();
             }
-            // A peer that does not read its answers is not read either.
+            // Backpressure: stop reading from a peer that does not read its pongs.
             read = reader.next_as(|bytes| Ok(Some(bytes.clone()))), if has_room || !can_write => match read {
                 Ok(Some(bytes)) => match decode(&bytes) {
                     Ok(Some(Frame::Ping(Ping { stamp }))) => put(&mut writer, Pong { stamp }),
                     Ok(Some(Frame::Pong(Pong { stamp }))) => traffic.came_back(stamp),
                     Ok(Some(Frame::Refused(refused))) => return LinkError::Refused(refused),
-                    // The session knows what is wrong with it. Where it has not read the ones before, this one is lost.
+                    // Pass on everything else, even if malformed: the session judges it. If the session's queue is
+                    // full, the message is dropped.
                     _ => drop(incoming.try_send(bytes)),
                 },
                 Ok(None) => return LinkError::Lost("the peer closed the connection".into()),
@@ -94,7 +97,7 @@ pub(super) async fn run_own_stream(own: LinkControlStream) -> LinkError {
             },
             flushed = writer.flush(), if can_write && has_some => can_write = flushed.is_ok(),
             Some(message) = outgoing.recv(), if has_room => {
-                // Too long: it is lost.
+                // A message that is too long is dropped.
                 let is_put = writer.put_encoded(|out| out.extend_from_slice(&message.bytes)).is_ok();
                 if !message.is_answered {
                     open_at = Some(Instant::now());
@@ -119,7 +122,8 @@ fn closed() -> LinkError {
     LinkError::Lost("connection closed locally".into())
 }
 
-/// Frames of this stream are short, but a refusal's words may not be: then the end alone must do.
+/// Buffers a frame, or logs the failure. Only a refusal with a long message can exceed the stream's limit; the link
+/// then closes without a reason.
 fn put<W: tokio::io::AsyncWrite + Unpin>(writer: &mut FrameWriter<W>, frame: impl Into<Frame>) {
     if let Err(error) = writer.put(&frame.into()) {
         tracing::debug!(%error, "failed to send frame on the connection's management stream");

@@ -1,7 +1,7 @@
 //! A link over a byte stream: TLS, and a multiplexer after the welcome.
 //!
-//! **Until the welcome there is one stream**, which is TLS itself: hello, challenge and proof run on it. So strangers get no buffers of streams,
-//! and can open none.
+//! **Until the welcome there is only one stream**, the TLS connection itself, which carries the hello, challenge and
+//! proof. So an unauthenticated connection cannot open streams or take up stream buffers.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -76,7 +76,7 @@ impl StreamLink {
         &self.0.life
     }
 
-    /// A stream to the other side: before the welcome the only one.
+    /// Opens a stream. Before the welcome this is the TLS connection itself, which can be taken once.
     pub(super) async fn open(&self) -> Result<(SendStream, RecvStream), LinkError> {
         let opened = match self.0.multiplexer.get() {
             Some(multiplexer) => multiplexer.open().await,
@@ -85,7 +85,7 @@ impl StreamLink {
         self.halves(opened).await
     }
 
-    /// A stream from the other side. Before the welcome there is no second one.
+    /// Accepts a stream. Before the welcome this is the TLS connection itself, and a second call waits forever.
     pub(super) async fn accept(&self) -> Result<(SendStream, RecvStream), LinkError> {
         if let Some(multiplexer) = self.0.multiplexer.get() {
             return self.halves(multiplexer.accept().await).await;
@@ -104,14 +104,14 @@ impl StreamLink {
         }
     }
 
-    /// Puts the multiplexer onto TLS, and control onto a stream of it.
+    /// Starts the multiplexer on the TLS connection, and moves the control stream onto one of its streams.
     pub(super) async fn welcomed(
         &self,
         reader: FrameReader<RecvStream>,
         writer: FrameWriter<SendStream>,
     ) -> Result<(FrameReader<RecvStream>, FrameWriter<SendStream>), LinkError> {
         let lost = |what: &str| LinkError::Lost(what.to_owned());
-        // A quick peer has sent the first frames of the multiplexer already.
+        // The reader may already have buffered the peer's first multiplexer frames.
         let (recv, ahead) = reader.into_parts();
         let (RecvStream::Stream(recv), SendStream::Stream(send)) = (recv, writer.into_inner()) else {
             return Err(lost("internal error: the streams belong to another connection"));
@@ -171,7 +171,8 @@ impl StreamLink {
         self.0.life.close(refused);
     }
 
-    /// Waits until the link is closed. Before the welcome the link is over with its only stream, whose error says more.
+    /// Waits until the link is closed. Before the welcome this returns at once: the link then ends with its only
+    /// stream, whose error is more specific.
     pub(super) async fn closed(&self) -> LinkError {
         if self.0.multiplexer.get().is_none() {
             return self.0.life.error().unwrap_or_else(|| LinkError::Lost("the connection ended".into()));
@@ -179,7 +180,7 @@ impl StreamLink {
         self.0.life.ended().await
     }
 
-    /// Resolves when all that was said has left, and the byte stream is closed.
+    /// Waits until all written data has been sent, and the byte stream is closed.
     pub(super) async fn gone(&self) {
         if self.0.multiplexer.get().is_some() {
             self.0.life.gone().await;

@@ -9,7 +9,7 @@ use super::{HandshakeFailure, Link};
 use crate::auth::Credentials;
 
 impl Link {
-    /// Connects to a node by TCP, where QUIC does not get through.
+    /// Connects to a node over TCP, for networks that block QUIC.
     pub async fn connect_tcp(address: SocketAddr, credentials: &Credentials) -> Result<Self, HandshakeFailure> {
         let stream = TcpStream::connect(address).await?;
         set_tcp_options(&stream)?;

@@ -1,4 +1,4 @@
-//! The server: takes connections within bounds, and makes sessions of them.
+//! The server: accepts connections within its limits, and turns them into sessions.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -41,10 +41,10 @@ use crate::refuse::{RefusalCode, SessionRefusal, is_of_certificate, is_of_standb
 /// Why a server did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {
-    /// The endpoint.
+    /// The endpoint could not be created.
     #[error(transparent)]
     Endpoint(#[from] EndpointError),
-    /// The socket has no address.
+    /// The socket's local address could not be read.
     #[error("cannot get the socket's local address: {0}")]
     Address(std::io::Error),
     /// The system gave no random bytes.
@@ -74,7 +74,7 @@ pub(super) struct ConnectionSlots {
     _all: OwnedSemaphorePermit,
 }
 
-/// A server's address and counters, and the way to stop it. Cheap to clone.
+/// A handle to read a server's address and counters, and to control and stop it. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct ServerHandle {
     local_addr: SocketAddr,
@@ -96,29 +96,32 @@ impl ServerHandle {
         &self.stats
     }
 
-    /// Starts or stops serving gateways; cheap, and does nothing where it is so already.
+    /// Starts or stops serving gateways. Cheap and idempotent.
     ///
-    /// A standby refuses gateways in their TLS handshake, so that they ask the next node at once. The sessions that are open when a node becomes
-    /// one end with [`RefusalCode::Unavailable`] and a short retry time, which is longer where they are thousands.
+    /// A standby refuses gateways in the TLS handshake, so that they try the next node at once. When a node becomes a
+    /// standby, its open sessions end with [`RefusalCode::Unavailable`] and a short retry time, which is spread out if
+    /// there are thousands of sessions.
     pub fn serve_gateways(&self, serves: bool) {
         if self.serving.set(serves) {
             tracing::info!(serves, "node {} accepting gateway connections", if serves { "started" } else { "stopped" });
         }
     }
 
-    /// Serves no gateways yet, but will in a moment: those that come wait for it, a quarter of a second at most, rather than ask elsewhere. Where
-    /// they take half of the places for unauthenticated connections, further ones are sent elsewhere at once.
+    /// Announces that this node is about to serve gateways. Arriving gateways then wait for up to a quarter of a second
+    /// instead of trying another node. Once they take half of the slots for unauthenticated connections, further ones
+    /// are refused at once.
     pub fn take_over_gateways(&self) {
         self.serving.take_over();
     }
 
-    /// Takes a gateway's connection that another listener has accepted, where REST has the same port. What is too much is closed.
+    /// Takes a gateway's TCP connection from the REST listener, when both share a port. The connection is closed if the
+    /// queue is full.
     pub fn hand_over(&self, connection: GatewayTcpConnection) {
         drop(self.handed_over.try_send(connection));
     }
 
-    /// Stops: no new connections, and every session ends with `shutting-down`. Returns when all are gone, after
-    /// [`SHUTDOWN_TIMEOUT`] and the farewell at the latest.
+    /// Stops the server: accepts no new connections, and ends every session with `shutting-down`. Returns when all
+    /// sessions have ended, or at the latest after [`SHUTDOWN_TIMEOUT`] plus [`FAREWELL_TIMEOUT`].
     pub async fn shutdown(&self) {
         self.stop.cancel();
         self.stopped.cancelled().await;
@@ -126,7 +129,7 @@ impl ServerHandle {
 }
 
 impl<B: SessionBackend> GatewayServer<B> {
-    /// Binds the endpoint. Connections wait (within QUIC's bound) until it runs.
+    /// Binds the endpoint. Incoming connections queue up, within QUIC's limit, until the server runs.
     pub fn bind(options: ServerOptions, backend: Arc<B>) -> Result<Self, ServerError> {
         let quic = match &options.reset_key {
             Some(key) => key.endpoint_config(random_array(&*options.entropy)?),
@@ -188,7 +191,7 @@ impl<B: SessionBackend> GatewayServer<B> {
         let mut sweeps = tokio::time::interval(SILENCE_LOOK_INTERVAL);
         sweeps.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            // By chance, so that no crowd on one way keeps out who comes by the other.
+            // The select is unbiased, so that a flood over QUIC cannot starve byte streams, or the reverse.
             let incoming = tokio::select! {
                 () = server.handle.stop.cancelled() => break,
                 _ = sweeps.tick() => {
@@ -197,7 +200,7 @@ impl<B: SessionBackend> GatewayServer<B> {
                 }
                 incoming = endpoint.accept() => incoming,
                 arrived = arrivals.next() => {
-                    // Where there is none it is closed, and the gateway comes again later.
+                    // Over the rate limit or without a slot, the connection is closed, and the gateway retries later.
                     if server.handle.stats.first_packets.take(arrived.peer.ip())
                         && let Some(place) = server.place(arrived.peer.ip(), &places, &connections)
                     {
@@ -207,7 +210,7 @@ impl<B: SessionBackend> GatewayServer<B> {
                 }
             };
             let Some(incoming) = incoming else { break };
-            // Costs a client that can receive at its source address one round trip.
+            // Under load, validate the source address with a QUIC Retry. This costs a genuine client one round trip.
             if places.are_crowded(incoming.remote_address().ip())
                 && !incoming.remote_address_validated()
                 && incoming.may_retry()
@@ -228,7 +231,7 @@ impl<B: SessionBackend> GatewayServer<B> {
         let _idle_or_late = tokio::time::timeout(FAREWELL_TIMEOUT, endpoint.wait_idle()).await;
     }
 
-    /// A place for a connection from there, if there is one.
+    /// Takes the slots for a connection from this address. If none is free, counts a `busy` refusal and returns `None`.
     fn place(&self, from: IpAddr, places: &HandshakeSlots, connections: &Arc<Semaphore>) -> Option<ConnectionSlots> {
         let place = (places.take(from), connections.clone().try_acquire_owned());
         let (Some(unauthenticated), Ok(all)) = place else {
@@ -247,7 +250,7 @@ impl<B: SessionBackend> GatewayServer<B> {
             tracing::info_span!("session", %peer, gateway = tracing::field::Empty, session = tracing::field::Empty);
         let timeout = self.options.handshake_timeout;
         async {
-            // TLS: certificates, names and ALPN are QUIC's business, and so are its refusals.
+            // The TLS handshake. QUIC checks certificates and ALPN, and sends its own refusals.
             let connecting = async { incoming.accept_with(Arc::new(self.handle.serving.quic()))?.await };
             let Ok(connected) = tokio::time::timeout(timeout, connecting).await else { return };
             let connection = match connected {
@@ -322,7 +325,7 @@ impl<B: SessionBackend> GatewayServer<B> {
             biased;
             () = period.cancelled() => Err(serving.over(0).into()),
             opened = tokio::time::timeout_at(deadline, handshake) => opened.unwrap_or_else(|_| Err(too_late().into())),
-            // Nothing but the handshake, before it is over.
+            // No second stream is allowed before the handshake is complete.
             second = link.accept() => Err(match second {
                 Ok(_) => {
                     let message = "protocol violation: a second stream was opened before the handshake completed";
@@ -392,8 +395,8 @@ impl<B: SessionBackend> GatewayServer<B> {
         }
     }
 
-    /// Opens the session at the backend. In a task of its own: if the gateway leaves meanwhile, the backend still hears that
-    /// the session it opened is over.
+    /// Opens the session at the backend. This runs in its own task, so that the backend's session is still closed if
+    /// the gateway disconnects meanwhile.
     async fn open(
         &self,
         hello: VerifiedHello,
@@ -440,12 +443,12 @@ impl<B: SessionBackend> GatewayServer<B> {
 
 impl<B: SessionBackend> Drop for GatewayServer<B> {
     fn drop(&mut self) {
-        // Handles may live on; the socket is not theirs.
+        // Handles may outlive the server, and must not keep its socket open.
         self.handle.serving.closed();
     }
 }
 
-/// The backend's refusal, in a session's terms.
+/// Converts the backend's refusal into a refusal of the session.
 pub(super) fn not_opened(refusal: Refusal) -> SessionRefusal {
     let code = match &refusal {
         Refusal::GatewayNotFound { .. } | Refusal::SiteNotFound { .. } => return SessionRefusal::bad_credential(),

@@ -1,16 +1,17 @@
-//! Tracks the twins that a session serves, and the changes of `desired` still to be fetched for them. Plain data: no task, no clock.
+//! Tracks the twins that a session serves, and the changes of `desired` still to be fetched for them. Plain data: no
+//! task, no clock.
 //!
-//! **No lost wake-up.** A change sets `dirty`; a fetch takes `dirty` away *before* it begins. So a change that happens while
-//! the fetch is under way leaves `dirty` set, and when the fetch ends the twin is queued again.
+//! **No lost wake-up.** A change sets `dirty`, and a fetch clears `dirty` *before* it begins. So a change during the
+//! fetch leaves `dirty` set, and the twin is queued again when the fetch ends.
 //!
-//! **Bounds.** Everything is per attached twin, of which there are at most `max`; a change of any other twin is ignored.
+//! **Bounds.** All state is per attached twin, of which there are at most `max`. A change of any other twin is ignored.
 
 use std::collections::{HashMap, VecDeque};
 
 use twin_core::ids::TwinId;
 use twin_core::numbers::{Stay, Version};
 
-/// A fetch to be made.
+/// A request for a twin's desired changes since a version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DesiredFetch {
     pub(super) twin: TwinId,
@@ -47,7 +48,7 @@ struct AttachedTwin {
     queued: Option<u64>,
     /// Ticket of the fetch under way; a reply with another ticket is stale.
     fetching: Option<u64>,
-    /// Waits for the next tick after a failure.
+    /// The last fetch failed, and is retried at the next tick.
     waiting: bool,
 }
 
@@ -59,7 +60,7 @@ pub(super) struct AttachedTwins {
     max: usize,
 }
 
-/// The session serves as many twins as it may.
+/// The session has reached its limit of attached twins.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct TooManyAttachedTwins;
 
@@ -77,12 +78,13 @@ impl AttachedTwins {
         self.entries.get(twin).is_some_and(|entry| entry.stay.is_some())
     }
 
-    /// Must an attached twin be told that this version was delivered?
+    /// Whether the twin is attached, and is not known to have recorded the delivery of this version.
     pub(super) fn lacks_delivery(&self, twin: &TwinId, version: Version) -> bool {
         self.entries.get(twin).is_some_and(|entry| entry.stay.is_some() && entry.recorded < version)
     }
 
-    /// Notes the delivery that a twin has recorded, so that the gateway's repeat of it does not load the twin.
+    /// Notes the delivered version that a twin has recorded, so that a repeated confirmation from the gateway does not
+    /// load the twin.
     pub(super) fn set_recorded(&mut self, twin: &TwinId, version: Version) {
         if let Some(entry) = self.entries.get_mut(twin) {
             entry.recorded = version;
@@ -100,18 +102,19 @@ impl AttachedTwins {
         Ok(())
     }
 
-    /// The attach was answered: `knows` is what the gateway said it knows, `current` what the twin is at. True: work to do.
+    /// Completes a successful attach. `knows` is the gateway's version of `desired`, and `current` is the twin's.
+    /// Returns whether a fetch was queued.
     pub(super) fn attached(&mut self, twin: &TwinId, stay: Stay, knows: Version, current: Version) -> bool {
         let Some(entry) = self.entries.get_mut(twin) else { return false };
         entry.attaching = entry.attaching.saturating_sub(1);
         entry.stay = Some(stay);
         entry.sent = knows;
-        // A fetch under way was for what the gateway knew before; its reply is stale now.
+        // A fetch in flight started from the gateway's earlier version, so its reply is now stale.
         entry.dirty |= entry.fetching.take().is_some() || current != knows;
         self.queue_if_due(twin)
     }
 
-    /// The attach was refused. True: work to do.
+    /// Completes a refused attach. Returns whether a fetch was queued.
     pub(super) fn attach_refused(&mut self, twin: &TwinId) -> bool {
         let Some(entry) = self.entries.get_mut(twin) else { return false };
         entry.attaching = entry.attaching.saturating_sub(1);
@@ -122,14 +125,14 @@ impl AttachedTwins {
         self.queue_if_due(twin)
     }
 
-    /// Notes that the gateway no longer serves the twin. Another stay than the attached one changes nothing.
+    /// Notes that the gateway no longer serves the twin. Does nothing unless `stay` is the attached stay.
     pub(super) fn detach(&mut self, twin: &TwinId, stay: Stay) {
         if self.entries.get(twin).is_some_and(|entry| entry.stay == Some(stay)) {
             self.lost(twin);
         }
     }
 
-    /// The attachment went to another session.
+    /// Notes that the twin is no longer attached through this session.
     pub(super) fn lost(&mut self, twin: &TwinId) {
         if let Some(entry) = self.entries.get_mut(twin) {
             entry.stay = None;
@@ -138,15 +141,15 @@ impl AttachedTwins {
         }
     }
 
-    /// `desired` is newer than before. True: work to do.
+    /// Marks the twin's `desired` as changed. Returns whether a fetch was queued.
     pub(super) fn changed(&mut self, twin: &TwinId) -> bool {
         let Some(entry) = self.entries.get_mut(twin) else { return false };
         entry.dirty = true;
         self.queue_if_due(twin)
     }
 
-    /// `desired` became this version, one above what it was: what that means here. Nothing is changed yet; the caller says
-    /// [`AttachedTwins::sent`] or [`AttachedTwins::changed`].
+    /// Decides how to handle a change that raised `desired` by one, to `version`. Changes nothing: the caller follows
+    /// up with [`AttachedTwins::sent`] or [`AttachedTwins::changed`].
     pub(super) fn became(&self, twin: &TwinId, version: Version) -> DesiredAction {
         let Some(entry) = self.entries.get(twin) else { return DesiredAction::Nothing };
         let is_quiet = entry.stay.is_some()
@@ -155,7 +158,7 @@ impl AttachedTwins {
             && entry.fetching.is_none()
             && !entry.dirty
             && !entry.waiting;
-        // A version that no change led to (0, or one that the gateway made up) is followed by none.
+        // Version 0 means that the gateway has no copy, so no delta can follow it.
         if is_quiet && entry.sent.get() > 0 && entry.sent.next() == version {
             DesiredAction::Follows { from: entry.sent }
         } else {
@@ -163,14 +166,14 @@ impl AttachedTwins {
         }
     }
 
-    /// The delta up to this version was put behind those that wait.
+    /// Notes that the delta up to this version was queued for sending.
     pub(super) fn sent(&mut self, twin: &TwinId, version: Version) {
         if let Some(entry) = self.entries.get_mut(twin) {
             entry.sent = version;
         }
     }
 
-    /// The next fetch to make.
+    /// Starts the next queued fetch, if any.
     pub(super) fn next_fetch(&mut self) -> Option<DesiredFetch> {
         while let Some((twin, ticket)) = self.queue.pop_front() {
             let Some(entry) = self.entries.get_mut(&twin).filter(|entry| entry.queued == Some(ticket)) else {
@@ -187,12 +190,13 @@ impl AttachedTwins {
         None
     }
 
-    /// Is the fetch's delta still wanted?
+    /// Whether the fetch is still current, so that its delta should be sent.
     pub(super) fn wants(&self, fetch: &DesiredFetch) -> bool {
         self.entries.get(&fetch.twin).is_some_and(|entry| entry.fetching == Some(fetch.ticket))
     }
 
-    /// The delta is too large to be sent: another fetch brings a snapshot, unless this was one.
+    /// Handles a fetched delta that is too large to send: queues the fetch of a snapshot, unless the delta already was
+    /// one.
     pub(super) fn unsendable(&mut self, fetch: &DesiredFetch, is_snapshot: bool) {
         let Some(entry) = self.entries.get_mut(&fetch.twin).filter(|entry| entry.fetching == Some(fetch.ticket)) else {
             return;
@@ -205,7 +209,8 @@ impl AttachedTwins {
         self.queue_if_due(&fetch.twin);
     }
 
-    /// The fetch brought the twin to `to`. True: the delta was still wanted, and is sent now, before the next one.
+    /// Completes a fetch whose delta leads to version `to`. Returns `false`, and changes nothing, if the fetch is
+    /// stale.
     pub(super) fn fetched(&mut self, fetch: &DesiredFetch, to: Version) -> bool {
         let Some(entry) = self.entries.get_mut(&fetch.twin).filter(|entry| entry.fetching == Some(fetch.ticket)) else {
             return false;
@@ -216,7 +221,7 @@ impl AttachedTwins {
         true
     }
 
-    /// The fetch failed; with `again` it is tried after the next tick.
+    /// Completes a failed fetch. With `again`, it is retried at the next tick.
     pub(super) fn failed(&mut self, fetch: &DesiredFetch, again: bool) {
         let Some(entry) = self.entries.get_mut(&fetch.twin).filter(|entry| entry.fetching == Some(fetch.ticket)) else {
             return;
@@ -230,7 +235,7 @@ impl AttachedTwins {
         }
     }
 
-    /// Time has passed: what failed is tried again. True: work to do.
+    /// Queues the failed fetches for a retry. Returns whether a fetch was queued.
     pub(super) fn tick(&mut self) -> bool {
         let waiting: Vec<TwinId> =
             self.entries.iter().filter(|(_, entry)| entry.waiting).map(|(twin, _)| twin.clone()).collect();
@@ -256,7 +261,7 @@ impl AttachedTwins {
             self.tickets += 1;
             entry.queued = Some(self.tickets);
             self.queue.push_back((twin.clone(), self.tickets));
-            // Twins that were detached while queued leave stale places behind; they may not pile up.
+            // Twins that were detached while queued leave stale queue entries, which must not pile up.
             if self.queue.len() > 2 * self.entries.len() + 64 {
                 let entries = &self.entries;
                 self.queue.retain(|(twin, ticket)| entries.get(twin).is_some_and(|e| e.queued == Some(*ticket)));

@@ -33,10 +33,10 @@ pub struct GatewayCredential {
     pub product_key: String,
     /// The gateway's public key or certificate fingerprint.
     pub key: GatewayKey,
-    /// The key before it, while that still works.
+    /// The previous key, while it is still accepted after a rotation.
     pub ending_key: Option<GatewayKey>,
-    /// When this was looked up: a certificate that had ended by then is refused. (As with tokens, the wall clock decides about the end
-    /// of a credential, and about nothing else.)
+    /// The time of the lookup. A certificate that had expired by then is refused. (As with tokens, the wall clock
+    /// decides only whether a credential has expired.)
     pub now: WallTime,
 }
 
@@ -49,9 +49,9 @@ pub struct VerifiedHello {
     pub outbox: OutboxId,
     /// The outbox's boot number.
     pub boot: Boot,
-    /// New for each boot.
+    /// A random value that is new for each boot.
     pub boot_nonce: [u8; 16],
-    /// Software, for people.
+    /// Name and version of the gateway's software, for display.
     pub agent: String,
     /// The gateway's remote address, for display.
     pub peer: String,
@@ -61,9 +61,9 @@ pub struct VerifiedHello {
     pub lan: Option<String>,
     /// The gateway says that it has been trying to connect for a while.
     pub follows_outage: bool,
-    /// The key that its proof was made with.
+    /// The key with which the gateway authenticated.
     pub key: GatewayKey,
-    /// When the certificate ends that it showed, if it did and that has an end.
+    /// The expiry of the gateway's certificate; `None` if it used a secret, or the certificate never expires.
     pub ends_at: Option<WallTime>,
 }
 
@@ -72,7 +72,7 @@ pub struct VerifiedHello {
 pub struct SessionGrant {
     /// Number of the session on this node; unique for the node's run.
     pub session: u64,
-    /// Position of this owner among all owners.
+    /// The rank of this node among the site's successive owners.
     pub owner: OwnerOrder,
     /// The site's enrolment is open.
     pub enrolment_open: bool,
@@ -93,16 +93,17 @@ pub struct SubmittedMessage {
 /// Takes the response to [`SessionBackend::ask_feature`].
 pub type FeatureReply = Box<dyn FnOnce(Result<Bytes, Refusal>) + Send>;
 
-/// The node's side of things, as a session sees it. Implemented by the cluster.
+/// The node's services that a session uses. Implemented by the cluster.
 pub trait SessionBackend: Send + Sync + 'static {
-    /// The backend that serves the gateways of this site, where that is not this one.
+    /// The backend that serves this site's gateways; `None` if it is this one.
     fn serving(&self, site: &SiteId) -> Option<Arc<Self>> {
         let _ = site;
         None
     }
 
-    /// Credentials of a gateway; `None` if there is none (never existed, or revoked). Refused where that cannot be known now: a gateway that
-    /// gets this comes back, and one whose credentials are wrong may not.
+    /// Looks up a gateway's credentials; `None` if they never existed or were revoked. Fails if that cannot be
+    /// determined now. The difference matters: a gateway retries after this failure, but may give up if told that its
+    /// credentials are wrong.
     fn credential(
         &self,
         gateway: &GatewayId,
@@ -115,7 +116,8 @@ pub trait SessionBackend: Send + Sync + 'static {
         None
     }
 
-    /// Confirms one gateway's attaches without loading their twins, as a linearizable read. Those without a result must be submitted.
+    /// Confirms one gateway's repeated attaches without loading their twins, as a linearizable read. An attach without
+    /// a result must be submitted as a command.
     fn confirm_attached(
         &self,
         attaches: Vec<RepeatedAttach>,
@@ -135,18 +137,19 @@ pub trait SessionBackend: Send + Sync + 'static {
         }
     }
 
-    /// A proof did not hold, or there is no such gateway. `how` says what was shown. For the operators.
+    /// Tells operators that a gateway failed to authenticate, or does not exist. `how` describes the failure.
     fn credential_refused(&self, gateway: &GatewayId, peer: SocketAddr, how: &str) {
         let _ = (gateway, peer, how);
     }
 
-    /// The other side ended the handshake because it does not trust the node's certificate. Who it is it has not said. For the operators.
+    /// Tells operators that a client aborted the TLS handshake because it does not trust the node's certificate. Only
+    /// its address is known.
     fn certificate_distrusted(&self, peer: SocketAddr, how: &str) {
         let _ = (peer, how);
     }
 
-    /// Messages of a batch were refused that a gateway only sends if they are not its own: of a device that it did not attach, or that
-    /// another site has. `how` says what was wrong with the first of them. For the operators.
+    /// Tells operators that messages of a batch were refused because they are for devices that the gateway did not
+    /// attach, or that belong to another site. `how` describes the first refusal.
     fn messages_refused(&self, gateway: &GatewayId, count: u64, how: &str) {
         let _ = (gateway, count, how);
     }
@@ -156,37 +159,39 @@ pub trait SessionBackend: Send + Sync + 'static {
         let _ = (gateway, device, how);
     }
 
-    /// Commits the outbox and the boot of a verified hello and opens the session. A boot that is not above the committed one
-    /// (or equal with the same nonce: a reconnect) is refused: the gateway needs a new outbox id. An older session of the same
-    /// gateway is closed as replaced.
+    /// Commits the outbox and the boot of a verified hello, and opens the session. The boot must be above the committed
+    /// one, or equal to it with the same nonce, which is a reconnect. Otherwise it is refused, and the gateway needs a
+    /// new outbox id. An older session of the same gateway is closed as replaced.
     fn open_session(
         &self,
         hello: VerifiedHello,
         downlink: Arc<dyn Downlink>,
     ) -> impl Future<Output = Result<SessionGrant, Refusal>> + Send;
 
-    /// The session is over. Does nothing to a newer session of the same gateway.
+    /// Closes the session. A newer session of the same gateway is not affected.
     fn close_session(&self, gateway: &GatewayId, session: u64);
 
-    /// The gateway ended its session at once, as it has reported to a later life of this cluster. For the operators.
+    /// Tells operators that the gateway ended its session at once, because it has already reported to a newer owner of
+    /// the site, such as a later lineage of this cluster.
     fn left_as_stale(&self, gateway: &GatewayId) {
         let _ = gateway;
     }
 
-    /// Gives a command to a twin. `bytes` is what it weighs for admission (its encoded size); past the budget the answer is
-    /// `Busy` at once. The commands that one session submits for one twin are carried out in the order of these calls.
+    /// Submits a command to a twin. `bytes` is its weight for admission (its encoded size); over the budget, the answer
+    /// is `Busy` at once. The commands that one session submits for one twin are executed in the order of these calls.
     fn submit(&self, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle);
 
-    /// Submits, like [`SessionBackend::submit`], a command that alarms wait for: it may use the share of the budgets that
-    /// is kept for them.
+    /// Submits, like [`SessionBackend::submit`], a command that alarms wait for. It may use the share of the budgets
+    /// that is reserved for alarms.
     fn submit_urgent(&self, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle) {
         self.submit(twin, command, bytes, reply);
     }
 
-    /// Gives the messages of one batch to their twins, in their order: [`SessionBackend::submit`] for each, at less cost.
+    /// Submits the messages of one batch in order. Equivalent to [`SessionBackend::submit`] for each, but cheaper.
     fn submit_all(&self, batch: Vec<SubmittedMessage>);
 
-    /// Calls `watcher` at each committed change of a twin, until what this gives is dropped. `None`: as many watch as may.
+    /// Calls `watcher` at each committed change of a twin, until the returned guard is dropped. Returns `None` at the
+    /// limit of watchers.
     fn watch(&self, twin: &TwinId, watcher: Arc<dyn TwinWatcher>) -> Option<WatchGuard> {
         let _ = (twin, watcher);
         None
@@ -201,10 +206,10 @@ pub trait SessionBackend: Send + Sync + 'static {
         }));
     }
 
-    /// A device's answer to a method call.
+    /// Takes a device's answer to a method call.
     fn call_answered(&self, gateway: &GatewayId, result: crate::frames::device::CallResult);
 
-    /// How full the node is: what credit goes by. Asked for every batch, so it must be cheap.
+    /// The node's current load, which determines credit. Called for every batch, so it must be cheap.
     fn load(&self) -> NodeLoad {
         NodeLoad { budget_bytes: ADMITTED_BYTES_MAX as u64, fill_permille: 0 }
     }
@@ -220,12 +225,12 @@ pub trait SessionBackend: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// A gateway wants to hold its store's uplink. [`Downlink::uplink`] answers it.
+    /// Takes a gateway's claim to its site's uplink. [`Downlink::uplink`] answers it.
     fn uplink_claimed(&self, gateway: &GatewayId, claim: Claim) {
         let _ = (gateway, claim);
     }
 
-    /// Called when the holder of a store's uplink stops. [`Downlink::uplink`] answers it.
+    /// Takes the holder's release of its site's uplink. [`Downlink::uplink`] answers it.
     fn uplink_released(&self, gateway: &GatewayId, release: Release) {
         let _ = (gateway, release);
     }
@@ -240,63 +245,67 @@ pub trait SessionBackend: Send + Sync + 'static {
         let _ = (gateway, answer);
     }
 
-    /// A heartbeat arrived.
+    /// Takes a gateway's heartbeat.
     fn heartbeat(&self, gateway: &GatewayId, session: u64, heartbeat: Heartbeat);
 }
 
-/// Hears that twins changed, and looks for itself what did. Called with locks held: it only takes a note.
+/// Is notified when twins change, and reads the changes itself later. Called with locks held, so it must only take a
+/// note.
 pub trait TwinWatcher: Send + Sync {
     /// Notes that `twin` changed.
     fn changed(&self, twin: &TwinId);
 }
 
-/// Keeps a [`TwinWatcher`] in its place until it is dropped.
+/// Keeps a [`TwinWatcher`] registered until it is dropped.
 pub type WatchGuard = Box<dyn Send + Sync>;
 
-/// Payloads of method calls that a session's devices take.
+/// Limits on the payloads of method calls that a session's devices accept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CallPayloadLimits {
-    /// Largest, in bytes of JSON.
+    /// Largest payload, in bytes of JSON.
     pub bytes_max: usize,
-    /// Whether any JSON text is taken as written, also one that no value stands for.
+    /// Whether any JSON text is passed on verbatim, even one that a `Value` cannot represent.
     pub any_json: bool,
 }
 
-/// The backend's handle for sending to a session. Calls never block and never queue without bound: a desired change is only a note that
-/// there is something newer to fetch.
+/// The backend's handle for sending to a session. Its methods never block, and never queue without bound: a desired
+/// change may be reduced to a note that there is something newer to fetch.
 pub trait Downlink: Send + Sync {
-    /// `desired` of a twin is (being) newer than before; the session fetches the delta and sends it if the twin is attached
-    /// through it.
+    /// Notes that a twin's `desired` has changed, or is about to. If the twin is attached through this session, the
+    /// session fetches the delta and sends it.
     fn desired_changed(&self, twin: &TwinId);
 
-    /// Notes a change like [`Downlink::desired_changed`], with what changed: `desired` became `version`, which is one above what
-    /// it was, by these operations. Called in the order of the commits. A session that knows the version before sends them as
-    /// they are; any other takes it for the note that it is.
+    /// Like [`Downlink::desired_changed`], with the change itself: `ops` raised `desired` by one, to `version`. Called
+    /// in commit order. A session that has sent the previous version forwards `ops` as they are; any other fetches the
+    /// delta.
     fn desired_became(&self, twin: &TwinId, version: Version, ops: &[Op]) {
         let _ = (version, ops);
         self.desired_changed(twin);
     }
 
-    /// The twin is no longer attached through this session, but as `held` says. The gateway hears of it.
+    /// Tells the session, and through it the gateway, that the twin has been attached elsewhere, as `held` describes.
     fn roamed(&self, twin: &TwinId, held: LatestAttachment);
 
-    /// The twin was deleted while it was attached through this session. A gateway learns it from the refusal of what it sends next.
+    /// Notes that the twin was deleted while attached through this session. A gateway finds out when its next message
+    /// is refused.
     fn deleted(&self, twin: &TwinId) {
         let _ = twin;
     }
 
-    /// Is this twin's device there, as far as the session can tell? A gateway says by its attachments which devices it serves.
+    /// Whether the session can reach this twin's device, as far as it knows. Defaults to `true`, since a gateway's
+    /// attachments already say which devices it serves.
     fn serves(&self, twin: &TwinId) -> bool {
         let _ = twin;
         true
     }
 
-    /// Has the session attached this device? Unlike [`Self::serves`], that is not so for a device that a gateway has yet to attach again.
+    /// Whether the session has attached this device. Unlike [`Self::serves`], this is `false` for a device that a
+    /// reconnected gateway has not attached again yet.
     fn has_attached(&self, twin: &TwinId) -> bool {
         self.serves(twin)
     }
 
-    /// Payloads of calls that the session's devices take.
+    /// The limits on call payloads for this session's devices.
     fn call_payloads(&self) -> CallPayloadLimits {
         CallPayloadLimits { bytes_max: PAYLOAD_BYTES_MAX, any_json: false }
     }
@@ -304,22 +313,24 @@ pub trait Downlink: Send + Sync {
     /// Sends a method call now; `false` if the session is closing or its queue of calls is full (then it was not sent).
     fn call(&self, call: Call) -> bool;
 
-    /// Sends the gateway a notice for its people; the session goes on. Lost where the session cannot take it.
+    /// Sends the gateway a notice for its operators; the session continues. The notice is dropped if the session's
+    /// queue is full.
     fn notice(&self, code: &'static str, message: &str) {
         let _ = (code, message);
     }
 
-    /// Sends the gateway the state of its store's uplink: the latest, if it reads slowly.
+    /// Sends the gateway the state of its site's uplink. A gateway that reads slowly gets only the latest state.
     fn uplink(&self, uplink: Uplink) {
         let _ = uplink;
     }
 
-    /// Asks the gateway whether it still holds its store's uplink.
+    /// Asks the gateway whether it still holds its site's uplink.
     fn ask_holder(&self, asked: HolderAsked) {
         let _ = asked;
     }
 
-    /// Asks the gateway how far some nodes are. `false`: it was not asked, as the session is busy or none of a gateway.
+    /// Asks the gateway for its round-trip times to some nodes. Returns `false` if nothing was sent, because the
+    /// session is busy or is not a gateway's.
     fn survey(&self, survey: Survey) -> bool {
         let _ = survey;
         false
@@ -328,7 +339,7 @@ pub trait Downlink: Send + Sync {
     /// Ends the session with this code and message for the gateway.
     fn close(&self, code: &'static str, message: &str);
 
-    /// Ends the session, as another node serves from now on: at `next`, where that is known.
+    /// Ends the session because another node serves from now on. `next` is that node's address, if known.
     fn hand_on(&self, next: Option<&str>) {
         let _ = next;
         self.close("unavailable", HANDED_ON);

@@ -17,7 +17,7 @@ use crate::limits::{
     SESSION_TWINS_MAX,
 };
 
-/// A session's part in the pacing.
+/// A session's state for paced attaches.
 #[derive(Default)]
 pub(super) struct BackgroundAttaches {
     /// The latest request, and the permit for its response.

@@ -9,25 +9,26 @@ use twin_core::refusal::Refusal;
 
 /// A consumer of the collected answers. Called from any thread; must not block.
 pub(super) trait AnswerSink: Send + Sync + 'static {
-    /// The answer to command `index`.
+    /// Takes the answer to command `index`.
     fn settle(&self, index: usize, result: Result<CommandAnswer, Refusal>);
     /// Called once, after the last `settle`.
     fn finish(&self);
 }
 
-/// Counts the commands that are still open; one allocation for a whole batch.
+/// Counts the unanswered commands of a batch, with one allocation for the whole batch.
 pub(super) struct AnswerCollector<G: AnswerSink> {
     gather: G,
     open: AtomicUsize,
 }
 
 impl<G: AnswerSink> AnswerCollector<G> {
-    /// Open until [`AnswerCollector::seal`], so that answers which come at once do not finish it too early.
+    /// Creates a collector that stays open until [`AnswerCollector::seal`], so that immediate answers do not finish it
+    /// too early.
     pub(super) fn new(gather: G) -> Arc<Self> {
         Arc::new(Self { gather, open: AtomicUsize::new(1) })
     }
 
-    /// A reply for one more command.
+    /// Creates the reply handle for one more command.
     pub(super) fn reply(self: &Arc<Self>, index: usize) -> ReplyHandle {
         self.open.fetch_add(1, Ordering::Relaxed);
         ReplyHandle::shared(self.clone(), index as u32)
@@ -44,15 +45,15 @@ impl<G: AnswerSink> AnswerCollector<G> {
     }
 
     fn close_one(&self) {
-        // AcqRel: the thread that brings it to zero sees what all others settled.
+        // AcqRel: the thread that brings the count to zero sees what all other threads settled.
         if self.open.fetch_sub(1, Ordering::AcqRel) == 1 {
             self.gather.finish();
         }
     }
 }
 
-/// **Invariant:** every command is settled exactly once, also when its reply is dropped unanswered (a grain that died; see
-/// [`ReplyHandle`]): a batch without an ack would block its stream for ever.
+/// **Invariant:** every command is settled exactly once, even if its reply is dropped unanswered because its grain died
+/// (see [`ReplyHandle`]). A batch without an ack would block its stream forever.
 impl<G: AnswerSink> AnswerReceiver for AnswerCollector<G> {
     fn answer(&self, index: u32, answer: Result<CommandAnswer, Refusal>) {
         self.gather.settle(index as usize, answer);

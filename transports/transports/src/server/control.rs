@@ -24,7 +24,8 @@ use crate::limits::{REQUESTS_IN_FLIGHT_MAX, SESSION_TWINS_MAX};
 use crate::link::RecvStream;
 use crate::refuse::{RefusalCode, SessionRefusal};
 
-/// Reads the control stream until it or the session ends. As on the other streams, a frame is read only with a permit in hand.
+/// Reads the control stream until it or the session ends. As on the other streams, each frame needs a permit before it
+/// is read, which bounds the unanswered requests.
 pub(super) async fn read_control<B: SessionBackend>(
     session: Arc<ServerSession<B>>,
     mut reader: FrameReader<RecvStream>,
@@ -35,7 +36,7 @@ pub(super) async fn read_control<B: SessionBackend>(
         while let Ok(permit) = permits.clone().acquire_owned().await {
             let frame = match reader.next().await {
                 Ok(Some(frame)) => frame,
-                // The gateway says goodbye by finishing its control stream.
+                // A gateway ends its session cleanly by finishing its control stream.
                 Ok(None) => return downlink.ending.gone(),
                 Err(error) => return downlink.ending.frame_error(&error),
             };
@@ -171,12 +172,13 @@ fn unexpected(answer: &CommandAnswer) -> Refusal {
 /// Outcomes in the order of the items, and the request's permit, until the last outcome is in.
 type PendingOutcomes<T> = Mutex<(Vec<T>, Option<OwnedSemaphorePermit>)>;
 
-/// Number, version of `desired` and age of the latest reading, and whose the device is if it is another gateway's.
+/// The result of one attach (attachment number, version of `desired`, age of the latest reading), and the latest
+/// attachment if another gateway serves the device.
 type AttachOutcome = (Result<(AttachmentNo, Version, Option<u64>), Refusal>, Option<Box<LatestAttachment>>);
 
 struct AttachAnswerSink {
     request: u64,
-    /// Twin, stay, the version that the gateway knows, and what came of it.
+    /// For each item: the twin, the stay, the version that the gateway has, and the outcome.
     open: PendingOutcomes<(TwinId, Stay, Version, Option<AttachOutcome>)>,
     quota: Mutex<Option<OwnedSemaphorePermit>>,
     downlink: Arc<SessionDownlink>,
@@ -219,7 +221,8 @@ impl AnswerSink for AttachAnswerSink {
         let results = settled.iter().map(|item| item.3.0.as_ref().map(|ok| ok.0).map_err(Clone::clone)).collect();
         let reading_ages =
             (0..).zip(&settled).filter_map(|(index, item)| Some((index, item.3.0.as_ref().ok()?.2?))).collect();
-        // Before the deltas: a gateway hears that a device is attached before it hears what the device should be like.
+        // Send the results before queueing any fetch, so that the gateway learns of an attach before it gets the
+        // device's deltas.
         self.downlink.out.send(AttachResults { request: self.request, results, reading_ages }, permit);
         let mut twins = self.downlink.twins.lock();
         let mut due = false;

@@ -1,4 +1,4 @@
-//! The node's side of credit: what a stream is granted, and who looks again when it was nothing.
+//! The node's side of credit: the grants to a stream, and the periodic check of a starved stream.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::credit::{CreditExceeded, CreditGranter, NodeLoad};
 use crate::frames::session::{FirstCredit, StreamClass};
 use crate::limits::CREDIT_LOOK_INTERVAL;
 
-/// The initial credit of a new session's streams: their windows, or a few messages if the node is full.
+/// The initial credit of a new session's streams: their windows, or 1 byte if the node is full, which allows one batch.
 pub(super) fn first_credit<B: SessionBackend>(backend: &B, stats: &TransportStats) -> FirstCredit {
     let window = |class| window_bytes(class, backend.load(), stats).max(1);
     FirstCredit {
@@ -23,7 +23,10 @@ pub(super) fn first_credit<B: SessionBackend>(backend: &B, stats: &TransportStat
     }
 }
 
-/// **Invariant:** no fill of the node shrinks the window of alarms: it is of the share of the budget that only they may use.
+/// The current window of a stream of this class.
+///
+/// **Invariant:** the node's fill never shrinks the window of alarms, which comes from the share of the budget that is
+/// reserved for them.
 fn window_bytes(class: StreamClass, load: NodeLoad, stats: &TransportStats) -> u64 {
     let load = match class {
         StreamClass::Alarms => NodeLoad { budget_bytes: load.budget_bytes / ALARM_RESERVE_PART, fill_permille: 0 },
@@ -37,9 +40,9 @@ fn window_bytes(class: StreamClass, load: NodeLoad, stats: &TransportStats) -> u
 enum CreditCheck {
     /// The node is still full.
     Starves,
-    /// An answer gave credit meanwhile.
+    /// An ack has granted credit in the meantime.
     Goes,
-    /// Up to this total.
+    /// Credit was granted up to this total.
     Credit(u64),
 }
 
@@ -76,12 +79,12 @@ impl StreamCredit {
         })
     }
 
-    /// A batch came.
+    /// Counts a received batch. Fails if the stream had no credit left.
     pub(super) fn receive(&self, cost: u64) -> Result<(), CreditExceeded> {
         self.granter.lock().receive(cost)
     }
 
-    /// A batch is answered; the total that the answer names.
+    /// Counts a batch as answered, and returns the total credit for its ack.
     pub(super) fn answer(&self, cost: u64) -> u64 {
         let window_bytes = window_bytes(self.class, (self.load)(), &self.stats);
         let mut granter = self.granter.lock();
@@ -105,8 +108,9 @@ impl StreamCredit {
         if granter.is_starved() { CreditCheck::Starves } else { CreditCheck::Credit(total) }
     }
 
-    /// Looks for credit until there is some, since no answer brings any while nothing is under way. Ends with its
-    /// receiver.
+    /// Whenever the stream is starved, polls the node's load until credit can be granted, and sends the new total to
+    /// `credits`. This is needed because a starved stream has no ack due that could carry credit. Returns if the
+    /// channel's senders are gone.
     pub(super) async fn watch<T>(&self, credits: mpsc::WeakSender<T>, say: impl Fn(u64) -> T) {
         loop {
             self.starved.notified().await;
@@ -121,7 +125,8 @@ impl StreamCredit {
             let Some(total) = total else { continue };
             let Some(sender) = credits.upgrade() else { return };
             self.stats.credit_frames.add(1);
-            // Never full: there is a place beside those of the answers. Closed: the session is over.
+            // The channel is never full, since it has one slot more than the acks need. If it is closed, the session is
+            // over.
             let _over = sender.try_send(say(total));
         }
     }

@@ -1,8 +1,9 @@
-//! "Delivered": how a twin learns what its gateway has received.
+//! Records in twins which versions of `desired` their gateway has received ("delivered").
 //!
-//! Not at once: a device that follows says so within moments, and what it applied was delivered. So a note waits for one to two
-//! [`DELIVERED_INTERVAL`](crate::limits::DELIVERED_INTERVAL)s, and is dropped as soon as the twin took an `applied` that says more.
-//! What is left goes to the twins many at a time. A note that is lost with its session is said again by the gateway after its next attach.
+//! Recording is delayed, because most devices report a version as applied within moments, and applied implies
+//! delivered. So a note waits for at least one [`DELIVERED_INTERVAL`](crate::limits::DELIVERED_INTERVAL), and is
+//! dropped once the twin accepts an `applied` for the same or a later version. The remaining notes are submitted in
+//! batches. If a note is lost with its session, the gateway repeats it after its next attach.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -23,8 +24,8 @@ use crate::limits::{ATTACH_ITEMS_MAX, SESSION_TWINS_MAX};
 
 type DeliveredVersions = HashMap<TwinId, Version>;
 
-/// All that a session may serve, in both generations. Only a gateway that attaches and detaches faster than the notes go out gets here;
-/// what is left out it says again after the next attach.
+/// Most pending notes: a session's limit of twins, for each of the two generations. Only a gateway that attaches and
+/// detaches faster than notes are submitted reaches this. It repeats the dropped notes after its next attach.
 const NOTES_MAX: usize = 2 * SESSION_TWINS_MAX;
 
 /// Deliveries that are not yet noted in their twins, for at most [`NOTES_MAX`] twins.
@@ -36,14 +37,14 @@ pub(super) struct UnrecordedDeliveries {
 
 #[derive(Default)]
 struct DeliveryGenerations {
-    /// Noted since the last tick that had nothing else to send.
+    /// Notes that are not due yet. They become due at the next tick that leaves `due` empty.
     fresh: DeliveredVersions,
-    /// Noted before.
+    /// Notes to submit at the next tick.
     due: DeliveredVersions,
 }
 
 impl UnrecordedDeliveries {
-    /// The gateway has these. The twins are attached.
+    /// Notes that the gateway has received these versions. The twins must be attached.
     pub(super) fn note(&self, items: impl IntoIterator<Item = (TwinId, Version)>) {
         let mut notes = self.notes.lock();
         for (twin, version) in items {
@@ -64,7 +65,7 @@ impl UnrecordedDeliveries {
         }
     }
 
-    /// The twin knows, as it took an `applied` of this version.
+    /// Drops the notes that are unnecessary because the twins accepted an `applied` for these versions.
     pub(super) fn forget(&self, items: impl IntoIterator<Item = (TwinId, Version)>) {
         let mut notes = self.notes.lock();
         let DeliveryGenerations { fresh, due } = &mut *notes;
@@ -77,7 +78,8 @@ impl UnrecordedDeliveries {
         }
     }
 
-    /// Takes the notes that are due now, at most as many at a time as a gateway may send in one frame.
+    /// Takes up to [`ATTACH_ITEMS_MAX`] due notes. Once no due notes remain, the fresh notes become due for the next
+    /// call.
     pub(super) fn take(&self) -> Vec<(TwinId, Version)> {
         let mut notes = self.notes.lock();
         if notes.due.is_empty() {

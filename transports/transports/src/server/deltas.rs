@@ -1,7 +1,8 @@
-//! Deltas of `desired` on their way down a session: encoded once, gathered into frames, taken by the writer.
+//! The queue of `desired` deltas for a gateway. Deltas are encoded once, gathered into frames, and taken by the
+//! session's writer.
 //!
-//! **Bound.** What waits is at most [`DELTAS_WAITING_BYTES`] and what one fetch brings; where that is reached a change is only
-//! noted, and fetched once there is room (see [`super::downlink`]).
+//! **Bound.** The queue holds at most [`DELTAS_WAITING_BYTES`], plus the results of the fetches in flight. While it is
+//! full, a change is only noted, and is fetched once there is space (see [`super::downlink`]).
 
 use std::collections::VecDeque;
 
@@ -59,12 +60,12 @@ impl DeltaFrame {
 pub(super) struct DeltaQueue {
     frames: VecDeque<DeltaFrame>,
     waiting_bytes: usize,
-    /// The gateway takes many deltas in a frame.
+    /// Whether the gateway accepts several deltas in one frame.
     pub(super) is_many: bool,
 }
 
 impl DeltaQueue {
-    /// May changes be sent as they come, and further ones be fetched?
+    /// Whether the queue is below its limit, so that changes may be queued directly and new fetches may start.
     pub(super) fn has_room(&self) -> bool {
         self.waiting_bytes < DELTAS_WAITING_BYTES
     }
@@ -73,7 +74,7 @@ impl DeltaQueue {
         self.frames.is_empty()
     }
 
-    /// Appends a delta. `false`: it is larger than any frame should be, and nothing was appended.
+    /// Appends a delta. Returns `false`, and appends nothing, if the delta exceeds [`DELTA_BYTES_MAX`].
     pub(super) fn push(&mut self, delta: &DesiredDeltaRef<'_>) -> bool {
         let per_frame = if self.is_many { DESIRED_ITEMS_MAX } else { 1 };
         if self.frames.back().is_none_or(|last| last.count >= per_frame || last.items.len() >= WRITE_BYTES) {

@@ -1,7 +1,7 @@
 //! Tracks the clients that do not trust this node's certificate.
 //!
-//! A gateway whose credentials carry another CA ends each handshake before it has said who it is. So what is known of it is its
-//! address, and several behind one address are one.
+//! A gateway whose credentials contain another CA aborts each handshake before it identifies itself. So only its
+//! address is known, and several gateways behind one address count as one.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -12,12 +12,12 @@ use tokio::time::Instant;
 use crate::limits::{DISTRUST_REMEMBERED, DISTRUSTING_MAX};
 use crate::source::source;
 
-/// The addresses from which handshakes were ended so lately.
+/// The addresses that have recently aborted a handshake because they do not trust the node's certificate.
 #[derive(Debug, Default)]
 pub struct DistrustingAddresses(Mutex<HashMap<IpAddr, Instant>>);
 
 impl DistrustingAddresses {
-    /// How many there are.
+    /// The number of such addresses.
     pub fn sources(&self) -> usize {
         self.sources_at(Instant::now())
     }
@@ -36,7 +36,7 @@ impl DistrustingAddresses {
         let source = source(from);
         let mut last = self.0.lock();
         forget(&mut last, now);
-        // Any host can end a handshake: past the bound the number stands for "as many, or more".
+        // Any host can abort a handshake, so the map is bounded. At the bound, the count means "at least this many".
         if last.len() < DISTRUSTING_MAX || last.contains_key(&source) {
             last.insert(source, now);
         }

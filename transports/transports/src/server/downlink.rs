@@ -1,11 +1,12 @@
 //! Pushes desired changes and method calls to the gateway.
 //!
-//! A desired change comes with the operations that it was made of. If the session knows the version before, they are the delta, and
-//! are encoded at once for the writer. Everything else only marks the twin as changed, and what it lacks is fetched from it: after an
-//! attach, after an earlier fetch that is still under way, and where more waits to be written than may.
+//! A desired change arrives with its operations. If the session has sent the previous version, these operations are the
+//! delta, and are encoded at once for the writer. Otherwise the twin is only marked as changed, and the missing delta
+//! is fetched from it. That happens after an attach, while an earlier fetch is in flight, and while the queue of deltas
+//! is full.
 //!
-//! **No gap, no going back.** Both ways take place under the lock of the attached twins, and change what was sent there in the same
-//! step in which the delta is put behind those that wait.
+//! **Deltas have no gaps and never go back.** Both paths hold the lock of the attached twins while they queue a delta
+//! and update the twin's last sent version.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -53,17 +54,17 @@ pub(super) struct SessionDownlink {
     pub(super) uplink_news: UplinkNotices,
     pub(super) out: OutgoingSender,
     pub(super) stats: Arc<TransportStats>,
-    /// Taken after the lock of the twins, never before.
+    /// Lock order: taken after `twins`, never before.
     deltas: Mutex<DeltaQueue>,
-    /// Deltas wait for the writer.
+    /// Wakes the writer when deltas are queued.
     deltas_wake: Notify,
     /// Number of the session; 0 until it is open.
     session: AtomicU64,
-    /// Position of the owner, in every delta; known before the first twin is attached.
+    /// The owner's rank, which every delta carries. Set before the first twin is attached.
     owner: Mutex<OwnerOrder>,
     fetching: AtomicUsize,
     wake: Notify,
-    /// A fetch has failed, and waits for its retry.
+    /// Wakes the retry timer after a failed fetch.
     fetch_failed: Notify,
     pub(super) calls: Arc<Semaphore>,
 }
@@ -95,24 +96,24 @@ impl SessionDownlink {
         self.deltas.lock().is_many = takes.desired_many;
     }
 
-    /// The session is open, and no twin attached.
+    /// Records the session's number and owner. Called once the session is open, before any twin is attached.
     pub(super) fn granted(&self, grant: &SessionGrant) {
         self.session.store(grant.session, Ordering::Relaxed);
         *self.owner.lock() = grant.owner;
     }
 
-    /// Wakes the downlink, as there may be a fetch to make. The permit of `notify_one` is kept if nobody waits just
-    /// now.
+    /// Wakes the task that starts fetches. `notify_one` stores a permit if the task is not waiting, so no wake-up is
+    /// lost.
     pub(super) fn wake(&self) {
         self.wake.notify_one();
     }
 
-    /// Resolves when deltas may wait.
+    /// Waits until deltas may have been queued.
     pub(super) async fn deltas_wait(&self) {
         self.deltas_wake.notified().await;
     }
 
-    /// The next deltas to write, and whether more wait.
+    /// Takes the next frame of deltas, and returns whether more are queued.
     pub(super) fn take_deltas(&self) -> (Option<DeltaFrame>, bool) {
         let mut deltas = self.deltas.lock();
         let had_room = deltas.has_room();
@@ -126,7 +127,7 @@ impl SessionDownlink {
         (frame, are_more)
     }
 
-    /// Queues a delta. `false`: it is too large as it is.
+    /// Queues a delta. Returns `false` if it is too large to send.
     fn push(&self, twin: &TwinId, from: Version, to: Version, snapshot: bool, ops: &[Op]) -> bool {
         let owner = *self.owner.lock();
         let mut deltas = self.deltas.lock();
@@ -142,7 +143,7 @@ impl SessionDownlink {
         pushed
     }
 
-    /// Waits for fetches, and returns as many as may start besides those under way.
+    /// Waits until fetches can start, and returns as many as the limit on fetches in flight allows.
     async fn next_fetches(&self) -> Vec<DesiredFetch> {
         loop {
             let under_way = self.fetching.load(Ordering::Acquire);
@@ -159,7 +160,7 @@ impl SessionDownlink {
         }
     }
 
-    /// The backend answered a fetch.
+    /// Handles the backend's answer to a fetch.
     fn fetched(&self, fetch: &DesiredFetch, result: Result<CommandAnswer, Refusal>) {
         let mut twins = self.twins.lock();
         if !matches!(result, Ok(CommandAnswer::Delta(_))) {
@@ -174,7 +175,7 @@ impl SessionDownlink {
                 if sent {
                     twins.fetched(fetch, delta.to);
                 } else {
-                    // As operations it is too large: a snapshot is not.
+                    // The delta is too large as operations, so fall back to a snapshot.
                     twins.unsendable(fetch, delta.snapshot);
                     self.stats.frames_unsendable.add(1);
                     tracing::error!(twin = %fetch.twin, snapshot = delta.snapshot, "a change of desired properties is too large to send \
@@ -238,7 +239,7 @@ impl Downlink for SessionDownlink {
     }
 
     fn notice(&self, code: &'static str, message: &str) {
-        // It is one of the calls that may wait.
+        // A notice takes a slot in the queue of calls.
         if let Ok(permit) = self.calls.clone().try_acquire_owned() {
             self.out.send(Notice { code: code.to_owned(), message: message.to_owned() }, permit);
         }
@@ -276,7 +277,7 @@ impl Downlink for SessionDownlink {
     }
 }
 
-/// Fetches that were submitted together. Their answers, and replies that were dropped unanswered, all come here.
+/// Receives the answers to fetches that were submitted together, including replies that were dropped unanswered.
 struct FetchAnswerSink {
     downlink: Arc<SessionDownlink>,
     fetches: Vec<DesiredFetch>,
@@ -295,7 +296,8 @@ impl AnswerSink for FetchAnswerSink {
     }
 }
 
-/// Fetches what changed, a bounded number of twins at a time, and passes on what was delivered, until the session is over.
+/// Runs until the session ends: fetches desired changes for a bounded number of twins at a time, retries failed
+/// fetches, and records deliveries.
 pub(super) async fn fetch_desired<B: SessionBackend>(session: &ServerSession<B>) {
     let downlink = &session.downlink;
     // An idle session has no timer, since thousands of them would keep the node busy.

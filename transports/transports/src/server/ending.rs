@@ -1,4 +1,4 @@
-//! How a session ends: once, for the first reason given.
+//! The shutdown signal of a session. A session ends once, and keeps the first reason given.
 
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -17,7 +17,7 @@ impl SessionShutdown {
         Self { token: CancellationToken::new(), refusal: Mutex::new(None) }
     }
 
-    /// Ends the session with words for the gateway.
+    /// Ends the session with a refusal for the gateway.
     pub(super) fn refuse(&self, refusal: SessionRefusal) {
         let mut first = self.refusal.lock();
         if !self.token.is_cancelled() {
@@ -26,13 +26,13 @@ impl SessionShutdown {
         }
     }
 
-    /// Ends the session: the gateway is gone, or said goodbye.
+    /// Ends the session without a refusal, because the gateway disconnected or ended the session itself.
     pub(super) fn gone(&self) {
         let _first = self.refusal.lock();
         self.token.cancel();
     }
 
-    /// Ends the session for what a stream brought.
+    /// Ends the session because reading or writing a frame failed.
     pub(super) fn frame_error(&self, error: &FrameError) {
         match SessionRefusal::from_frame_error(error) {
             Some(refusal) => self.refuse(refusal),

@@ -1,12 +1,12 @@
-//! First packets of connections: how many a node reads of each source.
+//! A per-source rate limit on the first packets of connections (QUIC Initial packets).
 //!
-//! Reading one costs the node a derivation of keys, whatever its source, and all gateways' packets wait meanwhile. So each source has an
-//! allowance, by the generic cell rate algorithm (ITU-T I.371): [`FIRST_PACKETS_AT_ONCE`], and [`FIRST_PACKETS_PER_SECOND`] after them.
-//! Each gateway that authenticates gives back more than it used, so that a chain whose stores share an address gets in as fast as the node
-//! can take it.
+//! Each such packet costs the node a key derivation, whoever sent it, and all gateways' packets wait meanwhile. So each
+//! source has an allowance, by the generic cell rate algorithm (ITU-T I.371): a burst of [`FIRST_PACKETS_AT_ONCE`],
+//! then [`FIRST_PACKETS_PER_SECOND`]. Each gateway that authenticates refunds more than it used, so a retail chain
+//! whose stores share an address can connect as fast as the node allows.
 //!
-//! **Invariant:** it takes the same memory however many sources there are. They share [`SLOTS`] by a hash that nobody outside knows, so a
-//! host that floods costs one in as many others its allowance, and does not know whose.
+//! **Invariant:** memory use does not depend on the number of sources. Sources share [`SLOTS`] buckets by a secret
+//! hash. So a flooding host exhausts the allowance of only one in `SLOTS` other sources, and cannot choose which.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::IpAddr;
@@ -28,7 +28,7 @@ const EACH: u64 = 1_000_000 / FIRST_PACKETS_PER_SECOND;
 pub struct InitialPacketLimiter {
     begun: Instant,
     hasher: RandomState,
-    /// When a source will have its whole allowance again, in microseconds since it begun.
+    /// For each bucket, when its full allowance is restored, in microseconds since `begun`.
     whole_again: Box<[AtomicU64]>,
     dropped: Counter,
 }
@@ -41,12 +41,12 @@ impl Default for InitialPacketLimiter {
 }
 
 impl InitialPacketLimiter {
-    /// How many were dropped unread, because their source sent more than it may.
+    /// The number of packets that were dropped unread because their source exceeded its allowance.
     pub fn dropped(&self) -> u64 {
         self.dropped.get()
     }
 
-    /// Whether one more packet from there is read.
+    /// Takes one packet from the source's allowance. Returns `false` if the packet must be dropped.
     pub(super) fn take(&self, from: IpAddr) -> bool {
         let has = self.take_at(from, self.begun.elapsed());
         if !has {
@@ -55,7 +55,7 @@ impl InitialPacketLimiter {
         has
     }
 
-    /// A gateway from there has authenticated.
+    /// Refunds part of the source's allowance, after one of its gateways has authenticated.
     pub(super) fn give_back(&self, to: IpAddr) {
         let less = |whole_again: u64| Some(whole_again.saturating_sub(EACH * FIRST_PACKETS_GIVEN_BACK));
         let _always = self.slot(to).fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);

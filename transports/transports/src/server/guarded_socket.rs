@@ -1,4 +1,4 @@
-//! The node's socket, which drops first packets of connections unread where their source sends too many.
+//! The node's UDP socket, which drops QUIC Initial packets from sources that exceed their rate limit.
 
 use std::fmt::Debug;
 use std::io::{self, IoSliceMut};
@@ -12,7 +12,7 @@ use quinn::{AsyncUdpSocket, UdpPoller};
 
 use super::stats::TransportStats;
 
-/// A socket for QUIC's endpoint. All but receiving is the inner one's.
+/// A socket for the QUIC endpoint that filters received datagrams, and delegates everything else to the inner socket.
 #[derive(Debug)]
 pub(crate) struct GuardedSocket {
     socket: Arc<dyn AsyncUdpSocket>,
@@ -65,13 +65,14 @@ impl AsyncUdpSocket for GuardedSocket {
     }
 }
 
-/// A datagram that begins with an Initial packet: a long header of type 0 (RFC 9000, section 17.2.2). The node derives keys for each that
-/// it does not know the connection of.
+/// Whether a datagram begins with an Initial packet: a long header of type 0 (RFC 9000, section 17.2.2). The node
+/// derives keys for each Initial packet of an unknown connection.
 fn is_initial(datagram: &[u8]) -> bool {
     datagram.first().is_some_and(|first| first & 0b1011_0000 == 0b1000_0000)
 }
 
-/// Keeps the datagrams that are heard, of those that the system handed over together: all but the last are `stride` bytes long.
+/// Keeps only the datagrams that the predicate accepts, in a buffer of datagrams that the kernel coalesced. All but the
+/// last are `stride` bytes long.
 fn retain(buf: &mut [u8], meta: &mut RecvMeta, mut heard: impl FnMut(&[u8]) -> bool) {
     let mut kept = 0;
     let mut from = 0;

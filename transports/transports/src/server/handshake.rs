@@ -1,4 +1,4 @@
-//! The handshake, which takes a connection to a verified hello.
+//! The handshake, which authenticates a connection and yields a verified hello.
 
 use twin_core::ids::GatewayId;
 use twin_core::numbers::WallTime;
@@ -15,9 +15,9 @@ use crate::limits::{AGENT_BYTES_MAX, LAN_ADDRESS_BYTES_MAX, PRODUCT_KEY_BYTES_MA
 use crate::link::{Link, RecvStream, SendStream};
 use crate::refuse::{RefusalCode, SessionRefusal};
 
-/// Why there is no session.
+/// Why the handshake did not lead to a session.
 pub(super) enum HandshakeError {
-    /// The gateway gets the reason.
+    /// The connection is refused, and the gateway is told why.
     Refused(SessionRefusal),
     /// A box asked to enrol instead, and gets this answer.
     Enrolment(Box<EnrolAnswer>),
@@ -45,15 +45,15 @@ impl From<EntropyError> for HandshakeError {
 
 /// The features that the gateway's release supports, according to its hello.
 pub(super) struct GatewayFeatures {
-    /// [`DesiredMany`](crate::frames::device::DesiredMany).
+    /// The gateway accepts [`DesiredMany`](crate::frames::device::DesiredMany).
     pub(super) desired_many: bool,
-    /// [`crate::credit`].
+    /// The gateway respects [`crate::credit`].
     pub(super) credit: bool,
 }
 
 /// Verifies proofs.
 pub(super) struct ProofVerifier {
-    /// A public key that belongs to nobody, for gateways that do not exist.
+    /// A public key without an owner, used for unknown gateways so that their refusal takes equally long.
     dummy_key: [u8; 32],
 }
 
@@ -62,7 +62,8 @@ impl ProofVerifier {
         Ok(Self { dummy_key: GatewaySecret::generate(entropy)?.public_key() })
     }
 
-    /// Reads the hello, challenges it and verifies the proof. The control stream's `Open` comes first.
+    /// Reads the control stream's `Open` and the hello, then authenticates the gateway by challenge and proof, or by
+    /// its certificate.
     pub(super) async fn handshake<B: SessionBackend>(
         &self,
         backend: &B,
@@ -83,7 +84,7 @@ impl ProofVerifier {
         let hello = match next(reader).await? {
             Frame::Hello(hello) => hello,
             Frame::Enrol(request) => {
-                // Boxed, so that the handshakes of gateways need no room for it.
+                // Boxed, so that this rare case does not enlarge every handshake's future.
                 let answer = Box::pin(enrol(backend, link, request)).await?;
                 return Err(HandshakeError::Enrolment(Box::new(answer)));
             }
@@ -102,7 +103,7 @@ impl ProofVerifier {
             return Err(SessionRefusal::new(RefusalCode::OtherSite, message).into());
         }
         let (key, ends_at) = if hello.by_certificate {
-            // TLS has verified the possession of its key, on this connection: there is nothing to be challenged.
+            // TLS has already verified on this connection that the gateway holds the key, so no challenge is needed.
             by_certificate(backend, link, &gateway, &hello).await?
         } else {
             let challenge = Challenge { nonce: random_array(entropy)? };
@@ -130,8 +131,11 @@ impl ProofVerifier {
         Ok((verified, takes))
     }
 
-    /// An unknown gateway costs the same signature checks as a known one and gets the same words, and so does one that has a certificate:
-    /// a refusal always takes three, by the local key and by both confirmed keys. Gives the key that the proof was made with.
+    /// Verifies a proof, and returns the key that signed it.
+    ///
+    /// A refusal must not reveal whether the gateway exists or uses a certificate. So it always has the same message,
+    /// and always costs three signature checks: against the local replica's key, and against the confirmed current and
+    /// previous keys.
     async fn verify<B: SessionBackend>(
         &self,
         backend: &B,
@@ -171,10 +175,12 @@ impl ProofVerifier {
     }
 }
 
-/// Checks that the certificate shown in TLS has the gateway's key. Returns the key, and when the certificate ends.
+/// Checks that the certificate presented in TLS has the gateway's registered key. Returns the key and the certificate's
+/// expiry.
 ///
-/// A gateway that is unknown, revoked or has a secret gets the words of one that has another certificate, so that nobody learns which
-/// gateways exist. They name the key that was shown, which the client knows.
+/// A gateway that is unknown, is revoked or uses a secret gets the same message as one with the wrong certificate, so
+/// that a client cannot learn which gateways exist. The message names only the presented key, which the client knows
+/// anyway.
 async fn by_certificate<B: SessionBackend>(
     backend: &B,
     link: &Link,

@@ -16,16 +16,17 @@ pub type OnTraceparent = fn(&tracing::Span, &str);
 pub struct ServerOptions {
     /// The address to listen on; port 0 lets the system choose.
     pub addr: SocketAddr,
-    /// Whether the server listens on TCP as well, for gateways that QUIC does not get through to.
+    /// Whether the server also listens on TCP, for gateways whose network blocks QUIC.
     pub tcp: bool,
     /// TLS configuration, from
     /// [`NodeCertificates::quic_server_config`](crate::tls::NodeCertificates::quic_server_config).
     pub tls: rustls::ServerConfig,
-    /// Lets gateways of an earlier process with the same key connect anew at once; none: after their idle timeout.
+    /// The key for stateless resets, which let the gateways of an earlier process with the same key reconnect at once.
+    /// Without it they reconnect after their idle timeout.
     pub reset_key: Option<ResetKey>,
     /// The source of randomness for challenges.
     pub entropy: Arc<dyn Entropy>,
-    /// Connections that have not authenticated yet; beyond, new ones are refused.
+    /// The limit of unauthenticated connections; beyond it, new ones are refused.
     pub unauthenticated_max: usize,
     /// The limit of connections; beyond it, new ones are refused.
     pub connections_max: usize,
@@ -33,7 +34,7 @@ pub struct ServerOptions {
     pub handshake_timeout: Duration,
     /// The heartbeat interval that gateways are asked for.
     pub heartbeat_interval: Duration,
-    /// Whether the server serves gateways from the start, or as of
+    /// Whether the server serves gateways from the start. Otherwise it waits for
     /// [`ServerHandle::serve_gateways`](super::ServerHandle::serve_gateways).
     pub serves_gateways: bool,
     /// Links sampled batches to the node's tracing.

@@ -1,4 +1,5 @@
-//! Output on the control stream: a queue of frames, the deltas of desired beside it, and one task that writes both.
+//! Output on the control stream: a queue of frames, a separate queue of `desired` deltas, and one task that writes
+//! both.
 
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::{Instant, sleep_until};
@@ -10,13 +11,13 @@ use crate::codec::{Frame, FrameWriter};
 use crate::limits::{CALLS_QUEUED_MAX, DELTAS_BUSY, DELTAS_LINGER, REQUESTS_IN_FLIGHT_MAX, WRITE_BYTES};
 use crate::link::SendStream;
 
-/// A frame with the permit that made room for it in the queue; the permit is free again when the frame is written.
+/// A queued frame with the permit for its slot in the queue. The permit is released when the frame is written.
 pub(super) struct OutgoingFrame {
     pub(super) frame: Frame,
     _permit: OwnedSemaphorePermit,
 }
 
-/// **Invariant:** the queue has a place for every permit of both kinds, so that `try_send` never finds it full.
+/// **Invariant:** the queue has a slot for every permit, of requests and of calls, so `try_send` never finds it full.
 const QUEUE_MAX: usize = REQUESTS_IN_FLIGHT_MAX + CALLS_QUEUED_MAX;
 
 /// The sending end; cheap to clone, never blocks.
@@ -29,24 +30,24 @@ pub(super) fn outgoing() -> (OutgoingSender, mpsc::Receiver<OutgoingFrame>) {
 }
 
 impl OutgoingSender {
-    /// `false`: the session is over.
+    /// Queues a frame. Returns `false` if the session is over.
     pub(super) fn send(&self, frame: impl Into<Frame>, permit: OwnedSemaphorePermit) -> bool {
         self.0.try_send(OutgoingFrame { frame: frame.into(), _permit: permit }).is_ok()
     }
 }
 
-/// Writes until the session is over, several frames at a time. Gives the stream back for the farewell.
+/// Writes frames in batches until the session is over. Returns the writer, so that the refusal can still be sent.
 ///
-/// **Order:** deltas are taken before the queue is looked at, and written after what was in it by then. What a delta rests on (the
-/// answer to the attach of its twin) was queued before the delta was made, so it goes first. The same holds for notices of roamed
-/// devices, which a gateway ignores until it has the answer to its attach.
+/// **Order:** deltas are taken before the frame queue is drained, and written after the drained frames. A delta depends
+/// on the result of its twin's attach, which was queued before the delta was created, and so is written first. The same
+/// holds for notices of roamed devices, which a gateway ignores until it has the result of its attach.
 pub(super) async fn write_outgoing(
     mut writer: FrameWriter<SendStream>,
     mut queue: mpsc::Receiver<OutgoingFrame>,
     downlink: &SessionDownlink,
 ) -> FrameWriter<SendStream> {
     let ending = &downlink.ending;
-    // When deltas are written, while any wait; and when the last ones were.
+    // When the queued deltas are due to be written, if there are any; and when deltas were last written.
     let mut deltas_at: Option<Instant> = None;
     let mut deltas_sent_at: Option<Instant> = None;
     loop {
@@ -79,9 +80,9 @@ pub(super) async fn write_outgoing(
                 continue;
             }
         };
-        // Held until written: this is what bounds the queue.
+        // The permits are held until their frames are written, which bounds the queue.
         let mut held = Vec::new();
-        // Not more than there are: a gateway that goes on asking does not hold up its deltas.
+        // Drain only the frames queued so far, so that a steady flow of requests cannot starve the deltas.
         let queued = queue.len();
         let rest = std::iter::from_fn(|| queue.try_recv().ok()).take(queued);
         for outgoing in first.into_iter().chain(rest) {
@@ -98,7 +99,8 @@ pub(super) async fn write_outgoing(
             match writer.put_encoded(|out| deltas.write(out)) {
                 Ok(()) => downlink.stats.frames_sent.add(1),
                 Err(error) => {
-                    // Its parts were measured. The gateway would wait for what it was to hear: it must begin anew.
+                    // Should not happen, since each delta's size was checked. End the session, or the gateway would
+                    // wait for these deltas forever.
                     ending.frame_error(&error);
                     return writer;
                 }
@@ -110,7 +112,7 @@ pub(super) async fn write_outgoing(
     }
 }
 
-/// `false`: the session is over.
+/// Flushes the writer. Returns `false` if the session is over.
 async fn flush(writer: &mut FrameWriter<SendStream>, ending: &SessionShutdown) -> bool {
     tokio::select! {
         biased;

@@ -1,6 +1,6 @@
-//! Gateways that go through another one of their site: each comes on a stream of that one's link.
+//! Proxied gateways: each connects over a stream of the link of another gateway of its site.
 //!
-//! TLS runs between them and the node, so the one in between reads nothing, and says nothing in their names.
+//! TLS runs end to end between the proxied gateway and the node, so the proxy can neither read nor forge its messages.
 
 use std::io::Cursor;
 
@@ -12,7 +12,7 @@ use super::tcp::{IncomingConnection, RelayOrigin};
 use crate::codec::FrameReader;
 use crate::link::{Link, ProxyUplink, RecvStream, SendStream};
 
-/// Takes the streams of one session that are other gateways' links.
+/// Accepts the streams of one session that carry other gateways' links.
 pub(super) struct RelayedLinkAcceptor {
     carrier: ProxyUplink,
     arriving: mpsc::Sender<IncomingConnection>,
@@ -23,7 +23,7 @@ impl RelayedLinkAcceptor {
         Self { carrier: ProxyUplink::of_node(link.clone()), arriving: arriving.clone() }
     }
 
-    /// How many others the link carries.
+    /// The number of proxied links.
     pub(super) fn passengers(&self) -> u32 {
         self.carrier.passengers()
     }
@@ -33,7 +33,8 @@ impl RelayedLinkAcceptor {
         self.carrier.until_left().await;
     }
 
-    /// A stream that was opened for another gateway. Where there is no place for it, it ends, and that one takes another way.
+    /// Hands a relayed stream to the accept loop. Without a free slot the stream is dropped, and the proxied gateway
+    /// takes another route.
     pub(super) fn take(&self, by: &GatewayId, reader: FrameReader<RecvStream>, send: SendStream) {
         let Some(place) = self.carrier.board() else { return };
         let (recv, ahead) = reader.into_parts();

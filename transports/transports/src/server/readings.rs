@@ -1,4 +1,4 @@
-//! Readings up, views down: the stream of readings.
+//! The readings stream, on which a gateway requests twins and the node returns their views.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -26,11 +26,11 @@ use crate::limits::{
 use crate::link::{RecvStream, SendStream};
 use crate::refuse::{RefusalCode, SessionRefusal};
 
-/// Reads one stream until it or the session ends.
+/// Serves one readings stream until it or the session ends.
 ///
-/// **Back-pressure:** a frame is read only with a permit in hand, which is free again when its answer is written, so that a
-/// stream has at most [`READS_IN_FLIGHT_MAX`] answers of [`READ_BYTES_MAX`] waiting; all streams of the node together
-/// [`VIEWS_WAITING_BYTES_MAX`].
+/// **Backpressure:** each frame needs a permit before it is read, and the permit is released when the response is
+/// written. So a stream has at most [`READS_IN_FLIGHT_MAX`] pending responses of up to [`READ_BYTES_MAX`] each. All
+/// streams of the node together queue at most [`VIEWS_WAITING_BYTES_MAX`].
 pub(super) async fn readings<B: SessionBackend>(
     session: Arc<ServerSession<B>>,
     mut reader: FrameReader<RecvStream>,
@@ -59,7 +59,7 @@ pub(super) async fn readings<B: SessionBackend>(
                 }
             }
         }
-        // The gateway finished the stream; what is under way is still answered.
+        // The gateway finished the stream; requests in flight are still answered.
         drop(answers);
     };
     let both = async { tokio::join!(read, write_answers(send, answers_out, ending, &session.downlink.stats)) };
@@ -70,7 +70,9 @@ pub(super) async fn readings<B: SessionBackend>(
     }
 }
 
-/// **Invariant:** a gateway reads twins of its own site only; of others it does not learn whether they exist.
+/// Submits the reads of one request.
+///
+/// **Invariant:** a gateway reads only twins of its own site, and cannot learn whether other twins exist.
 fn submit<B: SessionBackend>(
     session: &ServerSession<B>,
     get: Get,
@@ -97,7 +99,7 @@ fn submit<B: SessionBackend>(
 
 type ViewResult = Result<Bytes, Refusal>;
 
-/// A request that is answered, on its way to the stream.
+/// The response to a read request, waiting to be written.
 struct AnsweredRead {
     request: u64,
     results: Vec<ViewResult>,
@@ -129,7 +131,7 @@ impl AnswerSink for ViewAnswerSink {
         let mut open = self.open.lock();
         let Some(open) = open.as_mut() else { return };
         let result = match result {
-            // One always fits, so that each new request gets further.
+            // The first view is always accepted, so that every retry makes progress.
             Ok(CommandAnswer::View { view, .. })
                 if open.bytes == 0 || open.bytes + view.packed().len() <= READ_BYTES_MAX =>
             {
@@ -159,7 +161,8 @@ impl AnswerSink for ViewAnswerSink {
         };
         let results = results.into_iter().map(settle).collect();
         let waiting = waiting.unwrap_or_default();
-        // Never full: there is a place per permit. Closed: the session is over and the gateway will ask again.
+        // The channel is never full, since it has a slot per permit. If it is closed, the session is over and the
+        // gateway will retry.
         let answered = AnsweredRead { request: self.request, results, _waiting: waiting, _permit: permit };
         let _over = self.answers.try_send(answered);
     }
@@ -174,7 +177,7 @@ pub(super) struct QueuedViewBytes(AtomicUsize);
 struct QueuedViewBytesGuard(Option<(Arc<QueuedViewBytes>, usize)>);
 
 impl QueuedViewBytes {
-    /// `None`: there is no room for so many more.
+    /// Reserves bytes. Returns `None` if that would exceed [`VIEWS_WAITING_BYTES_MAX`].
     fn take(all: &Arc<Self>, bytes: usize) -> Option<QueuedViewBytesGuard> {
         let before = all.0.fetch_add(bytes, Ordering::Relaxed);
         let waiting = QueuedViewBytesGuard(Some((all.clone(), bytes)));
@@ -200,11 +203,11 @@ async fn write_answers(
     while let Some(answered) = answers.recv().await {
         let mut rest = &answered.results[..];
         let mut first = 0;
-        // Also for a request of nothing: it is answered.
+        // The loop runs at least once, so that an empty request is answered too.
         loop {
             let (frame, later) = rest.split_at(fitting(rest));
             if let Err(error) = writer.put_encoded(|out| write_views(out, answered.request, first, frame)) {
-                // Views and refusals are bounded so that this cannot be.
+                // Should not happen: the size limits of views and refusals keep a frame below the limit.
                 tracing::error!(%error, "failed to send twin read results");
                 return ending.refuse(SessionRefusal::new(RefusalCode::Internal, error.to_string()));
             }

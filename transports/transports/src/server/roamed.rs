@@ -1,4 +1,4 @@
-//! Devices that were taken from a gateway, or that it did not get: whose they are, for that gateway.
+//! Notices that tell a gateway which other gateway serves a device that it lost, or failed to attach.
 
 use std::collections::HashMap;
 
@@ -10,8 +10,8 @@ use twin_core::ids::TwinId;
 use crate::frames::device::{Roamed, RoamedTwin};
 use crate::limits::{ATTACH_ITEMS_MAX, SESSION_TWINS_MAX};
 
-/// All devices that a session may serve, and as many that it asks for. A gateway that does not read what it is sent gets here; what is
-/// left out it learns from the refusal of its next message.
+/// Most pending notices: a session's limit of twins, and as many failed attaches. Only a gateway that does not read its
+/// control stream reaches this. It learns of a dropped notice when its next message for the device is refused.
 const WAITING_MAX: usize = 2 * SESSION_TWINS_MAX;
 
 /// Notices of roamed devices not yet sent to the gateway: the latest for each device.
@@ -22,7 +22,7 @@ pub(super) struct RoamedTwins {
 }
 
 impl RoamedTwins {
-    /// The device is another gateway's.
+    /// Notes that another gateway serves the device, as `held` describes.
     pub(super) fn note(&self, twin: &TwinId, held: LatestAttachment) {
         let mut waiting = self.waiting.lock();
         if waiting.len() >= WAITING_MAX && !waiting.contains_key(twin) {
@@ -36,12 +36,12 @@ impl RoamedTwins {
         self.wake.notify_one();
     }
 
-    /// Resolves when there may be something to send. May be dropped.
+    /// Waits until there may be something to send. Cancel-safe.
     pub(super) async fn wait(&self) {
         self.wake.notified().await;
     }
 
-    /// The next frame.
+    /// Takes the next frame of notices, if any are pending.
     pub(super) fn take(&self) -> Option<Roamed> {
         let mut waiting = self.waiting.lock();
         let some: Vec<TwinId> = waiting.keys().take(ATTACH_ITEMS_MAX).cloned().collect();

@@ -1,7 +1,8 @@
-//! Whether the node serves gateways now.
+//! Whether the node currently serves gateways.
 //!
-//! **Invariant:** no session outlives the period of serving that it began in, however soon the next one begins: each period has a token, and
-//! a connection belongs to the one that it arrived in. While there is none, connections belong to the one that is over.
+//! **Invariant:** no session outlives the serving period in which it began, however soon the next period starts. Each
+//! period has a cancellation token, and a connection takes the token that is current when it arrives. Between periods,
+//! that is the cancelled token of the last one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +20,7 @@ use crate::limits::{RECONNECT_SPREAD_MAX, RECONNECTS_PER_SECOND, STANDBY_RETRY_A
 use crate::refuse::{RefusalCode, SessionRefusal};
 use crate::tls::STANDBY_ALPN;
 
-/// Switches an endpoint between gateways and none.
+/// Switches an endpoint between serving gateways and refusing them as a standby.
 pub(super) struct ServingSwitch {
     as_active: quinn::ServerConfig,
     as_standby: quinn::ServerConfig,
@@ -49,7 +50,7 @@ impl ServingState {
 }
 
 impl ServingSwitch {
-    /// Serves nobody yet. `stop` ends every period.
+    /// Creates a switch that does not serve yet. `stop` cancels every period.
     pub(super) fn new(
         tls: &rustls::ServerConfig,
         stats: Arc<TransportStats>,
@@ -58,7 +59,7 @@ impl ServingSwitch {
         let as_active = server_config(tls.clone())?;
         let mut standby_tls = tls.clone();
         standby_tls.alpn_protocols = vec![STANDBY_ALPN.to_vec()];
-        // All else is the same, also the key of the tokens that show a gateway's address to be its own.
+        // Only the TLS configuration differs. In particular, both share the key of QUIC's address validation tokens.
         let mut as_standby = as_active.clone();
         as_standby.crypto = server_config(standby_tls.clone())?.crypto;
         let period = stop.child_token();
@@ -71,19 +72,19 @@ impl ServingSwitch {
         Ok(Self { as_active, as_standby, tls_as_active, tls_as_standby, stats, stop, state, takes_over })
     }
 
-    /// The endpoint to switch.
+    /// Sets the endpoint to switch, once it is bound.
     pub(super) fn bound(&self, endpoint: Endpoint) {
         let mut state = self.state.lock();
         endpoint.set_server_config(Some(self.config(state.serves())));
         state.endpoint = Some(endpoint);
     }
 
-    /// Lets go of the endpoint: its socket closes with the last of its handles.
+    /// Drops the reference to the endpoint, whose socket closes with its last handle.
     pub(super) fn closed(&self) {
         self.state.lock().endpoint = None;
     }
 
-    /// Switches serving on or off. Does nothing where it is so already, or the server stops. `true`: it was switched.
+    /// Switches serving on or off, and returns whether the state changed. Does not switch while the server is stopping.
     pub(super) fn set(&self, serves: bool) -> bool {
         let is_new = self.switch(serves);
         self.takes_over.send_replace(false);
@@ -107,18 +108,18 @@ impl ServingSwitch {
         true
     }
 
-    /// Announces that the node is about to serve, unless [`set`](Self::set) then says that it won't.
+    /// Announces that the node is about to serve. The next [`set`](Self::set) confirms or withdraws that.
     pub(super) fn take_over(&self) {
         self.switch(false);
         self.takes_over.send_replace(true);
     }
 
-    /// Waits for that moment with a place, unless so many do that others would find none: a gateway that finds no place stays away for longer
-    /// than one that finds a standby.
+    /// If the node is about to serve, waits for that while holding a handshake slot. Does not wait if slots are scarce,
+    /// because a gateway that finds no slot backs off for longer than one that finds a standby.
     pub(super) async fn taken_over(&self, place: &HandshakeSlot) {
         if *self.takes_over.borrow() && !place.is_crowded() {
             let mut takes_over = self.takes_over.subscribe();
-            // Where it takes long, the gateway hears that this is a standby.
+            // After the timeout, the gateway is refused as by a standby.
             let _known_or_late = timeout(TAKE_OVER_WAIT_MAX, takes_over.wait_for(|takes_over| !takes_over)).await;
         }
     }
@@ -133,12 +134,13 @@ impl ServingSwitch {
         Arc::clone(if self.state.lock().serves() { &self.tls_as_active } else { &self.tls_as_standby })
     }
 
-    /// The period that a connection belongs to which arrives now.
+    /// The token of the serving period for a connection that arrives now.
     pub(super) fn period(&self) -> CancellationToken {
         self.state.lock().period.clone()
     }
 
-    /// Why the period of a connection is over. `session` is its number, if it has become one.
+    /// The refusal for a connection whose serving period has ended. `session` is its session number, or 0 if it has
+    /// none.
     pub(super) fn over(&self, session: u64) -> SessionRefusal {
         if self.stop.is_cancelled() {
             return SessionRefusal::new(RefusalCode::ShuttingDown, "the node is shutting down");
@@ -159,12 +161,13 @@ impl std::fmt::Debug for ServingSwitch {
     }
 }
 
-/// When the gateway of this session, of so many that ended together, asks for the next active node.
+/// The retry time for one of `sessions` sessions that ended together, when the next active node is not known yet.
 pub(super) fn next_node_after(session: u64, sessions: u64) -> Duration {
     STANDBY_RETRY_AFTER + turn(session, sessions)
 }
 
-/// When the gateway of this session comes to the next node, of so many that ended together: they do not all come at once.
+/// The reconnect delay for one of `sessions` sessions that ended together, spread evenly so that they do not all
+/// reconnect at once.
 pub(super) fn turn(session: u64, sessions: u64) -> Duration {
     let sessions = sessions.max(1);
     spread(sessions).mul_f64((session % sessions) as f64 / sessions as f64)

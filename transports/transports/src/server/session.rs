@@ -1,4 +1,4 @@
-//! A session: what its tasks share, and how it runs until it ends.
+//! A session: the state that its tasks share, and its life cycle.
 
 use std::sync::Arc;
 
@@ -39,17 +39,19 @@ pub(super) struct ServerSession<B: SessionBackend> {
     pub(super) attach_quotas: Arc<Semaphore>,
     /// The credit that the welcome grants each stream; `None` if the gateway does not support credit.
     pub(super) first_credit: Option<FirstCredit>,
-    /// Others may go through this gateway.
+    /// Accepts proxied links; `None` if this gateway cannot be a proxy.
     pub(super) carrying: Option<RelayedLinkAcceptor>,
 }
 
 impl<B: SessionBackend> ServerSession<B> {
-    /// **Invariant:** gateway and outbox of every message are those of the proof, whatever the frames say.
+    /// The sender of a message in this stay.
+    ///
+    /// **Invariant:** a message's gateway and outbox are always the authenticated ones, whatever its frame says.
     pub(super) fn sender(&self, stay: Stay) -> MessageSender {
         MessageSender { gateway: self.gateway.clone(), outbox: self.outbox, stay }
     }
 
-    /// A span for a sampled batch; the others cost nothing.
+    /// Creates a span for a sampled batch. Other batches get none, and cost nothing.
     pub(super) fn batch_span(
         &self,
         class: StreamClass,
@@ -66,7 +68,7 @@ impl<B: SessionBackend> ServerSession<B> {
     }
 }
 
-/// Ends the session in the backend when dropped, however that came about.
+/// Closes the session in the backend when dropped, however the session ended.
 pub(super) struct SessionCloseGuard<B: SessionBackend> {
     pub(super) backend: Arc<B>,
     pub(super) gateway: GatewayId,
@@ -79,7 +81,7 @@ impl<B: SessionBackend> Drop for SessionCloseGuard<B> {
     }
 }
 
-/// Runs the session until it ends, and takes leave of the gateway.
+/// Runs the session until it ends, then sends the refusal, if any, and closes the link.
 pub(super) async fn run_session<B: SessionBackend>(
     session: Arc<ServerSession<B>>,
     open: SessionCloseGuard<B>,
@@ -107,10 +109,11 @@ pub(super) async fn run_session<B: SessionBackend>(
         writer = write_outgoing(writer, queue, &session.downlink) => Some(writer),
     };
     if link.close_reason().is_some() {
-        // The last heartbeat says how the gateway left, and may have come together with the close.
+        // Read the last heartbeat, which reports the gateway's state at shutdown, and may have arrived together with
+        // the close.
         heartbeats.join_next().await;
     }
-    // A writer that stopped by itself has no queue left: that, too, is the end.
+    // The writer also returns if its queue is closed, and that must end the session too.
     ending.gone();
     drop(open);
     if link.was_left_as_stale() {
@@ -126,10 +129,11 @@ pub(super) async fn run_session<B: SessionBackend>(
     } else {
         tracing::info!("session ended: gateway disconnected");
     }
-    // Others that go on this link move to the gateway's next one first.
+    // Keep the link open until its proxied gateways have moved to this gateway's next link.
     if let Some(carrying) = session.carrying.as_ref().filter(|carrying| carrying.passengers() > 0)
         && (refusal.as_ref().is_none_or(|refusal| refusal.code != RefusalCode::Revoked)
-            // One that has credentials got others, and one that has none carries nobody.
+            // A revoked session whose gateway still has credentials was only rotated. A gateway without any must stop
+            // relaying at once.
             || !matches!(session.backend.credential(&session.gateway).await, Ok(None)))
     {
         heartbeats.shutdown().await;
@@ -144,7 +148,7 @@ pub(super) async fn run_session<B: SessionBackend>(
     tasks.shutdown().await;
 }
 
-/// Says why, and waits a moment for the gateway to have read it.
+/// Sends the refusal, and waits up to [`FAREWELL_TIMEOUT`] for the gateway to receive it.
 pub(super) async fn farewell(mut writer: FrameWriter<SendStream>, refusal: &SessionRefusal) {
     let say = async {
         if writer.send(refusal.to_frame()).await.is_ok() && writer.get_mut().finish().await.is_ok() {
@@ -154,7 +158,7 @@ pub(super) async fn farewell(mut writer: FrameWriter<SendStream>, refusal: &Sess
     let _read_or_slow = tokio::time::timeout(FAREWELL_TIMEOUT, say).await;
 }
 
-/// Takes the streams that the gateway opens. Their number is bounded by the link ([`crate::limits::STREAMS_MAX`]).
+/// Accepts the streams that the gateway opens. The link bounds their number ([`crate::limits::STREAMS_MAX`]).
 async fn accept_streams<B: SessionBackend>(session: Arc<ServerSession<B>>, link: Link) {
     let mut streams = JoinSet::new();
     loop {
@@ -205,13 +209,13 @@ async fn open_stream<B: SessionBackend>(session: Arc<ServerSession<B>>, send: Se
     }
 }
 
-/// Ends with the link, when all that came was read.
+/// Passes heartbeats to the backend, until the link has ended and all received heartbeats are read.
 async fn read_heartbeats<B: SessionBackend>(session: Arc<ServerSession<B>>, link: Link) {
     let mut last = 0;
     loop {
         let Ok(message) = link.read_message().await else { return session.downlink.ending.gone() };
         match decode_datagram(&message) {
-            // Messages may overtake each other; an older one says nothing new.
+            // Datagrams may be reordered, so ignore older heartbeats.
             Ok(Some(heartbeat)) if heartbeat.number > last => {
                 if let Err(error) = heartbeat.health.check() {
                     return session

@@ -1,8 +1,8 @@
-//! A gateway that is gone without a word.
+//! Detects gateways that have disappeared without closing their connection.
 //!
-//! QUIC ends its connection by itself, but late: what the node sends after it heard the gateway last begins the idle time anew, be it only the ping
-//! that asks whether the gateway is there. So the node looks itself whether anything comes. A gateway that is there is heard: it sends
-//! heartbeats, and acknowledges pings.
+//! QUIC's idle timeout does that too, but late: the first packet that the node sends after the last one received
+//! restarts the timer, even if it is only a keep-alive ping. So the node checks for incoming traffic itself. A live
+//! gateway always has some, since it sends heartbeats and acknowledges pings.
 
 use parking_lot::Mutex;
 use tracing::Span;
@@ -10,10 +10,11 @@ use tracing::Span;
 use crate::limits::{LINK_SILENCE_MAX, SILENCE_LOOK_INTERVAL};
 use crate::link::Link;
 
-/// Sweeps are counted, not time: a node that stood still itself has not read what came meanwhile.
+/// Silence is counted in sweeps, not in time, because a node that was stalled itself has not yet read what arrived
+/// meanwhile.
 const SILENT_SWEEPS_MAX: u128 = LINK_SILENCE_MAX.as_millis() / SILENCE_LOOK_INTERVAL.as_millis() - 1;
 
-/// The links of all sessions. One sweep over them costs far less than a timer for each.
+/// The QUIC links of all sessions. One sweep over them costs far less than a timer for each.
 #[derive(Default)]
 pub(super) struct SilenceMonitor(Mutex<Vec<WatchedLink>>);
 
@@ -25,7 +26,7 @@ struct WatchedLink {
 }
 
 impl SilenceMonitor {
-    /// Watches a link until it is closed. A link over a byte stream ends by itself in time.
+    /// Watches a QUIC link until it is closed. A link over a byte stream has its own accurate timeout, and is ignored.
     pub(super) fn watch(&self, link: &Link) {
         if let Link::Quic(_) = link {
             self.0.lock().push(WatchedLink {

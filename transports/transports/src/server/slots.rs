@@ -1,8 +1,8 @@
-//! Places for connections that have not authenticated yet.
+//! Slots for connections that have not authenticated yet.
 //!
-//! **Invariant:** no source has more than three quarters of them, so that one host that opens connections and says nothing, or too
-//! little, keeps no gateway elsewhere from getting in. A source is an address that was shown to be its own once half of the places,
-//! or of its share, are taken (QUIC's retry).
+//! **Invariant:** no source holds more than three quarters of the slots, so one host that opens connections and stalls
+//! their handshakes cannot lock out gateways elsewhere. Once half of all slots, or half of a source's share, are taken,
+//! a QUIC client must first prove its source address (QUIC Retry).
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -48,14 +48,15 @@ impl HandshakeSlots {
         Self(Arc::new(HandshakeSlotsInner { max, taken: Mutex::default() }))
     }
 
-    /// Half are taken, of all or of this source's: a client that cannot receive at its source address is not let in.
+    /// Whether more than half of all slots, or of this source's share, are taken. A QUIC client must then validate its
+    /// address.
     pub(super) fn are_crowded(&self, from: IpAddr) -> bool {
         let taken = self.0.taken.lock();
         let own = taken.by_source.get(&source(from)).copied().unwrap_or_default();
         taken.all > self.0.max / 2 || own.handshakes * 2 > SOURCE_UNAUTHENTICATED + own.sessions
     }
 
-    /// A place for a connection from there, if there is one.
+    /// Takes a slot for a connection from this address, unless all slots or the source's share are taken.
     pub(super) fn take(&self, from: IpAddr) -> Option<HandshakeSlot> {
         let source = source(from);
         let mut taken = self.0.taken.lock();
@@ -71,12 +72,12 @@ impl HandshakeSlots {
 }
 
 impl HandshakeSlot {
-    /// Are so many slots taken that the next connections may find none?
+    /// Whether so many slots are taken that further connections may find none.
     pub(super) fn is_crowded(&self) -> bool {
         self.places.are_crowded(self.source)
     }
 
-    /// Frees the slot. The result raises its source's share until it is dropped.
+    /// Frees the slot, and returns a guard that counts a session of the source. Each session raises the source's share.
     pub(super) fn into_session(self) -> Self {
         self.places.0.taken.lock().by_source.entry(self.source).or_default().sessions += 1;
         Self { source: self.source, is_session: true, places: self.places.clone() }

@@ -6,7 +6,7 @@ use super::distrust::DistrustingAddresses;
 use super::first_packets::InitialPacketLimiter;
 use crate::refuse::RefusalCode;
 
-/// A number that only rises.
+/// A monotonic counter.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
@@ -21,7 +21,7 @@ impl Counter {
     }
 }
 
-/// A number of things that are there now.
+/// A count of things that currently exist.
 #[derive(Debug, Default)]
 pub struct Gauge(AtomicU64);
 
@@ -51,11 +51,12 @@ impl Drop for GaugeGuard<'_> {
 pub struct TransportStats {
     /// Connections accepted by QUIC, authenticated or not.
     pub connections: Counter,
-    /// Connections that were asked to show that they receive at their address, while many had not authenticated.
+    /// QUIC Retry packets sent, by which clients had to validate their address while many connections were
+    /// unauthenticated.
     pub retries: Counter,
     /// Gateways refused in their TLS handshake, as the node is a standby.
     pub standby_refusals: Counter,
-    /// First packets of connections, and what each source may send of them.
+    /// The per-source rate limit on first packets, which also counts the dropped ones.
     pub first_packets: InitialPacketLimiter,
     /// Connections by QUIC open now.
     pub connections_open: Gauge,
@@ -65,7 +66,7 @@ pub struct TransportStats {
     pub tcp_connections: Counter,
     /// TCP connections that are open now.
     pub tcp_connections_open: Gauge,
-    /// Links that came on those of other gateways, authenticated or not.
+    /// Links relayed by proxy gateways, authenticated or not.
     pub carried_links: Counter,
     /// Relayed links that are open now.
     pub carried_links_open: Gauge,
@@ -93,7 +94,7 @@ pub struct TransportStats {
     pub messages: Counter,
     /// Alarms in the received batches.
     pub alarms: Counter,
-    /// Messages that had been taken before: sent again, or replayed.
+    /// Duplicates of messages that were already accepted: retries or replays.
     pub messages_duplicate: Counter,
     /// Messages refused, by any code.
     pub messages_refused: Counter,
@@ -101,13 +102,13 @@ pub struct TransportStats {
     pub acks: Counter,
     /// Heartbeats received.
     pub heartbeats: Counter,
-    /// Desired changes sent down.
+    /// Desired changes queued for gateways.
     pub desired_sent: Counter,
-    /// Method calls sent down.
+    /// Method calls queued for gateways.
     pub calls_sent: Counter,
-    /// Times that a stream had used all its credit and got none with its last answer.
+    /// Times that a stream had used all its credit, and its last ack granted no more.
     pub credit_withheld: Counter,
-    /// Credit given later, in a frame of its own.
+    /// Grants that were sent in a separate `Credit` frame.
     pub credit_frames: Counter,
     refusals: [Counter; RefusalCode::ALL.len()],
 }

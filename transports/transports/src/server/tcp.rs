@@ -1,7 +1,8 @@
-//! Gateways that come on byte streams: by TCP, as QUIC does not get through where they are, or on the link of another gateway of their site.
+//! Gateways that connect over byte streams: over TCP where QUIC is blocked, or over the link of another gateway of
+//! their site.
 //!
-//! The port for TCP is that of QUIC. Bounds are the same, and shared: places of connections that have not authenticated, connections in all, and how many
-//! may begin from one source.
+//! TCP uses the same port number as QUIC. Both share the same limits: the slots for unauthenticated connections, the
+//! total of connections, and the rate of new connections per source.
 
 use std::io;
 use std::net::SocketAddr;
@@ -28,7 +29,8 @@ use crate::open_files;
 use crate::refuse::RefusalCode;
 use crate::tls::ALPN;
 
-/// A TCP connection that another listener of the port has accepted, as its first words name the gateways' protocol.
+/// A TCP connection that another listener on the port has accepted, and whose TLS client hello names the gateway
+/// protocol.
 pub struct GatewayTcpConnection {
     /// The TLS client hello that was read.
     pub hello: Accepted,
@@ -36,17 +38,17 @@ pub struct GatewayTcpConnection {
     pub stream: std::net::TcpStream,
 }
 
-/// Do the first words of TLS name a protocol of gateways?
+/// Whether a TLS client hello names the gateway protocol in ALPN.
 pub fn is_for_gateways(hello: &ClientHello<'_>) -> bool {
     hello.alpn().is_some_and(|mut names| names.any(|name| name == ALPN))
 }
 
-/// A connection that is to become a link.
+/// An accepted byte stream, before its TLS handshake is complete.
 pub(super) struct IncomingConnection {
     pub(super) stream: BoxedStream,
     pub(super) peer: SocketAddr,
     pub(super) hello: Option<Accepted>,
-    /// `None`: it came by TCP.
+    /// The proxy that relays the stream; `None` for a TCP connection.
     pub(super) carried: Option<RelayOrigin>,
 }
 
@@ -57,7 +59,7 @@ pub(super) struct RelayOrigin {
 }
 
 impl IncomingConnection {
-    /// `None`: it has gone already.
+    /// Wraps a TCP connection. Returns `None` if its options cannot be set, which means that it is already closed.
     fn by_tcp(stream: TcpStream, peer: SocketAddr, hello: Option<Accepted>) -> Option<Self> {
         set_tcp_options(&stream).ok()?;
         Some(Self { stream: Box::new(stream), peer, hello, carried: None })
@@ -66,7 +68,7 @@ impl IncomingConnection {
 
 /// The sources of incoming byte-stream connections.
 pub(super) struct StreamListeners {
-    /// `None`: another listener has the port, or gateways come by UDP only.
+    /// `None` if TCP is disabled, another listener has the port, or binding it failed.
     listener: Option<TcpListener>,
     handed_over: mpsc::Receiver<GatewayTcpConnection>,
     /// Connections from the sessions of gateways that relay others.
@@ -100,7 +102,7 @@ impl StreamListeners {
     }
 }
 
-/// The endpoint, and the listener on its port.
+/// Binds the QUIC endpoint, and a TCP listener on the same port number.
 pub(super) fn bind(
     options: &ServerOptions,
     quic: &EndpointConfig,
@@ -128,12 +130,12 @@ pub(super) fn bind(
 fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let listener = std::net::TcpListener::bind(address)?;
     listener.set_nonblocking(true)?;
-    // Once more, as the library's own queue is short.
+    // Call `listen` again, because the standard library's backlog is short.
     socket2::SockRef::from(&listener).listen(TCP_BACKLOG)?;
     TcpListener::from_std(listener)
 }
 
-/// The next connection; for ever, where nobody listens.
+/// Accepts the next TCP connection. Waits forever if there is no listener.
 async fn accepted(listener: Option<&TcpListener>) -> (TcpStream, SocketAddr) {
     let Some(listener) = listener else { return std::future::pending().await };
     loop {
@@ -141,7 +143,7 @@ async fn accepted(listener: Option<&TcpListener>) -> (TcpStream, SocketAddr) {
             Ok(accepted) if open_files::may_keep(&accepted.0) => return accepted,
             Ok((_, peer)) => tracing::warn!(%peer, "gateway connection refused: too many open files"),
             Err(error) => {
-                // It has gone already, or there are no files left: then others have to go first.
+                // The connection is already gone, or file descriptors have run out. Pause so that others can close.
                 tracing::debug!(%error, "failed to accept TCP connection");
                 sleep_until(Instant::now() + ACCEPT_PAUSE).await;
             }
@@ -150,7 +152,7 @@ async fn accepted(listener: Option<&TcpListener>) -> (TcpStream, SocketAddr) {
 }
 
 impl<B: SessionBackend> GatewayServer<B> {
-    /// Makes a session of it, if it can become one.
+    /// Runs the TLS handshake on a byte stream, and serves the resulting link.
     pub(super) async fn on_byte_stream(self: Arc<Self>, arrived: IncomingConnection, place: ConnectionSlots) {
         let IncomingConnection { stream, peer, hello, carried } = arrived;
         let stats = self.handle().stats().clone();

@@ -2,7 +2,7 @@
 
 use twin_core::refusal::Refusal;
 
-/// Longest text in a refusal that goes down: 256 refusals of three texts each stay below a frame.
+/// Longest text in a refusal to a gateway, so that 256 refusals with three texts each fit a frame.
 const TEXT_BYTES_MAX: usize = 1024;
 
 /// Prepares a refusal for a gateway: shortens its free texts, and withholds the name of another site.
@@ -30,7 +30,7 @@ pub(super) fn clipped(mut refusal: Refusal) -> Refusal {
     refusal.without_foreign_site()
 }
 
-/// Shortens a text to what a refusal may say.
+/// Shortens a text to [`TEXT_BYTES_MAX`].
 pub(super) fn clip(text: &mut String) {
     if text.len() > TEXT_BYTES_MAX {
         let mut end = TEXT_BYTES_MAX - 3;

@@ -1,4 +1,4 @@
-//! Batches up, acks down: the streams of state, alarms and telemetry.
+//! The state, alarm and telemetry streams, on which a gateway sends batches and the node returns acks.
 
 use std::sync::Arc;
 
@@ -30,17 +30,17 @@ use crate::refuse::{RefusalCode, SessionRefusal};
 
 /// A frame that the node sends back on a stream.
 enum UplinkReply {
-    /// An ack with the permit of its batch, free again when the ack is written.
+    /// An ack with its batch's permit, which is released when the ack is written.
     Ack(BatchAck, OwnedSemaphorePermit),
-    /// Credit that came later.
+    /// Credit for a starved stream, granted after its last ack.
     Credit(Credit),
 }
 
-/// Reads one stream until it or the session ends.
+/// Serves one stream of batches until it or the session ends.
 ///
-/// **Back-pressure:** a frame is read only with a permit in hand, so that a stream has at most
-/// [`BATCHES_IN_FLIGHT_MAX`] batches between its first byte read and its ack written. Beyond, bytes stay in QUIC's window and
-/// the gateway cannot send.
+/// **Backpressure:** each frame needs a permit before it is read, so a stream has at most [`BATCHES_IN_FLIGHT_MAX`]
+/// batches between the first byte read and the ack written. Further bytes stay in the stream's receive window, which
+/// blocks the gateway.
 pub(super) async fn uplink<B: SessionBackend>(
     session: Arc<ServerSession<B>>,
     class: StreamClass,
@@ -48,7 +48,7 @@ pub(super) async fn uplink<B: SessionBackend>(
     send: SendStream,
 ) {
     let permits = Arc::new(Semaphore::new(BATCHES_IN_FLIGHT_MAX));
-    // One place more, for credit.
+    // One extra slot, for a `Credit` frame.
     let (acks, acks_out) = mpsc::channel(BATCHES_IN_FLIGHT_MAX + 1);
     let credit =
         session.first_credit.map(|first| StreamCredit::new(class, first, &session.backend, &session.downlink.stats));
@@ -94,12 +94,13 @@ struct UplinkStream {
     tables: InternReceiver,
     last_batch: Option<u64>,
     acks: mpsc::Sender<UplinkReply>,
-    /// `None`: the gateway knows no credit.
+    /// `None` if the gateway does not support credit.
     credit: Option<Arc<StreamCredit>>,
 }
 
 impl UplinkStream {
-    /// Resolves the whole batch first, so that a batch which breaks the protocol changes nothing; then submits in order.
+    /// Submits a batch's messages in order. The whole batch is resolved first, so that a batch which violates the
+    /// protocol changes nothing.
     fn submit<B: SessionBackend>(
         &mut self,
         session: &Arc<ServerSession<B>>,
@@ -256,7 +257,7 @@ impl UplinkStream {
     }
 }
 
-/// May a stream of this class carry it? A class is what its messages are numbered in.
+/// Whether a stream of this class may carry the body. The class matters because each has its own sequence numbers.
 fn belongs(class: StreamClass, body: &ReceivedBody) -> bool {
     match body {
         ReceivedBody::Alarm(..) => class == StreamClass::Alarms,
@@ -273,7 +274,7 @@ fn bad_index(error: InternError) -> SessionRefusal {
     bad_frame(error.to_string())
 }
 
-/// A message of the batch that says up to which version its device followed.
+/// A `DesiredApplied` message: its index in the batch, its twin, and the version that the device applied.
 type AppliedVersion = (u32, TwinId, Version);
 
 /// Refusals so far, and the batch's permit until the last answer is in.
@@ -286,16 +287,16 @@ struct BatchPermit {
     cost: u64,
 }
 
-/// Collects a batch's refusals; what is taken needs no note.
+/// Collects a batch's refusals and sends its ack. Accepted messages need no entry.
 struct BatchAnswerSink<B: SessionBackend> {
     batch: u64,
     open: Mutex<OpenBatch>,
-    /// By their place in the batch, rising.
+    /// The batch's `DesiredApplied` messages, in the order of their indexes.
     applied: Vec<AppliedVersion>,
     acks: mpsc::Sender<UplinkReply>,
     credit: Option<Arc<StreamCredit>>,
     session: Arc<ServerSession<B>>,
-    /// Ends when the last answer is in.
+    /// The batch's span, which ends with the last answer.
     span: Option<Span>,
 }
 
@@ -313,7 +314,7 @@ impl<B: SessionBackend> AnswerSink for BatchAnswerSink<B> {
     }
 
     fn finish(&self) {
-        // What is exported as its end is when it was left last.
+        // Enter the span once more, because its exported end time is its last exit.
         let _inside = self.span.as_ref().map(Span::enter);
         let (mut refused, permit) = std::mem::take(&mut *self.open.lock());
         refused.sort_by_key(|(index, _)| *index);
@@ -331,13 +332,14 @@ impl<B: SessionBackend> AnswerSink for BatchAnswerSink<B> {
         }
         let Some(BatchPermit { permit, cost }) = permit else { return };
         let credit = self.credit.as_ref().map_or(0, |credit| credit.answer(cost));
-        // Never full: there is a place per permit. Closed: the session is over and the gateway will send again.
+        // The channel is never full, since it has a slot per permit. If it is closed, the session is over and the
+        // gateway will retry.
         let _over = self.acks.try_send(UplinkReply::Ack(BatchAck { batch: self.batch, refused, credit }, permit));
     }
 }
 
-/// Would a gateway that keeps to its own devices never hear it? Where it does, the node was restored, or the device has had more gateways
-/// than its twin remembers.
+/// Whether the refusal means that the gateway sent a message for a device that is not its own. A well-behaved gateway
+/// gets such a refusal only after a restore, or if the device has had more gateways than its twin remembers.
 fn is_not_its_own(refusal: &Refusal) -> bool {
     matches!(refusal, Refusal::NotAttached | Refusal::OtherSite { .. })
 }
@@ -368,7 +370,8 @@ async fn write_acks(
                 UplinkReply::Credit(credit) => credit.into(),
             };
             if let Err(error) = writer.put(&frame) {
-                // Refusals are clipped so that this cannot be; an ack that never comes would block the stream for ever.
+                // Should not happen, since refusals are truncated. End the session, because a missing ack would block
+                // the stream forever.
                 tracing::error!(%error, "failed to send an acknowledgement to the gateway");
                 return ending.refuse(SessionRefusal::new(RefusalCode::Internal, error.to_string()));
             }

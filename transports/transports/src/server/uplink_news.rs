@@ -1,7 +1,7 @@
-//! Notices to a gateway about its store's uplink.
+//! Notices to a gateway about its site's uplink.
 //!
-//! The latest state and the latest question to the holder have places of their own: they wait behind no method calls, and none is left out. A holder
-//! that is not asked would count as silent.
+//! The latest state and the latest `HolderAsked` each have a dedicated slot, so they never wait behind method calls or
+//! get dropped for a full queue. A holder that missed the request would wrongly count as silent.
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -23,7 +23,7 @@ struct PendingUplinkNotices {
 }
 
 impl UplinkNotices {
-    /// The uplink is like this from now on.
+    /// Queues the uplink's new state, replacing any unsent one.
     pub(super) fn state(&self, uplink: Uplink) {
         self.waiting.lock().state = Some(uplink);
         self.wake.notify_one();
@@ -35,7 +35,7 @@ impl UplinkNotices {
         self.wake.notify_one();
     }
 
-    /// Resolves when there may be something to send. May be dropped.
+    /// Waits until there may be something to send. Cancel-safe.
     pub(super) async fn wait(&self) {
         self.wake.notified().await;
     }

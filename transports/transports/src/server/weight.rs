@@ -7,9 +7,9 @@ use twin_core::value::Value;
 
 use crate::intern::ReceivedBody;
 
-/// A command with its sender, reply and place among those that wait.
+/// Memory of a command with its sender, reply handle and queue entry.
 const COMMAND_BYTES: usize = 256;
-/// A value without what it points to, and a map's or vector's share.
+/// Memory of a value without its heap data, plus its share of the enclosing map or vector.
 const NODE_BYTES: usize = 48;
 
 pub(super) fn command_bytes() -> usize {
@@ -18,7 +18,7 @@ pub(super) fn command_bytes() -> usize {
 
 pub(super) fn message_bytes(body: &ReceivedBody) -> usize {
     match body {
-        // Stays as it came until it is applied.
+        // A report stays encoded until it is applied.
         ReceivedBody::Report(report) => COMMAND_BYTES + report.size_bytes(),
         ReceivedBody::Other(body) => state_bytes(body),
         ReceivedBody::Alarm(alarm, _) => event_bytes(&alarm.name, &alarm.payload),

@@ -1,4 +1,4 @@
-//! The CA's two files: read, and made where nobody trusts another CA.
+//! The CA's two files: loading them, and creating them if no gateway can trust another CA yet.
 
 use std::fs;
 use std::io;
@@ -26,10 +26,10 @@ const CA_NAME: &str = "Twinmesh node CA";
 pub enum MissingCaPolicy {
     /// A new CA is created: nobody trusts another one yet.
     IsMade,
-    /// The directory is refused: gateways trust the one that was there.
+    /// The directory is refused: gateways trust the CA that was there.
     IsRefused,
-    /// The operator asked for a new CA. The directory's own CA is refused if it is still there, so that the request counts for one loss
-    /// only; any other CA found there is taken as the new one.
+    /// The operator asked for a new CA. If the directory's own CA is still there, the request is refused, so that a
+    /// forgotten flag cannot replace a CA that is lost later. Any other CA found there is adopted as the new one.
     IsGivenUp,
 }
 
@@ -46,7 +46,7 @@ pub trait OwnCaRecord: Send + Sync {
 pub struct CaOptions {
     /// The policy if the directory has no CA.
     pub absent: MissingCaPolicy,
-    /// Seals its key in the file, also one that was not sealed before.
+    /// The cipher that seals the CA's key file. An existing unsealed key is sealed when it is opened.
     pub seal: Option<CaKeyCipher>,
     /// The record of the directory's own CA; with `None`, any CA found there is accepted.
     pub own: Option<Arc<dyn OwnCaRecord>>,
@@ -67,7 +67,9 @@ pub(super) enum ForeignCaPolicy {
     IsTaken,
 }
 
-/// **Invariant:** where gateways may trust a CA, no other one takes its place without a word.
+/// Loads or creates the directory's CA, and returns its key and the PEM text of its certificate.
+///
+/// **Invariant:** a CA that gateways may trust is never replaced unless the operator asks for it.
 pub(super) fn open_ca(
     dir: &Path,
     options: &CaOptions,
@@ -108,7 +110,7 @@ pub(super) fn open_ca(
         Some(_) => {}
         None => {
             if let Err(error) = options.remember(&found) {
-                // A full disk keeps no node from starting.
+                // Only warn: a full disk must not prevent the node from starting.
                 tracing::warn!(%error, "failed to record the fingerprint of this node's CA; will retry at the next start");
             }
         }
@@ -116,7 +118,7 @@ pub(super) fn open_ca(
     match seal {
         Some(seal) if !is_sealed(&text) => match write_key(&key_path, &key, Some(seal)) {
             Ok(()) => tracing::info!(path = %key_path.display(), "encrypted the CA's private key with the state key"),
-            // As above.
+            // Only warn: a full disk must not prevent the node from starting.
             Err(error) => {
                 tracing::warn!(%error, "failed to encrypt the CA's private key; will retry at the next start");
             }
@@ -126,7 +128,8 @@ pub(super) fn open_ca(
     if let Some(pem) = pem {
         return Ok((key, pem));
     }
-    // Also after a crash between the two files: the same key and name make an equally good certificate.
+    // The certificate is missing, perhaps after a crash between writing the two files. The same key and name give an
+    // equivalent certificate.
     let pem = write_pem(&pem_path, &key)?;
     if absent == MissingCaPolicy::IsRefused {
         tracing::warn!(
@@ -137,7 +140,8 @@ pub(super) fn open_ca(
     Ok((key, pem))
 }
 
-/// The directory knows it before it is there: a crash in between leaves none that would be refused.
+/// Creates a CA. Its fingerprint is recorded before its files are written, so that a crash in between cannot leave a CA
+/// that would be refused as foreign.
 fn make_ca(pem_path: &Path, key_path: &Path, options: &CaOptions) -> Result<(KeyPair, String), TlsError> {
     let key = KeyPair::generate()?;
     options.remember(&sha256_of(&key))?;
@@ -146,10 +150,11 @@ fn make_ca(pem_path: &Path, key_path: &Path, options: &CaOptions) -> Result<(Key
     Ok((key, pem))
 }
 
-/// Names and contents of the certificate's file and of the key's.
+/// Names and contents of the CA's certificate file and key file.
 pub type CaFiles = [(&'static str, String); 2];
 
-/// The key, and both files as a backup has them. The key is PEM text where all of the backup is sealed, and as sealed as here where it is not.
+/// Reads the CA's key, and both files for a backup. With `in_clear`, for a backup that is encrypted as a whole, the key
+/// file is plain PEM. Otherwise it is sealed if there is a cipher.
 pub(super) fn read_ca(dir: &Path, seal: Option<&CaKeyCipher>, in_clear: bool) -> Result<(KeyPair, CaFiles), TlsError> {
     let read = |name: &'static str| {
         let path = dir.join(name);
@@ -162,7 +167,7 @@ pub(super) fn read_ca(dir: &Path, seal: Option<&CaKeyCipher>, in_clear: bool) ->
     let key = read_key(&key_path, &text, seal)?;
     let written = match seal {
         _ if in_clear => unsealed(&key_path, &text, seal)?,
-        // The disk had no room for that yet.
+        // Sealing the file at the start failed, for example on a full disk.
         Some(seal) if !is_sealed(&text) => seal.seal(&text)?,
         _ => text,
     };
@@ -200,7 +205,7 @@ fn sha256_of(key: &KeyPair) -> String {
 fn write_key(path: &Path, key: &KeyPair, seal: Option<&CaKeyCipher>) -> Result<(), TlsError> {
     let pem = key.serialize_pem();
     let text = seal.map_or(Ok(pem.clone()), |seal| seal.seal(&pem))?;
-    // Where a link leads: the key that stands there must not stay beside its sealed copy.
+    // Follow a symlink, so that the unsealed key at its target is replaced and not left behind.
     let place = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     private_file::write(&place, text.as_bytes()).map_err(|source| TlsError::File { path: path.to_owned(), source })
 }
@@ -212,8 +217,8 @@ fn write_pem(path: &Path, key: &KeyPair) -> Result<String, TlsError> {
     Ok(pem)
 }
 
-/// A warning and not an error: others have had the time to read the key, with which they can pass for the node, and a node that does not
-/// start takes its stores offline besides.
+/// Warns if other users can read the CA's key, with which they could impersonate the node. This is not an error: they
+/// have already had time to read it, and refusing to start would also take the node's sites offline.
 fn warn_if_exposed(key_path: &Path) {
     if let Some(mode) = private_file::exposed(key_path) {
         let path = key_path.display();
@@ -223,7 +228,7 @@ fn warn_if_exposed(key_path: &Path) {
     }
 }
 
-/// Is there a certificate of this key?
+/// Whether the PEM text contains a certificate for this key.
 fn is_key_of(key: &KeyPair, path: &Path, pem: &str) -> Result<bool, TlsError> {
     let damaged = |why: String| TlsError::CaDamaged { path: path.to_owned(), why };
     let mut certificates = CertificateDer::pem_slice_iter(pem.as_bytes()).peekable();

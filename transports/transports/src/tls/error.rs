@@ -1,4 +1,4 @@
-//! Why certificates could not be had, and what to do.
+//! Errors in loading and creating certificates. Their messages tell the operator what to do.
 
 use std::io;
 use std::path::PathBuf;
@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use super::sealed_key::UnsealError;
 use crate::entropy::EntropyError;
 
-/// Why certificates could not be had.
+/// Why loading or creating certificates failed.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// A file.
+    /// A file could not be read or written.
     #[error("{path}: {source}")]
     File {
         /// The file's path.
@@ -26,7 +26,7 @@ pub enum TlsError {
         /// The expected path of the key.
         path: PathBuf,
     },
-    /// The directory was a node's, and the CA that its gateways trust is not in it.
+    /// The directory is in use, but the CA that its gateways trust is missing.
     #[error(
         "{pem} and {key} are missing or empty, but this directory is in use and its gateways trust only that CA: \
          restore both files, from a backup if necessary (`twind restore` writes them), or start once with --new-ca \
@@ -38,7 +38,7 @@ pub enum TlsError {
         /// The expected path of the key.
         key: PathBuf,
     },
-    /// Asked to begin a new CA where there is one.
+    /// A new CA was requested, but the directory still has one.
     #[error(
         "--new-ca was given, but {present} exists: start without --new-ca, or, if gateways should no longer trust \
          that CA, move ca.pem and ca.key away first"
@@ -59,7 +59,7 @@ pub enum TlsError {
         /// The expected path of the certificate's key.
         key: PathBuf,
     },
-    /// The CA of another node, or an older one.
+    /// The directory's files hold another node's CA, or an older one.
     #[error(
         "{pem} and {key} are not this directory's CA, the only CA that its gateways trust (public key SHA-256: found \
          {found}, expected {known}): restore the original files, from a backup if necessary (`twind restore` writes \
@@ -71,12 +71,12 @@ pub enum TlsError {
         pem: PathBuf,
         /// The path of the CA's key.
         key: PathBuf,
-        /// Fingerprint of what is there.
+        /// Fingerprint of the CA that was found.
         found: String,
-        /// Fingerprint of the directory's own.
+        /// Fingerprint of the directory's own CA.
         known: String,
     },
-    /// The files were changed under a node that runs.
+    /// The CA's files were changed while the node was running.
     #[error(
         "{pem} and {key} do not match the CA that this node uses: restore both files, from an earlier backup if \
          necessary, or reload the certificates to switch to this CA (gateways that trust the old CA then need new \
@@ -88,7 +88,7 @@ pub enum TlsError {
         /// The path of the CA's key.
         key: PathBuf,
     },
-    /// `ca.key` is not what was written.
+    /// A key file is corrupt.
     #[error(
         "{path} is corrupt ({why}): restore it from a backup (`twind restore` writes it); if the key is lost, move \
          this file and ca.pem away and start once with --new-ca (every gateway then needs new credentials)"
@@ -99,7 +99,7 @@ pub enum TlsError {
         /// Description of the damage.
         why: String,
     },
-    /// `ca.pem` is not what was written.
+    /// `ca.pem` is corrupt.
     #[error(
         "{path} is corrupt ({why}): restore it from a backup, or move it away and start the node, which recreates it \
          from ca.key (gateways still trust it)"
@@ -110,7 +110,7 @@ pub enum TlsError {
         /// Description of the damage.
         why: String,
     },
-    /// The key of another CA.
+    /// `ca.key` does not match `ca.pem`.
     #[error(
         "{path} does not match ca.pem, so no gateway would trust this node: restore both files from the same backup \
          (`twind restore --from FILE --data-dir DIR` writes them), or move both away and start once with --new-ca \
@@ -120,7 +120,7 @@ pub enum TlsError {
         /// The key.
         path: PathBuf,
     },
-    /// A sealed key.
+    /// A sealed key could not be opened.
     #[error("{path} {why}")]
     KeySealed {
         /// The key's file.
@@ -128,7 +128,7 @@ pub enum TlsError {
         /// The reason why the key does not open.
         why: UnsealError,
     },
-    /// A certificate and key that do not go together, or are none.
+    /// A certificate and its key are invalid, or do not match.
     #[error("{path} {message}; keeping the current certificate")]
     Pair {
         /// The file.
@@ -145,7 +145,7 @@ pub enum TlsError {
     /// The system gave no random bytes.
     #[error(transparent)]
     Entropy(#[from] EntropyError),
-    /// A certificate could not be made.
+    /// A certificate could not be created.
     #[error("cannot create a certificate: {0}")]
     Make(#[from] rcgen::Error),
     /// The text is not PEM, or has no certificate.

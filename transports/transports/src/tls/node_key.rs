@@ -1,7 +1,8 @@
-//! A node's own key, by which other nodes know it, and the TLS between them.
+//! A node's own key, which identifies it to other nodes, and TLS between nodes.
 //!
-//! The key is made at the first start and stays in the data directory. The directory of the cluster has the SHA-256 of its public half:
-//! **a connection between nodes is worth what its key is**, whatever CA signed the certificate around it.
+//! The key is created at the first start, and stays in the data directory. The cluster's directory stores the SHA-256
+//! of the public key. **A connection's rights between nodes follow from its key**, not from the CA that signed its
+//! certificate.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -38,7 +39,7 @@ impl std::fmt::Debug for NodeKey {
 }
 
 impl NodeKey {
-    /// Reads the key of a data directory, or makes one there. With a `seal` it is sealed in its file.
+    /// Loads the key from a data directory, or creates it there. With a `seal`, the key file is sealed.
     pub fn load_or_create(dir: &Path, seal: Option<&CaKeyCipher>) -> Result<Self, TlsError> {
         let path = dir.join(NODE_KEY_FILE);
         let failed = |source| TlsError::File { path: path.clone(), source };
@@ -63,7 +64,7 @@ impl NodeKey {
         Ok(Self { key, sha256 })
     }
 
-    /// SHA-256 of its public half (SubjectPublicKeyInfo): what other nodes know it by.
+    /// SHA-256 of the public key (SubjectPublicKeyInfo), by which other nodes identify this node.
     pub fn sha256(&self) -> [u8; 32] {
         self.sha256
     }
@@ -109,7 +110,7 @@ impl std::fmt::Debug for PeerTls {
 
 impl PeerTls {
     fn new(certificate: CertificateDer<'static>, key: &KeyPair, ca_pem: &str) -> Result<Self, TlsError> {
-        // Found wrong now rather than at the first connection.
+        // Fail on an invalid CA now, rather than at the first connection.
         roots_of(ca_pem)?;
         Ok(Self { certificate, key: key.serialize_der(), ca_pem: ca_pem.to_owned() })
     }
@@ -118,7 +119,7 @@ impl PeerTls {
         PrivateKeyDer::Pkcs8(self.key.clone().into())
     }
 
-    /// Has the cluster's CA signed this certificate?
+    /// Whether the cluster's CA has signed this certificate.
     pub fn has_signed(&self, certificate: &CertificateDer<'_>) -> bool {
         let Ok(roots) = roots_of(&self.ca_pem) else { return false };
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider()).build();
@@ -126,7 +127,8 @@ impl PeerTls {
         verifier.is_ok_and(|verifier| verifier.verify_client_cert(certificate, &[], now).is_ok())
     }
 
-    /// A client's certificate is asked for; whose key it is, is looked at once the connection stands.
+    /// Builds the server configuration. It requests a client certificate, whose key the caller checks once the
+    /// connection is established.
     pub fn server_config(&self) -> Result<ServerConfig, TlsError> {
         let provider = provider();
         let asked = OptionalClientCertVerifier::new(provider.signature_verification_algorithms);
@@ -141,7 +143,7 @@ impl PeerTls {
         Ok(config)
     }
 
-    /// Trusts nodes with a certificate of the cluster's CA, and shows its own.
+    /// Builds the client configuration, which trusts certificates from the cluster's CA, and presents this node's own.
     pub fn client_config(&self) -> Result<ClientConfig, TlsError> {
         let mut config = ClientConfig::builder_with_details(provider(), Arc::new(FixedTime))
             .with_protocol_versions(&[&TLS13])?

@@ -1,8 +1,9 @@
-//! The CA's key at rest, sealed under a key that is not in the directory: the disk alone is not enough to pass for the node.
+//! Encryption of the CA's key at rest, under a key that is not in the data directory. So the disk alone is not enough
+//! to impersonate the node.
 //!
-//! One line of text: a name and the format's version, then in base64 a salt, a check that shows whether the key is wrong or the file
-//! damaged, and the PEM text under AES-256-GCM. Each sealing draws a salt of its own, hence has a key of its own, so its nonce is used
-//! once.
+//! A sealed key is one line of text: a marker, the format's version, and base64 of three parts. These are a salt, a
+//! check value that tells a wrong key from a damaged file, and the PEM text under AES-256-GCM. Each sealing draws a new
+//! salt, and so derives a new key, so the fixed nonce is never reused with a key.
 
 use std::fmt;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ const KEY_BYTES: usize = 32;
 
 type DeriveKeyFn = dyn Fn(&[u8]) -> [u8; KEY_BYTES] + Send + Sync;
 
-/// Seals the CA's key, and opens it.
+/// Seals (encrypts) and opens the CA's key.
 #[derive(Clone)]
 pub struct CaKeyCipher(Arc<DeriveKeyFn>);
 
@@ -33,7 +34,7 @@ impl fmt::Debug for CaKeyCipher {
     }
 }
 
-/// Why a sealed key is not opened.
+/// Why a sealed key could not be opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UnsealError {
     /// The key is sealed, and no state key was given.
@@ -76,7 +77,7 @@ impl CaKeyCipher {
         Ok(format!("{NAME} {VERSION} {content}\n"))
     }
 
-    /// The PEM text of what stands in a key's file, sealed or not.
+    /// Returns the PEM text of a key file, decrypting it if it is sealed.
     pub fn open(&self, text: &str) -> Result<String, UnsealError> {
         opened(text, Some(self))
     }
@@ -95,7 +96,7 @@ impl CaKeyCipher {
     }
 }
 
-/// The key's PEM text of what stands in its file, opened if it is sealed. Public for the fuzz targets.
+/// Returns the PEM text of a key file, decrypting it with `seal` if it is sealed. Public for the fuzz targets.
 pub fn opened(text: &str, seal: Option<&CaKeyCipher>) -> Result<String, UnsealError> {
     let mut words = text.split_ascii_whitespace();
     if words.next() != Some(NAME) {
@@ -112,7 +113,7 @@ fn is_version(text: &str) -> bool {
     text.len() <= 3 && text.bytes().all(|digit| digit.is_ascii_digit())
 }
 
-/// Is the text a sealed key?
+/// Whether the text is a sealed key.
 pub(super) fn is_sealed(text: &str) -> bool {
     text.split_ascii_whitespace().next() == Some(NAME)
 }
@@ -168,7 +169,8 @@ mod tests {
             let mut bytes = sealed.clone().into_bytes();
             bytes[at] = if bytes[at] == b'A' { b'B' } else { b'A' };
             let changed = String::from_utf8(bytes).unwrap();
-            // Another name: it is taken for what it says, which is no key.
+            // With a damaged marker, the text counts as unsealed and is returned as it is. It then fails to parse as a
+            // key.
             let has_its_name = |text: &str| is_sealed(text);
             assert!(opened(&changed, Some(&seal)).is_err() || !has_its_name(&changed), "{at}: {changed}");
             assert!(opened(&sealed[..at], Some(&seal)).is_err() || !has_its_name(&sealed[..at]), "cut at {at}");

@@ -7,20 +7,21 @@ use twin_core::ids::GatewayName;
 
 use crate::frames::uplink::{Neighbour, Uplink};
 
-/// A holder that has had no link to the node for this long is as good as none: a node that fails over needs less.
+/// A holder that has had no link to the node for this long counts as lost. A node's failover takes less time.
 pub const HOLDER_AWAY_MAX: Duration = Duration::from_secs(5);
-/// Gateways claim one after the other, this far apart: the next one hears of the change before.
+/// Interval between the turns in which gateways claim: long enough for the next gateway to learn of a grant first.
 pub const CLAIM_TURN: Duration = Duration::from_millis(300);
-/// A gateway that started within this time claims after all that have run for longer: it may be a new box, or one that restarts all the time.
+/// A gateway that started within this time claims after all that have run for longer, since it may be a new box or in a
+/// restart loop.
 pub const YOUNG_FOR: Duration = Duration::from_secs(60);
-/// A pinned gateway takes the uplink over from one that works when its own session has lasted this long.
+/// A pinned gateway takes the uplink from a working holder once it has been connected for this long.
 pub const PINNED_AFTER: Duration = Duration::from_secs(60);
-/// Pause after a claim that was not granted; twice as long after each further two.
+/// Shortest pause after a refused claim. Claims come in pairs, and the pause after each pair doubles.
 pub const CLAIM_AGAIN_MIN: Duration = Duration::from_secs(1);
 /// Longest pause after a claim that was not granted.
 pub const CLAIM_AGAIN_MAX: Duration = Duration::from_secs(60);
 
-/// The holder's status as heard on the LAN.
+/// The holder's status, as observed on the LAN.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum HolderStatus {
     /// The holder has not been asked yet.
@@ -28,9 +29,9 @@ pub enum HolderStatus {
     Unasked,
     /// The holder has a link to the node.
     Linked,
-    /// The holder has had no link for this long.
+    /// The holder answers, but has had no link to the node for this long.
     Away(Duration),
-    /// The holder has been silent for this long.
+    /// The holder has not answered for this long.
     Silent(Duration),
 }
 
@@ -50,11 +51,11 @@ pub struct UplinkKnowledge<'a> {
     pub me: &'a GatewayName,
     /// The uplink's state as the node last announced it.
     pub uplink: &'a Uplink,
-    /// How long ago that was new.
+    /// Time since that state changed.
     pub known_for: Duration,
-    /// How the holder is, if it is another.
+    /// The holder's status, if another gateway is the holder.
     pub holder: HolderStatus,
-    /// Time for which the node has not been reached through the holder, though that answers on the LAN.
+    /// How long connecting to the node through the holder has failed, although the holder answers on the LAN.
     pub not_carried_for: Option<Duration>,
     /// The gateway's open session, if any.
     pub session: Option<OpenSessionInfo>,
@@ -64,14 +65,14 @@ pub struct UplinkKnowledge<'a> {
     pub claimed: Option<(u32, Duration)>,
 }
 
-/// The way that a gateway's session shall take.
+/// The route that a gateway's session should take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WantedRoute<'a> {
     /// The gateway's own link to the node.
     Own,
     /// The route through this neighbour.
     Through(&'a Neighbour),
-    /// The current route: more will be known in a moment.
+    /// Keep the current route, until more is known in a moment.
     Same,
 }
 
@@ -84,13 +85,13 @@ impl<'a> UplinkKnowledge<'a> {
         self.uplink.pinned.as_ref() == Some(self.me)
     }
 
-    /// The route that the gateway's session shall take.
+    /// The route that the gateway's session should take.
     pub fn way(&self) -> WantedRoute<'a> {
         if !self.uplink.one || self.other_holder().is_none() {
             return if self.stays_for().is_zero() { WantedRoute::Own } else { WantedRoute::Same };
         }
         if self.is_pinned() && self.session.is_some_and(|session| session.open_for >= PINNED_AFTER) {
-            // To claim, it needs a link of its own.
+            // The pinned gateway needs its own link to claim the uplink.
             return WantedRoute::Own;
         }
         let Some(holder) = self.uplink.held_by() else { return WantedRoute::Own };
@@ -102,8 +103,8 @@ impl<'a> UplinkKnowledge<'a> {
         }
     }
 
-    /// The time for which the gateway still goes through a holder that has given the uplink back: only who claims it next needs a
-    /// link of its own.
+    /// How much longer the gateway stays on a proxy that has released the uplink. It waits for its turn to claim, since
+    /// only the next claimant needs its own link.
     pub fn stays_for(&self) -> Duration {
         let is_carried = self.session.is_some_and(|session| session.is_carried);
         if is_carried && self.uplink.one && self.uplink.holder.is_none() {
@@ -113,20 +114,21 @@ impl<'a> UplinkKnowledge<'a> {
         }
     }
 
-    /// The time until the gateway claims the uplink, if nothing changes; `None`: it does not.
+    /// The time until the gateway claims the uplink, if nothing changes. `None` if it will not claim.
     pub fn claims_in(&self) -> Option<Duration> {
         let session = self.session.filter(|session| !session.is_carried && self.uplink.one)?;
         if self.uplink.holder.as_ref() == Some(self.me) {
             return None;
         }
         let turn = self.turn();
-        // How long the holder has been gone, and how long it is waited for.
+        // How long the holder has been unusable, and the grace period before a claim.
         let gone = match (self.other_holder(), self.holder) {
             (None, _) => Some((self.known_for, Duration::ZERO)),
-            // Nobody can ask it; the node does.
+            // The holder's LAN address is unknown, so only the node can ask it.
             (Some(_), _) if self.uplink.held_by().is_none() => Some((self.known_for, Duration::ZERO)),
             (Some(_), HolderStatus::Silent(silent)) => Some((silent, Duration::ZERO)),
-            // One that still hears the node, and is not heard there, says now this and now that.
+            // A holder that can receive from the node but not send to it alternates between `Away` and `Linked`, so
+            // also count how long relaying has failed.
             (Some(_), HolderStatus::Away(away)) => {
                 Some((away.max(self.not_carried_for.unwrap_or_default()), HOLDER_AWAY_MAX))
             }
@@ -143,8 +145,8 @@ impl<'a> UplinkKnowledge<'a> {
         Some(due.max(rest))
     }
 
-    /// The time for which the gateway lets others claim first. After a power cut all are young, and none has to come
-    /// last.
+    /// How long the gateway lets others claim first. A recently started gateway goes last, unless all have just
+    /// started, as after a power cut.
     fn turn(&self) -> Duration {
         let neighbours = &self.uplink.neighbours;
         let others = neighbours.iter().filter(|neighbour| Some(&neighbour.name) != self.uplink.holder.as_ref());
@@ -154,8 +156,8 @@ impl<'a> UplinkKnowledge<'a> {
     }
 }
 
-/// Claims come in pairs: only when the holder was asked for the first one, and asked its neighbours, does the claimant know whether the holder
-/// itself reaches it.
+/// The pause after this many refused claims. Claims come in pairs: the first makes the node ask the holder, which then
+/// probes its neighbours. Only after that does the claimant know whether the holder can reach it.
 fn pause_after(claims: u32) -> Duration {
     if claims % 2 == 1 {
         return CLAIM_AGAIN_MIN;

@@ -9,16 +9,17 @@ use crate::frames::uplink::{Claim, HolderAnswer, Uplink};
 
 /// How long the present holder has to answer, beyond its usual round trips.
 pub const HOLDER_ANSWER_TIMEOUT: Duration = Duration::from_millis(300);
-/// A node that has begun to lead within this time has not heard all gateways yet: the holder may be on its way.
+/// A node that became leader within this time may not have heard from all gateways yet, so the holder may still be
+/// reconnecting.
 pub const NEW_LEADER_FOR: Duration = Duration::from_secs(10);
 /// The number of changes of a site's holder that need no pause between them.
 const QUICK_CHANGES: u32 = 4;
-/// First pause before a further change of holder; it doubles with each.
+/// First pause before a further change of holder. It doubles with each change.
 const CALM_MIN: Duration = Duration::from_secs(1);
-/// Longest pause between changes of holder. After twice as long without a change all is forgotten.
+/// Longest pause between changes of holder. After twice this time without a change, the count of changes is reset.
 const CALM_MAX: Duration = Duration::from_secs(5 * 60);
 
-/// Why a gateway holds the uplink. The words are shown.
+/// Why a gateway was granted the uplink. The reason is shown to operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GrantReason {
     /// No gateway held the uplink.
@@ -27,7 +28,7 @@ pub enum GrantReason {
     Pinned,
     /// The previous holder did not answer.
     HolderSilent,
-    /// More of the others reach it than the one before.
+    /// More neighbours can reach the claimant than the previous holder.
     ReachedByMore,
 }
 
@@ -46,7 +47,7 @@ impl GrantReason {
 /// The node's decision on a claim.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClaimDecision {
-    /// The claim is refused: the claimant hears how things are.
+    /// The claim is refused, and the claimant gets the current state.
     Refused,
     /// The holder is asked first.
     AskHolder,
@@ -54,9 +55,9 @@ pub enum ClaimDecision {
     Granted(GrantReason),
 }
 
-/// Rules on a claim by what is committed.
+/// Decides a claim from the committed state of the uplink.
 pub fn rule(uplink: &Uplink, claimant: &GatewayName, claim: &Claim) -> ClaimDecision {
-    // One that was granted already is repeated, or another was quicker.
+    // Refuse if the site has no shared uplink, another claim came first, or this one was already granted.
     if !uplink.one || claim.epoch != uplink.epoch || uplink.holder.as_ref() == Some(claimant) {
         return ClaimDecision::Refused;
     }
@@ -68,20 +69,21 @@ pub fn rule(uplink: &Uplink, claimant: &GatewayName, claim: &Claim) -> ClaimDeci
 pub struct ContestedClaim {
     /// The holder's answer, if one came in time.
     pub answer: Option<HolderAnswer>,
-    /// The holder has no link of its own, and nobody waits for it any more.
+    /// The holder has no link of its own to the node, and the wait for its return is over.
     pub holder_is_lost: bool,
     /// The operator wants the claimant to hold the uplink.
     pub is_pinned: bool,
-    /// Other gateways of the LAN that have sessions.
+    /// The number of other gateways of the LAN that have sessions.
     pub others: usize,
     /// How long the node has led.
     pub leading_for: Duration,
 }
 
-/// Rules on a claim against a holder.
+/// Decides a claim against a holder, once the holder has answered or timed out.
 ///
-/// This comes to rest: against a holder that answers, each change raises the number of gateways that reach the holder, except one to the pinned
-/// gateway, which nobody else takes back from it with the same number.
+/// This converges. Against a holder that answers, each change raises the number of gateways that reach the holder. The
+/// exception is a change to the pinned gateway, which wins a tie, and so cannot lose the uplink again to an equal
+/// number.
 pub fn rule_by_answer(claim: &Claim, contest: ContestedClaim) -> ClaimDecision {
     let ContestedClaim { answer, holder_is_lost, is_pinned, others, leading_for } = contest;
     match answer {
@@ -89,7 +91,8 @@ pub fn rule_by_answer(claim: &Claim, contest: ContestedClaim) -> ClaimDecision {
             ClaimDecision::Granted(GrantReason::Pinned)
         }
         Some(answer) if claim.reached_by > answer.reached_by => ClaimDecision::Granted(GrantReason::ReachedByMore),
-        // It is the claimant that is cut off, and the holder's answer may only be late.
+        // No neighbour reaches the claimant, so it is probably the one that is cut off, and the holder's answer may
+        // only be late.
         None if claim.reached_by == 0 && others >= 2 && !holder_is_lost => ClaimDecision::Refused,
         None if is_pinned && !claim.silent && leading_for >= NEW_LEADER_FOR => {
             ClaimDecision::Granted(GrantReason::Pinned)
@@ -99,7 +102,7 @@ pub fn rule_by_answer(claim: &Claim, contest: ContestedClaim) -> ClaimDecision {
     }
 }
 
-/// The changes of one site's holder: one that changes all the time is left as it is for a while.
+/// Damps the changes of one site's holder: after several changes in a row, further ones need a growing pause.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct HolderChanges {
     count: u32,
@@ -109,7 +112,7 @@ pub struct HolderChanges {
 }
 
 impl HolderChanges {
-    /// May the holder change now? What the operator has just asked for always may.
+    /// Whether the holder may change now. A change to a newly pinned gateway is always allowed.
     pub fn may_change(&self, is_pinned: bool, now: Duration) -> bool {
         (is_pinned && self.pin_is_new) || self.since(now) >= self.pause()
     }
@@ -125,7 +128,7 @@ impl HolderChanges {
         (self.count, self.last) = (self.count.saturating_add(1), now);
     }
 
-    /// The operator has pinned another gateway.
+    /// Records that the operator has pinned another gateway.
     pub fn pinned(&mut self) {
         self.pin_is_new = true;
     }
@@ -179,7 +182,7 @@ mod tests {
         assert_eq!(ruling(3, Some(3), true, 9, false), ClaimDecision::Granted(GrantReason::Pinned));
         assert_eq!(ruling(2, Some(3), true, 9, false), ClaimDecision::Refused);
         assert_eq!(ruling(1, None, false, 9, false), ClaimDecision::Granted(GrantReason::HolderSilent));
-        // Nobody reaches the claimant: it is alone with the holder, or cut off.
+        // Nobody reaches the claimant: either the holder is its only neighbour, or the claimant is cut off.
         assert_eq!(ruling(0, None, false, 1, false), ClaimDecision::Granted(GrantReason::HolderSilent));
         assert_eq!(ruling(0, None, true, 2, false), ClaimDecision::Refused);
         assert_eq!(ruling(0, None, false, 2, true), ClaimDecision::Granted(GrantReason::HolderSilent));

@@ -1,9 +1,11 @@
-//! Decides which gateway holds a store's uplink. Pure rules, from the knowledge of a gateway or the node to its action.
+//! Decides which gateway holds a site's uplink. These are pure rules, which map what a gateway or the node knows to its
+//! action.
 //!
-//! A gateway [claims](claiming) the uplink on its own session, so that the claim itself shows that it reaches the node. The node
-//! [grants](granting) one claim an epoch. Two holders at once would cost bandwidth and nothing else: sessions and numbers know of no uplink.
+//! A gateway [claims](claiming) the uplink on its own session, so the claim itself proves that it reaches the node. The
+//! node [grants](granting) one claim per epoch. Two holders at once would only cost bandwidth, since sessions and
+//! sequence numbers do not depend on the uplink.
 //!
-//! An election among the gateways would need a majority of them, which may be offline.
+//! The node decides because an election among the gateways would need a majority of them, which may be offline.
 
 pub mod claiming;
 pub mod granting;

@@ -1,4 +1,4 @@
-//! A backend that records commands and answers as the test says.
+//! A mock backend that records commands, and answers them as the test configures.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use twin_transports::server::{
     Downlink, GatewayCredential, SessionBackend, SessionGrant, SubmittedMessage, VerifiedHello,
 };
 
-/// The backend's way of answering a submitted command.
+/// When the backend answers a submitted command.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Answering {
     /// At once.
@@ -93,7 +93,8 @@ impl Recorder {
         }
     }
 
-    /// Registers a gateway by its key; nothing has ended by its clock but what ends in 1970.
+    /// Registers a gateway by its key. The backend's clock is one second into 1970, so only a certificate that ends
+    /// before then has expired.
     pub(crate) fn register(&self, id: &GatewayId, product_key: &str, key: GatewayKey) {
         let (product_key, now) = (product_key.to_owned(), WallTime::new(1000));
         let credential = GatewayCredential { product_key, key, ending_key: None, now };
@@ -118,7 +119,7 @@ impl Recorder {
         self.links.lock().last().cloned().unwrap()
     }
 
-    /// Answers what was held.
+    /// Answers the held commands.
     pub(crate) fn release(&self) {
         let held = std::mem::take(&mut *self.held.lock());
         for (twin, command, reply) in held {
@@ -137,7 +138,7 @@ impl Recorder {
         drop(held);
     }
 
-    /// Has nothing reached the backend?
+    /// Whether no command, session, heartbeat or call result has reached the backend.
     pub(crate) fn saw_nothing(&self) -> bool {
         self.commands.lock().is_empty()
             && self.opened.lock().is_empty()
@@ -194,7 +195,7 @@ impl SessionBackend for Recorder {
     }
 
     fn submit(&self, twin: &TwinId, mut command: TwinCommand, bytes: usize, reply: ReplyHandle) {
-        // Recorded unpacked.
+        // Record reports unpacked, so that tests can compare their operations.
         if let TwinCommand::Report { sender, first, last, report } = command {
             command = TwinCommand::State { sender, first, last, body: StateBody::Report(report.unpack()) };
         }

@@ -1,5 +1,5 @@
-//! Batches of messages that nobody kept: each body is translated to the stream's own table, as a gateway does it with paths
-//! that its dictionary has no room for.
+//! Builds batches without a dictionary of paths. Each body is re-encoded for the stream's own table, as a gateway does
+//! with paths that do not fit its dictionary.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,4 @@
-//! Batches up, acks down.
+//! Tests of batches from a gateway, and of the node's acks.
 
 use std::time::Duration;
 
@@ -151,7 +151,7 @@ async fn a_stream_stops_being_read_while_eight_batches_are_open() {
     tokio::time::sleep(Duration::from_millis(200)).await;
     assert_eq!(server.backend.held(), BATCHES_IN_FLIGHT_MAX * 100, "no ninth batch is taken");
     assert!(!sending.is_finished(), "the gateway is held back");
-    // Other streams are not.
+    // Other streams are not blocked.
     let (mut events, mut event_writer) = gateway.stream(StreamClass::Telemetry).await;
     *server.backend.answering.lock() = Answering::Now;
     let mut batcher = EventBatcher::new();

@@ -1,4 +1,4 @@
-//! Gateways that prove themselves by certificates of their owner's PKI.
+//! Gateways that authenticate with certificates from their owner's PKI.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ use twin_transports::tls::{SERVER_NAME, client_config};
 use crate::gateway::{Gateway, hello};
 use crate::server::{TestServer, WAIT};
 
-/// A self-signed certificate and its key, as PEM. Who signed it makes no difference.
+/// A self-signed certificate and its key, as PEM. The node ignores the issuer.
 fn certificate(ends: i32) -> (String, String) {
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(vec!["gateway.example".to_owned()]).unwrap();
@@ -33,7 +33,7 @@ fn certificate(ends: i32) -> (String, String) {
 }
 
 impl TestServer {
-    /// A gateway that is registered with this certificate.
+    /// Registers a gateway with this certificate, and returns its credentials.
     fn certified(&self, name: &str, (pem, key): &(String, String)) -> Credentials {
         let mut credentials = self.gateway("store-1", name);
         let id = GatewayId { site: SiteId::new("store-1").unwrap(), name: GatewayName::new(name).unwrap() };
@@ -96,7 +96,7 @@ async fn a_gateway_with_the_registered_certificate_is_welcome_without_a_challeng
     assert!(matches!(opened[0].key, GatewayKey::Certificate(_)), "{opened:?}");
     assert_eq!(server.handle.stats().sessions_by_certificate.get(), 1);
     drop(gateway);
-    // One with a secret, from a release that knows of no certificates or not, is as welcome as before.
+    // A gateway with a secret is still accepted.
     let secret = server.gateway("store-1", "gw-2");
     let _session = Gateway::open(&server, &secret).await;
     assert_eq!((server.handle.stats().sessions.get(), server.handle.stats().sessions_by_certificate.get()), (2, 1));
@@ -120,7 +120,7 @@ async fn a_key_that_is_not_the_registered_one_is_named_and_nobody_learns_which_g
         let same = refused.message.replace(of.name.as_str(), "gw-1");
         assert!(same.contains("is not registered for gateway store-1/gw-1"), "{same}");
     }
-    // A gateway's certificate opens no session of another one, and the other way round.
+    // A gateway's certificate does not open a session under another gateway's name.
     let mut speaks_for_another = others.clone();
     speaks_for_another.name = credentials.name.clone();
     assert_eq!(refused(&server, &speaks_for_another).await.code, "certificate-unknown");
@@ -156,7 +156,7 @@ async fn a_certificate_that_has_ended_is_refused_by_name_but_only_to_whoever_hol
     assert!(told.message.contains("renew"), "{told:?}");
     let other = server.gateway("store-1", "gw-2");
     assert_eq!(refused(&server, &showing(&other, &ended)).await.code, "certificate-unknown");
-    // One that begins in 2000 is taken in 1970: its beginning is not looked at.
+    // A certificate that is valid from 2000 is accepted in 1970: the start of validity is not checked.
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::new(vec!["gateway.example".to_owned()]).unwrap();
     params.not_before = date_time_ymd(2000, 1, 1);
@@ -166,7 +166,7 @@ async fn a_certificate_that_has_ended_is_refused_by_name_but_only_to_whoever_hol
     assert!(matches!(frame, Frame::Welcome(_)), "{frame:?}");
 }
 
-/// Shows a chain and signs with a key, whether they go together or not, and takes tickets if it gets any.
+/// A client certificate resolver that presents a chain and signs with a key, even if they do not match.
 #[derive(Debug)]
 struct Shows(Arc<CertifiedKey>);
 
@@ -197,7 +197,7 @@ fn der(pem: &str) -> CertificateDer<'static> {
 async fn connection(server: &TestServer, config: &quinn::ClientConfig) -> (Endpoint, Connection) {
     let endpoint = client_endpoint(server.addr()).unwrap();
     let connecting = endpoint.connect_with(config.clone(), server.addr(), SERVER_NAME).unwrap();
-    // Nothing to send early: there was no ticket.
+    // 0-RTT must be unavailable, since the node issues no tickets.
     let connecting = connecting.into_0rtt().err().expect("a connection with early data");
     let connection = connecting.await.unwrap();
     (endpoint, connection)

@@ -1,4 +1,4 @@
-//! Links over byte streams: TCP on loopback, a socket pair, and ways between that can be held up.
+//! Links over byte streams: TCP on loopback, a socket pair, and a relay that can be stalled.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -52,7 +52,7 @@ impl Node {
         self.certificates.quic_server_config().unwrap()
     }
 
-    /// The node's end of a link, and the gateway's.
+    /// Connects a link, and returns the node's end and the gateway's.
     async fn link(&self, (to_gateway, to_node): (impl ByteStream, impl ByteStream)) -> (Link, Link) {
         let address = ([127, 0, 0, 1], 1).into();
         let credentials = self.credentials();
@@ -63,7 +63,7 @@ impl Node {
     }
 }
 
-/// As after a handshake: the control stream's ends, the node's first.
+/// Completes the link as a handshake would, and returns the node's and the gateway's ends of the control stream.
 async fn welcomed(node: &Link, gateway: &Link) -> (Control, Control) {
     let (mut writer, reader) = gateway.open(StreamClass::Control).await.unwrap();
     writer.flush().await.unwrap();
@@ -83,7 +83,7 @@ async fn tcp() -> (TcpStream, TcpStream) {
     (accepted, connected)
 }
 
-/// Carries what comes up, as far as it is allowed to, and all that comes down.
+/// A relay that forwards the gateway's bytes only up to an allowance, and all of the node's bytes.
 struct Way {
     allowed: watch::Sender<u64>,
     carried: Arc<AtomicU64>,
@@ -116,7 +116,7 @@ impl Way {
         Self { allowed, carried }
     }
 
-    /// So much more, from now on.
+    /// Lets the relay forward this many more bytes from the gateway.
     fn allow(&self, bytes: u64) {
         self.allowed.send_replace(self.carried.load(Ordering::SeqCst) + bytes);
     }
@@ -190,7 +190,7 @@ async fn an_alarm_waits_for_no_backlog() {
     const CARRIED_MEANWHILE: u64 = 160 * 1024;
     let node = Node::new();
     let listener = TcpSocket::new_v4().unwrap();
-    // What the way itself holds is not this side's doing.
+    // Keep the relay's own buffer small: the test is about what the gateway queues.
     listener.set_recv_buffer_size(8 * 1024).unwrap();
     listener.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let listener = listener.listen(1).unwrap();
@@ -213,7 +213,7 @@ async fn an_alarm_waits_for_no_backlog() {
             }
         });
     }
-    // Until both are stuck; should they not be, the alarm has less to wait for.
+    // Wait until both writers are blocked. If this ends early, the alarm only has less to wait for.
     let mut before = u64::MAX;
     while std::mem::replace(&mut before, written.load(Ordering::SeqCst)) != before || before == 0 {
         sleep_until(Instant::now() + Duration::from_millis(300)).await;

@@ -1,4 +1,4 @@
-//! The codec takes back what it gave, and survives everything else.
+//! The codec decodes what it has encoded, and never panics on other input.
 
 use bytes::BytesMut;
 use proptest::prelude::*;

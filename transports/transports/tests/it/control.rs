@@ -68,7 +68,8 @@ async fn whose_a_device_is_follows_the_answer_to_an_attach_that_does_not_get_it(
     let credentials = server.gateway("store-1", "gw-1");
     server.backend.answer_with(|twin, _| match twin.as_str() {
         "esl-0" => Ok(CommandAnswer::Held(Box::new(held(9)))),
-        // A stay that was attached once gets its number, for what it sent then; it has lost the device since.
+        // A stay that was attached earlier gets its attachment number for the messages of that time, although it has
+        // since lost the device.
         "esl-1" => Ok(CommandAnswer::Attached {
             attachment: AttachmentNo::new(4),
             desired_version: Version::new(3),
@@ -190,13 +191,13 @@ async fn heartbeats_arrive_and_late_ones_are_ignored() {
     assert_eq!(numbers, [1, 3, 4]);
 }
 
-/// The last heartbeat says how the gateway left, and nothing comes after it.
+/// The last heartbeat reports the gateway's state at shutdown, and no later one could make up for its loss.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_heartbeat_counts_though_the_connection_was_closed_before_it_was_read() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
     let (gateway, _) = Gateway::open(&server, &credentials).await;
-    // The node comes no further than the first of them.
+    // Hold the backend's lock, so that the node blocks on the first heartbeat.
     let (backend, release) = (server.backend.clone(), Arc::new(Barrier::new(2)));
     let (busy, released) = (Arc::new(Barrier::new(2)), release.clone());
     let is_busy = busy.clone();

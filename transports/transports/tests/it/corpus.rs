@@ -1,4 +1,4 @@
-//! The fuzzer's corpus goes through the fuzzer's functions, without the fuzzer.
+//! Runs the fuzz targets over their corpus, without the fuzzer.
 
 use bytes::BytesMut;
 use twin_core::command::StateBody;

@@ -93,7 +93,7 @@ async fn a_full_node_grants_one_batch_and_more_once_it_has_room() {
     let used = ack(next(&mut reader).await).credit;
     assert!(used < MESSAGE_CREDIT_BYTES + 64, "{used}: no more than what was used");
     assert_eq!(server.handle.stats().credit_withheld.get(), 1);
-    // Nearly full, and no answer is due that could say so.
+    // The node is no longer quite full. No ack is due, so the credit must come in its own frame.
     server.backend.fill_permille.store(949, Ordering::Relaxed);
     match next(&mut reader).await {
         Frame::Credit(credit) => assert!(credit.total > CREDIT_WINDOW_BYTES_MIN, "{credit:?}"),
@@ -126,7 +126,7 @@ async fn a_gateway_that_ignores_its_credit_is_refused_by_name() {
     server.backend.fill_permille.store(FULL, Ordering::Relaxed);
     let (gateway, _) = open(&server).await;
     let (_reader, mut writer) = gateway.stream(StreamClass::State).await;
-    // However quickly the first is answered: that grants nothing.
+    // The second batch exceeds the credit even if the first is acked before, since a full node's ack grants nothing.
     writer.send(batch(1)).await.unwrap();
     writer.send(batch(2)).await.unwrap();
     let refused = gateway.refused().await;

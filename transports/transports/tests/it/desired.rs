@@ -1,4 +1,4 @@
-//! Desired changes go down, each exactly merged, none lost.
+//! Desired changes reach the gateway as deltas without gaps, and none is lost.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -57,7 +57,8 @@ async fn a_change_during_a_fetch_leads_to_another_one() {
     *server.backend.answering.lock() = Answering::Held;
     server.backend.steer(&twin(0), 1);
     until("the fetch is under way", || server.backend.held() == 1).await;
-    // The answer is already made (at version 1) when the twin changes again: here both happen while it is held.
+    // Signal another change while the first fetch is held. That fetch returns version 1, and must be followed by a
+    // second.
     let commands = server.backend.commands.lock().len();
     server.backend.link().desired_changed(&twin(0));
     tokio::time::sleep(std::time::Duration::from_millis(50)).await;

@@ -1,4 +1,4 @@
-//! Desired changes that go down as they were committed, and many in a frame.
+//! Desired changes that are forwarded without a fetch, and batched into `DesiredMany` frames.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ use crate::control::attach;
 use crate::gateway::{Gateway, hello, next};
 use crate::server::TestServer;
 
-/// A gateway that takes many deltas in a frame, with so many twins that are at a version.
+/// Opens a session that accepts `DesiredMany`, with `twins` attached twins whose `desired` is at `version`.
 async fn attached(server: &TestServer, twins: usize, version: u64) -> Gateway {
     let credentials = server.gateway("store-1", "gw-1");
     let mut gateway = Gateway::connect(server, &credentials).await;
@@ -36,7 +36,7 @@ async fn attached(server: &TestServer, twins: usize, version: u64) -> Gateway {
     gateway
 }
 
-/// The twin changes by one version, as the cluster reports it.
+/// Changes the twin's `desired` to this version, and notifies the session as the cluster does.
 fn change(backend: &Recorder, twin: &TwinId, version: u64, value: impl Into<Value>) {
     backend.desired.lock().insert(twin.clone(), version);
     let ops = [Op::Set { path: Path::from_keys(["price"]), value: value.into() }];
@@ -69,7 +69,7 @@ async fn a_change_that_follows_what_was_sent_goes_down_as_it_is() {
         assert_eq!(deltas(&mut gateway).await, [expected]);
     }
     assert_eq!(fetches(&server.backend), 0);
-    // One that does not follow is fetched, and then they follow again.
+    // After a skipped version the delta is fetched. The next change is forwarded directly again.
     change(&server.backend, &twin(0), 10, 10);
     assert_eq!(deltas(&mut gateway).await[0].to, Version::new(10));
     assert_eq!(fetches(&server.backend), 1);
@@ -98,7 +98,7 @@ async fn changes_of_many_twins_share_frames_and_each_comes_once() {
 async fn a_gateway_that_reads_late_misses_nothing_and_what_waits_for_it_is_bounded() {
     let server = TestServer::start();
     let mut gateway = attached(&server, 500, 1).await;
-    // Ten times what its stream takes unread: all but some of it is only noted.
+    // Far more than the stream's window holds, so most changes are only noted, and fetched later.
     for version in 2..4 {
         for index in 0..500 {
             change(&server.backend, &twin(index), version, Value::String("x".repeat(16 * 1024).into()));
@@ -166,7 +166,7 @@ async fn what_a_device_has_applied_is_not_told_as_delivered_first() {
     let mut gateway = attached(&server, 2, 1).await;
     let items = vec![(twin(0), Version::new(4)), (twin(1), Version::new(4)), (twin(9), Version::new(4))];
     gateway.writer.send(DesiredReceived { items }).await.unwrap();
-    // Read by now: the frames of a stream are in order.
+    // Once this attach is answered, the node has read the previous frame, since a stream is ordered.
     gateway.writer.send(attach(77, 0..1, 1)).await.unwrap();
     assert!(matches!(gateway.next().await, Frame::AttachResults(_)));
     let (mut acks, mut up) = gateway.stream(StreamClass::State).await;
@@ -186,7 +186,7 @@ async fn what_a_device_has_applied_is_not_told_as_delivered_first() {
         commands.iter().filter(|(_, command, _)| is_it(command)).map(|(twin, ..)| twin.clone()).collect()
     };
     until("what was delivered is told", || !told(false).is_empty()).await;
-    // What should not be sent would come with the next ones.
+    // Wait for the next round of notes, which would contain any note that should have been dropped.
     tokio::time::sleep(DELIVERED_INTERVAL + Duration::from_millis(200)).await;
     assert_eq!(told(true), [twin(0)]);
     assert_eq!(told(false), [twin(1)], "not what is applied, and not what is not attached here");

@@ -1,4 +1,4 @@
-//! A gateway by hand: frames over quinn, so that it can also misbehave.
+//! A minimal gateway that writes raw frames over quinn, so that it can also violate the protocol.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -45,7 +45,7 @@ pub(crate) fn hello(credentials: &Credentials) -> Hello {
 }
 
 impl Gateway {
-    /// Connects; says nothing yet.
+    /// Connects without sending anything yet.
     pub(crate) async fn connect(server: &TestServer, credentials: &Credentials) -> Self {
         Self::connect_to(server.addr(), credentials).await
     }
@@ -60,13 +60,13 @@ impl Gateway {
         Self { connection, reader, writer, endpoint }
     }
 
-    /// Closes the connection, and returns when the node has had time to hear of it.
+    /// Closes the connection, and waits until the close has had time to reach the node.
     pub(crate) async fn leave(self) {
         self.connection.close(0_u32.into(), b"");
         self.endpoint.wait_idle().await;
     }
 
-    /// Says who it is, and gets the challenge.
+    /// Sends the hello, and returns the challenge.
     pub(crate) async fn challenged(&mut self, hello: &Hello) -> Challenge {
         self.writer.send(Open { class: StreamClass::Control }).await.unwrap();
         self.writer.send(hello.clone()).await.unwrap();
@@ -109,13 +109,13 @@ impl Gateway {
         next(&mut self.reader).await
     }
 
-    /// The next frame, if one comes within a moment.
+    /// Asserts that no frame arrives on the control stream within 100 ms.
     pub(crate) async fn quiet(&mut self) {
         let frame = timeout(Duration::from_millis(100), self.reader.next()).await;
         assert!(frame.is_err(), "unexpected: {frame:?}");
     }
 
-    /// The refusal, on the control stream, and then in the close.
+    /// Returns the refusal on the control stream, and asserts that the connection's close has the same code.
     pub(crate) async fn refused(mut self) -> Refused {
         let refused = loop {
             match self.next().await {

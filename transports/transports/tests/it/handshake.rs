@@ -90,7 +90,8 @@ async fn a_proof_is_of_no_use_on_another_connection() {
     let mut victim = Gateway::connect(&server, &credentials).await;
     let mut thief = Gateway::connect(&server, &credentials).await;
     let _challenge = victim.challenged(&hello).await;
-    // The thief has the victim sign the thief's own challenge, as a man in the middle would: all but the channel is right.
+    // The thief has the victim sign the thief's own challenge, as a man in the middle would. Only the channel binding
+    // is wrong.
     let challenge = thief.challenged(&hello).await;
     let proof = victim.proof(&credentials, &hello, &challenge);
     thief.writer.send(proof).await.unwrap();
@@ -132,7 +133,8 @@ async fn a_restarted_node_keeps_its_ca_and_old_credentials_hold() {
     let first = NodeCertificates::load_or_create(dir.path(), SERVER_NAME, &[]).unwrap();
     let again = NodeCertificates::load_or_create(dir.path(), SERVER_NAME, &["10.0.0.1".into()]).unwrap();
     assert_eq!(first.ca_pem(), again.ca_pem());
-    // Lost in a crash between the two files: the key makes a certificate that old credentials still accept.
+    // Lose `ca.pem`, as in a crash between writing the two files. The certificate that is recreated from the key still
+    // works with old credentials.
     std::fs::remove_file(dir.path().join("ca.pem")).unwrap();
     let server = TestServer::start_with(|options| {
         let remade = NodeCertificates::load_or_create(dir.path(), SERVER_NAME, &[]).unwrap();
@@ -168,7 +170,7 @@ async fn unauthenticated_connections_have_a_bound_and_free_their_place() {
     first.connection.close(0_u32.into(), b"");
     let stats = server.handle.stats();
     until("the place is free", || stats.connections_open.get() == 0).await;
-    // An open session takes no place among the unauthenticated.
+    // An open session takes no slot of an unauthenticated connection.
     let (_one, _) = Gateway::open(&server, &credentials).await;
     let (_two, _) = Gateway::open(&server, &credentials).await;
 }
@@ -190,7 +192,7 @@ async fn in_a_crowd_a_gateway_that_can_be_reached_at_its_address_gets_in() {
 async fn a_host_that_takes_every_place_it_can_keeps_no_other_out() {
     let server = TestServer::start_with(|options| options.unauthenticated_max = 8);
     let credentials = server.gateway("store-1", "gw-1");
-    // All of 127/8 is this machine: a host of its own.
+    // All of 127/8 is loopback, so 127.0.0.2 acts as a separate host.
     let endpoint = quinn::Endpoint::client((std::net::Ipv4Addr::new(127, 0, 0, 2), 0).into()).unwrap();
     let mut silent = Vec::new();
     while let Ok(connection) = twin_transports::endpoint::connect(&endpoint, server.addr(), &credentials).await {

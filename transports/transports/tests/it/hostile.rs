@@ -1,4 +1,4 @@
-//! Bytes that are not what the protocol says: a typed refusal, counted, and nothing else.
+//! Protocol violations get a typed refusal, are counted, and have no other effect.
 
 use twin_core::alarm::{Alarm, Severity};
 use twin_core::command::TwinCommand;
@@ -157,7 +157,7 @@ async fn a_number_range_that_overflows_is_refused() {
 
 #[twin_sim_kernel::test]
 async fn a_batch_with_too_many_messages_is_refused() {
-    // Our own encoder would not write it, so it is put together by hand.
+    // The frame encoder would refuse this batch, so encode it directly.
     let messages: Vec<StateMessage> = (0..=BATCH_MESSAGES_MAX).map(|_| message(0, WireBody::Lost)).collect();
     let body = rmp_serde::to_vec(&(32, batch(1, vec!["esl-1"], messages))).unwrap();
     let mut bytes = (body.len() as u32).to_be_bytes().to_vec();

@@ -55,13 +55,13 @@ fn message() -> impl Strategy<Value = ReceivedState> {
     )
 }
 
-/// Over the wire and back.
+/// Encodes a batch, and decodes it as the node does.
 fn transferred(batch: StateBatch) -> IncomingBatch {
     let mut bytes = bytes::BytesMut::new();
     let frame = batch.clone().into();
     encode(&frame, FRAME_BYTES_MAX, &mut bytes).unwrap();
     let bytes = bytes.freeze().slice(FRAME_HEADER_BYTES..);
-    // Both readers of a batch take it.
+    // The serde decoder must accept the batch too.
     assert_eq!(decode(&bytes).unwrap(), Some(frame));
     match decode_uplink(&bytes).unwrap() {
         Some(UplinkFrame::State(batch)) => batch,
@@ -69,7 +69,7 @@ fn transferred(batch: StateBatch) -> IncomingBatch {
     }
 }
 
-/// With the reports taken apart, to compare them with what was sent.
+/// Resolves a batch and unpacks its reports, so that they can be compared with what was sent.
 fn receive(receiver: &mut InternReceiver, batch: IncomingBatch) -> Vec<ReceivedState> {
     let mut messages = receiver.receive(batch).unwrap();
     for message in &mut messages {
@@ -130,7 +130,7 @@ fn spliced(splicer: &mut BatchEncoder) -> IncomingBatch {
     }
 }
 
-/// A sender that keeps bodies encoded, with a dictionary of its own that has room for so many paths.
+/// A sender that stores bodies encoded, with a dictionary of at most `room` paths.
 struct Keeper {
     splicer: BatchEncoder,
     dictionary: Vec<Path>,
@@ -152,7 +152,8 @@ impl Keeper {
         known.map(|index| index as u32)
     }
 
-    /// The body with the dictionary's indexes, and how much of it that needs; `None`: it has no room for a path.
+    /// Converts a body to the dictionary's indexes, and returns the length of the prefix that it uses. `None` if a path
+    /// does not fit the dictionary.
     fn keep(&mut self, body: &StateBody) -> Option<(WireBody, usize)> {
         let body = match body {
             StateBody::Report(ops) => {
@@ -237,7 +238,7 @@ fn a_splicer_resets_before_a_table_passes_its_bound() {
         let twin = TwinId::new(&format!("device-{index}-{}", "x".repeat(index % 100))).unwrap();
         let one = Seq::new(1);
         let stamp = BatchMessageStamp { slot: index as u32, twin: &twin, stay: Stay::default(), first: one, last: one };
-        // Now and then one whose path the dictionary has no room for.
+        // Every third message has a path that is not in the dictionary.
         let extra = Path::from_keys([index.to_string()]);
         let other = StateBody::Report(vec![Op::Remove { path: extra.clone() }]);
         let push = |splicer: &mut BatchEncoder| {
@@ -293,7 +294,7 @@ fn a_spliced_message_that_fits_no_frame_is_told_and_a_batch_stays_below_the_limi
 fn a_sender_resets_before_a_table_passes_its_bound() {
     let (mut batcher, mut receiver) = (StateBatcher::new(), InternReceiver::new());
     let mut resets = 0;
-    // Three times the table in twins, with long paths now and then.
+    // Three times as many twins as the table holds, with paths of varying length.
     for index in 0..3 * INTERNED_TWINS_MAX {
         let path = Path::from_keys([format!("{index}-{}", "k".repeat(index % 200)), "leaf".into()]);
         let message = ReceivedState {

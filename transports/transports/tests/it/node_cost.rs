@@ -99,7 +99,7 @@ fn a_report_that_overwrites_costs_a_few_allocations_and_a_row_of_its_size() {
                 row_bytes = row_bytes.max(rows[0].1.as_ref().unwrap().len());
             }
         });
-        // The first round fills the tables and makes the properties; what counts is the everyday.
+        // The first round fills the tables and creates the properties. Only the steady state is measured.
         if round > 1 {
             allocations += cost.count_total;
             updates += ids.len();

@@ -8,10 +8,10 @@ use twin_transports::limits::PACKET_BYTES_MAX;
 
 use crate::server::{TestServer, WAIT};
 
-/// Largest UDP payload of an Ethernet's packet, over IPv4.
+/// Largest UDP payload on Ethernet, over IPv4.
 const ETHERNET_PAYLOAD_BYTES: u16 = 1500 - 28;
 
-/// Connects, and waits until the packets are this large.
+/// Connects, waits until the path MTU is at least `at_least`, and returns it.
 async fn find_packets_of(at_least: u16, large_packets: bool) -> u16 {
     let server = TestServer::start();
     let endpoint = client_endpoint(server.addr()).unwrap();
@@ -30,7 +30,7 @@ async fn find_packets_of(at_least: u16, large_packets: bool) -> u16 {
 
 #[tokio::test]
 async fn packets_grow_where_the_path_carries_large_ones() {
-    // Less than a search step from the largest.
+    // MTU discovery may stop up to one search step below the maximum.
     find_packets_of(PACKET_BYTES_MAX - 100, true).await;
 }
 

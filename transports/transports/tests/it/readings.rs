@@ -1,4 +1,4 @@
-//! Readings of twins over their own stream.
+//! Reading twins over the readings stream.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use crate::batches::twin;
 use crate::gateway::{Gateway, Stream, next};
 use crate::server::TestServer;
 
-/// A server whose twins are of `store-1`, but for `esl-2`.
+/// A server whose twins belong to `store-1`, except for `esl-2`.
 fn server() -> TestServer {
     let server = TestServer::start();
     server.backend.answer_with(|twin, command| {
@@ -84,7 +84,7 @@ async fn a_gateway_reads_twins_of_its_own_site_only_and_each_refusal_stands_alon
     let commands = server.backend.commands.lock().clone();
     let site = ViewAudience::Site(SiteId::new("store-1").unwrap());
     assert!(commands.iter().all(|(_, command, _)| *command == TwinCommand::View { audience: site.clone() }));
-    // A request of nothing is answered, too.
+    // An empty request is answered too.
     stream.1.send(get(8, 0..0)).await.unwrap();
     assert_eq!(views(&mut stream).await, Views { request: 8, first: 0, results: vec![] });
 }
@@ -101,7 +101,7 @@ async fn answers_come_in_the_order_of_the_request_whenever_the_twins_answer() {
     server.backend.release();
     let answer = views(&mut stream).await;
     assert_eq!(answer.results.iter().map(name).collect::<Vec<_>>(), ["esl-10", "esl-11", "esl-12"]);
-    // A grain that dies answers as well.
+    // Reads are also answered if their grain dies.
     stream.1.send(get(2, 10..12)).await.unwrap();
     until("the readings are under way", || server.backend.held() == 2).await;
     server.backend.drop_held();
@@ -128,7 +128,7 @@ async fn beyond_the_requests_in_flight_the_stream_is_not_read() {
     }
 }
 
-/// Answers every reading with so many bytes.
+/// Makes the backend answer every read with a view of `length` bytes.
 fn answer_bytes(server: &TestServer, length: usize) -> Arc<Mutex<Vec<TwinId>>> {
     let asked = Arc::new(Mutex::new(Vec::new()));
     let noted = asked.clone();
@@ -160,7 +160,7 @@ async fn a_large_answer_comes_in_several_frames_and_what_is_too_much_is_to_be_as
     assert_eq!(asked.lock().len(), READ_TWINS_MAX);
     assert!(results[..fit].iter().all(|result| result.as_ref().is_ok_and(|view| view.len() == length)));
     assert!(results[fit..].iter().all(|result| matches!(result, Err(Refusal::Busy { .. }))));
-    // One always gets through, however large.
+    // The first view of a request always gets through, however large it is.
     answer_bytes(&server, READ_BYTES_MAX - 100);
     stream.1.send(get(2, 0..2)).await.unwrap();
     let first = views(&mut stream).await;

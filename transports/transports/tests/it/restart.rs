@@ -15,7 +15,7 @@ use twin_transports::tls::{NodeCertificates, SERVER_NAME};
 use crate::backend::Recorder;
 use crate::server::WAIT;
 
-/// A server on a runtime of its own, so that it can end without being asked.
+/// Runs a server on its own runtime, so that it can be stopped abruptly.
 fn serve(certificates: &NodeCertificates, addr: SocketAddr) -> (tokio::runtime::Runtime, SocketAddr, Credentials) {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let inside = runtime.enter();
@@ -31,7 +31,8 @@ fn serve(certificates: &NodeCertificates, addr: SocketAddr) -> (tokio::runtime::
     (runtime, addr, credentials)
 }
 
-/// Forwards packets to the node and back while it is open. A runtime that is shut down may still say goodbye; a killed process may not.
+/// Forwards packets to the node and back while the returned flag is set. Cutting the path simulates a kill, since a
+/// runtime that shuts down may still close its connections.
 async fn path_to(node: SocketAddr) -> (SocketAddr, Arc<AtomicBool>) {
     let (front, back) = (
         UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap(),
@@ -42,7 +43,7 @@ async fn path_to(node: SocketAddr) -> (SocketAddr, Arc<AtomicBool>) {
     tokio::spawn(async move {
         let (mut up, mut down, mut gateway) = (vec![0; 65_536], vec![0; 65_536], None);
         loop {
-            // What cannot be sent or received, as to a port that nobody listens at, is lost: that is what UDP promises.
+            // Ignore send and receive errors, such as for a closed port: UDP may lose packets.
             tokio::select! {
                 received = front.recv_from(&mut up) => if let Ok((length, from)) = received {
                     gateway = Some(from);
@@ -72,14 +73,14 @@ async fn a_gateway_learns_of_a_killed_nodes_return_from_the_node() {
     let (mut send, _receive) = connection.open_bi().await.unwrap();
     send.write_all(b"something").await.unwrap();
 
-    // As a kill does: nothing more is heard of it, and the port is free.
+    // Simulate a kill: no further packet of the node arrives, and its port is free.
     open.store(false, Ordering::SeqCst);
     tokio::task::spawn_blocking(move || first.shutdown_timeout(WAIT)).await.unwrap();
     let (second, _, _) = serve(&load(), addr);
-    // Written while the path is cut, so that no answer can come before it.
+    // Write while the path is cut, so that no reset can arrive before the write.
     send.write_all(b"more").await.unwrap();
     open.store(true, Ordering::SeqCst);
-    // And not by its own idle timeout.
+    // The connection must end by a stateless reset, not by its idle timeout.
     let ended = tokio::time::timeout(WAIT, connection.closed()).await;
     assert!(matches!(ended, Ok(ConnectionError::Reset)), "{ended:?}");
     second.shutdown_background();

@@ -48,7 +48,7 @@ impl TestServer {
         credentials
     }
 
-    /// The refusal is counted once, and is the only one.
+    /// Asserts that exactly one refusal is counted, with this code.
     pub(crate) async fn refused_once(&self, code: RefusalCode) {
         let stats = self.handle.stats();
         until("the refusal is counted", || stats.refused(code) == 1).await;

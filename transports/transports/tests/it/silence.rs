@@ -1,4 +1,4 @@
-//! Gateways that leave without a word.
+//! Gateways that disappear without closing their connection.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ use crate::server::TestServer;
 
 const STEP: Duration = Duration::from_millis(100);
 
-/// Some time of the paused clock, in which what is under way arrives: the clock waits for the thread.
+/// Advances the paused clock by one step, then sleeps in real time so that packets in flight arrive. The paused clock
+/// waits for the blocking thread.
 async fn step() {
     sleep_until(Instant::now() + STEP).await;
     tokio::task::spawn_blocking(|| std::thread::sleep(Duration::from_millis(2))).await.unwrap();
@@ -22,7 +23,7 @@ async fn step() {
 async fn by_quic_a_gateway_that_is_cut_off_is_gone_in_ten_seconds_and_one_that_is_idle_is_not() {
     let (server, wires) = (TestServer::start(), TestNetwork::new().unwrap());
     let credentials = server.gateway("s", "g");
-    // It sends no heartbeats.
+    // This gateway sends no heartbeats.
     let mut gateway = Gateway::connect_to(wires.to(server.addr()).unwrap(), &credentials).await;
     let welcome = gateway.handshake(&credentials, &hello(&credentials)).await;
     assert!(matches!(welcome, Frame::Welcome(_)), "{welcome:?}");

@@ -14,10 +14,11 @@ use twin_transports::tls::{STANDBY_ALPN, client_config};
 use crate::gateway::{Gateway, close_reason, hello};
 use crate::server::{TestServer, WAIT};
 
-/// A gateway on the same machine is there long before, and would not wait for much longer.
+/// Delay until the test's node serves: long enough for a local gateway to arrive, and well below the time that the
+/// gateway is kept waiting.
 const TAKES_OVER_WITHIN: Duration = Duration::from_millis(50);
 
-/// Is a gateway refused as a standby refuses it?
+/// Whether a connection attempt gets a standby's refusal.
 async fn is_refused(server: &TestServer, credentials: &Credentials) -> bool {
     let endpoint = client_endpoint(server.addr()).unwrap();
     let connected = tokio::time::timeout(WAIT, connect(&endpoint, server.addr(), credentials)).await;
@@ -46,7 +47,7 @@ async fn gateways_wait_at_a_node_that_takes_over_but_not_for_ever() {
     let credentials = server.gateway("store-1", "gw-1");
     server.handle.take_over_gateways();
     assert!(is_refused(&server, &credentials).await, "it does not serve after all");
-    // On a slow machine the gateway may come when the node serves already, or the node serve when the gateway has waited for long enough.
+    // Retry, since on a slow machine the node may start serving only after the gateway's wait has timed out.
     let waited = async {
         loop {
             server.handle.take_over_gateways();
@@ -71,7 +72,8 @@ async fn gateways_do_not_wait_at_a_node_that_takes_over_where_they_would_keep_ot
     });
     let credentials = server.gateway("store-1", "gw-1");
     server.handle.take_over_gateways();
-    // A slow machine may need as long without any wait, and the one before may still have the only place.
+    // Retry, since a slow machine may take that long without any wait, and the previous attempt may still hold the only
+    // slot.
     let at_once = async {
         loop {
             let begun = tokio::time::Instant::now();

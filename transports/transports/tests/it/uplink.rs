@@ -1,4 +1,5 @@
-//! The rules of a store's uplink, played by many gateways and a node: whatever happens, one gateway holds it in the end, and then it is calm.
+//! A simulation of the uplink's rules with many gateways and a node. After any faults, one gateway ends up holding the
+//! uplink, and keeps it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,15 +16,15 @@ use twin_transports::uplink::granting::{
 };
 
 const STEP: Duration = Duration::from_millis(50);
-/// Things go wrong for so long...
+/// Duration of the phase with random faults.
 const TROUBLE: Duration = Duration::from_secs(120);
-/// ...and then it has this long to settle: longer than the longest pause of a site that flapped.
+/// Time to settle after the faults: longer than the longest pause between changes of holder.
 const SETTLING: Duration = Duration::from_secs(20 * 60);
-/// Nothing changes any more in the last part of that.
+/// The end of the settling time, in which the holder must not change.
 const CALM: Duration = Duration::from_secs(5 * 60);
-/// A neighbour that asked within this time reaches the gateway.
+/// A neighbour that has polled the gateway within this time counts as reaching it.
 const ASKED_LATELY: Duration = Duration::from_secs(3);
-/// A gateway whose link carries nothing any more may notice so late.
+/// Longest time for a gateway to notice that its link is dead, in seconds.
 const NOTICED_WITHIN_S: u64 = 15;
 /// A holder that has been gone for this long is no longer waited for.
 const LOST_AFTER: Duration = Duration::from_secs(60);
@@ -34,22 +35,22 @@ struct Gateway {
     is_up: bool,
     /// The gateway has its own route to the node.
     has_way_out: bool,
-    /// The gateway reaches the gateways with the same LAN number...
+    /// The gateway's LAN segment. It reaches only gateways in the same segment.
     lan: u8,
-    /// ...but not this way round: they do not reach it.
+    /// No other gateway can reach this one, although it can reach them.
     is_deaf: bool,
-    /// When each of the others asked it last.
+    /// When each other gateway last polled this one.
     asked_at: BTreeMap<usize, Duration>,
-    /// When the node heard it last.
+    /// When the node last heard from the gateway.
     heard_at: Duration,
-    /// How late it notices that its own link carries nothing.
+    /// How long the gateway takes to notice that its own link is dead.
     notices_after: Duration,
     session: Option<Session>,
     /// The amount by which the gateway's clock is ahead of the simulation's.
     ahead: Duration,
     begun_at: Duration,
     turned_at: Duration,
-    /// Since when it has had no link of its own.
+    /// Since when the gateway has had no link of its own.
     unlinked_at: Duration,
     uplink: Uplink,
     uplink_at: Duration,
@@ -80,7 +81,7 @@ struct Play {
     changed_at: Duration,
     holders: BTreeMap<u64, GatewayName>,
     under_way: Vec<(Duration, Message)>,
-    /// Of a hundred answers of holders so many come too late.
+    /// Percentage of holders' answers that arrive too late.
     late_percent: u32,
 }
 
@@ -132,7 +133,7 @@ impl Play {
         (0..self.gateways.len()).filter(move |other| *other != gateway)
     }
 
-    /// As gateways count: it asks all others, who ask back.
+    /// Counts the neighbours that reach a gateway, as real gateways do: it polls all others, and they poll it back.
     fn reached_by(&mut self, gateway: usize) -> u32 {
         let now = self.now;
         for other in self.others(gateway) {
@@ -203,7 +204,7 @@ impl Play {
         self.tell_all();
     }
 
-    /// The holder is about to stop.
+    /// The holder releases the uplink, as it does before it stops.
     fn release(&mut self) {
         if self.uplink.holder.take().is_some() {
             (self.uplink.epoch, self.changed_at) = (self.uplink.epoch + 1, self.now);
@@ -222,9 +223,9 @@ impl Play {
             2 | 3 => (gateway.has_way_out, gateway.notices_after) = (!gateway.has_way_out, notices_after),
             4 => gateway.lan = u8::from(gateway.lan == 0),
             5 => gateway.is_deaf = !gateway.is_deaf,
-            // It slept.
+            // The gateway's clock jumps, as after a suspend.
             6 => gateway.ahead += Duration::from_secs(3600),
-            // Another node leads: it knows what is committed, and nobody's session.
+            // Another node becomes leader: it knows the committed state, but has no sessions.
             7 => {
                 (self.leading_since, self.changes) = (now, HolderChanges::default());
                 self.gateways.iter_mut().for_each(|gateway| gateway.session = None);
@@ -288,7 +289,7 @@ impl Play {
         if self.has_session(it) {
             self.gateways[it].heard_at = self.now;
         } else if had_session {
-            // One with a link of its own may believe in it for a while.
+            // A gateway may take a while to notice that its own link is dead.
             let believes = self.gateways[it].session == Some(Session::Own)
                 && self.now.saturating_sub(self.gateways[it].heard_at) < self.gateways[it].notices_after;
             if believes {
@@ -296,7 +297,7 @@ impl Play {
             }
             (self.gateways[it].session, self.gateways[it].turned_at) = (None, now);
         }
-        // One whose address is not known cannot be asked.
+        // The holder can be polled only if its address is known.
         let holder = self.gateways[it].uplink.held_by();
         let holder = holder.map(|holder| self.number(&holder.name)).filter(|holder| *holder != it);
         if let Some(holder) = holder {
@@ -362,7 +363,7 @@ impl Play {
                 if wanted != Session::Own && self.gateways[it].heard == HolderStatus::Linked {
                     self.gateways[it].not_carried_since.get_or_insert(now);
                 }
-                // A box without a way out goes through any other that has one.
+                // A gateway without its own route to the node uses any neighbour that has one.
                 let others = self.others(it).map(Session::Through);
                 let next = [Session::Own].into_iter().chain(others).find(|way| {
                     self.gateways[it].session = Some(*way);
@@ -406,10 +407,10 @@ impl Play {
     }
 }
 
-/// How things are when all trouble is over.
+/// The state of the network after the faults have ended.
 #[derive(Clone, Copy, PartialEq)]
 enum End {
-    /// All reach each other. One of them has no way out of its own.
+    /// All gateways reach each other. The first has no route of its own to the node.
     Whole,
     /// The LAN is in two parts.
     Halves,
@@ -420,7 +421,7 @@ enum End {
 }
 
 fn play(seed: u64, end: End) {
-    // With one other gateway there would be nobody to say which of the two is cut off.
+    // `End::Alone` needs at least three gateways: with two, no third could show which one is cut off.
     let mut play = Play::new(seed, (end == End::Alone).then_some(3 + seed as usize % 6));
     while play.now < TROUBLE {
         if play.random.random_bool(0.02) {
@@ -451,7 +452,7 @@ fn play(seed: u64, end: End) {
     assert!(holder != 0 || !matches!(end, End::DeafPin | End::Alone), "seed {seed}: nobody reaches the holder");
     let pinned = play.uplink.pinned.clone().map(|pinned| play.number(&pinned));
     for it in play.others(holder) {
-        // The pinned one waits on a link of its own until as many reach it as the holder.
+        // The pinned gateway waits on its own link until as many neighbours reach it as reach the holder.
         let is_waiting = pinned == Some(it) && play.gateways[it].has_way_out;
         let wanted = if play.reaches(it, holder) && !is_waiting { Session::Through(holder) } else { Session::Own };
         assert!(play.gateways[it].session == Some(wanted), "seed {seed}: g{it} goes by the wrong way");
@@ -496,7 +497,8 @@ fn after_a_power_cut_of_all_the_uplink_is_held_again_at_once() {
         }
         let holder = play.number(play.uplink.holder.as_ref().unwrap());
         (0..10).for_each(|it| play.start(it));
-        // It does not come back. Were the others to wait for older ones, it would take ten turns.
+        // The holder does not come back. If the others waited for longer-running gateways, the claim would take ten
+        // turns.
         play.gateways[holder].is_up = false;
         let held_after = until_held(&mut play);
         assert!(held_after < Duration::from_secs(2), "seed {seed}: {held_after:?}");

@@ -20,7 +20,7 @@ fn bytes_above_the_value(stay: Stay, first: u64) -> f64 {
     let mut batcher = StateBatcher::new();
     let mut bytes = BytesMut::new();
     let (mut reports, mut values) = (0, 0);
-    // The first round fills the tables; what counts is the everyday.
+    // The first round fills the tables. Only the steady state is measured.
     for round in 0..20_u64 {
         for (index, twin) in twins.iter().enumerate() {
             let value = Value::from(20.0 + index as f64 / 100.0);
