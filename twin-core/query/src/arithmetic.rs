@@ -12,7 +12,8 @@ pub(crate) enum ArithmeticOperator {
 }
 
 impl ArithmeticOperator {
-    /// `None`: an operand is not a number, or the result is undefined. Division does not truncate.
+    /// Applies the operator. Returns `None` if an operand is not a number, or the result is not finite. Division does
+    /// not truncate.
     pub(crate) fn apply(self, left: Scalar<'_>, right: Scalar<'_>) -> Option<Scalar<'static>> {
         if let (Scalar::Integer(left), Scalar::Integer(right)) = (left, right) {
             let exact = match self {

@@ -1,6 +1,7 @@
-//! Fingerprints of values, by which a column in memory rules twins out before they are read.
+//! Fingerprints of values, by which an in-memory column rules twins out before they are read.
 //!
-//! **Invariant:** a filter may admit too many twins, never too few. Equal values have equal fingerprints, and a larger number has no smaller one.
+//! **Invariant:** a filter may admit too many twins, never too few. Equal values have equal fingerprints, and a larger
+//! number never has a smaller fingerprint.
 
 use std::ops::RangeInclusive;
 
@@ -11,10 +12,10 @@ use crate::field::{SectionPart, TwinField};
 use crate::operand::Operand;
 use crate::query::ParsedQuery;
 
-/// Fingerprints from here on are of numbers.
+/// Fingerprints from this value upwards belong to numbers.
 const FIRST_NUMBER: u32 = 1 << 31;
 
-/// The fingerprint of a field's value; `None`: it is missing.
+/// The fingerprint of a field's value, where `None` stands for a missing field.
 pub fn fingerprint(value: Option<Scalar<'_>>) -> u32 {
     match value {
         Some(Scalar::Integer(number)) => of_number(number as f64),
@@ -40,12 +41,12 @@ fn of_number(number: f64) -> u32 {
 pub struct ColumnFilter<'q> {
     /// The field. Its value depends on the twin's head, hot and desired rows alone.
     pub field: &'q TwinField,
-    /// Ordered, and without overlaps unless they are equal.
+    /// The admitted fingerprints, as sorted ranges that are either disjoint or identical.
     ranges: Vec<RangeInclusive<u32>>,
 }
 
 impl ColumnFilter<'_> {
-    /// May the condition hold for a twin whose field has this fingerprint?
+    /// Whether the condition can hold for a twin whose field has this fingerprint.
     pub fn admits(&self, fingerprint: u32) -> bool {
         let at = self.ranges.partition_point(|range| *range.end() < fingerprint);
         self.ranges.get(at).is_some_and(|range| *range.start() <= fingerprint)
@@ -155,7 +156,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(2000))]
         #[test]
         fn filters_admit_every_twin_that_a_scan_finds(condition in condition(), value in literal()) {
-            // The language refuses some of these, such as an order of booleans.
+            // The parser refuses some of these conditions, such as `<` on booleans.
             if let Ok(query) = ParsedQuery::parse_condition(&condition.replace('"', "'")) {
                 let value = twin_core::json::parse(value.as_bytes(), "test").unwrap();
                 let holds = query.holds(&Uniform(value.clone())).unwrap();

@@ -1,4 +1,4 @@
-//! Conditions, which stand behind `WHERE`.
+//! Conditions of the `WHERE` clause.
 
 use std::cmp::Ordering;
 

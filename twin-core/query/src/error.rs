@@ -1,16 +1,16 @@
-//! Why there is no answer.
+//! Errors in parsing a query and in building its result.
 
 use crate::limits::{ANSWER_BYTES_MAX, GROUPS_MAX};
 
-/// A text that is no question.
+/// A query could not be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("at character {position}: {message}")]
 pub struct QueryParseError {
-    /// Character at which it is wrong, from 1.
+    /// Position of the mistake, in characters from 1.
     pub position: usize,
     /// The mistake, and what to write instead.
     pub message: String,
-    /// The bound that was broken, if it was one.
+    /// The limit that was exceeded, if that is the mistake.
     pub limit: Option<usize>,
 }
 
@@ -24,24 +24,24 @@ impl QueryParseError {
     }
 }
 
-/// An answer that cannot be given whole, and so is not given.
+/// Why a complete result cannot be built. A partial result is never returned.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QueryResultError {
-    /// More than [`GROUPS_MAX`].
+    /// The result has more than [`GROUPS_MAX`] groups.
     #[error("the result has more than {GROUPS_MAX} groups: group by a coarser field, or narrow the query with WHERE")]
     Groups,
-    /// More than [`ANSWER_BYTES_MAX`].
+    /// The result takes more than [`ANSWER_BYTES_MAX`] bytes.
     #[error(
         "the result exceeds the limit of {ANSWER_BYTES_MAX} bytes: select fewer fields, or narrow the query with WHERE"
     )]
     Bytes,
-    /// A sum beyond what a number holds.
+    /// A sum overflows the range of a 64-bit float.
     #[error("the sum {name:?} is out of the range of numbers")]
     Sum {
-        /// Name of the item in the answer.
+        /// Name of the column in the result.
         name: String,
     },
-    /// A cell's part that is of another question.
+    /// A cell's partial result does not have the shape of this query.
     #[error(
         "a cell (Raft group) returned a result that does not match the query: its node may run a different release"
     )]
@@ -49,7 +49,7 @@ pub enum QueryResultError {
 }
 
 impl QueryResultError {
-    /// The bound that was broken.
+    /// The limit that was exceeded, if any.
     pub fn limit(&self) -> Option<usize> {
         match self {
             Self::Groups => Some(GROUPS_MAX),

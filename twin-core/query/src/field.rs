@@ -1,18 +1,18 @@
-//! Fields of a twin that can be asked for: Azure's names, and ours.
+//! The fields of a twin that a query can name: Azure's, and our extensions.
 
 use twin_core::path::Path;
 use twin_core::section::{METADATA_KEY, SectionKind, VERSION_KEY};
 
 use crate::token::FieldPathSegment;
 
-/// Collection that a question is about.
+/// The collection in a query's `FROM` clause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QueriedCollection {
     /// `devices`: the twins.
     Devices,
-    /// `devices.modules`: none, as devices have no modules here.
+    /// `devices.modules`: always empty, since devices have no modules here.
     Modules,
-    /// `devices.jobs`: what was to be done to many devices, by device.
+    /// `devices.jobs`: one row for each device of each job.
     Jobs,
 }
 
@@ -25,9 +25,9 @@ pub enum TwinField {
     Site,
     /// A tag of the twin's site.
     SiteTag(Box<str>),
-    /// Name of the gateway that serves the device; missing where none does.
+    /// Name of the gateway that serves the device; missing if none does.
     Gateway,
-    /// Name of the cell that has the twin.
+    /// Name of the cell that stores the twin.
     Cell,
     /// `Connected` or `Disconnected`.
     ConnectionState,
@@ -37,21 +37,21 @@ pub enum TwinField {
     LastActivityTime,
     /// Rises with every effective change of the twin.
     Version,
-    /// Covers tags and desired.
+    /// The twin's etag, which covers `tags` and `desired`.
     Etag,
     /// `enabled` or `disabled`.
     Status,
     /// `sas`, `selfSigned` or `none`.
     AuthenticationType,
-    /// Fingerprint of the first certificate (0) or of the second (1) that lets the device in.
+    /// Thumbprint of the device's primary (0) or secondary (1) certificate.
     Thumbprint(usize),
-    /// Always 0: messages to devices do not wait here.
+    /// Always 0: the node does not queue cloud-to-device messages.
     CloudToDeviceMessageCount,
-    /// Always false: edge devices are not served.
+    /// Always false: edge devices are not supported.
     IotEdge,
     /// A part of a section.
     Section(SectionKind, SectionPart),
-    /// How far the device has followed a property of `desired`: the state's name. Missing where none is desired.
+    /// The convergence state of a property of `desired`, by name. Missing if the property is not desired.
     Convergence(Path),
     /// The model that the device has announced.
     ModelId,
@@ -63,7 +63,7 @@ pub enum TwinField {
     SearchText,
     /// A field of [`QueriedCollection::Jobs`], apart from the device's id.
     Job(JobField),
-    /// Azure has it, and no twin here does.
+    /// A field of Azure's twins that is always missing here.
     Missing,
 }
 
@@ -116,7 +116,7 @@ pub enum SectionPart {
     ChangedBy(Path),
 }
 
-/// Members of Azure's documents that no twin has here, but under whose names questions may come.
+/// Members of Azure's twin documents that twins here lack. Queries may name them, and they evaluate as missing.
 const MISSING: [&str; 10] = [
     "configurations",
     "connectionStateUpdatedTime",
@@ -130,7 +130,8 @@ const MISSING: [&str; 10] = [
     "capabilities",
 ];
 
-/// The field, and the name that it has in an answer unless it is given another one. The error says what to write instead.
+/// Resolves a path to its field, and to the field's default column name in a result. The error says what to write
+/// instead.
 pub(crate) fn field(
     collection: QueriedCollection,
     segments: &[FieldPathSegment],
@@ -246,7 +247,7 @@ fn is_first(segments: &[FieldPathSegment], name: &str) -> bool {
     matches!(segments, [FieldPathSegment::Key(key), ..] if key.eq_ignore_ascii_case(name))
 }
 
-/// Is the path exactly this one key?
+/// Whether the path is exactly this one key, ignoring case.
 fn is_key(segments: &[FieldPathSegment], name: &str) -> bool {
     segments.len() == 1 && is_first(segments, name)
 }
@@ -298,7 +299,7 @@ fn section(kind: SectionKind, below: &[FieldPathSegment]) -> Result<(TwinField, 
 fn convergence(below: &[FieldPathSegment]) -> Result<(TwinField, String), String> {
     let path = match below {
         [FieldPathSegment::Pointer(path)] => path.clone(),
-        // A pointer with odd characters.
+        // A pointer with special characters, written as a quoted key.
         [FieldPathSegment::Key(text)] if text.starts_with('/') => {
             Path::from_pointer(text).map_err(|error| error.to_string())?
         }
@@ -316,7 +317,7 @@ fn convergence(below: &[FieldPathSegment]) -> Result<(TwinField, String), String
 }
 
 impl TwinField {
-    /// Is the field's value a time, as text?
+    /// Whether the field's value is a timestamp, which queries write as a string.
     pub(crate) fn is_time(&self) -> bool {
         matches!(
             self,
@@ -336,7 +337,7 @@ impl TwinField {
             Self::AuthenticationType => &["sas", "selfSigned", "certificateAuthority", "none"],
             Self::Convergence(_) => &["pending", "delivered", "applied", "rejected", "superseded"],
             Self::Job(JobField::Type) => &["scheduleUpdateTwin", "scheduleDeviceMethod"],
-            // Azure's port has the spelling `canceled`.
+            // The Azure-compatible API spells it `canceled`.
             Self::Job(JobField::Status) => {
                 &["pending", "scheduled", "running", "completed", "failed", "cancelled", "canceled"]
             }

@@ -1,4 +1,4 @@
-//! Rows that stand for groups of twins.
+//! Grouping and aggregation of twins.
 
 use std::cmp::Ordering;
 use std::collections::HashMap;
@@ -16,15 +16,15 @@ use crate::rank::in_order;
 use crate::record::FieldSource;
 use crate::size::{ByteBudget, map_bytes, name_bytes, value_bytes};
 
-/// About what a group takes besides its values.
+/// Approximate memory of a group, without its values.
 const GROUP_BYTES: usize = 160;
 
-/// Groups of twins that are being counted. Without `GROUP BY` all twins are one group, also where there is none.
+/// Aggregates twins by group. Without `GROUP BY` there is exactly one group, even if no twin matches.
 #[derive(Debug)]
 pub struct GroupAggregator<'q> {
     pub(crate) question: &'q ParsedQuery,
     pub(crate) items: &'q [SelectItem],
-    /// The groups by what their members have in common, in a form in which equal values are equal bytes.
+    /// The groups by their `GROUP BY` values, encoded so that equal values have equal bytes.
     pub(crate) by_key: HashMap<Box<[u8]>, AggregateGroup, RandomState>,
     pub(crate) budget: ByteBudget,
     key: Vec<u8>,
@@ -38,13 +38,13 @@ pub(crate) struct AggregateGroup {
     pub(crate) tallies: Vec<AggregateState>,
 }
 
-/// Running value of a group's item.
+/// The running aggregate of one selected item in a group.
 #[derive(Clone, Debug)]
 pub(crate) enum AggregateState {
-    /// Nothing to count.
+    /// The item is a `GROUP BY` field, which needs no aggregate.
     Common,
     Count(i64),
-    /// A sum of numbers; all else is passed over. Whole numbers are added exactly.
+    /// A sum of numbers; other values are skipped. Integers are added exactly.
     Sum {
         whole: i128,
         rest: f64,
@@ -55,7 +55,7 @@ pub(crate) enum AggregateState {
 }
 
 impl<'q> GroupAggregator<'q> {
-    /// Creates the aggregator for a question whose result is [`ResultShape::Groups`](crate::ResultShape::Groups).
+    /// Creates the aggregator for a query whose result is [`ResultShape::Groups`](crate::ResultShape::Groups).
     pub fn new(question: &'q ParsedQuery) -> Self {
         let items = match &question.selection {
             SelectClause::Whole => &[][..],
@@ -70,7 +70,7 @@ impl<'q> GroupAggregator<'q> {
         groups
     }
 
-    /// Counts a new group with a key of this length, without the values that its members have in common.
+    /// Charges the budget for a new group with a key of this length, excluding the heap data of its `GROUP BY` values.
     pub(crate) fn charge_group(&mut self, key_bytes: usize) -> Result<(), QueryResultError> {
         if self.by_key.len() >= GROUPS_MAX {
             return Err(QueryResultError::Groups);
@@ -93,10 +93,10 @@ impl<'q> GroupAggregator<'q> {
         self.items.iter().map(tally).collect()
     }
 
-    /// Counts a twin.
+    /// Adds a twin to its group.
     ///
     /// # Errors
-    /// The outer one is that of the record; the inner one means that the groups are too many or too large.
+    /// The outer error comes from reading the record. The inner error means that the groups are too many or too large.
     pub fn add<R: FieldSource>(&mut self, record: &R) -> Result<Result<(), QueryResultError>, R::Error> {
         let mut reading = FieldCache::new(record, &self.question.fields);
         self.key.clear();
@@ -139,7 +139,7 @@ impl<'q> GroupAggregator<'q> {
         Ok(Ok(()))
     }
 
-    /// The rows: in the order that is asked for, and else in that of what their groups have in common.
+    /// Returns the result rows, sorted by `ORDER BY` and then by their `GROUP BY` values.
     ///
     /// # Errors
     /// [`QueryResultError::Sum`], and [`QueryResultError::Bytes`] before any row is built.
@@ -223,7 +223,7 @@ impl AggregateState {
     /// Adds a value, and returns the additional memory that it takes.
     pub(crate) fn add(&mut self, function: AggregateFunction, scalar: Scalar<'_>) -> usize {
         if let Scalar::Time(at) = scalar {
-            // As it is kept, and compares all the same.
+            // Times are stored as RFC 3339 text, which sorts in the same order.
             return self.add(function, Scalar::Text(&rfc3339(at)));
         }
         match (self, scalar) {
@@ -273,7 +273,8 @@ impl AggregateState {
 fn put_scalar(key: &mut Vec<u8>, scalar: Scalar<'_>) {
     match scalar {
         Scalar::Bool(value) => key.extend_from_slice(&[1, u8::from(value)]),
-        // What documents hold is exact in a double, so that 3 and 3.0 are one group. (Adding 0 makes -0 a 0.)
+        // Integers in documents are exact as doubles, so encode them as doubles: 3 and 3.0 form one group. (Adding 0.0
+        // below turns -0 into 0.)
         Scalar::Integer(value) if value.unsigned_abs() <= 1 << 53 => put_number(key, value as f64),
         Scalar::Integer(value) => {
             key.push(7);

@@ -1,4 +1,4 @@
-//! The list behind `IN`: in order, so that a long one costs little more than a short one.
+//! The value list of `IN`. It is sorted, so that a long list costs little more than a short one.
 
 use twin_core::numbers::WallTime;
 use twin_core::value::Value;
@@ -6,7 +6,7 @@ use twin_core::view::Scalar;
 
 use crate::truth::{ThreeValuedBool, compare};
 
-/// Values of a list, by type, each in order.
+/// The values of a list, separated by type and sorted.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ValueList {
     texts: Vec<Value>,
@@ -32,7 +32,7 @@ impl ValueList {
         list
     }
 
-    /// Unknown where no value of the list has this one's type.
+    /// Whether the list contains the value. Unknown if the list has no value of that type.
     pub(crate) fn contains(&self, value: Scalar<'_>) -> ThreeValuedBool {
         let values = match value {
             Scalar::Text(_) => &self.texts,

@@ -9,7 +9,7 @@ use crate::arithmetic::ArithmeticOperator;
 use crate::field::TwinField;
 use crate::record::FieldSource;
 
-/// Place of a field among those of its question.
+/// Index of a field in its query's list of fields.
 pub(crate) type FieldIndex = usize;
 
 /// A side of a comparison.
@@ -22,18 +22,18 @@ pub(crate) enum Operand {
     Arithmetic(Box<Operand>, Vec<(ArithmeticOperator, Operand)>),
 }
 
-/// A twin, with what was already read of it: a field is looked for once, however often it is named.
+/// A twin with a cache of its fields, so that each field is read once however often the query names it.
 pub(crate) struct FieldCache<'a, R> {
     record: &'a R,
     fields: &'a [TwinField],
     read: SmallVec<[CachedField<'a>; 8]>,
 }
 
-/// A field's value, as far as it is known.
+/// A field's entry in the cache.
 #[derive(Clone, Copy)]
 enum CachedField<'a> {
     Unread,
-    /// `None`: it is missing.
+    /// The field was read; `None` if it is missing.
     Read(Option<Scalar<'a>>),
 }
 
@@ -42,7 +42,7 @@ impl<'a, R: FieldSource> FieldCache<'a, R> {
         Self { record, fields, read: SmallVec::from_elem(CachedField::Unread, fields.len()) }
     }
 
-    /// A field's value; `None`: it is missing.
+    /// A field's value as a scalar; `None` if it is missing.
     pub(crate) fn field(&mut self, slot: FieldIndex) -> Result<Option<Scalar<'a>>, R::Error> {
         if let CachedField::Read(read) = self.read[slot] {
             return Ok(read);
@@ -67,7 +67,7 @@ impl<'a, R: FieldSource> FieldCache<'a, R> {
         }
     }
 
-    /// A field's whole value.
+    /// A field's full value, including objects and arrays.
     pub(crate) fn value(&mut self, slot: FieldIndex) -> Result<Option<Value>, R::Error> {
         match self.field(slot)? {
             None => Ok(None),

@@ -1,4 +1,4 @@
-//! Parses tokens into a question. Each clause is read by a function of its own; depth is bounded, since the stack is.
+//! A recursive-descent parser that turns tokens into a query. Nesting is limited to protect the stack.
 
 mod conditions;
 mod items;
@@ -19,18 +19,18 @@ struct QueryParser {
     at: usize,
     collection: QueriedCollection,
     fields: Vec<TwinField>,
-    /// Brackets and `NOT`s that are open.
+    /// The number of open parentheses and `NOT`s.
     depth: usize,
 }
 
-/// Words that begin a clause, which is not served where it stands.
+/// SQL keywords that are not supported, and get a specific error.
 const CLAUSES: [&str; 6] = ["JOIN", "HAVING", "LIMIT", "OFFSET", "UNION", "DISTINCT"];
 
 pub(crate) fn question(text: &str) -> Result<ParsedQuery, QueryParseError> {
     let mut parser = QueryParser::new(text)?;
     parser.expect("SELECT", "a query must begin with SELECT")?;
     let top = parser.top()?;
-    // What `FROM` names says what the names before it mean.
+    // Parse `FROM` first, since the collection decides what the names in the select list mean.
     let selection_at = parser.at;
     parser.skip_to_from()?;
     parser.collection = parser.from()?;
@@ -74,7 +74,7 @@ pub(crate) fn condition(text: &str) -> Result<ParsedQuery, QueryParseError> {
     })
 }
 
-/// Refuses clauses that are wrong only beside each other.
+/// Refuses invalid combinations of clauses.
 fn check(question: &ParsedQuery, named: &[ItemPosition], order_position: usize) -> Result<(), QueryParseError> {
     use crate::query::ResultShape;
     let groups = question.wants() == ResultShape::Groups;
@@ -133,7 +133,7 @@ impl QueryParser {
         &self.tokens[self.at].token
     }
 
-    /// The token that comes next, passed. The end stays.
+    /// Consumes and returns the next token. The `End` token is never consumed.
     fn next(&mut self) -> QueryToken {
         let token = self.peek().clone();
         if token != QueryToken::End {
@@ -150,7 +150,7 @@ impl QueryParser {
         QueryParseError::new(self.position(), message)
     }
 
-    /// Does this word come next, in any case?
+    /// Whether this keyword comes next, ignoring case.
     fn is_keyword(&self, word: &str) -> bool {
         matches!(self.peek(), QueryToken::Name(segments) if is_word(segments, word))
     }
@@ -176,7 +176,7 @@ impl QueryParser {
         if self.symbol(symbol) { Ok(()) } else { Err(self.wrong(otherwise)) }
     }
 
-    /// A clause of other languages, by its name.
+    /// The error for an unsupported SQL keyword, if one comes next.
     fn not_served(&self) -> Option<QueryParseError> {
         let word = CLAUSES.into_iter().find(|word| self.is_keyword(word))?;
         Some(self.wrong(format!("{word} is not supported")))
@@ -197,7 +197,7 @@ impl QueryParser {
         top.map(Some).ok_or_else(|| wrong().with_limit(TOP_MAX))
     }
 
-    /// Passes what is selected.
+    /// Skips the select list, up to `FROM`.
     fn skip_to_from(&mut self) -> Result<(), QueryParseError> {
         while !self.is_keyword("FROM") {
             if self.next() == QueryToken::End {
@@ -270,7 +270,7 @@ impl QueryParser {
         }
     }
 
-    /// An item that is named as it is in the answer.
+    /// Consumes the next token if it is the column name of a selected item, and returns the item's index.
     fn ordered_item(&mut self, selection: &SelectClause) -> Option<usize> {
         let (SelectClause::Items(items), QueryToken::Name(segments)) = (selection, self.peek()) else { return None };
         let [FieldPathSegment::Key(name)] = &segments[..] else { return None };
@@ -279,7 +279,7 @@ impl QueryParser {
         Some(item)
     }
 
-    /// A field, by its place among all that are named.
+    /// Parses a field, and returns its index in the query's list of fields.
     fn field(&mut self) -> Result<FieldIndex, QueryParseError> {
         let position = self.position();
         let segments = match self.peek() {

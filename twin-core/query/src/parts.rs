@@ -1,7 +1,8 @@
-//! The groups of one cell, on their way into the answer of all cells.
+//! Partial groups, which each cell computes and one node merges into the final result.
 //!
-//! **Invariant:** what cells have counted apart gives, added up, the numbers that one cell with all twins would give: sums and averages travel as
-//! sums and counts, and nothing is rounded before the end.
+//! **Invariant:** merging gives the result that one cell with all twins would give. Averages are sent as sums and
+//! counts, and divided only at the end. Only sums of floats can differ, in their rounding, since the order of additions
+//! differs.
 
 use serde::{Deserialize, Serialize};
 use twin_core::value::Value;
@@ -28,7 +29,7 @@ impl From<OptionalValue> for Option<Value> {
     }
 }
 
-/// A group of twins, as one cell has counted it.
+/// A group with the partial aggregates of one cell.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PartialGroup {
     common: Vec<OptionalValue>,
@@ -55,7 +56,7 @@ impl From<AggregateState> for PartialAggregate {
 }
 
 impl GroupAggregator<'_> {
-    /// All groups as they are, for [`Self::add_part`] of another node.
+    /// Returns the unfinished groups, for [`Self::add_part`] on the node that merges them.
     pub fn into_parts(self) -> Vec<PartialGroup> {
         let part = |AggregateGroup { common, tallies }| PartialGroup {
             common: common.into_iter().map(Into::into).collect(),
@@ -64,10 +65,11 @@ impl GroupAggregator<'_> {
         self.by_key.into_values().map(part).collect()
     }
 
-    /// Adds a group that a cell has counted by the same question. Groups that are made of parts count no twins themselves.
+    /// Merges a group that a cell has aggregated for the same query. An aggregator that merges parts must not also add
+    /// twins.
     ///
     /// # Errors
-    /// There are too many groups, they are too large, or the part is of another question.
+    /// There are too many groups, they are too large, or the part belongs to another query.
     pub fn add_part(&mut self, part: PartialGroup) -> Result<(), QueryResultError> {
         if part.common.len() != self.question.group_by.len() {
             return Err(QueryResultError::Part);

@@ -1,4 +1,4 @@
-//! A question that was understood.
+//! A parsed query, and its evaluation on one twin.
 
 use twin_core::value::Members;
 
@@ -12,7 +12,7 @@ use crate::record::FieldSource;
 use crate::size::{ByteBudget, map_bytes, name_bytes, value_bytes};
 use crate::truth::ThreeValuedBool;
 
-/// A question that was understood.
+/// A parsed query.
 #[derive(Clone, Debug)]
 pub struct ParsedQuery {
     pub(crate) collection: QueriedCollection,
@@ -21,11 +21,11 @@ pub struct ParsedQuery {
     pub(crate) condition: Option<QueryCondition>,
     pub(crate) group_by: Vec<FieldIndex>,
     pub(crate) order_by: Vec<SortOrder>,
-    /// Every field that is named, once.
+    /// The distinct fields that the query names.
     pub(crate) fields: Vec<TwinField>,
 }
 
-/// The part behind `SELECT`.
+/// The select list.
 #[derive(Clone, Debug)]
 pub(crate) enum SelectClause {
     /// `*`
@@ -33,7 +33,7 @@ pub(crate) enum SelectClause {
     Items(Vec<SelectItem>),
 }
 
-/// A column of the answer's rows.
+/// A column of the result.
 #[derive(Clone, Debug)]
 pub(crate) struct SelectItem {
     pub(crate) name: String,
@@ -55,7 +55,7 @@ pub(crate) enum AggregateFunction {
     Max,
 }
 
-/// Order of an answer.
+/// One key of `ORDER BY`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SortOrder {
     pub(crate) by: OrderBy,
@@ -64,15 +64,15 @@ pub(crate) struct SortOrder {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OrderBy {
-    /// Place among the selected items.
+    /// Index into the selected items.
     Item(usize),
     Field(FieldIndex),
 }
 
-/// Form of an answer.
+/// The shape of a query's result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResultShape {
-    /// The twins for which the condition holds, whole.
+    /// The whole twins that match the condition.
     Twins,
     /// Selected fields of each twin.
     Fields,
@@ -81,15 +81,15 @@ pub enum ResultShape {
 }
 
 impl ParsedQuery {
-    /// Understands a question.
+    /// Parses a query.
     ///
     /// # Errors
-    /// The first thing that is wrong, or not served, with its position.
+    /// The first mistake or unsupported construct, with its position.
     pub fn parse(text: &str) -> Result<Self, QueryParseError> {
         parse::question(text)
     }
 
-    /// Understands what would stand behind `SELECT * FROM devices WHERE`.
+    /// Parses a bare condition, as if it followed `SELECT * FROM devices WHERE`.
     ///
     /// # Errors
     /// As [`Self::parse`].
@@ -97,12 +97,12 @@ impl ParsedQuery {
         parse::condition(text)
     }
 
-    /// Collection that the question is about.
+    /// The collection in the query's `FROM` clause.
     pub fn collection(&self) -> QueriedCollection {
         self.collection
     }
 
-    /// Form of the answer.
+    /// The shape of the result.
     pub fn wants(&self) -> ResultShape {
         match &self.selection {
             SelectClause::Whole => ResultShape::Twins,
@@ -117,17 +117,17 @@ impl ParsedQuery {
         }
     }
 
-    /// Most rows of the answer.
+    /// The `TOP` limit on the result's rows, if any.
     pub fn top(&self) -> Option<usize> {
         self.top
     }
 
-    /// Has the answer an order of its own, so that all twins have to be looked at before its first row is known?
+    /// Whether the query has `ORDER BY`, so that all twins must be scanned before its first row is known.
     pub fn is_ordered(&self) -> bool {
         !self.order_by.is_empty()
     }
 
-    /// Names of the answer's columns, in the order in which they were asked for; none for `SELECT *`.
+    /// The names of the result's columns, in the order of the select list; none for `SELECT *`.
     pub fn columns(&self) -> impl Iterator<Item = &str> {
         let items: &[SelectItem] = match &self.selection {
             SelectClause::Whole => &[],
@@ -136,22 +136,22 @@ impl ParsedQuery {
         items.iter().map(|item| item.name.as_str())
     }
 
-    /// Every field that is looked at.
+    /// The distinct fields that the query reads.
     pub fn fields(&self) -> &[TwinField] {
         &self.fields
     }
 
-    /// Twins that have to be looked at.
+    /// The twins that have to be scanned.
     pub fn reach(&self) -> ScanScope {
         self.condition.as_ref().map_or(ScanScope::All, |condition| ScanScope::of(condition, &self.fields))
     }
 
-    /// Is the condition true of a twin?
+    /// Whether the condition is true for a twin. Unknown counts as false.
     pub fn holds<R: FieldSource>(&self, record: &R) -> Result<bool, R::Error> {
         Ok(self.truth(record)? == Some(true))
     }
 
-    /// Truth of the condition for a twin.
+    /// Evaluates the condition for a twin, in three-valued logic.
     pub fn truth<R: FieldSource>(&self, record: &R) -> Result<ThreeValuedBool, R::Error> {
         match &self.condition {
             None => Ok(Some(true)),
@@ -159,10 +159,10 @@ impl ParsedQuery {
         }
     }
 
-    /// The selected fields of a twin, by their names. What is missing is left out.
+    /// Builds a twin's row of the selected fields, by column name. Missing fields are left out.
     ///
     /// # Errors
-    /// The outer one is that of the record; the inner one means that the row is too large.
+    /// The outer error comes from reading the record. The inner error means that the row is too large.
     pub fn fields_of<R: FieldSource>(&self, record: &R) -> Result<Result<Members, QueryResultError>, R::Error> {
         let mut members = Members::new();
         let SelectClause::Items(items) = &self.selection else { return Ok(Ok(members)) };
@@ -184,7 +184,7 @@ impl ParsedQuery {
     }
 }
 
-/// Does a condition read a site's tags, which an earlier release cannot parse?
+/// Whether a condition reads a site's tags, which an earlier release cannot parse.
 pub fn reads_site_tags(condition: &str) -> bool {
     let is_site_tag = |field: &TwinField| matches!(field, TwinField::SiteTag(_));
     ParsedQuery::parse_condition(condition).is_ok_and(|query| query.fields.iter().any(is_site_tag))

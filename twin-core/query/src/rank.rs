@@ -1,4 +1,4 @@
-//! The first rows of an order.
+//! Sorting for `ORDER BY`, and selection of the first rows for `TOP`.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -14,8 +14,8 @@ use crate::record::FieldSource;
 use crate::size::{ByteBudget, value_bytes};
 use crate::truth::compare;
 
-/// How two values stand in an order, `is_descending` or not: what is missing comes last either way. Truth values come before numbers, these
-/// before texts, and these before all else.
+/// Compares two values for sorting. Missing values come last in both directions. In ascending order, booleans come
+/// first, then numbers, then texts and times, then all other values.
 pub(crate) fn in_order(left: Option<Scalar<'_>>, right: Option<Scalar<'_>>, is_descending: bool) -> Ordering {
     let (left, right) = match (left, right) {
         (None, None) => return Ordering::Equal,
@@ -36,7 +36,7 @@ fn kind(scalar: Scalar<'_>) -> u8 {
     }
 }
 
-/// Keeps the first rows of an answer that has an order, whatever a row is.
+/// Keeps the first `TOP` rows of a sorted result, for any type of row.
 #[derive(Debug)]
 pub struct TopRows<T> {
     orders: Vec<SortOrder>,
@@ -87,7 +87,7 @@ impl<T> PartialEq for RankedRow<T> {
 impl<T> Eq for RankedRow<T> {}
 
 impl<T> TopRows<T> {
-    /// Creates the ranking for a question that has an order and a `TOP`.
+    /// Creates the ranking for a query with `ORDER BY` and `TOP`.
     pub fn new(question: &ParsedQuery) -> Self {
         let limit = question.top.unwrap_or(usize::MAX);
         Self {
@@ -99,10 +99,11 @@ impl<T> TopRows<T> {
         }
     }
 
-    /// Adds a twin's row, which is made only if it is kept. `row` gives it with what it takes in memory, in bytes.
+    /// Adds a twin. `row` builds its row and returns the row's size in bytes, and is called only if the row is kept.
     ///
     /// # Errors
-    /// The outer one is that of the record; the inner one means that the answer is too large.
+    /// The outer error comes from reading the record, or from `row`. The inner error means that the result is too
+    /// large.
     pub fn add<R: FieldSource, E: From<R::Error>>(
         &mut self,
         question: &ParsedQuery,
@@ -126,7 +127,7 @@ impl<T> TopRows<T> {
         self.add_keyed(keys, row)
     }
 
-    /// Adds a row whose place in the order is known.
+    /// Adds a row whose sort keys are known.
     fn add_keyed<E>(
         &mut self,
         keys: Vec<SortKey>,
@@ -146,12 +147,13 @@ impl<T> TopRows<T> {
         Ok(self.budget.charge(bytes).map(|()| self.kept.push(RankedRow { keys, number: self.seen, bytes, row })))
     }
 
-    /// The rows in their order.
+    /// Returns the rows, sorted.
     pub fn finish(self) -> Vec<T> {
         self.kept.into_sorted_vec().into_iter().map(|ranked| ranked.row).collect()
     }
 
-    /// The rows in their order, each with the values by which it has its place: [`Self::add_ranked`] takes them into the ranking of all cells.
+    /// Returns the sorted rows with their sort keys, which [`Self::add_ranked`] needs to merge the rankings of several
+    /// cells.
     pub fn finish_ranked(self) -> Vec<(Vec<OptionalValue>, T)> {
         let ranked = self.kept.into_sorted_vec().into_iter();
         ranked
@@ -159,11 +161,11 @@ impl<T> TopRows<T> {
             .collect()
     }
 
-    /// Adds a row of another ranking of the same question, and what it takes in memory, in bytes. Of rows with equal values the first that is added
-    /// comes first.
+    /// Adds a row from another ranking of the same query, with its sort keys and its size in bytes. Rows with equal
+    /// keys stay in the order in which they were added.
     ///
     /// # Errors
-    /// The answer is too large, or `values` are not those of this question.
+    /// The result is too large, or `values` do not match the query's sort keys.
     pub fn add_ranked(&mut self, values: Vec<OptionalValue>, row: T, bytes: usize) -> Result<(), QueryResultError> {
         if values.len() != self.orders.len() {
             return Err(QueryResultError::Part);
@@ -178,7 +180,7 @@ impl<T> TopRows<T> {
     }
 }
 
-/// Later ones come behind equal ones.
+/// Whether a new row with these keys ranks strictly before `last`. On a tie the earlier row wins.
 fn comes_before<T>(keys: &[SortKey], last: &RankedRow<T>) -> bool {
     let order = keys.iter().zip(&last.keys).map(|(a, b)| {
         in_order(a.value.as_ref().map(Scalar::from), b.value.as_ref().map(Scalar::from), a.is_descending)

@@ -1,4 +1,4 @@
-//! The twins for which a condition can hold, as far as that is seen at once.
+//! Narrows a scan to the twins that can match a condition, as far as the condition's structure shows that.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use crate::field::TwinField;
 use crate::operand::Operand;
 use twin_core::value::Value;
 
-/// The twins that have to be looked at. The condition may hold for fewer of them, and for no others.
+/// The twins that have to be scanned: a superset of those that match the condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ScanScope {
     /// All twins.
@@ -23,7 +23,7 @@ pub enum ScanScope {
 impl ScanScope {
     pub(crate) fn of(condition: &QueryCondition, fields: &[TwinField]) -> Self {
         match condition {
-            // Each of them narrows it; the narrowest counts.
+            // Each `AND`ed condition gives a valid scope, so take the narrowest.
             QueryCondition::All(conditions) => conditions
                 .iter()
                 .map(|condition| Self::of(condition, fields))
@@ -36,7 +36,7 @@ impl ScanScope {
                 _ => Self::All,
             },
             QueryCondition::In { operand: Operand::Field(slot), list } if fields[*slot] == TwinField::DeviceId => {
-                // What is no text is no id.
+                // Narrow the scan only if all listed values are strings, as ids are.
                 list.only_texts().map_or(Self::All, |ids| Self::Twins(ids.map(str::to_owned).collect()))
             }
             QueryCondition::Text { operand: Operand::Field(slot), test: StringPredicate::StartsWith, text }
@@ -56,12 +56,12 @@ impl ScanScope {
         }
     }
 
-    /// About how much there is to look at: the less, the better.
+    /// A sort key for the scope's approximate size: smaller is narrower.
     fn width(&self) -> (u8, usize) {
         match self {
             Self::Twins(ids) => (0, ids.len()),
             Self::Site(_) => (1, 0),
-            // An empty one begins every id.
+            // A longer prefix is narrower; the empty prefix matches every id.
             Self::Prefix(prefix) => (2, usize::MAX - prefix.len()),
             Self::All => (3, 0),
         }

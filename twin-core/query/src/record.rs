@@ -1,18 +1,18 @@
-//! Records, of which questions are asked.
+//! The interface through which a query reads a twin.
 
 use twin_core::value::Value;
 use twin_core::view::Scalar;
 
 use crate::field::TwinField;
 
-/// A twin that gives single fields. What it gives is of one moment.
+/// A twin whose fields can be read one at a time. All fields must come from the same snapshot of the twin.
 pub trait FieldSource {
     /// Why a field cannot be read.
     type Error;
 
-    /// A field's value, as far as it can be compared; `None`: it is missing.
+    /// A field's value as a scalar, for comparisons; `None` if it is missing.
     fn scalar(&self, field: &TwinField) -> Result<Option<Scalar<'_>>, Self::Error>;
 
-    /// A field's whole value; `None`: it is missing.
+    /// A field's full value, including objects and arrays; `None` if it is missing.
     fn value(&self, field: &TwinField) -> Result<Option<Value>, Self::Error>;
 }

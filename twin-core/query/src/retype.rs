@@ -2,10 +2,11 @@
 
 use crate::token::{PositionedToken, QueryToken, tokens};
 
-/// Each suggestion costs its caller a scan.
+/// Most suggestions that change a single constant. Each suggestion costs the caller a scan.
 const SINGLE_CHANGES_MAX: usize = 3;
 
-/// Variants of a condition with numbers in quotes and quoted numbers without them: all constants changed, and then the first few singly.
+/// Variants of a condition in which numbers are quoted, and quoted numbers and booleans are unquoted. The first variant
+/// changes all constants, and the others change one each.
 pub fn retyped_conditions(condition: &str) -> Vec<String> {
     let characters: Vec<char> = condition.chars().collect();
     let source = |from: usize, to: usize| characters[from..to].iter().collect::<String>();

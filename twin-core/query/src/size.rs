@@ -1,7 +1,8 @@
-//! Counts the bytes of an answer before they are allocated.
+//! Counts the bytes of a result before they are allocated.
 //!
-//! **Invariant:** a size here is at least what the thing takes in memory, and at least its length as JSON. A query can name one value hundreds of
-//! times, so each copy is counted before it is kept. Only the single field that is being read is held uncounted.
+//! **Invariant:** each size here is an upper bound of both the memory and the JSON length. A query can name one value
+//! hundreds of times, so each copy is counted before it is kept. Only the single field that is being read is held
+//! uncounted.
 
 use twin_core::value::{Members, Value};
 
@@ -14,7 +15,7 @@ const ALLOCATION_BYTES: usize = 16;
 const NODE_MEMBERS: usize = 11;
 const NODE_BYTES: usize = ALLOCATION_BYTES + 16 + NODE_MEMBERS * size_of::<(Box<str>, Value)>();
 
-/// The bytes counted so far for an answer, or for a row of one.
+/// The bytes counted so far for a result, or for one of its rows.
 #[derive(Debug, Default)]
 pub(crate) struct ByteBudget {
     used: usize,
@@ -52,7 +53,7 @@ pub(crate) fn name_bytes(name: &str) -> usize {
     ALLOCATION_BYTES + name.len() + escape_bytes(name)
 }
 
-/// Size of what a value owns, in bytes: its memory, and what escapes add to its JSON.
+/// Size of a value's heap data in bytes, plus the bytes that escapes add to its JSON.
 pub fn value_bytes(value: &Value) -> usize {
     value.heap_bytes() + escapes_in(value)
 }

@@ -1,14 +1,14 @@
-//! Splits a question's text into tokens.
+//! Splits a query's text into tokens.
 
 use twin_core::path::Path;
 use twin_core::value::Number;
 
 use crate::error::QueryParseError;
 
-/// A piece of a question.
+/// A token of a query.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum QueryToken {
-    /// Names joined by dots: a keyword, a function, or the way to a field.
+    /// Names joined by dots: a keyword, a function, or the path of a field.
     Name(Vec<FieldPathSegment>),
     Number(Number),
     Text(String),
@@ -22,7 +22,7 @@ pub(crate) enum QueryToken {
 pub(crate) enum FieldPathSegment {
     /// A key, written plainly or in double brackets.
     Key(String),
-    /// A pointer behind `convergence.`, such as `/price`.
+    /// A JSON pointer after `convergence.`, such as `/price`.
     Pointer(Path),
 }
 
@@ -31,16 +31,16 @@ pub(crate) enum FieldPathSegment {
 pub(crate) struct PositionedToken {
     pub(crate) token: QueryToken,
     pub(crate) position: usize,
-    /// The number of characters up to its end.
+    /// The number of characters from the start of the text to the token's end.
     pub(crate) end: usize,
-    /// Is it a number that begins with `+` or `-`?
+    /// Whether the token is a number that begins with `+` or `-`.
     pub(crate) is_signed: bool,
 }
 
-/// Longest first, as one may begin another.
+/// Longest first, since one symbol may be a prefix of another.
 const SYMBOLS: [&str; 17] = ["!=", "<>", "<=", ">=", "=", "<", ">", "+", "-", "/", "%", "*", ",", "(", ")", "[", "]"];
 
-/// All tokens of a text, and [`QueryToken::End`].
+/// Splits a text into tokens, the last of which is [`QueryToken::End`].
 pub(crate) fn tokens(text: &str) -> Result<Vec<PositionedToken>, QueryParseError> {
     let characters: Vec<char> = text.chars().collect();
     let mut scanner = QueryLexer { characters: &characters, at: 0 };
@@ -194,7 +194,7 @@ impl QueryLexer<'_> {
             Some(_) => None,
             None => match unsigned.parse::<i64>() {
                 Ok(integer) => Some(Number::Integer(integer)),
-                // Not what `f64` also reads: "inf", "nan".
+                // Require a digit, since `f64` also parses "inf" and "nan".
                 Err(_) if unsigned.contains(|c: char| c.is_ascii_digit()) => {
                     unsigned.parse::<f64>().ok().filter(|float| float.is_finite()).map(Number::Float)
                 }
@@ -242,7 +242,7 @@ impl QueryLexer<'_> {
                 if !(0xd800..0xdc00).contains(&first) {
                     return char::from_u32(first).ok_or_else(wrong);
                 }
-                // What lies beyond 16 bits is written as two.
+                // A high surrogate must be followed by the escape of a low surrogate.
                 if !self.begins("\\u") {
                     return Err(wrong());
                 }

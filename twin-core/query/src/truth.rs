@@ -1,5 +1,5 @@
-//! Three-valued logic: a comparison with something that is missing, or of another type, is neither true nor false, and neither is its
-//! opposite. Only what is true counts.
+//! Three-valued logic, as in SQL. A comparison with a missing value, or with a value of another type, is unknown, and
+//! so is its negation. A twin matches only if the condition is true.
 
 use std::cmp::Ordering;
 
@@ -8,12 +8,12 @@ use twin_core::view::Scalar;
 /// True, false, or unknown (`None`).
 pub type ThreeValuedBool = Option<bool>;
 
-/// True if all are; false if any is.
+/// Three-valued `AND`: false if any value is false, true if all are true, and otherwise unknown.
 pub fn all<E>(truths: impl IntoIterator<Item = Result<ThreeValuedBool, E>>) -> Result<ThreeValuedBool, E> {
     Ok(any(truths.into_iter().map(|truth| truth.map(not)))?.map(|any| !any))
 }
 
-/// True if any is; false if all are.
+/// Three-valued `OR`: true if any value is true, false if all are false, and otherwise unknown.
 pub fn any<E>(truths: impl IntoIterator<Item = Result<ThreeValuedBool, E>>) -> Result<ThreeValuedBool, E> {
     let mut found = Some(false);
     for truth in truths {
@@ -26,19 +26,20 @@ pub fn any<E>(truths: impl IntoIterator<Item = Result<ThreeValuedBool, E>>) -> R
     Ok(found)
 }
 
-/// The opposite; that of unknown is unknown.
+/// Three-valued `NOT`: unknown stays unknown.
 pub fn not(truth: ThreeValuedBool) -> ThreeValuedBool {
     truth.map(|truth| !truth)
 }
 
-/// How two values compare; `None`: they are of different types, or of one that has no order. Numbers compare by value, texts by code points.
+/// Compares two values: numbers by value, and texts by code points. Returns `None` if their types differ or have no
+/// order.
 pub fn compare(left: Scalar<'_>, right: Scalar<'_>) -> Option<Ordering> {
     match (left, right) {
         (Scalar::Bool(left), Scalar::Bool(right)) => Some(left.cmp(&right)),
         (Scalar::Text(left), Scalar::Text(right)) => Some(left.cmp(right)),
         (Scalar::Time(left), Scalar::Time(right)) => Some(left.cmp(&right)),
         (Scalar::Integer(left), Scalar::Integer(right)) => Some(left.cmp(&right)),
-        // What documents hold is exact in both.
+        // Integers in documents lie within ±2^52, so they convert to `f64` exactly.
         (Scalar::Integer(left), Scalar::Float(right)) => (left as f64).partial_cmp(&right),
         (Scalar::Float(left), Scalar::Integer(right)) => left.partial_cmp(&(right as f64)),
         (Scalar::Float(left), Scalar::Float(right)) => left.partial_cmp(&right),

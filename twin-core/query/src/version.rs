@@ -16,7 +16,7 @@ pub(crate) struct SoftwareVersion<'a> {
 }
 
 impl<'a> SoftwareVersion<'a> {
-    /// `None`: the text is not a version.
+    /// Parses a version. Returns `None` if the text is not one.
     pub(crate) fn parse(text: &'a str) -> Option<Self> {
         let text = text.strip_prefix(['v', 'V']).unwrap_or(text);
         let text = text.split_once('+').map_or(text, |(version, _build)| version);
@@ -43,7 +43,7 @@ fn sort_key(part: &str) -> (&str, usize, &str) {
     (text, digits.len(), digits)
 }
 
-/// Does a valid condition use `VERSION()`? Storing one needs the cluster feature `version-comparison`.
+/// Whether a valid condition uses `VERSION()`. Storing such a condition needs the cluster feature `version-comparison`.
 pub fn compares_versions(condition: &str) -> bool {
     any_comparison(condition, |comparison, _| matches!(comparison, QueryCondition::CompareVersions { .. }))
 }
@@ -74,7 +74,8 @@ fn any_comparison(condition: &str, test: fn(&QueryCondition, &[TwinField]) -> bo
     false
 }
 
-/// A dotted constant is taken for a version. Any other text, or a second property, only beside a property with a telling name.
+/// Whether a comparison orders texts that look like versions: one side is a dotted version constant, or a property
+/// whose path suggests a version.
 fn orders_versions_as_text(condition: &QueryCondition, fields: &[TwinField]) -> bool {
     let QueryCondition::Compare { left, comparison, right } = condition else { return false };
     let suggests_version = |operand: &Operand| match operand {

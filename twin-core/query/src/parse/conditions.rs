@@ -1,4 +1,4 @@
-//! Parser of conditions. `NOT` binds closer than `AND`, and that closer than `OR`.
+//! Parser of conditions. `NOT` binds tighter than `AND`, and `AND` tighter than `OR`.
 
 use twin_core::value::Value;
 
@@ -41,7 +41,7 @@ impl QueryParser {
         Ok(condition)
     }
 
-    /// Parses one level deeper.
+    /// Runs `parse` one nesting level deeper, or fails at the limit.
     pub(super) fn nested<T>(
         &mut self,
         position: usize,
@@ -57,7 +57,7 @@ impl QueryParser {
         parsed
     }
 
-    /// Parses the `= false` that may follow a function.
+    /// Parses the comparison with `true` or `false` that may follow a function.
     fn compared_with_boolean(&mut self, condition: QueryCondition) -> Result<QueryCondition, QueryParseError> {
         let is_equal = self.symbol("=");
         if !is_equal && !self.symbol("!=") && !self.symbol("<>") {
@@ -162,7 +162,7 @@ impl QueryParser {
             [FieldPathSegment::Key(name)] => name.to_ascii_uppercase(),
             _ => String::new(),
         };
-        // Azure writes them in both ways.
+        // Azure accepts these names with and without an underscore.
         let test = match name.as_str() {
             "IS_DEFINED" => None,
             "STARTSWITH" | "STARTS_WITH" => Some(StringPredicate::StartsWith),

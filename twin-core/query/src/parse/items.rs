@@ -1,4 +1,4 @@
-//! Parser of the items behind `SELECT`.
+//! Parser of the select list.
 
 use super::QueryParser;
 use crate::error::QueryParseError;
@@ -12,7 +12,7 @@ pub(super) struct ItemPosition {
 }
 
 impl QueryParser {
-    /// The selected items, and where each stands.
+    /// Parses the select list, and returns it with each item's position in the text.
     pub(super) fn selection(&mut self) -> Result<(SelectClause, Vec<ItemPosition>), QueryParseError> {
         let position = self.position();
         if self.symbol("*") {
@@ -54,7 +54,7 @@ impl QueryParser {
         Ok(SelectItem { name, source })
     }
 
-    /// Parses an aggregate, from behind its opening bracket.
+    /// Parses an aggregate, starting after its opening parenthesis.
     fn aggregate(
         &mut self,
         segments: &[FieldPathSegment],

@@ -12,12 +12,12 @@ use crate::token::QueryToken;
 use crate::version::SoftwareVersion;
 
 impl QueryParser {
-    /// Does an opening parenthesis follow the next token?
+    /// Whether an opening parenthesis follows the next token, as in a function call.
     pub(super) fn is_call(&self) -> bool {
         matches!(self.tokens.get(self.at + 1).map(|next| &next.token), Some(QueryToken::Symbol("(")))
     }
 
-    /// Parses one side of a comparison. `true`: it is wrapped in `VERSION()`.
+    /// Parses one side of a comparison, and also returns whether it is wrapped in `VERSION()`.
     pub(super) fn side(&mut self) -> Result<(Operand, bool), QueryParseError> {
         if !self.is_keyword("VERSION") || !self.is_call() {
             return Ok((self.operand()?, false));
@@ -28,7 +28,7 @@ impl QueryParser {
         Ok((operand, true))
     }
 
-    /// Refuses an operand that cannot be a version. As a number, 1.10 would be 1.1.
+    /// Refuses an operand that cannot be a version. That includes numbers, since 1.10 would equal 1.1.
     pub(super) fn check_version(&self, operand: &Operand, position: usize) -> Result<(), QueryParseError> {
         let is_valid = match operand {
             Operand::Field(slot) => matches!(self.fields[*slot], TwinField::Section(_, SectionPart::Value(_))),
@@ -46,7 +46,7 @@ impl QueryParser {
         })
     }
 
-    /// Does the bracket that comes next enclose a number rather than a condition?
+    /// Whether the parenthesis that comes next encloses an operand rather than a condition.
     pub(super) fn is_bracketed_operand(&self) -> bool {
         if *self.peek() != QueryToken::Symbol("(") {
             return false;
@@ -74,7 +74,7 @@ impl QueryParser {
         let first = operand(self)?;
         let mut steps = Vec::new();
         loop {
-            // In `a -1`, the sign is a part of the number.
+            // In `a -1`, the lexer has made the sign part of the number, so treat it as `a + -1`.
             let is_signed = operators[0].1 == Add && self.tokens[self.at].is_signed;
             if is_signed && matches!(first, Operand::Literal(_)) {
                 return Err(QueryParseError::new(
@@ -112,7 +112,7 @@ impl QueryParser {
         }
     }
 
-    /// A constant, if one comes next.
+    /// Consumes a constant, if one comes next.
     pub(super) fn literal(&mut self) -> Result<Option<Value>, QueryParseError> {
         let value = match self.peek() {
             QueryToken::Number(number) => Value::Number(*number),
@@ -130,7 +130,8 @@ impl QueryParser {
         Ok(Some(value))
     }
 
-    /// Converts a constant for the field beside it: to a time, or to the spelling of one of the field's fixed values.
+    /// Converts a constant for the field that it is compared with: to a time, or to the spelling of one of the field's
+    /// fixed values.
     pub(super) fn adapted(
         &self,
         operand: Operand,

@@ -1,4 +1,4 @@
-//! Rows, groups and orders.
+//! Tests of result rows, grouping and sorting.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Questions of Azure's own tools, and its manual's examples.
+//! Queries that Azure's own tools send, and examples from its manual.
 
 use twin_query::{ParsedQuery, QueriedCollection, ResultShape};
 

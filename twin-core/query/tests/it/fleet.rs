@@ -1,4 +1,4 @@
-//! Twins as documents, and questions about them.
+//! Test helpers: twins as JSON documents, and queries over them.
 
 use std::convert::Infallible;
 
@@ -69,7 +69,7 @@ pub(crate) fn those(fleet: &[Twin], condition: &str) -> String {
     ids.filter_map(|twin| twin.find(&TwinField::DeviceId)?.as_str()).collect::<Vec<_>>().join(" ")
 }
 
-/// The answer to a question that does not want whole twins.
+/// Runs a query whose result is fields or groups, not whole twins.
 pub(crate) fn answer(fleet: &[Twin], text: &str) -> Result<Vec<Members>, QueryResultError> {
     let question = question(text);
     let found = fleet.iter().filter(|twin| question.holds(*twin).unwrap());

@@ -1,4 +1,4 @@
-//! Conditions, and what is unknown in them.
+//! Conditions, and their three-valued logic.
 
 use proptest::prelude::*;
 use twin_core::value::Value;
@@ -86,7 +86,7 @@ fn a_time_is_compared_as_the_moment_that_it_is() {
     }
 }
 
-/// A condition as text, and what the textbook says that it is of a twin.
+/// A reference model of a condition, which gives its text and its expected truth value for a twin.
 #[derive(Clone, Debug)]
 enum Model {
     Compare(&'static str, &'static str, i64),

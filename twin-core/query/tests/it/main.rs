@@ -1,4 +1,4 @@
-//! Questions about twins that are JSON documents.
+//! Tests of the query language, over twins that are JSON documents.
 
 mod answers;
 mod azure;

@@ -1,4 +1,4 @@
-//! No query takes more memory than a small multiple of the largest answer, whatever it repeats.
+//! No query takes more memory than a small multiple of the largest result, however much it repeats.
 
 use proptest::prelude::*;
 use proptest::strategy::ValueTree as _;
@@ -10,7 +10,8 @@ use twin_query::{GroupAggregator, QueryResultError, ResultShape};
 
 use crate::fleet::{Twin, answer, json, question};
 
-/// The rows kept so far, one more row or the running aggregates, and room for one field and the parsed query.
+/// Peak memory allowed: the rows kept so far, one more row or the running aggregates, and a margin for one field and
+/// the parsed query.
 const PEAK_BYTES_MAX: u64 = 5 * ANSWER_BYTES_MAX as u64 / 2;
 /// Fields that are large as text, as JSON and as a tree, and two small ones.
 const FIELDS: [&str; 6] = ["tags.note", "tags.escaped", "tags.tree", "tags", "tags.n", "deviceId"];
@@ -32,7 +33,7 @@ fn aliases(item: &str, count: usize) -> String {
     (0..count).map(|n| format!("{item} AS a{n}")).collect::<Vec<_>>().join(",")
 }
 
-/// Merges the groups of cells, which count their twins one after the other.
+/// Splits the fleet into up to 16 cells, aggregates each in turn, and merges their groups.
 fn merged(fleet: &[Twin], text: &str) -> Result<Vec<Members>, QueryResultError> {
     let question = question(text);
     let mut all = GroupAggregator::new(&question);
@@ -44,7 +45,8 @@ fn merged(fleet: &[Twin], text: &str) -> Result<Vec<Members>, QueryResultError> 
     all.finish()
 }
 
-/// Answers a query in one cell, and merged over several if it has groups. Checks memory and JSON, and gives the number of rows.
+/// Runs a query in one cell and, if it has groups, also merged over several. Checks its peak memory and JSON size, and
+/// returns the number of rows.
 #[track_caller]
 fn bounded(fleet: &[Twin], text: &str) -> Result<usize, QueryResultError> {
     let shown: String =
@@ -108,7 +110,7 @@ fn ten_thousand_groups_with_ten_columns_fit() {
     assert_eq!(bounded(&small_twins(10_000), &text), Ok(10_000));
 }
 
-/// Queries of every shape that repeat items, names and keys up to the length of a query.
+/// Queries of every shape that repeat items, names and keys, up to the longest query allowed.
 fn queries() -> impl Strategy<Value = String> {
     let repeats = || prop::sample::select(vec![1_usize, 3, 30, 300]);
     let field = || prop::sample::select(FIELDS.to_vec());

@@ -1,4 +1,4 @@
-//! Answers of cells that are added up, beside that of one cell with all twins.
+//! Merged results of several cells must equal the result of one cell with all twins.
 
 use std::convert::Infallible;
 
@@ -8,7 +8,8 @@ use twin_query::{GroupAggregator, OptionalValue, PartialGroup, QueryResultError,
 
 use crate::fleet::{Twin, answer, json, question};
 
-/// The answer that cells give together, each with some of the twins. What travels is encoded and read again.
+/// The merged result of cells that each have some of the twins. Partial groups are encoded and decoded, as between
+/// nodes.
 fn together(cells: &[Vec<&Twin>], text: &str) -> Result<Vec<Members>, QueryResultError> {
     let question = question(text);
     if question.wants() == ResultShape::Groups {
@@ -60,7 +61,7 @@ proptest! {
     fn cells_together_answer_what_one_with_all_twins_does(
         twins in prop::collection::vec((0..3_usize, 0..4_u8, 0..8_usize), 0..40),
     ) {
-        // Quarters: their sums are exact in any order.
+        // The numbers are multiples of 0.25, so their sums are exact in any order.
         let values = ["1", "0.5", "2.25", "-3", "\"low\"", "true", "[1, 2]", "7"];
         let twins: Vec<(usize, Twin)> = twins.iter().enumerate().map(|(at, (cell, site, value))| {
             let (site, value) = (format!("{cell}-{site}"), values[*value]);

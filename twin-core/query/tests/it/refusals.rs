@@ -1,4 +1,4 @@
-//! Texts that are no question, or not served: named, with their position.
+//! Invalid and unsupported queries are refused with an explanation and a position.
 
 use twin_query::ParsedQuery;
 use twin_query::limits::{FIELDS_MAX, NESTING_MAX, QUESTION_CHARACTERS_MAX, TOP_MAX};
@@ -62,7 +62,7 @@ fn past_a_bound_nothing_is_read_and_the_stack_is_safe() {
     assert_eq!(limit(&nested("NOT ", 2000, "")), Some(NESTING_MAX));
     assert_eq!(limit(&nested("(", 100_000, ")")), Some(QUESTION_CHARACTERS_MAX));
     assert_eq!(limit(&format!("{}1{} = 1", "(".repeat(4000), ")".repeat(4000))), Some(NESTING_MAX));
-    // Many beside each other are no nesting.
+    // Sibling parentheses do not count as nesting.
     assert_eq!(limit(&vec!["(1=1)"; 900].join(" OR ")), None);
     let fields = |count: usize| (0..count).map(|n| format!("tags.t{n}=1")).collect::<Vec<_>>().join(" OR ");
     assert_eq!((limit(&fields(FIELDS_MAX)), limit(&fields(FIELDS_MAX + 1))), (None, Some(FIELDS_MAX)));
