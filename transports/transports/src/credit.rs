@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn windows_are_parts_of_the_budget_shrink_as_the_node_fills_and_end_where_it_is_full() {
+    fn windows_share_the_budget_and_shrink_to_zero_as_the_node_fills() {
         assert_eq!(load(0).window_bytes(1), CREDIT_WINDOW_BYTES_MAX);
         assert_eq!(load(0).window_bytes(10), (64 << 20) / 20);
         assert_eq!(
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_of_events_has_a_window_exactly_where_they_are_taken() {
+    fn an_event_stream_has_a_window_exactly_when_events_are_accepted() {
         for fill in 0..1200 {
             let window = load(fill).of_events().window_bytes(100);
             assert_eq!(window > 0, load(fill).takes_events(), "{fill}");
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn who_ignores_its_credit_is_told_both_totals() {
+    fn exceeding_credit_reports_the_granted_and_used_totals() {
         let mut granter = CreditGranter::new(100);
         granter.receive(99).unwrap();
         granter.receive(5000).unwrap();
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_starved_stream_asks_now_and_then_while_the_node_is_full() {
+    fn a_starved_stream_gets_periodic_probes_while_the_node_is_full() {
         let mut granter = CreditGranter::new(10);
         granter.receive(50).unwrap();
         assert!(!granter.is_starved(), "an answer will come");
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gateway_whose_node_gives_no_credit_sends_as_it_likes() {
+    fn a_gateway_is_unlimited_if_the_node_does_not_use_credit() {
         let mut allowance = CreditAllowance::new(None);
         allowance.send(1 << 40);
         assert!(allowance.may_send() && !allowance.raise(7));
@@ -270,7 +270,7 @@ mod tests {
         /// Models gateways with backlogs and a node with one budget. In any order of steps, no gateway exceeds its
         /// credit, each has at most its window plus one batch in flight, and every backlog is sent in the end.
         #[test]
-        fn nobody_overdraws_and_nobody_stands_still(
+        fn no_gateway_exceeds_its_credit_or_stalls(
             steps in prop::collection::vec((0_usize..8, 0_u8..5, 1_u64..6000), 0..400),
             gateways in 1_usize..8,
             budget_bytes in 1_000_u64..200_000,
@@ -342,7 +342,7 @@ mod tests {
 
         /// Probes alone get every message through, at one message per probe interval.
         #[test]
-        fn a_node_that_is_always_full_is_only_asked_now_and_then(messages in 1_u64..30) {
+        fn a_full_node_receives_one_batch_per_probe_interval(messages in 1_u64..30) {
             let mut granter = CreditGranter::new(1);
             let (mut now, mut asked) = (NOW, 0);
             while asked < messages {

@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_files_are_kept_for_others() {
+    fn the_last_file_descriptors_are_reserved() {
         assert!(leaves_enough(1024 - OPEN_FILES_KEPT - 1, 1024) && !leaves_enough(1024 - OPEN_FILES_KEPT, 1024));
         assert!(leaves_enough(31, 64) && !leaves_enough(32, 64));
         assert!(leaves_enough(1 << 30, u64::MAX));

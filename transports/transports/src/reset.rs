@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reset_key_shows_nothing_of_itself() {
+    fn debug_hides_the_reset_key() {
         assert_eq!(format!("{:?}", ResetKey::derive(b"secret")), "ResetKey(..)");
     }
 }

@@ -19,7 +19,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_source_is_an_address_or_a_64() {
+    fn a_source_is_an_ipv4_address_or_an_ipv6_64_bit_prefix() {
         let ip = |text: &str| text.parse::<IpAddr>().unwrap();
         assert_eq!(source(ip("2001:db8:1:2:3:4:5:6")), source(ip("2001:db8:1:2::1")));
         assert_ne!(source(ip("2001:db8:1:2::1")), source(ip("2001:db8:1:3::1")));

@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_have_the_escapes_of_azure() {
+    fn strings_support_azures_escapes() {
         for (text, value) in [
             (r"'a'", "a"),
             (r#""it's""#, "it's"),
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_joined_by_dots_with_odd_ones_in_brackets() {
+    fn paths_are_dotted_with_special_names_in_double_brackets() {
         let key = |text: &str| FieldPathSegment::Key(text.to_owned());
         assert_eq!(only("tags.a1.$b"), QueryToken::Name(vec![key("tags"), key("a1"), key("$b")]));
         assert_eq!(only("tags.[[a-b 'x']].c"), QueryToken::Name(vec![key("tags"), key("a-b 'x'"), key("c")]));

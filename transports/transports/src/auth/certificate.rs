@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_certificate_and_what_is_too_much_is_refused_by_name() {
+    fn invalid_pem_long_chains_and_large_certificates_are_refused() {
         for text in ["", "no PEM", "-----BEGIN CERTIFICATE-----\n-----END CERTIFICATE-----\n"] {
             let error = read_certificate_pem(text).unwrap_err();
             assert!(matches!(error, CertificateError::Pem { .. } | CertificateError::Unreadable { .. }), "{error}");

@@ -109,7 +109,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_saved_file_is_read_back_and_is_its_owners_only() {
+    fn saved_credentials_load_back_and_have_mode_0600() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("gw.json");
         let saved = credentials();
@@ -124,7 +124,7 @@ pub(super) mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn a_file_for_everybody_is_noticed() {
+    fn a_file_readable_by_others_is_detected_but_still_loads() {
         use std::os::unix::fs::PermissionsExt as _;
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("gw.json");
@@ -139,7 +139,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_ca_that_is_no_certificate_is_refused_by_file_and_field() {
+    fn an_invalid_ca_error_names_the_file_and_the_field() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("gw.json");
         let key = "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n";
@@ -164,7 +164,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_certificate_and_its_key_are_read_beside_the_file_and_again_when_they_are_renewed() {
+    fn certificate_files_load_from_the_same_directory_and_reload_when_renewed() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("gw.json");
         let of = credentials();
@@ -194,7 +194,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_byte_order_mark_is_taken_in_each_of_the_files() {
+    fn a_byte_order_mark_is_accepted_in_every_file() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("gw.json");
         let save =
@@ -214,7 +214,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_file_with_new_credentials_is_read_again_and_one_of_another_gateway_is_not_taken() {
+    fn renewal_reloads_new_credentials_but_refuses_another_gateways() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("gw.json");
         credentials().save(&path).unwrap();
@@ -255,7 +255,7 @@ pub(super) mod tests {
     /// Reading would hang otherwise: `/dev/zero` never ends, and the pipe has no writer.
     #[cfg(unix)]
     #[test]
-    fn endless_files_pipes_and_directories_are_refused_by_name_wherever_a_file_is_read() {
+    fn devices_pipes_directories_and_oversized_files_are_refused() {
         let folder = tempfile::tempdir().unwrap();
         let at = |name: &str| folder.path().join(name);
         let (pem, key) = certificate();
@@ -283,7 +283,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_key_of_another_certificate_is_refused_and_never_shown() {
+    fn a_mismatched_key_is_refused_and_debug_hides_the_key() {
         let (of, _) = certificate();
         let (_, key) = certificate();
         let error = ClientCertificate::from_pem(&of, &key).unwrap_err();

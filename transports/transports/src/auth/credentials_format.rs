@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_of_another_length_and_another_version_are_named() {
+    fn an_unknown_format_version_is_refused() {
         let text = credentials().to_json();
         let short = text.replace(&secret_text(&credentials()), "");
         assert!(Credentials::from_json(&short.replacen("\"version\": 1", "\"version\": 9", 1)).is_err());

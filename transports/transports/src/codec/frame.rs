@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_other_side_would_not_take_is_not_sent() {
+    fn a_payload_nested_too_deeply_is_not_encoded() {
         let deep = (0..=FRAME_DEPTH_MAX).fold(Value::Null, |inner, _| Value::Array(vec![inner]));
         const { assert!(FRAME_DEPTH_MAX > NESTING_MAX) };
         for frame in frames(&deep) {

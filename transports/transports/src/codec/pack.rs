@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_byte_for_byte_what_rmp_serde_writes() {
+    fn encoding_matches_rmp_serde_byte_for_byte() {
         let mut integers = vec![0_i64, i64::MAX, i64::MIN];
         for shift in [5, 7, 8, 15, 16, 31, 32] {
             let power = 1_i64 << shift;

@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_claim_beyond_the_bytes_is_refused_before_serde_sees_it() {
+    fn a_declared_length_beyond_the_input_is_refused() {
         // array32 of 4 billion elements; map32 likewise; str32 likewise.
         for marker in [0xdd_u8, 0xdf, 0xdb] {
             let error = skim(&[marker, 0xff, 0xff, 0xff, 0xff, 0x01]).unwrap_err();
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_behind_the_value_are_refused() {
+    fn trailing_bytes_are_refused() {
         assert!(skim(&[0x01, 0x02]).unwrap_err().to_string().contains("trailing bytes"));
         assert!(skim(&[]).is_err());
     }

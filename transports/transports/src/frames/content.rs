@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bodies_survive_their_encoding() {
+    fn content_messages_round_trip() {
         let state = WantState::Copying(GatewayName::new("bs-1").unwrap());
         let want = Want { content: ContentId::new([1; 32]), have_bytes: 7, is_prefetch: false, state };
         let wants = GatewayWants { address: "127.0.0.1:8090".parse().ok(), wants: vec![want], ..Default::default() };

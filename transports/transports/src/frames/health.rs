@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_none_can_have_is_refused_by_name_value_and_bound() {
+    fn out_of_range_health_errors_name_the_field_value_and_bounds() {
         let fine = Health { rssi_dbm: Some(-67), battery_percent: Some(100), ..Health::default() };
         assert_eq!((fine.check(), Health::default().check()), (Ok(()), Ok(())));
         let error = Health { battery_percent: Some(101), ..fine }.check().unwrap_err();

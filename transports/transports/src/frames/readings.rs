@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_and_read_by_hand_is_what_serde_writes_and_reads() {
+    fn the_custom_codec_matches_serde() {
         let (get, views) = (get(20), views());
         let mut out = BytesMut::new();
         write_get(&mut out, get.request, &get.twins);
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn views_are_the_bytes_of_the_frame_not_copies() {
+    fn decoded_views_share_the_frames_buffer() {
         let frame = by_serde(views());
         let Some(Frame::Views(read)) = decode_reading(&frame).unwrap() else { panic!("no views") };
         let inside = frame.as_ptr_range();
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn too_many_twins_and_what_is_no_id_are_refused() {
+    fn too_many_twins_and_invalid_ids_are_refused() {
         let mut out = BytesMut::new();
         write_get(&mut out, 1, &get(READ_TWINS_MAX + 1).twins);
         assert!(decode_reading(&out.freeze()).unwrap_err().to_string().contains("257 twins"));
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_newer_release_adds_is_skipped_and_what_is_cut_is_refused() {
+    fn unknown_fields_are_skipped_and_truncated_frames_are_refused() {
         let frame = by_serde(views());
         let mut more = frame.to_vec();
         more[2] += 1;

@@ -161,7 +161,7 @@ mod tests {
     use crate::limits::LAN_FRAME_BYTES_MAX;
 
     #[test]
-    fn a_large_site_whose_holder_is_not_heard_still_fits_a_frame() {
+    fn adding_an_unlisted_holder_to_a_full_neighbour_list_still_fits_a_frame() {
         let neighbour = |number: usize| {
             let name = GatewayName::new(&format!("g{number}")).unwrap();
             Neighbour { address: format!("{name}:1"), name }

@@ -216,7 +216,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn yamux_does_not_begin_to_ping() {
+    async fn the_first_yamux_ping_is_suppressed() {
         const PING: u8 = 2;
         let (here, mut there) = tokio::io::duplex(MULTIPLEXED_BYTES_MAX);
         let life = Arc::new(LinkState::new());

@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn an_attach_during_a_fetch_makes_its_reply_stale_and_fetches_anew() {
+    fn an_attach_during_a_fetch_discards_its_reply_and_fetches_again() {
         let mut twins = AttachedTwins::new(4);
         attached(&mut twins, "a", 1, 2);
         let old = twins.next_fetch().unwrap();
@@ -329,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_follows_only_what_was_sent_last_and_only_while_nothing_is_under_way() {
+    fn a_change_is_forwarded_only_if_it_is_the_next_version_and_no_fetch_is_pending() {
         let mut twins = AttachedTwins::new(4);
         assert_eq!(twins.became(&twin("a"), v(3)), DesiredAction::Nothing);
         twins.begin_attach(&twin("a")).unwrap();
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_sent_is_fetched_as_a_snapshot_once() {
+    fn an_oversized_delta_is_refetched_once_as_a_snapshot() {
         let mut twins = AttachedTwins::new(4);
         attached(&mut twins, "a", 3, 9);
         let fetch = twins.next_fetch().unwrap();
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn places_of_detached_twins_do_not_pile_up_in_the_queue() {
+    fn entries_of_detached_twins_do_not_pile_up_in_the_queue() {
         let mut twins = AttachedTwins::new(4);
         for _ in 0..10_000 {
             attached(&mut twins, "a", 1, 2);

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_note_waits_for_one_tick_and_the_highest_counts() {
+    fn a_delivery_waits_one_tick_and_keeps_the_highest_version() {
         let notes = UnrecordedDeliveries::default();
         notes.note([(twin(1), v(3)), (twin(1), v(2))]);
         assert_eq!(notes.take(), []);
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_applied_meanwhile_is_not_told() {
+    fn an_applied_version_cancels_its_pending_delivery() {
         let notes = UnrecordedDeliveries::default();
         notes.note([(twin(1), v(3)), (twin(2), v(3))]);
         notes.take();
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn notes_have_a_bound_and_known_twins_go_on() {
+    fn at_the_limit_new_twins_are_dropped_and_pending_twins_still_update() {
         let notes = UnrecordedDeliveries::default();
         notes.note((0..NOTES_MAX + 100).map(|number| (twin(number), v(1))));
         notes.note([(twin(0), v(2)), (twin(NOTES_MAX + 200), v(2))]);
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn many_are_told_in_parts_and_none_is_left() {
+    fn many_deliveries_are_all_taken_in_bounded_batches() {
         let notes = UnrecordedDeliveries::default();
         notes.note((0..1000).map(|number| (twin(number), v(1))));
         assert_eq!(notes.take(), []);

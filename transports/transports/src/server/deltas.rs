@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn many_deltas_are_few_frames_and_read_back_in_their_order() {
+    fn deltas_are_batched_into_few_frames_in_order() {
         let mut deltas = DeltaQueue { is_many: true, ..DeltaQueue::default() };
         let all: Vec<Desired> = (0..1000).map(desired).collect();
         assert!(all.iter().all(|one| push(&mut deltas, one)));
@@ -159,14 +159,14 @@ mod tests {
     }
 
     #[test]
-    fn a_gateway_that_takes_one_at_a_time_gets_one_at_a_time() {
+    fn a_gateway_without_desired_many_gets_one_delta_per_frame() {
         let mut deltas = DeltaQueue::default();
         assert!((0..3).all(|number| push(&mut deltas, &desired(number))));
         assert_eq!(frames(&mut deltas), (0..3).map(|number| desired(number).into()).collect::<Vec<Frame>>());
     }
 
     #[test]
-    fn what_is_too_large_leaves_nothing_behind() {
+    fn an_oversized_delta_leaves_the_queue_unchanged() {
         let mut deltas = DeltaQueue { is_many: true, ..DeltaQueue::default() };
         let text = Value::String("x".repeat(DELTA_BYTES_MAX).into());
         let large = Desired { ops: vec![Op::Set { path: Path::from_keys(["x"]), value: text }], ..desired(1) };
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_full_by_bytes() {
+    fn the_queue_is_bounded_by_bytes() {
         let mut deltas = DeltaQueue { is_many: true, ..DeltaQueue::default() };
         let mut number = 0;
         while deltas.has_room() {

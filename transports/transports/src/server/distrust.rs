@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_address_is_counted_once_and_forgotten_when_it_is_quiet() {
+    async fn an_address_is_counted_once_and_expires() {
         let (distrust, begun) = (DistrustingAddresses::default(), Instant::now());
         let ip = |n: u32| IpAddr::from(n.to_be_bytes());
         for _ in 0..3 {
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_crowd_takes_no_more_than_its_bound() {
+    async fn the_number_of_remembered_addresses_is_bounded() {
         let (distrust, now) = (DistrustingAddresses::default(), Instant::now());
         for n in 0..2 * DISTRUSTING_MAX as u32 {
             distrust.seen_at(IpAddr::from(n.to_be_bytes()), now);

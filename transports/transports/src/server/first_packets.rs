@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_source_has_so_many_at_once_and_so_many_a_second_and_others_have_theirs() {
+    async fn each_source_has_its_own_burst_and_rate() {
         let packets = InitialPacketLimiter::default();
         let flood = IpAddr::from([10, 0, 0, 1]);
         let elsewhere = |ip: &IpAddr| !std::ptr::eq(packets.slot(*ip), packets.slot(flood));

@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_datagrams_that_came_together_those_that_are_heard_stay_in_their_order() {
+    fn filtering_coalesced_datagrams_keeps_their_order() {
         let kept = |unheard: &[u8]| {
             let mut buf = *b"aaabbbcccdd.....";
             let mut meta = RecvMeta { len: 11, stride: 3, ..RecvMeta::default() };
@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn only_first_packets_are_counted() {
+    fn only_initial_packets_are_rate_limited() {
         // Initial, 0-RTT, Handshake, Retry; a short header.
         let first = [0xc0, 0xd0, 0xe0, 0xf0, 0x40];
         assert_eq!(first.map(|first| is_initial(&[first])), [true, false, false, false, false]);

@@ -154,7 +154,7 @@ mod tests {
     use crate::server::Downlink as _;
 
     #[tokio::test]
-    async fn however_many_calls_wait_a_gateway_hears_of_its_uplink() {
+    async fn uplink_notices_bypass_a_full_queue_of_calls() {
         let (out, queue) = outgoing();
         let downlink = SessionDownlink::new(out, Arc::default());
         let call = Call {

@@ -244,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_frame_of_views_is_closed_when_it_has_enough() {
+    fn a_frame_of_views_is_closed_at_its_size_threshold() {
         let view = |length| Ok(Bytes::from(vec![0; length]));
         assert_eq!(fitting(&[]), 0);
         assert_eq!(fitting(&[view(200_000), view(1)]), 1);
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn views_of_all_sessions_that_wait_have_a_bound_and_are_given_back() {
+    fn queued_view_bytes_are_bounded_and_freed_on_drop() {
         let all = Arc::<QueuedViewBytes>::default();
         let most = QueuedViewBytes::take(&all, VIEWS_WAITING_BYTES_MAX - 10).unwrap();
         let rest = QueuedViewBytes::take(&all, 10).unwrap();

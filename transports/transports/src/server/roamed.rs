@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn of_each_device_the_latest_is_told_and_of_many_all_in_parts() {
+    fn notices_keep_the_latest_attachment_and_are_split_into_frames() {
         let roamed = RoamedTwins::default();
         assert_eq!(roamed.take(), None);
         roamed.note(&twin(0), held(3));
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_gateway_does_not_read_has_a_bound() {
+    fn pending_notices_are_bounded() {
         let roamed = RoamedTwins::default();
         (0..WAITING_MAX + 10).for_each(|number| roamed.note(&twin(number), held(1)));
         assert_eq!(roamed.waiting.lock().len(), WAITING_MAX);

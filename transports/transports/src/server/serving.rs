@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_few_gateways_return_at_once_and_thousands_one_after_the_other() {
+    fn reconnects_are_spread_in_proportion_to_the_number_of_sessions() {
         assert!((0..10).all(|session| turn(session, 10) < Duration::from_millis(8)));
         let mut turns: Vec<Duration> = (7_000..8_000).map(|session| turn(session, 1_000)).collect();
         turns.sort();

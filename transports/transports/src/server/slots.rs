@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn no_source_takes_all() {
+    fn one_source_cannot_take_all_slots() {
         let places = HandshakeSlots::new(8);
         let of_one: Vec<HandshakeSlot> = std::iter::from_fn(|| places.take(ip("10.0.0.1"))).collect();
         assert_eq!(of_one.len(), 6);

@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_shows_what_the_cluster_signed_and_a_guest_does_not() {
+    fn only_a_members_certificate_is_signed_by_the_cluster_ca() {
         let dir = tempfile::tempdir().unwrap();
         let certificates = NodeCertificates::load_or_create(dir.path(), "node", &[]).unwrap();
         let key = NodeKey::load_or_create(dir.path(), None).unwrap();
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_keeps_its_key_also_when_it_is_sealed_later() {
+    fn the_node_key_survives_reloading_and_later_sealing() {
         let dir = tempfile::tempdir().unwrap();
         let made = NodeKey::load_or_create(dir.path(), None).unwrap().sha256();
         assert_eq!(NodeKey::load_or_create(dir.path(), None).unwrap().sha256(), made);

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_opened_by_the_key_that_sealed_it_and_by_no_other() {
+    fn a_sealed_key_opens_only_with_the_cipher_that_sealed_it() {
         let seal = seal_of(1);
         let sealed = seal.seal(PEM).unwrap();
         assert!(is_sealed(&sealed) && !is_sealed(PEM) && !sealed.contains("PRIVATE"));
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_changed_in_it_is_noticed() {
+    fn corruption_or_truncation_of_a_sealed_key_is_detected() {
         let seal = seal_of(1);
         let sealed = seal.seal(PEM).unwrap();
         let begin = format!("{NAME} {VERSION} ");

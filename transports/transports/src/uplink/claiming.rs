@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_holder_whose_address_nobody_knows_is_claimed_from_and_one_that_answers_is_not() {
+    fn a_gateway_claims_from_an_unlisted_holder_but_not_from_a_linked_one() {
         let me = name("new");
         let session = Some(OpenSessionInfo { is_carried: false, open_for: LONG });
         let claims_in = |uplink: Uplink, holder| {
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_holder_that_says_it_has_a_link_and_does_not_carry_is_waited_for_as_one_without() {
+    fn a_linked_holder_that_fails_to_relay_counts_as_unlinked() {
         let (me, uplink) = (name("g2"), uplink("g1", &["g1", "g2"]));
         let session = Some(OpenSessionInfo { is_carried: false, open_for: LONG });
         let claims_in = |holder, not_carried_for| {
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn where_the_holder_gives_the_uplink_back_the_others_leave_it_in_turn() {
+    fn after_a_release_proxied_gateways_switch_to_their_own_links_in_turn() {
         let mut uplink = uplink("gone", &["g1", "g2"]);
         uplink.holder = None;
         let [first, second] = ["g1", "g2"].map(name);
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_young_gateway_comes_last_unless_all_are_young() {
+    fn a_newly_started_gateway_claims_last_unless_all_are_new() {
         let (me, mut uplink) = (name("g2"), uplink("g1", &["g2", "g3", "g4"]));
         let session = Some(OpenSessionInfo { is_carried: false, open_for: Duration::ZERO });
         let claims_in = |uplink: &Uplink| {
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn claims_in_vain_are_repeated_ever_more_seldom() {
+    fn refused_claims_are_retried_in_pairs_with_backoff() {
         let pauses: Vec<Duration> = (1..=14).map(pause_after).collect();
         let (again, rests): (Vec<_>, Vec<_>) = pauses.chunks(2).map(|pair| (pair[0], pair[1])).unzip();
         assert!(again.iter().all(|pause| *pause == CLAIM_AGAIN_MIN), "{pauses:?}");

@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_holder_that_changes_all_the_time_changes_ever_more_seldom_until_it_is_calm() {
+    fn frequent_changes_of_holder_back_off_and_reset_after_a_quiet_period() {
         let (mut changes, mut now, mut times) = (HolderChanges::default(), Duration::ZERO, Vec::new());
         while times.len() < 16 {
             if changes.may_change(false, now) {
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn against_a_holder_that_answers_a_claim_wins_by_those_who_reach_the_claimant() {
+    fn a_contested_claim_is_decided_by_how_many_neighbours_reach_each_side() {
         let ruling = |reached_by, holder: Option<u32>, is_pinned, others, holder_is_lost| {
             let answer = holder.map(|reached_by| HolderAnswer { epoch: 1, reached_by });
             let contest = ContestedClaim { answer, holder_is_lost, is_pinned, others, leading_for: NEW_LEADER_FOR };

@@ -84,7 +84,7 @@ async fn a_batch_becomes_commands_in_order_and_one_ack_that_lists_refusals_only(
 }
 
 #[twin_sim_kernel::test]
-async fn events_go_the_same_way() {
+async fn an_event_batch_becomes_commands_and_is_acked() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
     let (gateway, _) = Gateway::open(&server, &credentials).await;
@@ -169,7 +169,7 @@ async fn a_stream_stops_being_read_while_eight_batches_are_open() {
 }
 
 #[twin_sim_kernel::test]
-async fn what_is_in_flight_when_the_gateway_finishes_its_stream_is_still_acked() {
+async fn batches_in_flight_are_acked_after_the_gateway_finishes_its_stream() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
     *server.backend.answering.lock() = Answering::Held;
@@ -202,7 +202,7 @@ async fn an_ack_full_of_long_refusals_still_fits_a_frame() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_sampled_batch_hands_its_trace_context_on() {
+async fn a_sampled_batch_propagates_its_trace_context() {
     static SEEN: parking_lot::Mutex<Vec<String>> = parking_lot::Mutex::new(Vec::new());
     let server =
         TestServer::start_with(|options| options.on_traceparent = Some(|_, text| SEEN.lock().push(text.to_owned())));

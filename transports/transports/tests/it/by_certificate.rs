@@ -70,7 +70,7 @@ async fn refused(server: &TestServer, credentials: &Credentials) -> Refused {
 }
 
 #[twin_sim_kernel::test]
-async fn by_tcp_the_registered_certificate_is_taken_and_no_other() {
+async fn over_tcp_only_the_registered_certificate_is_accepted() {
     let server = TestServer::start();
     let credentials = server.certified("gw-1", &certificate(9999));
     let another = showing(&credentials, &certificate(9999));
@@ -103,7 +103,7 @@ async fn a_gateway_with_the_registered_certificate_is_welcome_without_a_challeng
 }
 
 #[twin_sim_kernel::test]
-async fn a_key_that_is_not_the_registered_one_is_named_and_nobody_learns_which_gateways_exist() {
+async fn an_unregistered_key_is_refused_without_revealing_which_gateways_exist() {
     let server = TestServer::start();
     let (mine, other) = (certificate(9999), certificate(9999));
     let credentials = server.certified("gw-1", &mine);
@@ -132,7 +132,7 @@ async fn a_key_that_is_not_the_registered_one_is_named_and_nobody_learns_which_g
 }
 
 #[twin_sim_kernel::test]
-async fn a_hello_by_certificate_without_one_and_a_hello_by_secret_of_a_certified_gateway_are_refused() {
+async fn a_hello_with_the_wrong_authentication_method_is_refused() {
     let server = TestServer::start();
     let secret = server.gateway("store-1", "gw-1");
     let missing = refused(&server, &secret).await;
@@ -146,7 +146,7 @@ async fn a_hello_by_certificate_without_one_and_a_hello_by_secret_of_a_certified
 }
 
 #[twin_sim_kernel::test]
-async fn a_certificate_that_has_ended_is_refused_by_name_but_only_to_whoever_holds_the_right_one() {
+async fn expiry_is_reported_only_for_the_registered_certificate() {
     let server = TestServer::start();
     // By the server's clock it is 1970.
     let ended = certificate(1970);
@@ -208,7 +208,7 @@ fn quic(config: ClientConfig) -> quinn::ClientConfig {
 }
 
 #[twin_sim_kernel::test]
-async fn whoever_shows_a_certificate_without_its_key_or_with_a_giant_chain_gets_no_connection_and_is_told() {
+async fn tls_refuses_a_certificate_without_its_key_and_oversized_chains() {
     let server = TestServer::start();
     let (mine, thief) = (certificate(9999), certificate(9999));
     server.certified("gw-1", &mine);
@@ -235,7 +235,7 @@ async fn whoever_shows_a_certificate_without_its_key_or_with_a_giant_chain_gets_
 }
 
 #[twin_sim_kernel::test]
-async fn a_second_connection_proves_the_certificate_anew_as_there_is_nothing_to_resume() {
+async fn tls_sessions_are_never_resumed() {
     let server = TestServer::start();
     let mine = certificate(9999);
     let credentials = server.certified("gw-1", &mine);

@@ -123,7 +123,7 @@ impl Way {
 }
 
 #[twin_sim_kernel::test]
-async fn what_sessions_need_is_there_over_tcp_and_over_a_socket_pair() {
+async fn streams_messages_and_refusals_work_over_tcp_and_a_socket_pair() {
     let node = Node::new();
     check(node.link(tcp().await).await).await;
     check(node.link(UnixStream::pair().unwrap()).await).await;
@@ -166,7 +166,7 @@ async fn before_the_welcome_there_is_one_stream() {
 }
 
 #[twin_sim_kernel::test]
-async fn what_was_written_before_the_end_arrives() {
+async fn data_written_before_the_close_arrives() {
     const BYTES: usize = 200_000;
     let node = Node::new();
     let (node, gateway) = node.link(tcp().await).await;
@@ -186,7 +186,7 @@ async fn what_was_written_before_the_end_arrives() {
 /// The data queued ahead of an alarm is bounded, whatever the other streams have to send: here the alarm must arrive before a full window
 /// of theirs does.
 #[tokio::test]
-async fn an_alarm_waits_for_no_backlog() {
+async fn an_alarm_overtakes_the_backlog_of_other_streams() {
     const CARRIED_MEANWHILE: u64 = 160 * 1024;
     let node = Node::new();
     let listener = TcpSocket::new_v4().unwrap();
@@ -236,7 +236,7 @@ async fn an_alarm_waits_for_no_backlog() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_link_that_is_cut_is_over_in_ten_seconds_and_one_that_is_idle_is_not() {
+async fn a_cut_link_times_out_in_ten_seconds_but_an_idle_link_stays_open() {
     let node = Node::new();
     let ((gateway, far), (near, accepted)) = (tokio::io::duplex(64 * 1024), tokio::io::duplex(64 * 1024));
     let way = Way::between(far, near);
@@ -252,7 +252,7 @@ async fn a_link_that_is_cut_is_over_in_ten_seconds_and_one_that_is_idle_is_not()
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_gateway_whose_way_is_known_to_be_open_gets_no_answers_and_asks_the_node_seldom() {
+async fn unanswered_messages_postpone_the_keep_alive_ping() {
     let node = Node::new();
     let (node, gateway) = node.link(tokio::io::duplex(64 * 1024)).await;
     let _controls = welcomed(&node, &gateway).await;
@@ -269,7 +269,7 @@ async fn a_gateway_whose_way_is_known_to_be_open_gets_no_answers_and_asks_the_no
 }
 
 #[twin_sim_kernel::test]
-async fn standbys_and_those_who_trust_another_ca_say_so() {
+async fn handshake_failures_identify_a_standby_and_an_untrusted_ca() {
     let (node, other) = (Node::new(), Node::new());
     let address = ([127, 0, 0, 1], 1).into();
     let mut standby = node.tls();

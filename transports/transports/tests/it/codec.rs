@@ -119,7 +119,7 @@ proptest! {
     }
 
     #[test]
-    fn frames_survive_any_cut_of_the_stream(frames in prop::collection::vec(frame(), 1..6), piece in 1_usize..64) {
+    fn frames_survive_any_fragmentation_of_the_stream(frames in prop::collection::vec(frame(), 1..6), piece in 1_usize..64) {
         let mut bytes = BytesMut::new();
         for frame in &frames {
             encode(frame, FRAME_BYTES_MAX, &mut bytes).unwrap();
@@ -141,7 +141,7 @@ proptest! {
 }
 
 #[twin_sim_kernel::test]
-async fn a_reader_dropped_half_way_through_a_frame_loses_nothing() {
+async fn cancelling_a_read_within_a_frame_loses_no_bytes() {
     let (far, near) = tokio::io::duplex(1024);
     let mut reader = FrameReader::new(near, FRAME_BYTES_MAX);
     let frame = Frame::from(BatchAck { batch: 7, refused: vec![], credit: 0 });
@@ -158,7 +158,7 @@ async fn a_reader_dropped_half_way_through_a_frame_loses_nothing() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_claim_is_refused_before_anything_is_read_for_it() {
+async fn an_oversized_length_prefix_is_refused_before_the_body_is_read() {
     let (mut far, near) = tokio::io::duplex(64);
     far.write_all(&[0xff, 0xff, 0xff, 0xff]).await.unwrap();
     let error = FrameReader::new(near, FRAME_BYTES_MAX).next().await.unwrap_err();
@@ -169,7 +169,7 @@ async fn a_claim_is_refused_before_anything_is_read_for_it() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_frame_longer_than_the_limit_is_not_written_and_the_writer_goes_on() {
+async fn an_oversized_frame_is_not_written_and_the_writer_stays_usable() {
     let (far, near) = tokio::io::duplex(4096);
     let mut writer = FrameWriter::new(far, 200);
     let long = Refused { code: "x".repeat(300), message: String::new(), retry_after_ms: None, next: None };

@@ -41,7 +41,7 @@ pub(crate) fn roamed_twin(index: usize, last: u64) -> RoamedTwin {
 }
 
 #[twin_sim_kernel::test]
-async fn a_price_overtakes_the_wait_for_quotas_and_unused_quotas_expire() {
+async fn a_desired_change_bypasses_the_wait_for_attach_quotas_and_unused_quotas_expire() {
     let server = TestServer::start();
     let quota = AttachQuota { devices: 256 };
     let mut holders = Vec::new();
@@ -63,7 +63,7 @@ async fn a_price_overtakes_the_wait_for_quotas_and_unused_quotas_expire() {
 }
 
 #[twin_sim_kernel::test]
-async fn whose_a_device_is_follows_the_answer_to_an_attach_that_does_not_get_it() {
+async fn a_roamed_notice_follows_the_attach_result_for_another_gateways_device() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
     server.backend.answer_with(|twin, _| match twin.as_str() {
@@ -116,7 +116,7 @@ async fn attach_results_come_in_the_order_of_the_items() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_call_goes_down_and_its_result_comes_back() {
+async fn a_call_reaches_the_gateway_and_its_result_reaches_the_backend() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
     let (mut gateway, _) = Gateway::open(&server, &credentials).await;
@@ -193,7 +193,7 @@ async fn heartbeats_arrive_and_late_ones_are_ignored() {
 
 /// The last heartbeat reports the gateway's state at shutdown, and no later one could make up for its loss.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_heartbeat_counts_though_the_connection_was_closed_before_it_was_read() {
+async fn the_last_heartbeat_is_processed_even_after_the_connection_has_closed() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
     let (gateway, _) = Gateway::open(&server, &credentials).await;
@@ -221,7 +221,7 @@ async fn the_last_heartbeat_counts_though_the_connection_was_closed_before_it_wa
 }
 
 #[twin_sim_kernel::test]
-async fn a_gateway_that_finishes_its_control_stream_says_goodbye() {
+async fn finishing_the_control_stream_ends_the_session_without_a_refusal() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
     let (mut gateway, welcome) = Gateway::open(&server, &credentials).await;

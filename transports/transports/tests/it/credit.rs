@@ -40,7 +40,7 @@ fn ack(frame: Frame) -> BatchAck {
 }
 
 #[twin_sim_kernel::test]
-async fn each_ack_says_how_far_the_stream_may_go_and_that_only_rises() {
+async fn each_ack_carries_a_rising_credit_total() {
     let server = TestServer::start();
     let (gateway, welcome) = open(&server).await;
     let first = welcome.credit.expect("credit was asked for");
@@ -65,7 +65,7 @@ async fn each_ack_says_how_far_the_stream_may_go_and_that_only_rises() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_gateway_that_knows_no_credit_goes_on_without() {
+async fn a_gateway_without_credit_support_is_not_limited() {
     let server = TestServer::start();
     server.backend.fill_permille.store(FULL, Ordering::Relaxed);
     let credentials = server.gateway("store-1", "gw-1");
@@ -79,7 +79,7 @@ async fn a_gateway_that_knows_no_credit_goes_on_without() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_full_node_grants_one_batch_and_more_once_it_has_room() {
+async fn a_full_node_grants_one_batch_and_more_once_it_has_capacity() {
     let server = TestServer::start();
     server.backend.fill_permille.store(FULL, Ordering::Relaxed);
     let (gateway, welcome) = open(&server).await;
@@ -105,7 +105,7 @@ async fn a_full_node_grants_one_batch_and_more_once_it_has_room() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_node_that_stays_full_lets_a_stream_ask_now_and_then() {
+async fn a_node_that_stays_full_grants_periodic_probes() {
     let server = TestServer::start();
     server.backend.fill_permille.store(FULL, Ordering::Relaxed);
     let (gateway, _) = open(&server).await;
@@ -121,7 +121,7 @@ async fn a_node_that_stays_full_lets_a_stream_ask_now_and_then() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_gateway_that_ignores_its_credit_is_refused_by_name() {
+async fn a_gateway_that_ignores_its_credit_gets_credit_exceeded() {
     let server = TestServer::start();
     server.backend.fill_permille.store(FULL, Ordering::Relaxed);
     let (gateway, _) = open(&server).await;

@@ -32,7 +32,7 @@ async fn attached(server: &TestServer, knows: u64) -> Gateway {
 }
 
 #[twin_sim_kernel::test]
-async fn a_gateway_that_knows_less_gets_the_delta_after_its_attach() {
+async fn an_outdated_gateway_gets_the_delta_after_its_attach() {
     let server = TestServer::start();
     server.backend.desired.lock().insert(twin(0), 5);
     let mut gateway = attached(&server, 3).await;
@@ -43,7 +43,7 @@ async fn a_gateway_that_knows_less_gets_the_delta_after_its_attach() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_gateway_that_knows_all_gets_nothing() {
+async fn an_up_to_date_gateway_gets_no_delta() {
     let server = TestServer::start();
     server.backend.desired.lock().insert(twin(0), 5);
     let mut gateway = attached(&server, 5).await;
@@ -51,7 +51,7 @@ async fn a_gateway_that_knows_all_gets_nothing() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_change_during_a_fetch_leads_to_another_one() {
+async fn a_change_during_a_fetch_triggers_a_second_fetch() {
     let server = TestServer::start();
     let mut gateway = attached(&server, 0).await;
     *server.backend.answering.lock() = Answering::Held;
@@ -111,7 +111,7 @@ async fn changes_of_twins_that_are_not_attached_here_are_not_fetched() {
 }
 
 #[twin_sim_kernel::test]
-async fn delivered_is_told_to_the_twin_and_again_if_it_was_busy() {
+async fn a_delivery_is_submitted_to_the_twin_and_retried_if_busy() {
     let server = TestServer::start();
     let mut gateway = attached(&server, 0).await;
     let tries = Arc::new(AtomicUsize::new(0));

@@ -58,7 +58,7 @@ async fn deltas(gateway: &mut Gateway) -> Vec<Desired> {
 }
 
 #[twin_sim_kernel::test]
-async fn a_change_that_follows_what_was_sent_goes_down_as_it_is() {
+async fn the_next_version_is_forwarded_without_a_fetch() {
     let server = TestServer::start();
     let mut gateway = attached(&server, 1, 5).await;
     for version in 6..9 {
@@ -95,7 +95,7 @@ async fn changes_of_many_twins_share_frames_and_each_comes_once() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_gateway_that_reads_late_misses_nothing_and_what_waits_for_it_is_bounded() {
+async fn a_slow_gateway_misses_no_version_and_its_queue_is_bounded() {
     let server = TestServer::start();
     let mut gateway = attached(&server, 500, 1).await;
     // Far more than the stream's window holds, so most changes are only noted, and fetched later.
@@ -123,7 +123,7 @@ async fn a_gateway_that_reads_late_misses_nothing_and_what_waits_for_it_is_bound
 }
 
 #[twin_sim_kernel::test]
-async fn notes_and_changes_in_any_mixture_lead_to_the_last_version_without_a_gap() {
+async fn mixed_fetched_and_forwarded_changes_reach_the_last_version_without_a_gap() {
     let server = TestServer::start();
     let mut gateway = attached(&server, 1, 1).await;
     let backend = server.backend.clone();
@@ -161,7 +161,7 @@ async fn a_change_too_large_for_its_operations_is_fetched_and_does_not_end_the_s
 }
 
 #[twin_sim_kernel::test]
-async fn what_a_device_has_applied_is_not_told_as_delivered_first() {
+async fn an_applied_version_is_not_also_recorded_as_delivered() {
     let server = TestServer::start();
     let mut gateway = attached(&server, 2, 1).await;
     let items = vec![(twin(0), Version::new(4)), (twin(1), Version::new(4)), (twin(9), Version::new(4))];

@@ -42,7 +42,7 @@ async fn a_gateway_with_its_credentials_is_welcome() {
 }
 
 #[twin_sim_kernel::test]
-async fn wrong_credentials_of_any_kind_get_the_same_words_and_reach_nothing() {
+async fn all_wrong_credentials_get_the_same_refusal_and_open_no_session() {
     let server = TestServer::start();
     let good = server.gateway("store-1", "gw-1");
     let other_site = server.gateway("store-2", "gw-2");
@@ -68,7 +68,7 @@ async fn wrong_credentials_of_any_kind_get_the_same_words_and_reach_nothing() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_hello_that_was_changed_after_signing_does_not_fit_its_proof() {
+async fn a_hello_changed_after_signing_is_refused() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
     let said = hello(&credentials);
@@ -83,7 +83,7 @@ async fn a_hello_that_was_changed_after_signing_does_not_fit_its_proof() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_proof_is_of_no_use_on_another_connection() {
+async fn a_proof_is_invalid_on_another_connection() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
     let hello = hello(&credentials);
@@ -100,7 +100,7 @@ async fn a_proof_is_of_no_use_on_another_connection() {
 }
 
 #[twin_sim_kernel::test]
-async fn another_protocol_version_is_refused_by_name() {
+async fn another_protocol_version_gets_unsupported_protocol() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
     let mut gateway = Gateway::connect(&server, &credentials).await;
@@ -148,7 +148,7 @@ async fn a_restarted_node_keeps_its_ca_and_old_credentials_hold() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_connection_that_says_nothing_is_ended() {
+async fn a_stalled_handshake_times_out() {
     let server = TestServer::start_with(|options| options.handshake_timeout = Duration::from_secs(3));
     let credentials = server.gateway("store-1", "gw-1");
     let silent = Gateway::connect(&server, &credentials).await;
@@ -160,7 +160,7 @@ async fn a_connection_that_says_nothing_is_ended() {
 }
 
 #[twin_sim_kernel::test]
-async fn unauthenticated_connections_have_a_bound_and_free_their_place() {
+async fn unauthenticated_connections_are_bounded_and_free_their_slots() {
     let server = TestServer::start_with(|options| options.unauthenticated_max = 1);
     let credentials = server.gateway("store-1", "gw-1");
     let first = Gateway::connect(&server, &credentials).await;
@@ -176,7 +176,7 @@ async fn unauthenticated_connections_have_a_bound_and_free_their_place() {
 }
 
 #[twin_sim_kernel::test]
-async fn in_a_crowd_a_gateway_that_can_be_reached_at_its_address_gets_in() {
+async fn with_slots_scarce_a_gateway_connects_after_a_quic_retry() {
     let server = TestServer::start_with(|options| options.unauthenticated_max = 8);
     let credentials = server.gateway("store-1", "gw-1");
     let mut silent = Vec::new();
@@ -189,7 +189,7 @@ async fn in_a_crowd_a_gateway_that_can_be_reached_at_its_address_gets_in() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_host_that_takes_every_place_it_can_keeps_no_other_out() {
+async fn a_host_that_exhausts_its_share_of_slots_locks_no_other_host_out() {
     let server = TestServer::start_with(|options| options.unauthenticated_max = 8);
     let credentials = server.gateway("store-1", "gw-1");
     // All of 127/8 is loopback, so 127.0.0.2 acts as a separate host.
@@ -251,7 +251,7 @@ async fn a_session_cannot_begin_with_anything_but_the_handshake() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_stopping_node_says_so() {
+async fn a_stopping_node_ends_sessions_with_shutting_down() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
     let (gateway, welcome) = Gateway::open(&server, &credentials).await;
@@ -276,7 +276,7 @@ async fn the_backend_can_end_a_session_with_a_code() {
 }
 
 #[test]
-fn every_refusal_code_is_read_back() {
+fn every_refusal_code_round_trips() {
     for code in RefusalCode::ALL {
         assert_eq!(RefusalCode::from_code(code.as_str()), Some(*code));
     }

@@ -73,7 +73,7 @@ async fn a_frame_that_claims_4_gb_is_refused_at_its_length() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_frame_that_is_fine_later_is_too_long_before_authentication() {
+async fn the_frame_limit_is_lower_before_authentication() {
     let claim = (FRAME_BYTES_MAX_UNAUTHENTICATED as u32 + 1).to_be_bytes();
     before_auth(&claim, false, RefusalCode::FrameTooLong).await;
 }
@@ -231,7 +231,7 @@ async fn a_message_of_another_class_than_its_stream_is_refused_with_the_whole_ba
 }
 
 #[twin_sim_kernel::test]
-async fn a_heartbeat_with_a_value_that_none_can_have_is_refused_by_name() {
+async fn a_heartbeat_with_an_out_of_range_value_is_refused() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
     let (gateway, _) = Gateway::open(&server, &credentials).await;

@@ -88,7 +88,7 @@ fn push(batcher: &mut StateBatcher, message: &ReceivedState) -> Result<(), PushE
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
-    fn what_is_pushed_arrives(messages in prop::collection::vec(message(), 1..400), every in 1_usize..300) {
+    fn pushed_messages_round_trip(messages in prop::collection::vec(message(), 1..400), every in 1_usize..300) {
         let (mut batcher, mut receiver) = (StateBatcher::new(), InternReceiver::new());
         let mut arrived = Vec::new();
         for message in &messages {
@@ -204,7 +204,7 @@ impl Keeper {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
     #[test]
-    fn what_is_spliced_arrives_with_room_in_the_dictionary_and_without(
+    fn encoded_bodies_round_trip_for_any_dictionary_capacity(
         messages in prop::collection::vec(message(), 1..400),
         every in 1_usize..300,
         room in 0_usize..60,
@@ -228,7 +228,7 @@ proptest! {
 }
 
 #[test]
-fn a_splicer_resets_before_a_table_passes_its_bound() {
+fn an_encoder_with_a_dictionary_resets_before_a_table_overflows() {
     let (mut splicer, mut receiver) = (BatchEncoder::new(StreamClass::State), InternReceiver::new());
     let dictionary: Vec<Path> =
         (0..1000).map(|index| Path::from_keys([format!("{index}-{}", "k".repeat(90))])).collect();
@@ -260,7 +260,7 @@ fn a_splicer_resets_before_a_table_passes_its_bound() {
 }
 
 #[test]
-fn a_spliced_message_that_fits_no_frame_is_told_and_a_batch_stays_below_the_limit() {
+fn an_oversized_encoded_body_is_refused_and_batches_stay_below_the_frame_limit() {
     let (mut splicer, mut receiver) = (BatchEncoder::new(StreamClass::State), InternReceiver::new());
     let twin = TwinId::new("d").unwrap();
     let stamp = |first| BatchMessageStamp {
@@ -291,7 +291,7 @@ fn a_spliced_message_that_fits_no_frame_is_told_and_a_batch_stays_below_the_limi
 }
 
 #[test]
-fn a_sender_resets_before_a_table_passes_its_bound() {
+fn an_encoder_without_a_dictionary_resets_before_a_table_overflows() {
     let (mut batcher, mut receiver) = (StateBatcher::new(), InternReceiver::new());
     let mut resets = 0;
     // Three times as many twins as the table holds, with paths of varying length.
@@ -332,7 +332,7 @@ fn batches_of_large_messages_stay_below_the_frame_limit() {
 }
 
 #[test]
-fn a_message_that_fits_no_frame_is_told_and_the_batcher_goes_on() {
+fn an_oversized_message_is_refused_and_the_batcher_stays_usable() {
     let (mut batcher, mut receiver) = (StateBatcher::new(), InternReceiver::new());
     let huge = "x".repeat(FRAME_BYTES_MAX);
     let twin = TwinId::new("d").unwrap();
@@ -347,7 +347,7 @@ fn a_message_that_fits_no_frame_is_told_and_the_batcher_goes_on() {
 }
 
 #[test]
-fn a_receiver_refuses_what_passes_a_bound_and_keeps_what_it_had() {
+fn a_receiver_refuses_additions_that_overflow_its_tables() {
     let twin = |index: usize| TwinId::new(&format!("d{index}")).unwrap();
     let mut receiver = InternReceiver::new();
     receiver.add(false, (0..INTERNED_TWINS_MAX).map(twin).collect(), vec![]).unwrap();

@@ -72,7 +72,7 @@ fn report(round: u64) -> StateBody {
 }
 
 #[test]
-fn a_report_that_overwrites_costs_a_few_allocations_and_a_row_of_its_size() {
+fn an_overwriting_report_costs_few_allocations_and_a_small_row() {
     let ids: Vec<TwinId> =
         (0..BATCH_MESSAGES_MAX).map(|index| TwinId::new(&format!("label-{index:06}")).unwrap()).collect();
     let mut twins: Vec<Twin> = ids.iter().map(attached).collect();

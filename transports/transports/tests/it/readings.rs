@@ -69,7 +69,7 @@ fn name(view: &Result<Bytes, Refusal>) -> String {
 }
 
 #[twin_sim_kernel::test]
-async fn a_gateway_reads_twins_of_its_own_site_only_and_each_refusal_stands_alone() {
+async fn a_gateway_reads_only_its_own_site_and_refusals_are_per_twin() {
     let server = server();
     let credentials = server.gateway("store-1", "gw-1");
     let (gateway, _) = Gateway::open(&server, &credentials).await;
@@ -90,7 +90,7 @@ async fn a_gateway_reads_twins_of_its_own_site_only_and_each_refusal_stands_alon
 }
 
 #[twin_sim_kernel::test]
-async fn answers_come_in_the_order_of_the_request_whenever_the_twins_answer() {
+async fn delayed_results_keep_the_order_of_the_request() {
     let server = server();
     let credentials = server.gateway("store-1", "gw-1");
     let (gateway, _) = Gateway::open(&server, &credentials).await;
@@ -110,7 +110,7 @@ async fn answers_come_in_the_order_of_the_request_whenever_the_twins_answer() {
 }
 
 #[twin_sim_kernel::test]
-async fn beyond_the_requests_in_flight_the_stream_is_not_read() {
+async fn the_stream_is_not_read_beyond_the_limit_of_requests_in_flight() {
     let server = server();
     let credentials = server.gateway("store-1", "gw-1");
     let (gateway, _) = Gateway::open(&server, &credentials).await;
@@ -140,7 +140,7 @@ fn answer_bytes(server: &TestServer, length: usize) -> Arc<Mutex<Vec<TwinId>>> {
 }
 
 #[twin_sim_kernel::test]
-async fn a_large_answer_comes_in_several_frames_and_what_is_too_much_is_to_be_asked_again() {
+async fn a_large_response_spans_frames_and_views_over_the_limit_get_busy() {
     let server = server();
     let credentials = server.gateway("store-1", "gw-1");
     let (gateway, _) = Gateway::open(&server, &credentials).await;
@@ -170,7 +170,7 @@ async fn a_large_answer_comes_in_several_frames_and_what_is_too_much_is_to_be_as
 }
 
 #[twin_sim_kernel::test]
-async fn what_does_not_belong_on_the_stream_ends_the_session() {
+async fn an_unexpected_frame_on_the_readings_stream_ends_the_session() {
     for (wrong, what) in [
         (Frame::from(get(1, 0..READ_TWINS_MAX)), None),
         (crate::control::attach(1, 0..1, 0).into(), Some("frame on a stream for twin reads")),

@@ -63,7 +63,7 @@ async fn path_to(node: SocketAddr) -> (SocketAddr, Arc<AtomicBool>) {
 }
 
 #[twin_sim_kernel::test]
-async fn a_gateway_learns_of_a_killed_nodes_return_from_the_node() {
+async fn a_restarted_node_resets_the_connections_of_the_killed_process() {
     let dir = tempfile::tempdir().unwrap();
     let load = || NodeCertificates::load_or_create(dir.path(), SERVER_NAME, &[]).unwrap();
     let (first, addr, credentials) = serve(&load(), free_local());

@@ -20,7 +20,7 @@ async fn step() {
 }
 
 #[tokio::test]
-async fn by_quic_a_gateway_that_is_cut_off_is_gone_in_ten_seconds_and_one_that_is_idle_is_not() {
+async fn over_quic_a_cut_off_gateway_times_out_in_ten_seconds_but_an_idle_one_does_not() {
     let (server, wires) = (TestServer::start(), TestNetwork::new().unwrap());
     let credentials = server.gateway("s", "g");
     // This gateway sends no heartbeats.

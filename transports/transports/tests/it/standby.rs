@@ -42,7 +42,7 @@ async fn a_standby_refuses_gateways_in_their_tls_handshake_until_it_is_active() 
 }
 
 #[twin_sim_kernel::test]
-async fn gateways_wait_at_a_node_that_takes_over_but_not_for_ever() {
+async fn gateways_wait_a_bounded_time_for_a_takeover() {
     let server = TestServer::start_with(|options| options.serves_gateways = false);
     let credentials = server.gateway("store-1", "gw-1");
     server.handle.take_over_gateways();
@@ -65,7 +65,7 @@ async fn gateways_wait_at_a_node_that_takes_over_but_not_for_ever() {
 }
 
 #[twin_sim_kernel::test]
-async fn gateways_do_not_wait_at_a_node_that_takes_over_where_they_would_keep_others_out() {
+async fn gateways_do_not_wait_for_a_takeover_when_handshake_slots_are_scarce() {
     let server = TestServer::start_with(|options| {
         options.serves_gateways = false;
         options.unauthenticated_max = 1;
@@ -86,7 +86,7 @@ async fn gateways_do_not_wait_at_a_node_that_takes_over_where_they_would_keep_ot
 }
 
 #[twin_sim_kernel::test]
-async fn sessions_end_when_their_node_becomes_a_standby_and_may_come_again_soon() {
+async fn becoming_a_standby_ends_sessions_with_a_short_retry_time() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
     let (gateway, welcome) = Gateway::open(&server, &credentials).await;
@@ -106,7 +106,7 @@ async fn sessions_end_when_their_node_becomes_a_standby_and_may_come_again_soon(
 }
 
 #[twin_sim_kernel::test]
-async fn a_node_that_is_active_again_at_once_has_ended_the_sessions_of_before() {
+async fn even_a_brief_standby_period_ends_earlier_sessions() {
     let server = TestServer::start();
     let credentials = server.gateway("store-1", "gw-1");
     let (gateway, before) = Gateway::open(&server, &credentials).await;
@@ -119,7 +119,7 @@ async fn a_node_that_is_active_again_at_once_has_ended_the_sessions_of_before() 
 }
 
 #[twin_sim_kernel::test]
-async fn who_names_the_standbys_protocol_gets_no_session_either() {
+async fn a_client_that_offers_the_standby_alpn_gets_no_session() {
     let server = TestServer::start_with(|options| options.serves_gateways = false);
     let mut tls = client_config(&server.certificates.ca_pem()).unwrap();
     tls.alpn_protocols = vec![STANDBY_ALPN.to_vec()];
@@ -132,7 +132,7 @@ async fn who_names_the_standbys_protocol_gets_no_session_either() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_handle_that_is_kept_keeps_no_socket() {
+async fn a_surviving_server_handle_does_not_keep_the_socket_open() {
     let server = TestServer::start();
     let (handle, addr) = (server.handle.clone(), server.addr());
     tokio::time::timeout(Duration::from_secs(30), handle.shutdown()).await.unwrap();

@@ -461,27 +461,27 @@ fn play(seed: u64, end: End) {
 }
 
 #[test]
-fn whatever_happens_one_gateway_holds_the_uplink_in_the_end_and_then_it_is_calm() {
+fn after_any_faults_the_uplink_settles_on_one_holder() {
     (0..60).for_each(|seed| play(seed, End::Whole));
 }
 
 #[test]
-fn a_lan_in_two_halves_has_one_holder_and_the_other_half_goes_its_own_way() {
+fn a_partitioned_lan_has_one_holder_and_the_other_half_connects_directly() {
     (1000..1020).for_each(|seed| play(seed, End::Halves));
 }
 
 #[test]
-fn a_gateway_that_nobody_reaches_does_not_keep_the_uplink_though_it_reaches_all_and_is_pinned() {
+fn an_unreachable_gateway_does_not_keep_the_uplink_even_if_pinned() {
     (2000..2030).for_each(|seed| play(seed, End::DeafPin));
 }
 
 #[test]
-fn one_that_is_cut_off_does_not_get_the_uplink_by_late_answers_of_the_holder() {
+fn an_isolated_gateway_does_not_win_the_uplink_when_the_holder_answers_late() {
     (3000..3030).for_each(|seed| play(seed, End::Alone));
 }
 
 #[test]
-fn after_a_power_cut_of_all_the_uplink_is_held_again_at_once() {
+fn after_a_site_wide_power_cut_a_new_holder_is_chosen_quickly() {
     for seed in 4000..4020 {
         let mut play = Play::new(seed, Some(10));
         let until_held = |play: &mut Play| {

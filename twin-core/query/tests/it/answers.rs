@@ -16,7 +16,7 @@ const STORES: &str = r#"
 "#;
 
 #[test]
-fn the_morning_question_has_one_answer() {
+fn one_query_counts_unapplied_prices_per_site() {
     let late = "SELECT site, COUNT() AS late FROM devices WHERE convergence./price != 'applied' GROUP BY site ORDER BY late DESC";
     assert_eq!(shown(&fleet(STORES), late), r#"[{"late":2,"site":"store-2"},{"late":1,"site":"store-1"}]"#);
 }
@@ -50,7 +50,7 @@ fn groups_are_counted_summed_and_compared() {
 }
 
 #[test]
-fn rows_have_what_was_selected_under_the_names_that_azure_gives() {
+fn rows_have_the_selected_fields_under_azures_column_names() {
     let fleet = fleet(STORES);
     for (question, rows) in [
         (
@@ -74,7 +74,7 @@ fn numbered(count: usize, text: &str) -> Vec<Twin> {
 }
 
 #[test]
-fn an_answer_past_a_bound_is_an_error_and_none_is_cut() {
+fn a_result_over_a_limit_fails_instead_of_being_truncated() {
     let by_id = "SELECT deviceId, COUNT() AS n FROM devices GROUP BY deviceId";
     assert_eq!(answer(&numbered(GROUPS_MAX, ""), by_id).map(|rows| rows.len()), Ok(GROUPS_MAX));
     assert_eq!(answer(&numbered(GROUPS_MAX + 1, ""), by_id), Err(QueryResultError::Groups));
@@ -87,7 +87,7 @@ fn an_answer_past_a_bound_is_an_error_and_none_is_cut() {
 }
 
 #[test]
-fn only_twins_that_can_count_are_looked_at() {
+fn conditions_on_id_and_site_narrow_the_scan() {
     let twins = |ids: &[&str]| ScanScope::Twins(ids.iter().map(ToString::to_string).collect::<BTreeSet<_>>());
     for (condition, reach) in [
         ("tags.a = 1", ScanScope::All),

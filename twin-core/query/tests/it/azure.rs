@@ -3,7 +3,7 @@
 use twin_query::{ParsedQuery, QueriedCollection, ResultShape};
 
 #[test]
-fn azures_tools_are_understood() {
+fn queries_of_azures_tools_parse() {
     let explorer = "
     SELECT deviceId as DeviceId,
     status as Status,

@@ -13,7 +13,7 @@ const LABELS: &str = r#"
 "#;
 
 #[test]
-fn what_is_missing_or_of_another_type_is_neither_equal_nor_unequal() {
+fn missing_or_differently_typed_values_are_neither_equal_nor_unequal() {
     let fleet = fleet(LABELS);
     for (condition, ids) in [
         ("properties.reported.price = 2.49", "cheap"),
@@ -57,7 +57,7 @@ fn what_is_missing_or_of_another_type_is_neither_equal_nor_unequal() {
 }
 
 #[test]
-fn not_binds_closer_than_and_and_that_closer_than_or() {
+fn precedence_is_not_then_and_then_or() {
     let fleet = fleet(r#"{"id": "x", "tags": {"a": 1}}"#);
     assert_eq!(those(&fleet, "tags.a = 1 OR tags.a = 2 AND tags.a = 3"), "x");
     assert_eq!(those(&fleet, "(tags.a = 1 OR tags.a = 2) AND tags.a = 3"), "");
@@ -66,7 +66,7 @@ fn not_binds_closer_than_and_and_that_closer_than_or() {
 }
 
 #[test]
-fn a_time_is_compared_as_the_moment_that_it_is() {
+fn times_compare_as_instants_not_as_text() {
     let fleet = fleet(
         r#"
         {"id": "early", "heard": "2026-12-23T22:59:59.999Z"}
@@ -142,7 +142,7 @@ fn model() -> impl Strategy<Value = Model> {
 
 proptest! {
     #[test]
-    fn only_what_is_true_counts(model in model(), a in prop::sample::select(vec!["", r#""a": 0"#, r#""a": 1"#, r#""a": "1""#]), b in prop::sample::select(vec!["", r#""b": 2"#])) {
+    fn conditions_match_a_model_of_three_valued_logic(model in model(), a in prop::sample::select(vec!["", r#""a": 0"#, r#""a": 1"#, r#""a": "1""#]), b in prop::sample::select(vec!["", r#""b": 2"#])) {
         let comma = if a.is_empty() || b.is_empty() { "" } else { "," };
         let twin = json(&format!(r#"{{"id": "x", "tags": {{{a}{comma}{b}}}}}"#));
         let expected = if model.truth(&twin) == 2 { "x" } else { "" };
@@ -150,7 +150,7 @@ proptest! {
     }
 
     #[test]
-    fn no_text_is_too_odd(text in "([ .,()\\[\\]'\"=<>!*/\\\\a1-]|SELECT |FROM |devices|WHERE |AND |NOT |IN |tags|TOP |GROUP BY |ORDER BY |COUNT\\(\\)|\\PC){0,40}") {
+    fn arbitrary_text_never_panics_and_error_positions_are_in_range(text in "([ .,()\\[\\]'\"=<>!*/\\\\a1-]|SELECT |FROM |devices|WHERE |AND |NOT |IN |tags|TOP |GROUP BY |ORDER BY |COUNT\\(\\)|\\PC){0,40}") {
         for read in [twin_query::ParsedQuery::parse, twin_query::ParsedQuery::parse_condition] {
             if let Err(error) = read(&text) {
                 prop_assert!((1..=text.chars().count() + 1).contains(&error.position), "{text:?}: {error}");

@@ -91,7 +91,7 @@ fn aggregates_and_column_names_count_for_each_group() {
 }
 
 #[test]
-fn escapes_count_as_long_as_they_are_in_json() {
+fn escaped_characters_count_with_their_json_length() {
     let text = format!("SELECT {} FROM devices GROUP BY tags.escaped", aliases("tags.escaped", 40));
     assert_eq!(bounded(&large_twins(60), &text), Err(QueryResultError::Bytes));
 }

@@ -58,7 +58,7 @@ const QUESTIONS: [&str; 9] = [
 
 proptest! {
     #[test]
-    fn cells_together_answer_what_one_with_all_twins_does(
+    fn merged_results_of_cells_equal_the_result_of_a_single_cell(
         twins in prop::collection::vec((0..3_usize, 0..4_u8, 0..8_usize), 0..40),
     ) {
         // The numbers are multiples of 0.25, so their sums are exact in any order.
@@ -78,7 +78,7 @@ proptest! {
 }
 
 #[test]
-fn bounds_hold_for_all_cells_together_and_another_questions_part_is_refused() {
+fn merging_enforces_the_group_limit_and_refuses_parts_of_another_query() {
     let by_id = question("SELECT deviceId, COUNT() AS n FROM devices GROUP BY deviceId");
     let count = |range: std::ops::Range<usize>| {
         let mut groups = GroupAggregator::new(&by_id);

@@ -4,7 +4,7 @@ use twin_query::ParsedQuery;
 use twin_query::limits::{FIELDS_MAX, NESTING_MAX, QUESTION_CHARACTERS_MAX, TOP_MAX};
 
 #[test]
-fn what_is_wrong_is_named_with_its_position() {
+fn parse_errors_name_the_mistake_and_its_position() {
     for (text, position, word) in [
         ("", 1, "SELECT"),
         ("SHOW devices", 1, "SELECT"),
@@ -53,7 +53,7 @@ fn what_is_wrong_is_named_with_its_position() {
 }
 
 #[test]
-fn past_a_bound_nothing_is_read_and_the_stack_is_safe() {
+fn queries_over_a_limit_are_refused_without_overflowing_the_stack() {
     let limit = |text: &str| ParsedQuery::parse_condition(text).err().and_then(|error| error.limit);
     let nested = |open: &str, depth: usize, close: &str| format!("{}1=1{}", open.repeat(depth), close.repeat(depth));
     assert_eq!(limit(&nested("(", NESTING_MAX, ")")), None);

@@ -35,7 +35,7 @@ fn versions_are_ordered_by_their_numbers_and_then_by_their_prerelease() {
 }
 
 #[test]
-fn either_side_selects_the_comparison_and_other_values_are_unknown() {
+fn version_on_either_side_compares_versions_and_non_versions_are_unknown() {
     let twins = fleet(
         r#"
         {"id": "old", "tags": {"v": "1.2.0", "least": "1.10"}}
