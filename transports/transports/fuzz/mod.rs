@@ -29,13 +29,13 @@ pub const TARGETS: [(&str, Body); 7] = [
 fn frame(bytes: &[u8]) {
     let _any = decode_datagram(bytes);
     if let Ok(Some(frame)) = decode(bytes) {
-        stays_the_same(&frame);
+        assert_round_trip(&frame);
     }
 }
 
 /// Checks that a frame survives a round trip. Compares the encoded bytes, because NaN is not equal to itself as a
 /// value.
-fn stays_the_same(frame: &Frame) {
+fn assert_round_trip(frame: &Frame) {
     let written = written(frame);
     let read = decode(&written[FRAME_HEADER_BYTES..]).expect("our own frame").expect("of a known kind");
     assert_eq!(self::written(&read), written);
@@ -73,7 +73,7 @@ fn uplink(bytes: &[u8]) {
                     }
                 }
             }
-            Ok(Some(UplinkFrame::Other(frame))) => stays_the_same(&frame),
+            Ok(Some(UplinkFrame::Other(frame))) => assert_round_trip(&frame),
             Ok(None) => {}
             Err(_) => return,
         }
@@ -83,7 +83,7 @@ fn uplink(bytes: &[u8]) {
 /// Decodes a frame of the readings stream, with its views.
 fn reading(bytes: &[u8]) {
     if let Ok(Some(frame)) = decode_reading(&Bytes::copy_from_slice(bytes)) {
-        stays_the_same(&frame);
+        assert_round_trip(&frame);
     }
 }
 

@@ -18,7 +18,7 @@
 use std::time::Duration;
 
 use crate::limits::{
-    CREDIT_FULL_PERMILLE, CREDIT_PROBE_AFTER, CREDIT_SHRINKS_PERMILLE, CREDIT_SPEAKERS, CREDIT_WINDOW_BYTES_MAX,
+    CREDIT_ACTIVE_SESSIONS, CREDIT_FULL_PERMILLE, CREDIT_PROBE_AFTER, CREDIT_SHRINKS_PERMILLE, CREDIT_WINDOW_BYTES_MAX,
     CREDIT_WINDOW_BYTES_MIN, EVENTS_FULL_PERMILLE, MESSAGE_CREDIT_BYTES,
 };
 
@@ -59,7 +59,7 @@ impl NodeLoad {
         }
         // Most sessions are idle at any time, so an equal share among thousands would starve the active ones. If all
         // sessions send at once, the node fills and the windows shrink.
-        let share = (self.budget_bytes / (2 * sessions.max(1))).max(self.budget_bytes / CREDIT_SPEAKERS);
+        let share = (self.budget_bytes / (2 * sessions.max(1))).max(self.budget_bytes / CREDIT_ACTIVE_SESSIONS);
         let whole = share.clamp(CREDIT_WINDOW_BYTES_MIN, CREDIT_WINDOW_BYTES_MAX);
         let left = CREDIT_FULL_PERMILLE - self.fill_permille.max(CREDIT_SHRINKS_PERMILLE);
         (whole * left / (CREDIT_FULL_PERMILLE - CREDIT_SHRINKS_PERMILLE)).max(CREDIT_WINDOW_BYTES_MIN)
@@ -136,13 +136,13 @@ pub struct CreditAllowance {
     granted: Option<u64>,
     sent: u64,
     /// Cost of the batches that were sent and are not yet answered.
-    under_way: u64,
+    in_flight: u64,
 }
 
 impl CreditAllowance {
     /// Starts a new stream with the credit that the welcome granted.
     pub fn new(granted: Option<u64>) -> Self {
-        Self { granted, sent: 0, under_way: 0 }
+        Self { granted, sent: 0, in_flight: 0 }
     }
 
     /// Raises the total to the node's grant, and ignores an older grant that arrives late. Returns whether the total
@@ -166,19 +166,19 @@ impl CreditAllowance {
     pub fn may_send(&self) -> bool {
         match self.left() {
             None => true,
-            Some(left) => left > 0 && (self.under_way == 0 || left >= self.under_way / 4),
+            Some(left) => left > 0 && (self.in_flight == 0 || left >= self.in_flight / 4),
         }
     }
 
     /// Counts a sent batch.
     pub fn send(&mut self, cost: u64) {
         self.sent += cost;
-        self.under_way += cost;
+        self.in_flight += cost;
     }
 
     /// Counts a batch as answered.
     pub fn answered(&mut self, cost: u64) {
-        self.under_way = self.under_way.saturating_sub(cost);
+        self.in_flight = self.in_flight.saturating_sub(cost);
     }
 }
 
@@ -200,7 +200,7 @@ mod tests {
         assert_eq!(load(0).window_bytes(10), (64 << 20) / 20);
         assert_eq!(
             load(0).window_bytes(5_000),
-            (64 << 20) / CREDIT_SPEAKERS,
+            (64 << 20) / CREDIT_ACTIVE_SESSIONS,
             "silent sessions take nothing from others"
         );
         assert_eq!(NodeLoad { budget_bytes: 1000, fill_permille: 0 }.window_bytes(10), CREDIT_WINDOW_BYTES_MIN);
@@ -323,8 +323,8 @@ mod tests {
                     }
                     _ => {}
                 }
-                let under_way: u64 = pairs[at].up.iter().chain(&pairs[at].at_node).sum();
-                assert!(under_way <= first + 900, "{under_way} of {first}");
+                let in_flight: u64 = pairs[at].up.iter().chain(&pairs[at].at_node).sum();
+                assert!(in_flight <= first + 900, "{in_flight} of {first}");
             };
             for (step, (at, what, size)) in steps.into_iter().enumerate() {
                 // The disk stalls for a while.

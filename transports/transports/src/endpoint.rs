@@ -19,7 +19,7 @@ use crate::limits::{
     KEEP_ALIVE_INTERVAL, PACKET_BYTES_MAX, PACKET_PROBE_STEP_BYTES, SEND_WINDOW_BYTES, SOCKET_BUFFER_BYTES,
     STREAM_WINDOW_BYTES, STREAMS_MAX,
 };
-use crate::refuse::{is_of_certificate, is_of_standby};
+use crate::refuse::{is_certificate_alert, is_of_standby};
 use crate::server::{GuardedSocket, TransportStats};
 use crate::tls::{TlsError, client_config_as};
 
@@ -68,7 +68,7 @@ impl EndpointError {
     /// Whether this side refused the peer's certificate, usually because another CA issued it.
     pub fn is_of_other_ca(&self) -> bool {
         let Self::Connection { source: ConnectionError::TransportError(failed), .. } = self else { return false };
-        is_of_certificate(failed.code)
+        is_certificate_alert(failed.code)
     }
 }
 

@@ -74,7 +74,7 @@ pub const READS_IN_FLIGHT_MAX: usize = 8;
 pub const VIEWS_WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Retry time for twins whose views exceed [`READ_BYTES_MAX`] or [`VIEWS_WAITING_BYTES_MAX`]: about the time in which a
 /// link sends one window.
-pub const READ_AGAIN_AFTER_MS: u64 = 10;
+pub const READ_RETRY_AFTER_MS: u64 = 10;
 /// Size at which a frame of views is closed. With its last view the frame stays far below the largest frame, and
 /// usually small enough for the reader to keep its buffer.
 pub const VIEWS_FRAME_BYTES: usize = 48 * 1024;
@@ -93,7 +93,7 @@ pub const MESSAGE_CREDIT_BYTES: u64 = 768;
 pub const CREDIT_WINDOW_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// Divisor of the budget that gives a session's smallest share, however many sessions are open. This many sessions can
 /// send at full speed at once.
-pub const CREDIT_SPEAKERS: u64 = 32;
+pub const CREDIT_ACTIVE_SESSIONS: u64 = 32;
 /// Smallest window while the node is not full: a few typical messages.
 pub const CREDIT_WINDOW_BYTES_MIN: u64 = 4 * 1024;
 /// Fill of a node's budget, in thousandths, above which windows shrink. It is this high because the log is normally
@@ -106,7 +106,7 @@ pub const CREDIT_FULL_PERMILLE: u64 = 950;
 pub const EVENTS_FULL_PERMILLE: u64 = 750;
 /// Interval at which the node checks whether it can grant credit to a starved stream, which has no credit and no batch
 /// in flight.
-pub const CREDIT_LOOK_INTERVAL: Duration = Duration::from_millis(100);
+pub const CREDIT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Time after which a starved stream may send one batch although the node is full. The batch may get `busy`.
 pub const CREDIT_PROBE_AFTER: Duration = Duration::from_secs(1);
 /// How long a handshake may take, from the connection to the welcome.
@@ -202,12 +202,12 @@ pub const STREAM_MESSAGES_MAX: usize = 8;
 pub const LINK_SILENCE_MAX: Duration = Duration::from_secs(10);
 /// Longest silence before a side pings its peer while it sends messages that need no answer, as a proxied gateway does
 /// when its proxy vouches for the path. The ping only detects faults that nothing else reveals.
-pub const OPEN_WAY_SILENCE_MAX: Duration = Duration::from_secs(5 * 60);
+pub const OPEN_PATH_SILENCE_MAX: Duration = Duration::from_secs(5 * 60);
 /// Interval at which the node checks a QUIC connection for incoming traffic; a silent one may end this much earlier than [`LINK_SILENCE_MAX`].
-pub const SILENCE_LOOK_INTERVAL: Duration = Duration::from_secs(1);
+pub const SILENCE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a proxy's link stays open for its proxied gateways after the proxy's own session has ended. They poll the
 /// proxy several times a second, and move to its next link.
-pub const CARRIER_LINGERS_MAX: Duration = Duration::from_secs(5);
+pub const PROXY_LINGER_MAX: Duration = Duration::from_secs(5);
 /// Datagrams waiting to be read or sent, per connection: newer heartbeats push out older ones.
 pub const DATAGRAM_BUFFER_BYTES: usize = 8 * 1024;
 /// QUIC's own idle timeout; NAT and radio interruptions in stores last seconds. QUIC restarts this timer with the first
@@ -224,11 +224,11 @@ pub const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(6);
 pub const CLIENT_INITIAL_RTT: Duration = Duration::from_millis(150);
 /// Burst of first packets (QUIC Initial packets) that a node accepts from one source; the excess is dropped unread. A
 /// gateway sends two or three when it connects, plus retransmissions.
-pub const FIRST_PACKETS_AT_ONCE: u64 = 1_000;
-/// First packets per second that a node accepts from one source, after the burst of `FIRST_PACKETS_AT_ONCE`.
+pub const FIRST_PACKETS_BURST: u64 = 1_000;
+/// First packets per second that a node accepts from one source, after the burst of `FIRST_PACKETS_BURST`.
 pub const FIRST_PACKETS_PER_SECOND: u64 = 1_000;
 /// First packets refunded to a source for each of its gateways that authenticates.
-pub const FIRST_PACKETS_GIVEN_BACK: u64 = 16;
+pub const FIRST_PACKETS_REFUND: u64 = 16;
 /// Connection attempts that may wait to be accepted. QUIC itself refuses further ones.
 pub const INCOMING_CONNECTIONS_MAX: usize = 1024;
 
@@ -317,7 +317,7 @@ pub const CONNECTION_ID_BYTES: usize = 12;
 pub const STATELESS_RESET_INTERVAL_MIN: Duration = Duration::from_micros(50);
 /// File descriptors that connections of devices and gateways may not use: about a hundred for the disk and other nodes,
 /// and as many for REST requests.
-pub const OPEN_FILES_KEPT: u64 = 256;
+pub const OPEN_FILES_RESERVED: u64 = 256;
 
 /// Nodes in one survey: the leaders of all cells, with room for clusters to grow.
 pub const SURVEY_NODES_MAX: usize = 64;

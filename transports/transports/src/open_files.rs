@@ -6,7 +6,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::limits::OPEN_FILES_KEPT;
+use crate::limits::OPEN_FILES_RESERVED;
 
 /// The process's limit of open files; unlimited until [`set_limit`] is called.
 static LIMIT: AtomicU64 = AtomicU64::new(u64::MAX);
@@ -31,7 +31,7 @@ pub fn may_keep<T>(_: &T) -> bool {
 
 fn leaves_enough(number: u64, limit: u64) -> bool {
     // With a small limit, reserve only half of it.
-    number < limit - OPEN_FILES_KEPT.min(limit / 2)
+    number < limit - OPEN_FILES_RESERVED.min(limit / 2)
 }
 
 #[cfg(test)]
@@ -40,7 +40,9 @@ mod tests {
 
     #[test]
     fn the_last_file_descriptors_are_reserved() {
-        assert!(leaves_enough(1024 - OPEN_FILES_KEPT - 1, 1024) && !leaves_enough(1024 - OPEN_FILES_KEPT, 1024));
+        assert!(
+            leaves_enough(1024 - OPEN_FILES_RESERVED - 1, 1024) && !leaves_enough(1024 - OPEN_FILES_RESERVED, 1024)
+        );
         assert!(leaves_enough(31, 64) && !leaves_enough(32, 64));
         assert!(leaves_enough(1 << 30, u64::MAX));
     }

@@ -25,7 +25,7 @@ use crate::limits::{
     DOWNLOAD_STREAMS_WINDOW_BYTES, PEER_IDLE_TIMEOUT, PEER_KEEP_ALIVE_INTERVAL, PEER_STREAMS_MAX, PEER_WINDOW_BYTES,
     PEER_WINDOWS_BYTES, REQUEST_STREAM_WINDOW_BYTES, REQUEST_STREAMS_WINDOW_BYTES,
 };
-use crate::refuse::is_of_certificate;
+use crate::refuse::is_certificate_alert;
 use crate::tls::{PeerTls, SERVER_NAME};
 
 /// Prefixes of the connection id in a client's first packet, which mark a connection as for devices, for requests, or for backups and
@@ -76,7 +76,7 @@ pub fn refusal_of_tls(error: &ConnectionError) -> Option<String> {
 
 /// Whether the peer refused this node's certificate, usually because it trusts another CA.
 pub fn distrusts_certificate(error: &ConnectionError) -> bool {
-    matches!(error, ConnectionError::ConnectionClosed(theirs) if is_of_certificate(theirs.error_code))
+    matches!(error, ConnectionError::ConnectionClosed(theirs) if is_certificate_alert(theirs.error_code))
 }
 
 /// Client and server configuration of connections between nodes that carry one kind of traffic beside Raft, with

@@ -146,7 +146,7 @@ impl SessionRefusal {
         let close = match error {
             ApplicationClosed(close) => close,
             // TLS refuses a certificate before any frame can be sent, so only the close carries the reason.
-            ConnectionClosed(close) if is_of_certificate(close.error_code) => {
+            ConnectionClosed(close) if is_certificate_alert(close.error_code) => {
                 let told = String::from_utf8_lossy(&close.reason);
                 return Some(Self::new(
                     RefusalCode::BadCertificate,
@@ -174,6 +174,6 @@ pub(crate) fn is_of_standby(code: quinn::TransportErrorCode) -> bool {
 }
 
 /// Whether the code is a TLS alert that refuses a certificate.
-pub(crate) fn is_of_certificate(code: quinn::TransportErrorCode) -> bool {
+pub(crate) fn is_certificate_alert(code: quinn::TransportErrorCode) -> bool {
     CERTIFICATE_ALERTS.iter().any(|alert| code == quinn::TransportErrorCode::crypto(*alert))
 }

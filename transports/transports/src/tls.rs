@@ -150,7 +150,7 @@ impl NodeCertificates {
         let rest = self.rest.as_ref().map(|(files, _)| load(files)).transpose()?;
         // Accept a changed CA: the operator who reloads has replaced the files on purpose, and the result reports the
         // change.
-        let (ca_key, ca_pem) = open_ca(&self.dir, &self.ca, ForeignCaPolicy::IsTaken)?;
+        let (ca_key, ca_pem) = open_ca(&self.dir, &self.ca, ForeignCaPolicy::IsAccepted)?;
         let issued_by = digest_of(&ca_key, &ca_pem);
         let quic = if issued_by == *self.issued_by.read() {
             // Keep the certificate: clients that pin it would mistake a new one for another node.
@@ -291,7 +291,7 @@ fn issue(ca_key: KeyPair, server_name: &str, extra_names: &[String]) -> Result<C
     let mut names = vec![server_name.to_owned(), "localhost".into(), "127.0.0.1".into(), "::1".into()];
     names.extend(extra_names.iter().filter(|name| !names.contains(name)).cloned().collect::<Vec<_>>());
     let mut params = CertificateParams::new(names)?;
-    never_ending(&mut params);
+    set_no_expiry(&mut params);
     params.distinguished_name = named(server_name);
     params.use_authority_key_identifier_extension = true;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -371,7 +371,7 @@ impl TimeProvider for FixedTime {
     }
 }
 
-fn never_ending(params: &mut CertificateParams) {
+fn set_no_expiry(params: &mut CertificateParams) {
     params.not_before = date_time_ymd(1970, 1, 1);
     params.not_after = date_time_ymd(9999, 12, 31);
 }

@@ -12,7 +12,7 @@ use crate::error::QueryResultError;
 use crate::limits::GROUPS_MAX;
 use crate::operand::{FieldCache, FieldIndex};
 use crate::query::{AggregateFunction, ColumnSource, OrderBy, ParsedQuery, SelectClause, SelectItem};
-use crate::rank::in_order;
+use crate::rank::sort_order;
 use crate::record::FieldSource;
 use crate::size::{ByteBudget, map_bytes, name_bytes, value_bytes};
 
@@ -22,7 +22,7 @@ const GROUP_BYTES: usize = 160;
 /// Aggregates twins by group. Without `GROUP BY` there is exactly one group, even if no twin matches.
 #[derive(Debug)]
 pub struct GroupAggregator<'q> {
-    pub(crate) question: &'q ParsedQuery,
+    pub(crate) query: &'q ParsedQuery,
     pub(crate) items: &'q [SelectItem],
     /// The groups by their `GROUP BY` values, encoded so that equal values have equal bytes.
     pub(crate) by_key: HashMap<Box<[u8]>, AggregateGroup, RandomState>,
@@ -56,14 +56,14 @@ pub(crate) enum AggregateState {
 
 impl<'q> GroupAggregator<'q> {
     /// Creates the aggregator for a query whose result is [`ResultShape::Groups`](crate::ResultShape::Groups).
-    pub fn new(question: &'q ParsedQuery) -> Self {
-        let items = match &question.selection {
+    pub fn new(query: &'q ParsedQuery) -> Self {
+        let items = match &query.selection {
             SelectClause::Whole => &[][..],
             SelectClause::Items(items) => items,
         };
         let mut groups =
-            Self { question, items, by_key: HashMap::default(), budget: ByteBudget::default(), key: Vec::new() };
-        if question.group_by.is_empty() {
+            Self { query, items, by_key: HashMap::default(), budget: ByteBudget::default(), key: Vec::new() };
+        if query.group_by.is_empty() {
             let tallies = groups.tallies();
             groups.by_key.insert(Box::default(), AggregateGroup { common: Vec::new(), tallies });
         }
@@ -75,7 +75,7 @@ impl<'q> GroupAggregator<'q> {
         if self.by_key.len() >= GROUPS_MAX {
             return Err(QueryResultError::Groups);
         }
-        let common_bytes = self.question.group_by.len() * size_of::<Option<Value>>();
+        let common_bytes = self.query.group_by.len() * size_of::<Option<Value>>();
         self.budget.charge(GROUP_BYTES + key_bytes + common_bytes + self.items.len() * size_of::<AggregateState>())
     }
 
@@ -98,9 +98,9 @@ impl<'q> GroupAggregator<'q> {
     /// # Errors
     /// The outer error comes from reading the record. The inner error means that the groups are too many or too large.
     pub fn add<R: FieldSource>(&mut self, record: &R) -> Result<Result<(), QueryResultError>, R::Error> {
-        let mut reading = FieldCache::new(record, &self.question.fields);
+        let mut reading = FieldCache::new(record, &self.query.fields);
         self.key.clear();
-        for slot in &self.question.group_by {
+        for slot in &self.query.group_by {
             match reading.field(*slot)? {
                 None => self.key.push(0),
                 Some(Scalar::Other) => put(&mut self.key, reading.value(*slot)?.as_ref().unwrap_or(&Value::Null)),
@@ -111,8 +111,8 @@ impl<'q> GroupAggregator<'q> {
             if let Err(error) = self.charge_group(self.key.len()) {
                 return Ok(Err(error));
             }
-            let mut common = Vec::with_capacity(self.question.group_by.len());
-            for slot in &self.question.group_by {
+            let mut common = Vec::with_capacity(self.query.group_by.len());
+            for slot in &self.query.group_by {
                 let value = reading.value(*slot)?;
                 if let Err(error) = self.budget.charge(value.as_ref().map_or(0, value_bytes)) {
                     return Ok(Err(error));
@@ -144,7 +144,7 @@ impl<'q> GroupAggregator<'q> {
     /// # Errors
     /// [`QueryResultError::Sum`], and [`QueryResultError::Bytes`] before any row is built.
     pub fn finish(self) -> Result<Vec<Members>, QueryResultError> {
-        let Self { question, items, by_key, .. } = self;
+        let Self { query, items, by_key, .. } = self;
         let mut rows = Vec::with_capacity(by_key.len());
         for AggregateGroup { common, tallies } in by_key.into_values() {
             let aggregates = items.iter().zip(tallies).map(|(item, tally)| match item.source {
@@ -153,17 +153,17 @@ impl<'q> GroupAggregator<'q> {
             });
             rows.push(FinishedGroup { common, aggregates: aggregates.collect::<Result<_, _>>()? });
         }
-        rows.sort_by(|a, b| a.compare(b, question, items));
-        rows.truncate(question.top.unwrap_or(usize::MAX));
+        rows.sort_by(|a, b| a.compare(b, query, items));
+        rows.truncate(query.top.unwrap_or(usize::MAX));
         let mut budget = ByteBudget::default();
         for row in &rows {
-            budget.charge(map_bytes(row.columns(question, items).count()))?;
-            for (name, value) in row.columns(question, items) {
+            budget.charge(map_bytes(row.columns(query, items).count()))?;
+            for (name, value) in row.columns(query, items) {
                 budget.charge(name_bytes(name) + value_bytes(value))?;
             }
         }
         let members = |row: FinishedGroup| -> Members {
-            row.columns(question, items).map(|(name, value)| (name.into(), value.clone())).collect()
+            row.columns(query, items).map(|(name, value)| (name.into(), value.clone())).collect()
         };
         Ok(rows.into_iter().map(members).collect())
     }
@@ -177,13 +177,13 @@ struct FinishedGroup {
 }
 
 impl FinishedGroup {
-    fn field(&self, question: &ParsedQuery, slot: FieldIndex) -> Option<&Value> {
-        self.common[question.group_by.iter().position(|of| *of == slot)?].as_ref()
+    fn field(&self, query: &ParsedQuery, slot: FieldIndex) -> Option<&Value> {
+        self.common[query.group_by.iter().position(|of| *of == slot)?].as_ref()
     }
 
-    fn item(&self, question: &ParsedQuery, items: &[SelectItem], at: usize) -> Option<&Value> {
+    fn item(&self, query: &ParsedQuery, items: &[SelectItem], at: usize) -> Option<&Value> {
         match items[at].source {
-            ColumnSource::Field(slot) => self.field(question, slot),
+            ColumnSource::Field(slot) => self.field(query, slot),
             ColumnSource::Count | ColumnSource::Aggregate(..) => self.aggregates[at].as_ref(),
         }
     }
@@ -191,20 +191,20 @@ impl FinishedGroup {
     /// The columns that have a value, each with its name.
     fn columns<'a>(
         &'a self,
-        question: &'a ParsedQuery,
+        query: &'a ParsedQuery,
         items: &'a [SelectItem],
     ) -> impl Iterator<Item = (&'a str, &'a Value)> {
-        (0..items.len()).filter_map(move |at| Some((items[at].name.as_str(), self.item(question, items, at)?)))
+        (0..items.len()).filter_map(move |at| Some((items[at].name.as_str(), self.item(query, items, at)?)))
     }
 
-    fn compare(&self, other: &Self, question: &ParsedQuery, items: &[SelectItem]) -> Ordering {
+    fn compare(&self, other: &Self, query: &ParsedQuery, items: &[SelectItem]) -> Ordering {
         let compare = |a: Option<&Value>, b: Option<&Value>, is_descending| {
-            in_order(a.map(Scalar::from), b.map(Scalar::from), is_descending)
+            sort_order(a.map(Scalar::from), b.map(Scalar::from), is_descending)
         };
-        let asked = question.order_by.iter().map(|order| {
+        let asked = query.order_by.iter().map(|order| {
             let [a, b] = [self, other].map(|group| match order.by {
-                OrderBy::Item(at) => group.item(question, items, at),
-                OrderBy::Field(slot) => group.field(question, slot),
+                OrderBy::Item(at) => group.item(query, items, at),
+                OrderBy::Field(slot) => group.field(query, slot),
             });
             compare(a, b, order.is_descending)
         });
@@ -237,7 +237,7 @@ impl AggregateState {
             }
             (Self::Extreme(extreme), scalar) => {
                 let is_descending = function == AggregateFunction::Max;
-                let is_beyond = in_order(Some(scalar), extreme.as_ref().map(Scalar::from), is_descending).is_lt();
+                let is_beyond = sort_order(Some(scalar), extreme.as_ref().map(Scalar::from), is_descending).is_lt();
                 if is_beyond && let Some(value) = scalar.to_value() {
                     let before = extreme.replace(value);
                     let bytes = |value: &Option<Value>| value.as_ref().map_or(0, value_bytes);

@@ -1,7 +1,7 @@
 //! Every bound of the language, with its reason.
 
 /// Longest query, in characters. This is Azure IoT Hub's limit.
-pub const QUESTION_CHARACTERS_MAX: usize = 8192;
+pub const QUERY_CHARACTERS_MAX: usize = 8192;
 /// Deepest nesting of parentheses and `NOT`, which bounds the stack. Real queries stay below ten.
 pub const NESTING_MAX: usize = 64;
 /// Most distinct fields in a query. Each is looked up once per twin; the widest query of Azure's own tools has nine.

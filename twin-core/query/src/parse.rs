@@ -6,7 +6,7 @@ mod operands;
 
 use crate::error::QueryParseError;
 use crate::field::{QueriedCollection, TwinField, field};
-use crate::limits::{FIELDS_MAX, QUESTION_CHARACTERS_MAX, TOP_MAX};
+use crate::limits::{FIELDS_MAX, QUERY_CHARACTERS_MAX, TOP_MAX};
 use crate::operand::FieldIndex;
 use crate::query::{ColumnSource, OrderBy, ParsedQuery, SelectClause, SortOrder};
 use crate::token::{FieldPathSegment, PositionedToken, QueryToken, tokens};
@@ -26,7 +26,7 @@ struct QueryParser {
 /// SQL keywords that are not supported, and get a specific error.
 const CLAUSES: [&str; 6] = ["JOIN", "HAVING", "LIMIT", "OFFSET", "UNION", "DISTINCT"];
 
-pub(crate) fn question(text: &str) -> Result<ParsedQuery, QueryParseError> {
+pub(crate) fn query(text: &str) -> Result<ParsedQuery, QueryParseError> {
     let mut parser = QueryParser::new(text)?;
     parser.expect("SELECT", "a query must begin with SELECT")?;
     let top = parser.top()?;
@@ -43,7 +43,7 @@ pub(crate) fn question(text: &str) -> Result<ParsedQuery, QueryParseError> {
     let order_position = parser.position();
     let order_by = if parser.keyword("ORDER") { parser.order_by(&selection)? } else { Vec::new() };
     parser.end()?;
-    let question = ParsedQuery {
+    let query = ParsedQuery {
         collection: parser.collection,
         top,
         selection,
@@ -52,14 +52,14 @@ pub(crate) fn question(text: &str) -> Result<ParsedQuery, QueryParseError> {
         order_by,
         fields: parser.fields,
     };
-    check(&question, &named, order_position)?;
-    Ok(question)
+    check(&query, &named, order_position)?;
+    Ok(query)
 }
 
 pub(crate) fn condition(text: &str) -> Result<ParsedQuery, QueryParseError> {
     let mut parser = QueryParser::new(text)?;
     if matches!(parser.peek(), QueryToken::Name(_)) && parser.is_keyword("SELECT") {
-        return Err(parser.wrong("expected only a condition, such as tags.kind = 'label', without SELECT"));
+        return Err(parser.error_here("expected only a condition, such as tags.kind = 'label', without SELECT"));
     }
     let condition = parser.condition()?;
     parser.end()?;
@@ -75,12 +75,12 @@ pub(crate) fn condition(text: &str) -> Result<ParsedQuery, QueryParseError> {
 }
 
 /// Refuses invalid combinations of clauses.
-fn check(question: &ParsedQuery, named: &[ItemPosition], order_position: usize) -> Result<(), QueryParseError> {
+fn check(query: &ParsedQuery, named: &[ItemPosition], order_position: usize) -> Result<(), QueryParseError> {
     use crate::query::ResultShape;
-    let groups = question.wants() == ResultShape::Groups;
-    if let SelectClause::Items(items) = &question.selection {
+    let groups = query.wants() == ResultShape::Groups;
+    if let SelectClause::Items(items) = &query.selection {
         for (item, named) in items.iter().zip(named) {
-            let is_common = |slot| question.group_by.contains(&slot);
+            let is_common = |slot| query.group_by.contains(&slot);
             if let ColumnSource::Field(slot) = item.source
                 && groups
                 && !is_common(slot)
@@ -92,24 +92,24 @@ fn check(question: &ParsedQuery, named: &[ItemPosition], order_position: usize) 
                 return Err(QueryParseError::new(named.position, why));
             }
         }
-    } else if !question.group_by.is_empty() {
+    } else if !query.group_by.is_empty() {
         return Err(QueryParseError::new(
             named.first().map_or(1, |named| named.position),
             "SELECT * cannot be used with GROUP BY: select grouped fields or aggregates",
         ));
     }
-    if !question.order_by.is_empty() && !groups && question.top.is_none() {
+    if !query.order_by.is_empty() && !groups && query.top.is_none() {
         let why = "ORDER BY needs GROUP BY or TOP: SELECT TOP 100 …";
         return Err(QueryParseError::new(order_position, why));
     }
-    if question.collection == QueriedCollection::Jobs && !matches!(question.selection, SelectClause::Whole) {
+    if query.collection == QueriedCollection::Jobs && !matches!(query.selection, SelectClause::Whole) {
         let why = "devices.jobs supports only SELECT *";
         return Err(QueryParseError::new(named.first().map_or(1, |named| named.position), why));
     }
-    for order in &question.order_by {
+    for order in &query.order_by {
         if let OrderBy::Field(slot) = order.by
             && groups
-            && !question.group_by.contains(&slot)
+            && !query.group_by.contains(&slot)
         {
             let why = "ORDER BY names a field that is not in GROUP BY: order by a selected item or a grouped field";
             return Err(QueryParseError::new(order_position, why));
@@ -121,10 +121,9 @@ fn check(question: &ParsedQuery, named: &[ItemPosition], order_position: usize) 
 impl QueryParser {
     fn new(text: &str) -> Result<Self, QueryParseError> {
         let length = text.chars().count();
-        if length > QUESTION_CHARACTERS_MAX {
-            let why =
-                format!("a query can have at most {QUESTION_CHARACTERS_MAX} characters, but this one has {length}");
-            return Err(QueryParseError::new(QUESTION_CHARACTERS_MAX + 1, why).with_limit(QUESTION_CHARACTERS_MAX));
+        if length > QUERY_CHARACTERS_MAX {
+            let why = format!("a query can have at most {QUERY_CHARACTERS_MAX} characters, but this one has {length}");
+            return Err(QueryParseError::new(QUERY_CHARACTERS_MAX + 1, why).with_limit(QUERY_CHARACTERS_MAX));
         }
         Ok(Self { tokens: tokens(text)?, at: 0, collection: QueriedCollection::Devices, fields: Vec::new(), depth: 0 })
     }
@@ -146,7 +145,7 @@ impl QueryParser {
         self.tokens[self.at].position
     }
 
-    fn wrong(&self, message: impl Into<String>) -> QueryParseError {
+    fn error_here(&self, message: impl Into<String>) -> QueryParseError {
         QueryParseError::new(self.position(), message)
     }
 
@@ -169,17 +168,21 @@ impl QueryParser {
     }
 
     fn expect(&mut self, word: &str, otherwise: &str) -> Result<(), QueryParseError> {
-        if self.keyword(word) { Ok(()) } else { Err(self.not_served().unwrap_or_else(|| self.wrong(otherwise))) }
+        if self.keyword(word) {
+            Ok(())
+        } else {
+            Err(self.unsupported_keyword().unwrap_or_else(|| self.error_here(otherwise)))
+        }
     }
 
     fn expect_symbol(&mut self, symbol: &str, otherwise: &str) -> Result<(), QueryParseError> {
-        if self.symbol(symbol) { Ok(()) } else { Err(self.wrong(otherwise)) }
+        if self.symbol(symbol) { Ok(()) } else { Err(self.error_here(otherwise)) }
     }
 
     /// The error for an unsupported SQL keyword, if one comes next.
-    fn not_served(&self) -> Option<QueryParseError> {
+    fn unsupported_keyword(&self) -> Option<QueryParseError> {
         let word = CLAUSES.into_iter().find(|word| self.is_keyword(word))?;
-        Some(self.wrong(format!("{word} is not supported")))
+        Some(self.error_here(format!("{word} is not supported")))
     }
 
     fn top(&mut self) -> Result<Option<usize>, QueryParseError> {
@@ -193,15 +196,15 @@ impl QueryParser {
             }
             _ => None,
         };
-        let wrong = || QueryParseError::new(position, format!("expected an integer from 1 to {TOP_MAX} after TOP"));
-        top.map(Some).ok_or_else(|| wrong().with_limit(TOP_MAX))
+        let invalid = || QueryParseError::new(position, format!("expected an integer from 1 to {TOP_MAX} after TOP"));
+        top.map(Some).ok_or_else(|| invalid().with_limit(TOP_MAX))
     }
 
     /// Skips the select list, up to `FROM`.
     fn skip_to_from(&mut self) -> Result<(), QueryParseError> {
         while !self.is_keyword("FROM") {
             if self.next() == QueryToken::End {
-                return Err(self.wrong("FROM devices is missing"));
+                return Err(self.error_here("FROM devices is missing"));
             }
         }
         Ok(())
@@ -284,7 +287,7 @@ impl QueryParser {
         let position = self.position();
         let segments = match self.peek() {
             QueryToken::Name(segments) => segments.clone(),
-            _ => return Err(self.wrong("expected a field, such as deviceId or tags.kind")),
+            _ => return Err(self.error_here("expected a field, such as deviceId or tags.kind")),
         };
         self.at += 1;
         let (field, _) = field(self.collection, &segments).map_err(|why| QueryParseError::new(position, why))?;
@@ -306,8 +309,8 @@ impl QueryParser {
     fn end(&mut self) -> Result<(), QueryParseError> {
         match self.peek() {
             QueryToken::End => Ok(()),
-            _ => Err(self.not_served().unwrap_or_else(|| {
-                self.wrong(
+            _ => Err(self.unsupported_keyword().unwrap_or_else(|| {
+                self.error_here(
                     "expected the end of the query; clauses come in the order SELECT, FROM, WHERE, GROUP BY, ORDER BY",
                 )
             })),

@@ -71,7 +71,7 @@ impl GroupAggregator<'_> {
     /// # Errors
     /// There are too many groups, they are too large, or the part belongs to another query.
     pub fn add_part(&mut self, part: PartialGroup) -> Result<(), QueryResultError> {
-        if part.common.len() != self.question.group_by.len() {
+        if part.common.len() != self.query.group_by.len() {
             return Err(QueryResultError::Part);
         }
         let common: Vec<Option<Value>> = part.common.into_iter().map(Into::into).collect();

@@ -86,7 +86,7 @@ impl ParsedQuery {
     /// # Errors
     /// The first mistake or unsupported construct, with its position.
     pub fn parse(text: &str) -> Result<Self, QueryParseError> {
-        parse::question(text)
+        parse::query(text)
     }
 
     /// Parses a bare condition, as if it followed `SELECT * FROM devices WHERE`.

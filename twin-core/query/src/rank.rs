@@ -16,7 +16,7 @@ use crate::truth::compare;
 
 /// Compares two values for sorting. Missing values come last in both directions. In ascending order, booleans come
 /// first, then numbers, then texts and times, then all other values.
-pub(crate) fn in_order(left: Option<Scalar<'_>>, right: Option<Scalar<'_>>, is_descending: bool) -> Ordering {
+pub(crate) fn sort_order(left: Option<Scalar<'_>>, right: Option<Scalar<'_>>, is_descending: bool) -> Ordering {
     let (left, right) = match (left, right) {
         (None, None) => return Ordering::Equal,
         (None, Some(_)) => return Ordering::Greater,
@@ -65,10 +65,10 @@ struct SortKey {
 impl<T> Ord for RankedRow<T> {
     fn cmp(&self, other: &Self) -> Ordering {
         let keys = self.keys.iter().zip(&other.keys);
-        let in_order = |(a, b): (&SortKey, &SortKey)| {
-            in_order(a.value.as_ref().map(Scalar::from), b.value.as_ref().map(Scalar::from), a.is_descending)
+        let compare_keys = |(a, b): (&SortKey, &SortKey)| {
+            sort_order(a.value.as_ref().map(Scalar::from), b.value.as_ref().map(Scalar::from), a.is_descending)
         };
-        keys.map(in_order).find(|order| order.is_ne()).unwrap_or_else(|| self.number.cmp(&other.number))
+        keys.map(compare_keys).find(|order| order.is_ne()).unwrap_or_else(|| self.number.cmp(&other.number))
     }
 }
 
@@ -88,15 +88,9 @@ impl<T> Eq for RankedRow<T> {}
 
 impl<T> TopRows<T> {
     /// Creates the ranking for a query with `ORDER BY` and `TOP`.
-    pub fn new(question: &ParsedQuery) -> Self {
-        let limit = question.top.unwrap_or(usize::MAX);
-        Self {
-            orders: question.order_by.clone(),
-            limit,
-            kept: BinaryHeap::new(),
-            seen: 0,
-            budget: ByteBudget::default(),
-        }
+    pub fn new(query: &ParsedQuery) -> Self {
+        let limit = query.top.unwrap_or(usize::MAX);
+        Self { orders: query.order_by.clone(), limit, kept: BinaryHeap::new(), seen: 0, budget: ByteBudget::default() }
     }
 
     /// Adds a twin. `row` builds its row and returns the row's size in bytes, and is called only if the row is kept.
@@ -106,14 +100,14 @@ impl<T> TopRows<T> {
     /// large.
     pub fn add<R: FieldSource, E: From<R::Error>>(
         &mut self,
-        question: &ParsedQuery,
+        query: &ParsedQuery,
         record: &R,
         row: impl FnOnce() -> Result<(T, usize), E>,
     ) -> Result<Result<(), QueryResultError>, E> {
-        let mut reading = FieldCache::new(record, &question.fields);
+        let mut reading = FieldCache::new(record, &query.fields);
         let mut keys = Vec::with_capacity(self.orders.len());
         for order in &self.orders {
-            let slot = match (order.by, &question.selection) {
+            let slot = match (order.by, &query.selection) {
                 (OrderBy::Field(slot), _) => slot,
                 (OrderBy::Item(item), SelectClause::Items(items)) => match items[item].source {
                     ColumnSource::Field(slot) => slot,
@@ -183,7 +177,7 @@ impl<T> TopRows<T> {
 /// Whether a new row with these keys ranks strictly before `last`. On a tie the earlier row wins.
 fn comes_before<T>(keys: &[SortKey], last: &RankedRow<T>) -> bool {
     let order = keys.iter().zip(&last.keys).map(|(a, b)| {
-        in_order(a.value.as_ref().map(Scalar::from), b.value.as_ref().map(Scalar::from), a.is_descending)
+        sort_order(a.value.as_ref().map(Scalar::from), b.value.as_ref().map(Scalar::from), a.is_descending)
     });
     order.into_iter().find(|order| order.is_ne()).is_some_and(Ordering::is_lt)
 }

@@ -91,7 +91,7 @@ impl QueryLexer<'_> {
         self.characters[from..self.at].iter().collect()
     }
 
-    fn wrong(&self, message: impl Into<String>) -> QueryParseError {
+    fn error_here(&self, message: impl Into<String>) -> QueryParseError {
         QueryParseError::new(self.at + 1, message)
     }
 
@@ -109,15 +109,15 @@ impl QueryLexer<'_> {
             return self.text(c);
         }
         if self.begins("--") || self.begins("/*") {
-            return Err(self.wrong("comments are not supported"));
+            return Err(self.error_here("comments are not supported"));
         } else if self.begins("==") {
-            return Err(self.wrong("equality is written with a single ="));
+            return Err(self.error_here("equality is written with a single ="));
         }
         if let Some(symbol) = SYMBOLS.into_iter().find(|symbol| self.begins(symbol)) {
             self.at += symbol.len();
             return Ok(QueryToken::Symbol(symbol));
         }
-        Err(self.wrong(match c {
+        Err(self.error_here(match c {
             '\u{2018}' | '\u{2019}' | '\u{201c}' | '\u{201d}' => format!("{c} is a typographic quote: write ' or \""),
             _ => format!("unexpected character {c:?}"),
         }))
@@ -134,7 +134,7 @@ impl QueryLexer<'_> {
                 Some('[') if self.begins("[[") => FieldPathSegment::Key(self.bracketed()?),
                 Some('/') => self.pointer()?,
                 _ => {
-                    return Err(self.wrong(
+                    return Err(self.error_here(
                         "expected a name after the dot; put names with special characters in double \
                             brackets, as in tags.[[a-b]]",
                     ));
@@ -142,10 +142,10 @@ impl QueryLexer<'_> {
             });
         }
         match self.peek() {
-            Some('-') if self.characters.get(self.at + 1).is_some_and(|c| continues_name(*c)) => Err(self.wrong(
+            Some('-') if self.characters.get(self.at + 1).is_some_and(|c| continues_name(*c)) => Err(self.error_here(
                 "put a name that contains '-' in double brackets, as in tags.[[a-b]], or spaces around a subtraction",
             )),
-            Some('[') => Err(self.wrong("array elements cannot be queried")),
+            Some('[') => Err(self.error_here("array elements cannot be queried")),
             _ => Ok(QueryToken::Name(segments)),
         }
     }
@@ -232,25 +232,26 @@ impl QueryLexer<'_> {
     fn escaped(&mut self) -> Result<char, QueryParseError> {
         let escape = self.at;
         let known = "valid escapes are \\' \\\" \\\\ and \\u with four hexadecimal digits";
-        let wrong = || QueryParseError::new(escape, format!("invalid escape sequence; {known}"));
-        let c = self.peek().ok_or_else(wrong)?;
+        let invalid = || QueryParseError::new(escape, format!("invalid escape sequence; {known}"));
+        let c = self.peek().ok_or_else(invalid)?;
         self.at += 1;
         match c {
             '\'' | '"' | '\\' => Ok(c),
             'u' => {
-                let first = self.hexadecimal().ok_or_else(wrong)?;
+                let first = self.hexadecimal().ok_or_else(invalid)?;
                 if !(0xd800..0xdc00).contains(&first) {
-                    return char::from_u32(first).ok_or_else(wrong);
+                    return char::from_u32(first).ok_or_else(invalid);
                 }
                 // A high surrogate must be followed by the escape of a low surrogate.
                 if !self.begins("\\u") {
-                    return Err(wrong());
+                    return Err(invalid());
                 }
                 self.at += 2;
-                let second = self.hexadecimal().filter(|second| (0xdc00..0xe000).contains(second)).ok_or_else(wrong)?;
-                char::from_u32(0x1_0000 + ((first - 0xd800) << 10) + (second - 0xdc00)).ok_or_else(wrong)
+                let second =
+                    self.hexadecimal().filter(|second| (0xdc00..0xe000).contains(second)).ok_or_else(invalid)?;
+                char::from_u32(0x1_0000 + ((first - 0xd800) << 10) + (second - 0xdc00)).ok_or_else(invalid)
             }
-            _ => Err(wrong()),
+            _ => Err(invalid()),
         }
     }
 

@@ -219,7 +219,7 @@ pub fn decode_uplink(bytes: &Bytes) -> Result<Option<UplinkFrame>, FrameError> {
         return Ok(decode(bytes)?.map(UplinkFrame::Other));
     }
     let (batch, length) = incoming::read(&bytes.slice(body_at..))?;
-    skip_behind(&bytes[body_at + length..], kind)?;
+    skip_trailing(&bytes[body_at + length..], kind)?;
     Ok(Some(UplinkFrame::State(batch)))
 }
 
@@ -234,12 +234,12 @@ pub fn decode_reading(bytes: &Bytes) -> Result<Option<Frame>, FrameError> {
         }
         _ => return decode(bytes),
     };
-    skip_behind(&bytes[body_at + length..], kind)?;
+    skip_trailing(&bytes[body_at + length..], kind)?;
     Ok(Some(frame))
 }
 
 /// Skips the values that a newer release appends after a frame's body.
-fn skip_behind(bytes: &[u8], kind: u64) -> Result<(), FrameError> {
+fn skip_trailing(bytes: &[u8], kind: u64) -> Result<(), FrameError> {
     let mut behind = MsgpackReader::new(bytes);
     while !behind.is_at_end() {
         behind.raw().map_err(|error| {

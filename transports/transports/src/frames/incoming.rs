@@ -110,11 +110,11 @@ impl<'a> FrameBodyDecoder<'a> {
 
     fn message(&self, reader: &mut MsgpackReader<'a>) -> Result<IncomingMessage, BatchDecodeError> {
         let fields = fields(reader, 5, "StateMessage")?;
-        let twin = small(reader)?;
+        let twin = read_u32(reader)?;
         if reader.array()? != 2 {
             return Err(MalformedMsgpack::Expected("a device attachment id [boot, counter]").into());
         }
-        let stay = Stay { boot: Boot::new(reader.unsigned()?), counter: small(reader)? };
+        let stay = Stay { boot: Boot::new(reader.unsigned()?), counter: read_u32(reader)? };
         let first = Seq::new(reader.unsigned()?);
         let more = reader.unsigned()?;
         let body = self.body(reader)?;
@@ -135,7 +135,7 @@ impl<'a> FrameBodyDecoder<'a> {
 }
 
 /// Reads an unsigned integer that must fit 32 bits.
-fn small(reader: &mut MsgpackReader<'_>) -> Result<u32, MalformedMsgpack> {
+fn read_u32(reader: &mut MsgpackReader<'_>) -> Result<u32, MalformedMsgpack> {
     u32::try_from(reader.unsigned()?).map_err(|_| MalformedMsgpack::Expected("a 32-bit integer"))
 }
 

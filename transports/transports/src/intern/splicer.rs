@@ -161,7 +161,7 @@ impl BatchEncoder {
             return None;
         }
         self.sent += 1;
-        Some(EncodedBatch { trace: trace.map(str::to_owned), splicer: self })
+        Some(EncodedBatch { trace: trace.map(str::to_owned), encoder: self })
     }
 
     /// Checks that the message and its table entries fit, and returns those entries. If the tables are full and the
@@ -274,50 +274,50 @@ impl BatchEncoder {
 /// A batch that is ready to be written. Dropping it clears the encoder for the next batch.
 #[derive(Debug)]
 pub struct EncodedBatch<'a> {
-    splicer: &'a mut BatchEncoder,
+    encoder: &'a mut BatchEncoder,
     trace: Option<String>,
 }
 
 impl EncodedBatch<'_> {
     /// The number of messages in the batch.
     pub fn len(&self) -> usize {
-        self.splicer.count
+        self.encoder.count
     }
 
     /// Always `false`, since [`BatchEncoder::take`] returns no empty batch.
     pub fn is_empty(&self) -> bool {
-        self.splicer.count == 0
+        self.encoder.count == 0
     }
 
     /// The batch's number.
     pub fn number(&self) -> u64 {
-        self.splicer.sent
+        self.encoder.sent
     }
 
     /// Appends the frame's MessagePack, for [`crate::codec::FrameWriter::put_encoded`].
     pub fn write(&self, out: &mut impl BufMut) {
-        let splicer = &*self.splicer;
-        let state = splicer.class != StreamClass::Telemetry;
+        let encoder = &*self.encoder;
+        let state = encoder.class != StreamClass::Telemetry;
         pack::array(out, 2);
         pack::uint(out, if state { 32 } else { 33 });
         pack::array(out, if state { 6 } else { 5 });
-        pack::uint(out, splicer.sent);
-        pack::boolean(out, splicer.reset);
-        pack::array(out, splicer.added_twins.len());
-        for twin in &splicer.added_twins {
+        pack::uint(out, encoder.sent);
+        pack::boolean(out, encoder.reset);
+        pack::array(out, encoder.added_twins.len());
+        for twin in &encoder.added_twins {
             pack::text(out, twin.as_str());
         }
         if state {
-            pack::array(out, splicer.added_paths.len());
-            for path in &splicer.added_paths {
+            pack::array(out, encoder.added_paths.len());
+            for path in &encoder.added_paths {
                 pack::array(out, path.keys().len());
                 for key in path.keys() {
                     pack::text(out, key);
                 }
             }
         }
-        pack::array(out, splicer.count);
-        out.put_slice(&splicer.messages);
+        pack::array(out, encoder.count);
+        out.put_slice(&encoder.messages);
         match &self.trace {
             Some(trace) => pack::text(out, trace),
             None => pack::nil(out),
@@ -327,16 +327,16 @@ impl EncodedBatch<'_> {
 
 impl Drop for EncodedBatch<'_> {
     fn drop(&mut self) {
-        let splicer = &mut *self.splicer;
-        splicer.count = 0;
-        splicer.messages.clear();
-        if splicer.messages.capacity() > crate::limits::KEPT_BUFFER_BYTES * 2 {
-            splicer.messages = Vec::new();
+        let encoder = &mut *self.encoder;
+        encoder.count = 0;
+        encoder.messages.clear();
+        if encoder.messages.capacity() > crate::limits::KEPT_BUFFER_BYTES * 2 {
+            encoder.messages = Vec::new();
         }
-        splicer.reset = false;
-        splicer.added_twins.clear();
-        splicer.added_paths.clear();
-        splicer.added_bytes = 0;
+        encoder.reset = false;
+        encoder.added_twins.clear();
+        encoder.added_paths.clear();
+        encoder.added_bytes = 0;
     }
 }
 

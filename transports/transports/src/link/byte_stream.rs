@@ -54,7 +54,7 @@ impl TrafficMeter {
 
     /// Records the echo of a stamp. The smoothed round-trip time moves an eighth of the way towards the sample, as in
     /// TCP.
-    pub(super) fn came_back(&self, stamp: u64) {
+    pub(super) fn record_round_trip(&self, stamp: u64) {
         let took = self.stamp().saturating_sub(stamp).max(1);
         let usual = match self.round_trip_us.load(Ordering::Relaxed) {
             0 => took,

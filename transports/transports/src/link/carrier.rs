@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::Link;
 use crate::limits::{
-    CARRIER_LINGERS_MAX, CONNECTION_WINDOW_BYTES, PASSENGERS_MAX, SEND_WINDOW_BYTES, STREAM_WINDOW_BYTES, STREAMS_MAX,
+    CONNECTION_WINDOW_BYTES, PASSENGERS_MAX, PROXY_LINGER_MAX, SEND_WINDOW_BYTES, STREAM_WINDOW_BYTES, STREAMS_MAX,
 };
 
 /// A link that carries up to [`PASSENGERS_MAX`] proxied links. Its windows grow with their number, so that one link
@@ -56,18 +56,18 @@ impl ProxyUplink {
             let has_place = *passengers < PASSENGERS_MAX;
             if has_place {
                 *passengers += 1;
-                self.0.make_room(*passengers);
+                self.0.resize_windows(*passengers);
             }
             has_place
         });
         has_place.then(|| ProxyUplinkPermit(self.clone()))
     }
 
-    /// Waits until the last proxied link has left or this link has ended, but at most [`CARRIER_LINGERS_MAX`].
+    /// Waits until the last proxied link has left or this link has ended, but at most [`PROXY_LINGER_MAX`].
     pub async fn until_left(&self) {
         let mut passengers = self.0.passengers.subscribe();
         tokio::select! {
-            _left_or_late = timeout(CARRIER_LINGERS_MAX, passengers.wait_for(|passengers| *passengers == 0)) => {}
+            _left_or_late = timeout(PROXY_LINGER_MAX, passengers.wait_for(|passengers| *passengers == 0)) => {}
             _ = self.0.link.closed() => {}
         }
     }
@@ -85,7 +85,7 @@ impl Drop for ProxyUplinkPermit {
         let inner = &self.0.0;
         inner.passengers.send_modify(|passengers| {
             *passengers -= 1;
-            inner.make_room(*passengers);
+            inner.resize_windows(*passengers);
         });
     }
 }
@@ -93,7 +93,7 @@ impl Drop for ProxyUplinkPermit {
 impl ProxyUplinkInner {
     /// Sizes a QUIC link's windows for this many proxied links. A link over a byte stream has windows for the maximum
     /// from the start.
-    fn make_room(&self, passengers: u32) {
+    fn resize_windows(&self, passengers: u32) {
         if let Link::Quic(connection) = &self.link {
             let theirs = passengers * STREAM_WINDOW_BYTES;
             connection.set_receive_window(VarInt::from_u32(CONNECTION_WINDOW_BYTES + theirs));

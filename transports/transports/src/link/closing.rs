@@ -76,18 +76,18 @@ impl LinkState {
 
     /// Returns a guard for the link's I/O task, which ends the link however the task exits.
     pub(super) fn gone_when_dropped(self: &Arc<Self>) -> LinkGoneGuard {
-        LinkGoneGuard { life: Arc::clone(self), _gone: self.gone.clone().drop_guard() }
+        LinkGoneGuard { state: Arc::clone(self), _gone: self.gone.clone().drop_guard() }
     }
 }
 
 /// See [`LinkState::gone_when_dropped`].
 pub(super) struct LinkGoneGuard {
-    life: Arc<LinkState>,
+    state: Arc<LinkState>,
     _gone: DropGuard,
 }
 
 impl Drop for LinkGoneGuard {
     fn drop(&mut self) {
-        self.life.end(LinkError::Lost("the connection's task ended".into()));
+        self.state.end(LinkError::Lost("the connection's task ended".into()));
     }
 }

@@ -229,7 +229,7 @@ impl Link {
                 matches!(reason, Some(ConnectionError::ApplicationClosed(close)) if close.reason == STALE_OWNER.as_bytes())
             }
             Self::Stream(link) => {
-                matches!(link.life().error(), Some(LinkError::Refused(refused)) if refused.code == STALE_OWNER)
+                matches!(link.state().error(), Some(LinkError::Refused(refused)) if refused.code == STALE_OWNER)
             }
         }
     }
@@ -264,7 +264,7 @@ impl Link {
     pub fn close_reason(&self) -> Option<LinkError> {
         match self {
             Self::Quic(connection) => connection.close_reason().map(Into::into),
-            Self::Stream(link) => link.life().error(),
+            Self::Stream(link) => link.state().error(),
         }
     }
 
@@ -272,7 +272,7 @@ impl Link {
     pub fn round_trip(&self) -> Duration {
         match self {
             Self::Quic(connection) => connection.rtt(),
-            Self::Stream(link) => link.life().traffic.round_trip(),
+            Self::Stream(link) => link.state().traffic.round_trip(),
         }
     }
 
@@ -289,7 +289,7 @@ impl Link {
                 }
             }
             Self::Stream(link) => {
-                let traffic = &link.life().traffic;
+                let traffic = &link.state().traffic;
                 let round_trip = traffic.round_trip();
                 let sent = traffic.sent();
                 let received = traffic.received();

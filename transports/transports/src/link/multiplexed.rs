@@ -16,18 +16,18 @@ use super::closing::LinkState;
 /// connection.
 pub(super) struct MultiplexedStream {
     stream: Compat<yamux::Stream>,
-    life: Arc<LinkState>,
+    state: Arc<LinkState>,
     /// Resolves when the link has ended. Created on first use.
     over: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
 }
 
 impl MultiplexedStream {
-    pub(super) fn new(stream: yamux::Stream, life: Arc<LinkState>) -> Self {
-        Self { stream: stream.compat(), life, over: None }
+    pub(super) fn new(stream: yamux::Stream, state: Arc<LinkState>) -> Self {
+        Self { stream: stream.compat(), state, over: None }
     }
 
     fn poll_over(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        self.over.get_or_insert_with(|| Box::pin(self.life.over())).as_mut().poll(cx)
+        self.over.get_or_insert_with(|| Box::pin(self.state.over())).as_mut().poll(cx)
     }
 
     /// Passes on the result of a write, but fails a pending one once the link has ended.

@@ -36,7 +36,7 @@ const CONTROL: u32 = 3;
 
 /// A link's handle to its multiplexer.
 pub(super) struct Multiplexer {
-    orders: mpsc::Sender<oneshot::Sender<BoxedStream>>,
+    open_requests: mpsc::Sender<oneshot::Sender<BoxedStream>>,
     accepted: Mutex<mpsc::Receiver<BoxedStream>>,
     messages_out: mpsc::Sender<LinkControlMessage>,
     messages_in: Mutex<mpsc::Receiver<Bytes>>,
@@ -46,30 +46,33 @@ impl Multiplexer {
     /// Starts the multiplexer on the gateway, and also returns the control stream.
     pub(super) async fn of_gateway(
         stream: MeteredStream,
-        life: Arc<LinkState>,
+        state: Arc<LinkState>,
     ) -> Result<(Self, BoxedStream), LinkError> {
         let mut connection = connection(stream, Mode::Client);
         let mut open = async || {
             let opened = poll_fn(|cx| connection.poll_new_outbound(cx)).await;
-            opened.map(|stream| boxed(stream, &life)).map_err(|error| LinkError::Lost(error.to_string()))
+            opened.map(|stream| boxed(stream, &state)).map_err(|error| LinkError::Lost(error.to_string()))
         };
         let own = open().await?;
         let control = open().await?;
         let (given, taken) = oneshot::channel();
         // Cannot fail: the receiver is still in scope.
         drop(given.send(own));
-        Ok((Self::start(connection, ExpectedStreams::default(), taken, life), control))
+        Ok((Self::start(connection, ExpectedStreams::default(), taken, state), control))
     }
 
     /// Starts the multiplexer on the node, and waits for the gateway to open the control stream.
-    pub(super) async fn of_node(stream: MeteredStream, life: Arc<LinkState>) -> Result<(Self, BoxedStream), LinkError> {
+    pub(super) async fn of_node(
+        stream: MeteredStream,
+        state: Arc<LinkState>,
+    ) -> Result<(Self, BoxedStream), LinkError> {
         let (own, own_taken) = oneshot::channel();
         let (control, control_taken) = oneshot::channel();
         let first = ExpectedStreams { own: Some(own), control: Some(control) };
-        let this = Self::start(connection(stream, Mode::Server), first, own_taken, Arc::clone(&life));
+        let this = Self::start(connection(stream, Mode::Server), first, own_taken, Arc::clone(&state));
         match control_taken.await {
             Ok(control) => Ok((this, control)),
-            Err(_) => Err(life.ended().await),
+            Err(_) => Err(state.ended().await),
         }
     }
 
@@ -77,22 +80,22 @@ impl Multiplexer {
         connection: MuxConnection,
         awaited: ExpectedStreams,
         own: oneshot::Receiver<BoxedStream>,
-        life: Arc<LinkState>,
+        state: Arc<LinkState>,
     ) -> Self {
-        let (orders, ordered) = mpsc::channel(MULTIPLEXED_STREAMS_MAX);
+        let (open_requests, pending_opens) = mpsc::channel(MULTIPLEXED_STREAMS_MAX);
         let (accepting, accepted) = mpsc::channel(MULTIPLEXED_STREAMS_MAX);
         let (messages_out, outgoing) = mpsc::channel(STREAM_MESSAGES_MAX);
         let (incoming, messages_in) = mpsc::channel(STREAM_MESSAGES_MAX);
-        let pump = MultiplexerDriver { connection, ordered, accepting, awaited, life: Arc::clone(&life) };
-        let own = LinkControlStream { stream: own, outgoing, incoming, life: Arc::clone(&life) };
-        tokio::spawn(drive(pump, own, life));
-        Self { orders, accepted: Mutex::new(accepted), messages_out, messages_in: Mutex::new(messages_in) }
+        let driver = MultiplexerDriver { connection, pending_opens, accepting, awaited, state: Arc::clone(&state) };
+        let own = LinkControlStream { stream: own, outgoing, incoming, state: Arc::clone(&state) };
+        tokio::spawn(drive(driver, own, state));
+        Self { open_requests, accepted: Mutex::new(accepted), messages_out, messages_in: Mutex::new(messages_in) }
     }
 
     /// Opens a stream. Returns `None` if the link has ended.
     pub(super) async fn open(&self) -> Option<BoxedStream> {
         let (order, opened) = oneshot::channel();
-        self.orders.send(order).await.ok()?;
+        self.open_requests.send(order).await.ok()?;
         opened.await.ok()
     }
 
@@ -125,8 +128,8 @@ fn connection(stream: MeteredStream, mode: Mode) -> MuxConnection {
     Connection::new(BufWriter::with_capacity(MULTIPLEXED_BYTES_MAX, stream).compat(), config, mode)
 }
 
-fn boxed(stream: yamux::Stream, life: &Arc<LinkState>) -> BoxedStream {
-    Box::new(MultiplexedStream::new(stream, Arc::clone(life)))
+fn boxed(stream: yamux::Stream, state: &Arc<LinkState>) -> BoxedStream {
+    Box::new(MultiplexedStream::new(stream, Arc::clone(state)))
 }
 
 /// Where to deliver the gateway's first two streams. Each field is taken when its stream arrives.
@@ -139,20 +142,20 @@ struct ExpectedStreams {
 /// Drives the Yamux connection: moves the streams' data, opens outbound streams, and accepts inbound ones.
 struct MultiplexerDriver {
     connection: MuxConnection,
-    ordered: mpsc::Receiver<oneshot::Sender<BoxedStream>>,
+    pending_opens: mpsc::Receiver<oneshot::Sender<BoxedStream>>,
     accepting: mpsc::Sender<BoxedStream>,
     awaited: ExpectedStreams,
-    life: Arc<LinkState>,
+    state: Arc<LinkState>,
 }
 
 impl MultiplexerDriver {
     /// Returns `Ready` with the reason once the connection has ended.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<String> {
         loop {
-            while let Poll::Ready(Some(order)) = self.ordered.poll_recv(cx) {
+            while let Poll::Ready(Some(order)) = self.pending_opens.poll_recv(cx) {
                 match self.connection.poll_new_outbound(cx) {
                     // If the caller no longer waits for the stream, dropping it closes it.
-                    Poll::Ready(Ok(stream)) => drop(order.send(boxed(stream, &self.life))),
+                    Poll::Ready(Ok(stream)) => drop(order.send(boxed(stream, &self.state))),
                     Poll::Ready(Err(error)) => return Poll::Ready(error.to_string()),
                     // Unreachable in practice: Yamux's limit on unacknowledged streams is above our limit on streams.
                     Poll::Pending => {}
@@ -172,7 +175,7 @@ impl MultiplexerDriver {
             CONTROL => self.awaited.control.take(),
             _ => None,
         };
-        let stream = boxed(stream, &self.life);
+        let stream = boxed(stream, &self.state);
         // A stream without a receiver is closed. The queue has capacity for every stream that may be open.
         match awaited {
             Some(awaited) => drop(awaited.send(stream)),
@@ -182,18 +185,18 @@ impl MultiplexerDriver {
 }
 
 /// Runs until the link ends, then flushes the data that was written before the close.
-async fn drive(mut pump: MultiplexerDriver, own: LinkControlStream, life: Arc<LinkState>) {
-    let _on_any_way_out = life.gone_when_dropped();
+async fn drive(mut driver: MultiplexerDriver, own: LinkControlStream, state: Arc<LinkState>) {
+    let _on_any_way_out = state.gone_when_dropped();
     let mut own = pin!(run_own_stream(own));
     let first = tokio::select! {
         biased;
-        lost = poll_fn(|cx| pump.poll(cx)) => Err(lost),
+        lost = poll_fn(|cx| driver.poll(cx)) => Err(lost),
         error = &mut own => Ok(error),
     };
     let error = match first {
         Ok(refused @ LinkError::Refused(_)) => {
             // Keep reading until the peer closes the connection, since other streams may still have data on the way.
-            let _lost_or_late = tokio::time::timeout(FAREWELL_TIMEOUT, poll_fn(|cx| pump.poll(cx))).await;
+            let _lost_or_late = tokio::time::timeout(FAREWELL_TIMEOUT, poll_fn(|cx| driver.poll(cx))).await;
             refused
         }
         Ok(lost) => lost,
@@ -203,8 +206,8 @@ async fn drive(mut pump: MultiplexerDriver, own: LinkControlStream, life: Arc<Li
             LinkError::Lost(_) => LinkError::Lost(lost),
         },
     };
-    life.end(error);
-    let closed = poll_fn(|cx| pump.connection.poll_close(cx));
+    state.end(error);
+    let closed = poll_fn(|cx| driver.connection.poll_close(cx));
     let _closed_or_late = tokio::time::timeout(FAREWELL_TIMEOUT, closed).await;
 }
 
@@ -219,9 +222,9 @@ mod tests {
     async fn the_first_yamux_ping_is_suppressed() {
         const PING: u8 = 2;
         let (here, mut there) = tokio::io::duplex(MULTIPLEXED_BYTES_MAX);
-        let life = Arc::new(LinkState::new());
-        let noted = MeteredStream::new(Box::new(here), BytesMut::new(), Arc::clone(&life.traffic));
-        let (_multiplexer, mut control) = Multiplexer::of_gateway(noted, life).await.unwrap();
+        let state = Arc::new(LinkState::new());
+        let metered = MeteredStream::new(Box::new(here), BytesMut::new(), Arc::clone(&state.traffic));
+        let (_multiplexer, mut control) = Multiplexer::of_gateway(metered, state).await.unwrap();
         control.write_all(b"all that comes first").await.unwrap();
         control.flush().await.unwrap();
         let mut stream = 0;

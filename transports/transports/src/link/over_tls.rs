@@ -47,7 +47,7 @@ impl From<io::Error> for HandshakeFailure {
             Some(
                 TlsFailure::AlertReceived(AlertDescription::NoApplicationProtocol) | TlsFailure::NoApplicationProtocol,
             ) => Self::Standby,
-            Some(TlsFailure::AlertReceived(alert)) if is_of_certificate(*alert) => Self::Refused(error),
+            Some(TlsFailure::AlertReceived(alert)) if is_certificate_alert(*alert) => Self::Refused(error),
             Some(TlsFailure::InvalidCertificate(_)) => Self::NotTrusted(error),
             _ => Self::Io(error),
         }
@@ -58,7 +58,7 @@ fn failure(error: &io::Error) -> Option<&TlsFailure> {
     error.get_ref()?.downcast_ref()
 }
 
-fn is_of_certificate(alert: AlertDescription) -> bool {
+fn is_certificate_alert(alert: AlertDescription) -> bool {
     CERTIFICATE_ALERTS.contains(&u8::from(alert))
 }
 
@@ -66,7 +66,7 @@ fn is_of_certificate(alert: AlertDescription) -> bool {
 /// gateway considers the connection established.
 pub(super) fn refusal_in(error: &io::Error) -> Option<LinkError> {
     let Some(TlsFailure::AlertReceived(alert)) = failure(error) else { return None };
-    is_of_certificate(*alert).then(|| {
+    is_certificate_alert(*alert).then(|| {
         let refusal =
             SessionRefusal::new(RefusalCode::BadCertificate, format!("the node refused the certificate: {error}"));
         LinkError::Refused(refusal.to_frame())

@@ -1,7 +1,7 @@
 //! The management stream of a link over a byte stream. It replaces QUIC's datagrams, keep-alive and close reason.
 //!
 //! A [`Ping`] follows each message that wants an answer. One is also sent when the peer has been silent for
-//! [`KEEP_ALIVE_INTERVAL`]; sending messages that need no answer extends this to at most [`OPEN_WAY_SILENCE_MAX`]. The
+//! [`KEEP_ALIVE_INTERVAL`]; sending messages that need no answer extends this to at most [`OPEN_PATH_SILENCE_MAX`]. The
 //! peer answers at once with a [`Pong`]. If nothing arrives in the rest of [`LINK_SILENCE_MAX`], the link ends. A side
 //! that refuses its peer sends [`Refused`](crate::frames::session::Refused) as its last frame. Every other frame is a
 //! message.
@@ -18,7 +18,7 @@ use super::closing::LinkState;
 use crate::codec::{Frame, FrameReader, FrameWriter, decode};
 use crate::frames::link::{Ping, Pong};
 use crate::limits::{
-    FAREWELL_TIMEOUT, FRAME_BYTES_MAX_UNAUTHENTICATED, KEEP_ALIVE_INTERVAL, LINK_SILENCE_MAX, OPEN_WAY_SILENCE_MAX,
+    FAREWELL_TIMEOUT, FRAME_BYTES_MAX_UNAUTHENTICATED, KEEP_ALIVE_INTERVAL, LINK_SILENCE_MAX, OPEN_PATH_SILENCE_MAX,
 };
 
 /// The channels and state needed to serve the link's own stream.
@@ -27,7 +27,7 @@ pub(super) struct LinkControlStream {
     pub(super) stream: oneshot::Receiver<BoxedStream>,
     pub(super) outgoing: mpsc::Receiver<LinkControlMessage>,
     pub(super) incoming: mpsc::Sender<Bytes>,
-    pub(super) life: Arc<LinkState>,
+    pub(super) state: Arc<LinkState>,
 }
 
 /// A message to the other side.
@@ -39,16 +39,16 @@ pub(super) struct LinkControlMessage {
 
 /// Serves the link's own stream until the link ends, and returns the reason.
 pub(super) async fn run_own_stream(own: LinkControlStream) -> LinkError {
-    let LinkControlStream { stream, mut outgoing, incoming, life } = own;
+    let LinkControlStream { stream, mut outgoing, incoming, state } = own;
     let stream = tokio::select! {
         stream = stream => stream,
-        _ = life.closing() => return closed(),
+        _ = state.closing() => return closed(),
     };
     let Ok(stream) = stream else { return LinkError::Lost("failed to open the connection's management stream".into()) };
     let (recv, send) = tokio::io::split(stream);
     let mut reader = FrameReader::new(recv, FRAME_BYTES_MAX_UNAUTHENTICATED);
     let mut writer = FrameWriter::new(send, FRAME_BYTES_MAX_UNAUTHENTICATED);
-    let traffic = &life.traffic;
+    let traffic = &state.traffic;
     // After a failed write, keep reading what the peer has already sent.
     let mut can_write = true;
     // When the last keep-alive ping was sent, and when the peer had last been heard at that time.
@@ -62,7 +62,7 @@ pub(super) async fn run_own_stream(own: LinkControlStream) -> LinkError {
         let due = match asked {
             Some((at, as_of)) if as_of == heard => at + LINK_SILENCE_MAX.saturating_sub(KEEP_ALIVE_INTERVAL),
             _ => match open_at {
-                Some(at) if at > heard => (at + KEEP_ALIVE_INTERVAL).min(heard + OPEN_WAY_SILENCE_MAX),
+                Some(at) if at > heard => (at + KEEP_ALIVE_INTERVAL).min(heard + OPEN_PATH_SILENCE_MAX),
                 _ => heard + KEEP_ALIVE_INTERVAL,
             },
         };
@@ -70,7 +70,7 @@ pub(super) async fn run_own_stream(own: LinkControlStream) -> LinkError {
         let has_some = writer.pending_bytes() > 0;
         tokio::select! {
             biased;
-            refused = life.closing() => {
+            refused = state.closing() => {
                 // Send the queued messages first: a gateway's last heartbeat reports its state at shutdown.
                 while let Ok(message) = outgoing.try_recv() {
                     drop(writer.put_encoded(|out| out.extend_from_slice(&message.bytes)));
@@ -86,7 +86,7 @@ pub(super) async fn run_own_stream(own: LinkControlStream) -> LinkError {
             read = reader.next_as(|bytes| Ok(Some(bytes.clone()))), if has_room || !can_write => match read {
                 Ok(Some(bytes)) => match decode(&bytes) {
                     Ok(Some(Frame::Ping(Ping { stamp }))) => put(&mut writer, Pong { stamp }),
-                    Ok(Some(Frame::Pong(Pong { stamp }))) => traffic.came_back(stamp),
+                    Ok(Some(Frame::Pong(Pong { stamp }))) => traffic.record_round_trip(stamp),
                     Ok(Some(Frame::Refused(refused))) => return LinkError::Refused(refused),
                     // Pass on everything else, even if malformed: the session judges it. If the session's queue is
                     // full, the message is dropped.

@@ -38,7 +38,7 @@ pub(super) struct LinkPeer {
 struct StreamLinkInner {
     peer: LinkPeer,
     is_node: bool,
-    life: Arc<LinkState>,
+    state: Arc<LinkState>,
     /// The TLS connection, until its only stream is taken.
     tls: Mutex<Option<BoxedStream>>,
     multiplexer: OnceLock<Multiplexer>,
@@ -46,7 +46,7 @@ struct StreamLinkInner {
 
 impl Drop for StreamLinkInner {
     fn drop(&mut self) {
-        self.life.close(None);
+        self.state.close(None);
     }
 }
 
@@ -62,7 +62,7 @@ impl StreamLink {
         Self(Arc::new(StreamLinkInner {
             peer,
             is_node,
-            life: Arc::new(LinkState::new()),
+            state: Arc::new(LinkState::new()),
             tls,
             multiplexer: OnceLock::new(),
         }))
@@ -72,8 +72,8 @@ impl StreamLink {
         &self.0.peer
     }
 
-    pub(super) fn life(&self) -> &LinkState {
-        &self.0.life
+    pub(super) fn state(&self) -> &LinkState {
+        &self.0.state
     }
 
     /// Opens a stream. Before the welcome this is the TLS connection itself, which can be taken once.
@@ -119,12 +119,12 @@ impl StreamLink {
         if !recv.is_pair_of(&send) {
             return Err(lost("internal error: the streams belong to different connections"));
         }
-        let life = Arc::clone(&self.0.life);
-        let noted = MeteredStream::new(recv.unsplit(send), ahead, Arc::clone(&life.traffic));
+        let state = Arc::clone(&self.0.state);
+        let metered = MeteredStream::new(recv.unsplit(send), ahead, Arc::clone(&state.traffic));
         let (multiplexer, control) = if self.0.is_node {
-            Multiplexer::of_node(noted, life).await?
+            Multiplexer::of_node(metered, state).await?
         } else {
-            Multiplexer::of_gateway(noted, life).await?
+            Multiplexer::of_gateway(metered, state).await?
         };
         if self.0.multiplexer.set(multiplexer).is_err() {
             return Err(lost("the session handshake completed twice"));
@@ -147,7 +147,7 @@ impl StreamLink {
     }
 
     pub(super) fn send_message(&self, message: LinkControlMessage) -> Result<(), LinkError> {
-        if let Some(error) = self.0.life.error() {
+        if let Some(error) = self.0.state.error() {
             return Err(error);
         }
         if let Some(multiplexer) = self.0.multiplexer.get() {
@@ -168,22 +168,22 @@ impl StreamLink {
     }
 
     pub(super) fn close(&self, refused: Option<Refused>) {
-        self.0.life.close(refused);
+        self.0.state.close(refused);
     }
 
     /// Waits until the link is closed. Before the welcome this returns at once: the link then ends with its only
     /// stream, whose error is more specific.
     pub(super) async fn closed(&self) -> LinkError {
         if self.0.multiplexer.get().is_none() {
-            return self.0.life.error().unwrap_or_else(|| LinkError::Lost("the connection ended".into()));
+            return self.0.state.error().unwrap_or_else(|| LinkError::Lost("the connection ended".into()));
         }
-        self.0.life.ended().await
+        self.0.state.ended().await
     }
 
     /// Waits until all written data has been sent, and the byte stream is closed.
     pub(super) async fn gone(&self) {
         if self.0.multiplexer.get().is_some() {
-            self.0.life.gone().await;
+            self.0.state.gone().await;
         }
     }
 }

@@ -21,7 +21,7 @@ use super::outgoing::outgoing;
 use super::proxied::RelayedLinkAcceptor;
 use super::readings::QueuedViewBytes;
 use super::serving::{ServingSwitch, spread};
-use super::session::{ServerSession, SessionCloseGuard, farewell, run_session};
+use super::session::{ServerSession, SessionCloseGuard, run_session, send_refusal};
 use super::silence::SilenceMonitor;
 use super::slots::{HandshakeSlot, HandshakeSlots};
 use super::stats::TransportStats;
@@ -33,10 +33,10 @@ use crate::entropy::{EntropyError, random_array};
 use crate::frames::session::Welcome;
 use crate::limits::{
     BACKGROUND_ATTACHES_MAX, FAREWELL_TIMEOUT, FRAME_BYTES_MAX, FRAME_BYTES_MAX_UNAUTHENTICATED, HANDED_OVER_MAX,
-    SHUTDOWN_TIMEOUT, SILENCE_LOOK_INTERVAL,
+    SHUTDOWN_TIMEOUT, SILENCE_CHECK_INTERVAL,
 };
 use crate::link::{Link, LinkError};
-use crate::refuse::{RefusalCode, SessionRefusal, is_of_certificate, is_of_standby};
+use crate::refuse::{RefusalCode, SessionRefusal, is_certificate_alert, is_of_standby};
 
 /// Why a server did not start.
 #[derive(Debug, thiserror::Error)]
@@ -182,13 +182,13 @@ impl<B: SessionBackend> GatewayServer<B> {
     pub async fn run(self) {
         let stopped = self.handle.stopped.clone();
         let _on_any_way_out = stopped.drop_guard();
-        let places = HandshakeSlots::new(self.options.unauthenticated_max);
+        let slots = HandshakeSlots::new(self.options.unauthenticated_max);
         let connections = Arc::new(Semaphore::new(self.options.connections_max));
         let tasks = TaskTracker::new();
         let endpoint = self.endpoint.clone();
         let server = Arc::new(self);
         let mut arrivals = server.arrivals.lock().await;
-        let mut sweeps = tokio::time::interval(SILENCE_LOOK_INTERVAL);
+        let mut sweeps = tokio::time::interval(SILENCE_CHECK_INTERVAL);
         sweeps.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             // The select is unbiased, so that a flood over QUIC cannot starve byte streams, or the reverse.
@@ -202,7 +202,7 @@ impl<B: SessionBackend> GatewayServer<B> {
                 arrived = arrivals.next() => {
                     // Over the rate limit or without a slot, the connection is closed, and the gateway retries later.
                     if server.handle.stats.first_packets.take(arrived.peer.ip())
-                        && let Some(place) = server.place(arrived.peer.ip(), &places, &connections)
+                        && let Some(place) = server.place(arrived.peer.ip(), &slots, &connections)
                     {
                         tasks.spawn(server.clone().on_byte_stream(arrived, place));
                     }
@@ -211,7 +211,7 @@ impl<B: SessionBackend> GatewayServer<B> {
             };
             let Some(incoming) = incoming else { break };
             // Under load, validate the source address with a QUIC Retry. This costs a genuine client one round trip.
-            if places.are_crowded(incoming.remote_address().ip())
+            if slots.are_crowded(incoming.remote_address().ip())
                 && !incoming.remote_address_validated()
                 && incoming.may_retry()
             {
@@ -219,7 +219,7 @@ impl<B: SessionBackend> GatewayServer<B> {
                 let _retried = incoming.retry();
                 continue;
             }
-            match server.place(incoming.remote_address().ip(), &places, &connections) {
+            match server.place(incoming.remote_address().ip(), &slots, &connections) {
                 Some(place) => drop(tasks.spawn(server.clone().connection(incoming, place))),
                 None => incoming.refuse(),
             }
@@ -232,8 +232,8 @@ impl<B: SessionBackend> GatewayServer<B> {
     }
 
     /// Takes the slots for a connection from this address. If none is free, counts a `busy` refusal and returns `None`.
-    fn place(&self, from: IpAddr, places: &HandshakeSlots, connections: &Arc<Semaphore>) -> Option<ConnectionSlots> {
-        let place = (places.take(from), connections.clone().try_acquire_owned());
+    fn place(&self, from: IpAddr, slots: &HandshakeSlots, connections: &Arc<Semaphore>) -> Option<ConnectionSlots> {
+        let place = (slots.take(from), connections.clone().try_acquire_owned());
         let (Some(unauthenticated), Ok(all)) = place else {
             self.handle.stats.count_refusal(RefusalCode::Busy);
             return None;
@@ -244,7 +244,7 @@ impl<B: SessionBackend> GatewayServer<B> {
     async fn connection(self: Arc<Self>, incoming: Incoming, place: ConnectionSlots) {
         let stats = self.handle.stats.clone();
         let peer = incoming.remote_address();
-        self.handle.serving.taken_over(&place.unauthenticated).await;
+        self.handle.serving.wait_for_takeover(&place.unauthenticated).await;
         let period = self.handle.serving.period();
         let span =
             tracing::info_span!("session", %peer, gateway = tracing::field::Empty, session = tracing::field::Empty);
@@ -255,14 +255,14 @@ impl<B: SessionBackend> GatewayServer<B> {
             let Ok(connected) = tokio::time::timeout(timeout, connecting).await else { return };
             let connection = match connected {
                 Ok(connection) => connection,
-                Err(ConnectionError::TransportError(error)) if is_of_certificate(error.code) => {
+                Err(ConnectionError::TransportError(error)) if is_certificate_alert(error.code) => {
                     tracing::info!(%error, "connection refused: client certificate not accepted");
                     return stats.count_refusal(RefusalCode::BadCertificate);
                 }
                 Err(ConnectionError::TransportError(error)) if is_of_standby(error.code) => {
                     return stats.standby_refusals.add(1);
                 }
-                Err(ConnectionError::ConnectionClosed(close)) if is_of_certificate(close.error_code) => {
+                Err(ConnectionError::ConnectionClosed(close)) if is_certificate_alert(close.error_code) => {
                     stats.distrust.seen(peer.ip());
                     return self.backend.certificate_distrusted(peer, &close.to_string());
                 }
@@ -344,13 +344,13 @@ impl<B: SessionBackend> GatewayServer<B> {
             }
             Err(HandshakeError::Refused(refusal)) => {
                 refuse(&refusal);
-                farewell(writer, &refusal).await;
+                send_refusal(writer, &refusal).await;
                 return link.refuse(&refusal);
             }
         };
         drop(handshaking);
         let _share = unauthenticated.into_session();
-        stats.first_packets.give_back(link.remote_address().ip());
+        stats.first_packets.refund(link.remote_address().ip());
         tracing::Span::current().record("gateway", tracing::field::display(&session.gateway));
         tracing::Span::current().record("session", session.grant.session);
         tracing::info!(by_certificate, "gateway session opened");
@@ -416,7 +416,7 @@ impl<B: SessionBackend> GatewayServer<B> {
         });
         let open = match opening.await {
             Ok(Ok(open)) => open,
-            Ok(Err(refusal)) => return Err(not_opened(refusal).into()),
+            Ok(Err(refusal)) => return Err(session_refusal(refusal).into()),
             Err(failed) => {
                 tracing::error!(error = %failed, "failed to open a gateway session");
                 return Err(SessionRefusal::new(RefusalCode::Internal, "the node failed to open the session").into());
@@ -449,7 +449,7 @@ impl<B: SessionBackend> Drop for GatewayServer<B> {
 }
 
 /// Converts the backend's refusal into a refusal of the session.
-pub(super) fn not_opened(refusal: Refusal) -> SessionRefusal {
+pub(super) fn session_refusal(refusal: Refusal) -> SessionRefusal {
     let code = match &refusal {
         Refusal::GatewayNotFound { .. } | Refusal::SiteNotFound { .. } => return SessionRefusal::bad_credential(),
         Refusal::Busy { .. } => RefusalCode::Busy,

@@ -150,7 +150,7 @@ impl AttachedTwins {
 
     /// Decides how to handle a change that raised `desired` by one, to `version`. Changes nothing: the caller follows
     /// up with [`AttachedTwins::sent`] or [`AttachedTwins::changed`].
-    pub(super) fn became(&self, twin: &TwinId, version: Version) -> DesiredAction {
+    pub(super) fn action_for(&self, twin: &TwinId, version: Version) -> DesiredAction {
         let Some(entry) = self.entries.get(twin) else { return DesiredAction::Nothing };
         let is_quiet = entry.stay.is_some()
             && entry.attaching == 0
@@ -331,20 +331,20 @@ mod tests {
     #[test]
     fn a_change_is_forwarded_only_if_it_is_the_next_version_and_no_fetch_is_pending() {
         let mut twins = AttachedTwins::new(4);
-        assert_eq!(twins.became(&twin("a"), v(3)), DesiredAction::Nothing);
+        assert_eq!(twins.action_for(&twin("a"), v(3)), DesiredAction::Nothing);
         twins.begin_attach(&twin("a")).unwrap();
-        assert_eq!(twins.became(&twin("a"), v(3)), DesiredAction::Fetch, "not attached yet");
+        assert_eq!(twins.action_for(&twin("a"), v(3)), DesiredAction::Fetch, "not attached yet");
         twins.attached(&twin("a"), Stay::default(), v(2), v(2));
-        assert_eq!(twins.became(&twin("a"), v(3)), DesiredAction::Follows { from: v(2) });
+        assert_eq!(twins.action_for(&twin("a"), v(3)), DesiredAction::Follows { from: v(2) });
         twins.sent(&twin("a"), v(3));
-        assert_eq!(twins.became(&twin("a"), v(3)), DesiredAction::Fetch);
-        assert_eq!(twins.became(&twin("a"), v(5)), DesiredAction::Fetch, "4 is missing");
+        assert_eq!(twins.action_for(&twin("a"), v(3)), DesiredAction::Fetch);
+        assert_eq!(twins.action_for(&twin("a"), v(5)), DesiredAction::Fetch, "4 is missing");
         assert!(twins.changed(&twin("a")));
-        assert_eq!(twins.became(&twin("a"), v(4)), DesiredAction::Fetch, "a fetch is to be made");
+        assert_eq!(twins.action_for(&twin("a"), v(4)), DesiredAction::Fetch, "a fetch is to be made");
         let fetch = twins.next_fetch().unwrap();
-        assert_eq!((fetch.since, twins.became(&twin("a"), v(4))), (v(3), DesiredAction::Fetch));
+        assert_eq!((fetch.since, twins.action_for(&twin("a"), v(4))), (v(3), DesiredAction::Fetch));
         twins.fetched(&fetch, v(5));
-        assert_eq!(twins.became(&twin("a"), v(6)), DesiredAction::Follows { from: v(5) });
+        assert_eq!(twins.action_for(&twin("a"), v(6)), DesiredAction::Follows { from: v(5) });
     }
 
     #[test]

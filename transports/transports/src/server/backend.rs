@@ -24,7 +24,7 @@ use crate::frames::uplink::{Claim, HolderAnswer, HolderAsked, Release, Uplink};
 use crate::link::LinkRoute;
 
 /// The message to gateways whose node is no longer the active one.
-pub(super) const HANDED_ON: &str = "the active node changed: connect again";
+pub(super) const ACTIVE_NODE_CHANGED: &str = "the active node changed: connect again";
 
 /// The node's record of a gateway's credentials; never the secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -342,7 +342,7 @@ pub trait Downlink: Send + Sync {
     /// Ends the session because another node serves from now on. `next` is that node's address, if known.
     fn hand_on(&self, next: Option<&str>) {
         let _ = next;
-        self.close("unavailable", HANDED_ON);
+        self.close("unavailable", ACTIVE_NODE_CHANGED);
     }
 
     /// Like [`Self::hand_on`], for one of many sessions that end together and should not all reconnect at once.

@@ -11,7 +11,7 @@ use super::backend::SessionBackend;
 use super::stats::TransportStats;
 use crate::credit::{CreditExceeded, CreditGranter, NodeLoad};
 use crate::frames::session::{FirstCredit, StreamClass};
-use crate::limits::CREDIT_LOOK_INTERVAL;
+use crate::limits::CREDIT_CHECK_INTERVAL;
 
 /// The initial credit of a new session's streams: their windows, or 1 byte if the node is full, which allows one batch.
 pub(super) fn first_credit<B: SessionBackend>(backend: &B, stats: &TransportStats) -> FirstCredit {
@@ -39,9 +39,9 @@ fn window_bytes(class: StreamClass, load: NodeLoad, stats: &TransportStats) -> u
 /// The result of checking the node's load again for a starved stream.
 enum CreditCheck {
     /// The node is still full.
-    Starves,
+    StillStarved,
     /// An ack has granted credit in the meantime.
-    Goes,
+    AlreadyGranted,
     /// Credit was granted up to this total.
     Credit(u64),
 }
@@ -98,27 +98,27 @@ impl StreamCredit {
     }
 
     /// Checks whether a starved stream can be granted credit now.
-    fn look_again(&self) -> CreditCheck {
+    fn recheck(&self) -> CreditCheck {
         let window_bytes = window_bytes(self.class, (self.load)(), &self.stats);
         let mut granter = self.granter.lock();
         if !granter.is_starved() {
-            return CreditCheck::Goes;
+            return CreditCheck::AlreadyGranted;
         }
         let total = granter.grant(window_bytes, self.begun.elapsed());
-        if granter.is_starved() { CreditCheck::Starves } else { CreditCheck::Credit(total) }
+        if granter.is_starved() { CreditCheck::StillStarved } else { CreditCheck::Credit(total) }
     }
 
     /// Whenever the stream is starved, polls the node's load until credit can be granted, and sends the new total to
     /// `credits`. This is needed because a starved stream has no ack due that could carry credit. Returns if the
     /// channel's senders are gone.
-    pub(super) async fn watch<T>(&self, credits: mpsc::WeakSender<T>, say: impl Fn(u64) -> T) {
+    pub(super) async fn watch<T>(&self, credits: mpsc::WeakSender<T>, to_reply: impl Fn(u64) -> T) {
         loop {
             self.starved.notified().await;
             let total = loop {
-                sleep_until(Instant::now() + CREDIT_LOOK_INTERVAL).await;
-                match self.look_again() {
-                    CreditCheck::Starves => {}
-                    CreditCheck::Goes => break None,
+                sleep_until(Instant::now() + CREDIT_CHECK_INTERVAL).await;
+                match self.recheck() {
+                    CreditCheck::StillStarved => {}
+                    CreditCheck::AlreadyGranted => break None,
                     CreditCheck::Credit(total) => break Some(total),
                 }
             };
@@ -127,7 +127,7 @@ impl StreamCredit {
             self.stats.credit_frames.add(1);
             // The channel is never full, since it has one slot more than the acks need. If it is closed, the session is
             // over.
-            let _over = sender.try_send(say(total));
+            let _over = sender.try_send(to_reply(total));
         }
     }
 }

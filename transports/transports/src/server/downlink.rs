@@ -21,7 +21,7 @@ use twin_core::op::Op;
 use twin_core::refusal::Refusal;
 
 use super::attached::{AttachedTwins, DesiredAction, DesiredFetch};
-use super::backend::{Downlink, HANDED_ON, SessionBackend, SessionGrant, SubmittedMessage};
+use super::backend::{ACTIVE_NODE_CHANGED, Downlink, SessionBackend, SessionGrant, SubmittedMessage};
 use super::background::BackgroundAttaches;
 use super::collector::{AnswerCollector, AnswerSink};
 use super::delivered::{UnrecordedDeliveries, deliver};
@@ -30,7 +30,7 @@ use super::ending::SessionShutdown;
 use super::handshake::GatewayFeatures;
 use super::outgoing::OutgoingSender;
 use super::roamed::RoamedTwins;
-use super::serving::{next_node_after, turn};
+use super::serving::{next_node_after, reconnect_delay};
 use super::session::ServerSession;
 use super::stats::TransportStats;
 use super::uplink_news::UplinkNotices;
@@ -146,11 +146,11 @@ impl SessionDownlink {
     /// Waits until fetches can start, and returns as many as the limit on fetches in flight allows.
     async fn next_fetches(&self) -> Vec<DesiredFetch> {
         loop {
-            let under_way = self.fetching.load(Ordering::Acquire);
-            if under_way < DESIRED_IN_FLIGHT_MAX && self.deltas.lock().has_room() {
+            let in_flight = self.fetching.load(Ordering::Acquire);
+            if in_flight < DESIRED_IN_FLIGHT_MAX && self.deltas.lock().has_room() {
                 let mut twins = self.twins.lock();
                 let next = std::iter::from_fn(|| twins.next_fetch());
-                let fetches: Vec<DesiredFetch> = next.take(DESIRED_IN_FLIGHT_MAX - under_way).collect();
+                let fetches: Vec<DesiredFetch> = next.take(DESIRED_IN_FLIGHT_MAX - in_flight).collect();
                 if !fetches.is_empty() {
                     self.fetching.fetch_add(fetches.len(), Ordering::AcqRel);
                     return fetches;
@@ -204,7 +204,7 @@ impl Downlink for SessionDownlink {
 
     fn desired_became(&self, twin: &TwinId, version: Version, ops: &[Op]) {
         let mut twins = self.twins.lock();
-        let due = match twins.became(twin, version) {
+        let due = match twins.action_for(twin, version) {
             DesiredAction::Nothing => return self.background.want(twin),
             DesiredAction::Follows { from } => {
                 if self.deltas.lock().has_room() && self.push(twin, from, version, false, ops) {
@@ -271,8 +271,8 @@ impl Downlink for SessionDownlink {
     fn hand_on_among(&self, next: Option<&str>, sessions: u64) {
         let session = self.session.load(Ordering::Relaxed);
         let retry_after =
-            Some(if next.is_some() { turn(session, sessions) } else { next_node_after(session, sessions) });
-        let refusal = SessionRefusal::new(RefusalCode::Unavailable, HANDED_ON);
+            Some(if next.is_some() { reconnect_delay(session, sessions) } else { next_node_after(session, sessions) });
+        let refusal = SessionRefusal::new(RefusalCode::Unavailable, ACTIVE_NODE_CHANGED);
         self.ending.refuse(SessionRefusal { retry_after, next: next.map(str::to_owned), ..refusal });
     }
 }

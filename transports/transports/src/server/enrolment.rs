@@ -1,6 +1,6 @@
 //! The node's side of an enrolment: one request and one answer, within the limits of an unauthenticated connection.
 
-use super::accept::not_opened;
+use super::accept::session_refusal;
 use super::backend::SessionBackend;
 use crate::auth::verify;
 use crate::codec::{FrameReader, FrameWriter};
@@ -27,7 +27,7 @@ pub(super) async fn enrol<B: SessionBackend>(
     if !verify(&request.public_key, &enrolment_proof_input(&request.serial, &exporter), &request.signature) {
         return Err(SessionRefusal::bad_credential());
     }
-    backend.enrol(request, link.remote_address()).await.map_err(not_opened)
+    backend.enrol(request, link.remote_address()).await.map_err(session_refusal)
 }
 
 /// Sends the answer, and waits for the box to end the stream: closing first could discard the answer.

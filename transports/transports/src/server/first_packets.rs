@@ -1,7 +1,7 @@
 //! A per-source rate limit on the first packets of connections (QUIC Initial packets).
 //!
 //! Each such packet costs the node a key derivation, whoever sent it, and all gateways' packets wait meanwhile. So each
-//! source has an allowance, by the generic cell rate algorithm (ITU-T I.371): a burst of [`FIRST_PACKETS_AT_ONCE`],
+//! source has an allowance, by the generic cell rate algorithm (ITU-T I.371): a burst of [`FIRST_PACKETS_BURST`],
 //! then [`FIRST_PACKETS_PER_SECOND`]. Each gateway that authenticates refunds more than it used, so a retail chain
 //! whose stores share an address can connect as fast as the node allows.
 //!
@@ -16,12 +16,12 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::stats::Counter;
-use crate::limits::{FIRST_PACKETS_AT_ONCE, FIRST_PACKETS_GIVEN_BACK, FIRST_PACKETS_PER_SECOND};
+use crate::limits::{FIRST_PACKETS_BURST, FIRST_PACKETS_PER_SECOND, FIRST_PACKETS_REFUND};
 use crate::source::source;
 
 const SLOTS: usize = 4_096;
 /// The share of the rate limit that one packet uses up, in microseconds.
-const EACH: u64 = 1_000_000 / FIRST_PACKETS_PER_SECOND;
+const PACKET_COST_US: u64 = 1_000_000 / FIRST_PACKETS_PER_SECOND;
 
 /// The allowances of all sources.
 #[derive(Debug)]
@@ -29,14 +29,14 @@ pub struct InitialPacketLimiter {
     begun: Instant,
     hasher: RandomState,
     /// For each bucket, when its full allowance is restored, in microseconds since `begun`.
-    whole_again: Box<[AtomicU64]>,
+    refilled_at: Box<[AtomicU64]>,
     dropped: Counter,
 }
 
 impl Default for InitialPacketLimiter {
     fn default() -> Self {
-        let whole_again = std::iter::repeat_with(AtomicU64::default).take(SLOTS).collect();
-        Self { begun: Instant::now(), hasher: RandomState::new(), whole_again, dropped: Counter::default() }
+        let refilled_at = std::iter::repeat_with(AtomicU64::default).take(SLOTS).collect();
+        Self { begun: Instant::now(), hasher: RandomState::new(), refilled_at, dropped: Counter::default() }
     }
 }
 
@@ -56,22 +56,22 @@ impl InitialPacketLimiter {
     }
 
     /// Refunds part of the source's allowance, after one of its gateways has authenticated.
-    pub(super) fn give_back(&self, to: IpAddr) {
-        let less = |whole_again: u64| Some(whole_again.saturating_sub(EACH * FIRST_PACKETS_GIVEN_BACK));
+    pub(super) fn refund(&self, to: IpAddr) {
+        let less = |refilled_at: u64| Some(refilled_at.saturating_sub(PACKET_COST_US * FIRST_PACKETS_REFUND));
         let _always = self.slot(to).fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
     }
 
     fn take_at(&self, from: IpAddr, now: Duration) -> bool {
         let now = u64::try_from(now.as_micros()).unwrap_or(u64::MAX);
-        let one_more = |whole_again: u64| {
-            let whole_again = whole_again.max(now);
-            (whole_again - now <= EACH * (FIRST_PACKETS_AT_ONCE - 1)).then_some(whole_again + EACH)
+        let one_more = |refilled_at: u64| {
+            let refilled_at = refilled_at.max(now);
+            (refilled_at - now <= PACKET_COST_US * (FIRST_PACKETS_BURST - 1)).then_some(refilled_at + PACKET_COST_US)
         };
         self.slot(from).fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok()
     }
 
     fn slot(&self, from: IpAddr) -> &AtomicU64 {
-        &self.whole_again[self.hasher.hash_one(source(from)) as usize % SLOTS]
+        &self.refilled_at[self.hasher.hash_one(source(from)) as usize % SLOTS]
     }
 }
 
@@ -87,11 +87,11 @@ mod tests {
         let other = (0..=255).map(|last| IpAddr::from([10, 0, 1, last])).find(elsewhere).unwrap();
         let taken =
             |seconds| (0..100_000).filter(|_| packets.take_at(flood, Duration::from_secs(seconds))).count() as u64;
-        assert_eq!(taken(0), FIRST_PACKETS_AT_ONCE);
+        assert_eq!(taken(0), FIRST_PACKETS_BURST);
         assert_eq!(taken(1), FIRST_PACKETS_PER_SECOND);
-        assert_eq!(taken(100), FIRST_PACKETS_AT_ONCE);
+        assert_eq!(taken(100), FIRST_PACKETS_BURST);
         assert!(packets.take_at(other, Duration::from_secs(100)));
-        packets.give_back(flood);
-        assert_eq!(taken(100), FIRST_PACKETS_GIVEN_BACK);
+        packets.refund(flood);
+        assert_eq!(taken(100), FIRST_PACKETS_REFUND);
     }
 }

@@ -3,7 +3,7 @@
 use twin_core::ids::GatewayId;
 use twin_core::numbers::WallTime;
 
-use super::accept::not_opened;
+use super::accept::session_refusal;
 use super::backend::{GatewayCredential, SessionBackend, VerifiedHello};
 use super::enrolment::enrol;
 use crate::auth::{GatewayKey, GatewaySecret, hex, proof_input, read_certificate, verify};
@@ -98,7 +98,7 @@ impl ProofVerifier {
             backend.credential_refused(
                 &gateway,
                 link.remote_address(),
-                &and_through("the relaying gateway belongs to another site", link.carried_by()),
+                &with_relay("the relaying gateway belongs to another site", link.carried_by()),
             );
             return Err(SessionRefusal::new(RefusalCode::OtherSite, message).into());
         }
@@ -163,13 +163,13 @@ impl ProofVerifier {
         if let Some(key) = signed(local.as_ref().map(|local| local.key)).filter(|_| is_of_product(local.as_ref())) {
             return Ok(key);
         }
-        let credential = backend.credential(gateway).await.map_err(not_opened)?;
+        let credential = backend.credential(gateway).await.map_err(session_refusal)?;
         let current = signed(credential.as_ref().map(|credential| credential.key));
         let before = signed(credential.as_ref().and_then(|credential| credential.ending_key));
         if let Some(key) = current.or(before).filter(|_| is_of_product(credential.as_ref())) {
             return Ok(key);
         }
-        let how = and_through("wrong secret or product key", link.carried_by());
+        let how = with_relay("wrong secret or product key", link.carried_by());
         backend.credential_refused(gateway, link.remote_address(), &how);
         Err(SessionRefusal::bad_credential().into())
     }
@@ -188,7 +188,7 @@ async fn by_certificate<B: SessionBackend>(
     hello: &Hello,
 ) -> Result<(GatewayKey, Option<WallTime>), HandshakeError> {
     let refused = |code: RefusalCode, message: String| {
-        backend.credential_refused(gateway, link.remote_address(), &and_through(&message, link.carried_by()));
+        backend.credential_refused(gateway, link.remote_address(), &with_relay(&message, link.carried_by()));
         HandshakeError::from(SessionRefusal::new(code, message))
     };
     let Some(certificate) = link.peer_certificate() else {
@@ -208,7 +208,7 @@ async fn by_certificate<B: SessionBackend>(
     };
     let credential = match backend.local_credential(gateway).filter(|local| local.key == key) {
         Some(local) => local,
-        None => backend.credential(gateway).await.map_err(not_opened)?.ok_or_else(unknown)?,
+        None => backend.credential(gateway).await.map_err(session_refusal)?.ok_or_else(unknown)?,
     };
     if credential.key != key && credential.ending_key != Some(key) {
         return Err(unknown());
@@ -229,7 +229,7 @@ async fn by_certificate<B: SessionBackend>(
 }
 
 /// Adds the relaying gateway, if any, to a message for operators, since the address shown is the relay's.
-pub(super) fn and_through(how: &str, carrier: Option<&GatewayId>) -> String {
+pub(super) fn with_relay(how: &str, carrier: Option<&GatewayId>) -> String {
     carrier.map_or_else(|| how.to_owned(), |carrier| format!("{how}; relayed by gateway {carrier}"))
 }
 

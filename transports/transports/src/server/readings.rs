@@ -20,7 +20,7 @@ use super::weight;
 use crate::codec::{Frame, FrameReader, FrameWriter};
 use crate::frames::readings::{Get, result_bytes, write_views};
 use crate::limits::{
-    FRAME_BYTES_MAX, READ_AGAIN_AFTER_MS, READ_BYTES_MAX, READS_IN_FLIGHT_MAX, VIEWS_FRAME_BYTES,
+    FRAME_BYTES_MAX, READ_BYTES_MAX, READ_RETRY_AFTER_MS, READS_IN_FLIGHT_MAX, VIEWS_FRAME_BYTES,
     VIEWS_WAITING_BYTES_MAX,
 };
 use crate::link::{RecvStream, SendStream};
@@ -123,7 +123,7 @@ struct ViewAnswerSink {
 }
 
 fn busy() -> Refusal {
-    Refusal::Busy { what: "too many twin reads are in progress".into(), retry_after_ms: READ_AGAIN_AFTER_MS }
+    Refusal::Busy { what: "too many twin reads are in progress".into(), retry_after_ms: READ_RETRY_AFTER_MS }
 }
 
 impl AnswerSink for ViewAnswerSink {
@@ -205,7 +205,7 @@ async fn write_answers(
         let mut first = 0;
         // The loop runs at least once, so that an empty request is answered too.
         loop {
-            let (frame, later) = rest.split_at(fitting(rest));
+            let (frame, later) = rest.split_at(results_per_frame(rest));
             if let Err(error) = writer.put_encoded(|out| write_views(out, answered.request, first, frame)) {
                 // Should not happen: the size limits of views and refusals keep a frame below the limit.
                 tracing::error!(%error, "failed to send twin read results");
@@ -227,7 +227,7 @@ async fn write_answers(
 }
 
 /// Returns how many of the results go into one frame.
-fn fitting(results: &[ViewResult]) -> usize {
+fn results_per_frame(results: &[ViewResult]) -> usize {
     let mut bytes = 0;
     results
         .iter()
@@ -246,10 +246,10 @@ mod tests {
     #[test]
     fn a_frame_of_views_is_closed_at_its_size_threshold() {
         let view = |length| Ok(Bytes::from(vec![0; length]));
-        assert_eq!(fitting(&[]), 0);
-        assert_eq!(fitting(&[view(200_000), view(1)]), 1);
-        assert_eq!(fitting(&vec![view(400); 256]), VIEWS_FRAME_BYTES.div_ceil(409));
-        assert_eq!(fitting(&vec![view(10); 256]), 256);
+        assert_eq!(results_per_frame(&[]), 0);
+        assert_eq!(results_per_frame(&[view(200_000), view(1)]), 1);
+        assert_eq!(results_per_frame(&vec![view(400); 256]), VIEWS_FRAME_BYTES.div_ceil(409));
+        assert_eq!(results_per_frame(&vec![view(10); 256]), 256);
     }
 
     #[test]

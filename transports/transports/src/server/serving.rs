@@ -116,7 +116,7 @@ impl ServingSwitch {
 
     /// If the node is about to serve, waits for that while holding a handshake slot. Does not wait if slots are scarce,
     /// because a gateway that finds no slot backs off for longer than one that finds a standby.
-    pub(super) async fn taken_over(&self, place: &HandshakeSlot) {
+    pub(super) async fn wait_for_takeover(&self, place: &HandshakeSlot) {
         if *self.takes_over.borrow() && !place.is_crowded() {
             let mut takes_over = self.takes_over.subscribe();
             // After the timeout, the gateway is refused as by a standby.
@@ -163,12 +163,12 @@ impl std::fmt::Debug for ServingSwitch {
 
 /// The retry time for one of `sessions` sessions that ended together, when the next active node is not known yet.
 pub(super) fn next_node_after(session: u64, sessions: u64) -> Duration {
-    STANDBY_RETRY_AFTER + turn(session, sessions)
+    STANDBY_RETRY_AFTER + reconnect_delay(session, sessions)
 }
 
 /// The reconnect delay for one of `sessions` sessions that ended together, spread evenly so that they do not all
 /// reconnect at once.
-pub(super) fn turn(session: u64, sessions: u64) -> Duration {
+pub(super) fn reconnect_delay(session: u64, sessions: u64) -> Duration {
     let sessions = sessions.max(1);
     spread(sessions).mul_f64((session % sessions) as f64 / sessions as f64)
 }
@@ -184,13 +184,13 @@ mod tests {
 
     #[test]
     fn reconnects_are_spread_in_proportion_to_the_number_of_sessions() {
-        assert!((0..10).all(|session| turn(session, 10) < Duration::from_millis(8)));
-        let mut turns: Vec<Duration> = (7_000..8_000).map(|session| turn(session, 1_000)).collect();
+        assert!((0..10).all(|session| reconnect_delay(session, 10) < Duration::from_millis(8)));
+        let mut turns: Vec<Duration> = (7_000..8_000).map(|session| reconnect_delay(session, 1_000)).collect();
         turns.sort();
         assert_eq!(turns[0], Duration::ZERO);
         assert!(turns.windows(2).all(|pair| pair[1] < pair[0] + Duration::from_millis(1)));
         assert!(turns[999] > Duration::from_millis(790) && turns[999] < Duration::from_millis(800));
-        assert!((0..100_000).step_by(997).all(|session| turn(session, 100_000) <= RECONNECT_SPREAD_MAX));
-        assert_eq!(turn(5, 0), Duration::ZERO);
+        assert!((0..100_000).step_by(997).all(|session| reconnect_delay(session, 100_000) <= RECONNECT_SPREAD_MAX));
+        assert_eq!(reconnect_delay(5, 0), Duration::ZERO);
     }
 }

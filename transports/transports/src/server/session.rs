@@ -124,7 +124,7 @@ pub(super) async fn run_session<B: SessionBackend>(
         tracing::info!(code = refusal.code.as_str(), message = refusal.message, "session ended");
         session.downlink.stats.count_refusal(refusal.code);
         if let Some(writer) = writer {
-            farewell(writer, refusal).await;
+            send_refusal(writer, refusal).await;
         }
     } else {
         tracing::info!("session ended: gateway disconnected");
@@ -149,7 +149,7 @@ pub(super) async fn run_session<B: SessionBackend>(
 }
 
 /// Sends the refusal, and waits up to [`FAREWELL_TIMEOUT`] for the gateway to receive it.
-pub(super) async fn farewell(mut writer: FrameWriter<SendStream>, refusal: &SessionRefusal) {
+pub(super) async fn send_refusal(mut writer: FrameWriter<SendStream>, refusal: &SessionRefusal) {
     let say = async {
         if writer.send(refusal.to_frame()).await.is_ok() && writer.get_mut().finish().await.is_ok() {
             writer.get_mut().delivered().await;

@@ -7,12 +7,12 @@
 use parking_lot::Mutex;
 use tracing::Span;
 
-use crate::limits::{LINK_SILENCE_MAX, SILENCE_LOOK_INTERVAL};
+use crate::limits::{LINK_SILENCE_MAX, SILENCE_CHECK_INTERVAL};
 use crate::link::Link;
 
 /// Silence is counted in sweeps, not in time, because a node that was stalled itself has not yet read what arrived
 /// meanwhile.
-const SILENT_SWEEPS_MAX: u128 = LINK_SILENCE_MAX.as_millis() / SILENCE_LOOK_INTERVAL.as_millis() - 1;
+const SILENT_SWEEPS_MAX: u128 = LINK_SILENCE_MAX.as_millis() / SILENCE_CHECK_INTERVAL.as_millis() - 1;
 
 /// The QUIC links of all sessions. One sweep over them costs far less than a timer for each.
 #[derive(Default)]
@@ -38,7 +38,7 @@ impl SilenceMonitor {
         }
     }
 
-    /// Closes the silent links. Call it once in each [`SILENCE_LOOK_INTERVAL`].
+    /// Closes the silent links. Call it once in each [`SILENCE_CHECK_INTERVAL`].
     pub(super) fn sweep(&self) {
         self.0.lock().retain_mut(|watched| {
             let before = watched.received.replace(watched.link.path().received);

@@ -19,7 +19,7 @@ use twin_core::ids::GatewayId;
 
 use super::accept::{ConnectionSlots, GatewayServer, ServerError};
 use super::backend::SessionBackend;
-use super::handshake::and_through;
+use super::handshake::with_relay;
 use super::options::ServerOptions;
 use super::stats::TransportStats;
 use crate::endpoint::server_endpoint;
@@ -157,7 +157,7 @@ impl<B: SessionBackend> GatewayServer<B> {
         let IncomingConnection { stream, peer, hello, carried } = arrived;
         let stats = self.handle().stats().clone();
         let serving = self.serving();
-        serving.taken_over(&place.unauthenticated).await;
+        serving.wait_for_takeover(&place.unauthenticated).await;
         let period = serving.period();
         let tls = serving.tls();
         let carrier = carried.as_ref().map(|carried| carried.by.clone());
@@ -186,7 +186,7 @@ impl<B: SessionBackend> GatewayServer<B> {
                 Err(HandshakeFailure::Standby) => return stats.standby_refusals.add(1),
                 Err(HandshakeFailure::Refused(error)) => {
                     stats.distrust.seen(peer.ip());
-                    let how = and_through(&error.to_string(), carrier.as_ref());
+                    let how = with_relay(&error.to_string(), carrier.as_ref());
                     return self.backend().certificate_distrusted(peer, &how);
                 }
                 Err(_) => return,

@@ -145,7 +145,7 @@ impl UplinkStream {
         let number = batch.batch;
         let trace = batch.trace.clone();
         let messages = self.tables.receive(batch).map_err(bad_index)?;
-        if let Some(message) = messages.iter().find(|message| !belongs(self.class, &message.body)) {
+        if let Some(message) = messages.iter().find(|message| !is_allowed_on(self.class, &message.body)) {
             let class = self.class;
             let twin = &message.twin;
             let first = message.first;
@@ -258,7 +258,7 @@ impl UplinkStream {
 }
 
 /// Whether a stream of this class may carry the body. The class matters because each has its own sequence numbers.
-fn belongs(class: StreamClass, body: &ReceivedBody) -> bool {
+fn is_allowed_on(class: StreamClass, body: &ReceivedBody) -> bool {
     match body {
         ReceivedBody::Alarm(..) => class == StreamClass::Alarms,
         ReceivedBody::Other(StateBody::Lost) => true,
@@ -320,7 +320,7 @@ impl<B: SessionBackend> AnswerSink for BatchAnswerSink<B> {
         refused.sort_by_key(|(index, _)| *index);
         let ServerSession { backend, gateway, downlink, .. } = &*self.session;
         downlink.stats.messages_refused.add(refused.len() as u64);
-        let mut not_its_own = refused.iter().filter(|(_, refusal)| is_not_its_own(refusal));
+        let mut not_its_own = refused.iter().filter(|(_, refusal)| is_for_foreign_device(refusal));
         if let Some((_, first)) = not_its_own.next() {
             backend.messages_refused(gateway, 1 + not_its_own.count() as u64, &first.to_string());
         }
@@ -340,7 +340,7 @@ impl<B: SessionBackend> AnswerSink for BatchAnswerSink<B> {
 
 /// Whether the refusal means that the gateway sent a message for a device that is not its own. A well-behaved gateway
 /// gets such a refusal only after a restore, or if the device has had more gateways than its twin remembers.
-fn is_not_its_own(refusal: &Refusal) -> bool {
+fn is_for_foreign_device(refusal: &Refusal) -> bool {
     matches!(refusal, Refusal::NotAttached | Refusal::OtherSite { .. })
 }
 

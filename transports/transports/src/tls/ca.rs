@@ -14,7 +14,7 @@ use twin_small_file::read_small_text;
 
 use super::error::TlsError;
 use super::sealed_key::{CaKeyCipher, is_sealed, opened};
-use super::{CA_FILE, CA_KEY_FILE, named, never_ending, provider};
+use super::{CA_FILE, CA_KEY_FILE, named, provider, set_no_expiry};
 use crate::auth::hex;
 use crate::limits::NODE_PEM_BYTES_MAX;
 use crate::private_file;
@@ -64,7 +64,7 @@ pub(super) enum ForeignCaPolicy {
     /// The CA is refused as a mistake: gateways trust the directory's own.
     IsRefused,
     /// The CA is accepted: its files were put there on purpose.
-    IsTaken,
+    IsAccepted,
 }
 
 /// Loads or creates the directory's CA, and returns its key and the PEM text of its certificate.
@@ -183,14 +183,14 @@ fn read_key(path: &Path, text: &str, seal: Option<&CaKeyCipher>) -> Result<KeyPa
     KeyPair::from_pem(&pem).map_err(|error| {
         let why = match PrivateKeyDer::from_pem_slice(pem.as_bytes()) {
             Ok(_) => format!("the key cannot be used: {error}"),
-            Err(error) => in_words(&error, "private key"),
+            Err(error) => describe_pem_error(&error, "private key"),
         };
         TlsError::KeyDamaged { path: path.to_owned(), why }
     })
 }
 
 /// Describes a PEM error without quoting the file, which may be most of a key.
-fn in_words(error: &pem::Error, what: &str) -> String {
+fn describe_pem_error(error: &pem::Error, what: &str) -> String {
     match error {
         pem::Error::NoItemsFound => format!("no PEM {what} found"),
         pem::Error::MissingSectionEnd { .. } => format!("the {what} is truncated"),
@@ -233,10 +233,10 @@ fn is_key_of(key: &KeyPair, path: &Path, pem: &str) -> Result<bool, TlsError> {
     let damaged = |why: String| TlsError::CaDamaged { path: path.to_owned(), why };
     let mut certificates = CertificateDer::pem_slice_iter(pem.as_bytes()).peekable();
     if certificates.peek().is_none() {
-        return Err(damaged(in_words(&pem::Error::NoItemsFound, "certificate")));
+        return Err(damaged(describe_pem_error(&pem::Error::NoItemsFound, "certificate")));
     }
     for certificate in certificates {
-        let certificate = certificate.map_err(|error| damaged(in_words(&error, "certificate")))?;
+        let certificate = certificate.map_err(|error| damaged(describe_pem_error(&error, "certificate")))?;
         let der = PrivateKeyDer::Pkcs8(key.serialize_der().into());
         match CertifiedKey::from_der(vec![certificate], der, &provider()) {
             Ok(_) => return Ok(true),
@@ -262,7 +262,7 @@ pub(super) fn read_if_there(path: &Path) -> Result<Option<String>, TlsError> {
 
 pub(super) fn ca_params() -> CertificateParams {
     let mut params = CertificateParams::default();
-    never_ending(&mut params);
+    set_no_expiry(&mut params);
     params.distinguished_name = named(CA_NAME);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];

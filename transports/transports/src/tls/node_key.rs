@@ -17,7 +17,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use super::ca::{ca_params, read_ca, read_if_there};
 use super::error::TlsError;
 use super::sealed_key::{CaKeyCipher, is_sealed, opened};
-use super::{FixedTime, NodeCertificates, SERVER_NAME, VERIFIED_AS_OF, named, never_ending, provider, roots_of};
+use super::{FixedTime, NodeCertificates, SERVER_NAME, VERIFIED_AS_OF, named, provider, roots_of, set_no_expiry};
 use crate::auth::OptionalClientCertVerifier;
 use crate::private_file;
 
@@ -77,7 +77,7 @@ impl NodeKey {
 
 fn params() -> Result<CertificateParams, TlsError> {
     let mut params = CertificateParams::new(vec![SERVER_NAME.to_owned()])?;
-    never_ending(&mut params);
+    set_no_expiry(&mut params);
     params.distinguished_name = named(SERVER_NAME);
     params.use_authority_key_identifier_extension = true;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];

@@ -135,9 +135,9 @@ impl<'a> UplinkKnowledge<'a> {
             (Some(_), HolderStatus::Linked) => self.not_carried_for.map(|not_carried| (not_carried, HOLDER_AWAY_MAX)),
             (Some(_), HolderStatus::Unasked) => None,
         };
-        let in_turn = gone.map(|(gone_for, patience)| {
-            let free_for = gone_for.saturating_sub(patience);
-            patience.saturating_sub(gone_for) + turn.saturating_sub(free_for.min(session.open_for))
+        let in_turn = gone.map(|(gone_for, grace)| {
+            let free_for = gone_for.saturating_sub(grace);
+            grace.saturating_sub(gone_for) + turn.saturating_sub(free_for.min(session.open_for))
         });
         let as_pinned = self.is_pinned().then(|| PINNED_AFTER.saturating_sub(session.open_for));
         let due = in_turn.into_iter().chain(as_pinned).min()?;

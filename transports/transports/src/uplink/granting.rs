@@ -15,9 +15,9 @@ pub const NEW_LEADER_FOR: Duration = Duration::from_secs(10);
 /// The number of changes of a site's holder that need no pause between them.
 const QUICK_CHANGES: u32 = 4;
 /// First pause before a further change of holder. It doubles with each change.
-const CALM_MIN: Duration = Duration::from_secs(1);
+const CHANGE_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// Longest pause between changes of holder. After twice this time without a change, the count of changes is reset.
-const CALM_MAX: Duration = Duration::from_secs(5 * 60);
+const CHANGE_PAUSE_MAX: Duration = Duration::from_secs(5 * 60);
 
 /// Why a gateway was granted the uplink. The reason is shown to operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,7 +122,7 @@ impl HolderChanges {
         if is_pinned && std::mem::take(&mut self.pin_is_new) {
             return;
         }
-        if self.since(now) >= CALM_MAX * 2 {
+        if self.since(now) >= CHANGE_PAUSE_MAX * 2 {
             self.count = 0;
         }
         (self.count, self.last) = (self.count.saturating_add(1), now);
@@ -139,7 +139,7 @@ impl HolderChanges {
 
     fn pause(&self) -> Duration {
         let Some(beyond) = self.count.checked_sub(QUICK_CHANGES) else { return Duration::ZERO };
-        Backoff::new(CALM_MIN, CALM_MAX).nth(beyond)
+        Backoff::new(CHANGE_PAUSE_MIN, CHANGE_PAUSE_MAX).nth(beyond)
     }
 }
 
@@ -158,14 +158,14 @@ mod tests {
             now += Duration::from_millis(100);
         }
         let pauses: Vec<Duration> = times.windows(2).map(|pair| pair[1].saturating_sub(pair[0])).collect();
-        assert!(pauses[0] < CALM_MIN && pauses[14] == CALM_MAX, "{pauses:?}");
+        assert!(pauses[0] < CHANGE_PAUSE_MIN && pauses[14] == CHANGE_PAUSE_MAX, "{pauses:?}");
         assert!(pauses.windows(2).all(|pair| pair[0] <= pair[1]), "{pauses:?}");
         assert!(!changes.may_change(true, now), "a pin of old is no reason");
         changes.pinned();
         assert!(changes.may_change(true, now) && !changes.may_change(false, now));
         changes.changed(true, now);
         assert!(!changes.may_change(true, now), "a new pin counts once");
-        now += CALM_MAX * 2;
+        now += CHANGE_PAUSE_MAX * 2;
         changes.changed(false, now);
         assert!(changes.may_change(false, now));
     }

@@ -109,7 +109,7 @@ impl Recorder {
     }
 
     /// Sets a twin's `desired.$version` and notifies the newest session.
-    pub(crate) fn steer(&self, twin: &TwinId, version: u64) {
+    pub(crate) fn set_desired_version(&self, twin: &TwinId, version: u64) {
         self.desired.lock().insert(twin.clone(), version);
         let link = self.links.lock().last().cloned();
         link.unwrap().desired_changed(twin);

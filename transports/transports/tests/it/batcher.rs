@@ -14,13 +14,13 @@ use twin_transports::frames::session::StreamClass;
 use twin_transports::intern::{BatchEncoder, BatchMessageStamp, PushError};
 
 struct Batcher {
-    splicer: BatchEncoder,
+    encoder: BatchEncoder,
     twins: HashMap<TwinId, u32>,
 }
 
 impl Batcher {
     fn new(class: StreamClass) -> Self {
-        Self { splicer: BatchEncoder::new(class), twins: HashMap::new() }
+        Self { encoder: BatchEncoder::new(class), twins: HashMap::new() }
     }
 
     fn slot(&mut self, twin: &TwinId) -> u32 {
@@ -30,7 +30,7 @@ impl Batcher {
 
     fn take(&mut self, trace: Option<&str>) -> Option<Frame> {
         let mut bytes = BytesMut::new();
-        self.splicer.take(trace)?.write(&mut bytes);
+        self.encoder.take(trace)?.write(&mut bytes);
         decode(&bytes).unwrap()
     }
 }
@@ -43,11 +43,11 @@ impl StateBatcher {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.0.splicer.len()
+        self.0.encoder.len()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.splicer.is_empty()
+        self.0.encoder.is_empty()
     }
 
     pub(crate) fn push(
@@ -59,7 +59,7 @@ impl StateBatcher {
         body: &StateBody,
     ) -> Result<(), PushError> {
         let slot = self.0.slot(twin);
-        self.0.splicer.push_translated(&BatchMessageStamp { slot, twin, stay, first, last }, body, &[])
+        self.0.encoder.push_translated(&BatchMessageStamp { slot, twin, stay, first, last }, body, &[])
     }
 
     pub(crate) fn take(&mut self, trace: Option<String>) -> Option<StateBatch> {
@@ -88,7 +88,7 @@ impl EventBatcher {
         let slot = self.0.slot(twin);
         let stamp = BatchMessageStamp { slot, twin, stay: Stay { boot, counter: 0 }, first: seq, last: seq };
         let body = [rmp_serde::to_vec(name).unwrap(), rmp_serde::to_vec(payload).unwrap()].concat();
-        self.0.splicer.push(&stamp, &body, &[])
+        self.0.encoder.push(&stamp, &body, &[])
     }
 
     pub(crate) fn take(&mut self, trace: Option<String>) -> Option<EventBatch> {

@@ -168,9 +168,9 @@ async fn expiry_is_reported_only_for_the_registered_certificate() {
 
 /// A client certificate resolver that presents a chain and signs with a key, even if they do not match.
 #[derive(Debug)]
-struct Shows(Arc<CertifiedKey>);
+struct FixedCertificate(Arc<CertifiedKey>);
 
-impl ResolvesClientCert for Shows {
+impl ResolvesClientCert for FixedCertificate {
     fn resolve(&self, _: &[&[u8]], _: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         Some(self.0.clone())
     }
@@ -184,7 +184,7 @@ fn config(server: &TestServer, chain: Vec<CertificateDer<'static>>, key: &str) -
     let mut config = client_config(&server.certificates.ca_pem()).unwrap();
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
     let key = config.crypto_provider().key_provider.load_private_key(key).unwrap();
-    config.client_auth_cert_resolver = Arc::new(Shows(Arc::new(CertifiedKey::new(chain, key))));
+    config.client_auth_cert_resolver = Arc::new(FixedCertificate(Arc::new(CertifiedKey::new(chain, key))));
     config.resumption = rustls::client::Resumption::default();
     config.enable_early_data = true;
     config

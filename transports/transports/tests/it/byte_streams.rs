@@ -16,7 +16,7 @@ use twin_transports::auth::{Credentials, GatewaySecret};
 use twin_transports::codec::{FrameReader, FrameWriter};
 use twin_transports::entropy::SystemEntropy;
 use twin_transports::frames::session::{Credit, Open, StreamClass};
-use twin_transports::limits::{FRAME_BYTES_MAX, HEARTBEAT_INTERVAL, LINK_SILENCE_MAX, OPEN_WAY_SILENCE_MAX};
+use twin_transports::limits::{FRAME_BYTES_MAX, HEARTBEAT_INTERVAL, LINK_SILENCE_MAX, OPEN_PATH_SILENCE_MAX};
 use twin_transports::link::{ByteStream, HandshakeFailure, Link, LinkError, RecvStream, SendStream, set_tcp_options};
 use twin_transports::refuse::{RefusalCode, SessionRefusal};
 use twin_transports::tls::{NodeCertificates, SERVER_NAME, STANDBY_ALPN};
@@ -84,12 +84,12 @@ async fn tcp() -> (TcpStream, TcpStream) {
 }
 
 /// A relay that forwards the gateway's bytes only up to an allowance, and all of the node's bytes.
-struct Way {
+struct Relay {
     allowed: watch::Sender<u64>,
     carried: Arc<AtomicU64>,
 }
 
-impl Way {
+impl Relay {
     fn between(
         gateway: impl AsyncRead + AsyncWrite + Send + 'static,
         node: impl AsyncRead + AsyncWrite + Send + 'static,
@@ -198,11 +198,11 @@ async fn an_alarm_overtakes_the_backlog_of_other_streams() {
     let ((relayed, _), connected) = (relayed.unwrap(), connected.unwrap());
     set_tcp_options(&connected).unwrap();
     let (accepted, to_node) = tcp().await;
-    let way = Way::between(relayed, to_node);
+    let relay = Relay::between(relayed, to_node);
     let (node, gateway) = node.link((accepted, connected)).await;
     let _controls = welcomed(&node, &gateway).await;
 
-    way.allow(0);
+    relay.allow(0);
     let written = Arc::new(AtomicU64::new(0));
     for class in [StreamClass::State, StreamClass::Telemetry] {
         let (writer, _reader) = gateway.open(class).await.unwrap();
@@ -220,7 +220,7 @@ async fn an_alarm_overtakes_the_backlog_of_other_streams() {
     }
     let (mut writer, _reader) = gateway.open(StreamClass::Alarms).await.unwrap();
     writer.send(Credit { total: 1 }).await.unwrap();
-    way.allow(CARRIED_MEANWHILE);
+    relay.allow(CARRIED_MEANWHILE);
     let alarm = async {
         loop {
             let (_send, mut recv) = node.accept().await.unwrap();
@@ -239,12 +239,12 @@ async fn an_alarm_overtakes_the_backlog_of_other_streams() {
 async fn a_cut_link_times_out_in_ten_seconds_but_an_idle_link_stays_open() {
     let node = Node::new();
     let ((gateway, far), (near, accepted)) = (tokio::io::duplex(64 * 1024), tokio::io::duplex(64 * 1024));
-    let way = Way::between(far, near);
+    let relay = Relay::between(far, near);
     let (node, gateway) = node.link((accepted, gateway)).await;
     let _controls = welcomed(&node, &gateway).await;
     sleep_until(Instant::now() + 10 * LINK_SILENCE_MAX).await;
     assert_eq!((node.close_reason(), gateway.close_reason()), (None, None));
-    way.allow(0);
+    relay.allow(0);
     let cut_at = Instant::now();
     let error = node.closed().await;
     assert!(error.to_string().contains("no data received"), "{error}");
@@ -259,12 +259,12 @@ async fn unanswered_messages_postpone_the_keep_alive_ping() {
     until("both were answered", || [&node, &gateway].iter().all(|link| link.round_trip() > Duration::ZERO)).await;
     let (begun, said) = (Instant::now(), node.path().sent);
     while node.path().sent == said {
-        assert!(begun.elapsed() <= OPEN_WAY_SILENCE_MAX, "it never asks");
+        assert!(begun.elapsed() <= OPEN_PATH_SILENCE_MAX, "it never asks");
         gateway.send_unanswered(Bytes::from_static(b"\x92\x07\x90")).unwrap();
         node.read_message().await.unwrap();
         sleep_until(Instant::now() + HEARTBEAT_INTERVAL).await;
     }
-    assert!(begun.elapsed() + 2 * HEARTBEAT_INTERVAL >= OPEN_WAY_SILENCE_MAX, "{:?}", begun.elapsed());
+    assert!(begun.elapsed() + 2 * HEARTBEAT_INTERVAL >= OPEN_PATH_SILENCE_MAX, "{:?}", begun.elapsed());
     assert_eq!((node.close_reason(), gateway.close_reason()), (None, None));
 }
 

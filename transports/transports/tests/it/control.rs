@@ -90,7 +90,7 @@ async fn a_roamed_notice_follows_the_attach_result_for_another_gateways_device()
     }
     told.sort_by(|a, b| a.twin.cmp(&b.twin));
     assert_eq!(told, [roamed_twin(0, 9), roamed_twin(1, 8)]);
-    gateway.quiet().await;
+    gateway.assert_no_frame().await;
 }
 
 #[twin_sim_kernel::test]

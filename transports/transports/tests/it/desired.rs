@@ -39,7 +39,7 @@ async fn an_outdated_gateway_gets_the_delta_after_its_attach() {
     let frame = desired(&mut gateway).await;
     assert_eq!((frame.twin, frame.owner), (twin(0), owner()));
     assert_eq!((frame.from.get(), frame.to.get(), frame.snapshot), (3, 5, false));
-    gateway.quiet().await;
+    gateway.assert_no_frame().await;
 }
 
 #[twin_sim_kernel::test]
@@ -47,7 +47,7 @@ async fn an_up_to_date_gateway_gets_no_delta() {
     let server = TestServer::start();
     server.backend.desired.lock().insert(twin(0), 5);
     let mut gateway = attached(&server, 5).await;
-    gateway.quiet().await;
+    gateway.assert_no_frame().await;
 }
 
 #[twin_sim_kernel::test]
@@ -55,7 +55,7 @@ async fn a_change_during_a_fetch_triggers_a_second_fetch() {
     let server = TestServer::start();
     let mut gateway = attached(&server, 0).await;
     *server.backend.answering.lock() = Answering::Held;
-    server.backend.steer(&twin(0), 1);
+    server.backend.set_desired_version(&twin(0), 1);
     until("the fetch is under way", || server.backend.held() == 1).await;
     // Signal another change while the first fetch is held. That fetch returns version 1, and must be followed by a
     // second.
@@ -79,7 +79,7 @@ async fn under_a_storm_of_changes_the_gateway_ends_at_the_last_version_without_a
     let backend = server.backend.clone();
     let storm = std::thread::spawn(move || {
         for version in 1..=20_000 {
-            backend.steer(&twin(0), version);
+            backend.set_desired_version(&twin(0), version);
             if version % 64 == 0 {
                 std::thread::yield_now();
             }
@@ -93,7 +93,7 @@ async fn under_a_storm_of_changes_the_gateway_ends_at_the_last_version_without_a
         known = frame.to;
     }
     storm.join().unwrap();
-    gateway.quiet().await;
+    gateway.assert_no_frame().await;
 }
 
 #[twin_sim_kernel::test]
@@ -101,12 +101,12 @@ async fn changes_of_twins_that_are_not_attached_here_are_not_fetched() {
     let server = TestServer::start();
     let mut gateway = attached(&server, 0).await;
     let before = server.backend.commands.lock().len();
-    server.backend.steer(&twin(7), 1);
+    server.backend.set_desired_version(&twin(7), 1);
     server.backend.link().roamed(&twin(0), held(2));
     let Frame::Roamed(roamed) = gateway.next().await else { panic!("it is told whose the device is now") };
     assert_eq!(roamed.items, [roamed_twin(0, 2)]);
-    server.backend.steer(&twin(0), 1);
-    gateway.quiet().await;
+    server.backend.set_desired_version(&twin(0), 1);
+    gateway.assert_no_frame().await;
     assert_eq!(server.backend.commands.lock().len(), before);
 }
 
@@ -149,7 +149,7 @@ async fn many_twins_are_fetched_with_bounded_concurrency_and_all_arrive() {
     }
     *server.backend.answering.lock() = Answering::Held;
     for index in 0..1000 {
-        server.backend.steer(&twin(index), 1);
+        server.backend.set_desired_version(&twin(index), 1);
     }
     until("fetches are under way", || server.backend.held() == twin_transports::limits::DESIRED_IN_FLIGHT_MAX).await;
     *server.backend.answering.lock() = Answering::Now;

@@ -91,7 +91,7 @@ async fn changes_of_many_twins_share_frames_and_each_comes_once() {
         assert!(deltas(&mut gateway).await.into_iter().all(|delta| seen.insert(delta.twin)));
     }
     assert!(frames < 200, "{frames} frames");
-    gateway.quiet().await;
+    gateway.assert_no_frame().await;
 }
 
 #[twin_sim_kernel::test]
@@ -119,7 +119,7 @@ async fn a_slow_gateway_misses_no_version_and_its_queue_is_bounded() {
     }
     assert!(fetches(&server.backend) > 400, "{} were fetched", fetches(&server.backend));
     assert!(bytes < 2 * 1024 * 1024, "{bytes} bytes waited");
-    gateway.quiet().await;
+    gateway.assert_no_frame().await;
 }
 
 #[twin_sim_kernel::test]
@@ -130,7 +130,7 @@ async fn mixed_fetched_and_forwarded_changes_reach_the_last_version_without_a_ga
     let storm = std::thread::spawn(move || {
         for version in 2..=20_000 {
             if version % 5 == 0 {
-                backend.steer(&twin(0), version);
+                backend.set_desired_version(&twin(0), version);
             } else {
                 change(&backend, &twin(0), version, 1);
             }
@@ -147,7 +147,7 @@ async fn mixed_fetched_and_forwarded_changes_reach_the_last_version_without_a_ga
         }
     }
     storm.join().unwrap();
-    gateway.quiet().await;
+    gateway.assert_no_frame().await;
 }
 
 #[twin_sim_kernel::test]

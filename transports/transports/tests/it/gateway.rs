@@ -110,7 +110,7 @@ impl Gateway {
     }
 
     /// Asserts that no frame arrives on the control stream within 100 ms.
-    pub(crate) async fn quiet(&mut self) {
+    pub(crate) async fn assert_no_frame(&mut self) {
         let frame = timeout(Duration::from_millis(100), self.reader.next()).await;
         assert!(frame.is_err(), "unexpected: {frame:?}");
     }

@@ -108,9 +108,9 @@ proptest! {
 }
 
 /// The batch that a [`BatchEncoder`] has written, as the receiver decodes it.
-fn spliced(splicer: &mut BatchEncoder) -> IncomingBatch {
+fn take_batch(encoder: &mut BatchEncoder) -> IncomingBatch {
     let mut writer = FrameWriter::new(std::io::Cursor::new(Vec::new()), FRAME_BYTES_MAX);
-    let taken = splicer.take(None).unwrap();
+    let taken = encoder.take(None).unwrap();
     let mut bytes = bytes::BytesMut::new();
     taken.write(&mut bytes);
     writer.put_encoded(|out| taken.write(out)).unwrap();
@@ -131,16 +131,16 @@ fn spliced(splicer: &mut BatchEncoder) -> IncomingBatch {
 }
 
 /// A sender that stores bodies encoded, with a dictionary of at most `room` paths.
-struct Keeper {
-    splicer: BatchEncoder,
+struct DictionarySender {
+    encoder: BatchEncoder,
     dictionary: Vec<Path>,
     room: usize,
     twins: Vec<TwinId>,
 }
 
-impl Keeper {
+impl DictionarySender {
     fn new(room: usize) -> Self {
-        Self { splicer: BatchEncoder::new(StreamClass::State), dictionary: Vec::new(), room, twins: Vec::new() }
+        Self { encoder: BatchEncoder::new(StreamClass::State), dictionary: Vec::new(), room, twins: Vec::new() }
     }
 
     fn index(&mut self, path: &Path) -> Option<u32> {
@@ -194,9 +194,9 @@ impl Keeper {
         let stamp = BatchMessageStamp { slot: slot as u32, twin, stay: *stay, first: *first, last: *last };
         match kept {
             Some((kept, needed)) => {
-                self.splicer.push(&stamp, &rmp_serde::to_vec(&kept).unwrap(), &self.dictionary[..needed])
+                self.encoder.push(&stamp, &rmp_serde::to_vec(&kept).unwrap(), &self.dictionary[..needed])
             }
-            None => self.splicer.push_translated(&stamp, said, &self.dictionary),
+            None => self.encoder.push_translated(&stamp, said, &self.dictionary),
         }
     }
 }
@@ -209,19 +209,19 @@ proptest! {
         every in 1_usize..300,
         room in 0_usize..60,
     ) {
-        let (mut keeper, mut receiver) = (Keeper::new(room), InternReceiver::new());
+        let (mut sender, mut receiver) = (DictionarySender::new(room), InternReceiver::new());
         let mut arrived = Vec::new();
         for message in &messages {
-            if keeper.splicer.len() == every {
-                arrived.extend(receive(&mut receiver, spliced(&mut keeper.splicer)));
+            if sender.encoder.len() == every {
+                arrived.extend(receive(&mut receiver, take_batch(&mut sender.encoder)));
             }
-            if keeper.push(message) == Err(PushError::Full) {
-                arrived.extend(receive(&mut receiver, spliced(&mut keeper.splicer)));
-                keeper.push(message).unwrap();
+            if sender.push(message) == Err(PushError::Full) {
+                arrived.extend(receive(&mut receiver, take_batch(&mut sender.encoder)));
+                sender.push(message).unwrap();
             }
         }
-        if !keeper.splicer.is_empty() {
-            arrived.extend(receive(&mut receiver, spliced(&mut keeper.splicer)));
+        if !sender.encoder.is_empty() {
+            arrived.extend(receive(&mut receiver, take_batch(&mut sender.encoder)));
         }
         prop_assert_eq!(arrived, messages);
     }
@@ -229,7 +229,7 @@ proptest! {
 
 #[test]
 fn an_encoder_with_a_dictionary_resets_before_a_table_overflows() {
-    let (mut splicer, mut receiver) = (BatchEncoder::new(StreamClass::State), InternReceiver::new());
+    let (mut encoder, mut receiver) = (BatchEncoder::new(StreamClass::State), InternReceiver::new());
     let dictionary: Vec<Path> =
         (0..1000).map(|index| Path::from_keys([format!("{index}-{}", "k".repeat(90))])).collect();
     let body = rmp_serde::to_vec(&WireBody::Report(vec![(999, WireOp::Remove)])).unwrap();
@@ -241,27 +241,27 @@ fn an_encoder_with_a_dictionary_resets_before_a_table_overflows() {
         // Every third message has a path that is not in the dictionary.
         let extra = Path::from_keys([index.to_string()]);
         let other = StateBody::Report(vec![Op::Remove { path: extra.clone() }]);
-        let push = |splicer: &mut BatchEncoder| {
+        let push = |encoder: &mut BatchEncoder| {
             if index % 3 == 0 {
-                splicer.push_translated(&stamp, &other, &dictionary)
+                encoder.push_translated(&stamp, &other, &dictionary)
             } else {
-                splicer.push(&stamp, &body, &dictionary)
+                encoder.push(&stamp, &body, &dictionary)
             }
         };
-        if push(&mut splicer) == Err(PushError::Full) {
-            let batch = spliced(&mut splicer);
+        if push(&mut encoder) == Err(PushError::Full) {
+            let batch = take_batch(&mut encoder);
             resets += usize::from(batch.reset);
             messages += receive(&mut receiver, batch).len();
-            push(&mut splicer).unwrap();
+            push(&mut encoder).unwrap();
         }
     }
     assert!(resets >= 2, "{resets}");
-    assert_eq!(messages + splicer.len(), 3 * INTERNED_TWINS_MAX);
+    assert_eq!(messages + encoder.len(), 3 * INTERNED_TWINS_MAX);
 }
 
 #[test]
 fn an_oversized_encoded_body_is_refused_and_batches_stay_below_the_frame_limit() {
-    let (mut splicer, mut receiver) = (BatchEncoder::new(StreamClass::State), InternReceiver::new());
+    let (mut encoder, mut receiver) = (BatchEncoder::new(StreamClass::State), InternReceiver::new());
     let twin = TwinId::new("d").unwrap();
     let stamp = |first| BatchMessageStamp {
         slot: 0,
@@ -275,16 +275,16 @@ fn an_oversized_encoded_body_is_refused_and_batches_stay_below_the_frame_limit()
         let text = Value::from("x".repeat(bytes).as_str());
         rmp_serde::to_vec(&WireBody::Report(vec![(0, WireOp::Set(text))])).unwrap()
     };
-    assert_eq!(splicer.push(&stamp(1), &body(FRAME_BYTES_MAX), &path), Err(PushError::TooLarge));
-    assert_eq!(splicer.push(&stamp(0), &body(1), &path), Err(PushError::BadRange));
-    assert_eq!(splicer.push(&stamp(2), &body(1), &path), Err(PushError::BadRange));
+    assert_eq!(encoder.push(&stamp(1), &body(FRAME_BYTES_MAX), &path), Err(PushError::TooLarge));
+    assert_eq!(encoder.push(&stamp(0), &body(1), &path), Err(PushError::BadRange));
+    assert_eq!(encoder.push(&stamp(2), &body(1), &path), Err(PushError::BadRange));
     let large = body(30_000);
     let mut batches = 0;
     for _ in 0..200 {
-        if splicer.push(&stamp(1), &large, &path) == Err(PushError::Full) {
-            drop(receive(&mut receiver, spliced(&mut splicer)));
+        if encoder.push(&stamp(1), &large, &path) == Err(PushError::Full) {
+            drop(receive(&mut receiver, take_batch(&mut encoder)));
             batches += 1;
-            splicer.push(&stamp(1), &large, &path).unwrap();
+            encoder.push(&stamp(1), &large, &path).unwrap();
         }
     }
     assert!((5..=7).contains(&batches), "{batches}");

@@ -71,7 +71,7 @@ enum Message {
     Told(usize, Uplink),
 }
 
-struct Play {
+struct Simulation {
     random: SmallRng,
     now: Duration,
     gateways: Vec<Gateway>,
@@ -85,7 +85,7 @@ struct Play {
     late_percent: u32,
 }
 
-impl Play {
+impl Simulation {
     fn new(seed: u64, count: Option<usize>) -> Self {
         let mut random = SmallRng::seed_from_u64(seed);
         let gateway = |number: usize| Gateway {
@@ -422,7 +422,7 @@ enum End {
 
 fn play(seed: u64, end: End) {
     // `End::Alone` needs at least three gateways: with two, no third could show which one is cut off.
-    let mut play = Play::new(seed, (end == End::Alone).then_some(3 + seed as usize % 6));
+    let mut play = Simulation::new(seed, (end == End::Alone).then_some(3 + seed as usize % 6));
     while play.now < TROUBLE {
         if play.random.random_bool(0.02) {
             play.trouble();
@@ -483,8 +483,8 @@ fn an_isolated_gateway_does_not_win_the_uplink_when_the_holder_answers_late() {
 #[test]
 fn after_a_site_wide_power_cut_a_new_holder_is_chosen_quickly() {
     for seed in 4000..4020 {
-        let mut play = Play::new(seed, Some(10));
-        let until_held = |play: &mut Play| {
+        let mut play = Simulation::new(seed, Some(10));
+        let until_held = |play: &mut Simulation| {
             let (from, epoch) = (play.now, play.uplink.epoch);
             while play.uplink.epoch == epoch {
                 play.step();

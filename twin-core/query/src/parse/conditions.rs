@@ -63,7 +63,7 @@ impl QueryParser {
         if !is_equal && !self.symbol("!=") && !self.symbol("<>") {
             return Ok(condition);
         }
-        let error = self.wrong("a function's result can only be compared with true or false");
+        let error = self.error_here("a function's result can only be compared with true or false");
         let Some(Value::Bool(truth)) = self.literal()? else { return Err(error) };
         Ok(if truth == is_equal { condition } else { QueryCondition::Not(Box::new(condition)) })
     }
@@ -81,7 +81,7 @@ impl QueryParser {
         let is_in = self.is_keyword("IN");
         if is_in || self.is_keyword("NIN") {
             if is_left_version {
-                return Err(self.wrong("VERSION() cannot be used with a list: use = and OR"));
+                return Err(self.error_here("VERSION() cannot be used with a list: use = and OR"));
             }
             self.at += 1;
             let condition = QueryCondition::In { list: self.list(&left)?, operand: left };
@@ -108,15 +108,15 @@ impl QueryParser {
             QueryToken::Symbol(">") => Comparison::Greater,
             QueryToken::Symbol(">=") => Comparison::GreaterOrEqual,
             QueryToken::Name(segments) if is_word(segments, "LIKE") => {
-                return Err(self.wrong("LIKE is not supported: use STARTSWITH, ENDSWITH or CONTAINS"));
+                return Err(self.error_here("LIKE is not supported: use STARTSWITH, ENDSWITH or CONTAINS"));
             }
             QueryToken::Name(segments) if is_word(segments, "IS") => {
-                return Err(self.wrong("IS is not supported: use IS_DEFINED(field)"));
+                return Err(self.error_here("IS is not supported: use IS_DEFINED(field)"));
             }
             QueryToken::Name(segments) if is_word(segments, "BETWEEN") => {
-                return Err(self.wrong("BETWEEN is not supported: use >= and <="));
+                return Err(self.error_here("BETWEEN is not supported: use >= and <="));
             }
-            _ => return Err(self.wrong("expected a comparison: = != < <= > >= IN or NIN")),
+            _ => return Err(self.error_here("expected a comparison: = != < <= > >= IN or NIN")),
         };
         self.at += 1;
         let right_position = self.position();
@@ -142,7 +142,7 @@ impl QueryParser {
             let position = self.position();
             let value = self
                 .literal()?
-                .ok_or_else(|| self.wrong("expected a constant: a list must have one or more constants"))?;
+                .ok_or_else(|| self.error_here("expected a constant: a list must have one or more constants"))?;
             match self.adapted(Operand::Literal(value), operand, position)? {
                 Operand::Literal(value) => values.push(value),
                 Operand::Time(at) => times.push(at),
@@ -185,7 +185,7 @@ impl QueryParser {
                     "expected a comma and a string after the field, as in STARTSWITH(deviceId, 'shelf-')",
                 )?;
                 let QueryToken::Text(text) = self.peek().clone() else {
-                    return Err(self.wrong("expected a quoted string"));
+                    return Err(self.error_here("expected a quoted string"));
                 };
                 let condition = match self.fields[slot].fixed_values() {
                     None => QueryCondition::Text { operand: Operand::Field(slot), test, text },

@@ -38,9 +38,9 @@ impl QueryParser {
     fn item(&mut self) -> Result<SelectItem, QueryParseError> {
         let position = self.position();
         let QueryToken::Name(segments) = self.peek().clone() else {
-            return Err(self.wrong("expected an item to select: *, a field, or COUNT()"));
+            return Err(self.error_here("expected an item to select: *, a field, or COUNT()"));
         };
-        if let Some(error) = self.not_served() {
+        if let Some(error) = self.unsupported_keyword() {
             return Err(error);
         }
         self.at += 1;
@@ -94,7 +94,7 @@ impl QueryParser {
             },
             _ => None,
         };
-        let name = name.ok_or_else(|| self.wrong("expected a name of letters, digits and _ after AS"))?;
+        let name = name.ok_or_else(|| self.error_here("expected a name of letters, digits and _ after AS"))?;
         self.at += 1;
         Ok(name)
     }

@@ -120,9 +120,9 @@ impl QueryParser {
             QueryToken::Name(segments) if is_word(segments, "true") => true.into(),
             QueryToken::Name(segments) if is_word(segments, "false") => false.into(),
             QueryToken::Name(segments) if is_word(segments, "null") || is_word(segments, "undefined") => {
-                return Err(
-                    self.wrong("null and undefined are not supported, as nothing equals them: use IS_DEFINED(field)")
-                );
+                return Err(self.error_here(
+                    "null and undefined are not supported, as nothing equals them: use IS_DEFINED(field)",
+                ));
             }
             _ => return Ok(None),
         };

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use twin_query::limits::{ANSWER_BYTES_MAX, GROUPS_MAX};
 use twin_query::{ParsedQuery, QueryResultError, ScanScope};
 
-use crate::fleet::{Twin, answer, fleet, json, shown};
+use crate::fleet::{Twin, answer, fleet, json, result_json};
 
 const STORES: &str = r#"
     {"id": "a", "site": "store-1", "convergence": {"/price": "applied"}, "reported": {"battery": 80}}
@@ -18,13 +18,13 @@ const STORES: &str = r#"
 #[test]
 fn one_query_counts_unapplied_prices_per_site() {
     let late = "SELECT site, COUNT() AS late FROM devices WHERE convergence./price != 'applied' GROUP BY site ORDER BY late DESC";
-    assert_eq!(shown(&fleet(STORES), late), r#"[{"late":2,"site":"store-2"},{"late":1,"site":"store-1"}]"#);
+    assert_eq!(result_json(&fleet(STORES), late), r#"[{"late":2,"site":"store-2"},{"late":1,"site":"store-1"}]"#);
 }
 
 #[test]
 fn groups_are_counted_summed_and_compared() {
     let fleet = fleet(STORES);
-    for (question, rows) in [
+    for (query, rows) in [
         ("SELECT COUNT() AS n FROM devices", r#"[{"n":5}]"#),
         ("SELECT COUNT() FROM devices WHERE site = 'none'", r#"[{"count":0}]"#),
         ("SELECT COUNT() AS n FROM devices WHERE site = 'none' GROUP BY site", "[]"),
@@ -45,14 +45,14 @@ fn groups_are_counted_summed_and_compared() {
         ("SELECT TOP 1 site, COUNT() AS n FROM devices GROUP BY site ORDER BY n ASC", r#"[{"n":1,"site":"store-3"}]"#),
         ("SELECT COUNT() AS n FROM devices GROUP BY site ORDER BY n DESC, site DESC", r#"[{"n":2},{"n":2},{"n":1}]"#),
     ] {
-        assert_eq!(shown(&fleet, question), rows, "{question}");
+        assert_eq!(result_json(&fleet, query), rows, "{query}");
     }
 }
 
 #[test]
 fn rows_have_the_selected_fields_under_azures_column_names() {
     let fleet = fleet(STORES);
-    for (question, rows) in [
+    for (query, rows) in [
         (
             "SELECT DeviceId, properties.reported.battery FROM devices WHERE site = 'store-2'",
             r#"[{"battery":"low","deviceId":"c"},{"deviceId":"d"}]"#,
@@ -65,7 +65,7 @@ fn rows_have_the_selected_fields_under_azures_column_names() {
         ("SELECT TOP 2 deviceId AS id FROM devices ORDER BY id DESC", r#"[{"id":"e"},{"id":"d"}]"#),
         ("SELECT TOP 1 properties.reported FROM devices", r#"[{"reported":{"battery":80}}]"#),
     ] {
-        assert_eq!(shown(&fleet, question), rows, "{question}");
+        assert_eq!(result_json(&fleet, query), rows, "{query}");
     }
 }
 

@@ -34,8 +34,8 @@ fn queries_of_azures_tools_parse() {
         ("SELECT * FROM devices WHERE properties.desired.$version = properties.reported.lastDesiredVersion".to_owned(), ResultShape::Twins),
         ("SELECT * FROM devices WHERE properties.reported.$metadata.$lastUpdated > '2026-12-24'".to_owned(), ResultShape::Twins),
     ] {
-        let question = ParsedQuery::parse(&text).unwrap_or_else(|error| panic!("{text}: {error}"));
-        assert_eq!((question.collection(), question.wants()), (QueriedCollection::Devices, wants), "{text}");
+        let query = ParsedQuery::parse(&text).unwrap_or_else(|error| panic!("{text}: {error}"));
+        assert_eq!((query.collection(), query.wants()), (QueriedCollection::Devices, wants), "{text}");
     }
 }
 
@@ -50,7 +50,7 @@ fn modules_and_jobs_are_collections_of_their_own() {
         ),
         ("SELECT * FROM devices.jobs", QueriedCollection::Jobs),
     ] {
-        let question = ParsedQuery::parse(text).unwrap_or_else(|error| panic!("{text}: {error}"));
-        assert_eq!(question.collection(), collection, "{text}");
+        let query = ParsedQuery::parse(text).unwrap_or_else(|error| panic!("{text}: {error}"));
+        assert_eq!(query.collection(), collection, "{text}");
     }
 }

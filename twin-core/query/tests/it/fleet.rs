@@ -58,37 +58,37 @@ pub(crate) fn fleet(lines: &str) -> Vec<Twin> {
     lines.lines().filter(|line| !line.trim().is_empty()).map(|line| Twin(json(line))).collect()
 }
 
-pub(crate) fn question(text: &str) -> ParsedQuery {
+pub(crate) fn query(text: &str) -> ParsedQuery {
     ParsedQuery::parse(text).unwrap_or_else(|error| panic!("{text}: {error}"))
 }
 
 /// Ids of the twins for which a condition holds, separated by spaces.
-pub(crate) fn those(fleet: &[Twin], condition: &str) -> String {
-    let question = ParsedQuery::parse_condition(condition).unwrap_or_else(|error| panic!("{condition}: {error}"));
-    let ids = fleet.iter().filter(|twin| question.holds(*twin).unwrap());
+pub(crate) fn matching_ids(fleet: &[Twin], condition: &str) -> String {
+    let query = ParsedQuery::parse_condition(condition).unwrap_or_else(|error| panic!("{condition}: {error}"));
+    let ids = fleet.iter().filter(|twin| query.holds(*twin).unwrap());
     ids.filter_map(|twin| twin.find(&TwinField::DeviceId)?.as_str()).collect::<Vec<_>>().join(" ")
 }
 
 /// Runs a query whose result is fields or groups, not whole twins.
 pub(crate) fn answer(fleet: &[Twin], text: &str) -> Result<Vec<Members>, QueryResultError> {
-    let question = question(text);
-    let found = fleet.iter().filter(|twin| question.holds(*twin).unwrap());
-    match question.wants() {
+    let query = query(text);
+    let found = fleet.iter().filter(|twin| query.holds(*twin).unwrap());
+    match query.wants() {
         ResultShape::Twins => panic!("{text} wants whole twins"),
-        ResultShape::Fields if question.is_ordered() => {
-            let mut ranking = TopRows::new(&question);
+        ResultShape::Fields if query.is_ordered() => {
+            let mut ranking = TopRows::new(&query);
             for twin in found {
-                let row = question.fields_of(twin).unwrap()?;
+                let row = query.fields_of(twin).unwrap()?;
                 let bytes = row_bytes(&row);
-                ranking.add(&question, twin, || Ok::<_, Infallible>((row, bytes))).unwrap()?;
+                ranking.add(&query, twin, || Ok::<_, Infallible>((row, bytes))).unwrap()?;
             }
             Ok(ranking.finish())
         }
         ResultShape::Fields => {
-            found.take(question.top().unwrap_or(usize::MAX)).map(|twin| question.fields_of(twin).unwrap()).collect()
+            found.take(query.top().unwrap_or(usize::MAX)).map(|twin| query.fields_of(twin).unwrap()).collect()
         }
         ResultShape::Groups => {
-            let mut groups = GroupAggregator::new(&question);
+            let mut groups = GroupAggregator::new(&query);
             for twin in found {
                 groups.add(twin).unwrap()?;
             }
@@ -98,7 +98,7 @@ pub(crate) fn answer(fleet: &[Twin], text: &str) -> Result<Vec<Members>, QueryRe
 }
 
 /// Runs the query over the fleet and returns the rows as compact JSON.
-pub(crate) fn shown(fleet: &[Twin], text: &str) -> String {
+pub(crate) fn result_json(fleet: &[Twin], text: &str) -> String {
     let rows = answer(fleet, text).unwrap().into_iter().map(Value::Object).collect();
     twin_core::json::to_compact(&Value::Array(rows))
 }

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 use twin_core::value::Value;
 
-use crate::fleet::{Twin, fleet, json, those};
+use crate::fleet::{Twin, fleet, json, matching_ids};
 
 const LABELS: &str = r#"
     {"id": "new", "tags": {"kind": "label"}}
@@ -52,17 +52,17 @@ fn missing_or_differently_typed_values_are_neither_equal_nor_unequal() {
         ("tags.row / 0 = 0 OR NOT tags.row % 0 = 0", ""),
         ("tags.row * 9223372036854775807 > 1", "dear"),
     ] {
-        assert_eq!(those(&fleet, condition), ids, "{condition}");
+        assert_eq!(matching_ids(&fleet, condition), ids, "{condition}");
     }
 }
 
 #[test]
 fn precedence_is_not_then_and_then_or() {
     let fleet = fleet(r#"{"id": "x", "tags": {"a": 1}}"#);
-    assert_eq!(those(&fleet, "tags.a = 1 OR tags.a = 2 AND tags.a = 3"), "x");
-    assert_eq!(those(&fleet, "(tags.a = 1 OR tags.a = 2) AND tags.a = 3"), "");
-    assert_eq!(those(&fleet, "NOT tags.a = 1 AND tags.a = 2 OR tags.a = 1"), "x");
-    assert_eq!(those(&fleet, "NOT (tags.a = 2 AND tags.a = 1)"), "x");
+    assert_eq!(matching_ids(&fleet, "tags.a = 1 OR tags.a = 2 AND tags.a = 3"), "x");
+    assert_eq!(matching_ids(&fleet, "(tags.a = 1 OR tags.a = 2) AND tags.a = 3"), "");
+    assert_eq!(matching_ids(&fleet, "NOT tags.a = 1 AND tags.a = 2 OR tags.a = 1"), "x");
+    assert_eq!(matching_ids(&fleet, "NOT (tags.a = 2 AND tags.a = 1)"), "x");
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn times_compare_as_instants_not_as_text() {
         ("lastActivityTime < '2026-12-24'", "early midnight late"),
         ("lastActivityTime IN ['2026-12-23T23:00:00Z']", "midnight"),
     ] {
-        assert_eq!(those(&fleet, condition), ids, "{condition}");
+        assert_eq!(matching_ids(&fleet, condition), ids, "{condition}");
     }
 }
 
@@ -146,7 +146,7 @@ proptest! {
         let comma = if a.is_empty() || b.is_empty() { "" } else { "," };
         let twin = json(&format!(r#"{{"id": "x", "tags": {{{a}{comma}{b}}}}}"#));
         let expected = if model.truth(&twin) == 2 { "x" } else { "" };
-        prop_assert_eq!(those(&[Twin(twin)], &model.text()), expected, "{}", model.text());
+        prop_assert_eq!(matching_ids(&[Twin(twin)], &model.text()), expected, "{}", model.text());
     }
 
     #[test]

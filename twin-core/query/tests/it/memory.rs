@@ -5,10 +5,10 @@ use proptest::strategy::ValueTree as _;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use twin_core::json::to_compact;
 use twin_core::value::{Members, Value};
-use twin_query::limits::{ANSWER_BYTES_MAX, QUESTION_CHARACTERS_MAX};
+use twin_query::limits::{ANSWER_BYTES_MAX, QUERY_CHARACTERS_MAX};
 use twin_query::{GroupAggregator, QueryResultError, ResultShape};
 
-use crate::fleet::{Twin, answer, json, question};
+use crate::fleet::{Twin, answer, json, query};
 
 /// Peak memory allowed: the rows kept so far, one more row or the running aggregates, and a margin for one field and
 /// the parsed query.
@@ -35,10 +35,10 @@ fn aliases(item: &str, count: usize) -> String {
 
 /// Splits the fleet into up to 16 cells, aggregates each in turn, and merges their groups.
 fn merged(fleet: &[Twin], text: &str) -> Result<Vec<Members>, QueryResultError> {
-    let question = question(text);
-    let mut all = GroupAggregator::new(&question);
+    let query = query(text);
+    let mut all = GroupAggregator::new(&query);
     for cell in fleet.chunks(fleet.len().div_ceil(16)) {
-        let mut groups = GroupAggregator::new(&question);
+        let mut groups = GroupAggregator::new(&query);
         cell.iter().try_for_each(|twin| groups.add(twin).unwrap())?;
         groups.into_parts().into_iter().try_for_each(|part| all.add_part(part))?;
     }
@@ -62,7 +62,7 @@ fn bounded(fleet: &[Twin], text: &str) -> Result<usize, QueryResultError> {
         Ok(count)
     };
     let rows = check(answer);
-    if question(text).wants() == ResultShape::Groups {
+    if query(text).wants() == ResultShape::Groups {
         assert_eq!(check(merged), rows, "{shown}");
     }
     rows
@@ -136,7 +136,7 @@ fn queries() -> impl Strategy<Value = String> {
             _ => format!("SELECT TOP {top} {selected} FROM devices GROUP BY {} ORDER BY {key}", grouped.join(",")),
         }
     });
-    text.prop_filter("too long", |text| text.len() <= QUESTION_CHARACTERS_MAX)
+    text.prop_filter("too long", |text| text.len() <= QUERY_CHARACTERS_MAX)
 }
 
 #[test]

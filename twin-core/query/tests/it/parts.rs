@@ -6,17 +6,17 @@ use proptest::prelude::*;
 use twin_core::value::Members;
 use twin_query::{GroupAggregator, OptionalValue, PartialGroup, QueryResultError, ResultShape, TopRows};
 
-use crate::fleet::{Twin, answer, json, question};
+use crate::fleet::{Twin, answer, json, query};
 
 /// The merged result of cells that each have some of the twins. Partial groups are encoded and decoded, as between
 /// nodes.
 fn together(cells: &[Vec<&Twin>], text: &str) -> Result<Vec<Members>, QueryResultError> {
-    let question = question(text);
-    if question.wants() == ResultShape::Groups {
-        let mut all = GroupAggregator::new(&question);
+    let query = query(text);
+    if query.wants() == ResultShape::Groups {
+        let mut all = GroupAggregator::new(&query);
         for cell in cells {
-            let mut groups = GroupAggregator::new(&question);
-            for twin in cell.iter().filter(|twin| question.holds(**twin).unwrap()) {
+            let mut groups = GroupAggregator::new(&query);
+            for twin in cell.iter().filter(|twin| query.holds(**twin).unwrap()) {
                 groups.add(*twin).unwrap()?;
             }
             let sent = rmp_serde::to_vec(&groups.into_parts()).unwrap();
@@ -28,23 +28,23 @@ fn together(cells: &[Vec<&Twin>], text: &str) -> Result<Vec<Members>, QueryResul
     }
     let mut rows: Vec<(String, Vec<OptionalValue>, Members)> = Vec::new();
     for cell in cells {
-        let mut ranking = TopRows::new(&question);
-        for twin in cell.iter().filter(|twin| question.holds(**twin).unwrap()) {
+        let mut ranking = TopRows::new(&query);
+        for twin in cell.iter().filter(|twin| query.holds(**twin).unwrap()) {
             let id = twin.0.as_object().unwrap()["id"].as_str().unwrap().to_owned();
-            let row = || Ok::<_, Infallible>(((id, question.fields_of(*twin)?.unwrap()), 100));
-            ranking.add(&question, *twin, row).unwrap()?;
+            let row = || Ok::<_, Infallible>(((id, query.fields_of(*twin)?.unwrap()), 100));
+            ranking.add(&query, *twin, row).unwrap()?;
         }
         rows.extend(ranking.finish_ranked().into_iter().map(|(values, (id, row))| (id, values, row)));
     }
     rows.sort_by(|a, b| a.0.cmp(&b.0));
-    let mut all = TopRows::new(&question);
+    let mut all = TopRows::new(&query);
     for (_, values, row) in rows {
         all.add_ranked(values, row, 100)?;
     }
     Ok(all.finish())
 }
 
-const QUESTIONS: [&str; 9] = [
+const QUERIES: [&str; 9] = [
     "SELECT COUNT() AS n, SUM(tags.v) AS sum, AVG(tags.v) AS avg, MIN(tags.v) AS min, MAX(tags.v) AS max FROM devices",
     "SELECT site, AVG(tags.v) AS avg, COUNT() AS n FROM devices GROUP BY site",
     "SELECT tags.v, COUNT() AS n FROM devices GROUP BY tags.v ORDER BY n DESC",
@@ -69,9 +69,9 @@ proptest! {
         }).collect();
         let cells: Vec<Vec<&Twin>> =
             (0..3).map(|cell| twins.iter().filter(|(of, _)| *of == cell).map(|(_, twin)| twin).collect()).collect();
-        let together: Vec<_> = QUESTIONS.iter().map(|text| together(&cells, text)).collect();
+        let together: Vec<_> = QUERIES.iter().map(|text| together(&cells, text)).collect();
         let all: Vec<Twin> = twins.into_iter().map(|(_, twin)| twin).collect();
-        for (text, together) in QUESTIONS.iter().zip(together) {
+        for (text, together) in QUERIES.iter().zip(together) {
             prop_assert_eq!(together, answer(&all, text), "{}", text);
         }
     }
@@ -79,7 +79,7 @@ proptest! {
 
 #[test]
 fn merging_enforces_the_group_limit_and_refuses_parts_of_another_query() {
-    let by_id = question("SELECT deviceId, COUNT() AS n FROM devices GROUP BY deviceId");
+    let by_id = query("SELECT deviceId, COUNT() AS n FROM devices GROUP BY deviceId");
     let count = |range: std::ops::Range<usize>| {
         let mut groups = GroupAggregator::new(&by_id);
         for at in range {
@@ -90,7 +90,7 @@ fn merging_enforces_the_group_limit_and_refuses_parts_of_another_query() {
     let mut all = GroupAggregator::new(&by_id);
     let parts = count(0..6000).into_iter().chain(count(6000..12_000));
     assert_eq!(parts.map(|part| all.add_part(part)).find(Result::is_err), Some(Err(QueryResultError::Groups)));
-    let other = question("SELECT deviceId, COUNT() AS n, MAX(site) FROM devices GROUP BY deviceId");
+    let other = query("SELECT deviceId, COUNT() AS n, MAX(site) FROM devices GROUP BY deviceId");
     assert_eq!(
         count(0..1).into_iter().map(|part| GroupAggregator::new(&other).add_part(part)).next(),
         Some(Err(QueryResultError::Part))

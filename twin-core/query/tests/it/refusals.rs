@@ -1,7 +1,7 @@
 //! Invalid and unsupported queries are refused with an explanation and a position.
 
 use twin_query::ParsedQuery;
-use twin_query::limits::{FIELDS_MAX, NESTING_MAX, QUESTION_CHARACTERS_MAX, TOP_MAX};
+use twin_query::limits::{FIELDS_MAX, NESTING_MAX, QUERY_CHARACTERS_MAX, TOP_MAX};
 
 #[test]
 fn parse_errors_name_the_mistake_and_its_position() {
@@ -60,13 +60,13 @@ fn queries_over_a_limit_are_refused_without_overflowing_the_stack() {
     assert_eq!(limit(&nested("NOT ", NESTING_MAX, "")), None);
     assert_eq!(limit(&nested("(", 4000, ")")), Some(NESTING_MAX));
     assert_eq!(limit(&nested("NOT ", 2000, "")), Some(NESTING_MAX));
-    assert_eq!(limit(&nested("(", 100_000, ")")), Some(QUESTION_CHARACTERS_MAX));
+    assert_eq!(limit(&nested("(", 100_000, ")")), Some(QUERY_CHARACTERS_MAX));
     assert_eq!(limit(&format!("{}1{} = 1", "(".repeat(4000), ")".repeat(4000))), Some(NESTING_MAX));
     // Sibling parentheses do not count as nesting.
     assert_eq!(limit(&vec!["(1=1)"; 900].join(" OR ")), None);
     let fields = |count: usize| (0..count).map(|n| format!("tags.t{n}=1")).collect::<Vec<_>>().join(" OR ");
     assert_eq!((limit(&fields(FIELDS_MAX)), limit(&fields(FIELDS_MAX + 1))), (None, Some(FIELDS_MAX)));
-    let longest = format!("deviceId = '{}'", "\u{e9}".repeat(QUESTION_CHARACTERS_MAX - 13));
-    assert_eq!((limit(&longest), limit(&(longest.clone() + " "))), (None, Some(QUESTION_CHARACTERS_MAX)));
+    let longest = format!("deviceId = '{}'", "\u{e9}".repeat(QUERY_CHARACTERS_MAX - 13));
+    assert_eq!((limit(&longest), limit(&(longest.clone() + " "))), (None, Some(QUERY_CHARACTERS_MAX)));
     assert_eq!(ParsedQuery::parse("SELECT TOP 10001 * FROM devices").unwrap_err().limit, Some(TOP_MAX));
 }

@@ -2,7 +2,7 @@
 
 use twin_query::{ParsedQuery, compares_versions, text_order_warning};
 
-use crate::fleet::{fleet, those};
+use crate::fleet::{fleet, matching_ids};
 
 #[test]
 fn versions_are_ordered_by_their_numbers_and_then_by_their_prerelease() {
@@ -28,7 +28,7 @@ fn versions_are_ordered_by_their_numbers_and_then_by_their_prerelease() {
         for (other_rank, other) in ranked() {
             for (operator, holds) in [("<", rank < other_rank), ("=", rank == other_rank), (">", rank > other_rank)] {
                 let condition = format!("VERSION(properties.reported.version) {operator} '{other}'");
-                assert_eq!(those(&twins, &condition) == "t", holds, "{version} {operator} {other}");
+                assert_eq!(matching_ids(&twins, &condition) == "t", holds, "{version} {operator} {other}");
             }
         }
     }
@@ -57,7 +57,7 @@ fn version_on_either_side_compares_versions_and_non_versions_are_unknown() {
         ("VERSION(tags.v) != '1.2'", "new"),
         ("version = 1 OR tags.v = '1.2.0'", "old"),
     ] {
-        assert_eq!(those(&twins, condition), ids, "{condition}");
+        assert_eq!(matching_ids(&twins, condition), ids, "{condition}");
     }
 }
 
