@@ -3,13 +3,13 @@
 
 use twin_gateway::outbox_rows_again;
 
-/// Takes any bytes.
+/// A fuzz target, which must accept any input.
 pub type Body = fn(&[u8]);
 
 /// All targets, by the names of their corpora.
 pub const TARGETS: [(&str, Body); 1] = [("outbox", outbox)];
 
-/// Rows of an outbox, each behind its kind and its length.
+/// Fuzzes outbox rows. In the input, each row is prefixed with its kind and its length.
 fn outbox(bytes: &[u8]) {
     if let Some(written) = outbox_rows_again(bytes) {
         assert_eq!(outbox_rows_again(&written).expect("our own rows"), written);

@@ -1,4 +1,4 @@
-//! Calls of a twin's behaviour. Unlike messages they are not durable: each lives as long as its future.
+//! Calls to a twin's behaviour. Unlike messages, calls are not durable: dropping the future ends the retries.
 
 use std::hash::{BuildHasher as _, RandomState};
 
@@ -16,16 +16,16 @@ use crate::feature_requests::await_response;
 use crate::gateway::Gateway;
 use crate::limits::{CALL_RETRY_PAUSE, CALL_TIMEOUT};
 
-/// Why a call has no reply. Only after [`CallError::OutcomeUnknown`] can it have taken effect.
+/// Why a call returned no reply. Only with [`CallError::OutcomeUnknown`] may the call have taken effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallError {
     /// The behaviour's code has refused the call.
     #[error("{message} ({code})")]
     Refused {
-        /// The code's own name for the error.
+        /// The error code chosen by the behaviour.
         code: String,
-        /// The code's explanation.
+        /// The behaviour's error message.
         message: String,
     },
     /// The behaviour's code has failed, with this error.
@@ -34,7 +34,8 @@ pub enum CallError {
     /// The twin has no behaviour that takes calls from gateways.
     #[error("{0}")]
     NotCallable(String),
-    /// The node has refused the call, or would. A twin of another site is [`Refusal::NotFound`].
+    /// The node refused the call, or the gateway refused it locally as invalid or over a limit. A twin of another site
+    /// gives [`Refusal::NotFound`].
     #[error(transparent)]
     Node(#[from] Refusal),
     /// The gateway has no session.
@@ -74,7 +75,8 @@ impl Gateway {
 
     /// Like [`Self::call`], with the caller's own idempotency key of 1 to 64 visible ASCII characters.
     ///
-    /// `is_retry`: an earlier call with this key has an unknown outcome. A reply, [`CallError::Refused`] or [`CallError::Failed`] settles it.
+    /// Set `is_retry` if an earlier call with this key had an unknown outcome. A reply, [`CallError::Refused`] or
+    /// [`CallError::Failed`] then gives that call's outcome.
     pub async fn call_with_key(
         &self,
         twin: &TwinId,

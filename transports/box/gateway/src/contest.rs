@@ -1,11 +1,14 @@
-//! When this gateway asks for a device that another one serves: plain data and step functions, no clock of its own.
+//! Decides when this gateway tries to attach a device that another gateway serves. A pure state machine: the caller
+//! passes in the time.
 //!
-//! - A device that was heard here within the last minute is in reach: it is asked for under the other's attachment number, and so taken
-//!   over.
-//! - Of any other device the node decides, by whether the other gateway is still there: it is asked for ever more seldom, at least once a minute.
-//! - Messages from early in an outage take no device over, even if the application repeats `attach`: they would overwrite newer reports.
-//! - **No ping-pong:** who loses a device leaves it to the other for a while, twice as long each time. So two gateways that both hear a
-//!   device pass it on ever more seldom, and one to which it comes back later begins anew.
+//! - A device heard here within the last minute is in reach. Its attach request names the other gateway's attachment
+//!   number, which takes the device over.
+//! - For any other device the node decides, based on whether the other gateway is still connected. The attach is
+//!   retried with exponential backoff, at least once a minute.
+//! - Messages from early in an outage cause no takeover, even if the application repeats `attach`: they would overwrite
+//!   newer reports.
+//! - **No ping-pong:** a gateway that loses a device backs off, twice as long each time. So two gateways that both hear
+//!   a device swap it less and less often. The backoff resets if the device returns much later.
 
 use std::time::Duration;
 
@@ -20,58 +23,59 @@ use crate::limits::{
 /// The state of this gateway's competition with other gateways for one device.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DeviceContention {
-    /// The latest attachment of another gateway that the node named.
+    /// The highest attachment number of another gateway that the node has reported.
     newest: AttachmentNo,
-    /// When the device was heard here.
+    /// When this gateway last heard the device.
     heard_at: Option<Duration>,
     last_message: LastMessage,
     /// After losing the device, the gateway does not ask to attach it before this time.
     yields_until: Duration,
-    /// The last pause after a loss.
+    /// The last backoff delay after losing the device.
     loss_pause: Duration,
-    /// The last pause after a refusal.
+    /// The last backoff delay after a refused attach.
     ask_pause: Duration,
 }
 
-/// The device's last message since it was won or lost.
+/// The time of the device's last message since this gateway attached or lost the device.
 #[derive(Clone, Copy, Debug, Default)]
 enum LastMessage {
     #[default]
     None,
     At(Duration),
-    /// An outage ended long after it.
+    /// An outage ended long after the message, so the message must not cause a takeover.
     Outdated,
 }
 
 impl DeviceContention {
-    /// The device was heard here.
+    /// Records that this gateway received a message from the device.
     pub(crate) fn heard(&mut self, now: Duration) {
         (self.heard_at, self.last_message) = (Some(now), LastMessage::At(now));
     }
 
-    /// The application says again that it serves the device.
+    /// Records that the application has attached the device again.
     pub(crate) fn claimed(&mut self, now: Duration) {
         self.heard_at = Some(now);
     }
 
-    /// The gateway has a session again.
+    /// Handles a new session: marks the device's last message as outdated if it is too old.
     pub(crate) fn reconnected(&mut self, now: Duration) {
         if matches!(self.last_message, LastMessage::At(at) if now.saturating_sub(at) > OUTAGE_HEARING_AGE_MAX) {
             self.last_message = LastMessage::Outdated;
         }
     }
 
-    /// The latest attachment of another gateway that the node named.
+    /// The highest attachment number of another gateway that the node has reported.
     pub(crate) fn newest(&self) -> AttachmentNo {
         self.newest
     }
 
-    /// The time before which the device is not asked for again.
+    /// The end of the backoff after losing the device.
     pub(crate) fn yields_until(&self) -> Duration {
         self.yields_until
     }
 
-    /// The number to ask with: `saw` is that of our own last attachment.
+    /// Returns the attachment number to put in an attach request. `saw` is the number of this gateway's last
+    /// attachment. For a device in reach, the newest known number is used, which takes the device over.
     pub(crate) fn names(&self, saw: AttachmentNo, now: Duration) -> AttachmentNo {
         if self.is_in_reach(now) { saw.max(self.newest) } else { saw }
     }
@@ -81,12 +85,12 @@ impl DeviceContention {
             && self.heard_at.is_some_and(|heard_at| now.saturating_sub(heard_at) < TAKEOVER_AFTER)
     }
 
-    /// The latest attachment, as the node says.
+    /// Records the latest attachment number, as reported by the node.
     pub(crate) fn learn(&mut self, last: AttachmentNo) {
         self.newest = self.newest.max(last);
     }
 
-    /// The node refused the device, asked for under the number `named`. When to ask again.
+    /// Handles the refusal of an attach request that had the attachment number `named`. Returns when to retry.
     pub(crate) fn refused(&mut self, named: AttachmentNo, last: AttachmentNo, now: Duration) -> Duration {
         let was_overtaken = named.get() > 0 && named == self.newest;
         self.learn(last);
@@ -97,8 +101,8 @@ impl DeviceContention {
         if was_overtaken { self.lost(now) } else { self.yields_until }
     }
 
-    /// Notes that another gateway took the device over, and returns when to ask again. A loss within a pause counts as
-    /// the one that began it.
+    /// Records that another gateway took the device over, and returns when to retry. A further loss during the backoff
+    /// does not extend it.
     pub(crate) fn lost(&mut self, now: Duration) -> Duration {
         if now >= self.yields_until {
             let kept = now.saturating_sub(self.yields_until);
@@ -107,13 +111,13 @@ impl DeviceContention {
             }
             self.loss_pause = Backoff::new(CONTEST_PAUSE_MIN, CONTEST_PAUSE_MAX).after(self.loss_pause);
             self.yields_until = now + self.loss_pause;
-            // The other heard it later.
+            // The other gateway has heard the device more recently.
             (self.heard_at, self.last_message) = (None, LastMessage::None);
         }
         self.yields_until
     }
 
-    /// The device is attached here.
+    /// Records that this gateway has attached the device.
     pub(crate) fn won(&mut self) {
         (self.ask_pause, self.last_message) = (Duration::ZERO, LastMessage::None);
     }
@@ -154,7 +158,7 @@ mod tests {
         let mut gateways = [DeviceContention::default(), DeviceContention::default()];
         let (mut now, mut taken) = (Duration::ZERO, 0);
         while now < at(24 * 3600) {
-            // Each takes it as soon as it may.
+            // Each gateway takes the device over as soon as its backoff ends.
             let (loser, winner) = (taken % 2, (taken + 1) % 2);
             gateways[loser].lost(now);
             gateways[winner].won();

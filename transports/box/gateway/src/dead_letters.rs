@@ -1,4 +1,4 @@
-//! The dead letters, as the gateway's owner handles them.
+//! The public API for listing, replaying and discarding dead letters.
 
 use std::sync::Arc;
 
@@ -54,7 +54,7 @@ impl Gateway {
         let appended = self.shared().with(|core, now| core.replay(id, now))?;
         appended.promises.wait().await.map_err(not_durable)?;
         let receipts = Receipts { shared: Arc::clone(self.shared()), stamped: appended.stamped };
-        // One letter is one message.
+        // Replaying one dead letter appends exactly one message.
         receipts.into_iter().next().ok_or(NotReplayed::NotFound { id }.into())
     }
 
@@ -79,13 +79,13 @@ impl Gateway {
                     continue;
                 }
             }
-            // One at a time: others report meanwhile.
+            // Lock once per dead letter, so that other tasks can report in between.
             match self.shared().with(|core, now| core.replay(listed.id, now)) {
                 Ok(appended) => {
                     stamped.extend(appended.stamped);
                     promises.push(appended.promises);
                 }
-                // It is gone: another call has replayed it, or it was dropped.
+                // Another call has replayed the dead letter, or it was dropped.
                 Err(NotReplayed::NotFound { .. }) => {}
                 Err(NotReplayed::Useless { .. } | NotReplayed::Elsewhere { .. }) => useless += 1,
                 Err(error @ NotReplayed::Append(_)) => {

@@ -1,4 +1,5 @@
-//! Messages from the application, validated before they are stamped: a message that breaks a rule never takes a number.
+//! Validates and encodes the application's messages before they get sequence numbers, so that an invalid message never
+//! uses up a number.
 
 use std::sync::Arc;
 
@@ -123,13 +124,13 @@ impl Observation {
     }
 }
 
-/// The general way: paths that are new, and patches that break a rule.
+/// The slow path, for patches that the fast path declines, such as those with new paths or rule violations.
 fn encode_checked(
     patch: Value,
     dictionary: &RwLock<PathDictionary>,
     drafts: &mut MessageDrafts,
 ) -> Result<DictionaryLengthNeeded, ReportError> {
-    // What does not fit by itself fits no section; what only the sum makes too large is the node's to refuse.
+    // A patch that exceeds the limit on its own can never fit. Only the node can check the size of the merged section.
     let size_bytes = compact_len(&patch);
     if size_bytes > REPORTED_BYTES_MAX && hub_len(&patch) > REPORTED_BYTES_MAX {
         return Err(too_large("report", size_bytes, REPORTED_BYTES_MAX));
@@ -172,7 +173,7 @@ pub(crate) fn rejected(path: &Path, version: Version, reason: &str) -> Result<Bo
     Ok(Body::State(StateBody::DesiredRejected { path: path.clone(), version, reason: reason.to_owned() }))
 }
 
-/// Converts a `serde_json` value, which may hold integers that no document may.
+/// Converts a `serde_json` value. Fails for integers outside the range that documents allow.
 pub(crate) fn value_of(json: &serde_json::Value) -> Result<Value, ReportError> {
     Value::deserialize(json).map_err(|error| {
         ReportError::Invalid(Refusal::Rule(RuleViolation {

@@ -1,4 +1,4 @@
-//! Requests to a feature of the node. Unlike messages they are not durable: each lives and ends with one session.
+//! Requests to a feature of the node. Unlike messages, requests are not durable: they fail when their session ends.
 
 use std::collections::HashMap;
 
@@ -18,9 +18,9 @@ type Response = Result<Bytes, Refusal>;
 /// The requests of the current session.
 #[derive(Debug, Default)]
 pub(crate) struct FeatureRequests {
-    /// Whether the node takes requests; `None`: there is no session.
+    /// Whether the node supports feature requests; `None` if there is no session.
     is_supported: Option<bool>,
-    /// Rises when a session begins or ends.
+    /// Incremented when a session begins or ends.
     session: u64,
     last: u64,
     unsent: Vec<FeatureRequest>,
@@ -43,7 +43,7 @@ impl FeatureRequests {
 
     pub(crate) fn answered(&mut self, FeatureResponse { request, result }: FeatureResponse) {
         if let Some(sender) = self.waiting.remove(&request) {
-            // The caller may have gone.
+            // The caller may have dropped the receiver.
             drop(sender.send(result));
         }
     }
@@ -85,7 +85,7 @@ impl GatewayShared {
         await_response(self.send_to_feature(feature, body)?).await
     }
 
-    /// After an error, nothing was sent.
+    /// Queues a request and returns the receiver of its response. On error, nothing is sent.
     pub(crate) fn send_to_feature(&self, feature: &str, body: Bytes) -> Result<oneshot::Receiver<Response>, GetError> {
         let receiver = self.feature_requests.lock().add(feature, body)?;
         self.control_wake.notify_one();

@@ -1,5 +1,5 @@
-//! The handle that an application holds: opening and ending it, and which devices it serves. [`reporting`] says what goes up,
-//! [`reading`] asks for twins, [`desired`] is what comes down.
+//! The application's handle: opening and shutting down the gateway, and attaching devices. [`reporting`] sends messages
+//! to the node, [`reading`] reads twins, and [`desired`] delivers desired changes.
 
 mod desired;
 mod reading;
@@ -65,7 +65,7 @@ struct LocalOptions {
 
 impl Drop for GatewayTasks {
     fn drop(&mut self) {
-        // The last handle is gone: stop sending, write what is queued. Nobody waits for it here.
+        // The last handle was dropped: stop sending and flush queued writes, without waiting for either.
         self.shared.stop.cancel();
         self.shared.with(|core, _| {
             core.closing = true;
@@ -146,7 +146,7 @@ impl Gateway {
         Self::begin(LocalOptions {
             disk: Arc::new(DirectoryDisk::new(state_dir)),
             rules: CoreSettings {
-                // What the application's options allowed to be there is there.
+                // Effectively unlimited: the outbox may be as large as the application's own options allowed.
                 cap_bytes: 1 << 50,
                 coalesce: false,
                 send_before_durable: false,
@@ -165,7 +165,7 @@ impl Gateway {
     fn begin(local: LocalOptions) -> Result<Self, OpenError> {
         let LocalOptions { disk, rules, wait_at_cap, drain_timeout, trace_batch, lan, clock, entropy } = local;
         let opened = file::open(&*disk, &*entropy)?;
-        // From here on a write that finds no room waits for it.
+        // From now on, a write to a full disk waits for space instead of failing.
         opened.space.be_patient();
         let seed = u64::from_be_bytes(twin_transports::entropy::random_array(&*entropy)?);
         let core = GatewayCore::new(opened, rules, seed, &*clock);
@@ -202,7 +202,7 @@ impl Gateway {
         self.shared.with(|core, now| core.detach(twin, now));
     }
 
-    /// Returns [`Status::session`]. Unlike [`Gateway::status`], this takes no pass over all devices.
+    /// Returns [`Status::session`]. Unlike [`Gateway::status`], this does not iterate over all devices.
     pub fn session(&self) -> Option<u64> {
         self.shared.core.lock().session.map(|session| session.number)
     }
@@ -222,11 +222,13 @@ impl Gateway {
         self.shared.core.lock().link(twin)
     }
 
-    /// Returns why the node refuses a device: it is not registered, or belongs to another site. The gateway keeps asking for it.
+    /// Returns why the node refuses a device: it is not registered, or belongs to another site. The gateway keeps
+    /// retrying the device.
     ///
     /// Refused devices share a sixteenth of the outbox. Beyond that, a call that has only their messages fails with
-    /// [`ReportError::Invalid`], and their oldest messages become dead letters. Beyond 1,024 refused devices, the gateway forgets further
-    /// ones until their next message. It forgets those of [`Gateway::attach`] only to make room for a new device.
+    /// [`ReportError::Invalid`], and their oldest messages become dead letters. Beyond 1,024 refused devices, the
+    /// gateway forgets further ones until their next message. Devices passed to [`Gateway::attach`] are forgotten only
+    /// to make room for a new device.
     pub fn refusal(&self, twin: &TwinId) -> Option<Refusal> {
         self.shared.core.lock().twin(twin)?.registration.refusal().cloned()
     }
@@ -301,7 +303,8 @@ impl Gateway {
     pub async fn shutdown(&self) -> bool {
         let is_reachable = self.shared.with(|core, now| {
             core.closing = true;
-            // The gateway that it went through may have stopped at the same moment: it soon has another way.
+            // This gateway's relay may have stopped at the same moment. Another route is then found soon, so draining
+            // is still worth trying.
             let has_just_left = |left_at| now.saturating_sub(left_at) < self.running.drain_timeout;
             core.session.is_some() || core.left_at.is_some_and(has_just_left)
         });
@@ -315,7 +318,7 @@ impl Gateway {
         self.shared.stop.cancel();
         let session = self.running.session.lock().take();
         if let Some(session) = session {
-            // It ends by the token; a panic in it was reported.
+            // The task ends on cancellation. If it panicked, the panic has already been reported.
             drop(session.await);
         }
         self.shared.with(|core, _| core.close());

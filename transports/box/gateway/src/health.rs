@@ -24,7 +24,7 @@ impl GatewayHealth {
     }
 }
 
-/// Load average of the last minute in hundredths; `None` where the system has none.
+/// Returns the one-minute load average in hundredths, or `None` if the system does not provide it.
 pub(crate) fn load_hundredths() -> Option<u32> {
     parsed(&std::fs::read_to_string("/proc/loadavg").ok()?)
 }

@@ -77,7 +77,7 @@ pub use crate::receipt::{NotAcked, Receipt, Receipts};
 pub use crate::session::enrolment::{EnrolledBox, Enrolment, EnrolmentError};
 pub use crate::status::{Counters, CreditLeft, Status, WaitingDevice};
 pub use crate::update::{Property, Update};
-/// The bodies of [`Gateway::ask_feature`].
+/// The type of the request and response bodies of [`Gateway::ask_feature`].
 pub use bytes::Bytes;
 /// The database library of the outbox file, re-exported because [`OutboxDisk`] names its types.
 pub use redb;

@@ -118,9 +118,11 @@ pub const CARRIED_WAIT_MAX: Duration = Duration::from_millis(100);
 /// Number of batches in flight from which only batches of [`WORTHWHILE_MESSAGES`] are sent. The number is one if
 /// acknowledgements take no longer than [`GATHER_MAX`].
 pub const EAGER_BATCHES: usize = 2;
-/// On a long line, one small batch may be under way for each such part of the quickest ack, so that reports do not wait for earlier acks.
+/// On a high-latency link, one small batch may be in flight per this much of the shortest ack time, so that reports do
+/// not wait for earlier acks.
 pub(crate) const EAGER_BATCH_SPACING: Duration = Duration::from_millis(10);
-/// Most small batches under way on a long line. The other places are kept for batches that are worth while.
+/// Maximum number of small batches in flight on a high-latency link. The remaining slots are reserved for batches of at
+/// least [`WORTHWHILE_MESSAGES`].
 pub(crate) const EAGER_BATCHES_MAX: usize = twin_transports::limits::BATCHES_IN_FLIGHT_MAX - 2;
 /// Reports made while a batch has been in flight for no longer than this are gathered into the next batch.
 pub const GATHER_MAX: Duration = Duration::from_millis(5);
@@ -172,7 +174,8 @@ pub const HANDED_OVER_MAX: Duration = Duration::from_secs(1);
 /// Timeout of the first connection attempt, including `Welcome`: a few round trips on a mobile network. It doubles with
 /// each attempt, up to [`CONNECT_TIMEOUT`].
 pub const ATTEMPT_TIMEOUT_MIN: Duration = Duration::from_millis(500);
-/// The timeout of an attempt as a multiple of the node's spread, if that is longer: a node that is short of CPU is far slower than it announces.
+/// The timeout of an attempt as a multiple of the period over which the node asks gateways to spread their reconnects,
+/// if that gives a longer timeout. A node that is short of CPU is far slower than it announces.
 pub(crate) const ATTEMPT_SPREADS: u32 = 16;
 /// Minimum delay before retrying a node that has too many pending connections.
 pub const TURNED_AWAY_PAUSE: Duration = Duration::from_millis(500);
@@ -201,14 +204,16 @@ pub const CREDENTIALS_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 pub const UNREGISTERED_RETRY: Duration = Duration::from_secs(5);
 /// Devices that the node has refused share 1/N of the outbox size limit: by default 4 MiB, or thousands of reports.
 pub(crate) const REFUSED_PART: u64 = 16;
-/// Refused devices that the gateway remembers, unless the application has attached them. Each costs a kilobyte, and an attach every
-/// [`UNREGISTERED_RETRY`].
+/// Maximum number of refused devices that the gateway remembers; devices that the application has attached may exceed
+/// it. Each costs a kilobyte, and an attach every [`UNREGISTERED_RETRY`].
 pub(crate) const REFUSED_DEVICES_MAX: usize = 1024;
-/// Backlog from which a device that the node has never accepted leaves the last [`REFUSED_PART`] of the outbox to others: a few reports.
+/// Backlog above which a device that the node has never accepted may not use the last 1/[`REFUSED_PART`] of the outbox:
+/// a few reports.
 pub(crate) const UNCONFIRMED_BYTES_MAX: u64 = 4096;
-/// Placeholders for lost events that are sent in one round trip: a full batch.
+/// Maximum number of placeholders for lost events sent per round trip: a full batch.
 pub(crate) const LOST_EVENTS_AT_ONCE: u64 = 256;
-/// A new gateway that has failed to connect for this long has started during an outage. Longer than the fallback to TCP.
+/// A newly opened gateway that has failed to connect for this long assumes that it started during an outage. Longer
+/// than the fallback to TCP.
 pub(crate) const OUTAGE_MIN: Duration = Duration::from_secs(3);
 /// Delay before attaching again after the node has lost the attachment twice.
 pub const REATTACH_AFTER: Duration = Duration::from_millis(200);
@@ -234,23 +239,27 @@ pub const WAITS_NAMED_MAX: usize = 16;
 pub const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 /// Timeout of a twin read, including any reconnects.
 pub const GET_TIMEOUT: Duration = Duration::from_secs(10);
-/// Requests to features that may be open at once. Contents use six. The node shares 16 places between them and attaches.
+/// Maximum number of concurrent requests to features. Content transfers use six. The node allows 16 concurrent
+/// requests, including attaches.
 pub const FEATURE_REQUESTS_MAX: usize = 10;
-/// The part of [`FEATURE_REQUESTS_MAX`] that calls may take. Further calls wait, so that edits and contents keep flowing.
+/// The share of [`FEATURE_REQUESTS_MAX`] available to behaviour calls. Further calls wait, so that they cannot starve
+/// edits and content transfers.
 pub const CALLS_IN_FLIGHT: usize = 5;
 /// Time for which a call is retried. It covers a failover, and is far below the five minutes for which a twin keeps the call's key.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// Least pause between the attempts of a call.
+/// Minimum delay between the attempts of a call.
 pub const CALL_RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Interval at which leases are checked, and declarations of availability are retried.
 pub(crate) const AVAILABILITY_TICK: Duration = Duration::from_secs(1);
-/// Changes of one device's availability that wait during an outage. Beyond that, the shortest period is dropped.
+/// Maximum number of a device's availability changes queued during an outage. Beyond that, the change that lasted
+/// shortest is dropped.
 pub(crate) const AVAILABILITY_CHANGES_MAX: usize = 16;
-/// Times that a device may go offline, each within [`FLAPPING_QUIET`] of the one before, until it counts as flapping.
+/// A device counts as flapping once it has gone offline more often than this, each time within [`FLAPPING_QUIET`] of
+/// the previous time.
 pub(crate) const FLAPPING_OUTAGES: u32 = 5;
 /// Time without going offline after which a device's earlier outages are forgotten.
 pub(crate) const FLAPPING_QUIET: Duration = Duration::from_secs(300);
-/// Time for which a flapping device must be reachable before it is declared so.
+/// How long a flapping device must stay reachable before it is declared reachable.
 pub(crate) const FLAPPING_HOLD: Duration = Duration::from_secs(60);
 /// Maximum number of twins being read concurrently: four times what the node serves at once, and a few megabytes of
 /// typical views.

@@ -1,4 +1,4 @@
-//! Direct methods: handlers by name, and the rule that a call is carried out at most once.
+//! Direct methods: the types of calls and responses, and the registry of handlers.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -47,13 +47,13 @@ impl From<(u16, Value)> for MethodAnswer {
 
 pub(crate) type AnswerFuture = Pin<Box<dyn Future<Output = MethodAnswer> + Send>>;
 
-/// Begins a call; `None`: the device has no such method.
+/// Starts handling a call. Returns `None` if the device has no such method.
 pub(crate) type MethodHandler = Arc<dyn Fn(MethodCall) -> Option<AnswerFuture> + Send + Sync>;
 
 /// Handlers by name.
 pub(crate) struct MethodHandlers {
     handlers: RwLock<HashMap<String, MethodHandler>>,
-    /// The handler of all other names.
+    /// The handler for methods that have no handler of their own.
     pub(crate) fallback: RwLock<Option<MethodHandler>>,
     /// Bounds the handlers that run at once.
     pub(crate) running: Arc<Semaphore>,

@@ -1,4 +1,4 @@
-//! The nodes that a gateway may talk to, as people write them.
+//! Parses and validates lists of node addresses.
 
 use std::fmt;
 use std::net::{Ipv6Addr, SocketAddr};
@@ -39,13 +39,13 @@ pub enum NodeListError {
 }
 
 impl NodeList {
-    /// Parses the value of the node option. A list is validated. A single address is not, and is looked up as it is: the outbox accepts
-    /// reports even if the node's address turns out to be wrong.
+    /// Parses the `node` option. A list is validated. A single address is not, and goes to the resolver unchanged, so
+    /// that the outbox accepts reports even if the address turns out to be wrong.
     pub(crate) fn of_option(text: &str) -> Result<Self, NodeListError> {
         if text.contains(',') { text.parse() } else { Ok(Self(vec![text.to_owned()])) }
     }
 
-    /// The addresses, each once.
+    /// Returns the addresses, without duplicates.
     pub(crate) fn into_addresses(self) -> Vec<String> {
         self.0
     }
@@ -80,7 +80,7 @@ impl fmt::Display for NodeList {
     }
 }
 
-/// Is the text the address of a single node?
+/// Returns whether `address` is a single valid node address.
 pub(crate) fn is_node(address: &str) -> bool {
     !address.contains(',') && check(address).is_ok()
 }
@@ -105,7 +105,7 @@ fn check(address: &str) -> Result<(), &'static str> {
         if host.is_empty() {
             return Err("the host is missing");
         }
-        // Without brackets it is clear as well what the last colon is for, if an address stands before it.
+        // An IPv6 host without brackets is accepted if everything before the last colon is a valid address.
         if host.contains([':', '[', ']']) && host.parse::<Ipv6Addr>().is_err() {
             return Err("write an IPv6 address as [::1]:8443");
         }

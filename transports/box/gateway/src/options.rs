@@ -1,4 +1,4 @@
-//! How a gateway is opened.
+//! Options for opening a gateway.
 
 use std::path::PathBuf;
 use std::sync::Arc;

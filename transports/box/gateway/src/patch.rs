@@ -1,5 +1,6 @@
-//! A merge patch straight into the form in which it is kept and sent, where the device's paths are known already: one walk, no
-//! path operations in between. Whatever is not the everyday falls back to the general way, which also says what is wrong.
+//! The fast path for reports: encodes a merge patch directly into the outbox and wire format, in one pass and without
+//! building operations. All paths must already be in the dictionary. Any other patch falls back to the slow path, which
+//! also produces the error messages.
 
 use twin_core::limits::{DEPTH_MAX, INTEGER_MAX, OPS_MAX, REPORTED_BYTES_MAX, STRING_BYTES_MAX};
 use twin_core::value::{Members, Number, Value};
@@ -8,11 +9,10 @@ use twin_transports::codec::pack;
 use crate::outbox::body::{remove, report_head, set_head};
 use crate::outbox::dictionary::{DictionaryLengthNeeded, PathDictionary};
 
-/// A byte of a value's MessagePack stands for at most so many of its JSON, commas included: a control character in a string,
-/// which takes six.
+/// Maximum bytes of JSON, including commas, per byte of MessagePack. The worst case is a control character in a string.
 const JSON_BYTES_PER_BYTE: usize = 6;
 
-/// Appends the report's body; `None`: nothing was appended, the general way must be gone.
+/// Appends the report's body to `out`. Returns `None`, with `out` unchanged, if the patch needs the slow path.
 pub(crate) fn encode_patch(
     patch: &Value,
     dictionary: &PathDictionary,
@@ -54,8 +54,8 @@ struct PatchEncoder<'a> {
 }
 
 impl PatchEncoder<'_> {
-    /// Members that stand `depth` deep, below a node of the dictionary. Says whether any of them sets something: an object
-    /// that sets nothing must still be made, which is not the everyday.
+    /// Encodes the members at `depth`, below the dictionary's `node`, and returns whether any of them sets a value.
+    /// Returns `None` if the slow path is needed, as for a nested object that sets nothing but must still be created.
     fn members(&mut self, members: &Members, node: u32, depth: usize) -> Option<bool> {
         let mut sets = false;
         for (key, value) in members {
@@ -64,7 +64,7 @@ impl PatchEncoder<'_> {
                 sets |= self.members(below, child, depth + 1).filter(|sets| *sets)?;
                 continue;
             }
-            // A path of the dictionary obeys the rules of keys and depth.
+            // Paths in the dictionary have already passed the key and depth checks.
             let index = self.dictionary.index_at(child)?;
             self.json_bytes += self.dictionary.json_bytes(index);
             self.needed = self.needed.max(index + 1);
@@ -83,7 +83,8 @@ impl PatchEncoder<'_> {
     }
 }
 
-/// Appends a value that is set `depth` deep; `None`: it breaks a rule, or is not simple.
+/// Appends a value that is set at `depth`. Returns `None` if the value violates a rule, or is neither a scalar nor a
+/// flat array.
 pub(crate) fn leaf(out: &mut Vec<u8>, value: &Value, depth: usize) -> Option<()> {
     match value {
         Value::Array(items) if items.is_empty() || depth < DEPTH_MAX => {

@@ -1,9 +1,13 @@
-//! Readings of twins under way, as plain data behind a lock of their own: who asks, what was sent, what is to be asked again.
+//! Tracks the twin reads in progress: the callers, the frames sent, and the retries. Plain data behind its own lock.
 //!
-//! Callers that ask at the same time share frames. **Invariant:** what was asked is answered once: by the node, by the deadline, or by
-//! the gateway's end. A session that ends answers nothing: what it left is asked again in the next one. So is what the node
-//! refused for the moment, once the time it named has come. That is safe because a reading changes nothing, and the answer
-//! that counts is of a reading begun after the application asked.
+//! Concurrent callers share frames.
+//!
+//! **Invariant:** each read completes exactly once: with the node's response, at its deadline, or when the gateway
+//! shuts down.
+//!
+//! The end of a session fails no read: unanswered twins are requested again in the next session. A temporary refusal is
+//! retried after the delay that the node gave. Retries are safe because a read changes nothing, and every attempt
+//! starts after the application's call.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::time::Duration;
@@ -22,15 +26,15 @@ use crate::limits::{EAGER_BATCHES, READINGS_MAX, RETRY_AFTER_MAX, WORTHWHILE_MES
 /// The result for each requested twin, in request order.
 pub(crate) type ReadResults = Vec<Result<TwinView, Refusal>>;
 
-/// How the gateway stands with the node, as far as readings go.
+/// The session state, as far as it concerns reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum ReadLinkState {
-    /// No session, and none in sight.
+    /// There is no session, and no replacement is being opened.
     #[default]
     Away,
-    /// A session.
+    /// A session is open.
     Open,
-    /// The session ended because its node answers on another connection: the next one is being opened.
+    /// The session is being replaced, because its node responds on another connection.
     Replacing,
 }
 
@@ -45,7 +49,7 @@ struct PendingRead {
     reply: oneshot::Sender<ReadResults>,
 }
 
-/// Twins of a call that lie side by side.
+/// A contiguous range of the twins of one read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct TwinRange {
     ask: u64,
@@ -57,7 +61,7 @@ struct TwinRange {
 #[derive(Debug)]
 struct SentReadFrame {
     runs: Vec<TwinRange>,
-    /// The number of the frame's twins that are answered.
+    /// The number of the frame's twins whose results have arrived.
     answered: usize,
 }
 
@@ -68,7 +72,7 @@ pub(crate) struct OutgoingReadFrame {
     pub(crate) twins: Vec<TwinId>,
 }
 
-/// A call that is answered; carried out without the lock.
+/// A completed read, whose results are delivered after the lock is released.
 #[derive(Debug)]
 pub(crate) struct CompletedRead {
     reply: oneshot::Sender<ReadResults>,
@@ -82,26 +86,26 @@ impl CompletedRead {
     }
 }
 
-/// The reads of twins that are under way.
+/// The twin reads in progress.
 #[derive(Debug, Default)]
 pub(crate) struct PendingReads {
     link: ReadLinkState,
     asks: HashMap<u64, PendingRead, RandomState>,
     next_ask: u64,
-    /// Twins of all asks.
+    /// The total number of twins in `asks`.
     twins: usize,
-    /// The twins to be asked for, oldest first.
+    /// The twins to request, oldest first.
     waiting: VecDeque<TwinRange>,
     /// The number of twins in `waiting`.
     waiting_twins: usize,
-    /// The twins to be asked for at a later time that the node named.
+    /// The twins to retry, keyed by the time of the retry.
     later: BTreeMap<Duration, Vec<TwinRange>>,
     sent: HashMap<u64, SentReadFrame, RandomState>,
     next_request: u64,
 }
 
 impl PendingReads {
-    /// Takes a call. Where there is no session, and none is about to be, it is refused at once.
+    /// Queues a read. Fails immediately if no session is open or being replaced.
     pub(crate) fn ask(
         &mut self,
         twins: Vec<TwinId>,
@@ -128,7 +132,7 @@ impl PendingReads {
         Ok(receiver)
     }
 
-    /// Is a session open, or about to be?
+    /// Returns whether a session is open or being replaced.
     pub(crate) fn is_linked(&self) -> bool {
         self.link != ReadLinkState::Away
     }
@@ -165,12 +169,12 @@ impl PendingReads {
         self.link = ReadLinkState::Replacing;
     }
 
-    /// Notes that there will be no session for now.
+    /// Records that no session is expected soon, so that new reads fail immediately.
     pub(crate) fn away(&mut self) {
         self.link = ReadLinkState::Away;
     }
 
-    /// The session is over: what it did not answer is asked again in the next one, before anything newer.
+    /// Handles the end of a session: puts its unanswered twins at the front of the queue, for the next session.
     pub(crate) fn disconnected(&mut self) {
         if self.link == ReadLinkState::Open {
             self.link = ReadLinkState::Away;
@@ -185,7 +189,7 @@ impl PendingReads {
         }
     }
 
-    /// The next frame, if there is one to send now; else when to look again, if that is known.
+    /// Returns the next frame to send. If there is none now, the error holds the time of the next retry, if any.
     pub(crate) fn take(&mut self, now: Duration) -> Result<OutgoingReadFrame, Option<Duration>> {
         while let Some(entry) = self.later.first_entry()
             && *entry.key() <= now
@@ -205,7 +209,7 @@ impl PendingReads {
             && let Some(mut run) = self.waiting.pop_front()
         {
             self.waiting_twins -= run.count;
-            // Its caller may have given up.
+            // The caller may have cancelled the read.
             let Some(ask) = self.asks.get(&run.ask).filter(|ask| !ask.reply.is_closed()) else {
                 self.remove(run.ask);
                 continue;
@@ -228,12 +232,13 @@ impl PendingReads {
         Ok(OutgoingReadFrame { request: self.next_request, twins })
     }
 
-    /// Handles an answer, or a part of one. Says which calls are answered now, and whether the request is.
+    /// Handles a full or partial response. Returns the reads that are now complete, and whether the request is
+    /// finished.
     pub(crate) fn answered(&mut self, views: Views, now: Duration) -> (Vec<CompletedRead>, bool) {
         let Views { request, first, results } = views;
         let Some(mut sent) = self.sent.remove(&request) else { return (Vec::new(), false) };
         if first as usize != sent.answered {
-            // Out of order: as good as no answer. It is asked again with what is left.
+            // Ignore an out-of-order response, and retry all unanswered twins of the request.
             tracing::warn!(
                 request,
                 first,
@@ -248,7 +253,7 @@ impl PendingReads {
         let to = total.min(from + results.len());
         let mut results = results.into_iter();
         let mut done = Vec::new();
-        // Where in the request a run begins.
+        // The offset of the current range within the request.
         let mut at = 0;
         for run in &sent.runs {
             let first = from.max(at);
@@ -282,7 +287,7 @@ impl PendingReads {
         now: Duration,
     ) {
         let Some(ask) = self.asks.get_mut(&run.ask) else {
-            // Given up; its answers are passed.
+            // The read was cancelled: skip its results.
             results.by_ref().take(run.count).for_each(drop);
             return;
         };
@@ -309,7 +314,7 @@ impl PendingReads {
 }
 
 impl PendingRead {
-    /// Completes the read, once all its results are there.
+    /// Completes the read. All of its results must have arrived.
     fn answer(self) -> CompletedRead {
         CompletedRead { reply: self.reply, results: self.results.into_iter().flatten().collect() }
     }

@@ -92,7 +92,7 @@ impl Receipts {
     pub async fn acked(&self) -> Result<(), NotAcked> {
         let mut settled = 0;
         loop {
-            // One wait for what is often all of them: batches are acked whole.
+            // Batches are acked as a whole, so one wait often covers all messages.
             let receiver = {
                 let mut core = self.shared.core.lock();
                 loop {

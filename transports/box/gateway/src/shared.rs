@@ -24,22 +24,22 @@ use crate::receipt::NotAcked;
 /// Shared by the handle, the session and the writer.
 pub(crate) struct GatewayShared {
     pub(crate) core: Mutex<GatewayCore>,
-    /// Readings under way, apart from the rest: they are many, and touch none of it.
+    /// The twin reads in progress. They have their own lock, because they are frequent and need nothing from `core`.
     pub(crate) readings: Mutex<PendingReads>,
     pub(crate) feature_requests: Mutex<FeatureRequests>,
     /// A permit for each call in flight.
     pub(crate) calls: tokio::sync::Semaphore,
-    /// Locked before `core`, never after it.
+    /// The devices' availability declarations. Lock order: before `core`, never after it.
     pub(crate) availability: Mutex<Tracker>,
     /// Notified when a device's availability has changed.
     pub(crate) availability_wake: Notify,
-    /// The outbox's paths by number: the state's, for those who encode and send without its lock.
+    /// The path dictionary, shared with `core`, for tasks that encode and send without the lock on `core`.
     pub(crate) dictionary: Arc<RwLock<PathDictionary>>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) entropy: Arc<dyn Entropy>,
     pub(crate) trace_batch: Option<TraceBatch>,
     pub(crate) methods: MethodHandlers,
-    /// The other gateways of the LAN, where it takes part.
+    /// The other gateways on the LAN; `None` if relaying is not configured.
     pub(crate) lan: Option<Arc<Neighbourhood>>,
     /// Wakes the writer.
     pub(crate) writer_wake: Condvar,
@@ -49,19 +49,19 @@ pub(crate) struct GatewayShared {
     pub(crate) event_wake: Notify,
     /// Notified when there is something to send on the stream of alarms.
     pub(crate) alarm_wake: Notify,
-    /// Notified when there is something to send on the stream of readings.
+    /// Notified when there is something to send on the stream for twin reads.
     pub(crate) readings_wake: Notify,
     /// Notified when there is something to send on the control stream.
     pub(crate) control_wake: Notify,
-    /// A desired change for the application.
+    /// Notified when a desired change is ready for the application.
     pub(crate) desired_wake: Notify,
-    /// The outbox has room, or is empty.
+    /// Notified when messages leave the outbox, a commit finishes or the disk fails.
     pub(crate) room_wake: Notify,
-    /// The gateway is to stop.
+    /// Cancelled to stop the gateway.
     pub(crate) stop: CancellationToken,
 }
 
-/// The tasks to wake. Collected under the lock, carried out after it.
+/// The tasks to wake. Collected under the lock, and woken after it is released.
 #[derive(Clone, Copy, Debug, Default)]
 #[allow(clippy::struct_excessive_bools, reason = "a set of independent parties")]
 pub(crate) struct PendingWakeups {
@@ -75,7 +75,7 @@ pub(crate) struct PendingWakeups {
 }
 
 impl PendingWakeups {
-    /// The task that sends this class.
+    /// Marks the task that sends this class for waking.
     pub(crate) fn of(&mut self, class: Class) {
         match class {
             Class::State => self.state = true,
@@ -118,18 +118,18 @@ impl GatewayShared {
         }
     }
 
-    /// Asks again whenever there may be room, until there is an answer.
+    /// Calls `ask` now and after each `room_wake`, until it returns a result.
     pub(crate) async fn until<T, E>(
         &self,
         mut ask: impl FnMut(&mut GatewayCore, Duration) -> Option<Result<T, E>>,
     ) -> Result<T, E> {
-        // There is room almost always.
+        // Fast path: the first attempt almost always succeeds.
         if let Some(answer) = self.with(&mut ask) {
             return answer;
         }
         loop {
             let mut notified = std::pin::pin!(self.room_wake.notified());
-            // Registered before asking, so that nothing is missed in between.
+            // Register before checking, so that no notification is missed in between.
             notified.as_mut().enable();
             if let Some(answer) = self.with(&mut ask) {
                 return answer;
@@ -138,13 +138,13 @@ impl GatewayShared {
         }
     }
 
-    /// Gives an input to the state, at the present monotonic time.
+    /// Runs `step` on the locked core with the current monotonic time, then wakes the tasks that the step has marked.
     pub(crate) fn with<R>(&self, step: impl FnOnce(&mut GatewayCore, Duration) -> R) -> R {
         let now = self.clock.monotonic();
         let mut core = self.core.lock();
         let result = step(&mut core, now);
         let mut wakes = std::mem::take(&mut core.wakes);
-        // What nobody waits for is found when the writer looks next; it need not look at once.
+        // Wake the writer only if it would sleep past a deadline. It picks up other writes at its next wake-up.
         wakes.writer &= core.writes.is_overslept(core.has_lazy_writes());
         let kept = core.chunks.take_kept();
         drop(core);
@@ -187,7 +187,7 @@ impl GatewayShared {
         }
     }
 
-    /// The disk failed: nothing more is promised, and nobody waits for it.
+    /// Handles a disk failure: stops the gateway and wakes all waiting callers.
     pub(crate) fn fail(&self) {
         self.stop.cancel();
         self.room_wake.notify_waiters();

@@ -1,4 +1,4 @@
-//! How a gateway is.
+//! The gateway's status, as shown to the application.
 
 use std::time::Duration;
 

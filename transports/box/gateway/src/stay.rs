@@ -1,12 +1,13 @@
-//! The state machine of one device's stays: plain data and step functions, no I/O and no clock of its own.
+//! The state machine of one device's stays. It does no I/O, and the caller passes in the time.
 //!
-//! A stay is opened without asking anyone and stamps messages at once; only sending waits until the node has attached it. The
-//! protocol's rules, and where they are kept here:
-//! - a stay attaches once: a conflict about a stay that was attached before means that it is superseded ([`DeviceStays::refused`]), and so is
-//!   one of an earlier boot: what it holds may be weeks old;
-//! - when a device of another gateway is asked for is up to [`DeviceContention`];
-//! - numbers rise by one within a stay, and a stay is never opened twice: its boot is durable before it stamps
-//!   ([`DeviceStays::stamp`]).
+//! A stay is opened locally and numbers ("stamps") messages immediately. Only sending waits until the node has attached
+//! the stay. The protocol's rules, and where they are enforced:
+//!
+//! - A stay attaches once. On a conflict, a stay that was attached before is superseded
+//!   ([`DeviceStays::attach_refused`]). So is a stay of an earlier boot, whose messages may be weeks old.
+//! - [`DeviceContention`] decides when to try to attach a device that another gateway serves.
+//! - Sequence numbers increase by one within a stay. A stay is never opened twice, because its boot number is durable
+//!   before the first message is stamped ([`DeviceStays::stamp`]).
 
 use std::time::Duration;
 
@@ -16,32 +17,32 @@ use twin_core::refusal::Refusal;
 use crate::contest::DeviceContention;
 use crate::limits::{REATTACH_AFTER, RETRY_AFTER_MAX, UNREGISTERED_RETRY};
 
-/// How a device stands with the node, in this session.
+/// A device's attachment state in the current session.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum AttachState {
-    /// Nothing asked yet.
+    /// No attach has been requested.
     #[default]
     Idle,
-    /// An attach of this stay is on its way.
+    /// An attach request for this stay is in flight.
     Attaching(Stay),
     /// This stay is attached.
     Attached(Stay),
     /// Another gateway serves the device.
     Conflict {
-        /// The monotonic time at which the device is asked for again.
+        /// The monotonic time of the next attach attempt.
         until: Duration,
     },
-    /// The node refused the device for good. It may still be made this gateway's, so it is asked for again at this time, and as soon as
-    /// something is said of it.
+    /// The device belongs to another site. It may still be moved to this site, so the attach is retried at `until`, and
+    /// as soon as the application reports or attaches the device.
     Refused {
-        /// When, as monotonic time.
+        /// The monotonic time of the next attach attempt.
         until: Duration,
     },
-    /// Asks again at this time.
+    /// The attach failed temporarily, and is retried at `until`.
     Waiting {
-        /// When, as monotonic time.
+        /// The monotonic time of the next attach attempt.
         until: Duration,
-        /// The node knows no such twin.
+        /// Whether the node reported that the twin does not exist.
         unregistered: bool,
     },
 }
@@ -49,45 +50,45 @@ pub(crate) enum AttachState {
 /// The action required by the node's answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum StayOutcome {
-    /// Nothing but asking again when it is time.
+    /// Retry when the attach is due.
     Wait,
-    /// The stay will never be taken: its messages are dead letters, for this reason.
+    /// The node will never accept the stay: its messages become dead letters with this reason.
     Abandon(Stay, Refusal),
 }
 
 /// Stays of one device on this gateway.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DeviceStays {
-    /// The stay that stamps new messages, and the number of the next.
+    /// The stay for new messages, and its next sequence number.
     current: Option<(Stay, Seq)>,
     /// The number of the current stay's next alarm.
     next_alarm: Seq,
     /// Stays opened in this boot.
     opened: u32,
-    /// This boot, once a stay was opened in it.
+    /// The current boot number; set when the first stay is opened.
     boot: Boot,
-    /// Number of the last attachment that was ours.
+    /// The number of this gateway's last attachment.
     saw: AttachmentNo,
-    /// The number that the device was last asked for with.
+    /// The attachment number in the last attach request.
     named: AttachmentNo,
-    /// The last stay of ours that was attached.
+    /// This gateway's last attached stay, and its attachment number.
     attached: Option<(Stay, AttachmentNo)>,
     /// The device's attachment state in this session.
     link: AttachState,
-    /// The node forgot the attachment since the last message that it took.
+    /// Whether the node has lost the attachment since it last accepted a message.
     forgotten: bool,
     contest: DeviceContention,
 }
 
 impl DeviceStays {
-    /// Restores the stays from what the file remembers. Earlier releases wrote down the numbers of others, too: by those the device
-    /// would be taken from them.
+    /// Restores the state from the outbox file. Earlier releases also stored other gateways' attachment numbers in
+    /// `saw`, which would cause a takeover, so `saw` is capped at this gateway's own number.
     pub(crate) fn load(saw: AttachmentNo, attached: Option<(Stay, AttachmentNo)>) -> Self {
         let ours = attached.map_or(AttachmentNo::default(), |(_, number)| number);
         Self { saw: saw.min(ours), attached, ..Self::default() }
     }
 
-    /// The stay of this boot, opened if there is none.
+    /// Returns the current stay, and opens one if there is none.
     pub(crate) fn open(&mut self, boot: Boot) -> Stay {
         if let Some((stay, _)) = self.current {
             return stay;
@@ -100,7 +101,7 @@ impl DeviceStays {
         stay
     }
 
-    /// The next stay and number; gapless within the stay.
+    /// Returns the stay and the sequence number for the next message. Numbers have no gaps within a stay.
     pub(crate) fn stamp(&mut self, boot: Boot) -> (Stay, Seq) {
         let stay = self.open(boot);
         let number = self.current.map_or(Seq::new(1), |(_, next)| next);
@@ -116,21 +117,22 @@ impl DeviceStays {
         (stay, number)
     }
 
-    /// Does the node take alarms of this stay, as far as is known? It does for as long as it knows that the stay was attached, also after
-    /// another gateway attached the device, and in a new session before that attaches anything.
+    /// Returns whether the node is believed to accept this stay's alarms. It does while it remembers that the stay was
+    /// attached, even after another gateway has attached the device, and in a new session before any attach.
     pub(crate) fn is_marked(&self, stay: Stay) -> bool {
         let was_attached = self.attached.is_some_and(|(attached, _)| attached == stay);
         self.link == AttachState::Attached(stay) || (was_attached && !self.forgotten)
     }
 
-    /// The node refused an alarm of the stay, as it does not know it (any more): the stay has to be attached again.
+    /// Handles an alarm that was refused because the node does not know the stay, which must then be attached again.
     pub(crate) fn alarm_refused(&mut self, stay: Stay, refusal: &Refusal, now: Duration) -> StayOutcome {
         let outcome = self.refused(stay, refusal, now);
         self.forgotten = true;
         outcome
     }
 
-    /// The device was heard: another gateway's is taken over, unless it has just been lost to it.
+    /// Records that the device was heard. If another gateway serves it, a takeover starts as soon as the backoff from
+    /// losing the device has ended.
     pub(crate) fn heard(&mut self, now: Duration) {
         self.contest.heard(now);
         self.ask_soon(now);
@@ -144,8 +146,8 @@ impl DeviceStays {
         }
     }
 
-    /// The application says that it serves the device. That is no hearing, as it may say so of all devices at its start; where it knows
-    /// of another gateway it means that.
+    /// Handles the application's request to serve the device. This counts as hearing the device only during a conflict
+    /// or refusal, because an application may attach all of its devices at startup.
     pub(crate) fn claimed(&mut self, now: Duration) {
         if matches!(self.link, AttachState::Conflict { .. } | AttachState::Refused { .. }) {
             self.contest.claimed(now);
@@ -153,7 +155,8 @@ impl DeviceStays {
         }
     }
 
-    /// The latest attachment is another gateway's. Gives the stay that has lost the device by it, if one had it.
+    /// Handles the notice that another gateway has the attachment `last`. Returns the stay that has thereby lost the
+    /// device, if any.
     pub(crate) fn roamed(&mut self, last: AttachmentNo) -> Option<Stay> {
         match self.link {
             AttachState::Attached(stay) if last > self.saw => {
@@ -164,8 +167,8 @@ impl DeviceStays {
         }
     }
 
-    /// Notes that this stay has lost the device. It stamps nothing more, and the next one waits; if it is drained, its
-    /// time is over.
+    /// Records that this stay has lost the device. The stay stamps no more messages, and the next stay waits for the
+    /// backoff. If the stay is drained, the device enters the conflict state.
     pub(crate) fn lost(&mut self, stay: Stay, is_drained: bool, now: Duration) {
         let until = self.contest.lost(now);
         if is_drained {
@@ -176,19 +179,20 @@ impl DeviceStays {
         }
     }
 
-    /// The stay ends (detached): what it stamped still goes, the next message opens another.
+    /// Ends the current stay, as on a detach. Its queued messages are still sent, and the next message opens a new
+    /// stay.
     pub(crate) fn retire(&mut self) -> Option<Stay> {
         self.current.take().map(|(stay, _)| stay)
     }
 
-    /// Asks for the attached stay once more, to hear what is new.
+    /// Schedules another attach of the attached stay, so that the node sends the missing desired changes.
     pub(crate) fn renew(&mut self) {
         if matches!(self.link, AttachState::Attached(_)) {
             self.link = AttachState::Idle;
         }
     }
 
-    /// Was anything stamped after this number of this stay? Where that is no longer known, it may have been.
+    /// Returns whether a message was stamped after this stay and number. Returns `true` if that is no longer known.
     pub(crate) fn stamped_after(&self, stay: Stay, number: Seq) -> bool {
         let attached = self.attached.map(|(attached, _)| attached);
         match self.current {
@@ -202,22 +206,22 @@ impl DeviceStays {
         self.current.map(|(stay, _)| stay)
     }
 
-    /// Has no stay been opened in this boot?
+    /// Returns whether no stay has been opened in this boot.
     pub(crate) fn is_unused(&self) -> bool {
         self.opened == 0
     }
 
-    /// Number of the last attachment that was ours.
+    /// The number of this gateway's last attachment.
     pub(crate) fn saw(&self) -> AttachmentNo {
         self.saw
     }
 
-    /// The device was lost to another gateway a moment ago, and is left to it for now.
+    /// Returns whether the backoff after losing the device to another gateway is still running.
     pub(crate) fn yields(&self, now: Duration) -> bool {
         self.contest.yields_until() > now
     }
 
-    /// The latest attachment that the node named.
+    /// The highest known attachment number, of any gateway.
     pub(crate) fn latest(&self) -> AttachmentNo {
         self.saw.max(self.contest.newest())
     }
@@ -230,12 +234,12 @@ impl DeviceStays {
         self.link
     }
 
-    /// When this stay is to be attached; `None`: it is, or is about to be.
+    /// Returns when to attach this stay; `None` if it is attached or an attach is in flight.
     pub(crate) fn attach_at(&self, stay: Stay) -> Option<Duration> {
         match self.link {
             AttachState::Attaching(_) => None,
             AttachState::Attached(attached) if attached == stay => None,
-            // What an older stay holds is in nobody's way.
+            // An older stay skips the backoff: its backlog does not disturb another gateway.
             AttachState::Idle | AttachState::Attached(_) if self.current() != Some(stay) => Some(Duration::ZERO),
             AttachState::Idle | AttachState::Attached(_) => Some(self.contest.yields_until()),
             AttachState::Waiting { until, .. } | AttachState::Conflict { until } | AttachState::Refused { until } => {
@@ -249,7 +253,7 @@ impl DeviceStays {
         self.attach_at(stay).is_some_and(|at| at <= now)
     }
 
-    /// The attach of this stay goes out. Gives the attachment number to ask with.
+    /// Records that an attach request for this stay is being sent. Returns the attachment number to put in the request.
     pub(crate) fn attaching(&mut self, stay: Stay, now: Duration) -> AttachmentNo {
         self.link = AttachState::Attaching(stay);
         self.named = if stay.boot == self.boot { self.contest.names(self.saw, now) } else { self.saw };
@@ -264,7 +268,7 @@ impl DeviceStays {
         self.contest.won();
     }
 
-    /// Messages of the attached stay were taken.
+    /// Records that the node accepted a message of the device.
     pub(crate) fn taken(&mut self) {
         self.forgotten = false;
     }
@@ -273,7 +277,8 @@ impl DeviceStays {
     pub(crate) fn attach_refused(&mut self, stay: Stay, refusal: &Refusal, now: Duration) -> StayOutcome {
         if let Refusal::Conflict { last } = refusal {
             if stay.boot != self.boot || self.attached.is_some_and(|(attached, _)| attached == stay) {
-                // It was the current one once and is no more: it never comes back, whatever number we name.
+                // The stay was attached before, or belongs to an earlier boot. It must not take the device over,
+                // whatever number it names.
                 self.contest.learn(*last);
                 return self.abandon(stay, Refusal::Superseded);
             }
@@ -292,8 +297,8 @@ impl DeviceStays {
                 self.link = AttachState::Idle;
                 StayOutcome::Wait
             }
-            // It was there a moment ago, and is deleted: it is made again by an attach where enrolment is open, and elsewhere the
-            // answer to the attach says that it is not registered.
+            // The twin was just deleted. With open enrolment, a new attach recreates it. Otherwise the response to that
+            // attach reports the device as unregistered.
             Refusal::NotFound { .. } if self.link == AttachState::Attached(stay) && !self.forgotten => {
                 self.forgotten = true;
                 self.link = AttachState::Idle;
@@ -330,12 +335,13 @@ impl DeviceStays {
         StayOutcome::Abandon(stay, refusal)
     }
 
-    /// A session begins.
+    /// Handles the start of a session.
     pub(crate) fn reconnected(&mut self, now: Duration) {
         self.contest.reconnected(now);
     }
 
-    /// The session is over. What waits goes on waiting: a reconnect is no hearing of the device.
+    /// Handles the end of a session. Retry delays keep running, because a reconnect does not count as hearing the
+    /// device.
     pub(crate) fn disconnected(&mut self) {
         if matches!(self.link, AttachState::Attaching(_) | AttachState::Attached(_)) {
             self.link = AttachState::Idle;
@@ -401,7 +407,7 @@ mod tests {
 
     #[test]
     fn a_stay_of_an_earlier_boot_gives_way_to_another_gateway() {
-        // As an earlier release wrote it down, which had seen the other's number.
+        // The state as stored by an earlier release, with another gateway's attachment number in `saw`.
         let mut stays = DeviceStays::load(
             AttachmentNo::new(7),
             Some((Stay { boot: Boot::new(1), counter: 1 }, AttachmentNo::new(3))),

@@ -1,5 +1,5 @@
-//! Prepared properties: a report without a document. The paths are looked up once, the values go straight into the form in
-//! which they are kept and sent.
+//! Reports built from prepared properties, without a JSON document. Paths are looked up once, and values are encoded
+//! directly into the outbox and wire format.
 
 use std::sync::Arc;
 
@@ -28,10 +28,10 @@ pub struct Property(Arc<PreparedProperty>);
 
 #[derive(Debug)]
 struct PreparedProperty {
-    /// Identity of the dictionary that it stands in.
+    /// The identity of the dictionary that `index` refers to.
     dictionary: u64,
     path: Path,
-    /// `None`: the dictionary has no room for it.
+    /// The path's index in the dictionary; `None` if the dictionary is full.
     index: Option<u32>,
     json_bytes: usize,
 }
@@ -167,7 +167,7 @@ impl Update {
         if self.count > OPS_MAX {
             return Err(too_large("update's number of operations", self.count, OPS_MAX));
         }
-        // A rough bound, on the safe side for all but texts of control characters.
+        // A rough bound on the size, which is conservative except for strings of control characters.
         let size_bytes = self.json_bytes + self.ops.len();
         if size_bytes > REPORTED_BYTES_MAX {
             return Err(too_large("update", size_bytes, REPORTED_BYTES_MAX));

@@ -26,8 +26,9 @@ pub struct Availability {
 }
 
 impl Availability {
-    /// The device has just answered a poll, which confirms its unchanged values. Declare this again after each answer: once `lease` has
-    /// passed without one, the device is offline, so that a hung program vouches for nothing.
+    /// The device has just answered a poll, which confirms its unchanged values. Declare this again after each answer.
+    /// If `lease` passes without a new declaration, the device becomes offline, so that a hung program cannot keep
+    /// stale values looking valid.
     pub fn polled(lease: Duration) -> Self {
         Self {
             declared: DeviceAvailability::new(Some(AvailabilityState::Polled), "", ""),
@@ -42,8 +43,8 @@ impl Availability {
         Self { declared: DeviceAvailability::default(), lease: Some(lease), lapse_cause: None }
     }
 
-    /// Sets the cause with which the device is offline once its lease has run out, in place of `Polling`. Devices with the same cause share
-    /// one alarm, so name the program that polls them. The cause is cut to 96 bytes.
+    /// Sets the offline cause to use when the lease expires, instead of `Polling`. Devices with the same cause share
+    /// one alarm, so name the program that polls them. The cause is truncated to 96 bytes.
     #[must_use]
     pub fn with_lapse_cause(self, cause: Option<&str>) -> Self {
         Self { lapse_cause: cause.map(Box::from), ..self }
@@ -114,7 +115,7 @@ impl Gateway {
         })
     }
 
-    /// Returns the latest declaration about a device with the rest of its lease, or offline once that has run out.
+    /// Returns a device's latest declaration with the remaining lease, or offline if the lease has expired.
     pub fn availability(&self, twin: &TwinId) -> Availability {
         let shared = self.shared();
         shared.availability.lock().current(twin, shared.clock.monotonic())
@@ -125,8 +126,8 @@ impl Gateway {
         self.shared().availability.lock().is_pending(twin)
     }
 
-    /// Declares all reported properties for which the device gives no valid value, in place of those declared before. Remove each of them
-    /// from `reported` too, by reporting `null`.
+    /// Declares the reported properties for which the device gives no valid value, replacing the previous list. Also
+    /// remove each of them from `reported`, by reporting `null`.
     ///
     /// # Errors
     /// [`ReportError::Invalid`] for more than 32 properties, or an invalid path.
@@ -139,7 +140,8 @@ impl Gateway {
         })
     }
 
-    /// `change` returns whether there is something new to send.
+    /// Applies `change` to the tracker; `change` returns whether there is something new to send. If the device is not
+    /// served yet, `attaches` selects between serving it and doing nothing.
     fn change_declaration(
         &self,
         twin: &TwinId,

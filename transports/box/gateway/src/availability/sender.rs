@@ -1,7 +1,7 @@
-//! Sends the declarations that the node lacks, as requests to its health feature.
+//! Sends unconfirmed declarations to the node, as requests to its health feature.
 //!
-//! Sessions already announce such requests, so no new frame is needed. An earlier node refuses them, and the gateway then sends none for the rest of
-//! the session.
+//! Sessions already negotiate feature requests, so no new frame type is needed. A node of an earlier release refuses
+//! the request, and the gateway then sends no declarations for the rest of the session.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ pub(crate) async fn run(shared: Arc<GatewayShared>) {
                 tracing::warn!(message, "the node does not accept the availability of devices");
                 unsupported = Some(session);
             }
-            // Gathers the changes of many devices, and bounds the rate of passes over all of them.
+            // The delay batches the changes of many devices, and limits how often all devices are scanned.
             tokio::time::sleep_until(tokio::time::Instant::now() + AVAILABILITY_TICK / 10).await;
             drop(tokio::time::timeout(AVAILABILITY_TICK, shared.availability_wake.notified()).await);
         }
@@ -41,7 +41,7 @@ pub(crate) async fn run(shared: Arc<GatewayShared>) {
     shared.stop.run_until_cancelled(keep_sending).await;
 }
 
-/// Sends as many requests as it takes. Whatever is not confirmed stays due.
+/// Sends the declarations, split into as many requests as needed. Unconfirmed declarations stay due.
 async fn send(shared: &GatewayShared, session: u64, due: Vec<(TwinId, Declaration)>) -> Result<(), GetError> {
     let mut due = due.into_iter().peekable();
     while due.peek().is_some() {

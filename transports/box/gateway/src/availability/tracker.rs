@@ -1,4 +1,5 @@
-//! The declarations of all devices: leases, damping, and the changes that the node lacks. No I/O.
+//! Tracks the availability declarations of all devices: leases, flap damping, and the changes that the node has not
+//! confirmed. No I/O.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use super::Availability;
 use crate::core::attaching::TwinLink;
 use crate::limits::{AVAILABILITY_CHANGES_MAX, FLAPPING_HOLD, FLAPPING_OUTAGES, FLAPPING_QUIET};
 
-/// The cause that devices share whose leases have run out, unless they have their own.
+/// The default offline cause of devices whose lease has expired.
 const LAPSED_CAUSE: &str = "Polling";
 
 #[derive(Debug)]
@@ -28,11 +29,12 @@ struct Device {
     wanted_since: Duration,
     lease_until: Option<Duration>,
     lapse_cause: Option<Box<str>>,
-    /// The changes that the node lacks, and always the current one, which is last.
+    /// The changes that the node has not confirmed, oldest first. The last one is the current state, and is kept even
+    /// once confirmed.
     changes: Vec<Change>,
     /// The session and the attachment in which the node has confirmed the current change.
     confirmed: Option<(u64, AttachmentNo)>,
-    /// Times that the device has gone offline, each soon after the one before, and the latest of them.
+    /// The number of times in quick succession that the device has gone offline; `outage_at` is the latest time.
     outages: u32,
     outage_at: Duration,
 }
@@ -47,14 +49,14 @@ impl Device {
         if wanted.state != self.wanted.state {
             self.wanted_since = now;
         }
-        // A reason that varies from poll to poll is no transition.
+        // Keep the old reason: a reason that varies from poll to poll must not count as a change.
         if wanted.state.is_some() && (wanted.state, &wanted.cause) == (self.wanted.state, &self.wanted.cause) {
             wanted.reason = std::mem::take(&mut self.wanted.reason);
         }
         self.wanted = wanted;
     }
 
-    /// Records a change if one is due, and returns whether it was.
+    /// Expires the lease and records a change if one is due. Returns whether a change was recorded.
     fn step(&mut self, last_number: &mut u64, now: Duration) -> bool {
         if self.lease_until.take_if(|until| *until <= now).is_some() {
             let reason = "the driver or program has stopped polling the device";
@@ -67,7 +69,8 @@ impl Device {
         let is_held = is_flapping
             && current.is_some_and(DeviceAvailability::is_offline)
             && now < self.wanted_since + FLAPPING_HOLD;
-        // The twin may know of an outage that a power cut has made the gateway forget, and an empty declaration would end it.
+        // After a power cut, the twin may still record an outage that the gateway has forgotten. An empty declaration
+        // would end that outage.
         let awaits_first_poll = current.is_none() && self.lease_until.is_some() && self.wanted.is_empty();
         if is_held || awaits_first_poll || current == Some(&self.wanted) {
             return false;
@@ -107,7 +110,7 @@ impl Tracker {
         self.devices.entry(twin.clone()).or_default().lapse_cause = cause;
     }
 
-    /// Takes a device's state. Returns whether there is a change to send.
+    /// Records a device's declared state. Returns whether there is a change to send.
     pub(super) fn declare(
         &mut self,
         twin: &TwinId,
@@ -130,14 +133,15 @@ impl Tracker {
         Availability { declared, lease, lapse_cause: device.lapse_cause.clone() }
     }
 
-    /// Takes a device's unknown values. Returns whether there is a change to send.
+    /// Records a device's unknown values. Returns whether there is a change to send.
     pub(super) fn declare_unknown(&mut self, twin: &TwinId, unknown: Vec<UnknownValue>, now: Duration) -> bool {
         let device = self.devices.entry(twin.clone()).or_default();
         device.wanted.unknown = unknown;
         device.step(&mut self.last_number, now)
     }
 
-    /// Ends leases and holds, forgets the devices that are not served, and returns the changes that the session lacks, oldest first.
+    /// Expires leases and flapping holds, and removes devices that are no longer served. Returns the changes not yet
+    /// confirmed in this session, oldest first.
     pub(super) fn due(
         &mut self,
         session: u64,
@@ -163,7 +167,7 @@ impl Tracker {
                         due.push((twin.clone(), declaration));
                     }
                 }
-                // The past of a device that another gateway served is that gateway's to tell.
+                // Keep only the current state: the gateway that served the device reports its history.
                 TwinLink::Conflict { .. } | TwinLink::NotRegistered => {
                     device.changes.drain(..device.changes.len().saturating_sub(1));
                 }
@@ -175,7 +179,7 @@ impl Tracker {
         due
     }
 
-    /// Notes that the twin has a declaration.
+    /// Records that the node has accepted a declaration.
     pub(super) fn confirm(&mut self, session: u64, twin: &TwinId, declaration: &Declaration) {
         let Some(device) = self.devices.get_mut(twin) else { return };
         let current = device.changes.last().map(|change| change.number);
@@ -203,7 +207,7 @@ mod tests {
         tracker.declare(&twin(), DeviceAvailability::new(Some(state), "", &format!("at {at_s}")), lease, s(at_s));
     }
 
-    /// Sends and confirms what is due, each as its state, age and duration in seconds.
+    /// Confirms the due changes, and returns each as its state, age in seconds and duration in seconds.
     fn send(tracker: &mut Tracker, session: u64, at_s: u64) -> Vec<(&'static str, u64, u64)> {
         let due = tracker.due(session, |_| TwinLink::Attached(AttachmentNo::new(1)), s(at_s));
         let sent = due.iter().map(|(twin, sent)| {

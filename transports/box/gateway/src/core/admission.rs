@@ -1,5 +1,5 @@
-//! May the outbox take what the application says? Nothing is changed before the answer, but that rows are rewritten without what is
-//! done in them where that makes room.
+//! Checks whether the outbox can accept the application's messages. Admission appends nothing, but may compact rows and
+//! forget refused or unused devices to make room.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -109,7 +109,8 @@ impl AppendError {
 }
 
 impl GatewayCore {
-    /// May these be appended? By the gateway's life, the disk, the cap, the flash budget, and the bounds of what is kept in mind.
+    /// Checks the drafts against shutdown, disk failure, the cap, the flash budget, and the limits on devices and
+    /// sources.
     pub(crate) fn admit(&mut self, drafts: &MessageDrafts, now: Duration) -> Result<(), AppendError> {
         if self.closing {
             return Err(AppendError::ShutDown);
@@ -117,17 +118,17 @@ impl GatewayCore {
         if let Some(message) = self.writes.failed() {
             return Err(AppendError::Disk { message: Arc::clone(message) });
         }
-        // Whatever else fills the outbox, alarms still fit.
+        // Reserve a share of the cap, so that alarms still fit when other messages fill the outbox.
         let reserve_bytes = if drafts.are_alarms() { 0 } else { self.rules.cap_bytes / ALARM_RESERVE_PART };
         let cap_bytes = self.rules.cap_bytes - reserve_bytes;
         let size_bytes = drafts.weight();
         if size_bytes > cap_bytes {
             return Err(AppendError::TooLarge { size_bytes, cap_bytes });
         }
-        // Before anything that reads the file: its writer may be stuck.
+        // Check this before anything reads the file, because the writer may be blocked on a full disk.
         self.admit_write(drafts, size_bytes, now)?;
         let cap_bytes = self.cap_for(drafts, size_bytes, cap_bytes);
-        // What is done and still in the file takes room, too; it is the first to go.
+        // Settled messages that are still in the file count against the cap too, so compact them away first.
         if self.chunks.garbage_bytes() > cap_bytes / GARBAGE_PART {
             self.rewrite(false);
         }
@@ -137,7 +138,7 @@ impl GatewayCore {
         if self.held_bytes() + size_bytes > cap_bytes {
             return Err(AppendError::Full { used_bytes: self.held_bytes(), cap_bytes });
         }
-        // Counted too high where a new one occurs twice: refused a little early, never late.
+        // A new device that occurs twice is counted twice, so the limit may apply slightly early, but never late.
         let new_twins = drafts.items.iter().filter(|draft| draft.index().is_none()).count();
         if new_twins > 0 && !self.make_room(new_twins, &drafts.items) {
             return Err(AppendError::TooManyTwins { max: TWINS_MAX });
@@ -174,12 +175,12 @@ impl GatewayCore {
         Ok(self.add_twin(DeviceState::new(id.clone())))
     }
 
-    /// Is the outbox so full that unsent reports are merged?
+    /// Returns whether the outbox is full enough for unsent reports to be merged.
     pub(crate) fn is_near_cap(&self) -> bool {
         self.used_bytes * 100 >= self.rules.cap_bytes * COALESCE_FROM_PERCENT
     }
 
-    /// Is the outbox fuller than this, without the room that rewriting rows would free?
+    /// Returns whether outbox usage exceeds `percent`, not counting the space that compaction would free.
     pub(super) fn stays_above(&self, percent: u64) -> bool {
         let is_above = |bytes: u64| bytes * 100 >= self.rules.cap_bytes * percent;
         is_above(self.used_bytes) || (is_above(self.held_bytes()) && self.chunks.wasteful(true, 1).is_empty())
@@ -195,7 +196,8 @@ impl GatewayCore {
         self.rewrite(true);
     }
 
-    /// Rewrites some rows without what is done in them. `eager`: also where that is little.
+    /// Compacts a few rows by rewriting them without their settled messages. With `eager`, also rows in which this
+    /// frees little space.
     fn rewrite(&mut self, eager: bool) {
         self.chunks.seal(&mut self.writes);
         for chunk in self.chunks.wasteful(eager, REWRITES_MAX) {
@@ -208,7 +210,7 @@ impl GatewayCore {
                 let message = key + u64::from(laid.place);
                 let Some(index) = self.by_id.get(&header.twin).copied() else { continue };
                 let lane = &mut self.twins[index as usize].lanes[lane_of(header.class)];
-                // Only what is in a lane is not done.
+                // A message that is in no lane is settled.
                 let Some(pending) = lane.position(message).and_then(|place| lane.get_mut(place)) else { continue };
                 pending.at = (row.len() + laid.body.start - laid.all.start) as u32;
                 row.extend_from_slice(&old[laid.all]);

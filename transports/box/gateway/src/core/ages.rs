@@ -1,7 +1,8 @@
 //! The times of the messages in the outbox, and the ages that they are sent with.
 //!
-//! A message has the machine's uptime, and its stamp names the run, which belongs to one of the machine's boots. Within the current boot
-//! an age is a difference of uptimes, whatever the wall clock says. [`super::boots`] places the earlier boots.
+//! Each message stores the machine's uptime. Its stay identifies the gateway's run, and each run belongs to one boot of
+//! the machine. Within the current boot, an age is a difference of uptimes, so it does not depend on the wall clock.
+//! [`super::boots`] maps earlier boots to cluster time.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -22,7 +23,7 @@ use crate::outbox::lane::PendingMessage;
 /// The clocks that date messages, and the details of the few messages that have any.
 #[derive(Debug, Default)]
 pub(crate) struct MessageAges {
-    /// Oldest first. After [`Self::start`], the last is the current boot.
+    /// The machine's boots, oldest first. After [`Self::start`], the last is the current boot.
     boots: Vec<MachineBoot>,
     /// The start of each of `boots`.
     starts: Vec<BootStart>,
@@ -30,16 +31,16 @@ pub(crate) struct MessageAges {
     lead_ms: i64,
     /// The monotonic time at which the wall clock is read again.
     wall_due: Duration,
-    /// `boots` differs from the file's row.
+    /// Whether `boots` has changes that are not yet queued for writing.
     is_unsaved: bool,
-    /// The file lacks this boot's offset to the cluster's clock.
+    /// Whether this boot's offset to the cluster's clock is not yet queued for writing.
     is_offset_unsaved: bool,
-    /// By the message's key.
+    /// The measurement details that differ from the default, by message key.
     details: HashMap<u64, MeasurementDetail, RandomState>,
-    /// The earliest run in which the time of a loaded message was read.
+    /// The earliest run in which a loaded message was timestamped.
     earliest_run: Option<Boot>,
     ignored_times: u64,
-    /// The node of the latest session knows late readings.
+    /// Whether the node of the latest session supports late readings.
     pub(crate) is_history_known: bool,
 }
 
@@ -48,12 +49,12 @@ fn millis(duration: Duration) -> i64 {
 }
 
 impl MessageAges {
-    /// Takes the file's row. [`Self::load_message`] and [`Self::start`] follow.
+    /// Loads the stored boots. Call [`Self::load_message`] for each message next, then [`Self::start`].
     pub(crate) fn load(row: MachineBootsRow) -> Self {
         Self { boots: row.boots, ..Self::default() }
     }
 
-    /// Takes the measurement of a message in the file, which this run stamped.
+    /// Loads the measurement of a stored message that was stamped in the run `stamped_in`.
     pub(crate) fn load_message(&mut self, key: u64, stamped_in: Boot, measurement: Measurement) {
         let run = measurement.detail.run.unwrap_or(stamped_in);
         self.earliest_run = Some(self.earliest_run.map_or(run, |earliest| earliest.min(run)));
@@ -63,7 +64,8 @@ impl MessageAges {
         self.insert(key, measurement.detail);
     }
 
-    /// Starts a run. Keeps the boots that date messages, or the dead letters from `letters_from` on.
+    /// Starts a run. Drops the boots that are no longer needed to date messages or dead letters; `letters_from` is the
+    /// earliest run of a dead letter.
     pub(crate) fn start(&mut self, run: Boot, letters_from: Option<Boot>, clock: &dyn Clock) {
         let (id, uptime) = clock.boot_id().zip(clock.uptime()).unzip();
         let uptime_ms = uptime.map_or(0, millis);
@@ -78,14 +80,14 @@ impl MessageAges {
         }
         let earliest_run = self.earliest_run.into_iter().chain(letters_from).min().unwrap_or(run);
         let needed = self.boot_of(earliest_run).unwrap_or(0);
-        // The latest boot that connected gives the last known time for those after it.
+        // Keep the latest boot that connected: it gives the last known time for the boots after it.
         let kept = self.boots[..=needed].iter().rposition(|boot| boot.cluster_start.is_some()).unwrap_or(needed);
         self.boots.drain(..kept.max(self.boots.len().saturating_sub(MACHINE_BOOTS_MAX)));
         self.read_clock(clock, now);
         self.changed();
     }
 
-    /// Follows a suspension of the machine, and a change of its wall clock.
+    /// Reads the clocks, to detect a suspend of the machine or a change of its wall clock.
     pub(crate) fn read_clock(&mut self, clock: &dyn Clock, now: Duration) {
         let has_id = self.boots.last().is_some_and(|boot| boot.id.is_some());
         if has_id
@@ -112,7 +114,7 @@ impl MessageAges {
         }
     }
 
-    /// Takes the time of a node, which dates all messages of this boot.
+    /// Records the node's time, which dates all messages of this boot.
     pub(crate) fn set_cluster_time(&mut self, time: WallTime, now: Duration) {
         let start_ms = time.get().saturating_sub_unsigned(self.uptime_ms(now));
         let Some(boot) = self.boots.last_mut() else { return };
@@ -127,7 +129,8 @@ impl MessageAges {
         self.starts = place(&self.boots);
     }
 
-    /// Does the file lack the offset to the cluster's clock? That is worth a commit of its own, while other changes wait for the next one.
+    /// Returns whether the offset to the cluster's clock is unsaved. The offset justifies its own commit, whereas other
+    /// changes wait for the next commit.
     pub(crate) fn is_offset_unsaved(&self) -> bool {
         self.is_offset_unsaved
     }
@@ -143,8 +146,8 @@ impl MessageAges {
         u64::try_from(millis(now) + self.lead_ms).unwrap_or(0)
     }
 
-    /// Returns a program's time of measurement, or counts it as ignored. Without a trusted clock, whether it is ahead is decided when
-    /// the message is sent.
+    /// Returns the application's measurement time if it is plausible, and otherwise counts it as ignored. Without a
+    /// trusted clock, the check for a time in the future happens when the message is sent.
     pub(crate) fn checked(&mut self, given: WallTime, uptime_ms: u64) -> Option<WallTime> {
         let trusted = |boot: &MachineBoot| boot.cluster_start.or(boot.is_synchronised.then_some(boot.wall_start));
         let start = self.boots.last().and_then(trusted);
@@ -154,12 +157,12 @@ impl MessageAges {
         is_valid.then_some(given)
     }
 
-    /// The number of programs' times that were ignored in this run.
+    /// The number of application-supplied times ignored in this run.
     pub(crate) fn ignored_times(&self) -> u64 {
         self.ignored_times
     }
 
-    /// Keeps the detail of a message that the outbox has taken.
+    /// Stores the measurement detail of a new message.
     pub(crate) fn insert(&mut self, key: u64, detail: MeasurementDetail) {
         if detail != MeasurementDetail::default() {
             self.details.insert(key, detail);
@@ -173,7 +176,7 @@ impl MessageAges {
         }
     }
 
-    /// The time and the origin of a message, as the file has them.
+    /// Returns a message's time and origin, in their stored form.
     pub(crate) fn measurement(&self, message: &PendingMessage) -> Measurement {
         Measurement {
             uptime_ms: message.uptime_ms,
@@ -198,7 +201,9 @@ impl MessageAges {
         Provenance { age_ms: if Duration::from_millis(age_ms) < AGE_SENT_MIN { 0 } else { age_ms }, ..provenance }
     }
 
-    /// When a message of this run was measured, by the cluster's clock, and whether that is an estimate. `None`: it is no reading of its device.
+    /// Returns when a message stamped in `run` was measured, by the cluster's clock, and whether that time is an
+    /// estimate. Returns `None` for a retained value, which is not a reading of the device, or if the run's boot is
+    /// unknown.
     pub(crate) fn measured_at(&self, run: Boot, measurement: Measurement) -> Option<(WallTime, bool)> {
         let Measurement { uptime_ms, detail } = measurement;
         let origin = ReportOrigin::from_code(detail.origin);
@@ -210,14 +215,14 @@ impl MessageAges {
         (origin != ReportOrigin::Retained).then_some((at, is_approximate))
     }
 
-    /// The time since the outbox first took a message, in milliseconds.
+    /// The time since the message was first appended, in milliseconds.
     pub(crate) fn waited_ms(&self, message: &PendingMessage, now: Duration) -> u64 {
         let (start, uptime_ms) = self.taken_at(message);
         self.ms_since(start.at_ms.saturating_add_unsigned(uptime_ms), now)
     }
 
-    /// The start of the boot in which the outbox took a message, and the uptime then. A message from before all known boots, as in an
-    /// outbox of format 3, gets the start of the first known run.
+    /// Returns the start of the boot in which the message was appended, and the uptime at that moment. A message that
+    /// predates all known boots, as in an outbox of format 3, gets the start of the first known run.
     fn taken_at(&self, message: &PendingMessage) -> (BootStart, u64) {
         match self.boot_of(self.measurement(message).detail.run.unwrap_or(message.stay.boot)) {
             Some(index) => (self.starts[index], message.uptime_ms),
@@ -225,7 +230,7 @@ impl MessageAges {
         }
     }
 
-    /// The time by the cluster's clock, or by the machine's wall clock until a node has told its time.
+    /// The current time by the cluster's clock, or by the machine's wall clock until a node has sent its time.
     pub(crate) fn time(&self, now: Duration) -> WallTime {
         WallTime::new(self.starts.last().map_or(0, |start| start.at_ms).saturating_add_unsigned(self.uptime_ms(now)))
     }

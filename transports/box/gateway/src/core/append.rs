@@ -1,5 +1,5 @@
-//! Taking what the application says: stamp, mirror, queue for the disk. A few microseconds; the fsync comes later, shared, or not at
-//! all where the node's ack is quicker.
+//! Appends the application's messages: numbers them, indexes them in memory, and queues them for writing. This takes a
+//! few microseconds. The fsync happens later in a group commit, or not at all if the node's ack arrives first.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,7 @@ pub(crate) struct MessageDrafts {
     /// The encoded bodies of the drafts, concatenated.
     pub(crate) bodies: Vec<u8>,
     pub(crate) items: Vec<MessageDraft>,
-    /// Whether the messages are replayed: the device did not say them now, so it was not heard.
+    /// Whether the messages are replayed dead letters, which do not count as hearing the device.
     pub(crate) replayed: bool,
 }
 
@@ -37,12 +37,13 @@ pub(crate) struct MessageDraft {
     pub(crate) class: Class,
     /// End offset of the body in `MessageDrafts::bodies`.
     pub(crate) end: usize,
-    /// How much of the dictionary of paths the body needs.
+    /// The number of dictionary paths needed to decode the body.
     pub(crate) paths: DictionaryLengthNeeded,
     pub(crate) source: Option<(Arc<str>, u64)>,
-    /// The origin, and the program's own time. Only a replayed message has its uptime already.
+    /// The origin and the application's measurement time. The uptime is set on append, except for a replayed message,
+    /// which keeps its own.
     pub(crate) measurement: Measurement,
-    /// Found at admission.
+    /// The device's index, looked up before admission; `None` for a new device.
     index: Option<TwinIndex>,
 }
 
@@ -72,7 +73,7 @@ impl MessageDrafts {
         self.push(twin, body.class(), paths, None);
     }
 
-    /// The message whose body was just appended.
+    /// Adds a draft for the body that was just appended to `bodies`.
     pub(crate) fn push(
         &mut self,
         twin: TwinId,
@@ -91,7 +92,7 @@ impl MessageDrafts {
         }
     }
 
-    /// Are all drafts alarms, for which a share of the cap is kept?
+    /// Returns whether all drafts are alarms, which may use the reserved share of the cap.
     pub(crate) fn are_alarms(&self) -> bool {
         self.items.iter().all(|draft| draft.class == Class::Alarm)
     }
@@ -114,15 +115,15 @@ pub(crate) struct MessageStamp {
     pub(crate) number: Seq,
 }
 
-/// Messages that the outbox took.
+/// Messages that the outbox accepted.
 #[derive(Debug, Default)]
 pub(crate) struct AppendedMessages {
     pub(crate) stamped: Vec<MessageStamp>,
-    /// The promises that the messages become durable.
+    /// Resolve once the messages are durable.
     pub(crate) promises: DurabilityPromises,
 }
 
-/// Promises of the rows that messages lie in: of one, mostly.
+/// The durability promises of the rows that hold the messages. Usually there is only one.
 #[derive(Debug, Default)]
 pub(crate) struct DurabilityPromises {
     last: Option<Arc<DurabilityPromise>>,
@@ -139,7 +140,7 @@ impl DurabilityPromises {
         self.others.iter().chain(&self.last).all(|promise| promise.is_kept())
     }
 
-    /// Waits until all promises are kept.
+    /// Waits until all rows are durable.
     pub(crate) async fn wait(&self) -> Result<(), Arc<str>> {
         for promise in self.others.iter().chain(&self.last) {
             promise.wait().await?;
@@ -149,7 +150,7 @@ impl DurabilityPromises {
 }
 
 impl GatewayCore {
-    /// Takes all messages, or none: then it gives them back.
+    /// Appends all messages or none. On error, returns the drafts to the caller.
     pub(crate) fn append(
         &mut self,
         mut drafts: MessageDrafts,
@@ -205,17 +206,18 @@ impl GatewayCore {
         Ok(appended)
     }
 
-    /// Notes each draft's device, if the gateway knows it.
+    /// Looks up the index of each draft's device.
     pub(super) fn find_devices(&self, drafts: &mut MessageDrafts) {
         for draft in &mut drafts.items {
             draft.index = self.by_id.get(&draft.twin).copied();
         }
     }
 
-    /// How long a new row may wait for the node's ack instead of being written: see [`crate::outbox::queue`]. Not at all where
-    /// there is no session, or the link is long: the disk is nearer then. Where acks take long although the node is near, it has
-    /// much to do: as long as they take, up to what the options say. Writing rows would only take from the machine what their acks
-    /// need, and from flash its life.
+    /// Returns how long a new row may wait for the node's ack before it is written; see [`crate::outbox::queue`].
+    ///
+    /// Normally zero without a session or on a high-latency link, where the disk is faster. If a nearby node acks
+    /// slowly, it is busy, and the wait grows with the ack time, up to `patience_max`. Writing the rows would only wear
+    /// the flash and use resources that the acks need. A low flash budget lengthens the wait.
     pub(crate) fn patience(&self) -> Duration {
         self.stretched(self.usual_patience())
     }
@@ -225,7 +227,8 @@ impl GatewayCore {
             return Duration::ZERO;
         }
         match self.acks {
-            // Half of them take longer than usual, and a message may have to wait for the batch before its own.
+            // Four times the usual ack time: half of all acks take longer than usual, and a message may first wait for
+            // the previous batch.
             Some(acks) if acks.quickest.min(self.round_trip) <= NEAR_ACK_MAX => {
                 (4 * acks.usual).max(PATIENCE_MIN).min(self.rules.patience_max)
             }
@@ -233,8 +236,8 @@ impl GatewayCore {
         }
     }
 
-    /// A device whose message is refused was heard all the same. At the cap this matters: its older messages, which take the
-    /// room, may be waiting for just that.
+    /// Marks the devices of refused drafts as heard. This matters when the outbox is full: the device's older messages
+    /// may be using the space while they wait for a takeover, which needs the device to be heard.
     pub(super) fn heard(&mut self, drafts: &MessageDrafts, now: Duration) {
         if drafts.replayed {
             return;
@@ -289,13 +292,13 @@ impl GatewayCore {
             measurement,
         };
         let laid = self.chunks.push(key, &stamp, body, &mut self.writes);
-        // A merged message is never sent before it is durable: a crash would bring back what it replaced, and numbers that went
-        // out with one content would go out with another.
+        // A merged message is never sent before it is durable. Otherwise a crash would restore the messages that it
+        // replaced, and the same sequence numbers would be sent again with different content.
         let overlaps = self.rules.send_before_durable && merged.is_none();
         let mut hold = if overlaps { 0 } else { laid.write };
         if let Some((source, position)) = source {
-            // In the same commit as the message. And the message is not sent before: after a crash that forgets both, the
-            // source says it again, which would then be a second effect.
+            // Store the position in the same commit as the message, and do not send the message before that commit.
+            // Otherwise a crash could lose both, the source would repeat the report, and it would take effect twice.
             self.positions.insert(Arc::clone(&source), position);
             hold = self.writes.push(OutboxWrite::Position { source, position });
         }

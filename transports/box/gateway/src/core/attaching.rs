@@ -1,4 +1,4 @@
-//! Bringing stays to the node: attach and detach, in batches.
+//! Builds batched attach and detach requests, and handles their results.
 
 use std::time::Duration;
 
@@ -39,14 +39,14 @@ pub enum TwinLink {
 }
 
 impl DeviceState {
-    /// Begins to attach a stay.
+    /// Marks the stay as attaching, and builds its item of an attach request.
     pub(super) fn attach_item(&mut self, stay: Stay, now: Duration) -> AttachItem {
         AttachItem { twin: self.id.clone(), stay, saw: self.stays.attaching(stay, now), knows: self.desired.version() }
     }
 }
 
 impl GatewayCore {
-    /// The application serves the device.
+    /// Starts serving a device that the application has attached explicitly.
     pub(crate) fn attach(&mut self, id: &TwinId, now: Duration) -> Result<(), AppendError> {
         let index = self.serve(id, now)?;
         self.twin_mut(index).registration.interest = Interest::Attached;
@@ -54,7 +54,7 @@ impl GatewayCore {
         Ok(())
     }
 
-    /// Starts serving a device that the application has only mentioned.
+    /// Starts serving a device, without recording an explicit attach by the application.
     pub(crate) fn serve(&mut self, id: &TwinId, now: Duration) -> Result<TwinIndex, AppendError> {
         if self.closing {
             return Err(AppendError::ShutDown);
@@ -70,7 +70,7 @@ impl GatewayCore {
         Ok(index)
     }
 
-    /// The application serves the device no more. What is in the outbox still goes; then the detach.
+    /// Stops serving a device. Its queued messages are still sent, followed by the detach.
     pub(crate) fn detach(&mut self, id: &TwinId, now: Duration) {
         let Some(index) = self.by_id.get(id).copied() else { return };
         let next_key = self.next_key;
@@ -83,7 +83,7 @@ impl GatewayCore {
         self.refresh(index, now);
     }
 
-    /// How a device stands.
+    /// Returns a device's attachment state.
     pub(crate) fn link(&self, id: &TwinId) -> TwinLink {
         let Some(twin) = self.twin(id) else { return TwinLink::NotServed };
         match twin.stays.link() {
@@ -95,7 +95,7 @@ impl GatewayCore {
         }
     }
 
-    /// The next attach frame.
+    /// Takes the next attach frame to send, if any.
     pub(crate) fn take_attach(&mut self, now: Duration) -> Option<Attach> {
         self.session?;
         if self.attaches.len() >= ATTACHES_IN_FLIGHT_MAX {
@@ -109,7 +109,7 @@ impl GatewayCore {
             let twin = &self.twins[index as usize];
             let is_urgent = twin.is_urgent();
             let wanted = twin.wanted_stay().filter(|stay| twin.stays.wants_attach(*stay, now));
-            // Those that alarms wait for stand at the front, and have a frame of their own.
+            // Attaches that block an alarm are at the front of the queue, and get a separate frame.
             if wanted.is_some() && !asked.is_empty() && is_urgent != urgent {
                 break;
             }
@@ -135,13 +135,13 @@ impl GatewayCore {
         self.next_request
     }
 
-    /// The answer.
+    /// Handles the response to an attach request.
     pub(crate) fn attach_results(&mut self, request: u64, results: Vec<Result<AttachmentNo, Refusal>>, now: Duration) {
         let Some(asked) = self.attaches.remove(&request) else { return };
         let mut results = results.into_iter();
         for (index, stay) in asked.stays {
             let twin = self.twin_mut(index);
-            // An answer that is too short is as good as one that says: not now.
+            // Treat a missing result as a temporary refusal.
             let result = results.next().unwrap_or_else(|| {
                 Err(Refusal::Unavailable {
                     message: "the node did not respond to the request to attach the device to this gateway".into(),
@@ -170,9 +170,10 @@ impl GatewayCore {
         self.wakes.control = true;
     }
 
-    /// The device's row goes with the next commit, before the removals of what is acked under this attachment: so after a crash
-    /// either a message of the attached stay or its number is still known. That is why nothing of the device is spared its own
-    /// commit before this one is durable.
+    /// Queues the device's row for writing, if it has changed. The row is committed before the removals of messages
+    /// acked under this attachment, so after a crash the file has either a message of the attached stay or the
+    /// attachment number. For the same reason, no ack can cancel the write of one of the device's messages until this
+    /// row is durable.
     fn remember(&mut self, index: TwinIndex, before: &crate::outbox::format::TwinRow) {
         let twin = &mut self.twins[index as usize];
         let row = twin.row();
@@ -182,7 +183,7 @@ impl GatewayCore {
         }
     }
 
-    /// The next detach frame. Its answer needs no handling: a stay that is over is over.
+    /// Takes the next detach frame to send. Its response needs no handling, since the stay has ended either way.
     pub(crate) fn take_detach(&mut self) -> Option<Detach> {
         self.session?;
         if self.detach_queue.is_empty() {
@@ -193,7 +194,7 @@ impl GatewayCore {
         Some(Detach { request: self.next_request(), items })
     }
 
-    /// Devices attached, in conflict, not registered.
+    /// Returns the numbers of attached, conflicting and unregistered devices.
     pub(crate) fn count_attached(&self) -> (u64, u64, u64) {
         let mut attached = 0;
         let mut conflicts = 0;

@@ -1,4 +1,4 @@
-//! Places the machine's boots on the cluster's clock, so that an uptime of an earlier boot becomes a time.
+//! Maps the machine's boots to the cluster's clock, so that an uptime from an earlier boot can be converted to a time.
 
 use twin_core::numbers::WallTime;
 
@@ -9,7 +9,7 @@ use crate::outbox::format::MachineBoot;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct BootStart {
     pub(super) at_ms: i64,
-    /// The latest start that is possible; `at_ms` unless that is approximate.
+    /// The latest possible start. Equals `at_ms` unless the start is approximate.
     pub(super) latest_ms: i64,
     pub(super) is_approximate: bool,
 }
@@ -60,7 +60,7 @@ mod tests {
         WallTime::new(MIDNIGHT_MS + hour * HOUR_MS)
     }
 
-    /// A boot of two hours.
+    /// A boot that lasted two hours and never connected.
     fn offline(wall_start: WallTime, is_synchronised: bool) -> MachineBoot {
         MachineBoot { last_ms: 2 * HOUR_MS.unsigned_abs(), wall_start, is_synchronised, ..MachineBoot::default() }
     }

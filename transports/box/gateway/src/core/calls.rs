@@ -1,4 +1,4 @@
-//! Method calls: which are carried out, and their answers on the way up.
+//! Method calls: filters out duplicate and stale calls, and queues the responses.
 
 use twin_core::ids::TwinId;
 use twin_core::numbers::CallNo;
@@ -11,9 +11,9 @@ use crate::limits::CALL_RESULTS_MAX;
 /// The next step for an incoming method call.
 #[derive(Debug)]
 pub(crate) enum CallStep {
-    /// Carry the call out.
+    /// Run the call's handler.
     Run(Call),
-    /// Do nothing: the call was answered, or must not be.
+    /// Do nothing: the call has been answered, or is a duplicate or stale.
     Done,
 }
 
@@ -41,7 +41,7 @@ impl SeenCalls {
 }
 
 impl GatewayCore {
-    /// Takes an incoming call. **Invariant:** a call is carried out at most once, and never for a former owner.
+    /// Handles an incoming call. **Invariant:** a call runs at most once, and never for a former leader.
     pub(crate) fn call(&mut self, call: Call) -> CallStep {
         if call.owner < self.owner {
             self.counters.stale_owner_frames += 1;
@@ -56,7 +56,8 @@ impl GatewayCore {
         if self.twin_mut(index).calls.admit(call.call) { CallStep::Run(call) } else { CallStep::Done }
     }
 
-    /// The answer to a call; lost with the session, as the caller's outcome is unknown then anyway.
+    /// Queues the response to a call. The response is dropped if the session ends, since the caller then gets an
+    /// unknown outcome anyway.
     pub(crate) fn answer_call(&mut self, twin: TwinId, call: CallNo, outcome: CallOutcome) {
         if self.session.is_none() || self.call_results.len() >= CALL_RESULTS_MAX {
             tracing::warn!(%twin, %call, "failed to send method response; the call will time out");
@@ -67,7 +68,7 @@ impl GatewayCore {
         self.wakes.control = true;
     }
 
-    /// Takes the next few frames to send on the control stream; answers to calls come first, as their callers wait.
+    /// Takes the next frames for the control stream. Method responses go first, because their callers are waiting.
     pub(crate) fn take_control(&mut self, now: std::time::Duration) -> Vec<Frame> {
         let mut frames: Vec<Frame> = self.call_results.drain(..).map(Frame::from).collect();
         frames.extend(self.take_attach(now).map(Frame::from));

@@ -1,8 +1,11 @@
-//! Listing, replaying and discarding dead letters, for the gateway's owner.
+//! Listing, replaying and discarding dead letters.
 //!
-//! A replay is a new message: it gets the next number of the device's present stay, and keeps its time and its
-//! origin. **At most once**: the letter is removed in the commit that the new message is in, and the message is not sent before that is
-//! durable. So after a crash there is either the letter and no message, or the message and no letter.
+//! A replay is a new message: it gets the next sequence number of the device's current stay, and keeps its time and
+//! origin.
+//!
+//! **At most once**: the dead letter is removed in the same commit as the new message is written, and the message is
+//! not sent before that commit is durable. So after a crash the outbox has either the dead letter or the message, never
+//! both.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -99,7 +102,7 @@ pub enum NotReplayed {
     Append(#[from] AppendError),
 }
 
-/// Why there is nothing to send.
+/// Returns a reason if the dead letter has no content to send.
 fn nothing_to_send(letter: &DeadLetter) -> Option<&'static str> {
     match &letter.body {
         None => Some("the message content is unreadable"),
@@ -113,7 +116,7 @@ fn nothing_to_send(letter: &DeadLetter) -> Option<&'static str> {
     }
 }
 
-/// Why the node would refuse it again, whichever its release.
+/// Returns a reason if a node of any release would refuse the message again.
 fn refused_for_good(letter: &DeadLetter) -> Option<&'static str> {
     match letter.code.as_str() {
         "too-large" => Some("the message or the resulting document exceeds the size limit"),
@@ -124,7 +127,7 @@ fn refused_for_good(letter: &DeadLetter) -> Option<&'static str> {
     }
 }
 
-/// Why the node would refuse it again, unless it has a release since that has other rules.
+/// Returns a reason if the message violated a document rule, which only an upgraded node might accept.
 fn breaks_a_rule(letter: &DeadLetter) -> Option<&'static str> {
     (letter.code == "document-rule").then_some(
         "the content violates a document rule; if the node has been upgraded since, replay the dead letter by its id",
@@ -136,8 +139,8 @@ impl GatewayCore {
         if let Some(why) = [nothing_to_send, refused_for_good, breaks_a_rule].iter().find_map(|why| why(letter)) {
             return Outlook::None(why);
         }
-        // Events and alarms stand beside each other; state replaces state. What was superseded was so by another gateway, which has heard
-        // the device since.
+        // Only state can be outdated, because events and alarms do not replace each other. A superseded message is
+        // outdated because another gateway has heard the device since.
         let is_superseded = letter.code == Refusal::Superseded.code();
         let outdated = letter.class == Class::State
             && self
@@ -158,7 +161,7 @@ impl GatewayCore {
         DeadLetterPage { letters, more, dropped: self.dead.dropped() }
     }
 
-    /// Appends what the letter says anew, and removes the letter, in one commit.
+    /// Appends the dead letter's body as a new message and removes the dead letter, in one commit.
     pub(crate) fn replay(&mut self, id: DeadLetterId, now: Duration) -> Result<AppendedMessages, NotReplayed> {
         let letter = Arc::clone(self.dead.get(id).ok_or(NotReplayed::NotFound { id })?);
         let twin_name = || letter.twin.to_string();
@@ -173,11 +176,12 @@ impl GatewayCore {
         let of_stay = letter.class != Class::Event;
         let twin = self.twin(&letter.twin);
         if of_stay && twin.is_some_and(|twin| matches!(twin.stays.link(), AttachState::Conflict { .. })) {
-            // It would wait for as long as the other gateway has the device, and then stand for what it says.
+            // The message would wait for as long as the other gateway serves the device, and then pass as the device's
+            // current state.
             return Err(NotReplayed::Elsewhere { id, twin: twin_name() });
         }
         let serving = twin.is_some_and(|twin| twin.serving);
-        // It is not sent before it is durable, so no ack can spare its write.
+        // A replay is not sent before it is durable, so it always needs a write.
         self.no_write(!state).map_or(Ok(()), Err)?;
         let mut drafts = MessageDrafts::one(letter.twin.clone(), body, &self.dictionary);
         drafts.replayed = true;
@@ -192,14 +196,15 @@ impl GatewayCore {
             }
         }
         if of_stay && !serving {
-            // It was not heard: what is replayed goes, and that is all.
+            // The device was attached only for the replay: detach it once the message is sent.
             self.detach(&letter.twin, now);
         }
         self.counters.replayed += 1;
         Ok(appended)
     }
 
-    /// Removes these letters; the number of the write that makes it durable, and how many there were.
+    /// Removes these dead letters. Returns the number of the write that makes the removal durable, and how many of them
+    /// existed.
     pub(crate) fn discard(&mut self, ids: &[DeadLetterId]) -> (u64, u64) {
         let there: Vec<u64> = ids.iter().filter(|id| self.dead.remove(**id)).map(|id| id.0).collect();
         let discarded = there.len() as u64;
@@ -209,7 +214,7 @@ impl GatewayCore {
 
     fn unbury(&mut self, keys: Vec<u64>) -> u64 {
         self.wakes.writer = true;
-        // Their keys are not given out again, also if these were the last.
+        // Store the counter, so that keys are not reused even if the newest dead letters are removed.
         self.writes.push(OutboxWrite::DeadLetters { row: encode_record(&self.dead.count()) });
         self.writes.push(OutboxWrite::Unbury { keys })
     }

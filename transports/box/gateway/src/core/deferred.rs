@@ -1,4 +1,5 @@
-//! The idle devices that a new session attaches only as the node grants quotas, so that other gateways' reports go first.
+//! Defers the attaches of idle devices in a new session until the node grants a quota, so that other gateways' reports
+//! go first.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use crate::stay::AttachState;
 pub(crate) struct DeferredAttaches {
     /// The node grants quotas.
     pub(crate) is_supported: bool,
-    /// Also holds devices that have been brought forward since.
+    /// The deferred devices. May also contain devices that are no longer deferred.
     queue: VecDeque<TwinIndex>,
     quota: QuotaState,
 }
@@ -31,7 +32,8 @@ enum QuotaState {
 }
 
 impl DeviceState {
-    /// Does neither a message nor a first `desired` wait for the device's attach? A declaration counts only while its device is attached.
+    /// Returns whether the attach may be deferred: no message and no first `desired` is waiting for it, and the device
+    /// has no availability declaration, which counts only while the device is attached.
     pub(super) fn may_defer_attach(&self) -> bool {
         self.stays.link() == AttachState::Idle
             && self.wanted_stay().is_some_and(|stay| self.stays.is_marked(stay) && !self.must_wait(stay))
@@ -86,7 +88,7 @@ impl GatewayCore {
         self.wakes.control = true;
     }
 
-    /// Uses the granted quota. An empty frame returns it.
+    /// Builds an attach frame within the granted quota. An empty frame gives the quota back to the node.
     pub(super) fn take_background_attach(&mut self, now: Duration) -> Option<Attach> {
         let QuotaState::Granted(devices) = self.deferred.quota else { return None };
         self.deferred.quota = QuotaState::None;

@@ -1,4 +1,4 @@
-//! The way down: the gateway's copy of `desired`, and what of it the application has yet to hear.
+//! The gateway's copy of each device's `desired`, and the changes not yet delivered to the application.
 
 use std::time::Duration;
 
@@ -29,14 +29,16 @@ pub struct DesiredChange {
     pub desired: Value,
 }
 
-/// The gateway's copy. Unless the application has stored one, it begins with nothing, so the node sends a snapshot first.
+/// The gateway's copy of a device's `desired`. It starts empty unless the application has stored one, so the node sends
+/// a snapshot first.
 #[derive(Debug, Default)]
 pub(crate) struct DesiredCopy {
     version: Version,
     document: Value,
     /// The latest version handed to the application.
     handed: Version,
-    /// The version that the application has stored. Any snapshot replaces that one.
+    /// The version restored from the application's storage. While the copy is at this version, even an older snapshot
+    /// replaces it.
     resumed: Version,
     snapshot: bool,
     ops: Vec<Op>,
@@ -49,7 +51,7 @@ pub(crate) struct DesiredCopy {
 pub(crate) enum DeltaOutcome {
     /// The copy is at the delta's version now.
     Applied,
-    /// Known already.
+    /// The copy already has this version or a later one.
     Stale,
     /// The delta starts at another version than the copy's and must be requested again.
     Mismatch,
@@ -72,7 +74,7 @@ impl DesiredCopy {
         } else if from == self.version {
             apply_ops(&mut self.document, ops.iter().cloned());
             self.ops.extend(ops);
-            // A snapshot says it all, and in bounded room.
+            // Beyond the limit, deliver a snapshot instead, which bounds the memory used.
             self.snapshot |= self.ops.len() > DESIRED_OPS_MAX;
         } else {
             return DeltaOutcome::Mismatch;
@@ -105,7 +107,8 @@ impl GatewayCore {
         }
     }
 
-    /// Takes the application's stored copy. Beyond the limit of devices it is not needed, since the device cannot be attached.
+    /// Restores the application's stored copy. Ignored beyond the device limit, since the device could not be attached
+    /// anyway.
     pub(crate) fn resume_desired(&mut self, id: &TwinId, version: Version, document: Value) {
         if let Ok(index) = self.known(id) {
             self.twin_mut(index).desired =
@@ -113,7 +116,7 @@ impl GatewayCore {
         }
     }
 
-    /// A desired frame. An owner lower than one seen before can say nothing that counts.
+    /// Handles a `Desired` frame. Ignores frames from an older leader than one already seen.
     pub(crate) fn desired(&mut self, frame: Desired, now: Duration) {
         if frame.owner < self.owner {
             self.counters.stale_owner_frames += 1;
@@ -131,21 +134,22 @@ impl GatewayCore {
             }
             DeltaOutcome::Stale => {}
             DeltaOutcome::Mismatch => {
-                // Attaching a known stay again changes nothing and says what we know: the answer is what we lack.
+                // Attach the stay again. That is idempotent and carries the copy's version, so the node responds with
+                // the missing changes.
                 twin.stays.renew();
                 self.refresh(index, now);
             }
         }
     }
 
-    /// The next change for the application. Handing it over is what counts as delivered.
+    /// Takes the next change for the application. From this point the change counts as delivered.
     pub(crate) fn next_change(&mut self) -> Option<DesiredChange> {
         let index = self.changed.pop_front()?;
         let twin = self.twin_mut(index);
         let id = twin.id.clone();
         let change = twin.desired.hand_over(id);
         self.confirm_received(index);
-        // Another taker may wait for the rest.
+        // Another receiver may be waiting for the remaining changes.
         self.wakes.desired = !self.changed.is_empty();
         Some(change)
     }
@@ -156,7 +160,8 @@ impl GatewayCore {
         std::iter::from_fn(|| self.next_change()).take(many).collect()
     }
 
-    /// Queues for the node what the application has; again after each attach, as the node does not ack it.
+    /// Queues a confirmation of the version that the application has received. Repeated after each attach, because the
+    /// node does not ack confirmations.
     pub(crate) fn confirm_received(&mut self, index: TwinIndex) {
         let twin = &self.twins[index as usize];
         if twin.desired.handed.get() > 0 && !twin.desired.confirming && self.session.is_some() {

@@ -1,4 +1,5 @@
-//! Merges a device's unsent reports when room or flash is scarce. That loses readings, so monitored devices come last, and the gap is recorded.
+//! Merges a device's unsent reports when outbox space or flash budget is low. Merging loses readings, so monitored
+//! devices are merged last, and get an alarm about the gap.
 
 use std::time::Duration;
 
@@ -60,10 +61,11 @@ impl GatewayCore {
                 || self.stays_above(COALESCE_MONITORED_FROM_PERCENT))
     }
 
-    /// Merges a report with the unsent ones right before it. The merged message covers all their numbers, which is how a start after a
-    /// crash knows that they are in it.
+    /// Merges a report with the unsent reports directly before it. The merged message covers all of their sequence
+    /// numbers, so that recovery after a crash can tell which messages it replaces.
     ///
-    /// **Invariant:** only reports of one origin are merged, so a second-hand value never becomes evidence.
+    /// **Invariant:** only reports of the same origin are merged, so a second-hand value never counts as the device's
+    /// own.
     pub(super) fn coalesced(
         &mut self,
         index: TwinIndex,
@@ -87,7 +89,8 @@ impl GatewayCore {
         let mut first = number;
         for _ in 0..COALESCE_NEIGHBOURS_MAX {
             let Some(before) = neighbour(self, first) else { break };
-            // Most of a long backlog is on disk only; near the cap a read under the lock is the smaller evil.
+            // Most of a long backlog is only on disk. Near the cap, reading it under the lock is better than not
+            // merging.
             let Some(Body::State(StateBody::Report(older))) = self.body_of(Class::State, &before) else { break };
             let Some(merged) = coalesce(&older, &ops) else { break };
             ops = merged;

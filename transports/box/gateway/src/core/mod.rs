@@ -1,10 +1,16 @@
-//! Everything the gateway knows, as plain data behind one lock: inputs in, outputs out, no I/O and no clock of its own.
+//! The gateway's state machine: plain data behind one lock. The caller passes in the time, and other tasks do the
+//! network I/O and the writes.
 //!
-//! [`append`] takes what the application says, if [`admission`] lets it, [`attaching`] brings stays to the node, [`sending`] makes batches and takes
-//! their answers, [`refusals`] decides what becomes of what was refused, [`dead_letters`] what its owner does with it, [`desired`] keeps the way down. [`twin`] is one device;
-//! [`ready`] says what may happen to it next, [`unwritten`] what is taken while nothing can be written, [`waits`] why something takes long, [`window`] how much an alarm
-//! waits for. [`ages`] and [`boots`] date the messages, and [`merging`] makes room.
-//! [`unregistered`] bounds the devices that the node has refused, and [`takeover`] keeps a twin from going back.
+//! - [`admission`] checks whether the outbox can accept a message, and [`append`] adds it.
+//! - [`attaching`] attaches stays, and [`sending`] builds batches and handles their acks.
+//! - [`refusals`] handles refused messages, and [`dead_letters`] lists, replays and discards them.
+//! - [`desired`] holds the copy of each device's `desired`.
+//! - [`twin`] is one device's state, [`ready`] decides its next action, and [`waits`] explains its delays.
+//! - [`unwritten`] admits messages while the outbox cannot be written, and [`merging`] merges reports to save space.
+//! - [`window`] limits the data queued ahead of an alarm.
+//! - [`ages`] and [`boots`] date the messages.
+//! - [`unregistered`] bounds the devices that the node has refused, and [`takeover`] keeps a takeover from reverting a
+//!   twin to older values.
 
 pub(crate) mod admission;
 pub(crate) mod ages;
@@ -88,7 +94,7 @@ pub(crate) struct CoreSettings {
 pub(crate) struct SessionState {
     pub(crate) number: u64,
     pub(crate) owner: OwnerOrder,
-    /// The node takes alarms.
+    /// Whether the node supports alarms.
     pub(crate) alarms: bool,
     /// The initial credit of the session's streams, if the node gives credit.
     pub(crate) credit: Option<FirstCredit>,
@@ -96,7 +102,7 @@ pub(crate) struct SessionState {
     pub(crate) is_carried: bool,
 }
 
-/// An attach request under way.
+/// An attach request in flight.
 struct PendingAttach {
     since: Duration,
     stays: Vec<(TwinIndex, Stay)>,
@@ -108,47 +114,48 @@ pub(crate) struct GatewayCore {
     pub(crate) outbox: OutboxId,
     pub(crate) boot: Boot,
     pub(crate) twins: Vec<DeviceState>,
-    /// The devices by id, with a quick hash: the ids come from the application in this process, and there are at most
-    /// [`TWINS_MAX`](crate::limits::TWINS_MAX) of them, so nobody gains by making them collide.
+    /// Device indices by id. A fast hash is safe here: the ids come from the application in this process, and there are
+    /// at most [`TWINS_MAX`](crate::limits::TWINS_MAX) of them, so hash flooding is no threat.
     pub(crate) by_id: HashMap<TwinId, TwinIndex, RandomState>,
-    /// The places in `twins` of forgotten devices, oldest first.
+    /// The free slots in `twins`, left by forgotten devices, oldest first.
     vacant: VecDeque<TwinIndex>,
     refused: RefusedDevices,
-    /// The outbox's paths by number. Taken after this state's own lock, never the other way round.
+    /// The path dictionary. Lock order: after the core's lock, never before it.
     pub(crate) dictionary: Arc<RwLock<PathDictionary>>,
-    /// The number of paths that are in the file, or on their way there.
+    /// The number of dictionary paths that are written or queued for writing.
     paths_filed: usize,
     pub(crate) chunks: OutboxChunks,
     pub(crate) writes: WriteQueue,
     pub(crate) space: Arc<OutboxDiskSpace>,
     pub(crate) flash: FlashWriteBudget,
-    /// Nothing can, or should, be written: see [`unwritten`].
+    /// Whether the last admission found the disk full or the flash budget exhausted; see [`unwritten`].
     unwritten: bool,
     pub(crate) wakes: PendingWakeups,
     pub(crate) counters: Counters,
     pub(crate) dead: DeadLetters,
     pub(crate) positions: HashMap<Arc<str>, u64>,
     pub(crate) session: Option<SessionState>,
-    /// When the last one ended.
+    /// When the last session ended.
     pub(crate) left_at: Option<Duration>,
-    /// The highest owner heard of: lower ones are refused.
+    /// The highest owner order (site epoch, lineage and Raft term) seen. Sessions and frames with a lower one come from
+    /// a stale leader, and are rejected.
     pub(crate) owner: OwnerOrder,
-    /// The last refusal of a session, for people.
+    /// The code and message of the last session refusal, for the status.
     pub(crate) session_refusal: Option<(String, String)>,
-    /// The last notice of the node in this run.
+    /// The code and message of the node's last notice in this run.
     pub(crate) notice: Option<(String, String)>,
-    /// Why the last session or attempt ended, for people.
+    /// Why the last session or connection attempt ended, for the status.
     pub(crate) session_failure: Option<String>,
     pub(crate) closing: bool,
 
     next_key: u64,
     used_bytes: u64,
     messages: u64,
-    /// Twins with something to send, by the age of it; per class.
+    /// For each class, the devices that have a message ready to send, oldest message first.
     ready: [BinaryHeap<Reverse<(u64, TwinIndex)>>; LANES],
     /// Twins that wait for a write to be durable.
     held: Vec<TwinIndex>,
-    /// Twins to look at again at a time.
+    /// Devices to re-evaluate, each with its due time.
     timers: BinaryHeap<Reverse<(Duration, TwinIndex)>>,
     attach_queue: VecDeque<TwinIndex>,
     pub(crate) deferred: DeferredAttaches,
@@ -158,38 +165,38 @@ pub(crate) struct GatewayCore {
     batches: [HashMap<u64, InFlightBatch>; LANES],
     next_batch: [u64; LANES],
     credit: [CreditAllowance; LANES],
-    /// The time since which the node has given no credit worth a batch.
+    /// For each class, since when the node has granted too little credit for a normal batch.
     uncredited_since: [Option<Duration>; LANES],
     /// The send window of a session that goes through another gateway.
     window: SendWindow,
-    /// `None`: no batch of this session was acked yet.
+    /// The ack latency; `None` until the session's first ack.
     acks: Option<AckLatency>,
-    /// The shortest of the session's link.
+    /// The shortest round-trip time measured in this session.
     round_trip: Duration,
     changed: VecDeque<TwinIndex>,
     received: VecDeque<TwinIndex>,
     pub(crate) call_results: VecDeque<CallResult>,
     heartbeats: u64,
     pub(crate) ages: MessageAges,
-    /// The devices whose reports are merged last.
+    /// The monitored devices, whose reports are merged only as a last resort.
     monitored: HashMap<TwinId, ReadingsGap, RandomState>,
-    /// How many devices waited when the log last said so.
+    /// The number of waiting devices when it was last logged.
     waits_told: usize,
     /// Health data about the machine, supplied by the application.
     pub(crate) health: GatewayHealth,
     random: u64,
-    /// The database, for reading bodies that are not in memory; gone when the writer has ended, so that the file is free although
-    /// receipts live on.
+    /// The database, for reading message bodies that are not in memory. Cleared when the writer exits, so that the file
+    /// is closed even if receipts still exist.
     pub(crate) db: Option<Arc<OutboxDatabase>>,
 }
 
 /// All classes, in the order in which they are sent.
 pub(crate) const CLASSES: [Class; LANES] = [Class::Alarm, Class::State, Class::Event];
 
-/// How many there are: each has a lane in a device, and a stream.
+/// The number of message classes. Each class has a lane (send queue) per device, and its own stream.
 pub(crate) const LANES: usize = 3;
 
-/// Place of a class in arrays.
+/// Returns a class's index in per-class arrays.
 pub(crate) const fn lane_of(class: Class) -> usize {
     match class {
         Class::State => 0,
@@ -271,8 +278,8 @@ impl GatewayCore {
         core
     }
 
-    /// Takes a chunk that the file holds. Of its messages those are done that the note says, that their device's row says, or
-    /// whose numbers a later message covers, for they were coalesced into it.
+    /// Loads a chunk from the file. Skips the messages that the chunk's note or their device's row marks as settled,
+    /// and drops earlier messages whose numbers a loaded message covers, because they were merged into it.
     fn load(&mut self, opened: OpenedChunk) {
         let OpenedChunk { key: chunk_key, row_bytes, note, messages } = opened;
         let chunk = self.chunks.load(chunk_key, row_bytes, note.clone());
@@ -344,7 +351,7 @@ impl GatewayCore {
         &mut self.twins[index as usize]
     }
 
-    /// Is an alarm in the outbox?
+    /// Returns whether the outbox holds an alarm.
     pub(crate) fn holds_alarm(&self) -> bool {
         self.twins.iter().any(|twin| twin.front_stay(Class::Alarm).is_some())
     }
@@ -359,7 +366,8 @@ impl GatewayCore {
         self.used_bytes
     }
 
-    /// A message left the outbox: its room is free, its row goes once nothing in it is left.
+    /// Accounts for a message that has left its lane: frees its bytes, and deletes its row if no pending message
+    /// remains in it.
     fn forget(&mut self, gone: &PendingMessage, left: RemovalReason) {
         if gone.key == 0 {
             return;
@@ -372,21 +380,21 @@ impl GatewayCore {
         self.wakes.room = true;
     }
 
-    /// Is there anything for the writer that has no time of its own by which it is written?
+    /// Returns whether there are pending writes without a deadline.
     pub(crate) fn has_lazy_writes(&self) -> bool {
         self.writes.has_lazy() || self.chunks.is_stale() || self.ages.is_offset_unsaved()
     }
 
-    /// Takes the writes for the writer's next commit; with `notes`, also the notes that could wait.
+    /// Takes the writes for the writer's next commit. With `notes`, also includes the non-urgent notes.
     pub(crate) fn take_writes(&mut self, extent: CommitExtent, notes: bool) -> OutboxWriteBatch {
         let upto = self.writes.upto(extent);
-        // Of what grows in the queue only what is taken must be whole.
+        // The open row keeps growing in the queue, so seal it only if this commit includes it.
         if self.chunks.open_write().is_some_and(|write| write <= upto) {
             self.chunks.seal(&mut self.writes);
         }
         let mut writes = self.writes.take(upto);
         writes.extend(self.chunks.notes(notes, upto));
-        // **Invariant:** a boot is in the file no later than its first message.
+        // **Invariant:** a machine boot is written no later than its first message.
         if (!writes.is_empty() || (notes && self.ages.is_offset_unsaved()))
             && let Some(row) = self.ages.take_unsaved()
         {
@@ -400,7 +408,8 @@ impl GatewayCore {
         OutboxWriteBatch { writes, upto, file_bytes: self.chunks.file_bytes() }
     }
 
-    /// Queues the paths that got numbers since, so that they are durable with the first message that uses them.
+    /// Queues the new dictionary paths for writing, so that they are durable no later than the first message that uses
+    /// them.
     fn file_paths(&mut self) {
         let dictionary = self.dictionary.read();
         for (index, path) in dictionary.paths().iter().enumerate().skip(self.paths_filed) {
@@ -409,8 +418,8 @@ impl GatewayCore {
         self.paths_filed = dictionary.paths().len();
     }
 
-    /// The writer committed everything up to this write: rows that were in memory only for it may go, and what waited for it may
-    /// go on.
+    /// Handles the commit of all writes up to `upto`: evicts written rows beyond the cache limit, and re-evaluates the
+    /// devices that waited for the disk.
     pub(crate) fn written(&mut self, upto: u64, now: Duration) {
         self.writes.finished(upto);
         self.flash.advance(now, self.space.written_bytes());
@@ -422,16 +431,16 @@ impl GatewayCore {
         self.wakes.room = true;
     }
 
-    /// Closes the outbox for writes. What is queued is written if there is room for it, and not waited for if there is
-    /// none.
+    /// Closes the outbox for writes. Queued writes are still committed, but no longer wait for space on a full disk.
     pub(crate) fn close(&mut self) {
         self.writes.close();
         self.wakes.writer = true;
         self.space.give_up();
     }
 
-    /// The node has seen a higher boot of this outbox: the disk was rolled back, or copied. What this boot stamped is new, and
-    /// goes on under a new identity; what older boots stamped may have been applied and overwritten since, so it is set aside.
+    /// Gives the outbox a new identity after the node has seen a higher boot number for it, which means that the disk
+    /// was rolled back or copied. Messages of this boot are new, and are sent under the new identity. Messages of
+    /// earlier boots may have been applied and overwritten since, so they become dead letters.
     pub(crate) fn renew_outbox(&mut self, outbox: OutboxId, now: Duration) {
         self.outbox = outbox;
         let refusal = Refusal::Invalid { message: ROLLED_BACK.into() };
@@ -451,7 +460,7 @@ impl GatewayCore {
         self.wakes.writer = true;
     }
 
-    /// 64 bits for jitter; not for secrets.
+    /// Returns 64 pseudo-random bits for jitter. Not cryptographically secure.
     pub(crate) fn draw(&mut self) -> u64 {
         // SplitMix64.
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);

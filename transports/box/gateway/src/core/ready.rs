@@ -1,8 +1,8 @@
-//! Decides the next possible action for a device. Evaluated again after every step that concerns the device, so the conditions stand in one
-//! place.
+//! Decides the next possible action for a device. It runs after every step that affects the device, so all conditions
+//! are in one place.
 //!
-//! Newer content is held back until an older stay's removals are durable. Two crashes in a row would otherwise turn acknowledged messages into dead
-//! letters.
+//! Newer messages are held back until an older stay's removals are durable. Two crashes in a row would otherwise turn
+//! acknowledged messages into dead letters.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::core::{CLASSES, GatewayCore, TwinIndex, lane_of};
 use crate::outbox::format::Class;
 use crate::stay::AttachState;
 
-/// May the next message of a class be sent?
+/// Whether a device's next message of a class can be sent.
 enum SendReadiness {
     /// The message with this key can be sent now.
     Now(u64),
@@ -19,12 +19,12 @@ enum SendReadiness {
     At(Duration),
     /// The message waits for the disk.
     Held,
-    /// Not before something else happens, which looks here again.
+    /// There is no message, or it waits for another event that re-evaluates the device.
     No,
 }
 
 impl GatewayCore {
-    /// Puts the device where it will be found: among the ready, those to attach, those that wait for disk or time.
+    /// Re-evaluates a device, and queues it for sending, attaching or detaching, or to wait for a commit or a timer.
     pub(crate) fn refresh(&mut self, index: TwinIndex, now: Duration) {
         if self.session.is_none() {
             return;
@@ -59,8 +59,8 @@ impl GatewayCore {
         if in_the_way { 0 } else { key }
     }
 
-    /// An alarm came: what is in its way and was put among the others before goes first now. Where it stood it is found twice, which
-    /// does no harm.
+    /// Moves the attach and the messages that block a new alarm to the front of their queues. The device's old queue
+    /// entries remain, which is harmless.
     pub(crate) fn expedite(&mut self, index: TwinIndex) {
         let twin = &self.twins[index as usize];
         if !twin.is_urgent() {
@@ -99,7 +99,7 @@ impl GatewayCore {
         }
     }
 
-    /// Can the next message of the class go out? Its key then.
+    /// Returns the key of the device's next message of this class, if it can be sent now.
     pub(crate) fn next_key_to_send(&self, index: TwinIndex, class: Class, now: Duration) -> Option<u64> {
         match self.sendable(index, class, now) {
             SendReadiness::Now(key) => Some(key),
@@ -143,7 +143,7 @@ impl GatewayCore {
         }
     }
 
-    /// Looks at the device again once the disk is further.
+    /// Requests an immediate commit, and re-evaluates the device after it.
     fn hold(&mut self, index: TwinIndex) {
         self.writes.urge();
         self.wakes.writer = true;
@@ -152,7 +152,7 @@ impl GatewayCore {
         }
     }
 
-    /// Looks at the device again at this time.
+    /// Sets a timer to re-evaluate the device.
     pub(crate) fn look_again_at(&mut self, index: TwinIndex, time: Duration) {
         let twin = &mut self.twins[index as usize];
         if twin.timer.is_some_and(|timer| timer <= time) {
@@ -161,11 +161,11 @@ impl GatewayCore {
         twin.timer = Some(time);
         let earliest = self.timers.peek().is_none_or(|Reverse((first, _))| time < *first);
         self.timers.push(Reverse((time, index)));
-        // The control loop keeps the time.
+        // The control loop runs the timers.
         self.wakes.control |= earliest;
     }
 
-    /// Looks at all devices whose time has come; returns when to come again.
+    /// Re-evaluates the devices whose timers have expired. Returns the time of the next timer.
     pub(crate) fn tick(&mut self, now: Duration) -> Option<Duration> {
         while let Some(Reverse((time, index))) = self.timers.peek().copied() {
             if time > now {

@@ -39,7 +39,7 @@ impl GatewayCore {
     ) {
         let lane = &mut self.twins[message.twin as usize].lanes[lane_of(class)];
         let Some(index) = lane.position_refused(message.key, batch) else { return };
-        // It and what follows it of this device goes again: in order, hence not before it.
+        // Resend this message and all later ones of the lane, so that they stay in order.
         lane.rewind(index);
         let Some((stay, first)) = lane.next_unsent().map(|pending| (pending.stay, pending.first)) else { return };
         if let Refusal::Gap { next } = refusal {
@@ -75,7 +75,7 @@ impl GatewayCore {
                 let lane = &self.twins[message.twin as usize].lanes[lane_of(Class::State)];
                 let lost_already = lane.next_unsent().is_some_and(|pending| pending.stand_in.is_some());
                 if lost_already {
-                    // Not even that is taken: there is no way on for this stay.
+                    // Even the placeholder was refused, so the stay cannot continue.
                     self.settle_stay(message.twin, StayOutcome::Abandon(stay, refusal), now);
                 } else {
                     self.lose(message, &refusal);
@@ -84,7 +84,8 @@ impl GatewayCore {
         }
     }
 
-    /// An alarm is taken from every stay that the node knows, so only what it does not know, and what can never be, is refused.
+    /// Handles a refused alarm. The node accepts alarms from every stay that it knows, so either the stay is unknown or
+    /// the refusal is permanent.
     fn alarm_refused(&mut self, message: InFlightMessage, stay: Stay, refusal: Refusal, now: Duration) {
         match refusal {
             Refusal::NotAttached | Refusal::NotFound { .. } => {
@@ -97,7 +98,7 @@ impl GatewayCore {
             refusal => {
                 let lane = &self.twins[message.twin as usize].lanes[lane_of(Class::Alarm)];
                 if lane.next_unsent().is_some_and(|pending| pending.stand_in.is_some()) {
-                    // Not even word that it is lost is taken.
+                    // Even the placeholder was refused.
                     self.bury_where(message.twin, Class::Alarm, &refusal, |_, pending| pending.stay == stay);
                 } else {
                     self.lose(message, &refusal);
@@ -108,15 +109,15 @@ impl GatewayCore {
 
     fn event_refused(&mut self, message: InFlightMessage, refusal: Refusal, now: Duration) {
         match refusal {
-            // It may be registered at any time; the budget of refused devices bounds what waits.
+            // The device may be registered at any time. The budget for refused devices bounds its backlog.
             Refusal::NotFound { .. } => {
                 let twin = self.twin_mut(message.twin);
                 twin.waits_for(&refusal, now);
                 twin.not_before[lane_of(Class::Event)] = now + UNREGISTERED_RETRY;
             }
             Refusal::NotAttached | Refusal::Conflict { .. } => {
-                // The twin may have forgotten this gateway and cannot tell whether the event is new. A new stay, attached,
-                // is where the twin begins to count anew.
+                // The twin may have forgotten this gateway, so it cannot tell whether the event is a duplicate.
+                // Attaching a new stay gives the twin a new starting point for counting.
                 let boot = self.boot;
                 let twin = self.twin_mut(message.twin);
                 twin.serving = true;
@@ -131,7 +132,7 @@ impl GatewayCore {
         }
     }
 
-    /// Does what an answer about a whole stay asks for.
+    /// Acts on the outcome for a whole stay: if the stay is abandoned, its messages become dead letters.
     pub(crate) fn settle_stay(&mut self, index: TwinIndex, outcome: StayOutcome, now: Duration) {
         let StayOutcome::Abandon(stay, refusal) = outcome else { return };
         self.counters.stays_given_up += 1;
@@ -143,8 +144,9 @@ impl GatewayCore {
             tracing::debug!(twin = %twin.id, ?stay, %refusal, "node refused to attach the device to this gateway");
         }
         self.bury_where(index, Class::State, &refusal, |_, pending| pending.stay == stay);
-        // A stay that was attached once may still bring its alarms. Of one that never was the node took none, and alarms of devices that
-        // others serve now are as good as ever: the present stay brings them.
+        // A stay that was once attached can still deliver its alarms. If it never was, the node has accepted none of
+        // them. Alarms of an earlier boot remain valid even if another gateway now serves the device, so they are
+        // replayed in the current stay.
         if !self.twins[index as usize].stays.is_marked(stay) {
             let before = DeadLetterId(self.dead.ever());
             self.bury_where(index, Class::Alarm, &refusal, |_, pending| pending.stay == stay);
@@ -162,20 +164,22 @@ impl GatewayCore {
         let twin = self.twin_mut(index);
         let may_pass = matches!(refusal, Refusal::Superseded | Refusal::OtherSite { .. });
         if may_pass && twin.serving && twin.stays.current().is_none() {
-            // The next one waits until the device comes back, or is moved here.
+            // The new stay waits until the device returns, or is moved to this site.
             twin.stays.open(boot);
         }
     }
 
-    /// The node has not seen numbers before this message: goes back to them.
+    /// Handles a `Gap` refusal, in which the node expects `next`: resends from that number, or declares the missing
+    /// numbers lost.
     fn gap(&mut self, index: TwinIndex, class: Class, stay: Stay, refused: Seq, next: Seq, now: Duration) {
         let lane = &mut self.twins[index as usize].lanes[lane_of(class)];
         let at = lane.iter().position(|p| p.stay == stay && p.last >= next);
         let first_held = lane.iter().find(|p| p.stay == stay).map(|p| p.first);
         match (at, first_held) {
             (_, Some(first)) if next < first => {
-                // Acked once, and yet the node has it no more (a recovery), or it was never durable here. State that came
-                // after is still good: the numbers are declared lost, so that it is not held up.
+                // The outbox no longer has these messages: they were acked and the node lost them in a recovery, or
+                // they were never durable here. Later messages are still valid, so declare the numbers lost to unblock
+                // them.
                 let last = match class {
                     Class::State | Class::Alarm => Seq::new(first.get() - 1),
                     Class::Event => Seq::new((first.get() - 1).min(next.get() + LOST_EVENTS_AT_ONCE - 1)),
@@ -188,7 +192,7 @@ impl GatewayCore {
                 let body = stand_in(class, "gone");
                 let lane = &mut self.twin_mut(index).lanes[lane_of(class)];
                 if class == Class::Event {
-                    // Each event has one number.
+                    // An event cannot cover a range of numbers, so each number needs its own placeholder.
                     for number in (next.get()..=last.get()).rev().map(Seq::new) {
                         lane.push_gone(stay, number, number, Arc::clone(&body));
                     }
@@ -197,13 +201,15 @@ impl GatewayCore {
                 }
             }
             (Some(at), _) if next != refused => lane.rewind(at),
-            // A gap right before what the node says is next, or past all we have: it contradicts itself; not at full speed.
+            // The node expects the message that it just refused, or one beyond all queued messages. That is
+            // inconsistent, so retry after a delay.
             _ => self.twin_mut(index).not_before[lane_of(class)] = now + REATTACH_AFTER,
         }
     }
 
-    /// The message is a dead letter; in its place goes word that its numbers are lost. Both in one commit, and the word is not
-    /// sent before: else a crash in between would leave a lost message with no dead letter.
+    /// Turns the message into a dead letter, and replaces it with a placeholder that declares its numbers lost. Both
+    /// are written in one commit, and the placeholder is not sent before that commit. Otherwise a crash could lose the
+    /// message without leaving a dead letter.
     fn lose(&mut self, message: InFlightMessage, refusal: &Refusal) {
         let class = self.class_of(message);
         let twin = &mut self.twins[message.twin as usize];
@@ -220,7 +226,7 @@ impl GatewayCore {
             let hold = self.writes.issued();
             let lane = &mut self.twins[message.twin as usize].lanes[lane_of(class)];
             if let Some(pending) = lane.position(message.key).and_then(|index| lane.get_mut(index)) {
-                // The note goes in the commit that the dead letter is in.
+                // Hold the placeholder until the commit that has the dead letter and the chunk's note.
                 pending.hold = hold;
             }
         }
@@ -242,7 +248,7 @@ impl GatewayCore {
     ) {
         let boot = self.boot;
         let gone = self.twin_mut(index).lanes[lane_of(class)].drain_where(|pending| meant(boot, pending));
-        // Letters that the later ones would push off the list at once are only counted, which spares reading and writing them.
+        // Dead letters that later ones would immediately evict are only counted, which avoids reading and writing them.
         let mut bytes = 0;
         let fits = |pending: &&PendingMessage| {
             let has_room = bytes <= DEAD_LETTERS_BYTES_MAX;
@@ -323,7 +329,7 @@ pub(crate) fn stand_in(class: Class, code: &str) -> Arc<LostPlaceholder> {
         Class::Event => Body::Event(LOST_EVENT.into(), code.into()),
     };
     let mut encoded = Vec::new();
-    // It has no paths, so it needs no dictionary.
+    // A placeholder has no paths, so an empty dictionary suffices.
     encode_body(&body, &mut PathDictionary::load([]), &mut encoded);
     Arc::new(LostPlaceholder { body, encoded: encoded.into() })
 }

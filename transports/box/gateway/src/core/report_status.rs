@@ -13,7 +13,7 @@ use crate::outbox::format::Class;
 use crate::status::{CreditLeft, Status};
 
 impl GatewayCore {
-    /// How the gateway is.
+    /// Builds a snapshot of the gateway's status.
     pub(crate) fn status(&self, now: Duration) -> Status {
         let (attached, conflicts, unregistered) = self.count_attached();
         Status {
@@ -82,7 +82,7 @@ impl GatewayCore {
         }
     }
 
-    /// Why nothing can be taken any more, if so.
+    /// Returns the disk error that keeps the outbox from accepting messages, if any.
     pub(crate) fn failure(&self) -> Option<ReportError> {
         self.writes.failed().map(|message| AppendError::Disk { message: Arc::clone(message) }.into())
     }

@@ -1,4 +1,4 @@
-//! Sends batches to the node and handles their answers.
+//! Builds batches for the node, and handles their acks.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -26,14 +26,14 @@ use crate::outbox::file::StoredMessageKey;
 use crate::outbox::format::{Class, encode_record};
 use crate::outbox::queue::OutboxWrite;
 
-/// A message under way.
+/// A message in flight.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct InFlightMessage {
     pub(crate) twin: TwinIndex,
     pub(crate) key: u64,
 }
 
-/// A batch under way.
+/// A batch in flight.
 #[derive(Debug)]
 pub(crate) struct InFlightBatch {
     pub(super) sent: Vec<InFlightMessage>,
@@ -45,7 +45,7 @@ pub(crate) struct InFlightBatch {
 /// How long batches of this session take from being sent to their ack.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AckLatency {
-    /// Smoothed.
+    /// The moving average of the ack time.
     pub(crate) usual: Duration,
     /// The shortest ack time: the latency of the link and an idle node.
     pub(crate) quickest: Duration,
@@ -61,43 +61,43 @@ pub(crate) struct OutgoingMessage {
     pub(crate) last: Seq,
     /// The row that holds the message.
     pub(crate) filed: StoredMessageKey,
-    /// The twin's place here.
+    /// The device's index in the core.
     pub(crate) slot: TwinIndex,
-    /// How much of the dictionary of paths the body needs.
+    /// The number of dictionary paths needed to decode the body.
     pub(crate) paths: DictionaryLengthNeeded,
     /// The message's age and origin.
     pub(crate) provenance: Provenance,
-    /// `None`: it is on disk only.
+    /// The encoded body; `None` if it must be read from disk.
     pub(crate) body: Option<Bytes>,
 }
 
-/// Messages that go out together.
+/// A batch to be sent.
 #[derive(Debug)]
 pub(crate) struct OutgoingBatch {
     pub(crate) batch: u64,
     pub(crate) messages: Vec<OutgoingMessage>,
 }
 
-/// The bytes of a batch of so many messages that cost so much credit.
+/// Returns a batch's size in bytes, from its credit cost and its number of messages.
 fn bulk_bytes(cost: u64, messages: usize) -> u64 {
     cost.saturating_sub(messages as u64 * MESSAGE_CREDIT_BYTES)
 }
 
 impl GatewayCore {
-    /// The next batch, if it is time for one: at once when nothing is under way, else when it is worth while. Oldest first
-    /// across devices, in order within each.
+    /// Takes the next batch, if one is due: immediately while few batches are in flight, and otherwise once enough
+    /// messages are ready. Messages are taken oldest first across devices, and in order within each device.
     pub(crate) fn take_batch(&mut self, class: Class, now: Duration) -> Option<OutgoingBatch> {
         self.session?;
         let lane = lane_of(class);
         let bytes_max = if self.is_windowed(class) { self.window.batch_bytes()? } else { BATCH_BYTES_MAX };
         let under_way = self.batches[lane].len();
-        // An alarm waits for no company.
+        // Alarms never wait for a batch to fill.
         let waits = class != Class::Alarm && under_way >= self.eager_batches() && !self.worth_while(class);
         if under_way >= BATCHES_IN_FLIGHT_MAX || waits {
             return None;
         }
         if !self.credit[lane].may_send() {
-            // What is not sent is safe in the outbox; the node says when there is credit again.
+            // Unsent messages are safe in the outbox, and the node announces new credit.
             if !self.ready[lane].is_empty() {
                 self.counters.credit_waits += 1;
                 self.uncredited_since[lane].get_or_insert(now);
@@ -106,7 +106,7 @@ impl GatewayCore {
         }
         let mut left = self.credit[lane].left().unwrap_or(u64::MAX);
         if left >= CREDIT_WINDOW_BYTES_MIN {
-            // Less is a question whether there is room again.
+            // A smaller grant only probes whether the node has capacity again.
             self.uncredited_since[lane] = None;
         }
         let batch = self.next_batch[lane];
@@ -125,7 +125,8 @@ impl GatewayCore {
                 let twin = &mut self.twins[index as usize];
                 let next_bytes = twin.lanes[lane].next_unsent().map_or(0, |next| u64::from(next.body_bytes));
                 let next_cost = next_bytes + 64 + MESSAGE_CREDIT_BYTES;
-                // The first goes in any case: no message is too large for its credit.
+                // The first message is always included, so that a message larger than the credit cannot block the
+                // stream.
                 let too_much = (next_cost > left || size_bytes + next_bytes > bytes_max) && !messages.is_empty();
                 if too_much {
                     left = 0;
@@ -177,18 +178,21 @@ impl GatewayCore {
         Some(OutgoingBatch { batch, messages })
     }
 
-    /// May alarms have to wait for this class?
+    /// Returns whether the send window limits this class, which it does on a relayed session, where the class could
+    /// delay alarms.
     fn is_windowed(&self, class: Class) -> bool {
         class != Class::Alarm && self.session.is_some_and(|session| session.is_carried)
     }
 
-    /// The number of batches under way from which a further one must be worth while.
+    /// The number of batches in flight from which a further batch needs at least `WORTHWHILE_MESSAGES` messages.
     fn eager_batches(&self) -> usize {
         match self.acks {
             None => EAGER_BATCHES,
-            // Where the ack comes soon, what is reported meanwhile goes together: small batches cost both sides more than the wait.
+            // With fast acks, gather reports until the ack arrives: small batches cost both sides more than the wait
+            // does.
             Some(acks) if acks.usual <= GATHER_MAX => 1,
-            // By the quickest ack, which measures distance: a node that is slow for its load must not get more small batches.
+            // Use the shortest ack time, which reflects distance. A node that is slow because of load must not get more
+            // small batches.
             Some(acks) => {
                 let spaced = acks.quickest.as_micros() / EAGER_BATCH_SPACING.as_micros();
                 usize::try_from(spaced).unwrap_or(usize::MAX).clamp(EAGER_BATCHES, EAGER_BATCHES_MAX)
@@ -196,12 +200,13 @@ impl GatewayCore {
         }
     }
 
-    /// The messages of the batch from this place on do not fit into a frame with the others: they go with the next one.
+    /// Removes the batch's messages from position `from` on, for example because they do not fit in the frame. They are
+    /// sent in a later batch.
     pub(crate) fn take_back(&mut self, class: Class, batch: u64, from: usize, now: Duration) {
         let Some(under_way) = self.batches[lane_of(class)].get_mut(&batch) else { return };
         let back = under_way.sent.split_off(from.min(under_way.sent.len()));
         if under_way.sent.is_empty() {
-            // Not sent at all, so its number is free.
+            // The batch is not sent at all, so its number is reused.
             self.batches[lane_of(class)].remove(&batch);
             self.next_batch[lane_of(class)] = batch;
         }
@@ -216,7 +221,7 @@ impl GatewayCore {
 
     fn worth_while(&self, class: Class) -> bool {
         let mut messages = 0;
-        // A few of the ready show enough.
+        // Each ready device normally has an unsent message, so checking this many devices suffices.
         for Reverse((_, index)) in self.ready[lane_of(class)].iter().take(WORTHWHILE_MESSAGES) {
             messages += self.twins[*index as usize].lanes[lane_of(class)].unsent();
             if messages >= WORTHWHILE_MESSAGES {
@@ -226,7 +231,8 @@ impl GatewayCore {
         false
     }
 
-    /// The answer to a batch: what is not refused is committed and leaves the outbox; nothing else makes it leave.
+    /// Handles a batch's ack. Messages that are not refused have been committed and leave the outbox. Sending alone
+    /// never removes a message.
     pub(crate) fn batch_acked(&mut self, class: Class, batch: u64, refused: Vec<(u32, Refusal)>, now: Duration) {
         let Some(InFlightBatch { sent, since, cost }) = self.batches[lane_of(class)].remove(&batch) else { return };
         self.credit[lane_of(class)].answered(cost);
@@ -236,7 +242,7 @@ impl GatewayCore {
             let bytes = bulk_bytes(cost, sent.len());
             let quickest = self.acks.map_or(took, |acks| acks.quickest);
             self.window.acked(bytes, since, quickest, now);
-            // It may have been in the other's way.
+            // State and events share the window, so this batch may have blocked either stream.
             (self.wakes.state, self.wakes.event) = (true, true);
         }
         let mut refused = refused.into_iter().peekable();
@@ -263,7 +269,7 @@ impl GatewayCore {
         self.wakes.of(class);
     }
 
-    /// The batch went out, and costs so much of the stream's credit.
+    /// Charges a sent batch to its stream's credit and to the send window.
     pub(crate) fn charged(&mut self, class: Class, batch: u64, cost: u64) {
         let Some(under_way) = self.batches[lane_of(class)].get_mut(&batch) else { return };
         under_way.cost = cost;
@@ -274,7 +280,7 @@ impl GatewayCore {
         self.credit[lane_of(class)].send(cost);
     }
 
-    /// The node named a total for the stream.
+    /// Handles a credit grant, which gives the cumulative total for the stream.
     pub(crate) fn credited(&mut self, class: Class, total: u64) {
         if self.credit[lane_of(class)].raise(total) {
             self.wakes.of(class);
@@ -286,13 +292,13 @@ impl GatewayCore {
         self.session.and_then(|_| self.credit[lane_of(class)].left())
     }
 
-    /// A packet took so long there and back; with much to do on either side it takes longer than the link does.
+    /// Records a round-trip sample. Only the minimum is kept, because load on either side inflates samples.
     pub(crate) fn link_took(&mut self, round_trip: Duration) {
         self.round_trip = self.round_trip.min(round_trip);
     }
 
-    /// An ack took so long: a quarter of the news each time, but no outlier doubles what is usual. A node that writes a
-    /// checkpoint answers a few batches late.
+    /// Records an ack time in a moving average with a weight of 1/4. Samples are capped at about twice the average,
+    /// because a node that writes a checkpoint acks a few batches late.
     fn ack_took(&mut self, took: Duration) {
         self.acks = Some(match self.acks {
             Some(AckLatency { usual, quickest }) => AckLatency {
@@ -316,8 +322,9 @@ impl GatewayCore {
         self.raise_fence(message.twin, gone.stay);
     }
 
-    /// Makes newer messages wait, if an older stay's last message is gone, until it is durable that the stay is done (see
-    /// [`crate::core::twin::DeviceState::fence`]). The device's row says so: the messages' own rows may stay for others'.
+    /// If the last message of an older stay or boot has left the outbox, holds back newer messages until that fact is
+    /// durable (see [`crate::core::twin::DeviceState::fence`]). The fact is stored in the device's row, because the
+    /// messages' rows may remain for other devices' messages.
     pub(crate) fn raise_fence(&mut self, index: TwinIndex, gone: Stay) {
         let boot = self.boot;
         let twin = self.twin_mut(index);
@@ -336,7 +343,7 @@ impl GatewayCore {
         }
     }
 
-    /// A session is open; `false`: its owner is lower than one seen before, and nothing it says counts.
+    /// Handles a new session. Returns `false`, and ignores the session, if its leader is older than one already seen.
     pub(crate) fn connected(&mut self, session: SessionState, now: Duration) -> bool {
         if session.owner < self.owner {
             self.counters.stale_owner_frames += 1;
@@ -347,7 +354,7 @@ impl GatewayCore {
         self.round_trip = Duration::MAX;
         self.window = SendWindow::default();
         self.uncredited_since = [None; LANES];
-        // New streams count their batches anew; nothing is under way in old ones.
+        // Batch numbers restart on new streams, and no batch of the old streams is in flight.
         self.next_batch = [1; LANES];
         let first = |class| match class {
             Class::State => session.credit.map(|credit| credit.state),
@@ -374,10 +381,10 @@ impl GatewayCore {
         true
     }
 
-    /// The session is over: everything under way is sent again in the next one, from the first that is not acked.
+    /// Handles the end of a session. The next session resends everything from the first unacknowledged message.
     pub(crate) fn disconnected(&mut self) {
         self.session = None;
-        // What was patient waited for acks that do not come.
+        // Rows that were waiting for an ack must be written now.
         self.writes.urge();
         self.wakes.writer = true;
         for class in CLASSES {
@@ -393,7 +400,7 @@ impl GatewayCore {
             twin.queued = [false; LANES];
             twin.attach_queued = false;
             twin.desired.confirming = false;
-            // A pause was that node's wish: the next one may have room.
+            // The retry delay came from that session's node. The next node may have capacity.
             twin.not_before = [Duration::ZERO; LANES];
             twin.stays.disconnected();
             for lane in &mut twin.lanes {
@@ -402,7 +409,8 @@ impl GatewayCore {
         }
     }
 
-    /// The message at this place of the batch cannot be sent: it is as good as refused. What follows it goes with the next one.
+    /// Treats the message at this position of the batch as refused, because it cannot be sent. The messages after it go
+    /// in a later batch.
     pub(crate) fn cannot_send(
         &mut self,
         class: Class,

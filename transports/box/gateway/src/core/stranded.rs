@@ -34,7 +34,7 @@ fn stranded_ops(letter: &DeadLetter) -> Option<&Vec<Op>> {
 }
 
 impl Gateway {
-    /// The devices whose reports wait or are dead letters, because the site has no such twin.
+    /// Returns the devices that have queued reports or dead letters because the site has no such twin.
     pub fn stranded_devices(&self) -> BTreeSet<TwinId> {
         let core = self.shared().core.lock();
         let dead = core.dead.after(None, usize::MAX).filter(|(_, letter)| stranded_ops(letter).is_some());
@@ -43,7 +43,8 @@ impl Gateway {
         dead.map(|(_, letter)| letter.twin.clone()).chain(waiting.map(|twin| twin.id.clone())).collect()
     }
 
-    /// The oldest of a device's stranded reports that were measured before `until`. Those that were still waiting become dead letters.
+    /// Returns up to `at_most` of a device's oldest stranded reports that were measured before `until`. Reports that
+    /// were still queued become dead letters.
     pub fn stranded_reports(&self, twin: &TwinId, until: WallTime, at_most: usize) -> Vec<StrandedReport> {
         self.shared().with(|core, now| {
             let listed = core.stranded_letters(twin, until, at_most);

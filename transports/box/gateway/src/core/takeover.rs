@@ -1,10 +1,10 @@
-//! Discards the reports that a takeover finds outdated.
+//! Discards queued reports that turn out to be outdated when a device is taken over.
 //!
-//! While a gateway waits for a device, the other gateway may deliver newer readings. The answer to the attach has the age of the twin's
-//! latest one. Ages are compared instead of times, since a gateway's wall clock may be wrong.
+//! While a gateway waits for a device, the other gateway may deliver newer readings. The attach response gives the age
+//! of the twin's latest reading. Ages are compared instead of times, since a gateway's wall clock may be wrong.
 //!
-//! Discarding all queued reports would lose those that only the new gateway heard. The node's wall clock thus decides which reports are duplicates,
-//! but neither their order nor who serves the device.
+//! Discarding all queued reports would lose those that only the new gateway heard. The node's wall clock thus decides
+//! which reports are duplicates, but neither their order nor which gateway serves the device.
 
 use twin_core::numbers::Seq;
 use twin_core::refusal::Refusal;
@@ -23,7 +23,8 @@ impl GatewayCore {
             // The node measured the age after the request left, so the reading is at least this new. Both clocks round to a millisecond.
             let read_ms = (asked.since.as_millis() as u64).saturating_sub(age_ms.saturating_add(1));
             let twin = &self.twins[index as usize];
-            // The messages of a stay that was attached before may be on their way, and those of an earlier boot have no time.
+            // Messages of a previously attached stay may be in flight, and those of an earlier boot have no append
+            // time.
             if stay.boot != self.boot || twin.stays.last_attached().is_some_and(|(attached, _)| attached == stay) {
                 continue;
             }

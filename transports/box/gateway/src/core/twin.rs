@@ -25,7 +25,8 @@ use crate::stay::DeviceStays;
 #[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct DeviceState {
     pub(crate) id: TwinId,
-    /// The number of forgotten devices that had this device's index before. Receipts outlive devices.
+    /// The number of forgotten devices that had this index before. Lets a receipt detect that its device's index was
+    /// reused.
     pub(crate) generation: u32,
     pub(crate) registration: Registration,
     pub(crate) stays: DeviceStays,
@@ -37,14 +38,14 @@ pub(crate) struct DeviceState {
     pub(crate) last_event: Seq,
     /// The time until which each class waits after a refusal.
     pub(crate) not_before: [Duration; LANES],
-    /// A write that must be durable before anything newer than the drained stay is sent: else a crash could bring the older
-    /// one's messages back after the newer one was attached, and they would be refused as superseded.
+    /// The write that must be durable before anything newer than a drained stay is sent. Otherwise a crash could
+    /// restore the drained stay's messages after a newer stay was attached, and they would be refused as superseded.
     pub(crate) fence: u64,
-    /// The write that says under which attachment the device was attached last.
+    /// The number of the write that stores the device's latest attachment.
     pub(crate) remembered: u64,
-    /// All state and alarms up to this stay are done, and the file says so.
+    /// All state and alarms up to this stay are settled. Stored in the device's row.
     done: Stay,
-    /// All events up to this boot are done, and the file says so.
+    /// All events up to this boot are settled. Stored in the device's row.
     done_events: Boot,
     pub(crate) desired: DesiredCopy,
     pub(crate) calls: SeenCalls,
@@ -56,15 +57,15 @@ pub(crate) struct DeviceState {
     pub(crate) attach_deferred: bool,
     /// Whether the application has declared the device's availability.
     pub(crate) is_declared: bool,
-    /// Whether the device is in the list of those that wait for the disk.
+    /// Whether the device is in the list of devices that wait for a commit.
     pub(crate) held: bool,
-    /// The earliest time at which the device is looked at again.
+    /// The device's earliest pending timer.
     pub(crate) timer: Option<Duration>,
-    /// Why the node does not take it, if so.
+    /// Why the device is waiting for the node, if it is.
     pub(crate) wait: Option<Box<DeviceWait>>,
     /// A detach to send once everything is drained.
     pub(crate) detaching: Option<Stay>,
-    /// Codes of the refusals of whole stays that were logged.
+    /// The codes of the stay refusals that have been logged.
     told: Vec<&'static str>,
     waiters: Vec<AckWaiter>,
     refusals: VecDeque<RefusedRange>,
@@ -127,8 +128,9 @@ impl DeviceState {
         }
     }
 
-    /// Is this the first refusal of a stay with this code? Each next report may open a stay that is refused likewise, and a line for
-    /// each says nothing new. There are few codes, so the list is short.
+    /// Records a refusal code, and returns whether it is new for this device and should be logged. Each further report
+    /// may open a stay that is refused in the same way, which would flood the log. There are few codes, so the list
+    /// stays short.
     pub(crate) fn tells(&mut self, code: &'static str) -> bool {
         let first = !self.told.contains(&code);
         if first {
@@ -146,7 +148,7 @@ impl DeviceState {
         }
     }
 
-    /// Says the file that all of this stay is done? A row may still hold messages of it.
+    /// Returns whether the device's row marks this stay as settled. A chunk may still contain the stay's messages.
     pub(crate) fn is_done(&self, class: Class, stay: Stay) -> bool {
         match class {
             Class::State | Class::Alarm => stay <= self.done,
@@ -154,8 +156,8 @@ impl DeviceState {
         }
     }
 
-    /// Marks as done all state and alarms up to this stay, and all events up to this boot; returns whether that is
-    /// news.
+    /// Marks all state and alarms up to `stay`, and all events up to the boot `events`, as settled. Returns whether
+    /// anything changed.
     pub(crate) fn all_done(&mut self, stay: Stay, events: Boot) -> bool {
         let news = stay > self.done || events > self.done_events;
         self.done = self.done.max(stay);
@@ -163,7 +165,7 @@ impl DeviceState {
         news
     }
 
-    /// The boot whose content goes first: nothing of a later one is sent before all of it is done.
+    /// The boot of the oldest queued message. No message of a later boot is sent until all of this boot's are settled.
     pub(crate) fn oldest_boot(&self) -> Option<Boot> {
         self.lanes.iter().filter_map(|lane| lane.front().map(|pending| pending.stay.boot)).min()
     }
@@ -173,27 +175,29 @@ impl DeviceState {
         self.lanes[lane_of(class)].front().map(|pending| pending.stay)
     }
 
-    /// The stay to have attached: that of the oldest message that needs it, or the current one of a device that is served.
+    /// The stay that should be attached: that of the oldest message that needs an attachment, or else the current stay
+    /// if the device is served.
     pub(crate) fn wanted_stay(&self) -> Option<Stay> {
         let alarm = self.front_stay(Class::Alarm).filter(|stay| !self.stays.is_marked(*stay));
         let front = self.front_stay(Class::State).into_iter().chain(alarm).min();
         front.or_else(|| if self.serving { self.stays.current() } else { None })
     }
 
-    /// Must this stay wait before it is attached? Older content goes first: of an older boot all, of an older stay alarms, which the
-    /// node would refuse after it.
+    /// Returns whether this stay's attach must wait for older messages: any message of an earlier boot, or an alarm of
+    /// an earlier stay, which the node would refuse after the attach.
     pub(crate) fn must_wait(&self, stay: Stay) -> bool {
         self.oldest_boot().is_some_and(|boot| boot < stay.boot)
             || self.front_stay(Class::Alarm).is_some_and(|alarm| alarm < stay)
     }
 
-    /// Does an alarm wait for what must go before it? Then that goes before all that is not in an alarm's way.
+    /// Returns whether the next alarm is blocked by an attach or by older messages. Those then take priority over other
+    /// devices' traffic.
     pub(crate) fn is_urgent(&self) -> bool {
         let next = self.lanes[lane_of(Class::Alarm)].next_unsent();
         next.is_some_and(|next| self.oldest_boot() != Some(next.stay.boot) || !self.stays.is_marked(next.stay))
     }
 
-    /// Are all messages of this stay done, and of those before it?
+    /// Returns whether all state and alarms of this stay and earlier stays are settled.
     pub(crate) fn has_drained(&self, stay: Stay) -> bool {
         [Class::State, Class::Alarm].into_iter().all(|class| self.front_stay(class).is_none_or(|front| front > stay))
     }
@@ -217,21 +221,21 @@ impl DeviceState {
         Some(Ok(()))
     }
 
-    /// Resolves with what becomes of the message.
+    /// Returns a receiver for the message's outcome.
     pub(crate) fn promise(&mut self, class: Class, stay: Stay, number: Seq) -> AckReceiver {
         let (reply, told) = oneshot::channel();
         self.waiters.push(AckWaiter { class, stay, number, reply });
         told
     }
 
-    /// Answers the callers that waited for messages now acked.
+    /// Notifies the callers whose messages now have an outcome.
     pub(crate) fn tell_waiters(&mut self) {
         if self.waiters.is_empty() {
             return;
         }
         for waiter in std::mem::take(&mut self.waiters) {
             match self.fate(waiter.class, waiter.stay, waiter.number) {
-                // Nobody minds if the one who asked went away.
+                // The caller may have dropped the receiver.
                 Some(fate) => drop(waiter.reply.send(fate)),
                 None if waiter.reply.is_closed() => {}
                 None => self.waiters.push(waiter),

@@ -1,8 +1,10 @@
 //! The budget of devices that the node has refused, because they are not registered or belong to another site.
 //!
-//! **Invariant:** refused devices hold at most their share of the outbox, and give up their places in the table of devices to new ones.
+//! **Invariant:** refused devices use at most their share of the outbox, and are evicted from a full device table in
+//! favour of new devices.
 //!
-//! **Invariant:** a device counts as refused only while the gateway keeps asking for it, so that its registration is noticed.
+//! **Invariant:** a device counts as refused only while the gateway keeps retrying it, so that its registration is
+//! noticed.
 
 use std::time::Duration;
 
@@ -20,12 +22,13 @@ use crate::stay::{AttachState, DeviceStays};
 /// The application's interest in a device.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Interest {
-    /// The application has sent messages or declarations for it.
+    /// The application has only sent messages or declarations for the device.
     #[default]
     Implied,
-    /// The application has attached it. Such a device may never send a message that would bring it back.
+    /// The application has attached the device explicitly. It may never send a message, so if it were forgotten,
+    /// nothing would add it again.
     Attached,
-    /// The application detached it before the message with this key.
+    /// The application has detached the device. `next_key` was the next message key at that time.
     Released { next_key: u64 },
 }
 
@@ -52,7 +55,7 @@ impl Registration {
     }
 }
 
-/// The sums over all refused devices.
+/// The number of refused devices, and their total backlog.
 #[derive(Debug, Default)]
 pub(crate) struct RefusedDevices {
     count: usize,
@@ -72,36 +75,39 @@ impl DeviceState {
         self.wanted_stay().is_some_and(|stay| self.stays.link() != AttachState::Attached(stay))
     }
 
-    /// Does the gateway keep asking for the device, by an attach or by an event?
+    /// Returns whether the gateway keeps retrying the device, with an attach or an event.
     fn is_retried(&self) -> bool {
         self.needs_attach() || !self.lanes[lane_of(Class::Event)].is_empty()
     }
 
-    /// Is an attach coming, which creates the twin under open enrolment? A report that finds the twin deleted causes one too.
+    /// Returns whether an attach is expected, which creates the twin under open enrolment. A report to a deleted twin
+    /// also causes an attach.
     pub(super) fn expects_attach(&self) -> bool {
         let is_due = self.needs_attach() || self.front_stay(Class::State).is_some();
         is_due && self.wanted_stay().is_some_and(|stay| !self.must_wait(stay))
     }
 
-    /// Has the application detached the device, and not mentioned it since?
+    /// Returns whether the application has detached the device, and has neither attached it nor sent a message for it
+    /// since.
     fn is_released(&self) -> bool {
         let Interest::Released { next_key } = self.registration.interest else { return false };
         !self.serving && self.lanes.iter().filter_map(|lane| lane.iter().next_back()).all(|last| last.key < next_key)
     }
 
-    /// May the device's numbers start again? Only if the node has accepted none, and cannot be about to.
+    /// Returns whether the device's sequence numbers can safely restart: the node has accepted nothing from it, and
+    /// nothing is in flight.
     fn can_be_forgotten(&self) -> bool {
         !self.is_confirmed()
             && !matches!(self.stays.link(), AttachState::Attaching(_))
             && self.lanes.iter().all(|lane| lane.unsent() == lane.len())
     }
 
-    /// Is the device only known from the file, which has no message of it?
+    /// Returns whether the device is unused in this boot and has no queued messages.
     fn is_leftover(&self) -> bool {
         self.stays.is_unused() && self.last_event.get() == 0 && self.backlog().next().is_none()
     }
 
-    /// Has the device a backlog of some size, although the node has never accepted it?
+    /// Returns whether the node has never accepted the device and its backlog exceeds `UNCONFIRMED_BYTES_MAX`.
     fn has_unconfirmed_backlog(&self) -> bool {
         let mut bytes = 0;
         !self.is_confirmed()
@@ -133,7 +139,8 @@ impl GatewayCore {
         }
     }
 
-    /// Refuses drafts that are all of refused devices, and exceed their budget. Drafts that include another device's are all accepted.
+    /// Refuses the drafts if they all belong to refused devices and exceed the budget. If any draft belongs to another
+    /// device, all are accepted.
     pub(crate) fn admit_refused(&mut self, drafts: &mut MessageDrafts, now: Duration) -> Result<(), Refusal> {
         if self.refused.count == 0 || self.refused.bytes + drafts.weight() <= self.refused_bytes_max() {
             return Ok(());
@@ -141,7 +148,7 @@ impl GatewayCore {
         self.find_devices(drafts);
         let refusals = drafts.items.iter().map(|draft| {
             let twin = &self.twins[draft.index()? as usize];
-            // After refused events, a first report may yet create the twin.
+            // Even if the device's events were refused, its first report may still create the twin.
             let is_refused = if draft.class == Class::Event { twin.is_retried() } else { twin.needs_attach() };
             twin.registration.refusal().filter(|_| is_refused)
         });
@@ -169,7 +176,8 @@ impl GatewayCore {
         }
     }
 
-    /// The cap for these drafts. Offline, a mistyped id looks like a new device, so such devices leave a share to the others.
+    /// Returns the cap for these drafts. Offline, a mistyped id looks like a new device, so unconfirmed devices with a
+    /// backlog must leave a share of the outbox to other devices.
     pub(super) fn cap_for(&self, drafts: &MessageDrafts, size_bytes: u64, cap_bytes: u64) -> u64 {
         let reduced = cap_bytes - self.refused_bytes_max();
         let is_suspect = |draft: &MessageDraft| {
@@ -224,7 +232,8 @@ impl GatewayCore {
         };
         let mut bytes = twin.backlog().map(PendingMessage::weight).sum();
         if bytes > room {
-            // Half of the room stays free, so that the next message needs no pass over the backlog.
+            // Leave half of the remaining budget free, so that the next message does not need another scan of the
+            // backlog.
             bytes = self.trim(index, room / 2, &why);
         }
         if !is_surplus && self.twins[index as usize].is_retried() {
@@ -237,7 +246,7 @@ impl GatewayCore {
         self.refresh(index, now);
     }
 
-    /// Takes a device out of the sums.
+    /// Clears a device's refusal, and subtracts the device from the totals.
     fn take_refusal(&mut self, index: TwinIndex) -> Option<Refusal> {
         let refused = self.twin_mut(index).registration.refused.take()?;
         self.refused.count -= 1;
@@ -263,11 +272,11 @@ impl GatewayCore {
         kept
     }
 
-    /// Removes a device that has no messages. Its state answers receipts until another device gets the index.
+    /// Removes a device that has no messages. Its receipts keep working until another device reuses the index.
     fn forget_device(&mut self, index: TwinIndex) {
         let twin = &mut self.twins[index as usize];
         if twin.row() != TwinRow::default() {
-            // The row would declare the stays of a returning device done.
+            // If the device returned, the old row would wrongly mark its new stays as settled.
             self.writes.push(OutboxWrite::ForgetTwin { id: twin.id.clone() });
             self.wakes.writer = true;
         }

@@ -1,9 +1,11 @@
-//! Admission while the outbox cannot or should not be written: accepts only messages that the node's ack will save from being written.
+//! Admission while the disk is full or the flash budget is exhausted: accepts only messages whose ack will make the
+//! write unnecessary.
 //!
-//! `report` promises that what it returned for is durable, *here or with the node*. So where the disk has no room, or its flash no
-//! budget, a message is still taken if nothing but its ack is needed to keep the promise: it can be sent at once, and everything
-//! that the ack rests on is durable (see [`crate::outbox::queue`]). It lies in memory until then; if the link goes, its caller waits
-//! for link or disk, promised nothing. Everything else is refused before it is stamped, with a time to try again.
+//! When `report` returns, the message is durable *in the outbox or on the node*. So a message is still accepted if its
+//! ack alone meets that guarantee: it can be sent immediately, and all state that the ack depends on is durable (see
+//! [`crate::outbox::queue`]). The message stays in memory until the ack. If the connection is lost, its caller keeps
+//! waiting for a reconnect or a write, and has no guarantee yet. All other messages are refused before they get a
+//! sequence number, with a retry delay.
 
 use std::time::Duration;
 
@@ -18,7 +20,7 @@ use crate::outbox::format::Class;
 use crate::stay::AttachState;
 
 impl GatewayCore {
-    /// Refuses what would need a write when there is no room for one, or no budget.
+    /// Refuses drafts that need a write if the disk is full or the flash budget is exhausted.
     pub(crate) fn admit_write(
         &mut self,
         drafts: &MessageDrafts,
@@ -31,7 +33,7 @@ impl GatewayCore {
         let allowed = self.flash.allows(reserve);
         let unwritten = full || !allowed;
         if unwritten && !self.unwritten {
-            // What was appended before needs its write; what comes must not share a row with it.
+            // Earlier messages may need their write, so later messages must not share a row with them.
             self.chunks.seal(&mut self.writes);
         }
         self.unwritten = unwritten;
@@ -41,7 +43,8 @@ impl GatewayCore {
         self.no_write(reserve).map_or(Ok(()), Err)
     }
 
-    /// Why nothing can, or should, be written, if so; `reserve`: by those that may use it.
+    /// Returns an error if the disk is full or the flash budget is exhausted. `reserve`: whether the write may use the
+    /// budget's reserve.
     pub(crate) fn no_write(&self, reserve: bool) -> Option<AppendError> {
         if self.space.is_full() {
             return Some(AppendError::NoRoom {
@@ -60,7 +63,7 @@ impl GatewayCore {
         self.session.is_some()
             && self.rules.send_before_durable
             && self.writes.queued_bytes() + size_bytes <= UNWRITTEN_BYTES_MAX
-            // There they would be merged, and a merged message is not sent before it is durable.
+            // Near the cap, reports are merged, and a merged message is not sent before it is durable.
             && !self.is_near_cap()
             && drafts.items.iter().all(|draft| {
                 draft.source.is_none() && draft.index().is_some_and(|index| self.goes_at_once(index, draft.class))
@@ -80,8 +83,8 @@ impl GatewayCore {
             && lane.iter().rev().take(HELD_LOOK_MAX).all(|pending| pending.hold <= durable)
     }
 
-    /// Are acks likely to come before patience ends? A session that has not acked anything yet is tried with one message at a
-    /// time.
+    /// Returns whether acks are likely to arrive before the write deadline. Until a session's first ack, only one
+    /// message is accepted at a time.
     fn acks_come_in_time(&self) -> bool {
         match self.acks {
             Some(acks) => 4 * acks.usual <= FLASH_PATIENCE_MAX,
@@ -89,8 +92,8 @@ impl GatewayCore {
         }
     }
 
-    /// Patience is longer where flash is scarce: towards a node whose acks spare a write, and without one so that more goes into
-    /// each commit.
+    /// Lengthens the wait before a write when the flash budget is low. Online, this gives the ack more time to make the
+    /// write unnecessary. Offline, it gathers more messages into each commit.
     pub(crate) fn stretched(&self, patience: Duration) -> Duration {
         let scarcity = self.flash.scarcity();
         if scarcity <= 0.0 {
@@ -104,13 +107,13 @@ impl GatewayCore {
         patience.max(longest.mul_f64(scarcity))
     }
 
-    /// How long what nobody waits for may wait for a commit to ride along with.
+    /// How long non-urgent writes may wait to share a commit.
     pub(crate) fn idle_flush_after(&self) -> Duration {
         IDLE_FLUSH_AFTER + FLASH_IDLE_FLUSH_MAX.mul_f64(self.flash.scarcity())
     }
 
-    /// Should unsent reports of a device be merged? Near the cap; and where flash is scarce and nothing can be sent anyway, so that
-    /// what is in the file, and is rewritten with its pages, stays small.
+    /// Returns whether unsent reports should be merged: near the cap, or while offline with a low flash budget. The
+    /// latter keeps the file small, so that commits rewrite fewer pages.
     pub(crate) fn merges(&self) -> bool {
         self.rules.coalesce && (self.is_near_cap() || (self.session.is_none() && self.flash.scarcity() > 0.0))
     }

@@ -1,4 +1,4 @@
-//! Explains in words why a device is waiting, for every wait longer than a few seconds.
+//! Explains why a device is waiting, for the status and the log, once it has waited more than a few seconds.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -14,17 +14,17 @@ use crate::outbox::format::Class;
 use crate::outbox::lane::SendQueue;
 use crate::status::WaitingDevice;
 
-/// The node does not take the device, or what it says, for now.
+/// A wait caused by a temporary refusal of the device or its messages.
 #[derive(Clone, Debug)]
 pub(crate) struct DeviceWait {
     since: Duration,
     why: Refusal,
-    /// The gateway that serves the device, if that is the reason and the node said which.
+    /// The gateway that serves the device, if that is the reason and the node has named it.
     holder: Option<GatewayName>,
 }
 
 impl DeviceWait {
-    /// `yields`: the device was lost a moment ago.
+    /// Describes the wait. `yields`: the backoff after losing the device is still running.
     fn text(&self, yields: bool) -> String {
         match (&self.why, &self.holder) {
             (Refusal::Conflict { .. }, holder) if yields => {
@@ -51,11 +51,11 @@ impl DeviceWait {
 
 /// Why a device waits.
 enum WaitReason<'a> {
-    /// The node refused the device for now.
+    /// The node refused the device temporarily.
     Refused(&'a DeviceWait),
     /// The node has not answered.
     Unanswered,
-    /// The node gives no credit.
+    /// The node grants no flow-control credit.
     NoCredit,
 }
 
@@ -64,7 +64,7 @@ impl WaitReason<'_> {
         matches!(self, Self::Refused(wait) if is(&wait.why))
     }
 
-    /// `yields`: see [`DeviceWait::text`].
+    /// Describes the reason. For `yields`, see [`DeviceWait::text`].
     fn text(&self, yields: bool) -> String {
         match self {
             Self::Refused(wait) => wait.text(yields),
@@ -74,7 +74,7 @@ impl WaitReason<'_> {
     }
 }
 
-/// A device that has waited for long.
+/// A device that has waited for at least `WAIT_TOLD_AFTER`.
 struct LongWaitingDevice<'a> {
     index: TwinIndex,
     since: Duration,
@@ -82,7 +82,7 @@ struct LongWaitingDevice<'a> {
 }
 
 impl DeviceState {
-    /// The node refused something of the device for a reason that may pass.
+    /// Records a temporary refusal of the device or one of its messages.
     pub(crate) fn waits_for(&mut self, why: &Refusal, now: Duration) {
         match &mut self.wait {
             Some(wait) => wait.why = why.clone(),
@@ -90,8 +90,8 @@ impl DeviceState {
         }
     }
 
-    /// Returns why the device waits, and since when. `unanswered`: an answer of the node is late; `uncredited`: so is credit
-    /// for such messages.
+    /// Returns since when and why the device is waiting. `unanswered` is the start of an overdue request of the device,
+    /// and `uncredited` the start of a long lack of credit, per class.
     fn why_waiting(
         &self,
         unanswered: Option<Duration>,
@@ -107,7 +107,7 @@ impl DeviceState {
         Some((stopped.filter_map(|(_, since)| since).min()?, WaitReason::NoCredit))
     }
 
-    /// Ends the device's wait, since the node took one of its messages. A wait for a conflict stays.
+    /// Ends the device's wait because the node accepted one of its messages. A wait caused by a conflict continues.
     pub(crate) fn was_taken(&mut self) {
         if self.wait.as_ref().is_some_and(|wait| !matches!(wait.why, Refusal::Conflict { .. })) {
             self.wait = None;
@@ -116,17 +116,18 @@ impl DeviceState {
 }
 
 impl GatewayCore {
-    /// Other gateways have these devices: they were taken over, or are not to be had for now.
+    /// Handles the node's notice that other gateways serve these devices, after a takeover or a refused attach.
     pub(crate) fn roamed(&mut self, items: Vec<RoamedTwin>, now: Duration) {
         let boot = self.boot;
         for RoamedTwin { twin, last, gateway } in items {
             let Some(index) = self.by_id.get(&twin).copied() else { continue };
             let twin = self.twin_mut(index);
-            // The answer to its attach tells a deferred device that it is lost.
+            // Attach a deferred device now, so that the response tells it that it has been lost.
             twin.attach_deferred = false;
             if let Some(stay) = twin.stays.roamed(last) {
                 tracing::debug!(twin = %twin.id, %gateway, "another gateway took over the device");
-                // What the stay still holds is sent: the node may have taken some of it before, and refuses the rest.
+                // The stay's queued messages are still sent: the node may have accepted some of them already, and
+                // refuses the rest.
                 let holds = twin.front_stay(Class::State) == Some(stay);
                 twin.stays.lost(stay, !holds, now);
                 twin.waits_for(&Refusal::Conflict { last }, now);
@@ -141,9 +142,9 @@ impl GatewayCore {
         }
     }
 
-    /// Devices that have waited for long, longest first.
+    /// Returns the devices that have waited for at least `WAIT_TOLD_AFTER`, longest first.
     fn waits(&self, now: Duration) -> Vec<LongWaitingDevice<'_>> {
-        // Without a session all wait, and the status says why there is none.
+        // Without a session every device waits, and the status already gives the reason.
         if self.session.is_none() {
             return Vec::new();
         }
@@ -165,7 +166,7 @@ impl GatewayCore {
         waits
     }
 
-    /// Devices whose attach or messages the node has not answered for long, and since when.
+    /// Returns the devices with an overdue attach or batch, each with the time at which it was sent.
     fn unanswered(&self, is_long: impl Fn(Duration) -> bool) -> HashMap<TwinIndex, Duration> {
         let attaches = self.attaches.values().filter(|asked| is_long(asked.since));
         let attaches = attaches.flat_map(|asked| asked.stays.iter().map(|(index, _)| (*index, asked.since)));
@@ -185,14 +186,14 @@ impl GatewayCore {
         told.collect()
     }
 
-    /// How many wait for another gateway, and to be registered. Says in the log what waits: when something begins to, as their number
-    /// doubles, and when nothing does any more.
+    /// Returns how many devices wait for another gateway, and how many for registration. Logs when devices start
+    /// waiting, each time that their number doubles, and when none is left.
     pub(crate) fn tell_waits(&mut self, now: Duration) -> (usize, usize) {
         let waits = self.waits(now);
         let devices = waits.len();
         let count = |is: fn(&Refusal) -> bool| waits.iter().filter(|waiting| waiting.why.is(is)).count();
         let elsewhere = count(|why| matches!(why, Refusal::Conflict { .. }));
-        // In the gateway's own site.
+        // A device of another site is not registered in this gateway's site.
         let unregistered = count(|why| matches!(why, Refusal::NotFound { .. } | Refusal::OtherSite { .. }));
         match waits.first() {
             Some(LongWaitingDevice { index, why, .. }) if self.waits_told == 0 || devices >= 2 * self.waits_told => {

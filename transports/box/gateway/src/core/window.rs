@@ -1,15 +1,15 @@
-//! How much an alarm may have to wait for. Plain data.
+//! The send window of a relayed session, which bounds how long an alarm can be delayed. No I/O.
 //!
-//! A session that goes through another gateway is one stream of that one's link. What is written on it lies in buffers on the way, and an alarm
-//! behind it, where on a link of the gateway's own it would go first. So what is under way and no alarm is bounded: by what the way
-//! carries while a batch is there and back, and for [`CARRIED_WAIT_MAX`] more. How much that is the acks show: the window grows while they
-//! come in time, and shrinks when they are late.
+//! A relayed session is a single stream on the relay's link. Data written to it sits in buffers along the path, and an
+//! alarm queues behind that data, whereas on a direct link it would go first. So non-alarm data in flight is limited to
+//! what the path carries in one batch's round trip plus [`CARRIED_WAIT_MAX`]. The acks reveal that amount: the window
+//! grows while they arrive on time, and shrinks when they are late.
 
 use std::time::Duration;
 
 use crate::limits::{BATCH_BYTES_MAX, CARRIED_BYTES_MAX, CARRIED_BYTES_MIN, CARRIED_WAIT_MAX};
 
-/// Batches that the window is cut into, so that the way is never idle.
+/// The number of batches that the window is split into, so that the path is never idle.
 const PARTS: u64 = 4;
 
 /// The send window: bytes allowed in flight and bytes in flight.
@@ -17,7 +17,7 @@ const PARTS: u64 = 4;
 pub(crate) struct SendWindow {
     limit_bytes: u64,
     under_way_bytes: u64,
-    /// Acks of what was sent before are late for a reason that was dealt with.
+    /// When the window last shrank. Late acks of batches sent before then do not shrink it again.
     narrowed_at: Duration,
 }
 
@@ -28,14 +28,14 @@ impl Default for SendWindow {
 }
 
 impl SendWindow {
-    /// How large the next batch may be; `None`: acks are to come first.
+    /// Returns the maximum size of the next batch; `None` if the window is full.
     pub(crate) fn batch_bytes(&self) -> Option<u64> {
         let part = self.limit_bytes / PARTS;
         let has_room = self.under_way_bytes == 0 || self.under_way_bytes + part <= self.limit_bytes;
         has_room.then(|| part.min(BATCH_BYTES_MAX))
     }
 
-    /// A batch goes.
+    /// Records a sent batch.
     pub(crate) fn sent(&mut self, bytes: u64) {
         self.under_way_bytes += bytes;
     }
@@ -64,8 +64,8 @@ mod tests {
 
     use super::*;
 
-    /// A backlog on a way of this many bytes a second, for some seconds. Gives the share of it that was used, and the longest that an alarm would
-    /// have waited in the second half.
+    /// Simulates sending a backlog over a path with this bandwidth. Returns the path's utilization, and the longest
+    /// that an alarm would have waited in the second half of the run.
     fn backlog(bytes_per_second: f64, round_trip: Duration) -> (f64, Duration) {
         const TIME: Duration = Duration::from_secs(20);
         let (mut window, mut under_way) = (SendWindow::default(), VecDeque::new());

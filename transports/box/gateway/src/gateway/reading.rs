@@ -14,7 +14,7 @@ impl Gateway {
     /// retried in the next session if the current session ends first.
     pub async fn get(&self, twin: &TwinId) -> Result<TwinView, GetError> {
         let viewed = self.viewed(vec![twin.clone()]).await?;
-        // One was asked for.
+        // One twin was requested, so there is one result.
         viewed.into_iter().next().ok_or(GetError::NotConnected)?.map_err(GetError::Refused)
     }
 

@@ -82,8 +82,8 @@ impl Gateway {
         self.shared.core.lock().ages.ignored_times()
     }
 
-    /// The time by the cluster's clock, by which the gateway dates its messages. Once a node has told its time, this follows the machine's
-    /// uptime, so a jump of the wall clock does not change it.
+    /// Returns the current time by the cluster's clock, with which the gateway dates its messages. Once a node has sent
+    /// its time, this follows the machine's uptime, so a jump of the wall clock does not affect it.
     pub fn time(&self) -> twin_core::numbers::WallTime {
         self.shared.core.lock().ages.time(self.shared.clock.monotonic())
     }
@@ -211,7 +211,7 @@ impl Gateway {
 
     async fn append(&self, drafts: MessageDrafts, wait_at_cap: bool) -> Result<Receipts, ReportError> {
         if drafts.items.is_empty() {
-            // Nothing is queued, so no commit would come to wait for.
+            // Nothing would be queued, so there is no commit to wait for.
             return Ok(Receipts { shared: Arc::clone(&self.shared), stamped: Vec::new() });
         }
         let mut drafts = Some(drafts);
@@ -239,7 +239,8 @@ impl Gateway {
             });
             match taken.await {
                 Ok(appended) => break appended,
-                // Only time refills the budget, and nothing wakes this task then; an ack may make the write needless.
+                // The budget refills with time, which wakes no task, so use a timer. Also retry on `room_wake`, since
+                // an ack may make the write unnecessary.
                 Err(ReportError::Append(AppendError::FlashBudget { retry_after_ms, .. })) if wait_at_cap => {
                     let until =
                         tokio::time::Instant::now() + Duration::from_millis(retry_after_ms).min(RETRY_AFTER_MAX);

@@ -16,17 +16,17 @@ use crate::shared::GatewayShared;
 pub(super) enum RelayPath {
     /// This gateway's own link.
     Own(ProxyUplink),
-    /// The gateway that this one goes through itself.
+    /// This gateway's own relay, to which the session is forwarded.
     Next(ProxyGateway),
 }
 
 impl Neighbourhood {
-    /// A question to a neighbour: how it is.
+    /// Builds a status request to a neighbour.
     pub(super) fn question(&self) -> NeighbourAsked {
         NeighbourAsked { from: Some(self.me.clone()), is_brief: true, ..NeighbourAsked::default() }
     }
 
-    /// A neighbour asked.
+    /// Records a request from a neighbour.
     pub(super) fn asked_by(&self, from: &GatewayName, now: Duration) {
         if *from != self.me && self.look(|state| state.address_of(from).is_some()) {
             let mut askers = self.askers.lock();
@@ -35,14 +35,15 @@ impl Neighbourhood {
         }
     }
 
-    /// Neighbours that asked a moment ago.
+    /// Returns the neighbours that sent a request within `ASKED_LATELY`.
     pub(super) fn asked_lately(&self, now: Duration) -> Vec<GatewayName> {
         let askers = self.askers.lock();
         let lately = askers.iter().filter(|(_, at)| now.saturating_sub(**at) <= ASKED_LATELY);
         lately.map(|(asker, _)| asker.clone()).collect()
     }
 
-    /// The answer to a neighbour, and what can carry it, if anything does.
+    /// Builds the response to a neighbour's request, and returns the path over which its session could be relayed, if
+    /// any.
     pub(super) fn answer(
         &self,
         shared: &GatewayShared,
@@ -59,7 +60,7 @@ impl Neighbourhood {
                 None => Some(now.saturating_sub(state.unlinked_at)),
             };
             let next = || {
-                // **No loops:** a session takes one hop more at most, and never comes back to who asks.
+                // **No loops:** a session is forwarded at most once, and never back to the requesting gateway.
                 let asker = asked.from.as_ref().filter(|_| !asked.is_passed_on)?;
                 state.passes_on_to().filter(|through| through.name != *asker).cloned()
             };

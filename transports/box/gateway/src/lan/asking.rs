@@ -1,4 +1,4 @@
-//! Asks another gateway of the LAN how it reaches the node, and goes through it.
+//! Requests to other gateways on the LAN: for their status, for relaying, and to check reachability.
 
 use std::collections::HashSet;
 
@@ -45,9 +45,10 @@ impl NeighbourConnection {
         within(asking).await
     }
 
-    /// Returns the stream to the node, after an answer to `carry` that promised a link.
+    /// Returns the stream to the node, after the neighbour has accepted a `carry` request.
     pub(super) fn into_stream(self) -> std::io::Result<TcpStream> {
-        // It says nothing before the node does, and that only answers.
+        // No buffered data is lost: the neighbour now sends only what the node sends, and the node waits for this
+        // gateway to speak first.
         self.reader.into_inner().reunite(self.writer.into_inner()).map_err(std::io::Error::other)
     }
 }
@@ -60,14 +61,15 @@ where
     Ok(timeout(NEIGHBOUR_TIMEOUT, asked).await.map_err(late)??)
 }
 
-/// Does the gateway of this name answer at the address that the node gives for it?
+/// Returns whether this gateway responds at its known address.
 pub(super) async fn reaches(lan: &Neighbourhood, gateway: &GatewayName) -> bool {
     let Some(address) = lan.look(|state| state.address_of(gateway).map(ToOwned::to_owned)) else { return false };
     let asked = async { NeighbourConnection::connect(&address).await?.ask(lan.question()).await };
     asked.await.is_ok_and(|answer| answer.name == *gateway)
 }
 
-/// How many other gateways reach this one. They are asked to ask back; one of an earlier release does not, and counts if it answers.
+/// Counts the gateways that can reach this one, by asking each to connect back. A gateway of an earlier release does
+/// not connect back, and counts if it responds.
 pub(super) async fn reached_by(shared: &GatewayShared, lan: &Neighbourhood) -> u32 {
     let question = NeighbourAsked { ask_back: true, ..lan.question() };
     let asked: FuturesUnordered<_> = lan
@@ -83,7 +85,7 @@ pub(super) async fn reached_by(shared: &GatewayShared, lan: &Neighbourhood) -> u
         by.extend(answer.ok().filter(|answer| answer.reaches_asker.is_none()).map(|answer| answer.name));
         std::future::ready(())
     });
-    // Who is late does not count.
+    // Late responses are not counted.
     drop(timeout(REACH_TIMEOUT, counting).await);
     by.extend(lan.asked_lately(shared.clock.monotonic()));
     u32::try_from(by.len()).unwrap_or(u32::MAX)

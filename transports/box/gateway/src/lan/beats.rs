@@ -1,10 +1,10 @@
-//! Heartbeats of a store that share packets.
+//! Aligns the heartbeats of a site's gateways, so that they share packets.
 //!
-//! The holder of the uplink tells those who go through it when its next heartbeat leaves. They send theirs just before, and it lets them wait for that
-//! moment. So an idle store says with one packet, and not with ten, that it is there.
+//! The proxy tells the relayed gateways when its next heartbeat is due. They send theirs just before, and the proxy
+//! holds them until then. So an idle site sends one packet per interval instead of ten.
 //!
-//! **Invariant:** a report or an alarm does not wait for that moment. What a gateway says first may wait from some milliseconds before it is to send its
-//! heartbeat, and what follows takes along what waits.
+//! **Invariant:** a report or an alarm is not held until the heartbeat. Only a gateway's first small read may be held,
+//! starting a few milliseconds before its heartbeat is due, and any further data flushes it.
 
 use std::time::Duration;
 
@@ -17,10 +17,12 @@ use super::neighbourhood::Neighbourhood;
 use super::state::LanState;
 use crate::limits::{CARRIED_READ_BYTES, HEARTBEAT_INTERVALS, HEARTBEATS_GATHER, HEARTBEATS_LEAD, WAITING_BYTES_MAX};
 
-/// When a heartbeat is due after one `at` this time. `holders`: when the holder sends one of its own.
+/// Returns when the heartbeat after the one at `at` is due. `holders` is the time of one of the proxy's heartbeats, if
+/// known.
 fn next_beat(at: Instant, every: Duration, holders: Option<Instant>) -> Instant {
     let Some(mut next) = holders.and_then(|holders| holders.checked_sub(HEARTBEATS_LEAD)) else { return at + every };
-    // The holder's time is not heard to the millisecond: this is no reason for a second one.
+    // The proxy's time is not known to the millisecond. The margin keeps that error from causing a second heartbeat
+    // straight away.
     let from = at + every / 10;
     while next <= from {
         next += every;
@@ -29,13 +31,14 @@ fn next_beat(at: Instant, every: Duration, holders: Option<Instant>) -> Instant 
 }
 
 impl Neighbourhood {
-    /// Does the holder say that the way through it is open? Then the node need not say so, too.
+    /// Returns whether the session goes through the proxy, and the proxy reports a healthy uplink. Heartbeats then need
+    /// no acknowledgement from the node.
     pub(crate) fn way_is_open(&self) -> bool {
         self.look(LanState::way_is_open)
     }
 
-    /// Waits for the time of the heartbeat after one that was due `at` this time, and gives it. Where the way was open, and may not be any more, it is
-    /// time at once.
+    /// Waits until the heartbeat after the one at `at` is due, and returns that time. Returns early if the route
+    /// through the proxy was healthy and becomes doubtful.
     pub(crate) async fn until_next_beat(&self, at: Instant, every: Duration) -> Instant {
         let mut changes = self.watch();
         let holders = {
@@ -47,7 +50,7 @@ impl Neighbourhood {
             let is_in_doubt = timeout_at(next, changes.wait_for(|state| !state.way_is_open())).await.is_ok();
             if is_in_doubt { Instant::now() } else { next }
         } else {
-            // By this time others go: it does not drift.
+            // Relayed gateways align with this time, so it must not drift.
             let next = (at + every).max(Instant::now());
             *self.beats_at.lock() = next;
             sleep_until(next).await;
@@ -61,14 +64,15 @@ impl Neighbourhood {
         u64::try_from(beats_in.as_micros().div_ceil(1000)).unwrap_or(u64::MAX)
     }
 
-    /// When heartbeats leave that come now from those who go through this gateway; `None`: at once.
+    /// Returns the time until which a relayed heartbeat that arrives now is held; `None` to forward it immediately.
     fn gathers_until(&self) -> Option<Instant> {
         let beats_at = *self.beats_at.lock();
         let now = Instant::now();
         (now < beats_at && beats_at - now <= HEARTBEATS_GATHER).then_some(beats_at)
     }
 
-    /// Moves what a neighbour says to the node. If its heartbeats come `along` with this gateway's, they wait for them.
+    /// Forwards a neighbour's bytes to the node. With `along`, the neighbour's heartbeats are held until this gateway's
+    /// own heartbeat.
     pub(super) async fn carry_up(
         &self,
         neighbour: &mut ReadHalf<'_>,
@@ -78,7 +82,7 @@ impl Neighbourhood {
         let mut bytes = vec![0; CARRIED_READ_BYTES];
         let mut waited_until = None;
         loop {
-            // Others are moved by the same task.
+            // Yield now and then: the same task relays the other neighbours.
             consume_budget().await;
             let mut length = match neighbour.try_read(&mut bytes) {
                 Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {
@@ -102,7 +106,8 @@ impl Neighbourhood {
     }
 }
 
-/// When a neighbour sends a heartbeat that is due in so many milliseconds. No node wants them further apart.
+/// Converts a neighbour's `beats_in_ms` to an instant. Ignores a delay above the longest heartbeat interval that a node
+/// may request.
 pub(super) fn heard_beat(beats_in_ms: Option<u64>) -> Option<Instant> {
     let beats_in = beats_in_ms.map(Duration::from_millis).filter(|beats_in| beats_in <= HEARTBEAT_INTERVALS.end())?;
     Some(Instant::now() + beats_in)
@@ -122,7 +127,7 @@ mod tests {
         for (holders, expected) in [(1_018, 1_000), (5_017, 4_999), (300, 5_282), (6_000, 5_500), (60_000, 5_500)] {
             assert_eq!(next_beat(start, EVERY, Some(after(holders))), after(expected), "{holders}");
         }
-        // It was heard some time ago.
+        // The proxy's time was received several intervals ago.
         assert_eq!(next_beat(after(20_000), EVERY, Some(after(1_018))), after(21_000));
         assert_eq!(heard_beat(Some(u64::MAX)), None);
     }

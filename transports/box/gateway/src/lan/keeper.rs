@@ -1,4 +1,5 @@
-//! Takes part in the LAN while the gateway runs: claims the uplink when it is this gateway's turn, and remembers the neighbours.
+//! The LAN background task: runs the listener and the polling, claims the uplink when it is this gateway's turn, and
+//! saves the neighbours.
 
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -20,7 +21,7 @@ use super::watching::{watch_carrier, watch_holder};
 use crate::limits::{LISTEN_AGAIN, NEIGHBOURS_KEPT_AGAIN_MAX, NEIGHBOURS_KEPT_AGAIN_MIN};
 use crate::shared::GatewayShared;
 
-/// Runs until the gateway stops. `state_dir` keeps the neighbours of the credentials' site.
+/// Runs until the gateway stops. The neighbours in the credentials' site are stored in `state_dir`.
 pub(crate) async fn keep(
     shared: Arc<GatewayShared>,
     lan: Arc<Neighbourhood>,
@@ -30,7 +31,7 @@ pub(crate) async fn keep(
     let file = NeighboursFile::load(state_dir.as_deref(), StoredSite::of(&credentials));
     lan.begin(file.kept(), shared.clock.monotonic());
     let serve = async {
-        // It ends with this one.
+        // Dropping the `JoinSet` aborts the listener task.
         let mut listening = JoinSet::new();
         listening.spawn(listen(listener(&lan).await, Arc::clone(&shared), Arc::clone(&lan)));
         listening.join_next().await;
@@ -45,7 +46,7 @@ pub(crate) async fn keep(
     }
 }
 
-/// Waits until the LAN address can be listened on: the network may come after the gateway.
+/// Retries until the LAN address can be bound, since the network may come up after the gateway.
 async fn listener(lan: &Arc<Neighbourhood>) -> TcpListener {
     loop {
         if let Some(listener) = lan.take_listener() {
@@ -54,13 +55,14 @@ async fn listener(lan: &Arc<Neighbourhood>) -> TcpListener {
         if lan.failure().is_some() {
             pause(LISTEN_AGAIN).await;
         }
-        // A name is looked up for it, which may take long.
+        // Binding may need a DNS lookup, which can block for a long time.
         let lan = Arc::clone(lan);
         drop(tokio::task::spawn_blocking(move || lan.try_to_listen()).await);
     }
 }
 
-/// Claims the uplink when it is free, or wanted here, and this gateway's turn.
+/// Claims the uplink whenever the uplink rules say that it is this gateway's turn: the uplink is free, or this gateway
+/// is the preferred proxy.
 async fn claim_in_turn(shared: &GatewayShared, lan: &Neighbourhood) {
     let mut changes = lan.watch();
     loop {
@@ -99,7 +101,7 @@ async fn claim_in_turn(shared: &GatewayShared, lan: &Neighbourhood) {
     }
 }
 
-/// The node asks whether this gateway still holds the uplink.
+/// Responds in the background to the node's check of whether this gateway still holds the uplink.
 pub(crate) fn answer_node(shared: &Arc<GatewayShared>, lan: &Arc<Neighbourhood>, asked: HolderAsked) {
     let shared = Arc::clone(shared);
     let lan = Arc::clone(lan);
@@ -110,14 +112,14 @@ pub(crate) fn answer_node(shared: &Arc<GatewayShared>, lan: &Arc<Neighbourhood>,
     });
 }
 
-/// Writes down what is known of the neighbours when it changes: ever less often, as flash wears out.
+/// Saves the known neighbours when they change, with an exponential backoff between writes to limit flash wear.
 async fn remember(lan: &Neighbourhood, mut file: NeighboursFile) {
     let mut changes = lan.watch();
     let mut again = NEIGHBOURS_KEPT_AGAIN_MIN;
     loop {
         let kept = changes.borrow_and_update().kept.clone();
         if file.is_news(&kept) {
-            // Nobody waits for the disk.
+            // Write on a blocking thread, so that the disk stalls no other task.
             let written = tokio::task::spawn_blocking(move || file.save(kept)).await;
             let Ok(written) = written else { return std::future::pending().await };
             file = written;

@@ -1,8 +1,9 @@
-//! The LAN's gateways and the last holder of the uplink, as learned in earlier runs and from other gateways. They are kept in
-//! `neighbours.json` beside the outbox, so that a gateway that starts without its own route to the node knows whom to ask. The file is
-//! valid only for the site that it names: a gateway that has moved to another store starts afresh.
+//! The LAN's gateways and the last proxy, as learned in earlier runs and from other gateways. They are stored in
+//! `neighbours.json` beside the outbox, so that a gateway that starts without its own route to the node knows which
+//! neighbours to try. The file is valid only for the site that it names: a gateway that has moved to another site
+//! starts with an empty list.
 //!
-//! As with the [nodes](crate::session), it is a help and never needed.
+//! Like the [known nodes](crate::session), the file is only a hint: the gateway works without it.
 
 use std::path::{Path, PathBuf};
 
@@ -25,18 +26,18 @@ const VERSION: u32 = 1;
 #[derive(Serialize, Deserialize)]
 struct NeighboursFileContent {
     version: u32,
-    /// Files of earlier releases do not say it.
+    /// Missing in files of earlier releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     site: Option<StoredSite>,
     neighbours: Vec<StoredNeighbour>,
-    /// Files of earlier releases do not say who held the uplink.
+    /// The last proxy. Missing in files of earlier releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     holder: Option<String>,
     #[serde(default)]
     epoch: u64,
 }
 
-/// The site that the recorded gateways belong to. The cluster of the site is known by the product key of the credentials.
+/// The site that the stored gateways belong to. The credentials' product key identifies the site's cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoredSite {
     id: SiteId,
@@ -56,25 +57,26 @@ struct StoredNeighbour {
     address: String,
 }
 
-/// The neighbours, those first that were named last, and who held the uplink.
+/// The known neighbours, most recently listed first, and the last proxy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct StoredNeighbours {
     pub(super) neighbours: Vec<Neighbour>,
     pub(super) holder: Option<GatewayName>,
-    /// The epoch in which the uplink was held.
+    /// The uplink epoch in which `holder` was the proxy.
     epoch: u64,
 }
 
 impl StoredNeighbours {
-    /// The node says how the uplink is: it knows best. What it does not hear at the moment, as after a failover, is kept.
+    /// Merges in the uplink state from the node, which is authoritative. Neighbours that the node does not list at the
+    /// moment, as after a failover, are kept.
     pub(super) fn told(&mut self, uplink: &Uplink) {
         self.name(&uplink.neighbours);
         (self.holder, self.epoch) = (uplink.holder.clone(), uplink.epoch);
     }
 
-    /// Merges in an uplink as another gateway tells it, which may be a stolen one. `true`: something of it is new.
+    /// Merges in the uplink state from another gateway, which may be compromised. Returns whether anything changed.
     ///
-    /// **Invariant:** it takes no neighbour away, and changes the address of none.
+    /// **Invariant:** no neighbour is removed, and no neighbour's address is changed.
     pub(super) fn heard(&mut self, uplink: &Uplink) -> bool {
         let before = self.clone();
         for neighbour in uplink.neighbours.iter().filter(|neighbour| is_node(&neighbour.address)) {
@@ -106,7 +108,7 @@ impl StoredNeighbours {
         self.neighbours.iter().find(|neighbour| neighbour.name == *holder)
     }
 
-    /// Does `other` say the same, in whatever order?
+    /// Returns whether `other` has the same content, ignoring the order of neighbours.
     fn says_the_same(&self, other: &Self) -> bool {
         (&self.holder, self.epoch, self.neighbours.len()) == (&other.holder, other.epoch, other.neighbours.len())
             && self.neighbours.iter().all(|neighbour| other.neighbours.contains(neighbour))
@@ -115,7 +117,7 @@ impl StoredNeighbours {
 
 /// The file in which a gateway remembers its neighbours.
 pub(super) struct NeighboursFile {
-    /// `None`: there is no folder to keep it in.
+    /// `None` if there is no state directory.
     path: Option<PathBuf>,
     site: StoredSite,
     /// Whether the file names its site. A file from an earlier release does not until it is rewritten.
@@ -137,7 +139,7 @@ impl NeighboursFile {
         self.kept.clone()
     }
 
-    /// Are these neighbours worth saving?
+    /// Returns whether these neighbours need to be saved.
     pub(super) fn is_news(&self, kept: &StoredNeighbours) -> bool {
         !kept.neighbours.is_empty() && (!self.names_site || !self.kept.says_the_same(kept))
     }
@@ -223,7 +225,7 @@ mod tests {
             std::fs::write(&path, damaged).unwrap();
             assert_eq!(NeighboursFile::load(Some(dir.path()), site("s", "pk")).kept(), StoredNeighbours::default());
         }
-        // Of the first release that had it.
+        // The format of the first release that wrote this file.
         std::fs::write(&path, r#"{"version":1,"neighbours":[{"name":"g1","address":"g1:1"}]}"#).unwrap();
         assert_eq!(NeighboursFile::load(Some(dir.path()), site("s", "pk")).kept().neighbours, [neighbour("g1")]);
     }
@@ -267,7 +269,7 @@ mod tests {
         kept.told(&uplink(7, &["g1", "g2"]));
         assert!(!kept.heard(&uplink(6, &["g2"])) && kept.held_by() == Some(&neighbour("g1")));
         assert!(kept.heard(&uplink(8, &["g2"])) && kept.held_by() == Some(&neighbour("g2")));
-        // One that is stolen names many that are not there, and those that are elsewhere.
+        // A compromised gateway lists many invented neighbours, and a wrong address for a real one.
         let invented: Vec<Neighbour> = (0..2 * NEIGHBOURS_MAX).map(|n| neighbour(&format!("x{n}"))).collect();
         let moved = Neighbour { address: "elsewhere:1".into(), ..neighbour("g2") };
         let long = Neighbour { address: "x".repeat(30_000) + ":1", ..neighbour("long") };
@@ -276,7 +278,7 @@ mod tests {
         assert!(
             kept.neighbours.contains(&neighbour("g1")) && kept.neighbours.iter().all(|kept| is_node(&kept.address))
         );
-        // A restored cluster went back: the node knows best.
+        // A restore can lower the epoch, and the node is authoritative.
         kept.told(&uplink(3, &["g1"]));
         assert_eq!(kept.held_by(), Some(&neighbour("g1")));
     }

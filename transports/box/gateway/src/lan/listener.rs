@@ -1,4 +1,4 @@
-//! Answers other gateways of the LAN, and carries them to the node.
+//! The LAN listener: answers other gateways' requests, and relays their sessions to the node.
 
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
@@ -23,7 +23,7 @@ use crate::shared::GatewayShared;
 /// How a neighbour's connection ended.
 type ServeResult = Result<(), Box<dyn std::error::Error + Send + Sync>>;
 
-/// Serves the others. Ends only with the gateway.
+/// Serves the neighbours' connections until the gateway stops.
 pub(super) async fn listen(listener: std::net::TcpListener, shared: Arc<GatewayShared>, lan: Arc<Neighbourhood>) {
     let listener = match TcpListener::from_std(listener) {
         Ok(listener) => listener,
@@ -33,7 +33,8 @@ pub(super) async fn listen(listener: std::net::TcpListener, shared: Arc<GatewayS
         }
     };
     let places = Arc::new(Semaphore::new(LAN_CONNECTIONS_MAX));
-    // All in one task: what several of them say at one moment goes to the node in one packet.
+    // One task serves all connections, so that data which several neighbours send at the same time shares a packet to
+    // the node.
     let mut connections = FuturesUnordered::new();
     loop {
         tokio::select! {
@@ -46,7 +47,7 @@ pub(super) async fn listen(listener: std::net::TcpListener, shared: Arc<GatewayS
     }
 }
 
-/// Runs a neighbour's connection to its end. If it panics, the others go on.
+/// Runs a neighbour's connection to completion. Catches a panic, so that the other connections continue.
 async fn alone(peer: SocketAddr, connection: impl Future<Output = ServeResult>) {
     match AssertUnwindSafe(connection).catch_unwind().await {
         Ok(Ok(())) => {}
@@ -102,7 +103,7 @@ async fn serve(
                     break (place, counted, asked.beats_along);
                 }
                 Err(RelayRefusal::Full) => {
-                    // An earlier release does not understand that there is no place.
+                    // Close the connection after responding, because an earlier release ignores `is_full`.
                     writer.send(NeighbourAnswer { is_full: true, ..answer }).await?;
                     return Ok(());
                 }

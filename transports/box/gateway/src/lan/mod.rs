@@ -1,9 +1,16 @@
-//! The gateways of a store's LAN: one holds the uplink, and the sessions of the others go through it.
+//! Uplink sharing on a site's LAN: one gateway, the proxy or "holder", holds the uplink and relays ("carries") the
+//! other gateways' sessions.
 //!
-//! Each [listens](listener) for the others, [answers](answering) how it is and [carries](carrying) them. It [watches](watching) those that its own
-//! link depends on, and acts by the rules of [`twin_transports::uplink`]: the way that its session takes ([`paths`]), and when it claims the uplink
-//! ([`keeper`]). A gateway that finds no node asks [any neighbour](carried), a few at a time ([`rounds`]). One that does not reach the holder itself
-//! goes through a neighbour that does. Their heartbeats share packets ([`beats`]). Nobody is trusted for it: TLS runs from each gateway to the node.
+//! - Each gateway accepts its neighbours' connections ([`listener`]), answers their status requests ([`answering`]) and
+//!   relays their sessions ([`proxy_server`]).
+//! - It polls the gateways that its own link depends on ([`watching`]).
+//! - The rules in [`twin_transports::uplink`] decide its session's route ([`paths`]) and when it claims the uplink
+//!   ([`keeper`]).
+//! - A gateway that finds no node asks any neighbour to relay it ([`proxy_client`]), a few at a time ([`rounds`]). A
+//!   gateway that cannot reach the proxy goes through a neighbour that can.
+//! - Relayed heartbeats share packets ([`beats`]).
+//!
+//! Relays are not trusted: TLS runs end to end between each gateway and the node.
 
 mod answering;
 mod asking;

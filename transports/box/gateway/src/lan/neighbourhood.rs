@@ -1,4 +1,4 @@
-//! A gateway's part in its LAN, shared by its session, its listener and its keeper.
+//! A gateway's LAN state, shared by its session, its listener and its LAN background task.
 
 use std::collections::{HashMap, HashSet};
 use std::net::TcpListener;
@@ -29,22 +29,23 @@ pub(crate) struct Neighbourhood {
     options: Lan,
     listener: Mutex<Option<TcpListener>>,
     state: watch::Sender<LanState>,
-    /// The link of its own, if there is one.
+    /// The gateway's direct link to the node, if it has one.
     pub(super) own_link: Mutex<Option<DirectLink>>,
-    /// Neighbours that asked this gateway, and when they did last. Only those whose [address is known](LanState::address_of) count, so there is a bound.
+    /// The time of each neighbour's last request. Only neighbours whose [address is known](LanState::address_of) are
+    /// recorded, which bounds the map.
     pub(super) askers: Mutex<HashMap<GatewayName, Duration>>,
-    /// Neighbours that go through this gateway.
+    /// The number of sessions that this gateway relays.
     pub(super) passengers: watch::Sender<usize>,
-    /// Chooses the neighbours that are asked to carry this gateway.
+    /// Chooses which neighbours to ask to relay this gateway.
     pub(super) rounds: Mutex<NeighbourPolling>,
-    /// The time of this gateway's next heartbeat, if it has a link of its own.
+    /// The time of this gateway's next heartbeat, if it has a direct link.
     pub(super) beats_at: Mutex<Instant>,
     /// Frames for the node.
     outgoing: Mutex<Vec<Frame>>,
 }
 
 impl Neighbourhood {
-    /// Begins to listen, if that works already.
+    /// Validates the options, and tries to listen immediately if the address needs no DNS lookup.
     pub(crate) fn open(lan: &Lan, me: GatewayName) -> Result<Self, OpenError> {
         lan.check()?;
         let opened = Self {
@@ -65,7 +66,7 @@ impl Neighbourhood {
         Ok(opened)
     }
 
-    /// Listens from now on, or remembers why it cannot.
+    /// Binds the listener, or records why that failed.
     pub(super) fn try_to_listen(&self) {
         let (address, failure) = match self.options.bind() {
             Ok((listener, address)) => {
@@ -90,7 +91,7 @@ impl Neighbourhood {
         });
     }
 
-    /// Why other gateways cannot go through this one, if so.
+    /// Returns why the listener could not be bound, if that failed.
     pub(crate) fn failure(&self) -> Option<String> {
         self.look(|state| state.not_listening.clone())
     }
@@ -110,19 +111,19 @@ impl Neighbourhood {
         self.listener.lock().take()
     }
 
-    /// Begins with what was kept of earlier runs.
+    /// Initializes the state with the neighbours stored by earlier runs.
     pub(super) fn begin(&self, kept: StoredNeighbours, now: Duration) {
         self.state.send_modify(|state| {
             state.kept = kept;
             if state.is_told {
-                // The node was quicker than the disk.
+                // The node's uplink state arrived before the file was read, and takes precedence.
                 state.kept.told(&state.uplink);
             }
             (state.begun_at, state.turned_at, state.unlinked_at) = (now, now, now);
         });
     }
 
-    /// Sees every change from now on.
+    /// Subscribes to changes of the state.
     pub(super) fn watch(&self) -> watch::Receiver<LanState> {
         self.state.subscribe()
     }
@@ -131,20 +132,22 @@ impl Neighbourhood {
         read(&self.state.borrow())
     }
 
-    /// Changes what is known. `change` says whether it is news.
+    /// Modifies the state. `change` returns whether to notify the subscribers.
     pub(super) fn change(&self, change: impl FnOnce(&mut LanState) -> bool) {
         self.state.send_if_modified(change);
     }
 
-    /// The node said how the uplink is.
+    /// Handles an `Uplink` frame from the node.
     pub(crate) fn told(&self, mut uplink: Uplink, now: Duration) {
         self.state.send_modify(|state| {
-            // Words may overtake each other. On a new session they count as they come: a restored cluster is one that went back.
+            // Frames may be reordered, so ignore a lower epoch. The first frame of a session always counts, because a
+            // restore can lower the epoch.
             if state.is_told && uplink.epoch < state.uplink.epoch {
                 return;
             }
             state.is_told = true;
-            // Before it is kept: of very many neighbours some are not, and the holder must be known.
+            // If the frame lacks the proxy's address, fill it in from the known neighbours. Do this first, because
+            // merging the frame may evict neighbours from a full list.
             let known = state.uplink.neighbours.iter().chain(&state.kept.neighbours).cloned().collect::<Vec<_>>();
             uplink.complete(&known);
             state.kept.told(&uplink);
@@ -159,7 +162,7 @@ impl Neighbourhood {
         });
     }
 
-    /// The holder was asked.
+    /// Records the result of polling the proxy.
     pub(super) fn heard(&self, holder: &GatewayName, heard: HolderStatus) {
         self.note_of(holder, |state| {
             let before = std::mem::replace(&mut state.holder, heard);
@@ -168,7 +171,8 @@ impl Neighbourhood {
         });
     }
 
-    /// The holder has said which of its links it is on, and when it sends its next heartbeat, which is no news.
+    /// Records the link number and the next heartbeat time from the proxy's response. Only a new link number notifies
+    /// the subscribers.
     pub(super) fn holder_answered(&self, answer: &NeighbourAnswer) {
         let beats_at = heard_beat(answer.beats_in_ms);
         self.note_of(&answer.name, |state| {
@@ -177,12 +181,12 @@ impl Neighbourhood {
         });
     }
 
-    /// Notes something of a gateway while it is the holder. `note` says whether it is news.
+    /// Applies `note` if `holder` is still the proxy. `note` returns whether to notify the subscribers.
     fn note_of(&self, holder: &GatewayName, note: impl FnOnce(&mut LanState) -> bool) {
         self.change(|state| state.uplink.holder.as_ref() == Some(holder) && note(state));
     }
 
-    /// The gateway that carries this one, or did last, was asked; `None`: it does not answer.
+    /// Records the result of polling this gateway's current or last relay. `answer` is `None` if it did not respond.
     pub(super) fn carrier_heard(&self, name: &GatewayName, answer: Option<&NeighbourAnswer>) {
         self.change(|state| {
             let through = state.last_through.as_ref().filter(|through| through.name == *name);
@@ -193,7 +197,7 @@ impl Neighbourhood {
         });
     }
 
-    /// The link of its own session, on which others may go.
+    /// Returns the session's direct link, over which other gateways can be relayed.
     pub(crate) fn carrier(&self) -> Option<ProxyUplink> {
         self.look(|state| match &state.session {
             Some(SessionKind::Own(carrier)) => Some(carrier.clone()),
@@ -201,7 +205,7 @@ impl Neighbourhood {
         })
     }
 
-    /// Notes that there is no link through the holder.
+    /// Records a failed attempt to connect through the proxy. Only a failure to reach the node through it counts.
     pub(super) fn not_carried(&self, holder: &GatewayName, why: &RelayFailure, now: Duration) {
         if matches!(why, RelayFailure::NodeSilent) {
             self.change(|state| {
@@ -214,17 +218,17 @@ impl Neighbourhood {
         }
     }
 
-    /// Notes what another gateway said of the uplink.
+    /// Merges in the uplink state reported by another gateway.
     pub(super) fn heard_of(&self, uplink: &Uplink) {
         self.change(|state| state.kept.heard(uplink));
     }
 
-    /// The gateway that the session goes through, if it does.
+    /// Returns the gateway that relays the session, if any.
     pub(crate) fn through(&self) -> Option<GatewayName> {
         self.look(|state| state.through().map(|through| through.name.clone()))
     }
 
-    /// A session is open on this link, `through` another gateway or not.
+    /// Records that a session has opened on this link. `through` is its relay, if any.
     pub(crate) fn opened(&self, link: &Link, through: Option<&ProxyGateway>, now: Duration) {
         *self.own_link.lock() = through.is_none().then(|| DirectLink::new(link.clone(), now));
         *self.rounds.lock() = NeighbourPolling::default();
@@ -233,7 +237,7 @@ impl Neighbourhood {
             if through.is_some_and(is_holder) {
                 state.not_carried_since = None;
             } else if state.through().is_some_and(is_holder) && state.known(&self.me, now).way() != WantedRoute::Own {
-                // The node went silent on the way through the holder, and answers on another.
+                // The node stopped responding through the proxy, but responds over another route.
                 state.not_carried_since.get_or_insert(now);
             }
             if state.session.is_none() {
@@ -249,7 +253,7 @@ impl Neighbourhood {
         });
     }
 
-    /// Notes that the session has ended. `for_good`: the node takes the gateway no more.
+    /// Records that the session has ended. `for_good`: the node has revoked the gateway.
     pub(crate) fn closed(&self, for_good: bool, now: Duration) {
         *self.own_link.lock() = None;
         self.state.send_modify(|state| {
@@ -261,14 +265,14 @@ impl Neighbourhood {
         });
     }
 
-    /// The uplink was claimed.
+    /// Records that this gateway has claimed the uplink.
     pub(super) fn claimed(&self, now: Duration) {
         self.state.send_modify(|state| {
             state.claimed = Some((state.claimed.map_or(1, |(times, _)| times.saturating_add(1)), now));
         });
     }
 
-    /// Addresses of the others: those of the options first, then those that were heard of last.
+    /// Returns the neighbours' addresses: the configured ones first, then the learned ones, most recent first.
     pub(super) fn others(&self) -> Vec<String> {
         let mut others = self.options.neighbours.clone();
         let mut seen = self.look(|state| {

@@ -1,4 +1,4 @@
-//! How a gateway takes part in its LAN.
+//! The LAN options, and their validation.
 
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs as _};
 
@@ -33,7 +33,7 @@ impl Lan {
         Self { listen: listen.into(), advertise: None, neighbours: Vec::new() }
     }
 
-    /// Refuses what is wrong whatever becomes of the network.
+    /// Checks for errors that do not depend on the state of the network.
     pub(super) fn check(&self) -> Result<(), OpenError> {
         let refused = |name, value: &str, rule: &str| {
             let value = value.chars().take(LAN_ADDRESS_BYTES_MAX).collect();
@@ -44,7 +44,7 @@ impl Lan {
                 return Err(refused("lan", named, "a gateway address must be host:port"));
             }
         }
-        // Port 0 is any that is free.
+        // Port 0, meaning any free port, is valid here but not for `is_node`.
         let any_port = self.listen.strip_suffix(":0").map(|host| format!("{host}:1"));
         if !is_node(any_port.as_deref().unwrap_or(&self.listen)) {
             return Err(refused("lan.listen", &self.listen, "the listen address must be host:port"));
@@ -55,12 +55,12 @@ impl Lan {
         Ok(())
     }
 
-    /// The address to listen on, unless it is a name that must be looked up, which may take long.
+    /// Returns the listen address, or `None` if it is a host name, whose lookup could be slow.
     pub(super) fn literal(&self) -> Option<SocketAddr> {
         self.listen.parse().ok()
     }
 
-    /// Begins to listen. Gives the address for the others, too.
+    /// Binds the listener, and returns it with the address to advertise.
     pub(super) fn bind(&self) -> std::io::Result<(TcpListener, String)> {
         let addresses: Vec<SocketAddr> = self.listen.to_socket_addrs()?.collect();
         let listener = TcpListener::bind(&addresses[..])?;

@@ -1,5 +1,5 @@
-//! Detects whether this gateway's own link is silent. The link is checked whenever a neighbour asks, which is often where
-//! others go through it.
+//! Detects whether the node is silent on this gateway's direct link. The check runs on each request from a neighbour,
+//! so it is frequent while other gateways are relayed.
 
 use std::time::Duration;
 
@@ -9,11 +9,11 @@ use crate::session::heartbeat::beat;
 use crate::session::liveness::{LivenessMonitor, LivenessVerdict, TrafficCounters};
 use crate::shared::GatewayShared;
 
-/// A link to the node that others may go on.
+/// A direct link to the node, over which other gateways can be relayed.
 pub(super) struct DirectLink {
     link: Link,
     liveness: LivenessMonitor,
-    /// When nothing was due from the node, or something came.
+    /// The last time at which a packet had arrived or none was due.
     well_at: Duration,
     received: u64,
 }
@@ -24,13 +24,13 @@ impl DirectLink {
         Self { link, liveness: LivenessMonitor::new(counters, 0), well_at: now, received: counters.received }
     }
 
-    /// Returns for how long the node has owed an answer; `None`: not for longer than is usual. The session looks for another way meanwhile,
-    /// and lasts for some seconds: those who go through this gateway need not wait for its end.
+    /// Returns for how long the node has been silent, or `None` if that is within the normal delay. The session lasts a
+    /// few more seconds while it looks for another route, and relayed gateways need not wait for it to end.
     pub(super) fn silent_for(&mut self, shared: &GatewayShared, now: Duration) -> Option<Duration> {
         let counters = TrafficCounters::of(&self.link);
         let sign = self.liveness.look(counters, now);
         if sign == LivenessVerdict::Overdue {
-            // QUIC counts what needs no answer, too. This gets one.
+            // QUIC's sent counter includes packets that need no ack. A heartbeat forces a response.
             drop(beat(shared, &self.link));
         }
         if sign == LivenessVerdict::Quiet || counters.received != self.received {

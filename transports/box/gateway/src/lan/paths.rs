@@ -1,6 +1,7 @@
-//! The ways that a session may take: through another gateway, or on a link of its own.
+//! Chooses a session's route: through another gateway, or over a direct link.
 //!
-//! A gateway that loses its proxy connects directly first, so its reports wait for one handshake, not for the next proxy.
+//! A gateway that loses its proxy connects directly first, so its reports wait for one handshake, not for the next
+//! proxy.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -21,8 +22,8 @@ use crate::limits::{
 use crate::session::attempt::FreshLink;
 use crate::shared::GatewayShared;
 
-/// A link through the holder of the uplink, if there is one that this gateway is to go through. A holder that has just lost the node is
-/// given its time to find it again.
+/// Connects through the proxy, if there is one that this gateway should use. A proxy that has just lost the node gets
+/// up to `HOLDER_AWAY_MAX` to reconnect.
 pub(crate) async fn carried_by_holder(
     shared: &GatewayShared,
     lan: &Neighbourhood,
@@ -48,7 +49,7 @@ pub(crate) async fn carried_by_holder(
     }
 }
 
-/// Resolves when the session shall take another way than it does, with a link on that. `own` makes one of the gateway's own.
+/// Waits until the session should take another route, and returns a link on that route. `own` opens a direct link.
 pub(crate) async fn better<F: Future<Output = Option<FreshLink>>>(
     shared: &GatewayShared,
     lan: &Neighbourhood,
@@ -61,7 +62,7 @@ pub(crate) async fn better<F: Future<Output = Option<FreshLink>>>(
         let wanted = other_way(shared, lan, present);
         let reached = match &wanted {
             None => {
-                // Some of it is a matter of time.
+                // The wanted route also depends on time, so check again after a timeout.
                 let stays_for = lan.look(|state| state.known(&lan.me, shared.clock.monotonic()).stays_for());
                 let look = if stays_for.is_zero() { OTHER_WAY_LOOK } else { stays_for };
                 drop(timeout(look, changes.changed()).await);
@@ -69,7 +70,8 @@ pub(crate) async fn better<F: Future<Output = Option<FreshLink>>>(
             }
             Some(AlternativeRoute::Own) => own().await,
             Some(AlternativeRoute::Through(holder)) => {
-                // Those that it passes on do not use its link.
+                // Only a direct link has relayed sessions to wait for: forwarded sessions do not use this gateway's
+                // link.
                 if present.through.is_none() {
                     lan.until_empty().await;
                 }
@@ -108,13 +110,14 @@ pub(crate) async fn better<F: Future<Output = Option<FreshLink>>>(
 
 #[derive(PartialEq)]
 enum AlternativeRoute {
-    /// The present one is about to end, or the node does not know this gateway's LAN address, which a new session gives it.
+    /// Any new link: the current one is about to end, or a new session is needed to give the node this gateway's LAN
+    /// address.
     Any,
     Own,
     Through(Known),
 }
 
-/// The way that a session should take, if it is not the present one.
+/// Returns the route that the session should take, if it differs from the current one.
 fn other_way(shared: &GatewayShared, lan: &Neighbourhood, present: &FreshLink) -> Option<AlternativeRoute> {
     if lan.look(|state| state.is_leaving) {
         return None;
@@ -128,7 +131,8 @@ fn other_way(shared: &GatewayShared, lan: &Neighbourhood, present: &FreshLink) -
         }
         WantedRoute::Through(holder) => {
             let through = present.through.as_ref().filter(|through| through.name == holder.name);
-            // Its own session has moved to another link, and the present one is about to end. (A link that this gateway has not heard of yet is newer.)
+            // If the proxy's session has moved to a newer link, the link that relays this session is about to end. An
+            // `on_link` above `holder_link` is a newer link that polling has not seen yet.
             let is_on_link =
                 through.is_some_and(|through| !through.is_passed_on && through.on_link >= state.holder_link);
             (!is_on_link).then(|| AlternativeRoute::Through(holder.clone()))

@@ -1,4 +1,4 @@
-//! Goes through other gateways of the LAN.
+//! Connects to the node through other gateways on the LAN.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,9 +16,9 @@ use super::state::{LanState, ProxyGateway};
 use crate::limits::{CARRIED_CONNECT_TIMEOUT, NEIGHBOURS_ASKED_AFTER, NEIGHBOURS_AT_ONCE};
 use crate::session::attempt::FreshLink;
 
-/// Why there is no link through a gateway.
+/// Why connecting through a neighbour failed.
 pub(super) enum RelayFailure {
-    /// The neighbour answers, but has had no link of its own for this long.
+    /// The neighbour responds, but has had no direct link for this long.
     Away(Duration),
     /// The neighbour has a link, which already relays as many sessions as it can.
     Full,
@@ -28,7 +28,8 @@ pub(super) enum RelayFailure {
     NodeSilent,
 }
 
-/// Ends with a link through another gateway, as soon as one of them carries this one. `shown` gives the credentials.
+/// Tries neighbours in rounds until one of them relays this gateway, and returns the link. `shown` supplies the
+/// credentials.
 pub(crate) async fn carried_by_any(lan: &Neighbourhood, shown: impl Fn() -> Arc<Credentials>) -> FreshLink {
     let mut changes = lan.watch();
     loop {
@@ -40,7 +41,7 @@ pub(crate) async fn carried_by_any(lan: &Neighbourhood, shown: impl Fn() -> Arc<
     }
 }
 
-/// Links through these neighbours, as they answer.
+/// Tries these neighbours concurrently, and yields each link as it is established.
 fn carried_by_some<'a>(
     lan: &'a Neighbourhood,
     addresses: Vec<String>,
@@ -52,8 +53,9 @@ fn carried_by_some<'a>(
 }
 
 impl Neighbourhood {
-    /// Waits until neighbours are asked to carry this gateway. `away` says for how long it has found no node, and how long a link of its own usually
-    /// takes: that one has a head start, and a longer one where it is not known that a neighbour may carry it.
+    /// Waits until it is time to try neighbours as relays. `away` returns how long no node has been found, and how long
+    /// a direct connection usually takes. The direct attempt gets a head start, which is longer if no neighbour is
+    /// known to be a possible relay.
     pub(crate) async fn until_neighbours_are_due(&self, away: impl Fn() -> (Duration, Duration)) {
         let mut changes = self.watch();
         loop {
@@ -67,14 +69,14 @@ impl Neighbourhood {
         }
     }
 
-    /// Waits until it is time to ask neighbours to be carried, and says which ones.
+    /// Waits for the next round of relay attempts, and returns the addresses to try.
     async fn next_round(&self, changes: &mut watch::Receiver<LanState>) -> Vec<String> {
         let (next_at, openings) = {
             let rounds = self.rounds.lock();
             (rounds.next_at, rounds.openings)
         };
         if let Some(next_at) = next_at {
-            // One that carries others again is asked at once.
+            // Start the round early if a relay has become available again.
             drop(timeout_at(next_at, changes.wait_for(|state| state.openings != openings)).await);
         }
         let (openings, likely) = self.look(|state| {
@@ -89,7 +91,7 @@ impl Neighbourhood {
     }
 }
 
-/// A link through the gateway there.
+/// Connects to the node through the gateway at `address`.
 pub(super) async fn carried_by(
     lan: &Neighbourhood,
     address: &str,
@@ -101,7 +103,7 @@ pub(super) async fn carried_by(
     let question = NeighbourAsked { carry: true, beats_along, is_brief: false, ..lan.question() };
     let answer = neighbour.ask(question).await.map_err(|_| RelayFailure::Silent)?;
     if answer.name == lan.me {
-        // Boxes that all have the same options name themselves as neighbours, too.
+        // If all boxes share the same options, each lists itself as a neighbour too.
         return Err(RelayFailure::Silent);
     }
     lan.heard_of(&answer.uplink);

@@ -1,4 +1,4 @@
-//! Carries other gateways of the LAN to the node.
+//! Relays the sessions of other gateways on the LAN to the node.
 
 use std::pin::pin;
 
@@ -16,11 +16,11 @@ use super::neighbourhood::Neighbourhood;
 use super::state::ProxyGateway;
 use crate::limits::{FAREWELL_TIMEOUT, PASSED_ON_WITHIN};
 
-/// A neighbour's place on its way to the node.
+/// The capacity reserved for relaying one neighbour.
 pub(super) enum RelaySlot {
     /// A slot on this gateway's own link.
     Own(ProxyUplinkPermit),
-    /// A slot on the link of the gateway that this one goes through itself, by this connection.
+    /// A connection to this gateway's own relay, which has accepted the neighbour.
     Next(TcpStream),
 }
 
@@ -28,12 +28,12 @@ pub(super) enum RelaySlot {
 pub(super) enum RelayRefusal {
     /// This gateway relays as many neighbours as it can.
     Full,
-    /// The next gateway does not take the neighbour.
+    /// This gateway's own relay did not accept the neighbour.
     NotPassedOn,
 }
 
 impl RelayPath {
-    /// Finds a place for a neighbour.
+    /// Reserves a relay slot for a neighbour.
     pub(super) async fn place(self, lan: &Neighbourhood) -> Result<RelaySlot, RelayRefusal> {
         match self {
             Self::Own(carrier) => carrier.board().map(RelaySlot::Own).ok_or(RelayRefusal::Full),
@@ -45,7 +45,7 @@ impl RelayPath {
     }
 }
 
-/// Asks the next gateway to carry a neighbour; `None`: it does not.
+/// Asks this gateway's own relay to relay a neighbour. Returns `None` if it declines.
 async fn pass_on(lan: &Neighbourhood, through: &ProxyGateway) -> Result<Option<TcpStream>, FrameError> {
     let mut next = NeighbourConnection::connect(&through.address.to_string()).await?;
     let question = NeighbourAsked { carry: true, is_passed_on: true, ..lan.question() };
@@ -56,7 +56,7 @@ async fn pass_on(lan: &Neighbourhood, through: &ProxyGateway) -> Result<Option<T
     Ok(Some(next.into_stream()?))
 }
 
-/// Moves bytes between a neighbour and the node until one of them is done.
+/// Copies bytes between a neighbour and the node until either side closes.
 pub(super) async fn carry(
     lan: &Neighbourhood,
     place: RelaySlot,
@@ -86,14 +86,14 @@ async fn moved(from: &mut (impl AsyncRead + Unpin), to: &mut (impl AsyncWrite + 
     to.shutdown().await
 }
 
-/// Runs both directions. When one of them is done, the other has a moment for its last words.
+/// Runs both directions. Once one has finished, the other gets `FAREWELL_TIMEOUT` to finish too.
 async fn both(
     up: impl Future<Output = std::io::Result<()>>,
     down: impl Future<Output = std::io::Result<()>>,
 ) -> std::io::Result<()> {
     let mut up = pin!(up);
     let mut down = pin!(down);
-    // Who is late by then is not waited for.
+    // A timeout of the second direction is not an error.
     tokio::select! {
         done = &mut up => drop((done?, timeout(FAREWELL_TIMEOUT, down).await)),
         done = &mut down => drop((done?, timeout(FAREWELL_TIMEOUT, up).await)),
@@ -101,7 +101,7 @@ async fn both(
     Ok(())
 }
 
-/// Counts a neighbour that goes through this gateway, until dropped.
+/// Counts a relayed session until dropped.
 pub(super) struct RelayedNeighbourGuard<'a>(&'a Neighbourhood);
 
 impl Neighbourhood {

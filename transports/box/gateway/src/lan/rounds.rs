@@ -1,4 +1,4 @@
-//! Whom a gateway without a link asks for one, and when. Plain data.
+//! Decides which neighbours a gateway without a link tries as relays, and when. No I/O.
 
 use std::time::Duration;
 
@@ -7,20 +7,22 @@ use twin_backoff::Backoff;
 
 use crate::limits::{NEIGHBOURS_AGAIN_MAX, NEIGHBOURS_AGAIN_MIN, NEIGHBOURS_ASKED_MAX};
 
-/// Neighbours are asked a few at a time: while no gateway of a large store finds a node, not everybody asks everybody.
+/// Tries a few neighbours per round, so that the gateways of a large site do not all contact each other during an
+/// outage.
 #[derive(Debug, Default)]
 pub(super) struct NeighbourPolling {
-    /// When the next ones are asked; `None`: at once.
+    /// The time of the next round; `None` means immediately.
     pub(super) next_at: Option<Instant>,
     pause: Duration,
-    /// The number of neighbours asked since all last were.
+    /// The number of neighbours tried in the current pass over the list.
     asked: usize,
-    /// Of [`LanState::openings`](super::state::LanState::openings), those that were before this round.
+    /// The value of [`LanState::openings`](super::state::LanState::openings) at the start of the last round.
     pub(super) openings: u64,
 }
 
 impl NeighbourPolling {
-    /// Whom to ask now: always those who most likely carry this gateway, and of the others as many as are asked at a time, in turn.
+    /// Returns the addresses for this round: all `likely` relays, then `others` in round-robin order, up to
+    /// `NEIGHBOURS_ASKED_MAX` in total.
     pub(super) fn next(
         &mut self,
         likely: Vec<String>,

@@ -1,4 +1,5 @@
-//! A gateway that others go through stops. If it holds the uplink it gives that back first; then it carries the others until they have another way.
+//! Graceful shutdown of a relaying gateway. If it is the proxy, it first releases the uplink. It then keeps relaying
+//! until the other gateways have another route.
 
 use tokio::time::timeout;
 use twin_transports::frames::uplink::{Release, Uplink};
@@ -8,7 +9,8 @@ use crate::limits::{LEAVE_TIMEOUT, PASSENGERS_LEAVE_WITHIN};
 use crate::shared::GatewayShared;
 
 impl Neighbourhood {
-    /// Returns when nobody goes through this gateway any more, or when it was long enough. Nothing depends on it: who is left finds another way.
+    /// Returns once no session is relayed any more, or after `LEAVE_TIMEOUT`. This is best effort: any remaining
+    /// gateway finds another route itself.
     pub(crate) async fn leave(&self, shared: &GatewayShared) {
         let mut released = None;
         self.change(|state| {
@@ -24,14 +26,14 @@ impl Neighbourhood {
         }
         let mut changes = self.watch();
         let left = async {
-            // The others hear from the node when it does.
+            // The other gateways learn of the next proxy from the node at the same time as this one.
             drop(changes.wait_for(|state| state.sends_others_away() || state.carrier().is_none()).await);
             self.until_empty().await;
         };
         drop(timeout(LEAVE_TIMEOUT, left).await);
     }
 
-    /// Waits until nobody goes through this gateway any more, or long enough.
+    /// Waits until no session is relayed any more, for at most `PASSENGERS_LEAVE_WITHIN`.
     pub(super) async fn until_empty(&self) {
         let mut passengers = self.passengers.subscribe();
         drop(timeout(PASSENGERS_LEAVE_WITHIN, passengers.wait_for(|passengers| *passengers == 0)).await);

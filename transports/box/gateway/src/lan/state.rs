@@ -16,40 +16,43 @@ use super::known_peers::StoredNeighbours;
 pub(super) struct LanState {
     /// The address at which other gateways reach this one; `None` until it listens.
     pub(super) address: Option<String>,
-    /// Why not.
+    /// Why the listener could not be bound, if that failed.
     pub(super) not_listening: Option<String>,
     /// The address announced in the session's hello.
     pub(super) told_address: Option<String>,
     pub(super) uplink: Uplink,
-    /// The time at which the uplink's epoch was new.
+    /// When the uplink's epoch or mode last changed.
     pub(super) uplink_at: Duration,
     pub(super) holder: HolderStatus,
-    /// The number of the holder's own link.
+    /// The number of the proxy's current link, from its last response.
     pub(super) holder_link: u64,
-    /// The time of the holder's next heartbeat on its link, if the holder tells.
+    /// The time of the proxy's next heartbeat, if it has reported one.
     pub(super) holder_beats_at: Option<Instant>,
-    /// Links that its sessions have had so far, its own and those through other gateways.
+    /// The number of links that this gateway's sessions have used so far, direct or relayed. It identifies the current
+    /// link.
     pub(super) links: u64,
-    /// The time since which the node has not been reached through the holder, though that answers on the LAN.
+    /// Since when the node has been unreachable through the proxy, although the proxy responds on the LAN.
     pub(super) not_carried_since: Option<Duration>,
     pub(super) session: Option<SessionKind>,
-    /// The gateway that the session goes through. After its end the one that it went through, until there is a link of its own.
+    /// The session's relay. Kept after the session ends, until the next one opens.
     pub(super) last_through: Option<ProxyGateway>,
     /// The status reported by the gateway in `last_through`.
     pub(super) last_through_says: RelayStatus,
-    /// Number of times that this gateway's current or last relay was found to relay again after it had not.
+    /// The number of times that the proxy, or this gateway's current or last relay, has become available for relaying.
     pub(super) openings: u64,
-    /// The node has sent the uplink's state on this session: it takes the links of others on it.
+    /// Whether the node has sent the uplink state in this session, which shows that it accepts relayed sessions on the
+    /// link.
     pub(super) is_told: bool,
-    /// When a session was last opened after there was none, or since when there is none.
+    /// When the gateway last went from having no session to having one, or the reverse.
     pub(super) turned_at: Duration,
-    /// The time since which the gateway has had no link of its own, if it has none.
+    /// Since when the gateway has had no direct link, if it has none.
     pub(super) unlinked_at: Duration,
-    /// Whether the node takes the gateway no more: nobody waits for its next session.
+    /// Whether the node has revoked the gateway, so that neighbours should not wait for it to reconnect.
     pub(super) is_refused: bool,
     /// This gateway is shutting down.
     pub(super) is_leaving: bool,
-    /// The epoch in which it gave the uplink back, if it did: it carries others until the node has named the next one.
+    /// The epoch in which this gateway released the uplink, if it did. It keeps relaying until the node starts the next
+    /// epoch.
     pub(super) released: Option<u64>,
     pub(super) begun_at: Duration,
     /// Number of claims made to end this epoch, and the time of the last one.
@@ -60,28 +63,28 @@ pub(super) struct LanState {
 
 #[derive(Clone, Debug)]
 pub(super) enum SessionKind {
-    /// A session on a link that others can go on, too.
+    /// A session on a direct link, over which other gateways can be relayed.
     Own(ProxyUplink),
     /// A session through [`LanState::last_through`].
     Carried,
 }
 
-/// A gateway that a session goes through.
+/// The gateway that relays a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ProxyGateway {
     pub(crate) name: GatewayName,
     /// The relaying gateway's LAN address.
     pub(crate) address: SocketAddr,
-    /// The number of its link, on which the session is.
+    /// The number of the relay's link that carries the session.
     pub(crate) on_link: u64,
-    /// That link is none of its own: it passes the session on to the gateway that it goes through itself.
+    /// Whether the relay has no direct link, and forwards the session to its own relay.
     pub(crate) is_passed_on: bool,
 }
 
 /// The status reported by the gateway that relays this one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct RelayStatus {
-    /// The gateway relays sessions of others.
+    /// Whether the relay currently accepts sessions.
     pub(super) carries: bool,
     /// The link that the session runs on is about to end.
     pub(super) is_ending: bool,
@@ -124,7 +127,7 @@ impl LanState {
         }
     }
 
-    /// Notes that the session is about to change: the gateway's own link, if it has one, counts as gone from now on.
+    /// Prepares for a change of session: the direct link, if any, counts as lost from now on.
     pub(super) fn leave_link(&mut self, now: Duration) {
         if matches!(self.session, Some(SessionKind::Own(_))) {
             self.unlinked_at = now;
@@ -138,28 +141,29 @@ impl LanState {
         known.find(|neighbour| neighbour.name == *gateway).map(|neighbour| neighbour.address.as_str())
     }
 
-    /// The gateway that the session goes through, if it does.
+    /// Returns the gateway that relays the session, if any.
     pub(super) fn through(&self) -> Option<&ProxyGateway> {
         self.last_through.as_ref().filter(|_| matches!(self.session, Some(SessionKind::Carried)))
     }
 
-    /// Is it known that another gateway may carry this one? One holds the store's uplink, or carried it before.
+    /// Returns whether a relay is known to be possible: the site shares an uplink or had a proxy, or a gateway has
+    /// relayed this one before.
     pub(super) fn may_be_carried(&self) -> bool {
         self.uplink.one || self.last_through.is_some() || self.kept.holder.is_some()
     }
 
-    /// Does the session go through the holder, and does that say that its own link is well?
+    /// Returns whether the session goes through the proxy, and the proxy reports a healthy link.
     pub(super) fn way_is_open(&self) -> bool {
         let holder = self.uplink.holder.as_ref();
         self.through().is_some_and(|through| Some(&through.name) == holder) && self.holder == HolderStatus::Linked
     }
 
-    /// Does the node not know the present LAN address?
+    /// Returns whether the LAN address has changed since it was sent to the node.
     pub(super) fn has_news_for_node(&self) -> bool {
         self.address != self.told_address
     }
 
-    /// The link on which others can go.
+    /// Returns the direct link, if other gateways can be relayed over it.
     pub(super) fn carrier(&self) -> Option<&ProxyUplink> {
         match self.session.as_ref()? {
             SessionKind::Own(carrier) => Some(carrier).filter(|_| self.is_told),
@@ -167,13 +171,13 @@ impl LanState {
         }
     }
 
-    /// Does this gateway stop, so that those who go through it must take another way? They hear from the node of the next holder of
-    /// the uplink.
+    /// Returns whether this gateway is shutting down and relayed gateways must switch routes now. After a release, that
+    /// is once the node has announced the next epoch.
     pub(super) fn sends_others_away(&self) -> bool {
         self.is_leaving && self.released != Some(self.uplink.epoch)
     }
 
-    /// The gateway that carries those for whom this one has no link of its own.
+    /// Returns the relay to which this gateway can forward neighbours' sessions while it has no direct link.
     pub(super) fn passes_on_to(&self) -> Option<&ProxyGateway> {
         let through = self.through().filter(|through| !through.is_passed_on)?;
         let is_holder = self.uplink.holder.as_ref() == Some(&through.name);

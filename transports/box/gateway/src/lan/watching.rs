@@ -1,4 +1,4 @@
-//! Asks the gateways on which this one's link depends again and again how they are.
+//! Polls the status of the gateways that this gateway's link depends on.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::state::LanState;
 use crate::limits::HOLDER_ASK_EVERY;
 use crate::shared::GatewayShared;
 
-/// Asks the holder of the uplink, while it is another gateway.
+/// Polls the proxy, while that is another gateway.
 pub(super) async fn watch_holder(shared: &GatewayShared, lan: &Neighbourhood) {
     let holder = |state: &LanState| {
         let holder = state.uplink.held_by().filter(|holder| state.uplink.one && holder.name != lan.me);
@@ -34,7 +34,7 @@ pub(super) async fn watch_holder(shared: &GatewayShared, lan: &Neighbourhood) {
     watch(shared, lan, holder, hear).await;
 }
 
-/// Asks the gateway that carries this one, or did last, where that is not the holder.
+/// Polls this gateway's current or last relay, unless that is the proxy, which is polled already.
 pub(super) async fn watch_carrier(shared: &GatewayShared, lan: &Neighbourhood) {
     let carrier = |state: &LanState| {
         let through = state.last_through.as_ref()?;
@@ -44,10 +44,10 @@ pub(super) async fn watch_carrier(shared: &GatewayShared, lan: &Neighbourhood) {
     watch(shared, lan, carrier, |carrier, answer| lan.carrier_heard(&carrier.name, answer.ok())).await;
 }
 
-/// A gateway's answer, or for how long it has given none.
+/// A gateway's response, or for how long it has not responded.
 type AnswerOrSilence<'a> = Result<&'a NeighbourAnswer, Duration>;
 
-/// Asks the gateway that `whom` names, and gives `hear` what it answers.
+/// Polls the gateway that `whom` selects, and passes each result to `hear`.
 async fn watch(
     shared: &GatewayShared,
     lan: &Neighbourhood,
@@ -65,7 +65,7 @@ async fn watch(
         };
         let mut connection = None;
         let mut silent_since = None;
-        // One that started again has another address.
+        // The address is compared too, because a restarted gateway may have a new one.
         while lan.look(|state| whom(state).as_ref() == Some(&asked)) {
             let asking = async {
                 let neighbour = match &mut connection {

@@ -1,5 +1,5 @@
-//! Any bytes as rows of an outbox, for its fuzz target: what a damaged file may hold is read with the decoders of a start and of a
-//! session, and written as they write it.
+//! Support for the fuzz target: treats arbitrary bytes as the rows of a damaged outbox, decodes them with the
+//! production decoders, and encodes them again.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -43,11 +43,12 @@ impl RowKind {
     ];
 }
 
-/// Bytes before a row: its kind, and its length.
+/// The size of a row's prefix: its kind and its length.
 const HEAD_BYTES: usize = 5;
 
-/// Reads rows, each behind its kind and its length, and writes them again: the dictionary's first, of which bodies may need more than
-/// before. `None`: one of them cannot be read. For the fuzz target: what is written is read again, and written as the same.
+/// Decodes rows, each prefixed with its kind and length, and encodes them again. Dictionary rows come first in the
+/// output, since encoding the bodies may add paths. Returns `None` if a row cannot be decoded. The fuzz target checks
+/// that a second round trip gives the same bytes.
 #[doc(hidden)]
 pub fn outbox_rows_again(bytes: &[u8]) -> Option<Vec<u8>> {
     let rows = split(bytes);
@@ -76,14 +77,14 @@ pub fn outbox_rows_again(bytes: &[u8]) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// Appends a row as [`outbox_rows_again`] takes it.
+/// Appends a row in the input format of [`outbox_rows_again`].
 pub(crate) fn put(out: &mut Vec<u8>, kind: RowKind, row: &[u8]) {
     out.push(kind as u8);
     out.extend_from_slice(&(row.len() as u32).to_be_bytes());
     out.extend_from_slice(row);
 }
 
-/// The rows. One that claims more than is there has what is there.
+/// Splits the input into rows. A length beyond the end of the input is truncated.
 fn split(mut bytes: &[u8]) -> Vec<(RowKind, &[u8])> {
     let mut rows = Vec::new();
     while let Some(([kind, length @ ..], rest)) = bytes.split_first_chunk::<HEAD_BYTES>() {
@@ -98,7 +99,7 @@ fn record_again<T: Serialize + DeserializeOwned>(row: &[u8]) -> Option<Vec<u8>> 
     rmp_serde::from_slice::<T>(row).ok().map(|record| encode_record(&record))
 }
 
-/// The messages of a chunk, and what they say.
+/// Decodes and re-encodes a chunk's messages, including their bodies.
 fn chunk_again(row: &[u8], dictionary: &mut PathDictionary) -> Option<Vec<u8>> {
     let mut out = Vec::new();
     for laid in messages(1, row) {
@@ -145,7 +146,7 @@ mod tests {
             outbox_rows_again(&rows)
         };
         assert!(rows(&row).is_some());
-        // One more than there are numbers: `more` is the eight bytes behind its head.
+        // Make the range overflow, by setting the eight bytes of `more` to `u64::MAX`.
         let more = (u64::MAX - 2).to_be_bytes();
         let at = row.windows(8).position(|bytes| bytes == more).unwrap();
         row[at..at + 8].fill(0xff);

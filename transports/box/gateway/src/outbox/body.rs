@@ -1,6 +1,6 @@
-//! A message's content, and the form in which it is stored and sent: the body of a [`WireBody`], whose path indexes are those of the
-//! outbox's dictionary, or an event's name followed by its payload. A path that the dictionary has no room for stands in the index's place
-//! as the array of its keys; such a body is only kept, never sent as it is.
+//! A message's content, and its encoding for both the outbox and the wire: a [`WireBody`] whose path indexes refer to
+//! the outbox's dictionary, or an event's name followed by its payload. If the dictionary is full, a path is stored
+//! inline as the array of its keys. Such a body must be translated before it is sent.
 //!
 //! [`WireBody`]: twin_transports::frames::batch::WireBody
 
@@ -42,7 +42,7 @@ impl Body {
     }
 }
 
-/// Appends the body in the form in which it is kept; new paths get their numbers.
+/// Appends the encoded body to `out`, and adds new paths to the dictionary.
 pub(crate) fn encode_body(body: &Body, dictionary: &mut PathDictionary, out: &mut Vec<u8>) -> DictionaryLengthNeeded {
     let mut paths = PathInterner { dictionary, needed: 0 };
     match body {
@@ -93,20 +93,20 @@ pub(crate) fn encode_body(body: &Body, dictionary: &mut PathDictionary, out: &mu
     paths.needed
 }
 
-/// The head of a report's body; its operations follow, each `[path, what]`.
+/// Writes the header of a report's body. Its operations follow, each as `[path, operation]`.
 pub(crate) fn report_head(out: &mut Vec<u8>, ops: usize) {
     pack::map(out, 1);
     pack::text(out, "r");
     pack::array(out, ops);
 }
 
-/// The head of a set; the value follows.
+/// Writes the header of a set operation. The value follows.
 pub(crate) fn set_head(out: &mut Vec<u8>) {
     pack::map(out, 1);
     pack::text(out, "s");
 }
 
-/// A removal.
+/// Writes a remove operation.
 pub(crate) fn remove(out: &mut Vec<u8>) {
     pack::text(out, "d");
 }
@@ -128,7 +128,7 @@ impl PathInterner<'_> {
     }
 }
 
-/// A path in the place of its number.
+/// Writes a path inline, instead of its dictionary index.
 pub(crate) fn inline_path(out: &mut Vec<u8>, path: &Path) {
     pack::array(out, path.keys().len());
     for key in path.keys() {
@@ -161,7 +161,7 @@ pub(crate) fn decode_body(class: Class, bytes: &[u8], dictionary: &PathDictionar
     }
 }
 
-/// A path's number, or the path.
+/// A path's dictionary index, or an inline path.
 enum PathRef {
     Index(u32),
     Inline(Path),
@@ -248,7 +248,7 @@ impl EncodedStateBody {
     }
 }
 
-/// A body as dead letters keep it: by itself, without the dictionary.
+/// A body as stored in a dead letter: self-contained, without dictionary indexes.
 #[derive(Serialize)]
 enum DeadLetterBodyRef<'a> {
     #[serde(rename = "r")]

@@ -1,12 +1,13 @@
-//! The rows of the file as memory mirrors them: messages that are appended together share one, and it goes when all of them are
-//! done.
+//! The in-memory index of the file's message rows. Messages that are appended together share a row, called a chunk,
+//! which is deleted once all of them are settled.
 //!
-//! What is done of a row that is in the file is noted beside it, lazily: the numbers make it harmless if a crash forgets that,
-//! and most rows go whole within milliseconds. The note is due at once where resending would have an effect (dead letters),
-//! and with the next commit for rows that linger because one of their messages has to wait.
+//! The settled messages of a written row are recorded lazily in a separate note. Losing a note in a crash is harmless,
+//! because sequence numbers make the resend a duplicate, and most rows are deleted whole within milliseconds. A note is
+//! written immediately if a resend would have an effect (dead letters), and with the next commit for a row that lingers
+//! because one of its messages has to wait.
 //!
-//! Rows are kept in memory, oldest out first, so that sending need not read the disk. A row whose messages are mostly done is
-//! rewritten with the rest when the file has too much of what is done.
+//! Rows are cached in memory and evicted oldest first, so that sending rarely reads the disk. When settled messages
+//! take too much of the file, mostly settled rows are rewritten without them.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use crate::outbox::format::{MessageOutcomesRow, encode_record};
 use crate::outbox::queue::{DurabilityPromise, OutboxWrite, WriteQueue};
 use crate::outbox::row;
 
-/// Place of a chunk in memory.
+/// A chunk's index in the slab.
 pub(crate) type ChunkIndex = u32;
 
 /// A row of the outbox file, holding messages that were appended together.
@@ -33,16 +34,17 @@ pub(crate) struct OutboxChunk {
     live_bytes: u32,
     /// The row, if it is in memory.
     bytes: Option<Bytes>,
-    /// The write that makes the row durable; only then the bytes may leave memory.
+    /// The write that makes the row durable. The bytes may be evicted from memory only after it.
     write: u64,
-    /// The row's first write; 0: the file had it at the start.
+    /// The row's first write; 0 if the row was loaded from the file.
     first_write: u64,
     /// The promise that the row becomes durable.
     promise: Arc<DurabilityPromise>,
-    /// A message left the chunk other than by the ack of its own content, or for a reason that is not durable yet. So only the chunk's
-    /// commit keeps its promise: the outcome of that message is written in that commit or before it.
+    /// Whether a message left the chunk other than by its own ack, or by an ack whose attachment is not durable yet.
+    /// Only the chunk's commit may then fulfil the promise, because that message's outcome is written in that commit or
+    /// before it.
     unsettled: bool,
-    /// Counts chunks.
+    /// The chunk's position in creation order, which gives its age in rows.
     born: u64,
     fates: Option<Box<MessageOutcomes>>,
 }
@@ -51,7 +53,7 @@ pub(crate) struct OutboxChunk {
 #[derive(Debug, Default)]
 struct MessageOutcomes {
     note: MessageOutcomesRow,
-    /// The note on disk is not this one.
+    /// Whether the note on disk is out of date.
     stale: bool,
     /// The note must be written with the next commit.
     due: bool,
@@ -68,13 +70,13 @@ struct OpenChunk {
 /// Why a message left the outbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RemovalReason {
-    /// The node has committed it, and all that a start after a crash must know of that is durable.
+    /// The node has committed the message, and the device's row, which recovery needs, is durable.
     Acked,
-    /// The node has committed it; the device's row, which says under which attachment, is still on its way to the disk.
+    /// The node has committed the message, but the device's row with the attachment is not durable yet.
     AckedUnknown,
-    /// Another message contains this one.
+    /// The message was merged into a later one.
     Merged,
-    /// The message became a dead letter, which must be known after a crash.
+    /// The message became a dead letter, which must survive a crash.
     Buried,
 }
 
@@ -105,7 +107,7 @@ pub(crate) struct OutboxChunks {
     order: VecDeque<(ChunkIndex, u64)>,
     /// The chunks in the file whose note is out of date.
     stale: Vec<(ChunkIndex, u64)>,
-    /// The chunks with an outdated note that are not in the file: most never will be, and then need no note.
+    /// The unwritten chunks whose note is out of date. Most are never written, and then need no note.
     unwritten_stale: Vec<(ChunkIndex, u64)>,
     garbage_bytes: u64,
     /// The initial capacity of the next open chunk, in bytes.
@@ -114,17 +116,17 @@ pub(crate) struct OutboxChunks {
     due: Duration,
     /// Bytes of all rows.
     file_bytes: u64,
-    /// Promises that are kept, whose callers do not know it yet.
+    /// Fulfilled promises whose waiters have not been notified yet.
     kept: Vec<Arc<DurabilityPromise>>,
 }
 
 impl OutboxChunks {
-    /// Bytes of rows that are of messages which are done.
+    /// Bytes that settled messages occupy in rows.
     pub(crate) fn garbage_bytes(&self) -> u64 {
         self.garbage_bytes
     }
 
-    /// Is there a note to be written some time?
+    /// Returns whether a written chunk's note needs to be written eventually.
     pub(crate) fn is_stale(&self) -> bool {
         !self.stale.is_empty()
     }
@@ -139,7 +141,7 @@ impl OutboxChunks {
         self.get(index).map(|chunk| Arc::clone(&chunk.promise))
     }
 
-    /// Promises that were kept since the last call, for the caller to finish.
+    /// Takes the promises fulfilled since the last call. The caller must finish them.
     pub(crate) fn take_kept(&mut self) -> Vec<Arc<DurabilityPromise>> {
         std::mem::take(&mut self.kept)
     }
@@ -152,7 +154,7 @@ impl OutboxChunks {
         self.slab.get_mut(index as usize)?.as_mut()
     }
 
-    /// The chunk, if it is still the one that was meant: places are used again, keys are not.
+    /// Returns the chunk at `index` if it still has this key. Indices are reused, but keys are not.
     fn same(&mut self, index: ChunkIndex, key: u64) -> Option<&mut OutboxChunk> {
         self.get_mut(index).filter(|chunk| chunk.key == key)
     }
@@ -180,7 +182,7 @@ impl OutboxChunks {
         index
     }
 
-    /// A row found in the file; its messages follow by [`OutboxChunks::load_message`].
+    /// Adds a row found in the file. Call [`OutboxChunks::load_message`] for its messages next.
     pub(crate) fn load(&mut self, key: u64, row_bytes: usize, note: Option<MessageOutcomesRow>) -> ChunkIndex {
         let fates = note.map(|note| Box::new(MessageOutcomes { note, on_disk: true, ..MessageOutcomes::default() }));
         self.garbage_bytes += row_bytes as u64;
@@ -203,7 +205,7 @@ impl OutboxChunks {
         self.insert(chunk)
     }
 
-    /// Counts a loaded message of a chunk that is not done.
+    /// Counts a pending message of a loaded chunk.
     pub(crate) fn load_message(&mut self, index: ChunkIndex, place: u32, row_bytes: u32) {
         if let Some(chunk) = self.get_mut(index) {
             chunk.count = chunk.count.max(place + 1);
@@ -277,8 +279,8 @@ impl OutboxChunks {
         OpenChunk { index: self.insert(chunk), row: Vec::with_capacity(self.expected_bytes) }
     }
 
-    /// Reserves room for `bytes` about to come, so that the row need not grow by doubling. A new row of them is written at
-    /// `due` at the latest.
+    /// Reserves capacity for `bytes` about to be appended, so that the row need not grow by doubling. `due` is the
+    /// write deadline if a new row is started.
     pub(crate) fn expect(&mut self, bytes: usize, due: Duration) {
         self.due = due;
         self.expected_bytes = bytes.min(CHUNK_BYTES_MAX);
@@ -287,10 +289,10 @@ impl OutboxChunks {
         }
     }
 
-    /// Closes the open chunk: what comes goes into another. Its row is final.
+    /// Closes the open chunk, which makes its row final. Later messages go into a new chunk.
     pub(crate) fn seal(&mut self, writes: &mut WriteQueue) {
         let Some(OpenChunk { index, mut row }) = self.open.take() else { return };
-        // What the last doubling left over would stay as long as the row.
+        // Spare capacity would stay allocated for as long as the row is cached.
         if row.capacity() > row.len() + row.len() / 4 {
             row.shrink_to_fit();
         }
@@ -304,7 +306,7 @@ impl OutboxChunks {
         self.keep(index, row);
     }
 
-    /// Keeps a row in memory, and lets go of the oldest for it.
+    /// Caches a row in memory. `evict` enforces the limit.
     fn keep(&mut self, index: ChunkIndex, row: Bytes) {
         let Some(chunk) = self.get_mut(index) else { return };
         let key = chunk.key;
@@ -316,7 +318,7 @@ impl OutboxChunks {
         self.memory.push_back((index, key));
     }
 
-    /// Lets go of rows that memory has no room for and that are durable.
+    /// Evicts the oldest durable rows until the cache is within its limit.
     pub(crate) fn evict(&mut self, durable: u64) {
         while self.memory_bytes > WINDOW_BYTES_MAX
             && let Some((index, key)) = self.memory.front().copied()
@@ -349,7 +351,7 @@ impl OutboxChunks {
         Some(row.slice(at as usize..(at + bytes) as usize))
     }
 
-    /// A message is done.
+    /// Marks a message as settled, and removes the chunk if that was its last message and it is sealed.
     pub(crate) fn done(
         &mut self,
         index: ChunkIndex,
@@ -374,7 +376,7 @@ impl OutboxChunks {
         }
     }
 
-    /// A message's content is a dead letter, its numbers are declared lost.
+    /// Records that a message's content became a dead letter, and that its numbers are declared lost.
     pub(crate) fn lost(&mut self, index: ChunkIndex, message: u64, code: &str, writes: &WriteQueue) {
         if let Some(chunk) = self.get_mut(index) {
             chunk.unsettled = true;
@@ -414,7 +416,8 @@ impl OutboxChunks {
         self.garbage_bytes -= u64::from(chunk.row_bytes - chunk.live_bytes);
         self.file_bytes -= u64::from(chunk.row_bytes);
         self.memory_bytes -= chunk.bytes.map_or(0, |bytes| bytes.len() as u64);
-        // **Invariant:** only if the node has acked every message of it by itself, and that will be known.
+        // **Invariant:** the promise is fulfilled early only if the node acked each message itself, under a durable
+        // attachment.
         let settled = !chunk.unsettled;
         if settled {
             self.kept.push(chunk.promise);
@@ -428,8 +431,8 @@ impl OutboxChunks {
         writes.push_lazy(OutboxWrite::Remove { key: chunk.key, noted: chunk.fates.is_some_and(|fates| fates.on_disk) });
     }
 
-    /// The notes that the commit of everything up to this write must have: those that are due, those of rows that linger, or all;
-    /// of rows that are in the file then.
+    /// Returns the notes for the commit of all writes up to `upto`: due notes and those of lingering rows, or with
+    /// `all` every outdated note. Only rows that are in the file after that commit get a note.
     pub(crate) fn notes(&mut self, all: bool, upto: u64) -> Vec<OutboxWrite> {
         let born = self.born;
         let mut notes = Vec::new();
@@ -454,12 +457,13 @@ impl OutboxChunks {
         notes
     }
 
-    /// The write that the row which still grows has its place in.
+    /// Returns the write reserved for the open chunk, if there is one.
     pub(crate) fn open_write(&self) -> Option<u64> {
         self.open.as_ref().and_then(|open| self.get(open.index)).map(|chunk| chunk.first_write)
     }
 
-    /// The oldest rows of which at least half is done (`eager`: an eighth), at most so many.
+    /// Returns up to `at_most` of the oldest sealed rows in which at least half of the bytes (with `eager`, an eighth)
+    /// are settled messages.
     pub(crate) fn wasteful(&self, eager: bool, at_most: usize) -> Vec<ChunkIndex> {
         let wasteful = |chunk: &OutboxChunk| {
             let garbage = chunk.row_bytes - chunk.live_bytes;
@@ -476,7 +480,7 @@ impl OutboxChunks {
         self.get(index)?.bytes.clone()
     }
 
-    /// The row is rewritten with what is not done. The note stays: places stay.
+    /// Replaces a chunk's row with its compacted version. The note remains valid, because messages keep their places.
     pub(crate) fn rewritten(&mut self, index: ChunkIndex, row: Vec<u8>, writes: &mut WriteQueue) {
         let row = Bytes::from(row);
         let Some(chunk) = self.get_mut(index) else { return };
@@ -494,7 +498,7 @@ impl OutboxChunks {
     }
 }
 
-/// The code of the refusal of a message whose numbers are lost.
+/// Returns the refusal code of the message at `place`, if the note declares its numbers lost.
 pub(crate) fn lost_code(note: Option<&MessageOutcomesRow>, place: u32) -> Option<Arc<str>> {
     note?.lost.iter().find(|(lost, _)| *lost == place).map(|(_, code)| code.as_str().into())
 }

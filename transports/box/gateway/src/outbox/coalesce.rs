@@ -1,11 +1,11 @@
-//! Merges two reports into one: the later operations after the earlier ones, without those that the later ones undo.
+//! Merges two reports into one: concatenates their operations, and drops earlier operations that a later one overrides.
 
 use twin_core::limits::{OPS_MAX, REPORTED_BYTES_MAX};
 use twin_core::op::Op;
 use twin_core::path::Path;
 use twin_core::value::Value;
 
-/// Operations that do what both lists do, one after the other; `None` where that would be too large for one message.
+/// Returns operations equivalent to `earlier` followed by `later`, or `None` if they are too large for one message.
 pub(crate) fn coalesce(earlier: &[Op], later: &[Op]) -> Option<Vec<Op>> {
     let mut ops: Vec<Op> = earlier.iter().filter(|op| !later.iter().any(|by| undoes(by, op))).cloned().collect();
     ops.extend(later.iter().cloned());
@@ -13,13 +13,12 @@ pub(crate) fn coalesce(earlier: &[Op], later: &[Op]) -> Option<Vec<Op>> {
     fits.then_some(ops)
 }
 
-/// Is the earlier operation of no consequence once the later one is done? That is so where the later one decides all at and
-/// below its path, and the earlier one acts there.
+/// Returns whether `later` makes `earlier` irrelevant. That requires `later` to determine everything at and below its
+/// path, and `earlier` to act there.
 ///
-/// Setting a leaf, removing and replacing do; setting `{}` does not, for it keeps an object that stands there. Below the
-/// later one's path an earlier operation may have made objects on its way; so does the later one on the same way, unless it
-/// removes: then an earlier `set` of something deeper must have left its parents behind, and only an operation at the very
-/// same path (whose parents are the same) or an earlier removal (which makes none) is undone.
+/// Setting a leaf, removing and replacing all do so. Setting `{}` does not, because it keeps an existing object. An
+/// earlier set or replace may also have created parent objects. A later set or replace creates the same parents, but a
+/// removal does not, so a removal overrides only an earlier removal, which creates none.
 fn undoes(later: &Op, earlier: &Op) -> bool {
     match later {
         Op::Set { value: Value::Object(_), .. } => false,
@@ -32,7 +31,7 @@ fn covers(above: &Path, below: &Path) -> bool {
     below.keys().starts_with(above.keys())
 }
 
-/// A rough size, for the bound.
+/// Estimates an operation's size in bytes, for the size limit.
 fn weight(op: &Op) -> usize {
     let keys: usize = op.path().keys().iter().map(|key| key.len() + 1).sum();
     let value = match op {

@@ -1,9 +1,10 @@
-//! The database in the outbox file, while it is open.
+//! The open database in the outbox file.
 //!
-//! **Invariant:** a file that is closed is as its last commit left it, like after a kill. redb would give the free pages at the file's end
-//! back to the disk as it closes; where the disk is full by the next start, there would be no page for the boot that must be durable before
-//! anything is stamped with it, and what is in the outbox could not even be sent. A small outbox has what [`super::kept_file`] keeps; a
-//! larger one what its last commits left free, as each leaves about as many pages as it wrote.
+//! **Invariant:** closing leaves the file exactly as its last commit did, as a kill would. On close, redb would
+//! truncate the free pages at the end of the file. If the disk were full by the next start, there would be no page for
+//! the new boot number, which must be durable before anything is stamped, and even the queued messages could not be
+//! sent. A small outbox has the pages that [`super::kept_file`] reserves. A larger one has the pages that its last
+//! commits freed, since each frees about as many as it writes.
 
 use std::ops::Deref;
 
@@ -19,7 +20,7 @@ pub(crate) struct OutboxDatabase {
 }
 
 impl OutboxDatabase {
-    /// The database in this file.
+    /// Wraps a database and the file that backs it.
     pub(crate) fn new(db: Database, file: DeferredWriteFile) -> Self {
         Self { db, file }
     }
@@ -35,7 +36,7 @@ impl Deref for OutboxDatabase {
 
 impl Drop for OutboxDatabase {
     fn drop(&mut self) {
-        // All that is committed is synced. What redb writes as it closes, after this, goes nowhere.
+        // All commits are already synced. Discard the writes that redb makes as it closes, after this.
         self.file.hold_back();
     }
 }

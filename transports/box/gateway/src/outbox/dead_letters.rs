@@ -1,5 +1,5 @@
-//! Messages that were refused permanently, kept for the gateway's owner. The store is bounded: the oldest are dropped and counted.
-//! [`crate::core::dead_letters`] has the owner's operations on them.
+//! The bounded store of permanently refused messages. The oldest are dropped and counted. [`crate::core::dead_letters`]
+//! lists, replays and discards them.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -75,7 +75,7 @@ pub(crate) fn decode_letter(mut row: &[u8]) -> Result<(DeadLetter, Measurement),
     Ok((letter, measurement))
 }
 
-/// The list, as it is in memory and, row by row, on disk.
+/// The dead letters in memory. Each also has a row on disk.
 #[derive(Debug, Default)]
 pub(crate) struct DeadLetters {
     letters: VecDeque<(u64, usize, Arc<DeadLetter>, Measurement)>,
@@ -92,7 +92,7 @@ pub(crate) struct DeadLetterWrites {
 }
 
 impl DeadLetters {
-    /// Builds the list from the rows of the file, which has given out all keys below `next_key`.
+    /// Builds the list from the file's rows. All keys below `next_key` have been used.
     pub(crate) fn load(
         dropped: u64,
         next_key: u64,
@@ -107,7 +107,7 @@ impl DeadLetters {
         list
     }
 
-    /// Takes a letter of this encoded size, and drops the oldest for room.
+    /// Adds a dead letter of this encoded size, and drops the oldest ones beyond the limits.
     pub(crate) fn bury(&mut self, letter: DeadLetter, measurement: Measurement, size_bytes: usize) -> DeadLetterWrites {
         let key = self.next_key.max(1);
         self.next_key = key + 1;
@@ -122,7 +122,7 @@ impl DeadLetters {
             self.dropped += 1;
             dropped_keys.push(key);
         }
-        // Logged whenever they have become twice as many: one for each would bury the log, too.
+        // Log only when the count doubles: a line per dropped letter would flood the log.
         let dropped = self.dropped;
         let before = dropped - dropped_keys.len() as u64;
         if before.checked_ilog2() != dropped.checked_ilog2() {
@@ -167,7 +167,7 @@ impl DeadLetters {
         self.letters.binary_search_by_key(&id.0, |(key, ..)| *key).ok()
     }
 
-    /// Takes a letter off the list; `false`: it is not there.
+    /// Removes a letter. Returns `false` if it does not exist.
     pub(crate) fn remove(&mut self, id: DeadLetterId) -> bool {
         let Some((_, size_bytes, ..)) = self.place(id).and_then(|place| self.letters.remove(place)) else {
             return false;
@@ -193,7 +193,7 @@ impl DeadLetters {
         self.dropped
     }
 
-    /// How many there ever were.
+    /// The total number of dead letters ever created.
     pub(crate) fn ever(&self) -> u64 {
         self.next_key.max(1) - 1
     }

@@ -1,8 +1,9 @@
-//! The outbox's property paths as small numbers that never change, so that a body is encoded once: what goes to the disk and
-//! onto every stream are the same bytes.
+//! Maps property paths to small, permanent indexes, so that a body is encoded once: the same bytes go to the disk and
+//! to every stream.
 //!
-//! A device reports the same few dozen paths for years. The dictionary takes each at its first use and is stored with the
-//! outbox; at its bound further paths stand in the bodies as they are, and such bodies are translated when they are sent.
+//! A device reports the same few dozen paths for years. Each path is added on first use, and the dictionary is stored
+//! in the outbox. Once it is full, further paths are stored inline in the bodies, which are then translated when they
+//! are sent.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,17 +15,17 @@ use twin_transports::intern::path_weight_bytes;
 
 use crate::limits::{DICTIONARY_BYTES_MAX, DICTIONARY_PATHS_MAX};
 
-/// How much of the dictionary a body needs: all indexes in it are below.
+/// The number of dictionary paths needed to decode a body: all of its indexes are below this.
 pub(crate) type DictionaryLengthNeeded = u32;
-/// The body has paths that are not in the dictionary.
+/// Marks a body that has inline paths, which are not in the dictionary.
 pub(crate) const INLINE: DictionaryLengthNeeded = u32::MAX;
 /// Marks a node at which no path ends.
 const NONE: u32 = u32::MAX;
 
-/// Numbers the dictionaries of one process.
+/// The source of identities for the dictionaries in this process.
 static DICTIONARIES: AtomicU64 = AtomicU64::new(1);
 
-/// Paths by number, and numbers by path, key by key.
+/// A list of paths by index, and a trie of keys that maps paths to indexes.
 #[derive(Debug)]
 pub(crate) struct PathDictionary {
     identity: u64,
@@ -77,12 +78,12 @@ impl PathDictionary {
         self.json_bytes.get(index as usize).map_or(0, |bytes| *bytes as usize)
     }
 
-    /// The node of the section itself.
+    /// The trie's root node, which stands for the whole section.
     pub(crate) const fn root() -> u32 {
         0
     }
 
-    /// The node below by this key.
+    /// Returns the child of a trie node for this key.
     pub(crate) fn child(&self, node: u32, key: &str) -> Option<u32> {
         self.nodes[node as usize].children.get(key).copied()
     }
@@ -98,7 +99,7 @@ impl PathDictionary {
         self.index_at(node)
     }
 
-    /// The path's number, its next one if it is new; `None`: there is no room for it.
+    /// Returns the path's index, and adds the path if it is new. Returns `None` if the dictionary is full.
     pub(crate) fn intern(&mut self, path: &Path) -> Option<u32> {
         if let Some(index) = self.find(path) {
             return Some(index);

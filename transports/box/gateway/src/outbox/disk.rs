@@ -10,7 +10,7 @@ use redb::backends::FileBackend;
 
 /// The name of the outbox file in the state directory.
 pub const OUTBOX_FILE: &str = "outbox.redb";
-/// Name under which a new outbox file is made.
+/// The temporary name of an outbox file while it is being created.
 pub(crate) const OUTBOX_FILE_NEW: &str = "outbox.redb.new";
 
 /// Provides the outbox file. Tests implement this trait to inject disk failures.
@@ -55,7 +55,7 @@ fn open_private(path: &Path, create: bool) -> io::Result<File> {
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     let file = options.open(path)?;
-    // A pipe would be waited for, and taken for an outbox that is empty.
+    // A named pipe would block, and be mistaken for an empty outbox.
     twin_small_file::check_regular(&file)?;
     Ok(file)
 }
@@ -88,10 +88,10 @@ impl OutboxDisk for DirectoryDisk {
         let file = open_private(&self.new_path(), true)?;
         match file.try_lock() {
             Err(TryLockError::WouldBlock) => return Err(io::ErrorKind::WouldBlock.into()),
-            // Where there are no locks redb does without them, too.
+            // If the file system has no locks, continue without one, as redb does.
             Err(TryLockError::Error(_)) | Ok(()) => {}
         }
-        // Under the lock: another gateway may have put this very file in its place since it was opened.
+        // Check under the lock: another gateway may have renamed this very file to the final path since it was opened.
         if self.path().exists() {
             return Err(io::ErrorKind::WouldBlock.into());
         }
@@ -101,7 +101,7 @@ impl OutboxDisk for DirectoryDisk {
 
     fn put_in_place(&self) -> io::Result<()> {
         std::fs::rename(self.new_path(), self.path())?;
-        // The rename itself is durable only with its folder.
+        // The rename is durable only once the directory is synced.
         File::open(&self.directory)?.sync_all()
     }
 

@@ -110,9 +110,12 @@ pub(crate) struct OpenedOutbox {
     pub(crate) space: Arc<OutboxDiskSpace>,
 }
 
-/// Opens or makes the outbox. **Invariant:** the boot is durable before anything is stamped with it, so no two runs ever stamp
-/// different content with the same numbers. **Invariant:** a file that is refused is left as it is, to the byte: whose it is, and what
-/// it was worth, is for people to find out.
+/// Opens or creates the outbox.
+///
+/// **Invariant:** the boot number is durable before anything is stamped with it, so no two runs ever give the same
+/// numbers to different content.
+///
+/// **Invariant:** a refused file is left byte for byte unchanged, so that an operator can inspect it.
 pub(crate) fn open(disk: &dyn OutboxDisk, entropy: &dyn Entropy) -> Result<OpenedOutbox, OutboxError> {
     let path = disk.path();
     disk.prepare()
@@ -125,10 +128,12 @@ pub(crate) fn open(disk: &dyn OutboxDisk, entropy: &dyn Entropy) -> Result<Opene
         })
     })?;
     if !is_new && backend.len().map_err(|error| failed(redb::Error::Io(error)))? == 0 {
-        // An outbox is never empty in its place; redb would take it for a new one, and what it once held would be lost in silence.
+        // An outbox at its final path is never empty. redb would initialize an empty file, which would silently hide
+        // the loss of its messages.
         return Err(OutboxError::Foreign { path, cause: "the file is empty" });
     }
-    // redb checks its own structures with assertions: on a damaged file they become an error, not the end of the application.
+    // redb checks its structures with assertions. Turn a panic on a corrupt file into an error, instead of crashing the
+    // application.
     let opened = catch_unwind(AssertUnwindSafe(|| read(backend, is_new, disk, entropy)));
     opened.unwrap_or_else(|_| {
         Err(OutboxError::Damaged { path, what: "database pages".into(), message: "inconsistent structure".into() })
@@ -165,7 +170,7 @@ fn read(
         })?;
         (meta, loaded)
     };
-    // It is an outbox, and all of it can be read. What was refused before this line is as it was, to the byte.
+    // The file is a fully readable outbox, so allow writes. Any error before this line left an existing file unchanged.
     held.let_through().map_err(|error| failed(redb::Error::Io(error)))?;
     kept.keep();
     let meta = OutboxMeta { format: FORMAT_VERSION, boot: meta.boot + 1, ..meta };
@@ -177,13 +182,13 @@ fn read(
     Ok(OpenedOutbox { db, outbox: meta.outbox, boot: Boot::new(meta.boot), content, space })
 }
 
-/// Creates the metadata of a new outbox. No boot was ever given out.
+/// Creates the metadata of a new outbox, with boot number 0.
 fn first_meta(entropy: &dyn Entropy) -> Result<OutboxMeta, OutboxError> {
     let outbox = OutboxId(random_array(entropy)?);
     Ok(OutboxMeta { format: FORMAT_VERSION, outbox, boot: 0, dead_letters_dropped: 0 })
 }
 
-/// Reads the metadata, and checks that the file is an outbox of a format that is read here.
+/// Reads the metadata, and checks that the file is an outbox in a supported format.
 fn read_meta(
     db: &Database,
     path: &Path,
@@ -213,7 +218,8 @@ fn read_meta(
 
 fn write_meta(db: &Database, meta: &OutboxMeta, file_bytes: u64) -> Result<(), redb::Error> {
     let mut txn = db.begin_write()?;
-    // As the writer does: an account of the pages takes some, and those of a small file may be all that a full disk has.
+    // Like the writer, use quick repair only for a large file: saving the allocator state needs pages, and on a full
+    // disk a small file may have none to spare.
     txn.set_quick_repair(file_bytes >= QUICK_REPAIR_FROM_BYTES);
     txn.open_table(META)?.insert(META_KEY, encode_record(meta).as_slice())?;
     for result in [
@@ -230,18 +236,18 @@ fn write_meta(db: &Database, meta: &OutboxMeta, file_bytes: u64) -> Result<(), r
     Ok(())
 }
 
-/// A message that is on disk: the key of its chunk, and its own.
+/// Locates a message on disk: its chunk's key, and its own key.
 pub(crate) type StoredMessageKey = (u64, u64);
 
-/// Reads bodies, as of now. `None`: the message is not there, or cannot be read.
+/// Reads message bodies from the latest commit. An entry is `None` if the message is missing or unreadable.
 ///
-/// They are looked up by their place and not by where they lay: a row may have been rewritten since.
+/// Messages are found by their place in the chunk, not by byte offset, because the row may have been compacted since.
 pub(crate) fn read_bodies(db: &Database, wanted: &[StoredMessageKey]) -> Result<Vec<Option<Bytes>>, redb::Error> {
     let txn = db.begin_read()?;
     let table = txn.open_table(CHUNKS)?;
     let mut read = vec![None; wanted.len()];
     let mut at = 0;
-    // Those that lie together are asked for together.
+    // Read each row once for all adjacent requests for it.
     for together in wanted.chunk_by(|a, b| a.0 == b.0) {
         let key = together[0].0;
         if let Some(row) = table.get(key)? {
@@ -256,7 +262,7 @@ pub(crate) fn read_bodies(db: &Database, wanted: &[StoredMessageKey]) -> Result<
                 .map(|laid| (key + u64::from(laid.place), laid))
                 .collect();
             for (place, (_, message)) in together.iter().enumerate() {
-                // A copy: one message must not keep all of its row in memory.
+                // Copy the body, so that one message does not keep its whole row in memory.
                 read[at + place] = lying.get(message).map(|laid| Bytes::copy_from_slice(&row[laid.body.clone()]));
             }
         }
@@ -340,7 +346,7 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         let folder = parent.path().join("a/b");
         std::fs::create_dir_all(&folder).unwrap();
-        // Of the right length, without redb's magic number, which is written last.
+        // A file with the right length, but without redb's magic number, which is written last.
         std::fs::write(folder.join(OUTBOX_FILE_NEW), vec![0; 64 * 1024]).unwrap();
         let first = open_in(&folder).unwrap().outbox;
         assert!(!folder.join(OUTBOX_FILE_NEW).exists());
@@ -397,7 +403,7 @@ mod tests {
         }
     }
 
-    /// As a node's kill leaves it: redb repairs such a file as it opens it, also where it is not ours.
+    /// The file is as a killed node leaves it. redb repairs such a file on opening, even if it is not an outbox.
     #[test]
     fn a_foreign_file_that_was_not_closed_is_left_as_it_is_too() {
         const OTHER: redb::TableDefinition<'_, &str, u64> = redb::TableDefinition::new("other");
@@ -432,7 +438,7 @@ mod tests {
         assert!(std::fs::read(&path).unwrap() == before, "not a byte");
     }
 
-    /// With chunks, devices and a dead letter's table.
+    /// Creates an outbox with message rows and device rows.
     fn with_content(directory: &Path) {
         let opened = open_in(directory).unwrap();
         let txn = opened.db.begin_write().unwrap();
@@ -464,7 +470,7 @@ mod tests {
         with_content(dir.path());
         let whole = std::fs::read(dir.path().join(OUTBOX_FILE)).unwrap();
         let (mut refused, mut opened) = (0, 0);
-        // Bytes of the header and of the first pages, in turn; and the file cut short there.
+        // Flip bytes throughout the header and the first pages, and also truncate the file at each of those offsets.
         for at in (0..4096).step_by(211).chain((4096..whole.len().min(1 << 18)).step_by(7_919)) {
             let mut damaged = whole.clone();
             damaged[at] ^= 0xff;

@@ -1,13 +1,14 @@
-//! The budget of bytes written to flash: a token bucket on the monotonic clock, whose rest survives restarts.
+//! The flash write budget: a token bucket on the monotonic clock, whose balance survives restarts.
 //!
-//! The bucket holds a day's bytes at most, and is refilled evenly over a day. Bytes are those that redb writes to the file, in whole
-//! blocks ([`super::space`]); what the file system and the flash itself add is not known here. What must be written is:
-//! removals of what was acked, dead letters, devices' rows, and what was promised or is on its way to be. So the rest may fall below
-//! nothing, and is paid back before anything new is taken.
+//! The bucket holds at most one day's budget, and refills evenly over a day. It counts the bytes that redb writes to
+//! the file, in whole blocks ([`super::space`]), but not the overhead of the file system or the flash. Some writes are
+//! mandatory: removals of acked messages, dead letters, device rows, and messages already accepted. So the balance can
+//! become negative, and must recover before new messages are accepted.
 //!
-//! **A restart gains nothing.** The file says how much is left, and no more than there is: a step less than that is written, in a
-//! commit that is due anyway, and anew in the next one after the step is used up. A crash so costs up to a step; what it can gain is what
-//! the commits since then, mostly one, took beyond the step. Time while the gateway is off does not count, as no clock measures it.
+//! **A restart does not raise the balance.** The file stores a lower bound: the balance minus one step. That value is
+//! added to a commit that happens anyway, and written again once the step is used up. So a crash loses up to one step.
+//! It can gain only what the commits since then, usually one, wrote beyond the step. The budget does not refill while
+//! the gateway is off, because no clock measures that time.
 
 use std::time::Duration;
 
@@ -18,12 +19,12 @@ const DAY_MS: u128 = 24 * 60 * 60 * 1000;
 /// The daily budget of bytes written to flash, if there is one.
 #[derive(Debug)]
 pub(crate) struct FlashWriteBudget {
-    /// 0: there is none.
+    /// The daily budget; 0 means unlimited.
     day_bytes: i64,
     left_bytes: i64,
     /// The remaining budget as recorded in the file.
     filed_bytes: Option<i64>,
-    /// Bytes of this run that are paid for.
+    /// The bytes written in this run that have been deducted from the budget.
     paid_bytes: u64,
     /// The time up to which the budget is refilled.
     refilled: Option<Duration>,
@@ -51,7 +52,7 @@ impl FlashWriteBudget {
             return;
         }
         self.left_bytes = self.left_bytes.saturating_add(i64::try_from(gained).unwrap_or(i64::MAX)).min(self.day_bytes);
-        // Up to the time that gave whole bytes: the rest counts next time.
+        // Advance only by the time that yielded whole bytes, so that the remainder counts next time.
         let took_ms = (gained * DAY_MS).div_ceil(u128::from(day_bytes));
         self.refilled = Some(since + Duration::from_millis(u64::try_from(took_ms).unwrap_or(u64::MAX)));
     }
@@ -61,7 +62,7 @@ impl FlashWriteBudget {
         (self.day_bytes > 0).then_some(self.left_bytes.max(0).cast_unsigned())
     }
 
-    /// The scarcity of the budget, 0 to 1: nothing until half of it is gone, and 1 when only the reserve is left.
+    /// The scarcity of the budget, from 0 until half of it is used, to 1 when only the reserve is left.
     pub(crate) fn scarcity(&self) -> f64 {
         let from = self.day_bytes / FLASH_SCARCE_PART;
         let to = self.reserve_bytes();
@@ -75,7 +76,7 @@ impl FlashWriteBudget {
         self.day_bytes / FLASH_RESERVE_PART
     }
 
-    /// May what may use the reserve, or may not, be written?
+    /// Returns whether the budget allows a write. `reserve`: whether the write may use the reserve.
     pub(crate) fn allows(&self, reserve: bool) -> bool {
         self.day_bytes == 0 || self.left_bytes > if reserve { 0 } else { self.reserve_bytes() }
     }
@@ -115,7 +116,7 @@ mod tests {
         flash.advance(HOUR, 0);
         flash.advance(HOUR, 20_000);
         assert_eq!(flash.left_bytes(), Some(4_000));
-        // In many small steps as in one.
+        // Many small steps refill as much as one large step.
         for second in 1..=3600 {
             flash.advance(HOUR + Duration::from_secs(second), 20_000);
         }

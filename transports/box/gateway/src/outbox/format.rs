@@ -1,6 +1,8 @@
-//! How the outbox lies on disk. One table per family of keys; rows are records that only ever grow at the end.
+//! The outbox's on-disk format. There is one table per key family, and rows are records to which fields are only ever
+//! appended.
 //!
-//! Formats 2 and 3 are converted at the first start. Format 4 adds the times of messages, and earlier messages count as approximate.
+//! Formats 2 and 3 are converted at the first start. Format 4 adds the times of messages, and earlier messages count as
+//! approximate.
 
 use redb::TableDefinition;
 use serde::{Deserialize, Serialize};
@@ -12,9 +14,9 @@ use crate::outbox::dictionary::DictionaryLengthNeeded;
 
 /// `outbox` -> [`OutboxMeta`], `flash` -> [`FlashRow`], `dead_letters` -> [`DeadLettersRow`], `boots` -> [`MachineBootsRow`].
 pub(crate) const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
-/// Order of append -> messages that were appended together, see [`crate::outbox::row`].
+/// Key of the first message, in append order -> messages that were appended together; see [`crate::outbox::row`].
 pub(crate) const CHUNKS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("chunks");
-/// Key of a chunk -> [`MessageOutcomesRow`] of what became of single messages in it.
+/// Key of a chunk -> [`MessageOutcomesRow`], the outcomes of its individual messages.
 pub(crate) const NOTES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("notes");
 /// A path's number in bodies -> its keys.
 pub(crate) const PATHS: TableDefinition<'_, u32, &[u8]> = TableDefinition::new("paths");
@@ -27,15 +29,15 @@ pub(crate) const DEAD_LETTERS: TableDefinition<'_, u64, &[u8]> = TableDefinition
 
 /// Key of the identity's row in [`META`].
 pub(crate) const META_KEY: &str = "outbox";
-/// Key of the row there of what is left of the flash budget: [`FlashRow`].
+/// Key of the [`FlashRow`] in [`META`].
 pub(crate) const FLASH_KEY: &str = "flash";
-/// Key of the row there of how many dead letters there were: [`DeadLettersRow`].
+/// Key of the [`DeadLettersRow`] in [`META`].
 pub(crate) const DEAD_LETTERS_KEY: &str = "dead_letters";
-/// Key of the row there of the machine's boots: [`MachineBootsRow`].
+/// Key of the [`MachineBootsRow`] in [`META`].
 pub(crate) const BOOTS_KEY: &str = "boots";
-/// Version of this layout. Version 1 had a row for each message, version 2 knew no alarms, and version 3 no times.
+/// The current format version. Version 1 had a row per message, version 2 had no alarms, and version 3 had no times.
 pub(crate) const FORMAT_VERSION: u32 = 4;
-/// The oldest version that is read, and becomes the present one by being opened: what differs is only what it never holds.
+/// The oldest supported version. Opening upgrades it without rewriting messages, since later versions only add content.
 pub(crate) const FORMAT_VERSION_MIN: u32 = 2;
 
 record! {
@@ -44,7 +46,7 @@ record! {
     pub(crate) struct OutboxMeta {
         /// The [`FORMAT_VERSION`] that wrote the outbox.
         pub(crate) format: u32,
-        /// Identity.
+        /// The outbox's random identity.
         pub(crate) outbox: OutboxId,
         /// Number of times that the outbox was opened.
         pub(crate) boot: u64,
@@ -66,9 +68,9 @@ record! {
     /// Counters that outlive removed dead letters.
     #[derive(Clone, Debug, PartialEq)]
     pub(crate) struct DeadLettersRow {
-        /// How many were dropped for room.
+        /// The number of dead letters dropped to make room.
         pub(crate) dropped: u64,
-        /// The next key: all below it were given out.
+        /// The next key. All lower keys have been used.
         pub(crate) next_key: u64,
     }
 }
@@ -79,17 +81,17 @@ record! {
     pub(crate) struct OutboxMessageHeader {
         /// The twin that the message is for.
         pub(crate) twin: TwinId,
-        /// The stay that stamped the message; of an event only the boot counts.
+        /// The stay that stamped the message. For an event, only its boot is meaningful.
         pub(crate) stay: Stay,
         /// First number covered.
         pub(crate) first: Seq,
-        /// How many numbers more.
+        /// The number of further sequence numbers covered, after `first`.
         pub(crate) more: u64,
         /// State, event or alarm.
         pub(crate) class: Class,
-        /// How much of the dictionary of paths the body needs.
+        /// The number of dictionary paths needed to decode the body.
         pub(crate) paths: DictionaryLengthNeeded,
-        /// The machine's uptime when the outbox took the message, in milliseconds.
+        /// The machine's uptime when the message was appended, in milliseconds.
         pub(crate) uptime_ms: u64 = 0,
         /// Left out if it is the default, as for most messages.
         pub(crate) detail: MeasurementDetail = MeasurementDetail::default(),
@@ -97,16 +99,17 @@ record! {
 }
 
 record! {
-    /// How a message differs from one that a device has just sent.
+    /// Details of a message's time and origin. The default describes a reading that the device has just sent.
     #[derive(Clone, Copy, Debug, Default, PartialEq)]
     pub(crate) struct MeasurementDetail {
         /// The code of the [`ReportOrigin`](twin_core::provenance::ReportOrigin).
         pub(crate) origin: u8,
-        /// The time of measurement that the program gave.
+        /// The time of measurement supplied by the application.
         pub(crate) given: Option<WallTime>,
         /// Earlier reports were merged into this one.
         pub(crate) is_merged: bool,
-        /// The run in which the uptime was read, if that did not stamp the message: it is a replayed dead letter.
+        /// For a replayed dead letter, the run in which the uptime was read. `None` means the run that stamped the
+        /// message.
         pub(crate) run: Option<Boot>,
     }
 }
@@ -133,7 +136,7 @@ record! {
     /// One boot of the machine, which spans one or more runs of the gateway. Its start is the time at which its uptime was zero.
     #[derive(Clone, Debug, Default, PartialEq)]
     pub(crate) struct MachineBoot {
-        /// The system's boot id; `None`: it has none, and the boot is a single run.
+        /// The system's boot id. `None` if the system has none; each run then counts as a boot.
         pub(crate) id: Option<String>,
         /// The outbox's boot number in the first run.
         pub(crate) first_run: Boot,
@@ -141,11 +144,11 @@ record! {
         pub(crate) first_ms: u64,
         /// The latest uptime that is known, in milliseconds.
         pub(crate) last_ms: u64,
-        /// The start by the machine's wall clock, as that was set last.
+        /// The boot's start by the machine's wall clock, as of the clock's last adjustment.
         pub(crate) wall_start: WallTime,
-        /// A time server has set that clock.
+        /// Whether a time server has set the wall clock.
         pub(crate) is_synchronised: bool,
-        /// The start by the cluster's clock; `None`: no node has told its time in this boot.
+        /// The boot's start by the cluster's clock; `None` if no node has sent its time in this boot.
         pub(crate) cluster_start: Option<WallTime>,
     }
 }
@@ -154,10 +157,10 @@ record! {
     /// The outcomes of individual messages of a chunk whose row still exists. Places are counted from the chunk's first message.
     #[derive(Clone, Debug, PartialEq, Default)]
     pub(crate) struct MessageOutcomesRow {
-        /// Places of the messages that are done: acked, coalesced into another, or dead letters.
+        /// Places of the settled messages: acked, merged into another, or turned into dead letters.
         pub(crate) gone: Vec<u32>,
-        /// Places of the messages whose content is a dead letter, with the refusal's code: in their stead goes word that their
-        /// numbers are lost.
+        /// Places of the messages whose content is a dead letter, each with its refusal code. A placeholder that
+        /// declares their numbers lost is sent instead.
         pub(crate) lost: Vec<(u32, String)> = Vec::new(),
     }
 }
@@ -166,13 +169,13 @@ record! {
     /// The state of a device that must survive a restart.
     #[derive(Clone, Debug, PartialEq, Default)]
     pub(crate) struct TwinRow {
-        /// Last attachment number heard of.
+        /// The number of this gateway's last attachment. Earlier releases also stored other gateways' numbers here.
         pub(crate) saw: AttachmentNo,
-        /// The last stay of ours that was attached, and under which number.
+        /// This gateway's last attached stay, and its attachment number.
         pub(crate) attached: Option<(Stay, AttachmentNo)> = None,
-        /// All state and alarms up to this stay are done, whatever rows say.
+        /// All state and alarms up to this stay are settled, even if chunks still contain them.
         pub(crate) done: Stay = Stay::default(),
-        /// All events up to this boot are done.
+        /// All events up to this boot are settled.
         pub(crate) done_events: Boot = Boot::new(0),
     }
 }

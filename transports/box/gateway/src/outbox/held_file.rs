@@ -1,10 +1,11 @@
-//! A file that is looked at before anything is written to it. redb writes as it opens (it repairs what a crash left, and notes that the
-//! file is in use), so it would change a file that turns out to be something else, or damaged.
+//! A file backend that defers writes until the file has been verified. redb writes while opening a file (to repair it
+//! after a crash, and to mark it as in use), so it would modify a file that turns out to be foreign or corrupt.
 //!
-//! What is written is held back, and read as if it were there, until the file is known for what it should be. Then it all goes to the
-//! file in the order in which it came, syncs included: whatever happens meanwhile, the file is as redb would have left it.
+//! Writes are buffered in memory, and reads see them, until the file is known to be a valid outbox. They are then
+//! applied in their original order, including syncs, so a crash at any point leaves a state that redb itself could have
+//! left.
 //!
-//! In the end it may be held back again, for good: [`super::database`] says why.
+//! On close, writes are deferred again and never applied; [`super::database`] explains why.
 
 use std::io;
 use std::sync::Arc;
@@ -15,14 +16,14 @@ use redb::StorageBackend;
 
 use crate::limits::HELD_BACK_BYTES_MAX;
 
-/// Backend of a file that is being looked at.
+/// A file backend that can buffer writes in memory instead of applying them.
 #[derive(Clone, Debug)]
 pub(crate) struct DeferredWriteFile(Arc<DeferredWriteFileInner>);
 
 #[derive(Debug)]
 struct DeferredWriteFileInner {
     file: Box<dyn StorageBackend>,
-    /// Does all go to the file?
+    /// Whether writes go directly to the file.
     through: AtomicBool,
     held: Mutex<DeferredWrites>,
 }
@@ -41,7 +42,7 @@ enum DeferredOperation {
 }
 
 impl DeferredWrites {
-    /// The length after these steps.
+    /// Returns the file's length after the deferred operations.
     fn len(&self, file_len: u64) -> u64 {
         self.steps.iter().fold(file_len, |len, step| match step {
             DeferredOperation::Write(at, data) => len.max(at + data.len() as u64),
@@ -76,7 +77,7 @@ impl DeferredWrites {
                         out[(from - offset) as usize..(to - offset) as usize].copy_from_slice(part);
                     }
                 }
-                // Should it grow again, there are zeros.
+                // Truncated bytes read as zeros if the file grows again.
                 DeferredOperation::SetLen(len) if *len < end => out[(offset.max(*len) - offset) as usize..].fill(0),
                 DeferredOperation::SetLen(_) | DeferredOperation::Sync => {}
             }
@@ -89,7 +90,7 @@ impl DeferredWriteFile {
         Self(Arc::new(DeferredWriteFileInner { file, through: AtomicBool::new(false), held: Mutex::default() }))
     }
 
-    /// Carries out what was held back. From here on all goes to the file.
+    /// Applies the deferred operations. Later writes go directly to the file.
     pub(crate) fn let_through(&self) -> io::Result<()> {
         let mut held = self.0.held.lock();
         for step in std::mem::take(&mut held.steps) {
@@ -208,7 +209,7 @@ mod tests {
                     held.let_through().unwrap();
                 }
                 match call {
-                    // A file of the memory does not grow by a write; redb sets the length first.
+                    // The in-memory backend does not grow on a write; redb always sets the length first.
                     Call::Write(at, data) if at + data.len() as u64 <= plain.len().unwrap() => {
                         plain.write(*at, data).unwrap();
                         held.write(*at, data).unwrap();

@@ -1,10 +1,12 @@
-//! A file that keeps its first part on the disk, whatever length it is given: for as long as no more is used, it needs no room.
+//! A file backend that keeps the start of the file allocated, whatever length redb sets. Writes within that part need
+//! no free disk space.
 //!
-//! redb gives free pages at the end of its file back to the disk, and takes new ones as holes, whose room is found only when they are
-//! written. A gateway that is started on a full disk must write its boot before it may send anything: a small outbox has the pages.
+//! redb truncates free pages at the end of its file, and grows the file sparsely, so blocks are allocated only when
+//! written. A gateway that starts on a full disk must write its boot number before it may send anything, and this gives
+//! a small outbox the pages for that.
 //!
-//! A file that is longer than what its header says is one whose last resize was cut short, for redb: it is known from its length when it
-//! is opened after a crash, and an outbox is always closed as by a crash ([`super::database`]).
+//! redb treats a file that is longer than its header says as an interrupted resize, and recovers the layout from the
+//! length when it opens the file after a crash. An outbox is always closed as if by a crash ([`super::database`]).
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +16,7 @@ use redb::StorageBackend;
 
 use crate::limits::OUTBOX_KEPT_BYTES;
 
-/// Backend of a file that keeps its first [`OUTBOX_KEPT_BYTES`]. Clones are the same file.
+/// A file backend that keeps its first [`OUTBOX_KEPT_BYTES`] allocated. Clones share the same file.
 #[derive(Clone, Debug)]
 pub(crate) struct MinLengthFile(Arc<MinLengthFileInner>);
 
@@ -28,7 +30,7 @@ struct MinLengthFileInner {
 struct FileLengths {
     /// The length that redb gave the file.
     told: u64,
-    /// The length on the disk: never less.
+    /// The length on disk, which is never less than `told`.
     real: u64,
 }
 
@@ -38,12 +40,12 @@ impl MinLengthFile {
         Ok(Self(Arc::new(MinLengthFileInner { file, lengths: Mutex::new(FileLengths { told, real: told }) })))
     }
 
-    /// Takes what is to be kept and is not there yet from the disk, if it has it: nothing but a later start needs it.
+    /// Extends the file to the reserved size. A failure is only logged, since only a later start needs the space.
     pub(crate) fn keep(&self) {
         let mut lengths = self.0.lengths.lock();
         let Some(missing) = OUTBOX_KEPT_BYTES.checked_sub(lengths.real).filter(|missing| *missing > 0) else { return };
         let taken = self.0.file.set_len(OUTBOX_KEPT_BYTES).and_then(|()| {
-            // A hole has no room of its own.
+            // Write zeros, because a sparse region has no blocks allocated.
             self.0.file.write(lengths.real, &vec![0; missing as usize])
         });
         match taken {
@@ -52,7 +54,7 @@ impl MinLengthFile {
                 tracing::warn!(%error, "failed to reserve outbox space for restarting on a full disk");
                 match self.0.file.set_len(lengths.real) {
                     Ok(()) => {}
-                    // Then it is as long as it was made.
+                    // Truncating failed too, so record the file's actual length.
                     Err(_) => lengths.real = self.0.file.len().unwrap_or(lengths.real),
                 }
             }

@@ -30,15 +30,15 @@ pub(crate) struct PendingMessage {
     pub(crate) body_bytes: u32,
     /// Bytes that the message occupies in the row.
     pub(crate) row_bytes: u32,
-    /// How much of the dictionary of paths the body needs.
+    /// The number of dictionary paths needed to decode the body.
     pub(crate) paths: DictionaryLengthNeeded,
-    /// The machine's uptime when the outbox took the message, in milliseconds.
+    /// The machine's uptime when the message was appended, in milliseconds.
     pub(crate) uptime_ms: u64,
-    /// The batch that it is under way in; 0: in none.
+    /// The batch in which the message is in flight; 0 if it is not in flight.
     pub(crate) batch: u64,
-    /// Was it ever sent? Then it is no more coalesced.
+    /// Whether the message may ever have been sent. If so, it must not be merged.
     pub(crate) sent: bool,
-    /// The write that must be durable before it may be sent; 0: none.
+    /// The write that must be durable before the message may be sent; 0 if none.
     pub(crate) hold: u64,
     /// The monotonic time of the append, in milliseconds; 0 for a message of an earlier boot.
     pub(crate) appended_ms: u64,
@@ -60,7 +60,7 @@ impl PendingMessage {
     }
 }
 
-/// A queue whose first `cursor` messages are under way.
+/// A lane: a queue whose first `cursor` messages are in flight.
 #[derive(Debug, Default)]
 pub(crate) struct SendQueue {
     queue: VecDeque<PendingMessage>,
@@ -80,12 +80,12 @@ impl SendQueue {
         self.queue.front()
     }
 
-    /// The last message, if it is not under way.
+    /// The last message, if it is not in flight.
     pub(crate) fn last_unsent(&self) -> Option<&PendingMessage> {
         if self.unsent() == 0 { None } else { self.queue.back() }
     }
 
-    /// Mutable access to the last message, if it has not been sent.
+    /// Mutable access to the last message, if it is not in flight.
     pub(crate) fn last_unsent_mut(&mut self) -> Option<&mut PendingMessage> {
         if self.unsent() == 0 { None } else { self.queue.back_mut() }
     }
@@ -103,12 +103,12 @@ impl SendQueue {
         self.queue.get(self.cursor)
     }
 
-    /// Messages not under way.
+    /// The number of messages that are not in flight.
     pub(crate) fn unsent(&self) -> usize {
         self.queue.len() - self.cursor
     }
 
-    /// Appends. Keys and (stay, number) rise.
+    /// Appends a message. Its key, and its stay and number, must be above those of all queued messages.
     pub(crate) fn push(&mut self, pending: PendingMessage) {
         debug_assert!(self.queue.back().is_none_or(|last| (last.stay, last.last) < (pending.stay, pending.first)));
         // Most devices never have more than one message waiting, and a queue keeps its capacity.
@@ -118,12 +118,12 @@ impl SendQueue {
         self.queue.push_back(pending);
     }
 
-    /// Takes back the last message, to coalesce it; never one that is under way.
+    /// Removes the last message for merging, unless it is in flight.
     pub(crate) fn pop_unsent_back(&mut self) -> Option<PendingMessage> {
         if self.unsent() == 0 { None } else { self.queue.pop_back() }
     }
 
-    /// The next message goes out in this batch.
+    /// Marks the next message as in flight in this batch, and returns it.
     pub(crate) fn send_next(&mut self, batch: u64) -> Option<&mut PendingMessage> {
         let pending = self.queue.get_mut(self.cursor)?;
         pending.batch = batch;
@@ -134,20 +134,20 @@ impl SendQueue {
 
     /// The index of the message with this key. Keys rise along the lane.
     pub(crate) fn position(&self, key: u64) -> Option<usize> {
-        // Answers come in order, so it is the first one almost always.
+        // Acks arrive in order, so the message is almost always the first.
         match self.queue.front() {
             Some(front) if front.key == key => Some(0),
             _ => self.queue.binary_search_by_key(&key, |pending| pending.key).ok(),
         }
     }
 
-    /// The index of the message that was refused in this batch; `None` if the answer is stale because the message has since been taken back
-    /// to be sent again.
+    /// Returns the index of a message that was refused in this batch. Returns `None` if the refusal is stale, because
+    /// the lane has been rewound since.
     pub(crate) fn position_refused(&self, key: u64, batch: u64) -> Option<usize> {
         self.position(key).filter(|index| *index < self.cursor && self.queue[*index].batch == batch)
     }
 
-    /// Marks all messages from this index on to be sent again. Answers still to come for it are stale.
+    /// Marks all messages from this index on for resending. Refusals of their earlier batches become stale.
     pub(crate) fn rewind(&mut self, index: usize) {
         for pending in self.queue.range_mut(index.min(self.cursor)..self.cursor) {
             pending.batch = 0;
@@ -164,13 +164,13 @@ impl SendQueue {
         Some(removed)
     }
 
-    /// Was a number that this lane once held acked or refused for good? Messages leave in order, so it is enough to look at
-    /// the first one that is left.
+    /// Returns whether a number that this lane once held has been acked or permanently refused. Messages leave in
+    /// order, so checking the first remaining message suffices.
     pub(crate) fn is_resolved(&self, stay: Stay, number: Seq) -> bool {
         self.queue.front().is_none_or(|front| (stay, number) < (front.stay, front.first))
     }
 
-    /// Puts a message that stands for numbers that are gone before all others; it is sent next.
+    /// Rewinds the lane, and puts a placeholder for lost numbers at its front, to be sent next.
     pub(crate) fn push_gone(&mut self, stay: Stay, first: Seq, last: Seq, stand_in: Arc<LostPlaceholder>) {
         self.rewind(0);
         self.queue.push_front(PendingMessage {
@@ -192,13 +192,13 @@ impl SendQueue {
         });
     }
 
-    /// Takes back the last message, whatever its state: another covers all its numbers.
+    /// Removes the last message, whatever its state, if a merged message that starts at `first` covers its numbers.
     pub(crate) fn pop_covered(&mut self, stay: Stay, first: Seq) -> Option<PendingMessage> {
         let covered = self.queue.back().is_some_and(|last| last.stay == stay && last.first >= first);
         if covered { self.queue.pop_back() } else { None }
     }
 
-    /// Removes all messages that are meant; what is left is sent again.
+    /// Removes and returns the messages that `meant` selects. The remaining messages are marked for resending.
     pub(crate) fn drain_where(&mut self, meant: impl Fn(&PendingMessage) -> bool) -> Vec<PendingMessage> {
         self.rewind(0);
         let (gone, kept): (VecDeque<_>, VecDeque<_>) = self.queue.drain(..).partition(meant);

@@ -62,7 +62,7 @@ impl Default for LoadedOutbox {
     }
 }
 
-/// A table, if there is one: a release that had no use for it made none.
+/// Opens a table, or returns `None` if it is missing, as in a file from a release that did not use it.
 fn table<K: Key + 'static, V: redb::Value + 'static>(
     txn: &ReadTransaction,
     definition: TableDefinition<'_, K, V>,
@@ -74,8 +74,8 @@ fn table<K: Key + 'static, V: redb::Value + 'static>(
     }
 }
 
-/// Reads the whole outbox file. `dropped`: how many dead letters were dropped, where the file does not say it by
-/// itself.
+/// Reads the whole outbox file. `dropped` is the number of dropped dead letters to assume if the file has no row of
+/// dead letter counters.
 pub(crate) fn load(db: &Database, dropped: u64) -> Result<LoadedOutbox, LoadError> {
     let txn = db.begin_read()?;
     let mut loaded = LoadedOutbox::default();

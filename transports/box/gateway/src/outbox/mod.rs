@@ -1,10 +1,15 @@
-//! The durable outbox: appended by `report`, emptied only by the node's commit ack.
+//! The durable outbox: `report` appends to it, and only the node's response removes a message.
 //!
-//! [`format`] says which rows the file has, [`row`] how messages lie in one, [`body`] how a message is encoded and
-//! [`dictionary`] which numbers its paths have. [`disk`] says where the file comes from, [`space`] lets its writes wait for room; [`file`] opens it ([`held_file`]
-//! leaves it as it is until it is known for an outbox, [`kept_file`] keeps some room for the next start), [`database`] is what it is then, [`load`] reads it, [`queue`] says what is to be written and when, [`writer`] is the
-//! one thread that commits (many appends, one fsync), [`lane`] and [`chunks`] mirror it for sending, [`coalesce`] merges neighbours near the cap, [`dead_letters`] keeps
-//! what was refused for good, [`flash`] is the budget of what is written. [`any_rows`] is for the fuzz target.
+//! - Encoding: [`format`] defines the file's tables, [`row`] the layout of messages in a row, [`body`] the encoding of
+//!   a message, and [`dictionary`] the numbering of its paths.
+//! - The file: [`disk`] provides it, [`file`] opens it, [`load`] reads it, and [`database`] holds it while it is open.
+//!   [`held_file`] leaves it unmodified until it is known to be an outbox, [`kept_file`] reserves space for the next
+//!   start, and [`space`] makes writes wait on a full disk.
+//! - Writing: [`queue`] decides what is written and when, and [`writer`] is the single thread that commits, with one
+//!   fsync for many appends. [`flash`] is the write budget.
+//! - In memory: [`lane`] and [`chunks`] index the messages for sending. [`coalesce`] merges adjacent reports near the
+//!   cap, and [`dead_letters`] stores permanently refused messages.
+//! - [`any_rows`] supports the fuzz target.
 
 pub(crate) mod any_rows;
 pub(crate) mod body;

@@ -1,24 +1,29 @@
 //! The ordered queue of writes for the writer, and how much of it is durable.
 //!
-//! **Who waits for what.** Each row of messages has a [`DurabilityPromise`], which is kept as soon as *either* its commit is durable *or*
-//! the node has acked all of its messages: an ack says that the cell has committed them, which is more than this disk can say.
-//! So where acks come quickly a row is not written at once but given until its `due` time; if all of it is acked by then it is
-//! [spared](WriteQueue::spare) and never written. Otherwise it is written, and on its way to the node meanwhile. A commit takes
-//! what is due and what stands before it, not what was queued a moment ago ([`WriteQueue::upto`]).
+//! **Durability.** Each row of messages has a [`DurabilityPromise`], which is fulfilled as soon as *either* the row's
+//! commit is durable *or* the node has acked all of its messages. An ack means that the cell has committed them, which
+//! is a stronger guarantee than this disk's. So when acks are fast, a row's write is delayed until its `due` time. If
+//! the whole row is acked by then, it is [spared](WriteQueue::spare): never written. Otherwise it is written, while it
+//! is also being sent. A commit takes the due writes and all before them, but not more recent ones
+//! ([`WriteQueue::upto`]).
 //!
-//! **Why that is safe.** The application hears nothing, no message leaves the outbox and no promise is kept, on the ground of
-//! anything that a crash could take back:
-//! - A message that was sent, not acked and not written is forgotten by a crash. It was never promised. If it had its effect
-//!   nevertheless, then under a stamp of this boot, and a boot stamps nothing again: the next one is durable before it stamps
-//!   ([`super::file::open`]) and opens stays of its own.
-//! - A row that is spared leaves nothing behind: neither its insertion nor its removal is written. What is written of older rows
-//!   stands in the same order as before, and a range that is written again is a duplicate below the twin's mark.
-//! - A row is neither spared nor its promise kept early where one of its messages left in any other way than by the ack of its own
-//!   content: merged into a later one, or a dead letter (see `chunks.rs`). Then what it became must be durable first.
-//! - Nor where the device's row, which says under which attachment it was acked, is not durable (`attaching.rs`).
-//! - A message that may not be sent before it is durable (merged, or with a source's position) cannot be acked before, either.
-//! - What is taken is always a beginning of the queue, and all of it if anything else than rows of messages and removals of such
-//!   is queued (dead letters, devices' rows): what a row's fate rests on is never later than the row.
+//! **Why this is safe.** No result for the application, no removal of a message and no fulfilled promise depends on
+//! anything that a crash could undo:
+//!
+//! - A crash loses a message that was sent but neither acked nor written. Its promise was never fulfilled. If it took
+//!   effect anyway, it did so under a stamp of this boot, which is never reused: the next boot number is durable before
+//!   it stamps anything ([`super::file::open`]), and that boot opens its own stays.
+//! - A spared row leaves no trace: neither its insertion nor its removal is written. The writes of older rows keep
+//!   their order, and a resent range is a duplicate below the twin's high-water mark.
+//! - A row is neither spared nor its promise fulfilled early if one of its messages left other than by its own ack, by
+//!   being merged or becoming a dead letter (see `chunks.rs`). The merged message or dead letter must be durable first.
+//! - The same holds if the device's row, which records the attachment under which the message was acked, is not durable
+//!   (`attaching.rs`).
+//! - A message that must not be sent before it is durable (a merged one, or one with a source position) cannot be acked
+//!   before then either.
+//! - A commit always takes a prefix of the queue. It takes the whole queue if that holds anything other than message
+//!   rows and their removals, such as dead letters or device rows. So a write on which a row's outcome depends is never
+//!   committed after the row.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
@@ -42,7 +47,7 @@ pub(crate) enum OutboxWrite {
         key: u64,
         row: Vec<u8>,
     },
-    /// Removes a chunk whose messages are all done.
+    /// Removes a chunk whose messages are all settled.
     Remove {
         key: u64,
         noted: bool,
@@ -68,31 +73,31 @@ pub(crate) enum OutboxWrite {
         row: Vec<u8>,
         dropped_keys: Vec<u64>,
     },
-    /// Dead letters that are replayed or discarded.
+    /// Removes dead letters that were replayed or discarded.
     Unbury {
         keys: Vec<u64>,
     },
-    /// How many dead letters there were.
+    /// The dead letter counters.
     DeadLetters {
         row: Vec<u8>,
     },
     Meta {
         row: Vec<u8>,
     },
-    /// The remaining flash budget. Never queued: it goes with a commit.
+    /// The remaining flash budget. Never queued, but added to a commit when it is taken.
     Flash {
         row: Vec<u8>,
     },
-    /// The machine's boots. Never queued: it goes with a commit.
+    /// The machine's boots. Never queued, but added to a commit when it is taken.
     Boots {
         row: Vec<u8>,
     },
-    /// A chunk that was done before its turn came: there is nothing to write.
+    /// A cancelled write, for a chunk that was fully acked before it was written.
     Spared,
 }
 
 impl OutboxWrite {
-    /// The promise that is kept once this write is durable, if it has one.
+    /// The promise that this write fulfils once it is durable, if any.
     pub(crate) fn promise(&self) -> Option<&Arc<DurabilityPromise>> {
         match self {
             Self::Chunk { promise, .. } => Some(promise),
@@ -101,8 +106,8 @@ impl OutboxWrite {
     }
 }
 
-/// A promise that the messages of a row become durable, here or with the node: everybody whose append is in it waits
-/// here.
+/// A promise that a row's messages become durable, in the outbox or on the node. Every caller with a message in the row
+/// waits on it.
 #[derive(Debug, Default)]
 pub(crate) struct DurabilityPromise {
     done: OnceLock<Result<(), Arc<str>>>,
@@ -110,14 +115,14 @@ pub(crate) struct DurabilityPromise {
 }
 
 impl DurabilityPromise {
-    /// Waits until it is kept, or cannot be.
+    /// Waits until the promise is fulfilled, or the disk has failed.
     pub(crate) async fn wait(&self) -> Result<(), Arc<str>> {
         loop {
             if let Some(done) = self.done.get() {
                 return done.clone();
             }
             let mut notified = std::pin::pin!(self.notify.notified());
-            // Registered before looking again, so that a commit in between is not missed.
+            // Register before checking again, so that a commit in between is not missed.
             notified.as_mut().enable();
             if let Some(done) = self.done.get() {
                 return done.clone();
@@ -126,7 +131,8 @@ impl DurabilityPromise {
         }
     }
 
-    /// The first word counts: what the node has committed is durable, whatever happens to this disk later.
+    /// Resolves the promise. Only the first result counts: messages that the node has committed are durable, even if
+    /// this disk fails later.
     pub(crate) fn finish(&self, result: Result<(), Arc<str>>) {
         if self.done.set(result).is_ok() {
             self.notify.notify_waiters();
@@ -141,7 +147,7 @@ impl DurabilityPromise {
 
 /// The writes of the writer's next commit.
 pub(crate) struct OutboxWriteBatch {
-    /// The writes, without those that are spared.
+    /// The writes. Spared chunks appear only as `OutboxWrite::Spared`, if at all.
     pub(crate) writes: Vec<OutboxWrite>,
     /// The number of the commit's last write.
     pub(crate) upto: u64,
@@ -154,29 +160,29 @@ pub(crate) struct OutboxWriteBatch {
 pub(crate) enum CommitExtent {
     /// The whole queue.
     All,
-    /// The writes that nobody waits for, and all before them: message rows have their own deadlines.
+    /// The lazy writes, and all writes before them. Later message rows have their own deadlines.
     Idle,
-    /// The rows that must be written by this time, and what is before them.
+    /// The rows that are due by this time, and all writes before them.
     Due(Duration),
 }
 
-/// Writes in order, and how far they are durable. Writes are counted from 1.
+/// The pending writes in order, and how far they are durable. Writes are numbered from 1.
 #[derive(Debug, Default)]
 pub(crate) struct WriteQueue {
     /// The queued writes; the last is number `issued`.
     writes: VecDeque<OutboxWrite>,
-    /// Number of the last that is neither a new row of messages nor a removal; 0: none is queued.
+    /// The number of the last queued write that is neither a new message row nor a removal; 0 if there is none.
     last_other: u64,
-    /// Number of the last that is a removal; 0: none is queued.
+    /// The number of the last queued removal; 0 if there is none.
     last_removal: u64,
     queued_bytes: u64,
     issued: u64,
     durable: u64,
-    /// The times by which chunks must be written, oldest first; the first of them is neither taken nor spared.
+    /// The chunks' write numbers and deadlines, oldest first. The first entry is always a chunk that is still queued.
     dues: VecDeque<(u64, Duration)>,
     urgent: bool,
     closing: bool,
-    /// The writer sleeps until then.
+    /// The time until which the writer sleeps; `None` while it is awake.
     sleeps: Option<Duration>,
     failed: Option<Arc<str>>,
 }
@@ -208,10 +214,10 @@ impl WriteQueue {
         self.push_lazy(write)
     }
 
-    /// A place in the queue for a chunk whose row still grows: the write's number, for [`WriteQueue::fill`]. It is written at
-    /// this time, unless it is spared. **Invariant:** it is filled before the queue is taken.
+    /// Reserves a write for the open chunk, and returns its number for [`WriteQueue::fill`]. The chunk is written by
+    /// `due`, unless it is spared. **Invariant:** the write is filled before a commit takes it.
     pub(crate) fn reserve(&mut self, key: u64, promise: Arc<DurabilityPromise>, due: Duration) -> u64 {
-        // What is before it goes before it.
+        // Writes are committed in order, so no earlier chunk may have a later deadline.
         self.dues.iter_mut().rev().take_while(|(_, other)| *other > due).for_each(|(_, other)| *other = due);
         let write = self.put(OutboxWrite::Chunk { key, row: Bytes::new(), promise });
         self.dues.push_back((write, due));
@@ -225,19 +231,19 @@ impl WriteQueue {
         (place < self.writes.len()).then_some(place)
     }
 
-    /// The row of a chunk that a place was reserved for.
+    /// Sets the row of a reserved chunk write.
     pub(crate) fn fill(&mut self, write: u64, filled: Bytes) {
         if let Some(OutboxWrite::Chunk { row, .. }) = self.place(write).and_then(|place| self.writes.get_mut(place)) {
             *row = filled;
         }
     }
 
-    /// A row that a place was reserved for grew by so much.
+    /// Counts bytes appended to the open chunk as queued.
     pub(crate) fn grows(&mut self, bytes: u64) {
         self.queued_bytes += bytes;
     }
 
-    /// A chunk is done. If it is not yet written it need not be; `false`: it is, or the writer is about to.
+    /// Cancels the write of a fully acked chunk. Returns `false` if the writer has already taken it.
     pub(crate) fn spare(&mut self, write: u64) -> bool {
         let Some(place) = self.place(write) else { return false };
         let spared = std::mem::replace(&mut self.writes[place], OutboxWrite::Spared);
@@ -260,12 +266,12 @@ impl WriteQueue {
         self.place(write).is_some_and(|place| matches!(self.writes[place], OutboxWrite::Chunk { .. }))
     }
 
-    /// When the oldest chunk must be written that is not.
+    /// The deadline of the oldest unwritten chunk.
     pub(crate) fn due(&self) -> Option<Duration> {
         self.dues.front().map(|(_, due)| *due)
     }
 
-    /// Does a caller wait for what is queued?
+    /// Returns whether a caller is waiting for the queued writes.
     pub(crate) fn is_urgent(&self) -> bool {
         self.urgent
     }
@@ -284,17 +290,18 @@ impl WriteQueue {
         self.writes.is_empty()
     }
 
-    /// Is anything queued that idle time is used for: anything but rows that have a time by which they are written?
+    /// Returns whether any write without a deadline is queued, that is, anything other than new message rows.
     pub(crate) fn has_lazy(&self) -> bool {
         self.last_other.max(self.last_removal) > 0
     }
 
-    /// The writer sleeps until then.
+    /// Records until when the writer sleeps, or with `None` that it is awake.
     pub(crate) fn sleeps(&mut self, until: Option<Duration>) {
         self.sleeps = until;
     }
 
-    /// Would the writer come too late if nobody woke it? `waiting`: there is something for it, if nothing that is due.
+    /// Returns whether the writer must be woken because it would sleep too long. `waiting`: whether lazy writes are
+    /// pending.
     pub(crate) fn is_overslept(&self, waiting: bool) -> bool {
         let Some(until) = self.sleeps else { return false };
         self.urgent || self.closing || self.due().is_some_and(|due| due < until) || (waiting && until == Duration::MAX)
@@ -318,12 +325,12 @@ impl WriteQueue {
         self.failed.as_ref()
     }
 
-    /// The disk failed: nothing that is queued becomes durable.
+    /// Records a disk failure. No queued write will become durable.
     pub(crate) fn fail(&mut self, message: Arc<str>) {
         self.failed = Some(message);
     }
 
-    /// Closes the queue: the writer commits what there is and stops.
+    /// Closes the queue: the writer commits the remaining writes and stops.
     pub(crate) fn close(&mut self) {
         self.closing = true;
     }
@@ -347,7 +354,7 @@ impl WriteQueue {
         last.max(self.durable)
     }
 
-    /// Takes everything up to this write.
+    /// Takes all writes up to and including `upto`.
     pub(crate) fn take(&mut self, upto: u64) -> Vec<OutboxWrite> {
         if upto >= self.issued {
             self.urgent = false;
@@ -432,13 +439,13 @@ mod tests {
         assert_eq!(queue.take(writes[1]).len(), 2);
         assert_eq!((queue.queued_bytes(), queue.due()), (3, Some(Duration::from_millis(30))));
         assert!(!queue.spare(writes[1]));
-        // What nobody waits for does not take with it what has time.
+        // An idle flush does not take later rows that are not yet due.
         queue.push_lazy(OutboxWrite::Remove { key: 10, noted: false });
         chunk(&mut queue, 40, 40);
         assert_eq!(queue.upto(CommitExtent::Idle), writes[2] + 1);
         assert_eq!(queue.take(writes[2] + 1).len(), 2);
         assert!(!queue.has_lazy() && !queue.is_empty());
-        // Where there is anything else, all goes.
+        // Any other kind of write makes the commit take the whole queue.
         let other = queue.push_lazy(OutboxWrite::Meta { row: Vec::new() });
         assert_eq!(queue.upto(CommitExtent::Due(Duration::ZERO)), other);
     }

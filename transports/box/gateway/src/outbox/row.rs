@@ -1,7 +1,7 @@
-//! A row of messages that were appended together.
+//! The layout of a row of messages that were appended together.
 //!
-//! Each message is a fixed prefix (length of the body, its place in the chunk, length of the header), the [`OutboxMessageHeader`], and the
-//! body. A row that is rewritten without the messages that are done keeps the places of the others.
+//! Each message consists of a fixed prefix (the body's length, the message's place in the chunk, the header's length),
+//! the [`OutboxMessageHeader`], and the body. Messages keep their places when the row is compacted.
 
 use std::ops::Range;
 
@@ -12,7 +12,7 @@ use twin_transports::codec::pack;
 use crate::outbox::dictionary::DictionaryLengthNeeded;
 use crate::outbox::format::{Class, Measurement, MeasurementDetail, OutboxMessageHeader, encode_record};
 
-/// Bytes before a header.
+/// The size of the fixed prefix before each header.
 const PREFIX_BYTES: usize = 8;
 
 /// A row that this release cannot read.
@@ -34,13 +34,13 @@ pub(crate) struct StoredStamp<'a> {
     pub(crate) measurement: Measurement,
 }
 
-/// Appends a message; returns where its body begins and how many bytes it takes in all.
+/// Appends a message. Returns the offset of its body, and its total size in bytes.
 pub(crate) fn push(row: &mut Vec<u8>, place: u16, stamp: &StoredStamp<'_>, body: &[u8]) -> (u32, u32) {
     let start = row.len();
     row.extend_from_slice(&(body.len() as u32).to_le_bytes());
     row.extend_from_slice(&place.to_le_bytes());
     row.extend_from_slice(&[0; 2]);
-    // A `OutboxMessageHeader`, by hand: it is written for every message.
+    // Encode the `OutboxMessageHeader` by hand, for speed: this runs for every message.
     let Measurement { uptime_ms, detail } = stamp.measurement;
     let has_detail = detail != MeasurementDetail::default();
     pack::array(row, 7 + usize::from(has_detail));
@@ -71,7 +71,7 @@ pub(crate) fn push(row: &mut Vec<u8>, place: u16, stamp: &StoredStamp<'_>, body:
     (at as u32, (row.len() - start) as u32)
 }
 
-/// A message as it lies in a row.
+/// The location of a message within a row.
 #[derive(Clone, Debug)]
 pub(crate) struct RowMessage {
     /// The message's index in the chunk.
@@ -82,7 +82,7 @@ pub(crate) struct RowMessage {
     pub(crate) all: Range<usize>,
 }
 
-/// The messages of a row, until the first that does not fit.
+/// Iterates over a row's messages. A truncated message yields an error and ends the iteration.
 pub(crate) fn messages(key: u64, row: &[u8]) -> impl Iterator<Item = Result<RowMessage, RowError>> + '_ {
     let mut at = 0;
     std::iter::from_fn(move || {
@@ -105,7 +105,7 @@ fn laid(row: &[u8], at: usize) -> Option<RowMessage> {
     (body.end <= row.len()).then_some(RowMessage { place, all: at..body.end, header, body })
 }
 
-/// Reads a header. Its last number is one.
+/// Decodes a header, and checks that its range of sequence numbers does not overflow.
 pub(crate) fn decode_header(key: u64, bytes: &[u8]) -> Result<OutboxMessageHeader, RowError> {
     let header: OutboxMessageHeader =
         rmp_serde::from_slice(bytes).map_err(|error| RowError { key, message: error.to_string() })?;

@@ -1,4 +1,5 @@
-//! The disk under the outbox: whether there is room, and how much was written. Writes that find none wait ([`twin_waiting_file`]).
+//! Tracks whether the outbox's disk is full, and how much has been written. Writes to a full disk wait
+//! ([`twin_waiting_file`]).
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,12 +9,12 @@ use twin_waiting_file::{FreeSpace, WriteWaitSwitch};
 
 use crate::limits::{DISK_BLOCK_BYTES, DISK_RETRY_INTERVAL};
 
-/// The disk under the outbox: is there room, and how much was written.
+/// Whether the outbox's disk is full, and how many bytes have been written.
 #[derive(Debug)]
 pub(crate) struct OutboxDiskSpace {
     path: PathBuf,
     written_bytes: AtomicU64,
-    /// Does a write wait?
+    /// Whether a write is waiting for free space.
     waits: AtomicBool,
     patience: WriteWaitSwitch,
 }
@@ -28,7 +29,7 @@ impl OutboxDiskSpace {
         })
     }
 
-    /// The file.
+    /// The outbox file's path.
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
@@ -38,23 +39,23 @@ impl OutboxDiskSpace {
         self.written_bytes.load(Ordering::Relaxed)
     }
 
-    /// Does a write wait for room?
+    /// Returns whether a write is waiting for free space.
     pub(crate) fn is_full(&self) -> bool {
         self.waits.load(Ordering::Relaxed)
     }
 
-    /// Makes writes wait for room, until [`Self::give_up`].
+    /// Makes writes wait for free space instead of failing, until [`Self::give_up`].
     pub(crate) fn be_patient(&self) {
         self.patience.be_patient();
     }
 
-    /// A write that waits fails, and none waits any more: the file is being closed.
+    /// Fails any write that waits for space, now or later. Called when the file is being closed.
     pub(crate) fn give_up(&self) {
         self.patience.give_up();
     }
 }
 
-/// The room of the outbox file.
+/// Implements `FreeSpace` for the outbox file.
 #[derive(Debug)]
 pub(crate) struct OutboxFileSpace(pub(crate) Arc<OutboxDiskSpace>);
 
@@ -69,7 +70,7 @@ impl FreeSpace for OutboxFileSpace {
     }
 
     fn went_through(&self) {
-        // Looked at first: this is asked at every write.
+        // Do a cheap load before the swap, because this runs on every write.
         if self.0.is_full() && self.0.waits.swap(false, Ordering::Relaxed) {
             tracing::warn!(path = %self.0.path.display(), "outbox disk has free space again");
         }

@@ -1,8 +1,8 @@
-//! The one thread that commits. All that was queued while it was at the last commit goes into the next one: many appends, one
-//! fsync. Removals do not wake it; they ride along, or are flushed after a short idle time. A crash before that only means
-//! that messages are sent again, which their numbers make harmless.
+//! The single thread that commits. Everything queued during one commit goes into the next, so many appends share one
+//! fsync. Removals do not trigger a commit: they join the next one, or are flushed after a short idle time. A crash
+//! before that only causes a resend, which sequence numbers make harmless.
 //!
-//! What is queued and what comes of it is [`super::queue`]'s; this file is the thread and the transaction.
+//! [`super::queue`] decides what is written. This file has the thread and the transaction.
 
 use std::cmp::min;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::outbox::format::{
 use crate::outbox::queue::{CommitExtent, DurabilityPromise, OutboxWrite, OutboxWriteBatch};
 use crate::shared::GatewayShared;
 
-/// Runs until the queue is closed and empty, or the disk fails; then the file is free.
+/// Runs until the queue is closed and empty, or the disk fails. Then releases the file.
 pub(crate) fn run(shared: &GatewayShared) {
     let db = shared.core.lock().db.clone();
     if let Some(db) = db {
@@ -33,7 +33,7 @@ fn write_all(shared: &GatewayShared, db: &Database) {
     while let Some(taken) = next(shared) {
         let OutboxWriteBatch { writes, upto, file_bytes } = taken;
         if writes.is_empty() {
-            // Only word of what is gone, and the rows that it was about went meanwhile.
+            // Nothing to commit, for example because only notes were pending and their rows have since been removed.
             shared.with(|core, now| core.written(upto, now));
             continue;
         }
@@ -45,7 +45,8 @@ fn write_all(shared: &GatewayShared, db: &Database) {
             Err(error) => {
                 let message: Arc<str> = error.to_string().into();
                 tracing::error!(%message, "failed to write to the outbox; the gateway no longer accepts reports");
-                // Those who queued meanwhile wait for a commit that will not come; nobody can queue any more.
+                // Also fail the callers that queued writes during this commit. After `fail`, admission accepts no new
+                // messages.
                 let queued = shared.with(|core, _| {
                     core.writes.fail(Arc::clone(&message));
                     core.take_writes(CommitExtent::All, true).writes
@@ -65,15 +66,16 @@ fn finish(writes: &[OutboxWrite], result: &Result<(), Arc<str>>) {
     }
 }
 
-/// Waits until there is something to commit; `None`: no more will come.
+/// Waits until there is something to commit. Returns `None` once the queue is closed and empty.
 fn next(shared: &GatewayShared) -> Option<OutboxWriteBatch> {
     let mut core = shared.core.lock();
     let (extent, notes) = wait(shared, &mut core)?;
     Some(core.take_writes(extent, notes))
 }
 
-/// Waits until a caller waits for a commit, or what was patient has waited long enough; or until there was a time without any
-/// commit, for what can wait. Says what to take, and whether with all notes. `None`: closed, and all is written.
+/// Waits until a commit is urgent, a row's deadline is reached, or lazy writes have waited for the idle timeout.
+/// Returns how much of the queue to take, and whether to include all notes. Returns `None` once the queue is closed and
+/// everything is written.
 fn wait(shared: &GatewayShared, core: &mut MutexGuard<'_, GatewayCore>) -> Option<(CommitExtent, bool)> {
     let mut idle_until = None;
     let mut now = shared.clock.monotonic();
@@ -86,7 +88,8 @@ fn wait(shared: &GatewayShared, core: &mut MutexGuard<'_, GatewayCore>) -> Optio
             return Some((CommitExtent::All, false));
         }
         if core.writes.due().is_some_and(|due| due <= now) {
-            // What has waited for half its time is likely to be due soon: so commits are at least as far apart.
+            // Also take the rows that are past half of their wait, since they would soon be due. This keeps commits at
+            // least half a wait apart.
             return Some((CommitExtent::Due(now + core.patience() / 2), false));
         }
         idle_until = waiting.then(|| idle_until.unwrap_or(now + core.idle_flush_after()));
@@ -102,7 +105,7 @@ fn wait(shared: &GatewayShared, core: &mut MutexGuard<'_, GatewayCore>) -> Optio
             let elapsed = shared.writer_wake.wait_for(core, until.saturating_sub(now)).timed_out();
             now = shared.clock.monotonic();
             if elapsed {
-                // Also where the clock that was handed in stands still.
+                // Make progress even if an injected clock stands still.
                 now = now.max(until);
             }
         }
@@ -113,10 +116,10 @@ fn wait(shared: &GatewayShared, core: &mut MutexGuard<'_, GatewayCore>) -> Optio
 /// Commits `writes` in one transaction, with one fsync as long as the file is small. `file_bytes` is the approximate size of all message rows.
 fn apply(db: &Database, writes: &[OutboxWrite], file_bytes: u64) -> Result<(), redb::Error> {
     let mut txn = db.begin_write()?;
-    // Reopening after a kill walks what the file holds, 100 MB in about 100 ms, unless commits keep account of it, which takes
-    // each of them a second fsync and half as much CPU again. So they do where the walk would be long.
+    // After a kill, reopening scans the whole file (about 100 ms per 100 MB), unless commits save the allocator state.
+    // That costs each commit a second fsync and 50 % more CPU, so it is enabled only if the scan would be long.
     txn.set_quick_repair(file_bytes >= QUICK_REPAIR_FROM_BYTES);
-    // Most commits concern rows of messages only, and each table that is opened costs.
+    // Most commits touch only message rows, and opening a table has a cost, so open the others only if needed.
     let mut rare = false;
     {
         let mut chunks = txn.open_table(CHUNKS)?;
@@ -174,8 +177,8 @@ fn apply_rare(txn: &WriteTransaction, writes: &[OutboxWrite]) -> Result<(), redb
     Ok(())
 }
 
-/// Commits what is queued, as the writer would that has more to do; `all`: and what could wait, as in idle time. `accounts`: as if
-/// the file were large. For tests that drive the state by hand.
+/// Commits the queued writes like a busy writer, for tests that drive the core by hand. `all`: also write the
+/// non-urgent notes, like an idle writer. `accounts`: use quick repair, as for a large file.
 #[cfg(test)]
 pub(crate) fn commit(core: &mut GatewayCore, all: bool, accounts: bool, now: Duration) -> Result<(), redb::Error> {
     let OutboxWriteBatch { writes, upto, file_bytes } = core.take_writes(CommitExtent::All, all);

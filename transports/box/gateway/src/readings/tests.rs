@@ -1,4 +1,4 @@
-//! Readings: shared frames, sessions that end, refusals for the moment, bounds.
+//! Tests of twin reads: shared frames, ended sessions, temporary refusals, and limits.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -21,7 +21,7 @@ fn open() -> PendingReads {
     readings
 }
 
-/// The node's answer to a part of a frame: each view is its twin's name.
+/// Builds the node's response to part of a frame. Each view holds its twin's id.
 fn views(outgoing: &OutgoingReadFrame, part: std::ops::Range<usize>) -> Views {
     let view = |twin: &TwinId| Ok(Bytes::copy_from_slice(twin.as_str().as_bytes()));
     Views {
@@ -78,7 +78,7 @@ fn with_frames_under_way_a_further_one_is_sent_when_it_is_worth_while_up_to_the_
     assert_eq!(sent, READS_IN_FLIGHT_MAX);
 }
 
-/// More than the frames in flight take.
+/// More twins than fit in the maximum number of frames in flight.
 const READ_CALLS: usize = READ_TWINS_MAX * (READS_IN_FLIGHT_MAX + 1);
 
 #[test]
@@ -96,7 +96,7 @@ fn a_session_that_ends_answers_nothing_and_the_rest_is_asked_again_before_anythi
     readings.connected();
     let again = readings.take(Duration::ZERO).unwrap();
     assert_eq!(again.twins, [twins(100..300), vec![twin(900), twin(901)]].concat());
-    // What the old session still says is not heard.
+    // A late response from the old session is ignored.
     let (answered, complete) = readings.answered(views(&frames[1], 0..44), Duration::ZERO);
     assert!(answered.is_empty() && !complete);
     assert!(answer(&mut readings, &again, Duration::ZERO));
@@ -143,7 +143,7 @@ fn what_is_refused_for_the_moment_is_asked_again_in_time_and_told_past_the_deadl
     let viewed = asked.try_recv().unwrap();
     assert!(viewed[..2].iter().all(Result::is_ok));
     assert_eq!(viewed[2], Err(busy(900)), "too late to ask again");
-    // A refusal that is final is answered at once.
+    // A permanent refusal is returned immediately.
     let mut asked = readings.ask(vec![twin(0)], SECOND).unwrap();
     let frame = readings.take(due).unwrap();
     let (answered, _) = readings.answered(refused(&frame, Refusal::NotFound { twin: "t0".into() }), due);
@@ -161,7 +161,7 @@ fn readings_have_a_bound_that_who_gave_up_does_not_count_against() {
     assert!(readings.ask(vec![twin(2)], SECOND).is_ok());
     kept.close();
     drop(kept);
-    // Nobody waits for any of them: nothing is sent, and all room is free.
+    // All callers have cancelled, so nothing is sent and all capacity is freed.
     assert_eq!(readings.take(Duration::ZERO), Err(None));
     assert_eq!((readings.twins, readings.waiting_twins, readings.asks.len()), (0, 0, 0));
 }
@@ -170,7 +170,8 @@ fn readings_have_a_bound_that_who_gave_up_does_not_count_against() {
 enum Act {
     Ask(usize),
     Take,
-    /// A part of the oldest frame under way, of which every so many-th twin is refused for the moment.
+    /// Answers up to the given number of twins of the oldest frame in flight, and temporarily refuses every n-th of
+    /// them.
     Answer(usize, usize),
     Cut,
     Wait(u64),

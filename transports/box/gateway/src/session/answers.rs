@@ -1,4 +1,4 @@
-//! The nodes' answers in a search that produced no session. Plain data.
+//! Collects the outcome at each address in a search that produced no session.
 
 use std::net::SocketAddr;
 
@@ -7,10 +7,10 @@ use twin_transports::refuse::RefusalCode;
 
 use crate::session::end::SessionEnd;
 
-/// The last answer of each address, in the order of the first ones.
+/// The latest outcome at each address, in the order in which the addresses first had one.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectOutcomes {
-    /// Why names have no address, and why there is no session by another way.
+    /// Failures that belong to no address: of DNS lookups, and of other routes.
     failures: Vec<String>,
     answers: Vec<(SocketAddr, SessionEnd)>,
 }
@@ -27,7 +27,7 @@ impl ConnectOutcomes {
         }
     }
 
-    /// Adds what is no answer of an address, and decides nothing.
+    /// Adds a failure that belongs to no address. It appears in the message, but does not affect the retry delay.
     pub(crate) fn explain(&mut self, why: Option<String>) {
         self.failures.extend(why);
     }
@@ -37,7 +37,7 @@ impl ConnectOutcomes {
         self.answers.is_empty()
     }
 
-    /// Addresses that did not answer, or with which nothing can be begun.
+    /// Addresses that did not respond, or whose connection failed.
     pub(crate) fn failed(&self) -> impl Iterator<Item = SocketAddr> {
         self.answers.iter().filter(|(_, end)| matches!(end, SessionEnd::Failed(_))).map(|(address, _)| *address)
     }
@@ -47,14 +47,14 @@ impl ConnectOutcomes {
         self.answers.iter().filter(|(_, end)| end.is(RefusalCode::Busy)).map(|(address, _)| *address)
     }
 
-    /// How the search ended, and when a standby was to be asked again.
+    /// Combines the outcomes into the search's result. `again_at` is when a standby or busy node was due to be retried.
     pub(crate) fn into_end(mut self, again_at: Option<Instant>) -> SessionEnd {
         if self.failures.is_empty() && self.answers.len() == 1 {
             return self.answers.remove(0).1;
         }
         let texts = self.answers.iter().map(|(address, end)| match end {
             SessionEnd::Refused { .. } => format!("{address}: {end}"),
-            // It names the address.
+            // The other messages already include the address.
             _ => end.to_string(),
         });
         let text = texts.chain(self.failures).collect::<Vec<_>>().join("; ");
@@ -65,8 +65,8 @@ impl ConnectOutcomes {
     }
 }
 
-/// The least decides when to try again: first what an active node says, of two of them the one that wants to be asked sooner; then a
-/// standby, as another node will be active soon.
+/// Ranks outcomes; the lowest decides the retry delay. An active node's refusal ranks first, and of two refusals the
+/// one with the shorter delay. A standby ranks next, because some node will be active soon.
 fn weight(end: &SessionEnd) -> (u8, std::time::Duration) {
     match end {
         SessionEnd::Refused { retry_after, .. } => (0, retry_after.unwrap_or(std::time::Duration::MAX)),

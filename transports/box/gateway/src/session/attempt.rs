@@ -1,4 +1,4 @@
-//! A single attempt to reach one address: by QUIC, and by TCP where QUIC does not get through.
+//! A single attempt to connect to one address: over QUIC, with a fallback to TCP.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -18,13 +18,13 @@ use crate::limits::{QUIC_HEAD_START, TURNED_AWAY_PAUSE, WELCOME_CONNECTS};
 use crate::session::end::SessionEnd;
 use crate::session::transport_choice::{QuicSettings, TransportChoice};
 
-/// A link to a node, on which nothing was said yet.
+/// A connected link to a node, before the session handshake.
 pub(crate) struct FreshLink {
-    /// `None`: the link goes over a byte stream.
+    /// The QUIC endpoint; `None` for a TCP or relayed link.
     endpoint: Option<Endpoint>,
     pub(crate) link: Link,
     pub(crate) address: SocketAddr,
-    /// The gateway that it goes through, if it does.
+    /// The gateway that relays the link, if any.
     pub(crate) through: Option<ProxyGateway>,
     /// The credentials that the connection was made with.
     pub(crate) shown: Arc<Credentials>,
@@ -46,7 +46,7 @@ impl FreshLink {
         self.endpoint.is_none() && self.through.is_none()
     }
 
-    /// Resolves when a closed link has said all that it had to say.
+    /// Waits until a closed link has finished sending.
     pub(crate) async fn gone(&self) {
         match &self.endpoint {
             Some(endpoint) => endpoint.wait_idle().await,
@@ -55,11 +55,11 @@ impl FreshLink {
     }
 }
 
-/// Why there is no link.
+/// Why a connection attempt failed.
 pub(crate) enum ConnectFailure {
-    /// The node said why.
+    /// The node responded, but the connection was refused or failed.
     Answered(SessionEnd),
-    /// Nothing came back.
+    /// The node did not respond.
     Silent(SessionEnd),
 }
 
@@ -70,7 +70,7 @@ impl From<ConnectFailure> for SessionEnd {
     }
 }
 
-/// Reaches the node there, within this time.
+/// Connects to the node at `address`, with a timeout.
 pub(crate) async fn reach(
     address: SocketAddr,
     shown: Arc<Credentials>,
@@ -106,7 +106,7 @@ async fn reach_by_either(
             }
         },
         tcp = &mut tcp => match tcp {
-            // It may only have come back since QUIC asked: then QUIC works as well, and is asked anew.
+            // The node may have restarted since the QUIC attempt began, in which case QUIC works too. Try it once more.
             Ok(reached) if !ways.lock().is_blocked() => {
                 let patience = QUIC_HEAD_START.max(reached.took * WELCOME_CONNECTS);
                 let again = timeout(patience, by_quic(address, shown, ways)).await;
@@ -131,7 +131,7 @@ async fn reach_by_either(
     }
 }
 
-/// Connects by QUIC, however long it takes.
+/// Connects over QUIC. The caller sets the timeout.
 pub(crate) async fn by_quic(
     address: SocketAddr,
     shown: &Arc<Credentials>,
@@ -177,11 +177,12 @@ fn not_trusted(error: &dyn std::fmt::Display) -> SessionEnd {
     SessionEnd::Failed(format!("{error}; the CA in the credentials does not match the node at this address"))
 }
 
-/// TLS alerts by which our own side says that it does not trust the node's certificate: bad certificate, unknown CA, and a
-/// signature that is not the CA's (each node's CA has the same name).
+/// The TLS alerts that this side raises when it does not trust the node's certificate: bad certificate, unknown CA, and
+/// a signature that does not match the CA (every node's CA has the same name).
 const NOT_TRUSTED: [u8; 3] = [42, 48, 51];
 
-/// A node that has as many connections as it takes says so in QUIC's own words, and a standby in TLS's.
+/// Classifies a failed QUIC connection. A node at its connection limit refuses with a QUIC error code, and a standby
+/// refuses in the TLS handshake.
 fn not_connected(address: SocketAddr, error: EndpointError) -> ConnectFailure {
     if error.is_of_standby() {
         return ConnectFailure::Answered(standby(address));

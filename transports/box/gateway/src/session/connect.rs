@@ -1,4 +1,4 @@
-//! Keeps a session open for as long as the gateway lives.
+//! Keeps a session open until the gateway stops.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +34,7 @@ use crate::session::search::NodeSearch;
 use crate::session::transport_choice::{QuicSettings, TransportChoice};
 use crate::shared::GatewayShared;
 
-/// Connects, again and again.
+/// The reconnect loop and its state.
 pub(crate) struct Connector {
     options: Options,
     shared: Arc<GatewayShared>,
@@ -47,7 +47,8 @@ pub(crate) struct Connector {
     renewal: RenewableCredentials,
 }
 
-/// A session is open whose node is silent. However that ends, a node was found: the next one, or the old one again.
+/// Held while an open session's node is silent. Dropping it ends the outage, because either a new connection or the old
+/// one has then reached a node.
 struct SilentNodeGuard<'a>(&'a Mutex<ReconnectState>);
 
 impl Drop for SilentNodeGuard<'_> {
@@ -91,7 +92,8 @@ impl Connector {
             let credentials = self.options.credentials.clone();
             tokio::spawn(keep(Arc::clone(&self.shared), Arc::clone(lan), state_dir, credentials));
         }
-        // One for all searches and the pauses between them: a handshake with the node may take longer than those.
+        // The attempt through neighbours persists across searches and the delays between them, because its handshake
+        // with the node may outlast them.
         let mut reached = None;
         let mut carried = self.carried();
         while !self.shared.stop.is_cancelled() {
@@ -108,14 +110,14 @@ impl Connector {
             self.shared.readings.lock().away();
             let delay = self.pause(&end, self.now().saturating_sub(begun));
             self.note(&end, delay);
-            // A node that refused it would do so through a neighbour, too.
+            // A node that refused the gateway would also refuse it through a neighbour.
             let is_refused = matches!(end.decisive(), SessionEnd::Refused { .. });
             if is_refused {
-                // What was begun before so long a pause is stale after it.
+                // An attempt that began before this long delay would be stale after it.
                 carried = self.carried();
             }
             tokio::select! {
-                // The loop looks.
+                // The loop condition handles the stop.
                 () = self.shared.stop.cancelled() => {}
                 () = self.renewal.renewed_within(delay) => {}
                 link = &mut carried, if !is_refused => {
@@ -130,8 +132,8 @@ impl Connector {
         self.shared.clock.monotonic()
     }
 
-    /// Searches for a node once and, if one serves, runs one session. A connection may have been made already. `carried` is a
-    /// [`Self::carried`], which goes on in the next search if this one ends without a session.
+    /// Searches for a node once and, if one accepts, runs one session. `reached` is an existing link to try first.
+    /// `carried` comes from [`Self::carried`], and continues in the next search if this one ends without a session.
     async fn once<'a>(&'a self, reached: Option<FreshLink>, carried: &mut BoxFuture<'a, FreshLink>) -> SessionOutcome {
         let replaces = reached.is_some();
         let opened = tokio::select! {
@@ -141,14 +143,14 @@ impl Connector {
         let (reached, control) = match opened {
             Ok(opened) => opened,
             Err(end) => {
-                // Neighbours still take the link before it for good.
+                // Neighbours are still told that the replaced link is healthy, so mark it as closed.
                 if let Some(lan) = self.shared.lan.as_ref().filter(|_| replaces) {
                     lan.closed(end.is(RefusalCode::Revoked), self.now());
                 }
                 return SessionOutcome::Ended(end);
             }
         };
-        // The next search asks neighbours anew.
+        // The next search starts a new attempt through neighbours.
         *carried = self.carried();
         self.retry.lock().connected(reached.begun.elapsed());
         self.retry.lock().set_spread(Duration::from_millis(control.welcome.spread_ms.into()));
@@ -179,14 +181,14 @@ impl Connector {
             self.names.lock().await.handed_on(next);
         }
         if matches!(over, SessionOutcome::Ended(SessionEnd::Stopped)) {
-            // So that the node hears of it at once rather than by its idle timeout. Nobody waits otherwise: an endpoint ends
-            // with the last of its connections.
+            // Let the close reach the node, so that it need not wait for its idle timeout. Other cases need no wait,
+            // since an endpoint lives until its last connection ends.
             drop(timeout(FAREWELL_TIMEOUT, reached.gone()).await);
         }
         over
     }
 
-    /// Keeps what the cluster says of its nodes, and which owner said it.
+    /// Stores the node list and the owner order from a welcome.
     async fn told(&self, welcome: &Welcome, shown: &Credentials) {
         let known = Arc::clone(&self.known);
         let is_news = known.lock().told(welcome.nodes.clone(), welcome.owner, shown);
@@ -194,7 +196,7 @@ impl Connector {
         self.shared.with(|core, _| core.owner = latest);
         if is_news {
             self.names.lock().await.told(known.lock().nodes());
-            // Nobody waits for the disk.
+            // Save in the background, so that the disk does not delay the session.
             drop(tokio::task::spawn_blocking(move || known.lock().save()));
         }
     }
@@ -204,13 +206,13 @@ impl Connector {
         reached: Option<FreshLink>,
         carried: &mut BoxFuture<'a, FreshLink>,
     ) -> Result<(FreshLink, ControlStream), SessionEnd> {
-        // By the node, through a neighbour.
+        // The node's last refusal of a session through a neighbour.
         let mut refused = None;
         if let Some(reached) = reached {
             match self.greet(&reached).await {
                 Ok(control) => return Ok((reached, control)),
                 Err(end) if reached.through.is_none() || end.is(RefusalCode::StaleBoot) => return Err(end),
-                // What a neighbour makes of it says nothing of the gateway's own way.
+                // A failure through a neighbour says nothing about the direct route, so continue.
                 Err(end) => refused = self.note_carried(&reached, &end),
             }
             if let Some(lan) = &self.shared.lan {
@@ -266,11 +268,12 @@ impl Connector {
             };
             match greeted {
                 Ok(control) => return Ok((reached, control)),
-                // It is mended before any node is asked again.
+                // The outbox needs a new identity before any node is tried again.
                 Err(end) if end.is(RefusalCode::StaleBoot) => return Err(end),
                 Err(end) if reached.through.is_some() => {
                     refused = self.note_carried(&reached, &end).or(refused);
-                    // A refusal may be about the neighbour, as one of another site. The own search says what holds.
+                    // The refusal may concern the neighbour, for example one of another site. Let the direct search
+                    // decide.
                     asks_neighbours = !matches!(end, SessionEnd::Refused { .. });
                 }
                 Err(end) => {
@@ -282,19 +285,19 @@ impl Connector {
         }
     }
 
-    /// A link through a neighbour led to no session. Gives the node's refusal, if it was one: where the gateway has no way of its own, nothing else
-    /// says what is wrong.
+    /// Handles a failure to open a session through a neighbour. Returns the node's refusal, if there was one: for a
+    /// gateway without a direct route, it is the only explanation available.
     fn note_carried(&self, reached: &FreshLink, end: &SessionEnd) -> Option<String> {
         tracing::info!(%end, through = ?reached.through, "failed to open a session through a neighbouring gateway");
         let (SessionEnd::Refused { code, message, .. }, Some(through)) = (end, &reached.through) else { return None };
-        // That one is about the neighbour.
+        // `OtherSite` concerns the neighbour, not this gateway.
         if !end.is(RefusalCode::OtherSite) {
             self.shared.with(|core, _| core.session_refusal = Some((code.clone(), message.clone())));
         }
         Some(format!("through gateway {}: {end}", through.name))
     }
 
-    /// Ends with a link through a neighbour, when it is time for that and one of them carries this gateway.
+    /// Returns a future that waits until neighbours should be tried, and resolves with a link through one of them.
     fn carried(&self) -> BoxFuture<'_, FreshLink> {
         let Some(lan) = &self.shared.lan else { return Box::pin(std::future::pending()) };
         Box::pin(async move {
@@ -307,7 +310,7 @@ impl Connector {
         })
     }
 
-    /// Says who we are, and waits for the welcome.
+    /// Runs the session handshake, with a timeout.
     async fn greet(&self, reached: &FreshLink) -> Result<ControlStream, SessionEnd> {
         let run = {
             let core = self.shared.core.lock();
@@ -323,15 +326,15 @@ impl Connector {
         let Ok(control) = timeout_at(until, control).await else {
             return Err(SessionEnd::Failed(format!("{} did not open a session within {patience:?}", reached.address)));
         };
-        // A frame that cannot be sent or read may only be the first sign of a close, which says why: so does TLS's refusal of a
-        // certificate, which comes when this side takes the connection for made.
+        // A frame error may be only the first sign of a close, whose reason is more informative. For example, TLS
+        // rejects a client certificate after this side considers the connection established.
         control.map_err(|end| match (end, reached.link.close_reason()) {
             (SessionEnd::Failed(_), Some(reason)) => reason.into(),
             (end, _) => end,
         })
     }
 
-    /// Begins to ask all nodes.
+    /// Resolves the nodes' names and starts a search.
     async fn search(&self) -> NodeSearch<impl Fn(&SessionEnd) -> Option<Duration>> {
         let patience = self.retry.lock().patience();
         let found = self.names.lock().await.look_up(patience).await;
@@ -342,7 +345,7 @@ impl Connector {
             }
             order.of(&found.addresses)
         };
-        // Credentials whose files were replaced are shown from the next connection on.
+        // If the credential files were replaced, new connections use the new credentials.
         let shown = self.renewal.to_show();
         let repeat_after = |end: &SessionEnd| self.retry_state().repeat_after(end, self.now(), self.draw());
         let mut search = NodeSearch::new(
@@ -357,7 +360,7 @@ impl Connector {
         search
     }
 
-    /// Connects, however often it takes, while a session is open that may be dead.
+    /// Retries until a new link is connected, while the open session's node is silent.
     async fn reach(&self) -> FreshLink {
         let _away = SilentNodeGuard(&self.retry);
         self.retry.lock().lost(self.now());
@@ -371,7 +374,7 @@ impl Connector {
                 let delay = self.pause(&end, Duration::ZERO);
                 tracing::debug!(%end, delay_ms = delay.as_millis() as u64, "failed to open a new connection to replace the \
                      unresponsive one");
-                // Whatever wakes it, it tries again.
+                // Retry after the delay.
                 sleep_until(Instant::now() + delay).await;
             }
         };
@@ -382,9 +385,9 @@ impl Connector {
         }
     }
 
-    /// Ends with a link on a better way than the present one, when there is one.
+    /// Waits until a better route than the current one is available, and returns a link on it.
     async fn better(&self, present: &FreshLink) -> FreshLink {
-        // Large, and most gateways have none.
+        // Boxed because the future is large, and most gateways have no LAN.
         let on_lan = Box::pin(async {
             match &self.shared.lan {
                 Some(lan) => better(&self.shared, lan, present, || async { self.search().await.next().await }).await,
@@ -397,7 +400,7 @@ impl Connector {
         }
     }
 
-    /// Returns a link by QUIC when that gets through again, while a session goes by TCP.
+    /// While the session uses TCP, retries QUIC with a backoff, and returns the QUIC link once it connects.
     async fn quic_again(&self, present: &FreshLink) -> FreshLink {
         if !present.is_by_tcp() {
             return std::future::pending().await;
@@ -416,7 +419,7 @@ impl Connector {
         }
     }
 
-    /// How a search ended without a session. Who did not answer is asked last in the next one.
+    /// Ends a search that produced no session. Addresses that failed are tried last in the next search.
     fn none_serves(&self, search: NodeSearch<impl Fn(&SessionEnd) -> Option<Duration>>) -> SessionEnd {
         let order = &mut self.retry.lock().order;
         for address in search.failed() {
@@ -425,14 +428,14 @@ impl Connector {
         search.into_end()
     }
 
-    /// The pause after a search, or a session that lived so long.
+    /// Returns the delay before the next search. `lived` is how long the last attempt or session lasted.
     fn pause(&self, end: &SessionEnd, lived: Duration) -> Duration {
         let pause = self.retry_state().pause(end, lived, self.now(), self.draw());
         let again_in = end.again_at().map(|at| at.saturating_duration_since(Instant::now()));
         again_in.map_or(pause, |again_in| again_in.min(pause))
     }
 
-    /// Locks the state from which pauses are drawn, and tells it whether an alarm waits.
+    /// Locks the reconnect state, and updates whether an alarm is waiting.
     fn retry_state(&self) -> MutexGuard<'_, ReconnectState> {
         let mut retry = self.retry.lock();
         retry.holds_alarm = self.shared.core.lock().holds_alarm();
@@ -443,7 +446,7 @@ impl Connector {
         self.shared.with(|core, _| core.draw())
     }
 
-    /// Says why there is no session, and mends what can be mended.
+    /// Logs and records why there is no session. After a `StaleBoot` refusal, gives the outbox a new identity.
     fn note(&self, end: &SessionEnd, delay: Duration) {
         let mut why = end.to_string();
         if end.is(RefusalCode::Replaced) {

@@ -1,4 +1,5 @@
-//! Sends on the control stream: attach, detach, received, and answers to calls. Keeps the core's time, too.
+//! Sends on the control stream: attaches, detaches, confirmations of desired changes, method responses and feature
+//! requests. Also runs the core's timers.
 
 use tokio::io::AsyncWrite;
 use twin_transports::codec::{Frame, FrameError, FrameWriter};
@@ -10,7 +11,7 @@ use crate::session::pending_responses::OutstandingRequests;
 use crate::session::survey::SurveyState;
 use crate::shared::GatewayShared;
 
-/// Sends what there is, then waits for more, or until something's time has come.
+/// Sends the pending frames, then waits for more frames or the next timer.
 pub(crate) async fn control(
     shared: &GatewayShared,
     mut writer: FrameWriter<SendStream>,
@@ -38,14 +39,15 @@ pub(crate) async fn control(
             continue;
         }
         match next {
-            // Elapsed or notified, it looks again.
+            // Check again after either the timeout or a notification.
             Some(time) => drop(tokio::time::timeout(time.saturating_sub(now), shared.control_wake.notified()).await),
             None => shared.control_wake.notified().await,
         }
     }
 }
 
-/// An answer to a call that fits no frame is no reason to end the session: the caller gets an error instead.
+/// Buffers a frame. A method response that does not fit in a frame is replaced by an error for its caller, instead of
+/// ending the session.
 fn put<W: AsyncWrite + Unpin>(writer: &mut FrameWriter<W>, frame: &Frame) -> Result<(), FrameError> {
     let error = match writer.put(frame) {
         Err(error) if !matches!(error, FrameError::Io(_)) => error,
@@ -58,7 +60,7 @@ fn put<W: AsyncWrite + Unpin>(writer: &mut FrameWriter<W>, frame: &Frame) -> Res
     writer.put(&CallResult { twin: twin.clone(), call: *call, outcome }.into())
 }
 
-/// Does the node answer this frame?
+/// Returns whether the frame counts as an outstanding request until the node responds.
 fn is_request(frame: &Frame) -> bool {
     matches!(frame, Frame::Attach(_) | Frame::Detach(_))
 }

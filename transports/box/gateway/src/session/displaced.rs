@@ -1,8 +1,9 @@
-//! How long a gateway stays away after another session has taken its place. Plain data.
+//! The reconnect backoff of a gateway whose session was replaced by another with the same credentials. No I/O.
 //!
-//! The node lets in the box that came last. So two boxes with the same credentials, such as an old one that is plugged in again beside its
-//! replacement, would pass all devices of their store on to each other for ever. **No ping-pong:** who is displaced stays away for twice as long
-//! each time. Once the other box is gone, this one is back after about as long as the two were there together, at most.
+//! The node accepts the box that connected last. So two boxes with the same credentials, such as an old one that is
+//! plugged in again beside its replacement, would take all of their site's devices from each other for ever. **No
+//! ping-pong:** a displaced gateway waits twice as long each time. Once the other box is gone, this one reconnects
+//! within about the time for which both were running.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use twin_backoff::Backoff;
 
 use crate::limits::{DISPLACED_PAUSE_MAX, DISPLACED_SETTLED_PAUSES};
 
-/// The displacements so far.
+/// The backoff state after displacements.
 #[derive(Debug, Default)]
 pub(crate) struct DisplacementBackoff {
     /// The last pause.

@@ -17,7 +17,7 @@ use crate::session::pending_responses::OutstandingRequests;
 use crate::session::survey::SurveyState;
 use crate::shared::GatewayShared;
 
-/// Gives each frame to the core; runs the handlers of calls.
+/// Dispatches each frame, and starts the handlers of method calls.
 pub(crate) async fn downlink(
     shared: &Arc<GatewayShared>,
     mut reader: FrameReader<RecvStream>,
@@ -63,7 +63,7 @@ pub(crate) async fn downlink(
                     Frame::Desired(desired) => core.desired(desired, now),
                     Frame::DesiredMany(many) => many.items.into_iter().for_each(|desired| core.desired(desired, now)),
                     Frame::Roamed(roamed) => core.roamed(roamed.items, now),
-                    // A stay that is over is over, whatever the answer.
+                    // A detached stay has ended, whatever the result.
                     Frame::DetachResults(_) => {}
                     other => tracing::warn!(kind = other.kind_name(), "ignoring unexpected frame from the node"),
                 });
@@ -79,7 +79,7 @@ fn is_answer(frame: &Frame) -> bool {
     matches!(frame, Frame::AttachResults(_) | Frame::DetachResults(_))
 }
 
-/// Runs a call's handler on its own, for at most as long as the caller waits.
+/// Runs a call's handler in its own task, limited by the caller's timeout.
 fn run(shared: &Arc<GatewayShared>, call: Call) {
     let Some(handler) = shared.methods.get(&call.method) else {
         shared.with(|core, _| core.answer_call(call.twin, call.call, CallOutcome::NoSuchMethod));
@@ -94,14 +94,14 @@ fn run(shared: &Arc<GatewayShared>, call: Call) {
     tokio::spawn(async move {
         let _permit = permit;
         let timeout = Duration::from_millis(call.timeout_ms);
-        // A frame holds a value.
+        // The payload came from a decoded frame, so it is a valid value.
         let payload = call.payload.to_value().unwrap_or_default();
         let asked = MethodCall { twin: call.twin.clone(), method: call.method, payload };
         let answer = tokio::select! {
             answer = tokio::time::timeout(timeout, handle(&handler, asked)) => answer,
             () = shared.stop.cancelled() => return,
         };
-        // Past the timeout nobody waits for the answer any more.
+        // After the timeout, the caller no longer waits for a response.
         if let Ok(answer) = answer {
             let outcome = answer.map_or(CallOutcome::NoSuchMethod, answered);
             shared.with(|core, _| core.answer_call(call.twin, call.call, outcome));
@@ -111,14 +111,14 @@ fn run(shared: &Arc<GatewayShared>, call: Call) {
 
 async fn handle(handler: &MethodHandler, call: MethodCall) -> Option<MethodAnswer> {
     let method = call.method.clone();
-    // The application's panic is the application's answer: the gateway goes on.
+    // A panic while starting the handler becomes a 500 response, and the gateway keeps running.
     let Ok(future) = std::panic::catch_unwind(AssertUnwindSafe(|| handler(call))) else {
         return Some(MethodAnswer::new(500, format!("the handler for method {method} panicked").as_str()));
     };
     Some(future?.await)
 }
 
-/// Instead of an answer that the node would not take, status 500 with the reason.
+/// Converts a handler's response. A payload that the node would refuse becomes status 500 with the reason.
 fn answered(answer: MethodAnswer) -> CallOutcome {
     let MethodAnswer { status, payload } = answer;
     match check_payload(&payload, "method response") {

@@ -14,35 +14,35 @@ pub(crate) enum SessionEnd {
     /// The gateway stops.
     #[error("stopped")]
     Stopped,
-    /// The node said no, or no more.
+    /// The node refused or ended the session.
     #[error("{code}: {message}")]
     Refused {
         /// Stable code.
         code: String,
-        /// The explanation for people.
+        /// A human-readable explanation.
         message: String,
-        /// When to try again, if the node said so.
+        /// The retry delay, if the node gave one.
         retry_after: Option<Duration>,
-        /// `host:port` of the node that serves instead, if this one said so.
+        /// The `host:port` of the node to connect to instead, if this node redirected the gateway.
         next: Option<String>,
     },
-    /// The node serves no gateways now.
+    /// The node is a standby, and accepts no gateways at the moment.
     #[error("{0}")]
     Standby(String),
-    /// The node lives in a lineage before one that this gateway has reported to.
+    /// The node has an older lineage than one that this gateway has reported to.
     #[error("{0}")]
     GivenUp(String),
     /// The link failed.
     #[error("{0}")]
     Failed(String),
-    /// Several nodes were asked, and none of them gave a session.
+    /// Several nodes were tried, and none of them opened a session.
     #[error("{text}")]
     NoneServes {
-        /// The answer that says when to try again.
+        /// The outcome that decides the retry delay.
         decisive: Box<SessionEnd>,
         /// The answer of each node, as text.
         text: String,
-        /// The time at which a standby or a busy node was to be asked again.
+        /// When a standby or a busy node was due to be retried.
         again_at: Option<Instant>,
     },
 }
@@ -52,7 +52,7 @@ impl SessionEnd {
         Self::Failed(error.to_string())
     }
 
-    /// The answer that counts, where several nodes answered.
+    /// Returns the outcome that decides the retry delay, if several nodes were tried, and otherwise `self`.
     pub(crate) fn decisive(&self) -> &Self {
         match self {
             Self::NoneServes { decisive, .. } => decisive,
@@ -60,7 +60,8 @@ impl SessionEnd {
         }
     }
 
-    /// The time to ask again, whatever the pause: a standby may be the active node by now, and a busy node may have room.
+    /// Returns the time by which to retry regardless of the backoff: a standby may have become active, and a busy node
+    /// may have capacity.
     pub(crate) fn again_at(&self) -> Option<Instant> {
         match self {
             Self::NoneServes { decisive, again_at, .. }
@@ -72,7 +73,7 @@ impl SessionEnd {
         }
     }
 
-    /// The node that serves instead, if the last one said so.
+    /// Returns the node to which the gateway was redirected, if any.
     pub(crate) fn next(&self) -> Option<&str> {
         match self {
             Self::Refused { next, .. } => next.as_deref(),

@@ -1,4 +1,5 @@
-//! Enrolment: a box with an invitation generates its own key, and asks the nodes until an operator has accepted its serial number.
+//! Enrolment: a box with an invitation generates its own key, and polls the nodes until an operator has accepted its
+//! serial number.
 
 use std::fmt::Display;
 use std::net::SocketAddr;
@@ -134,7 +135,8 @@ impl Enrolment {
         Credentials::load(path).map(Some).map_err(|error| EnrolmentError(error.to_string()))
     }
 
-    /// Stores the credentials of an accepted box. Until then, [`Self::ask`] repeats its answer, with the devices.
+    /// Stores the credentials of an accepted box. Until then, [`Self::ask`] keeps returning the same result, including
+    /// the devices.
     pub fn store(&self, credentials: &Credentials) -> Result<(), EnrolmentError> {
         credentials.save(&self.credentials_path).map_err(|error| EnrolmentError(error.to_string()))
     }

@@ -1,4 +1,5 @@
-//! Authenticates the gateway: hello, challenge, proof, welcome. A gateway with a certificate has proven itself by TLS, and is welcomed at once.
+//! Authenticates the gateway: hello, challenge, proof, welcome. A gateway with a client certificate is authenticated by
+//! TLS, and skips the challenge.
 
 use twin_core::numbers::{Boot, OutboxId};
 use twin_transports::auth::{Credentials, proof_input};
@@ -75,12 +76,12 @@ pub(crate) async fn handshake(
     }
 }
 
-/// The next frame; a refusal is an error.
+/// Reads the next frame, and turns a refusal into an error.
 async fn next(reader: &mut FrameReader<RecvStream>, link: &Link) -> Result<Frame, SessionEnd> {
     match reader.next().await {
         Ok(Some(Frame::Refused(refused))) => Err(refused.into()),
         Ok(Some(frame)) => Ok(frame),
-        // The close says why, if the frame did not come through.
+        // If no frame arrived, the link's close reason explains why.
         Ok(None) => Err(link.lost(None).await.into()),
         Err(error) => Err(link.lost(Some(error)).await.into()),
     }

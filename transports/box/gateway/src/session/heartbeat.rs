@@ -15,7 +15,7 @@ use crate::session::end::SessionEnd;
 use crate::session::pending_responses::OutstandingRequests;
 use crate::shared::GatewayShared;
 
-/// Sends heartbeats as often as the node asked. Ends with the link only.
+/// Sends heartbeats at the interval that the node requested. Returns only when the link fails.
 pub(crate) async fn heartbeats(
     shared: &GatewayShared,
     link: &Link,
@@ -38,14 +38,14 @@ pub(crate) async fn heartbeats(
             lan.until_next_beat(at, every).await
         } else {
             sleep_until(at + every).await;
-            // After a sleep of the machine they do not come all at once.
+            // Restart the interval from now, so that a suspend of the machine causes no burst of heartbeats.
             Instant::now()
         };
     }
 }
 
-/// Says how things stand, now. Also the last thing a gateway says: what a node shows of it afterwards would otherwise be up to an
-/// interval old.
+/// Sends a heartbeat now. Also called at shutdown, because the node's view of the gateway would otherwise stay up to
+/// one interval out of date.
 pub(crate) fn beat(shared: &GatewayShared, link: &Link) -> Result<(), LinkError> {
     link.send_message(heartbeat(shared, link))
 }
@@ -56,7 +56,7 @@ fn heartbeat(shared: &GatewayShared, link: &Link) -> Bytes {
     let health = &mut heartbeat.health;
     health.load_hundredths = load_hundredths().map(|load| load.min(LOAD_HUNDREDTHS_MAX));
     health.cpus = cpus();
-    // A link by TCP does not know it before the first answer.
+    // A TCP link has no round-trip time before its first response.
     health.round_trip_us =
         (!path.round_trip.is_zero()).then(|| u32::try_from(path.round_trip.as_micros()).unwrap_or(u32::MAX));
     (health.packets_sent, health.packets_lost) = path.packets.map(|packets| (packets.sent, packets.lost)).unzip();

@@ -1,12 +1,13 @@
-//! The cluster's known nodes, kept in `nodes.json` beside the outbox.
+//! The cluster's known nodes, stored in `nodes.json` beside the outbox.
 //!
-//! The nodes that a welcome names: a gateway that starts while the node of its options is away finds the others. They count for the CA that they were
-//! written under, so that a gateway which moved to another cluster does not go on asking the one before.
+//! The file holds the nodes listed in the last welcome, so that a gateway that starts while its configured node is down
+//! can find the others. The list is valid only for the CA that it was stored with, so a gateway that has moved to
+//! another cluster stops trying the old one.
 //!
-//! And the latest owner of its devices that the gateway has met: also after a restart it does not report to a cluster that was given up for a
-//! recovered one. It counts for the site and the product key of the credentials.
+//! It also holds the highest owner order seen, so that even after a restart the gateway does not report to a cluster
+//! that was abandoned for a recovered one. This is valid only for the credentials' site and product key.
 //!
-//! Both are a help, and never needed: a file that cannot be read or written costs a line in the log.
+//! The gateway works without either: a file that cannot be read or written is only logged.
 
 use std::path::{Path, PathBuf};
 
@@ -31,12 +32,12 @@ struct StoredNodes {
     /// PEM text of the CA.
     ca: String,
     nodes: Vec<String>,
-    /// Files of earlier releases have none.
+    /// Missing in files of earlier releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     owner: Option<StoredOwner>,
 }
 
-/// The latest owner, and whose devices it owns.
+/// The highest owner order seen, and the site and product key that it applies to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct StoredOwner {
     site: SiteId,
@@ -47,7 +48,7 @@ struct StoredOwner {
 /// The nodes and the owner named in the last welcome.
 #[derive(Debug)]
 pub(crate) struct KnownNodes {
-    /// `None`: there is no folder to keep them in.
+    /// `None` if there is no state directory.
     path: Option<PathBuf>,
     kept: StoredNodes,
 }
@@ -65,7 +66,7 @@ impl KnownNodes {
         Self { path, kept: StoredNodes { version: VERSION, ca: ca.to_owned(), nodes, owner } }
     }
 
-    /// The latest owner that a gateway with these credentials has met.
+    /// Returns the highest owner order seen with the site and product key of these credentials.
     pub(crate) fn owner(&self, shown: &Credentials) -> OwnerOrder {
         let mut kept = self.kept.owner.iter();
         let its = kept.find(|owner| owner.site == shown.site && owner.product_key == shown.product_key);
@@ -76,8 +77,9 @@ impl KnownNodes {
         &self.kept.nodes
     }
 
-    /// A node that welcomed the gateway as this owner named these nodes. One that names none knows none: it is of an earlier release.
-    /// `true`: something is new, and to be [kept](Self::save). Of an owner from the past nothing is.
+    /// Records the nodes and the owner order from a welcome. An empty list, which an earlier release sends, keeps the
+    /// known nodes. Returns whether anything changed and must be [saved](Self::save). A welcome with a stale owner
+    /// order changes nothing.
     pub(crate) fn told(&mut self, nodes: Vec<String>, order: OwnerOrder, shown: &Credentials) -> bool {
         if order < self.owner(shown) {
             return false;

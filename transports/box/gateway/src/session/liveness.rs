@@ -1,8 +1,9 @@
-//! Detects whether the node is still there. Pure: counters of a connection in, a verdict out.
+//! Detects a silent node from a connection's packet counters. No I/O.
 //!
-//! QUIC asks a silent peer at ever longer intervals, and gives up after the idle timeout: a node that was killed and is back after
-//! a moment would go unnoticed for seconds. So the gateway itself looks whether packets come while one is due. One is due when
-//! something was sent after the last packet came: whatever carries content is acknowledged within a round trip.
+//! QUIC probes a silent peer at growing intervals, and gives up only after the idle timeout, so a node that was killed
+//! and quickly restarted would go unnoticed for seconds. The gateway therefore checks whether packets arrive while one
+//! is due. A packet is due if something was sent since the last one arrived, because any packet with content is
+//! acknowledged within a round trip.
 
 use std::time::Duration;
 
@@ -29,12 +30,12 @@ impl TrafficCounters {
     }
 }
 
-/// The verdict on whether the node is still there.
+/// The verdict on whether the node is responding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LivenessVerdict {
-    /// Nothing is due.
+    /// No packet is due.
     Quiet,
-    /// Something is due.
+    /// A packet is due or has just arrived.
     Waiting,
     /// An answer is overdue: it is worth sending a probe that the node answers at once.
     Overdue,
@@ -46,12 +47,12 @@ pub(crate) enum LivenessVerdict {
 #[derive(Debug)]
 pub(crate) struct LivenessMonitor {
     received: u64,
-    /// Packets sent when the last look found a new one received.
+    /// The sent counter at the last check that found a newly received packet.
     sent_then: u64,
     waiting_since: Option<Duration>,
     was_silent: bool,
     false_alarms: u32,
-    /// Gateways that lost one node do not turn to the next moment together.
+    /// Added to the silence timeout, so that the gateways of a failed node do not all reconnect at the same moment.
     jitter: Duration,
 }
 
@@ -69,11 +70,12 @@ impl LivenessMonitor {
         }
     }
 
-    /// A look at the counters.
+    /// Evaluates the current counters.
     pub(crate) fn look(&mut self, counters: TrafficCounters, now: Duration) -> LivenessVerdict {
         if counters.received != self.received {
             if std::mem::take(&mut self.was_silent) {
-                // Slow, not gone. If the node or the network is overloaded, new connections would only add to it.
+                // The node was slow, not down. Lengthen the timeout: new connections would only add load to an
+                // overloaded node or network.
                 self.false_alarms = (self.false_alarms + 1).min(SILENCE_FALSE_ALARMS_MAX);
             }
             self.received = counters.received;
@@ -106,7 +108,7 @@ mod tests {
         TrafficCounters { sent, received, round_trip: Duration::from_millis(1) }
     }
 
-    /// The first verdicts of each kind while nothing comes, with their times in milliseconds.
+    /// Returns each change of verdict while no packet arrives, with its time in milliseconds.
     fn verdicts(
         liveness: &mut LivenessMonitor,
         counters: TrafficCounters,

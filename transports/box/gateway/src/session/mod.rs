@@ -1,15 +1,18 @@
 //! The session with the node.
 //!
-//! [`connect`] keeps one open, with pauses between attempts ([`pause`]); [`handshake`] says who we are; then a few loops run
-//! until one ends ([`open`]): [`uplink`] (state and events), [`readings`], [`control`] (attach and what else goes up on the
-//! control stream), [`downlink`] (what comes down on it) and [`heartbeat`]. A node that goes silent meanwhile ([`liveness`]) gets a second
-//! connection beside the first ([`replacement`]); [`parting`] ends the first; [`retry`] says when to try again, and for how long ([`displaced`], where another box has the same credentials), and [`renewal`] which
-//! credentials with.
+//! [`connect`] keeps a session open, and [`handshake`] authenticates the gateway. A session then runs several loops
+//! until one of them ends ([`open`]): [`uplink`] (state, events and alarms), [`readings`] (twin reads), [`control`] and
+//! [`downlink`] (the two directions of the control stream), and [`heartbeat`].
 //!
-//! Which node is the active one is found by asking all of them ([`search`]): [`names`] says where they are, [`known_nodes`] who there is besides those of the options, [`order`] who is asked first,
-//! [`attempt`] asks one, by the way that [`transport_choice`] knows to be open, and [`answers`] says what came of it if none serves.
+//! If the node goes silent ([`liveness`]), a second connection is opened beside the first ([`replacement`]), and
+//! [`parting`] closes the old link. [`retry`] and [`pause`] decide the reconnect delays and timeouts, and [`displaced`]
+//! the delay when another box has the same credentials. [`renewal`] reloads the credentials.
 //!
-//! [`survey`] tells the node how far other nodes are, as [`probe`] measures it.
+//! [`search`] finds the active node by trying all nodes. [`known_nodes`] remembers the nodes that are not in the
+//! options, [`names`] resolves their addresses, and [`order`] sorts them. [`attempt`] connects to one address, over the
+//! transport that [`transport_choice`] selects. [`answers`] summarizes a failed search.
+//!
+//! [`survey`] reports the round-trip times to other nodes, which [`probe`] measures.
 //!
 //! [`enrolment`] gets the credentials of a box that has only an invitation.
 

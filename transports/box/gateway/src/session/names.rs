@@ -1,4 +1,4 @@
-//! Resolves the nodes' names, anew for each search, as the nodes may have moved.
+//! Resolves the nodes' host names. This is repeated for each search, because their addresses may have changed.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,16 +11,16 @@ use tokio::time::{Instant, timeout_at};
 use crate::limits::NEXT_NODE_AFTER;
 use crate::nodes::NodeList;
 
-/// Looks a name up: `host:port`.
+/// Resolves a `host:port`.
 type DnsLookup = fn(String) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>>;
 
-/// The nodes' names, and what is known of them.
+/// The nodes' host names, and their last known addresses.
 pub(crate) struct NodeNameResolver {
     all: Vec<NodeHostName>,
     look_up: DnsLookup,
-    /// The node that serves instead of the last one, which said so.
+    /// The node to which the gateway was last redirected.
     next: Option<String>,
-    /// Lookups under way: at most one for each name, however long the system takes.
+    /// The lookups in progress: at most one per name, however long the resolver takes.
     lookups: FuturesUnordered<BoxFuture<'static, (String, io::Result<Vec<SocketAddr>>)>>,
 }
 
@@ -39,7 +39,7 @@ struct NodeHostName {
 pub(crate) struct ResolvedAddresses {
     /// The addresses of each name.
     pub(crate) addresses: Vec<Vec<SocketAddr>>,
-    /// The address to ask first, as the last node said.
+    /// The address to try first, after a redirect.
     pub(crate) next: Option<SocketAddr>,
     /// The reasons why names have no address.
     pub(crate) failures: Vec<String>,
@@ -57,7 +57,7 @@ impl NodeNameResolver {
         Self { all, look_up, next: None, lookups: FuturesUnordered::new() }
     }
 
-    /// The cluster has these nodes. Those of the options stay, whatever it says.
+    /// Sets the nodes that the cluster has listed. The configured nodes are always kept.
     pub(crate) fn told(&mut self, nodes: &[String]) {
         self.all.retain(|name| !name.was_told || nodes.contains(&name.text));
         for node in nodes {
@@ -67,7 +67,7 @@ impl NodeNameResolver {
         }
     }
 
-    /// Notes the node that serves now: the next search begins with it.
+    /// Records a redirect, so that the next search starts with that node.
     pub(crate) fn handed_on(&mut self, next: &str) {
         if self.all.iter().all(|name| name.text != next) {
             self.all.push(NodeHostName::new(next.to_owned(), true));
@@ -75,8 +75,8 @@ impl NodeNameResolver {
         self.next = Some(next.to_owned());
     }
 
-    /// Resolves all names. A name that takes long holds up the others for a moment only, and is there next time; where nothing else is
-    /// known it has `patience`. A name that cannot be looked up keeps the addresses that it had.
+    /// Resolves all names. Once any address is known, a slow lookup delays the result only briefly, and is used in the
+    /// next search. Otherwise the full timeout applies. A name whose lookup fails keeps its previous addresses.
     pub(crate) async fn look_up(&mut self, patience: Duration) -> ResolvedAddresses {
         for name in self.all.iter_mut().filter(|name| !name.is_looked_up) {
             name.is_looked_up = true;

@@ -25,15 +25,15 @@ use crate::session::survey::SurveyState;
 use crate::session::uplink::uplink;
 use crate::shared::GatewayShared;
 
-/// How a session went.
+/// How a session ended.
 pub(crate) enum SessionOutcome {
     /// The session or attempt ended.
     Ended(SessionEnd),
-    /// The node answers on this link: it had gone silent, or a better way is open.
+    /// The session moves to this new link, because the node went silent on the old one or a better route is available.
     Replaced(FreshLink),
 }
 
-/// Ends the session in the core when dropped, however that came about.
+/// Marks the session as ended in the shared state when dropped, including on cancellation.
 struct DisconnectGuard<'a>(&'a GatewayShared);
 
 impl Drop for DisconnectGuard<'_> {
@@ -47,8 +47,8 @@ impl Drop for DisconnectGuard<'_> {
     }
 }
 
-/// Runs the session until it ends. `reach` makes another link to the node, should it go silent on this one;
-/// `better` ends with one that is to be preferred.
+/// Runs the session until it ends. `reach` connects a new link if the node goes silent on this one. `better` resolves
+/// with a link on a preferred route.
 pub(crate) async fn run_session<F: Future<Output = FreshLink>>(
     shared: &Arc<GatewayShared>,
     link: &Link,
@@ -80,7 +80,8 @@ pub(crate) async fn run_session<F: Future<Output = FreshLink>>(
         link.close_as_stale();
         let latest = shared.core.lock().owner;
         let text = of_the_past(welcome.owner, latest);
-        // Of a lead that was lost the next one is found soon. A lineage is given up by people.
+        // After a stale term, the new leader is found soon. An older lineage was abandoned by an operator, so back off
+        // for longer.
         let is_given_up = welcome.owner.lineage < latest.lineage;
         return SessionOutcome::Ended(if is_given_up { SessionEnd::GivenUp(text) } else { SessionEnd::Failed(text) });
     }
@@ -114,7 +115,7 @@ pub(crate) async fn run_session<F: Future<Output = FreshLink>>(
             return SessionOutcome::Replaced(reached);
         }
     };
-    // A stream that ends may only be the first sign of a close, which says why.
+    // A stream error may be only the first sign of a close, whose reason is more informative.
     let end = match end {
         SessionEnd::Failed(_) => timeout(REASON_PAUSE, link.closed()).await.map_or(end, Into::into),
         end => end,
@@ -123,7 +124,7 @@ pub(crate) async fn run_session<F: Future<Output = FreshLink>>(
     SessionOutcome::Ended(end)
 }
 
-/// Advice to the operator about a node that this gateway does not report to, because it has met a later owner.
+/// Builds the operator's message for a node that this gateway rejects because it has seen a higher owner order.
 fn of_the_past(found: OwnerOrder, latest: OwnerOrder) -> String {
     format!(
         "another node has taken over from this node: this node has lineage (restore count) {}, Raft term {}, but \
@@ -137,12 +138,12 @@ fn of_the_past(found: OwnerOrder, latest: OwnerOrder) -> String {
     )
 }
 
-/// Waits for the gateway to stop, then says how things stand while the streams are still open: the node ends the session with the
-/// first stream that goes.
+/// Waits for the gateway to stop, then sends a last heartbeat. The streams must still be open, because the node ends
+/// the session when the first one closes.
 async fn goodbye(shared: &GatewayShared, link: &Link) -> SessionEnd {
     shared.stop.cancelled().await;
     if beat(shared, link).is_ok() {
-        // A close overtakes what is not yet sent. A moment is all it takes, and nothing depends on it.
+        // A close discards unsent data, so wait briefly. This is best effort.
         let moment = tokio::time::Instant::now() + GOODBYE_PAUSE;
         tokio::time::sleep_until(moment).await;
     }

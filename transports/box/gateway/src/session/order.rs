@@ -15,13 +15,15 @@ pub(crate) struct AddressPreference {
 }
 
 impl AddressPreference {
-    /// A session with this address was good until the link failed, or the last node said that it serves now.
+    /// Prefers this address next time: its session was healthy until the link failed, or the gateway was redirected to
+    /// it.
     pub(crate) fn served(&mut self, address: SocketAddr) {
         self.last.retain(|last| *last != address);
         self.first = Some(address);
     }
 
-    /// The node there sent the gateway away, is not the one that it says, or does not answer: the others are asked first.
+    /// Moves this address to the end of the order: its node refused the gateway, failed verification, or did not
+    /// respond.
     pub(crate) fn left(&mut self, address: SocketAddr) {
         self.first = self.first.filter(|first| *first != address);
         self.last.retain(|last| *last != address);
@@ -31,8 +33,8 @@ impl AddressPreference {
         self.last.push(address);
     }
 
-    /// The order for the addresses of each name: the first ones of all names come before further ones, which are often other ways to the same
-    /// nodes.
+    /// Orders the addresses of all names. Each name's first address comes before any further ones, which often lead to
+    /// the same nodes. The learned preferences override that order.
     pub(crate) fn of(&self, names: &[Vec<SocketAddr>]) -> VecDeque<SocketAddr> {
         let longest = names.iter().map(Vec::len).max().unwrap_or(0);
         let mut addresses: Vec<SocketAddr> = Vec::new();
@@ -43,7 +45,7 @@ impl AddressPreference {
                 }
             }
         }
-        // The sort is stable.
+        // The sort is stable, so addresses without a preference keep their order.
         addresses.sort_by_key(|address| match self.last.iter().position(|last| last == address) {
             Some(position) => position + 2,
             None => usize::from(self.first != Some(*address)),

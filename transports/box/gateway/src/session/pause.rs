@@ -1,4 +1,4 @@
-//! How long to wait before connecting again: pure, so that every case can be tested.
+//! Computes the delay before reconnecting. The functions are pure, so that every case can be tested.
 
 use std::time::Duration;
 
@@ -11,22 +11,24 @@ use crate::limits::{
 };
 use crate::session::end::SessionEnd;
 
-/// How long there has been no node that serves.
+/// How long no node has been available.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OutageDuration {
-    /// The longest pause that this justifies.
+    /// The maximum reconnect delay for an outage of this length.
     pub(crate) longest: Duration,
-    /// How long ago the last one said that another would take over.
+    /// The time since the last node announced a leadership transfer, if it did.
     pub(crate) handed_over: Option<Duration>,
 }
 
-/// The longest pause after an outage of this length: a quarter of it, so that a gateway is back soon after a node's restart.
+/// The maximum delay after an outage of this length: a quarter of it, so that a gateway reconnects soon after a node's
+/// restart.
 pub(crate) fn longest_after(outage: Duration) -> Duration {
     (outage / 4).clamp(RECONNECT_CAP_MIN, RECONNECT_MAX)
 }
 
-/// The pause after an attempt, or a session that lived this long. `absence.longest` is for a node that does not answer; one that answers
-/// with a refusal is given more room. `backoff` holds the previous delay of the backoff, or zero.
+/// Returns the delay after a failed attempt, or after a session that lasted for `lived`. `absence.longest` limits the
+/// delay for a node that does not respond; a refusal can lead to a longer one. `backoff` holds the previous delay of
+/// the backoff, or zero.
 pub(crate) fn pause(
     end: &SessionEnd,
     lived: Duration,
@@ -43,32 +45,35 @@ pub(crate) fn pause(
         *backoff
     };
     if end.is(RefusalCode::StaleBoot) {
-        // It is not stale any more: worth trying soon.
+        // The outbox gets a new identity, so a prompt retry should succeed.
         return back_off(RECONNECT_MAX);
     }
     match end.decisive() {
-        // The node spreads those that it sends on. A session that was short says that nodes send them to and fro.
+        // The node spreads its redirects over time, so use its delay as given. After a short session, back off instead:
+        // the nodes may be redirecting in a loop.
         SessionEnd::Refused { retry_after: Some(after), next: Some(_), .. } if lived >= SESSION_GOOD_AFTER => {
             (*after).min(RETRY_AFTER_MAX)
         }
         SessionEnd::Refused { retry_after: Some(after), .. } => {
-            // A node that cannot serve now is as good as away: another one will soon.
+            // Treat an unavailable node like one that is down: another node will take over soon.
             let longest = if end.is(RefusalCode::Unavailable) { longest } else { RECONNECT_MAX };
-            // What the node asks for at least; and not all at the same moment.
+            // Wait at least as long as the node asks, with jitter.
             jitter_up((*after).min(RETRY_AFTER_MAX), random).max(back_off(longest))
         }
-        // Only a person can mend it, but then the gateway must come back by itself.
+        // Only an operator can fix this, but the gateway must then reconnect by itself.
         SessionEnd::Refused { retry_after: None, .. } => jitter_up(RECONNECT_REFUSED_MIN, random),
         SessionEnd::Standby(_) => standby_pause(absence, random),
-        // It answers each time, so its absence says nothing. Another node may serve the later lineage.
+        // The node responds each time, so the outage's length is no guide. Keep retrying, since another node may serve
+        // the newer lineage.
         SessionEnd::GivenUp(_) => back_off(RECONNECT_MAX),
         SessionEnd::Failed(_) | SessionEnd::NoneServes { .. } | SessionEnd::Stopped => back_off(longest),
     }
 }
 
-/// The pause before standbys are asked again. It does not grow with the attempts, only with the time without an active node: after an election,
-/// which takes some two seconds, each gateway is back soon, and meanwhile thousands of them cost a standby little. A lead that was given away is
-/// taken over within some round trips.
+/// Returns the delay before standbys are retried. It grows with the time without an active node, not with the number of
+/// attempts. So each gateway reconnects soon after an election, which takes about two seconds, while thousands of
+/// gateways still put little load on a standby. A leadership transfer takes only a few round trips, so retries after
+/// one are faster.
 pub(crate) fn standby_pause(absence: OutageDuration, random: u64) -> Duration {
     if let Some(since) = absence.handed_over.filter(|since| *since < HANDED_OVER_MAX) {
         return jitter_up(RECONNECT_BASE.max(since / 2), random);

@@ -1,13 +1,13 @@
-//! Answers of the node that are due, across the streams of a session.
+//! Counts the outstanding requests across all streams of a session.
 //!
-//! QUIC acknowledges what it delivered; whether the node then dies before it has done anything, only its answer shows. So a gateway that
-//! waits for one must ask from time to time, or a node that was killed and is back is noticed at the next heartbeat.
+//! A QUIC ack shows only delivery, not that the node survived to process the request. So a gateway that awaits a
+//! response must probe from time to time. Otherwise it would notice a node's restart only at the next heartbeat.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::Notify;
 
-/// Requests (batches, attach, detach, get) and answers of one session.
+/// The numbers of requests (batches, attaches, detaches, reads) and responses in one session.
 #[derive(Debug, Default)]
 pub(crate) struct OutstandingRequests {
     asked: AtomicU64,
@@ -16,7 +16,7 @@ pub(crate) struct OutstandingRequests {
 }
 
 impl OutstandingRequests {
-    /// Notes that something was sent to which no answer is due.
+    /// Wakes the liveness monitor after a send, without counting a request.
     pub(crate) fn sent(&self) {
         self.sent.notify_one();
     }
@@ -32,7 +32,7 @@ impl OutstandingRequests {
         self.answered.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Answers so far, and whether more are due.
+    /// Returns the number of responses so far, and whether more are outstanding.
     pub(crate) fn look(&self) -> (u64, bool) {
         let answered = self.answered.load(Ordering::Relaxed);
         (answered, self.asked.load(Ordering::Relaxed) > answered)

@@ -1,7 +1,7 @@
-//! Measures the round trip to a node without a session, a handshake or any state at the node.
+//! Measures the round-trip time to a node without a session, a handshake or any state on the node.
 //!
-//! Every QUIC server answers a packet of a reserved version with the versions that it speaks (RFC 9000, sections 6 and 15), also a standby that refuses
-//! gateways. Where a store's firewall blocks UDP, the opening of a TCP connection is timed instead.
+//! Every QUIC server, even a standby that refuses gateways, answers a packet of a reserved version with a Version
+//! Negotiation packet (RFC 9000, sections 6 and 15). If a site's firewall blocks UDP, a TCP connect is timed instead.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -15,12 +15,13 @@ use crate::limits::{PROBE_TIMEOUT, PROBES};
 
 /// Servers drop a shorter packet of an unknown version.
 const PACKET_BYTES: usize = 1200;
-/// Versions of the form `0x?a?a?a?a` are reserved for this.
+/// Versions of the form `0x?a?a?a?a` are reserved for forcing version negotiation.
 const RESERVED_VERSION: [u8; 4] = [0x1a, 0x2a, 0x3a, 0x4a];
-/// A long header that is not an Initial's, which would count against the source's first packets.
+/// A long header of a type other than Initial, because Initial packets count against the node's limit for the source
+/// address.
 const FIRST_BYTE: u8 = 0xe0;
 
-/// The shortest of some round trips to `host:port`; `None`: the node did not answer.
+/// Returns the shortest of several round-trip times to `host:port`, or `None` if the node did not respond.
 pub(super) async fn round_trip(node: &str, by_udp: bool, entropy: &dyn Entropy) -> Option<Duration> {
     let addresses = timeout(PROBE_TIMEOUT, tokio::net::lookup_host(node)).await.ok()?.ok()?;
     // A name may have an address of a family that this box has no route for.
@@ -61,14 +62,14 @@ async fn by_quic(address: SocketAddr, entropy: &dyn Entropy) -> io::Result<Durat
     }
 }
 
-/// A long header with `id` as both connection ids, and padding.
+/// Builds the probe packet: a long header with `id` as both connection ids, and padding.
 fn question(id: [u8; 8]) -> Vec<u8> {
     let mut packet = [&[FIRST_BYTE][..], &RESERVED_VERSION, &[8], &id, &[8], &id].concat();
     packet.resize(PACKET_BYTES, 0);
     packet
 }
 
-/// Is this a Version Negotiation packet that repeats `id`? A host beside the path does not know it.
+/// Returns whether the packet is a Version Negotiation that echoes `id`. An off-path host cannot know the id.
 fn is_answer(packet: &[u8], id: [u8; 8]) -> bool {
     packet
         .split_first()

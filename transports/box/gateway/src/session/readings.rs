@@ -1,4 +1,4 @@
-//! Readings up, views down: one stream, opened when there is something to read.
+//! Sends twin reads and receives their results, on one stream that is opened at the first read.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::session::end::SessionEnd;
 use crate::session::pending_responses::OutstandingRequests;
 use crate::shared::GatewayShared;
 
-/// Asks and takes answers until the session ends.
+/// Sends reads and handles their responses until the session ends.
 pub(crate) async fn readings(shared: &GatewayShared, link: &Link, due: &OutstandingRequests) -> SessionEnd {
     let first = next(shared).await;
     let (writer, reader) = match link.open(StreamClass::Readings).await {
@@ -25,15 +25,15 @@ pub(crate) async fn readings(shared: &GatewayShared, link: &Link, due: &Outstand
     }
 }
 
-/// Waits for a frame that it is time to send.
+/// Waits until a frame is ready to send.
 async fn next(shared: &GatewayShared) -> OutgoingReadFrame {
     loop {
         let now = shared.clock.monotonic();
-        // Not in the match, which would keep the lock.
+        // A separate statement, because the match would hold the lock across its awaits.
         let taken = shared.readings.lock().take(now);
         match taken {
             Ok(outgoing) => return outgoing,
-            // Elapsed or notified, it looks again.
+            // Check again after either the timeout or a notification.
             Err(Some(time)) => {
                 drop(tokio::time::timeout(time.saturating_sub(now), shared.readings_wake.notified()).await);
             }
@@ -69,7 +69,7 @@ async fn listen(shared: &GatewayShared, mut reader: FrameReader<RecvStream>, due
                 let (answered, complete) = shared.readings.lock().answered(views, now);
                 if complete {
                     due.answered();
-                    // Others may have waited for this one, to be asked together.
+                    // Queued reads may have been waiting for this request to finish.
                     shared.readings_wake.notify_one();
                 }
                 answered.into_iter().for_each(CompletedRead::tell);

@@ -1,4 +1,5 @@
-//! The gateway's credentials as their files are: read again before each connection, and looked at in the pauses between them.
+//! Reloads the gateway's credentials from their files before each connection, and polls the files during reconnect
+//! delays.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +30,7 @@ impl RenewalState {
                 renewed
             }
             Err(error) => {
-                // Once: it may stay so, and is looked at again and again.
+                // Log each error only once, since it may persist and the files are polled.
                 let text = error.to_string();
                 if self.told.as_ref() != Some(&text) {
                     tracing::warn!(%error, "failed to reload credentials; keeping the current credentials");
@@ -56,13 +57,14 @@ impl RenewableCredentials {
         Arc::clone(&state.shown)
     }
 
-    /// Waits so long, or until there are other credentials than those that were shown: with them it is worth trying at once, whatever
-    /// the last ones were refused for. Each is tried once, so what is refused again waits its time.
+    /// Waits for `pause`, or until the files hold credentials other than those last used. New credentials justify an
+    /// immediate retry, whatever the last refusal was. They end only one wait, so if they are refused too, the full
+    /// delay applies.
     pub(crate) async fn renewed_within(&self, pause: Duration) {
         let looked = async {
             let mut looks = tokio::time::interval(CREDENTIALS_LOOK_INTERVAL);
             loop {
-                // The first is due at once.
+                // The first tick completes immediately.
                 looks.tick().await;
                 if self.0.lock().look().is_some() {
                     return;
@@ -70,7 +72,7 @@ impl RenewableCredentials {
             }
         };
         if pause < CREDENTIALS_LOOK_INTERVAL {
-            // The next connection comes soon enough, and looks by itself.
+            // No polling is needed: the next connection attempt comes soon, and reloads the files itself.
             drop(tokio::time::timeout(pause, std::future::pending::<()>()).await);
         } else {
             drop(tokio::time::timeout(pause, looked).await);

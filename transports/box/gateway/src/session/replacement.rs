@@ -1,7 +1,7 @@
-//! A new link beside one on which the node has gone silent.
+//! Opens a second link when the node has gone silent on the first.
 //!
-//! Whichever answers first goes on: the old one, if the network only had a hiccup; the new one, if the node was started again or
-//! the path to it changed. Neither is given up on suspicion.
+//! The link that responds first is used: the old one after a network hiccup, or the new one if the node has restarted
+//! or the path has changed. The old link is never closed on suspicion alone.
 
 use std::future::Future;
 
@@ -17,8 +17,8 @@ use crate::session::liveness::{LivenessMonitor, LivenessVerdict, TrafficCounters
 use crate::session::pending_responses::OutstandingRequests;
 use crate::shared::GatewayShared;
 
-/// Watches a link, and ends with another that reached the node while this one was silent. While nothing is sent and no
-/// answer is due, there is nothing to watch. `reach` makes a link, however long it takes; it may be dropped half-way.
+/// Monitors a link, and returns a new link that reached the node while this one was silent. Sleeps while nothing is
+/// sent and no response is outstanding. `reach` connects a link without a time limit, and must be cancel-safe.
 pub(crate) async fn replacement<F: Future<Output = FreshLink>>(
     shared: &GatewayShared,
     link: &Link,
@@ -28,7 +28,7 @@ pub(crate) async fn replacement<F: Future<Output = FreshLink>>(
 ) -> FreshLink {
     let random = shared.with(|core, _| core.draw());
     let mut liveness = LivenessMonitor::new(TrafficCounters::of(link), random);
-    // How long an answer may still take before the node is asked whether it is there; longer with each time that it was.
+    // The interval between probes while a response is outstanding. It doubles for as long as no response arrives.
     let mut patience = SILENCE_TICK;
     let mut answered = 0;
     loop {
@@ -43,7 +43,7 @@ pub(crate) async fn replacement<F: Future<Output = FreshLink>>(
                         SILENCE_TICK
                     };
                     answered = answers;
-                    // What fails here fails the session, in its own loops.
+                    // Ignore a send error: the session's own loops detect the failure.
                     drop(beat(shared, link));
                     pause = patience;
                 }
@@ -62,7 +62,8 @@ pub(crate) async fn replacement<F: Future<Output = FreshLink>>(
     }
 }
 
-/// Ends when something comes on the old link after all. A crowd probes no faster than its `spread` lets it reconnect.
+/// Returns when a packet arrives on the old link after all. Probes at most once per `spread`, so that many gateways
+/// probe no faster than they may reconnect.
 async fn heard(shared: &GatewayShared, link: &Link, liveness: &mut LivenessMonitor, spread: Duration) {
     let mut probed_at = shared.clock.monotonic();
     loop {
@@ -70,7 +71,7 @@ async fn heard(shared: &GatewayShared, link: &Link, liveness: &mut LivenessMonit
         if look(shared, link, liveness) != LivenessVerdict::Silent {
             return;
         }
-        // QUIC's own probes come ever more seldom; this is answered at once by a node that was started again.
+        // QUIC's own probes back off exponentially. A restarted node responds to this one immediately.
         if shared.clock.monotonic() >= probed_at + spread {
             probed_at = shared.clock.monotonic();
             drop(beat(shared, link));

@@ -1,4 +1,4 @@
-//! How a gateway goes on after a failed attempt or a lost session: when, and how long it waits for an answer. Plain data.
+//! The reconnect policy: the delay and the timeout of the next attempt after a failure or a lost session. No I/O.
 
 use std::time::Duration;
 
@@ -21,17 +21,17 @@ pub(crate) struct ReconnectState {
     /// The previous delay of the reconnect backoff, or zero.
     backoff: Duration,
     displaced: DisplacementBackoff,
-    /// The time since which there is no node to talk to.
+    /// The start of the current outage, if there is one.
     away_since: Option<Duration>,
-    /// When a node last said that another one takes over.
+    /// When a node last announced a leadership transfer.
     handed_over_at: Option<Duration>,
-    /// How long the next attempt may take.
+    /// The timeout of the next attempt.
     patience: Duration,
-    /// The least patience for an attempt: the time that attempts are known to need here.
+    /// The timeout of the first attempt in an outage: twice the duration of the last successful attempt, within limits.
     patience_min: Duration,
     /// The time over which the last node asked its gateways to spread their attempts.
     pub(crate) spread: Duration,
-    /// A gateway with an alarm does not wait for its turn.
+    /// Whether the outbox holds an alarm. If so, the gateway does not spread its attempts.
     pub(crate) holds_alarm: bool,
     /// The order in which addresses are tried.
     pub(crate) order: AddressPreference,
@@ -52,51 +52,54 @@ impl ReconnectState {
         }
     }
 
-    /// How long the next attempt may take, welcome included. Each has twice as long as the one before, so that a slow network
-    /// or a node with a crowd at its door gets its chance, and a node that is back from a restart is asked again soon.
+    /// Returns the timeout of the next attempt, including the welcome. It doubles with each attempt, so a slow network
+    /// or an overloaded node eventually gets enough time, while a restarted node is retried soon.
     pub(crate) fn patience(&self) -> Duration {
-        // In a crowd, an abandoned handshake only adds to the node's work.
+        // When many gateways reconnect at once, an abandoned handshake only adds to the node's load.
         self.patience.max(self.spread * ATTEMPT_SPREADS).min(CONNECT_TIMEOUT)
     }
 
-    /// Takes the spread that a node has asked for. It shrinks slowly, since a new leader's first gateways find it almost empty.
+    /// Sets the spread that a node has asked for. It shrinks slowly, because a new leader asks its first gateways for
+    /// almost none.
     pub(crate) fn set_spread(&mut self, spread: Duration) {
         self.spread = spread.min(RECONNECT_SPREAD_MAX).max(self.spread * 3 / 4);
     }
 
-    /// How long a search waits for one address before it also asks the next. This spreads a crowd whose node has gone silent.
+    /// Returns how long a search waits for one address before it also tries the next. The random part spreads out the
+    /// gateways of a node that has gone silent.
     pub(crate) fn next_node_after(&self, random: u64) -> Duration {
         NEXT_NODE_AFTER + Duration::from_millis(random % (self.own_spread().as_millis() as u64 + 1))
     }
 
-    /// The time by which a crowd may delay a handshake, before QUIC counts as blocked or another node is preferred.
+    /// Returns the extra time allowed for a handshake while many gateways reconnect, before QUIC counts as blocked or
+    /// another node is preferred.
     pub(crate) fn crowd_delay(&self) -> Duration {
         (self.spread * ATTEMPT_SPREADS).min(CONNECT_TIMEOUT) / 2
     }
 
-    /// How long a link usually takes here, about.
+    /// Returns the approximate usual duration of a connection attempt.
     pub(crate) fn usual(&self) -> Duration {
         self.patience_min / 2
     }
 
-    /// The node does not answer, from now on.
+    /// Starts an outage, unless one is already in progress.
     pub(crate) fn lost(&mut self, now: Duration) {
         self.away_since.get_or_insert(now);
     }
 
-    /// Records that the node answers again by itself.
+    /// Ends the outage, and resets the attempt timeout.
     pub(crate) fn found(&mut self) {
         self.away_since = None;
         self.patience = self.patience_min;
     }
 
-    /// An attempt that took so long led to a session.
+    /// Records that an attempt opened a session after `took`.
     pub(crate) fn connected(&mut self, took: Duration) {
         self.patience_min = (took * 2).clamp(ATTEMPT_TIMEOUT_MIN, CONNECT_TIMEOUT);
         self.found();
     }
 
-    /// The pause after an attempt that failed, or a session that lived so long and ended.
+    /// Returns the delay after a failed attempt, or after a session that lasted for `lived`.
     pub(crate) fn pause(&mut self, end: &SessionEnd, lived: Duration, now: Duration, random: u64) -> Duration {
         self.lost(now);
         self.patience = Backoff::new(ATTEMPT_TIMEOUT_MIN, CONNECT_TIMEOUT).after(self.patience);
@@ -113,7 +116,8 @@ impl ReconnectState {
         if self.holds_alarm && is_sent_on { pause.min(STANDBY_PAUSE_MIN) } else { pause }
     }
 
-    /// The pause before a node is asked again while others still owe an answer. `None`: its answer stands for this search.
+    /// Returns the delay before retrying a node within a search, while other nodes have not responded yet. `None`: do
+    /// not retry it in this search.
     pub(crate) fn repeat_after(&self, end: &SessionEnd, now: Duration, random: u64) -> Option<Duration> {
         let mut absence = self.absence(now);
         let least = match end {
@@ -124,7 +128,7 @@ impl ReconnectState {
                 absence.longest = longest_after(self.away_for(now) / 4).max(self.own_spread());
                 (*retry_after)?
             }
-            // In a crowd, the search outlasts a failed handshake by seconds.
+            // With a large spread, the search outlasts a failed handshake by seconds, so retry within it.
             SessionEnd::Failed(_) if self.spread > ATTEMPT_TIMEOUT_MIN => Duration::ZERO,
             _ => return None,
         };
@@ -135,7 +139,7 @@ impl ReconnectState {
         if self.holds_alarm { Duration::ZERO } else { self.spread }
     }
 
-    /// The time for which there has been no node to talk to.
+    /// The duration of the current outage.
     pub(crate) fn away_for(&self, now: Duration) -> Duration {
         now.saturating_sub(self.away_since.unwrap_or(now))
     }
@@ -152,7 +156,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// The moments at which attempts begin while nothing answers, with the longest pauses.
+    /// Returns the start times of the attempts while no node responds.
     fn attempts(until: Duration) -> Vec<Duration> {
         let mut retry = ReconnectState::new();
         retry.lost(Duration::ZERO);
@@ -217,7 +221,7 @@ mod tests {
         };
         for _ in 0..6 {
             let pause = retry.pause(&refused(RefusalCode::Replaced), 15 * SECOND, now, 0);
-            // The node has heard of another outbox since.
+            // The node has since seen the other box's outbox, so the next attempt is refused as stale.
             now += pause + retry.pause(&refused(RefusalCode::StaleBoot), Duration::ZERO, now + pause, 0) + 15 * SECOND;
             pauses.push(pause.as_secs());
         }

@@ -1,9 +1,11 @@
-//! A search for the node that serves gateways: all addresses are asked, each a moment after the one before, and whichever connects first is
-//! tried first.
+//! A search for the node that serves gateways. All addresses are tried with staggered starts, and connections are used
+//! in the order in which they complete.
 //!
-//! A standby refuses at once, and may be the next active node: like a busy node, it is asked again while others still owe their answer.
-//! Only connections are made beside each other; one says hello at a time (see `connect.rs`), as two addresses may be the same node's, where the second session of a
-//! gateway ends the first.
+//! A standby refuses immediately, but may become active. Like a busy node, it is retried while other addresses have not
+//! responded.
+//!
+//! Only the connections are made concurrently. Session handshakes run one at a time (see `connect.rs`), because two
+//! addresses may belong to the same node, where a gateway's second session would end its first.
 
 use std::collections::{HashMap, VecDeque};
 use std::net::SocketAddr;
@@ -22,30 +24,31 @@ use crate::session::attempt::{FreshLink, reach};
 use crate::session::end::SessionEnd;
 use crate::session::transport_choice::TransportChoice;
 
-/// Attempts under way, and what came of the others. Dropping it closes every connection that was not taken.
+/// The attempts in progress, and the outcomes of finished ones. Dropping the search closes every connection that was
+/// not taken.
 pub(crate) struct NodeSearch<P> {
     waiting: VecDeque<SocketAddr>,
-    /// When the next address is asked, if none is known to be of no use before.
+    /// When to try the next address. Brought forward when an attempt finishes.
     next_at: Instant,
     pub(super) next_after: Duration,
     attempts: FuturesUnordered<BoxFuture<'static, ConnectAttempt>>,
-    /// Addresses that were asked and have not answered yet.
+    /// The number of addresses whose first attempt is still in progress.
     unanswered: usize,
     found: VecDeque<FreshLink>,
     answers: ConnectOutcomes,
     shown: Arc<Credentials>,
     ways: Arc<Mutex<TransportChoice>>,
-    /// How long an attempt may take.
+    /// The timeout of each attempt.
     patience: Duration,
-    /// Gives the pause before a node with this answer is asked again, if it is.
+    /// Returns the delay before retrying a node after this outcome, or `None` for no retry.
     repeat_after: P,
-    /// The time at which each such node is asked again.
+    /// The time of each node's scheduled retry.
     again_at: HashMap<SocketAddr, Instant>,
 }
 
 struct ConnectAttempt {
     address: SocketAddr,
-    /// The node had already answered once.
+    /// Whether this is a retry of the address.
     is_repeated: bool,
     result: Result<FreshLink, SessionEnd>,
 }
@@ -75,13 +78,13 @@ impl<P: Fn(&SessionEnd) -> Option<Duration>> NodeSearch<P> {
         }
     }
 
-    /// The next connection; `None`: all addresses have answered, and none of them is left.
+    /// Returns the next connection, or `None` once every address has had a result and no connection is left.
     pub(crate) async fn next(&mut self) -> Option<FreshLink> {
         while self.found.is_empty() && self.step().await {}
         self.found.pop_front()
     }
 
-    /// Resolves when there is a connection for [`Self::next`]. Nothing is lost if it is dropped.
+    /// Waits until there is a connection for [`Self::next`]. Cancel-safe.
     pub(crate) async fn ready(&mut self) {
         while self.found.is_empty() {
             if !self.step().await {
@@ -90,7 +93,7 @@ impl<P: Fn(&SessionEnd) -> Option<Duration>> NodeSearch<P> {
         }
     }
 
-    /// The node there gave no session.
+    /// Records that an address gave no session, and schedules a retry if the outcome calls for one.
     pub(crate) fn note(&mut self, address: SocketAddr, end: SessionEnd) {
         if let Some(pause) = (self.repeat_after)(&end) {
             let again_at = Instant::now() + pause;
@@ -100,7 +103,7 @@ impl<P: Fn(&SessionEnd) -> Option<Duration>> NodeSearch<P> {
         self.answers.note(address, end);
     }
 
-    /// Adds, for people, why there is no session by another way than this search.
+    /// Adds the failure of another route to the search's error message.
     pub(crate) fn explain(&mut self, why: Option<String>) {
         self.answers.explain(why);
     }
@@ -116,7 +119,7 @@ impl<P: Fn(&SessionEnd) -> Option<Duration>> NodeSearch<P> {
         self.answers.into_end(of_busy.or(self.again_at.into_values().min()))
     }
 
-    /// Waits for one thing to happen. `false`: nothing will.
+    /// Waits until an attempt finishes or the next address is due. Returns `false` if the search is finished.
     async fn step(&mut self) -> bool {
         if self.unanswered == 0 && self.waiting.is_empty() {
             return false;
@@ -155,7 +158,7 @@ impl<P: Fn(&SessionEnd) -> Option<Duration>> NodeSearch<P> {
         let ConnectAttempt { address, is_repeated, result } = attempt;
         if !is_repeated {
             self.unanswered -= 1;
-            // There is nothing to wait for before the next one is asked.
+            // This address has a result, so try the next one without delay.
             self.next_at = Instant::now();
         }
         match result {
@@ -181,7 +184,7 @@ mod tests {
     use super::*;
     use crate::session::retry::ReconnectState;
 
-    /// Attempts end only as QUIC ends them.
+    /// A timeout so long that only QUIC's own timeout ends an attempt.
     const FOR_EVER: Duration = Duration::from_secs(3600);
     const WAIT: Duration = Duration::from_secs(60);
 
@@ -196,7 +199,7 @@ mod tests {
             Self { certificates: NodeCertificates::load_or_create(dir.path(), SERVER_NAME, &[]).unwrap(), _dir: dir }
         }
 
-        /// Takes connections, and says nothing on them.
+        /// Starts a server that accepts connections and sends nothing on them.
         fn start(&self, alpn: Option<&[u8]>) -> (Endpoint, SocketAddr) {
             let mut tls = self.certificates.quic_server_config().unwrap();
             tls.alpn_protocols = alpn.map_or(tls.alpn_protocols, |alpn| vec![alpn.to_vec()]);
@@ -244,7 +247,7 @@ mod tests {
     #[tokio::test]
     async fn nobody_waits_for_a_silent_address() {
         let nodes = Nodes::new();
-        // One after the other they would take longer than the test waits: QUIC gives each 15 s.
+        // Trying them sequentially would exceed the test's timeout, since QUIC gives each 15 s.
         let (_sockets, mut addresses): (Vec<_>, Vec<_>) = (0..5).map(|_| silent()).unzip();
         let (_node, active) = nodes.start(None);
         addresses.push(active);

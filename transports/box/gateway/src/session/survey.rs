@@ -1,4 +1,5 @@
-//! Answers the node's surveys of how far other nodes are, one at a time and beside all else that a session does.
+//! Answers the node's surveys of the round-trip times to other nodes, one at a time and concurrently with the rest of
+//! the session.
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -19,7 +20,7 @@ pub(crate) struct SurveyState {
 }
 
 impl SurveyState {
-    /// Takes a survey, in the place of one that has not begun.
+    /// Queues a survey, replacing one that has not started yet.
     pub(super) fn ask(&self, survey: Survey) {
         *self.asked.lock() = Some(survey);
         self.wake.notify_one();

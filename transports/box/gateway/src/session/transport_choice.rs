@@ -1,7 +1,7 @@
-//! Chooses the transport to a node: QUIC, and TCP where QUIC does not get through. Plain data.
+//! Chooses between QUIC and the TCP fallback. No I/O.
 //!
-//! TCP is tried where QUIC had no answer for [`QUIC_SILENCE_MAX`], and taken only if QUIC still has none while TCP works: a node that was away is
-//! asked by both when it is back, and must not keep its gateways on TCP.
+//! TCP is tried once QUIC has had no response for [`QUIC_SILENCE_MAX`]. It is used only if QUIC still gets no response
+//! while TCP works: a node that returns from an outage is tried over both, and its gateways must not end up on TCP.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -22,15 +22,15 @@ pub(crate) struct QuicSettings {
 #[derive(Debug)]
 pub(crate) struct TransportChoice {
     pub(crate) quic: QuicSettings,
-    /// Added to the silence after which TCP is tried.
+    /// Added to the QUIC silence timeout while many gateways reconnect.
     pub(crate) crowd_delay: Duration,
-    /// Addresses that have not answered by QUIC, and when they were first asked. The oldest come first.
+    /// The addresses that have not responded over QUIC, each with the time of its first attempt, oldest first.
     silent: Vec<(SocketAddr, Instant)>,
-    /// A node was reached by TCP while QUIC had no answer, and none has answered by QUIC since.
+    /// Whether a node was reached over TCP but not QUIC, and no node has responded over QUIC since.
     is_blocked: bool,
-    /// How long a session goes by TCP before QUIC is tried again.
+    /// How long a session uses TCP before QUIC is retried.
     pause: Duration,
-    /// When a session went back to QUIC last.
+    /// When a session last switched back to QUIC.
     returned_at: Option<Instant>,
 }
 
@@ -52,7 +52,7 @@ impl TransportChoice {
         }
     }
 
-    /// Notes that this address is asked by QUIC now. Gives when TCP is to be tried, if it has not answered by then.
+    /// Records a QUIC attempt to this address. Returns when to try TCP if there is no response by then.
     pub(crate) fn asked(&mut self, address: SocketAddr, now: Instant) -> Instant {
         let known = self.silent.iter().find(|(silent, _)| *silent == address).map(|(_, since)| *since);
         let since = known.unwrap_or(now);
@@ -72,12 +72,13 @@ impl TransportChoice {
         self.is_blocked = false;
     }
 
-    /// Is it known that QUIC does not get through?
+    /// Returns whether QUIC is known to be blocked.
     pub(crate) fn is_blocked(&self) -> bool {
         self.is_blocked
     }
 
-    /// A node works by TCP, and still has no answer by QUIC. Where QUIC had only just come back, it is left alone for longer.
+    /// Records that a node responds over TCP but not QUIC. If QUIC had recovered only recently, the delay before
+    /// retrying it doubles.
     pub(crate) fn blocked(&mut self, now: Instant) {
         self.is_blocked = true;
         let came_and_went = self.returned_at.is_some_and(|at| now.saturating_duration_since(at) < QUIC_AGAIN_MAX);
@@ -85,12 +86,12 @@ impl TransportChoice {
             if came_and_went { Backoff::new(QUIC_AGAIN_MIN, QUIC_AGAIN_MAX).after(self.pause) } else { QUIC_AGAIN_MIN };
     }
 
-    /// How long a session goes by TCP before QUIC is tried again.
+    /// How long a session uses TCP before QUIC is retried.
     pub(crate) fn pause(&self) -> Duration {
         self.pause
     }
 
-    /// A session goes back to QUIC.
+    /// Records that a session has switched back to QUIC.
     pub(crate) fn returned(&mut self, address: SocketAddr, now: Instant) {
         self.answered(address);
         self.returned_at = Some(now);

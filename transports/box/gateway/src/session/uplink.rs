@@ -1,4 +1,4 @@
-//! Batches up, acks down: one stream per class, opened when there is something to send.
+//! Sends batches and receives their acks. Each class has its own stream, which is opened at its first batch.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -44,7 +44,7 @@ pub(crate) async fn uplink(shared: &GatewayShared, link: &Link, class: Class, du
     }
 }
 
-/// Spans of sampled batches that are on their way; no more than batches may be in flight.
+/// The spans of the sampled batches in flight, by batch number. Bounded by the limit on batches in flight.
 #[derive(Default)]
 struct BatchSpans(Mutex<HashMap<u64, Span>>);
 
@@ -58,13 +58,13 @@ impl BatchSpans {
         Some(traceparent)
     }
 
-    /// The node answered: the span, if there is one, ends.
+    /// Ends the span of an acked batch, if it has one.
     fn acked(&self, batch: u64) {
         self.0.lock().remove(&batch);
     }
 }
 
-/// Waits for a batch that it is time to send.
+/// Waits until a batch is ready to send.
 async fn next(shared: &GatewayShared, class: Class) -> OutgoingBatch {
     let wake: &Notify = match class {
         Class::State => &shared.state_wake,
@@ -115,8 +115,8 @@ async fn write(
     }
 }
 
-/// Puts the messages into the batcher. What does not fit goes with the next batch; what fits no frame, or cannot be read, is
-/// treated as refused, and the batch ends before it.
+/// Encodes the batch's messages. Messages that do not fit are left for the next batch. A message that cannot be sent,
+/// such as one that is unreadable or too large for any frame, is treated as refused, and the batch ends before it.
 fn fill(shared: &GatewayShared, class: Class, batcher: &mut BatchEncoder, batch: OutgoingBatch) -> Result<(), String> {
     let bodies = bodies(shared, &batch.messages)?;
     for (place, (message, body)) in batch.messages.iter().zip(bodies).enumerate() {
@@ -169,11 +169,11 @@ fn push(
     if message.paths == 0 {
         return batcher.push(&stamp, body, &[]);
     }
-    // For this message only: a thread that holds it must not wait for the state's lock.
+    // Lock for this message only: a thread that holds the dictionary must not wait for the core's lock.
     let dictionary = shared.dictionary.read();
     if message.paths != INLINE {
         let paths = dictionary.paths();
-        // More than the dictionary has: as good as unreadable.
+        // A body that needs more paths than the dictionary has is treated as unreadable.
         return batcher.push(&stamp, body, paths.get(..message.paths as usize).ok_or(PushError::BadRange)?);
     }
     match decode_body(class, body, &dictionary) {
@@ -183,7 +183,7 @@ fn push(
     }
 }
 
-/// The bodies: from memory, or from disk where memory did not hold them.
+/// Returns the messages' bodies, and reads those that are not in memory from disk.
 fn bodies(shared: &GatewayShared, messages: &[OutgoingMessage]) -> Result<Vec<Option<Bytes>>, String> {
     let filed: Vec<StoredMessageKey> = messages.iter().filter(|m| m.body.is_none()).map(|m| m.filed).collect();
     let mut read = Vec::new().into_iter();

@@ -1,4 +1,4 @@
-//! The fuzzer's corpus goes through the fuzzer's functions, without the fuzzer.
+//! Runs the fuzz targets on their corpus, without the fuzzer.
 
 use twin_fuzz_corpus::Corpus;
 

@@ -1,4 +1,4 @@
-//! Kill -9 of the gateway: a copy of its file at any moment is what it finds when it starts again.
+//! Tests of `kill -9`, simulated by copying the outbox file of a running gateway and starting from the copy.
 
 use std::path::Path;
 
@@ -42,7 +42,7 @@ async fn what_was_promised_while_connected_is_with_the_node_or_in_the_file() {
     let mut kept = Vec::new();
     let (rounds, reports) = (5, 60);
     for round in 0..rounds {
-        // The one that crashed says no more: not what it still holds, either.
+        // A crashed gateway sends nothing more, so do not drain on shutdown.
         let drain_timeout = std::time::Duration::ZERO;
         let options = Options { coalesce: false, drain_timeout, ..node.options("g1", &state_dir) };
         let gateway = Gateway::open(options).unwrap();
@@ -60,7 +60,7 @@ async fn what_was_promised_while_connected_is_with_the_node_or_in_the_file() {
     }
     let gateway = Gateway::open(node.options("g1", &state_dir)).unwrap();
     until("all acks", || {
-        // A device must be heard again to be claimed from a stay of a run that crashed.
+        // A device must be heard again before it is taken over from the crashed run's stay.
         for label in &labels {
             gateway.attach(label).unwrap();
         }
@@ -92,7 +92,7 @@ async fn a_source_that_goes_on_from_its_position_has_each_row_take_effect_once()
             gateway.report_many(vec![Report::new(label.clone(), patch).at("sensor.csv", row)]).await.unwrap();
         }
         let crashed = crash(&state_dir);
-        // The one that crashed says no more.
+        // Stop the "crashed" gateway, so that it sends nothing more.
         gateway.shutdown().await;
         node.world.cut("g1");
         state_dir = crashed.path().to_owned();
@@ -132,7 +132,7 @@ async fn a_rolled_back_outbox_goes_on_under_a_new_identity_with_what_is_new() {
     within("all acks", gateway.drained()).await.unwrap();
     gateway.shutdown().await;
     drop(gateway);
-    // A second boot is committed, then the disk is rolled back to the image and boots for "the second time" again.
+    // A second boot is committed. The disk is then rolled back to the image, so the next start reuses that boot number.
     let second = crate::sessions::reopened(node.options("g1", dir.path())).await;
     within("the ack", second.report(&label, &json!({"n": "newer"})).await.unwrap().acked()).await.unwrap();
     second.shutdown().await;

@@ -1,4 +1,4 @@
-//! Dead letters in the hands of an application that runs.
+//! Tests of replaying and discarding dead letters on a running gateway.
 
 use serde_json::json;
 use twin_core::command::TwinCommand;
@@ -13,7 +13,7 @@ async fn what_was_refused_for_a_while_is_replayed_once_and_what_is_wrong_is_disc
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());
     let (label, wrong) = (id("label"), id("wrong"));
-    // Events need no attach, but a twin.
+    // Events need no attach, but their twin must exist.
     for twin in [&label, &wrong] {
         within("the ack", gateway.report(twin, &json!({"a": 1})).await.unwrap().acked()).await.unwrap();
     }

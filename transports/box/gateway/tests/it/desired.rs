@@ -1,4 +1,4 @@
-//! The way down: desired changes and method calls.
+//! Tests of desired changes and method calls.
 
 use serde_json::json;
 use twin_core::json::to_compact;
@@ -93,7 +93,7 @@ async fn many_changes_are_taken_and_acked_at_once() {
         gateway.attach(label).unwrap();
     }
     let desired = gateway.desired();
-    // The first word after an attach.
+    // Each attach first delivers a snapshot.
     let mut first = 0;
     while first < labels.len() {
         first += within("the snapshots", desired.recv_many(1_000)).await.len();

@@ -1,5 +1,6 @@
-//! A disk without room: what would need some is refused by name, what was promised stays, sending goes on, and all goes on when there
-//! is room. On a disk in memory, and on a real one of a megabyte.
+//! Tests of a full disk: messages that need a write are refused with a clear error, accepted messages are kept, sending
+//! continues, and everything resumes once space is freed. They use an in-memory disk, or a real tmpfs of a few
+//! megabytes.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,7 +19,7 @@ use crate::node::{Node, World, id, within};
 /// Long enough to see that something does not happen.
 const A_WHILE: Duration = Duration::from_millis(400);
 
-/// The faulty disk as the outbox's.
+/// Adapts the faulty disk to `OutboxDisk`.
 #[derive(Clone, Debug)]
 struct Faulty(FaultyDisk);
 
@@ -47,7 +48,7 @@ fn offline(options: Options) -> Options {
 
 type BlockedReportTask = tokio::task::JoinHandle<Result<(), ReportError>>;
 
-/// Reports until the outbox finds no room: how many were promised, and the one that waits for it.
+/// Reports until the disk is full. Returns the number of durable reports, and the task of the report that is blocked.
 async fn fill(gateway: &Gateway) -> (u64, BlockedReportTask) {
     for promised in 0..10_000 {
         let reporting = gateway.clone();
@@ -59,7 +60,7 @@ async fn fill(gateway: &Gateway) -> (u64, BlockedReportTask) {
             match tokio::time::timeout(A_WHILE, &mut report).await {
                 Ok(done) => break done.unwrap().expect("promised, or waiting"),
                 Err(_) if gateway.status().disk_full => return (promised, report),
-                // A slow disk.
+                // The disk is only slow: keep waiting.
                 Err(_) => {}
             }
         }
@@ -106,16 +107,16 @@ async fn a_full_disk_refuses_by_name_keeps_what_was_promised_and_goes_on_when_th
 async fn on_a_full_disk_what_the_node_acks_is_taken_and_the_backlog_is_sent() {
     let node = Node::start(World::new(true));
     let disk = FaultyDisk::new();
-    // Nothing is written before it is durable with the node, if that is quick.
+    // With fast acks, messages are durable on the node without being written.
     let gateway = Gateway::open(options(&node, &disk)).unwrap();
     let label = id("label");
-    // More than one: the gateway must know how near the node is, and on a busy machine a single ack may take long.
+    // Send many reports: the gateway must measure the ack latency, and on a busy machine a single ack may be slow.
     for _ in 0..50 {
         within("the ack", gateway.report(&label, &json!({"n": 0})).await.unwrap().acked()).await.unwrap();
     }
     until("what was attached is durable", || gateway.status().flash_written_bytes > 0).await;
     disk.leave_room(Some(0));
-    // What has to be written, and is more than the file keeps, finds that there is no room.
+    // A mandatory write that exceeds the file's reserved space detects the full disk.
     let filler = twin_core::json::parse(json!({"filler": "x".repeat(4_000)}).to_string().as_bytes(), "test").unwrap();
     let fillers = (1..=400).map(|n| Report::new(id(&format!("filler-{n}")), filler.clone()).at("source", n));
     let found = tokio::spawn({
@@ -128,7 +129,8 @@ async fn on_a_full_disk_what_the_node_acks_is_taken_and_the_backlog_is_sent() {
         within("the ack", receipt.acked()).await.unwrap();
     }
     assert_eq!(node.world.reported(&label), r#"{"n":50}"#);
-    // What its ack cannot promise alone is refused: a position, a device whose attachment the file does not know.
+    // Messages that an ack alone cannot make durable are refused: one with a source position, and one of a device whose
+    // attachment is not stored.
     for refused in [
         gateway.report_at(&label, &json!({"n": 51}), "source", 500).await.unwrap_err(),
         gateway.report(&id("new"), &json!({"n": 1})).await.unwrap_err(),
@@ -163,7 +165,7 @@ async fn a_gateway_that_waits_for_room_ends_when_it_is_told_to_and_starts_again(
     gateway.shutdown().await;
 }
 
-/// A first start has none of the pages that are kept for later ones.
+/// A first start has no reserved pages yet.
 #[twin_sim_kernel::test]
 async fn a_first_start_on_a_full_disk_says_why_not() {
     let node = Node::start(World::new(true));
@@ -173,7 +175,7 @@ async fn a_first_start_on_a_full_disk_says_why_not() {
     assert!(error.contains("/faulty/outbox.redb") && error.contains("has free space"), "{error}");
 }
 
-/// Stops it at once, with what it has.
+/// Shuts the gateway down and releases its outbox.
 async fn stop(gateway: Gateway) {
     gateway.shutdown().await;
     drop(gateway);
@@ -194,7 +196,7 @@ async fn a_gateway_that_was_stopped_opens_on_a_full_disk_sends_what_it_has_and_t
         let messages = gateway.status().backlog_messages;
         stop(gateway).await;
         disk.leave_room(Some(0));
-        // As often as its supervisor likes to start it.
+        // A supervisor may restart the gateway any number of times.
         for round in 0..20 {
             let opened = Gateway::open(brief());
             let gateway = opened.unwrap_or_else(|error| panic!("{reports} reports, start {round}: {error}"));
@@ -206,16 +208,16 @@ async fn a_gateway_that_was_stopped_opens_on_a_full_disk_sends_what_it_has_and_t
             within("all acks", gateway.drained()).await.unwrap();
             assert!(node.world.reported(&label).ends_with(&format!("\"n\":{reports}}}")));
         }
-        // Whatever this needs, it gets with the room.
+        // This report needs a write, which may have to wait for free space.
         let last = tokio::spawn({
             let (gateway, label) = (gateway.clone(), label.clone());
             async move { gateway.report_at(&label, &json!({"n": 999}), "source", 1).await.map(drop) }
         });
-        // Long enough for it to meet the full disk.
+        // Give the report time to hit the full disk.
         let finds_out = until("the report has ended", || last.is_finished());
         drop(tokio::time::timeout(A_WHILE, finds_out).await);
         disk.leave_room(None);
-        // Refused by name meanwhile, or promised now.
+        // The report was either refused with `NoRoom`, or is durable now.
         if let Err(refused) = within("an answer", last).await.unwrap() {
             assert!(matches!(&refused, ReportError::Append(AppendError::NoRoom { .. })), "{refused}");
             until("reports are taken again", || !gateway.status().disk_full).await;
@@ -227,7 +229,7 @@ async fn a_gateway_that_was_stopped_opens_on_a_full_disk_sends_what_it_has_and_t
     }
 }
 
-/// A file system of its own, of this size; gone at the end.
+/// A tmpfs of a given size, unmounted on drop.
 struct Mounted(tempfile::TempDir);
 
 impl Mounted {
@@ -244,7 +246,7 @@ impl Mounted {
 
 impl Drop for Mounted {
     fn drop(&mut self) {
-        // If it fails, the folder stays behind and says so.
+        // If unmounting fails, the directory stays behind and `umount` prints the error.
         drop(std::process::Command::new("umount").arg(self.0.path()).status());
     }
 }
@@ -263,7 +265,7 @@ async fn a_real_disk_without_room_is_no_other() {
     let (promised, waiting) = fill(&gateway).await;
     let refused = gateway.report(&label, &json!({"n": 2})).await.unwrap_err();
     assert!(matches!(&refused, ReportError::Append(AppendError::NoRoom { .. })), "{refused}");
-    // The owner makes room.
+    // The operator frees space.
     let status = std::process::Command::new("mount").args(["-o", "remount,size=64m"]).arg(mounted.0.path()).status();
     assert!(status.unwrap().success());
     within("the promise", waiting).await.unwrap().unwrap();

@@ -13,7 +13,7 @@ use crate::node::{Node, World, id};
 #[tokio::test]
 async fn heartbeats_tell_of_backlog_load_link_power_and_signal() {
     let world = World::new(true);
-    // Nobody knows this device, so what it says waits.
+    // This device is not registered, so its messages stay queued.
     let waits = id("waits");
     let waiting = waits.clone();
     world.refuse(move |twin, command| {
@@ -44,7 +44,7 @@ async fn heartbeats_tell_of_backlog_load_link_power_and_signal() {
         (health.rssi_dbm, health.battery_percent, health.on_battery) == (Some(-71), Some(80), Some(true))
     })
     .await;
-    // What none can have changes nothing, and says what is wrong.
+    // An out-of-range value changes nothing, and the error names it.
     let error = gateway.set_health(GatewayHealth { rssi_dbm: Some(-1000), ..said }).unwrap_err();
     assert_eq!(error.to_string(), "rssi_dbm is -1000, but must be from -200 to 50");
     let before = node.world.heartbeat().unwrap().number;

@@ -1,4 +1,4 @@
-//! The gateway against the real server of the transports, with twins in memory behind it.
+//! Integration tests of the gateway against the real transport server, backed by in-memory twins.
 #![allow(missing_docs, unreachable_pub, clippy::disallowed_methods, reason = "tests")]
 
 mod corpus;

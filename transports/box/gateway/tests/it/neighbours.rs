@@ -1,4 +1,4 @@
-//! A gateway that reaches the node through a neighbour only.
+//! Tests of a gateway that can reach the node only through a neighbour.
 
 use std::path::Path;
 
@@ -14,7 +14,7 @@ use twin_transports::limits::LAN_FRAME_BYTES_MAX;
 
 use crate::node::{Node, World, within};
 
-/// Options of the gateway `g2`, which looks for this node, and knows that its neighbour carried it before.
+/// Returns options for gateway `g2`, configured with this node, and stores `neighbour` as its last proxy.
 fn options(node: &Node, neighbour: &TcpListener, dir: &Path) -> Options {
     let address = neighbour.local_addr().unwrap().to_string();
     let known = json!({"version": 1, "neighbours": [{"name": "g1", "address": address}], "holder": "g1"});
@@ -27,7 +27,8 @@ fn open(node: &Node, neighbour: &TcpListener, dir: &Path) -> Gateway {
     Gateway::open(options(node, neighbour, dir)).unwrap()
 }
 
-/// Answers a gateway as its neighbour of this name, which has a link to the node, until it asks to be carried. What follows is for the node.
+/// Acts as the neighbour `name`, with a healthy uplink, until the gateway asks to be relayed. Returns the stream, whose
+/// further data is for the node.
 async fn asked_to_carry(gateway: TcpStream, name: &str) -> Option<TcpStream> {
     let (recv, send) = gateway.into_split();
     let mut reader = FrameReader::new(recv, LAN_FRAME_BYTES_MAX);
@@ -63,7 +64,7 @@ async fn a_handshake_through_a_neighbour_goes_on_while_the_gateway_searches_for_
             let searches = standby.sent_on();
             until("the next search", || standby.sent_on() > searches).await;
             let mut node = TcpStream::connect(active.addr()).await.unwrap();
-            // An attempt that was given up has ended.
+            // The copy ends if the gateway abandons this attempt.
             drop(copy_bidirectional(&mut passenger, &mut node).await);
         }
     };

@@ -38,7 +38,7 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 
 type Refuse = Box<dyn FnMut(&TwinId, &TwinCommand) -> Option<Refusal> + Send>;
 
-/// A command that was carried out.
+/// A command that the node received, and its result.
 pub struct Done {
     pub command: TwinCommand,
     pub answer: Result<CommandAnswer, Refusal>,
@@ -57,7 +57,7 @@ struct State {
     owner: OwnerOrder,
 }
 
-/// The twins, which outlive the server in front of them.
+/// The twins' state, which survives restarts of the server.
 pub struct World {
     state: Mutex<State>,
     pub enrolment_open: bool,
@@ -75,7 +75,7 @@ impl World {
         })
     }
 
-    /// Lets the node refuse what this says.
+    /// Makes the node refuse the commands that `refuse` selects.
     pub fn refuse(&self, refuse: impl FnMut(&TwinId, &TwinCommand) -> Option<Refusal> + Send + 'static) {
         self.state.lock().refuse = Some(Box::new(refuse));
     }
@@ -141,7 +141,7 @@ impl World {
         self.command(twin, TwinCommand::Steer { tags: None, desired, precondition: Precondition::None }).unwrap();
     }
 
-    /// `reported` without metadata, its version, and the convergence, as JSON text.
+    /// Returns `reported` without its metadata, as JSON text.
     pub fn reported(&self, twin: &TwinId) -> String {
         self.with_document(twin, |document| {
             let Value::Object(mut members) = document.reported else { panic!("reported is an object") };
@@ -189,12 +189,12 @@ impl World {
         self.state.lock().heartbeat.clone()
     }
 
-    /// The nodes that gateways hear of.
+    /// Sets the node list that gateways get in the welcome.
     pub fn tell_nodes(&self, nodes: &[&Node]) {
         self.state.lock().addresses = nodes.iter().map(|node| node.addr().to_string()).collect();
     }
 
-    /// Sessions are of this owner from now on.
+    /// Sets the owner order of new sessions.
     pub fn owned_by(&self, owner: OwnerOrder) {
         self.state.lock().owner = owner;
     }
@@ -206,7 +206,7 @@ impl World {
         }
     }
 
-    /// Ends the session of a gateway, as another node serves.
+    /// Ends a gateway's session with a redirect to another node.
     pub fn hand_on(&self, gateway: &str, next: &Node) {
         if let Some(downlink) = self.downlink(gateway) {
             downlink.hand_on(Some(&next.addr().to_string()));
@@ -250,7 +250,7 @@ impl SessionBackend for World {
     }
 
     fn submit(&self, twin: &TwinId, mut command: TwinCommand, _: usize, reply: ReplyHandle) {
-        // Taken apart, so that tests can look into it.
+        // Unpack the report, so that tests can inspect it.
         if let TwinCommand::Report { sender, first, last, report } = command {
             command = TwinCommand::State { sender, first, last, body: StateBody::Report(report.unpack()) };
         }
@@ -276,7 +276,7 @@ impl SessionBackend for World {
     }
 }
 
-/// A server in front of the world.
+/// A gateway server backed by a `World`.
 pub struct Node {
     pub world: Arc<World>,
     handle: ServerHandle,
@@ -326,7 +326,7 @@ impl Node {
         self.handle.serve_gateways(serves);
     }
 
-    /// How many gateways it has sent on as a standby.
+    /// The number of connections that the node has refused as a standby.
     pub fn sent_on(&self) -> u64 {
         self.handle.stats().standby_refusals.get()
     }
@@ -359,7 +359,7 @@ impl Node {
     }
 }
 
-/// A node that is down; its address stays its own.
+/// A stopped node, which can be restarted on the same address.
 pub struct Stopped {
     world: Arc<World>,
     dir: Arc<tempfile::TempDir>,
@@ -379,7 +379,7 @@ pub fn id(text: &str) -> TwinId {
     TwinId::new(text).unwrap()
 }
 
-/// Longest wait for anything.
+/// The timeout of `within`.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 pub async fn within<T>(what: &str, future: impl Future<Output = T>) -> T {

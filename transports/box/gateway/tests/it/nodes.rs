@@ -1,4 +1,4 @@
-//! Several nodes, of which one serves.
+//! Tests with several nodes, of which one is active.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -12,7 +12,7 @@ use twin_testkit::until;
 use crate::node::{Node, World, id, within};
 use crate::silence::path_to;
 
-/// A socket that takes what is sent there, and never answers.
+/// A socket that receives packets and never responds.
 async fn silent() -> (UdpSocket, SocketAddr) {
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let addr = socket.local_addr().unwrap();
@@ -91,7 +91,7 @@ async fn a_node_that_goes_silent_is_left_for_the_next_active_one() {
     let dir = tempfile::tempdir().unwrap();
     let gateway = open(&first, "g1", dir.path(), &[path, second.addr()]);
     within("the ack", gateway.report(&id("d"), &json!({"n": 1})).await.unwrap().acked()).await.unwrap();
-    // As a kill does: nobody says goodbye. The second one is elected a while later.
+    // Like a kill, this sends no close. The second node is elected a little later.
     network.lock().all_dead = true;
     let receipt = gateway.report(&id("d"), &json!({"n": 2})).await.unwrap();
     until("the gateway looks for another", || second.sent_on() > 0).await;

@@ -1,4 +1,4 @@
-//! Readings of twins through a real session.
+//! Tests of twin reads over a real session.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -46,7 +46,7 @@ async fn many_are_read_in_one_call_each_or_its_refusal_in_its_place() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = connected(&node, dir.path()).await;
-    // More than one call's share, and than one frame's.
+    // More twins than fit in one chunk of a call, or in one frame.
     let twins: Vec<TwinId> = (0..2500).map(|n| id(&format!("d{n}"))).collect();
     for (n, twin) in twins.iter().enumerate().filter(|(n, _)| n % 5 != 0) {
         node.world.put(twin, &format!(r#"{{"n": {n}}}"#));

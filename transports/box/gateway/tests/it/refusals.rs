@@ -89,7 +89,7 @@ async fn a_roamed_devices_old_gateway_cannot_overwrite_and_says_so() {
     let (a, b) = (node.gateway("a", dir_a.path()), node.gateway("b", dir_b.path()));
     let label = id("label-1");
     within("a's ack", a.report(&label, &json!({"by": "a"})).await.unwrap().acked()).await.unwrap();
-    // What a holds is not acked before b has the device.
+    // Gateway a's queued report is not acked until b has taken the device over.
     let (held, stopped) = (label.clone(), Arc::new(AtomicBool::new(true)));
     let stop = Arc::clone(&stopped);
     node.world.refuse(move |twin, command| {
@@ -98,7 +98,7 @@ async fn a_roamed_devices_old_gateway_cannot_overwrite_and_says_so() {
         (*twin == held && is_late && stop.load(Ordering::Relaxed)).then(busy)
     });
     let late = a.report(&label, &json!({"by": "a, late"})).await.unwrap();
-    // b hears the device, and has it.
+    // Gateway b hears the device and takes it over.
     within("b's ack", b.report(&label, &json!({"by": "b"})).await.unwrap().acked()).await.unwrap();
     stopped.store(false, Ordering::Relaxed);
     assert!(
@@ -107,7 +107,7 @@ async fn a_roamed_devices_old_gateway_cannot_overwrite_and_says_so() {
     assert_eq!(node.world.reported(&label), r#"{"by":"b"}"#);
     assert_eq!(a.dead_letters().len(), 1);
     until("a knows of b", || matches!(a.link(&label), TwinLink::Conflict { .. })).await;
-    // And it can roam back, after a moment in which it would only go to and fro.
+    // The device can roam back once the backoff against flapping has ended.
     within("a's ack", a.report(&label, &json!({"by": "a again"})).await.unwrap().acked()).await.unwrap();
     assert_eq!(node.world.reported(&label), r#"{"by":"a again"}"#);
     until("b is told, though it says nothing", || matches!(b.link(&label), TwinLink::Conflict { .. })).await;
@@ -119,7 +119,7 @@ async fn numbers_that_the_node_lost_are_declared_lost_and_hold_up_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());
     let label = id("label-1");
-    // The node acks number 1 without taking it, as one does that was restored from a backup.
+    // The node acks number 1 but then reports it as missing, as after a restore from a backup.
     let mut pretended = false;
     node.world.refuse(move |_, command| match command {
         TwinCommand::State { first, .. } if first.get() == 2 && !std::mem::replace(&mut pretended, true) => {

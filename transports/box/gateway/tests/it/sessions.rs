@@ -83,7 +83,7 @@ async fn a_restarted_gateway_sends_the_older_stay_first_and_then_its_own() {
     let label = id("label-1");
     let gateway = node.gateway("g1", dir.path());
     within("the ack", gateway.report(&label, &json!({"n": 1})).await.unwrap().acked()).await.unwrap();
-    // The node takes nothing more for now.
+    // The node temporarily refuses all state.
     node.world.refuse(|_, command| {
         matches!(command, TwinCommand::State { .. })
             .then(|| twin_core::refusal::Refusal::Busy { what: "test".into(), retry_after_ms: 60_000 })
@@ -171,7 +171,7 @@ async fn a_node_that_is_not_trusted_is_told() {
     assert_eq!((status.connected, status.refusal), (false, None), "{:?}", status.failure);
 }
 
-/// Opens it once the one before has let go of the file.
+/// Opens a gateway as soon as the previous one has released the outbox file.
 pub async fn reopened(options: Options) -> Gateway {
     let mut opened = None;
     until("the outbox is free", || {

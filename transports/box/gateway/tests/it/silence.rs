@@ -1,4 +1,4 @@
-//! A node that goes silent: the gateway goes on over a new connection, or on the old one if that answers first.
+//! Tests of a silent node: the gateway continues on a new connection, or on the old one if that responds first.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -19,7 +19,7 @@ pub struct Network {
     flows: Vec<SocketAddr>,
     dead: Vec<SocketAddr>,
     pub all_dead: bool,
-    /// Nothing but this one.
+    /// If set, only this flow gets through.
     only: Option<SocketAddr>,
 }
 
@@ -29,7 +29,7 @@ impl Network {
     }
 }
 
-/// Forwards packets to the node and back, as far as the network lets them.
+/// Starts a UDP proxy to the node, which forwards the flows that the returned `Network` allows.
 pub async fn path_to(node: SocketAddr) -> (SocketAddr, Arc<Mutex<Network>>) {
     let front = Arc::new(UdpSocket::bind("127.0.0.1:0").await.unwrap());
     let (addr, network) = (front.local_addr().unwrap(), Arc::new(Mutex::new(Network::default())));
@@ -95,17 +95,18 @@ async fn a_hiccup_of_the_network_ends_no_session() {
     let dir = tempfile::tempdir().unwrap();
     let (gateway, network) = connected(&node, dir.path()).await;
     let session = gateway.status().session;
-    // An attempt that took long may have been given up for this one.
+    // The session uses the last flow, since an earlier, slow attempt may have been abandoned.
     let (tried, own) = {
         let mut network = network.lock();
         network.all_dead = true;
         (network.flows.len(), network.flows.last().copied())
     };
     let receipt = gateway.report(&id("d"), &json!({"n": 2})).await.unwrap();
-    // The search for another way has begun, long before the session ends by itself: that is what the hiccup is to be longer than.
+    // The hiccup must last until the gateway tries a second connection, which is long before the session would time
+    // out.
     until("a second connection is tried", || network.lock().flows.len() > tried).await;
     {
-        // New flows stay dead: otherwise the race might go either way.
+        // Keep new flows blocked, so that the old connection wins the race.
         let mut network = network.lock();
         (network.all_dead, network.only) = (false, own);
     }

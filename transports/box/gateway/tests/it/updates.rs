@@ -1,4 +1,4 @@
-//! Prepared properties, receipts for many, and more paths than have numbers.
+//! Tests of prepared properties, receipts for many messages, and a full path dictionary.
 
 use serde_json::json;
 use twin_core::command::{StateBody, TwinCommand};
@@ -75,7 +75,7 @@ async fn more_paths_than_have_numbers_are_reported_all_the_same_also_after_a_res
     gateway.shutdown().await;
     drop(gateway);
     let gateway = crate::sessions::reopened(node.options("g1", dir.path())).await;
-    // Known paths, new ones that have no number, and prepared ones.
+    // Mix paths in the dictionary with inline ones, in both a report and an update.
     gateway.report(&id("d4"), &json!({"key-0-1": "known", "key-4-599": "inline"})).await.unwrap();
     let (known, inline) = (gateway.property("/key-0-2").unwrap(), gateway.property("/another").unwrap());
     gateway.update(Update::new(id("d4")).set(&known, 2).set(&inline, "x")).await.unwrap();

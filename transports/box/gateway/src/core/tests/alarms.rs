@@ -1,4 +1,4 @@
-//! Alarms: durable, once, and before all else.
+//! Tests that alarms are durable, take effect once, and are sent before other messages.
 
 use proptest::prelude::*;
 use twin_core::numbers::Seq;
@@ -63,7 +63,7 @@ fn an_alarm_is_not_behind_a_backlog_of_state() {
     }
     bench.alarm("a", "door").unwrap();
     bench.connect();
-    // The stay was attached before: the alarm goes before anything is attached in this session.
+    // The stay was attached in an earlier session, so the alarm is sent before any attach in this one.
     assert!(bench.exchange_of(Class::Alarm, &mut node));
     assert_eq!(names(&node), ["door"]);
     assert!(bench.core.messages() >= 2000);
@@ -78,7 +78,7 @@ fn an_attach_that_an_alarm_waits_for_goes_first_and_says_so() {
     }
     bench.connect();
     bench.alarm("freezer", "door").unwrap();
-    // This one is in the queue already when its alarm comes.
+    // This device's attach is already queued when its alarm is raised.
     bench.alarm("twin-3", "door").unwrap();
     let mut frames = || {
         let frame = bench.core.take_attach(bench.now)?;
@@ -105,7 +105,7 @@ fn after_a_restart_what_is_in_an_alarms_way_goes_first() {
     bench.commit();
     bench.crash();
     bench.connect();
-    // All are queued, "a" behind the others; then an alarm comes in a stay of this boot.
+    // All devices are queued for sending, with "a" last. Then "a" raises an alarm in a stay of this boot.
     bench.attach(&mut node);
     bench.alarm("a", "door").unwrap();
     let mut batches = 0;
@@ -129,12 +129,12 @@ fn an_alarm_of_a_stay_that_another_gateway_ended_still_goes_and_its_state_does_n
     let mut node = NaiveNode::default();
     bench.report("a", "v", 0).unwrap();
     bench.drain(&mut node);
-    // The device roams: of state the node says superseded, alarms it takes.
+    // The device roams: the node refuses state as superseded, but accepts alarms.
     node.refuse = Some(Box::new(|_, body| matches!(body, Body::State(_)).then_some(Refusal::Superseded)));
     bench.report("a", "v", 1).unwrap();
     assert!(bench.exchange(&mut node));
     assert_eq!(bench.core.dead.len(), 1);
-    // The stay is over for state; an alarm that it stamped before is not lost with it.
+    // An alarm that the stay stamped before it was superseded is still delivered.
     let mut bench = Bench::new(1 << 20, false);
     let mut node = NaiveNode::default();
     bench.report("a", "v", 0).unwrap();
@@ -156,13 +156,13 @@ fn an_alarm_of_a_stay_that_the_node_forgot_waits_for_the_attach() {
     bench.connect();
     assert!(!bench.exchange_of(Class::Alarm, &mut node), "not attached yet");
     bench.drain(&mut node);
-    // The twin was deleted, say.
+    // The node forgets the stay, as when the twin is deleted.
     node = NaiveNode::default();
     bench.alarm("a", "second").unwrap();
     assert!(bench.exchange_of(Class::Alarm, &mut node));
     assert!(!bench.exchange_of(Class::Alarm, &mut node), "it does not go round in circles");
     bench.drain(&mut node);
-    // The node has not seen the first, which is acked and gone: its number is declared lost.
+    // The node lacks the first alarm, which was acked and removed, so its number is declared lost.
     assert_eq!((names(&node), bench.core.counters.numbers_lost), (vec!["second"], 1));
 }
 
@@ -215,7 +215,7 @@ enum Event {
     Attach,
     Exchange,
     ExchangeAlarms,
-    /// The node takes a batch of alarms, but its answer is lost with the link.
+    /// The node commits a batch of alarms, but the link fails before the ack arrives.
     ExchangeAlarmsAndCut,
 }
 
@@ -273,7 +273,7 @@ proptest! {
             }
         }
         promised.extend(queued.into_iter().map(|(alarm, _)| alarm));
-        // An attach whose answer a crash forgot is a conflict until the device is heard once more.
+        // If a crash lost an attach's result, the device is in conflict until it is heard again.
         for _ in 0..2 {
             bench.settle(&mut node, 2);
             for twin in TWINS {

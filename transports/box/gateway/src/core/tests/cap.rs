@@ -1,4 +1,4 @@
-//! Near the cap and at it; and bodies that memory has no room for.
+//! Tests of a full or nearly full outbox, and of bodies that do not fit in the row cache.
 
 use super::harness::{Bench, NaiveNode};
 use crate::core::admission::AppendError;

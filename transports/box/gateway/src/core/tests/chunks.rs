@@ -1,4 +1,4 @@
-//! Rows that several messages share: what a crash finds of one that is done in part, and what it costs to keep.
+//! Tests of rows shared by several messages: recovery of partly settled rows, and compaction.
 
 use twin_core::command::StateBody;
 use twin_core::numbers::Seq;
@@ -19,14 +19,14 @@ fn rule() -> Refusal {
     Refusal::Rule(RuleViolation { code: "test".into(), pointer: "/reported".into(), message: "no".into(), limit: None })
 }
 
-/// Sends what there is.
+/// Connects, attaches and sends everything that is ready.
 fn exchange(bench: &mut Bench, node: &mut NaiveNode) {
     bench.connect();
     bench.attach(node);
     while bench.exchange(node) {}
 }
 
-/// A node that has no time for one device.
+/// A node that refuses one device as busy.
 fn busy(twin: &'static str) -> NaiveNode {
     NaiveNode::refusing(move |other, _| (other == twin).then(too_busy))
 }
@@ -97,7 +97,7 @@ fn what_was_done_of_a_row_that_lingers_is_noted_with_the_next_commit_and_of_a_yo
 #[test]
 fn a_dead_letter_in_the_middle_of_a_row_is_one_also_after_a_crash() {
     let mut bench = Bench::new(16 << 20, true);
-    // d3's is refused for good, d7's stay is; d5 waits, and keeps the row.
+    // d3's report and d7's stay are refused permanently. d5 has to wait, which keeps the row in the file.
     let refuse = |twin: &str, body: &Body| match (twin, body) {
         ("d3", Body::State(StateBody::Report(_))) => Some(rule()),
         ("d7", _) => Some(Refusal::Superseded),
@@ -126,7 +126,7 @@ fn a_dead_letter_in_the_middle_of_a_row_is_one_also_after_a_crash() {
 fn what_was_coalesced_away_stays_away_after_a_crash() {
     let mut bench = Bench::new(3_000, true);
     let mut node = NaiveNode::default();
-    // All in one row, most of them coalesced within it; another device keeps the row.
+    // All reports share one row, within which some are merged. Device "b" keeps the row in the file.
     bench.report("b", "v", 1).unwrap();
     let mut last = 0;
     while bench.core.counters.coalesced < 3 {
@@ -148,7 +148,7 @@ fn rows_that_are_mostly_done_are_rewritten_so_that_one_waiting_device_does_not_f
     let cap_bytes = 256 * 1024;
     let mut bench = Bench::new(cap_bytes, false);
     let mut node = busy("d7");
-    // In each row one message waits. Without rewriting, 30 rows of 10 KB would be the cap.
+    // One message in each row has to wait. Without compaction, 30 rows of 10 KB would exceed the cap.
     for round in 0..400 {
         bench.report_all(&names(100), round).unwrap();
         bench.commit_busy();
@@ -188,14 +188,14 @@ fn what_the_devices_row_says_is_done_is_not_sent_again() {
     bench.report_all(&names(2), 1).unwrap();
     bench.commit_busy();
     bench.crash();
-    // d0's message of the older boot goes; d1 waits, and keeps the row of both.
+    // d0's message from the earlier boot is acked. d1 has to wait, which keeps their shared row in the file.
     bench.report("d0", "v", 2).unwrap();
     exchange(&mut bench, &mut node);
     assert_eq!(bench.core.counters.acked, 1, "the newer stay waits until it is durable that the older one is done");
     bench.commit_busy();
     exchange(&mut bench, &mut node);
     assert_eq!(bench.core.counters.acked, 2);
-    // A crash that forgets what could wait: the first row still has d0's first message.
+    // The crash loses the lazy writes, so the first row still contains d0's first message.
     bench.crash();
     assert_eq!(
         bench.core.twins[bench.core.by_id["d0"] as usize].lanes[0].iter().map(|p| p.stay.boot.get()).max(),

@@ -1,4 +1,4 @@
-//! Two gateways that both hear a device, and the twin that decides between them.
+//! Tests of two gateways that both hear a device, with a real twin deciding between them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,7 +48,7 @@ impl Site {
         }
     }
 
-    /// A command to the twin; the gateway that loses the device hears of it at once.
+    /// Runs a command on the twin. A gateway that loses the device is notified immediately.
     fn step(&mut self, command: TwinCommand) -> Result<CommandAnswer, Refusal> {
         let context = StepContext {
             now: self.now,
@@ -135,7 +135,7 @@ impl Site {
         self.now = self.now.plus(time);
     }
 
-    /// These gateways hear a reading, and a second passes.
+    /// Reports a reading on these gateways, and lets one second pass.
     fn hear(&mut self, gateways: &[usize], value: i64) {
         for gateway in gateways {
             self.gateways[*gateway].report(LABEL, "v", value).unwrap();
@@ -165,7 +165,7 @@ fn a_takeover_replays_no_reading_that_is_older_than_the_twins() {
 #[test]
 fn a_takeover_delivers_the_readings_that_the_other_gateway_did_not_hear() {
     let mut site = Site::new();
-    // The second gateway takes the device, which then returns while the first one yields.
+    // The second gateway takes the device over. The device then returns while the first gateway is backing off.
     site.hear(&[0], 0);
     site.hear(&[1], 1);
     for value in 2..10 {
@@ -197,11 +197,11 @@ fn a_device_that_two_gateways_hear_goes_from_one_to_the_other_ever_more_seldom()
         site.pass(Duration::from_secs(5));
     }
     assert!((4..=24).contains(&site.taken), "{} times in an hour", site.taken);
-    // One of them waits, and says why.
+    // One gateway is waiting, and its status gives the reason.
     let waiting: Vec<_> = site.gateways.iter().flat_map(|gateway| gateway.core.status(gateway.now).waiting).collect();
     assert_eq!(waiting.len(), 1, "{waiting:?}");
     assert!(waiting[0].twin.as_str() == LABEL && waiting[0].why.contains("serves the device"), "{waiting:?}");
-    // Nothing of what they said has vanished.
+    // Every appended message is accounted for.
     for gateway in &site.gateways {
         let counters = gateway.core.counters;
         assert_eq!(counters.appended, counters.acked + counters.dead_lettered + gateway.core.messages());

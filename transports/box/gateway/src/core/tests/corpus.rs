@@ -1,4 +1,4 @@
-//! Writes the fuzzer's corpus: the rows of outboxes that were used.
+//! Generates the fuzzer's corpus from the rows of real outboxes.
 
 use redb::{ReadableDatabase as _, ReadableTable as _};
 use twin_core::command::StateBody;
@@ -18,7 +18,7 @@ use crate::outbox::format::{
     BOOTS_KEY, CHUNKS, DEAD_LETTERS, DEAD_LETTERS_KEY, FLASH_KEY, META, META_KEY, NOTES, PATHS, TWINS,
 };
 
-/// All rows of the file.
+/// Returns the file's rows in the fuzz target's input format.
 fn rows(bench: &Bench) -> Vec<u8> {
     let txn = bench.core.db.as_ref().unwrap().begin_read().unwrap();
     let mut out = Vec::new();
@@ -78,7 +78,7 @@ fn the_corpus_is_written() {
     bench.commit();
     write("all-bodies-dated", &rows(&bench));
 
-    // Dead letters of each class, notes, and rows of devices.
+    // Add dead letters of each class, notes, and device rows.
     let mut node = NaiveNode::refusing(|twin, _| (twin == "label").then_some(Refusal::Superseded));
     bench.report("other", "v", 1).unwrap();
     bench.connect();

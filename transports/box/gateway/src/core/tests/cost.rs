@@ -13,11 +13,12 @@ use crate::core::append::MessageDrafts;
 use crate::draft::Report;
 use crate::outbox::format::Class;
 
-/// Calls, and messages in each. In the first calls paths get their numbers and tables grow; what counts is the everyday.
+/// The number of calls. The first `CALLS_BEFORE` are a warm-up, in which paths are interned and tables grow. Each call
+/// has `TOGETHER` messages.
 const CALLS: usize = 24;
 const CALLS_BEFORE: usize = 8;
 const TOGETHER: usize = 256;
-/// Most allocations of one update, beside those of the document, which the application makes. Measured 0.10.
+/// Maximum allocations per update, excluding the application's allocations for the document. Measured: 0.10.
 const ALLOCATIONS_MAX: f64 = 0.2;
 
 fn patch(n: usize) -> Value {

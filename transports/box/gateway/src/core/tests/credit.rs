@@ -1,4 +1,4 @@
-//! Credit of the node: what is not covered waits in the outbox, and nothing else changes.
+//! Tests of flow control: messages beyond the node's credit wait in the outbox, and nothing else changes.
 
 use twin_core::numbers::OwnerOrder;
 use twin_transports::credit::cost;
@@ -14,7 +14,7 @@ fn session(state: u64) -> SessionState {
     SessionState { number: 1, owner: OwnerOrder::default(), alarms: true, credit, is_carried: false }
 }
 
-/// As the stream's writer does.
+/// Charges a batch to the credit, as the stream's writer does.
 fn charge(bench: &mut Bench, class: Class, taken: &TakenBatch) -> u64 {
     let bodies: usize = taken.messages.iter().map(|message| message.body.as_ref().unwrap().len() + 40).sum();
     let cost = cost(bodies, taken.messages.len());
@@ -22,7 +22,7 @@ fn charge(bench: &mut Bench, class: Class, taken: &TakenBatch) -> u64 {
     cost
 }
 
-/// Batches and their sizes, taken as fast as the gateway gives them, with this credit at first.
+/// Returns the sizes of the batches that the gateway sends without any ack, given this initial credit.
 fn batches(credit: Option<u64>) -> Vec<usize> {
     let mut bench = Bench::new(8 << 20, false);
     let mut node = NaiveNode::default();
@@ -68,7 +68,7 @@ fn what_is_not_covered_stays_in_the_outbox_and_goes_as_credit_comes() {
         answered += charge(&mut bench, Class::State, &taken);
         assert!(bench.core.status(bench.now).credit.unwrap().state_bytes < status.state_bytes);
         let refused = node.take(&taken);
-        // The ack names the total first; then it is an ack.
+        // As in a session, apply the ack's credit total before the ack itself.
         bench.core.credited(Class::State, answered + window);
         bench.core.batch_acked(Class::State, taken.batch, refused, bench.now);
         batches += 1;
@@ -96,7 +96,7 @@ fn where_state_has_no_credit_left_alarms_go_all_the_same() {
     bench.alarm("a", "door").unwrap();
     assert!(bench.exchange_of(Class::Alarm, &mut node));
     assert_eq!(node.alarms.len(), 1);
-    // A new session begins anew, and one without credit needs none.
+    // Credit is reset with the session, and a session without flow control needs none.
     bench.core.disconnected();
     assert_eq!(bench.core.status(bench.now).credit, None);
     bench.drain(&mut node);

@@ -1,4 +1,4 @@
-//! Dead letters in their owner's hands.
+//! Tests of listing, replaying and discarding dead letters.
 
 use twin_core::limits::TAKEOVER_AFTER;
 use twin_core::refusal::{Refusal, RuleViolation};
@@ -9,7 +9,7 @@ use crate::core::dead_letters::{NotReplayed, Outlook};
 use crate::limits::{CONTEST_PAUSE_MIN, DEAD_LETTERS_MAX};
 use crate::outbox::dead_letters::DeadLetterId;
 
-/// A device whose report was superseded, and one whose report broke a rule.
+/// Creates two dead letters: a superseded report of "roamed", and a report of "wrong" that violates a rule.
 fn buried(bench: &mut Bench, node: &mut NaiveNode) {
     let rule = RuleViolation { code: "depth".into(), pointer: "/v".into(), message: "no".into(), limit: None };
     node.refuse = Some(Box::new(move |twin, body| match (twin, body) {
@@ -23,7 +23,7 @@ fn buried(bench: &mut Bench, node: &mut NaiveNode) {
     bench.report("wrong", "v", 2).unwrap();
     bench.drain(node);
     node.refuse = None;
-    // It comes back.
+    // The roamed device returns after the backoff.
     bench.now += CONTEST_PAUSE_MIN;
     bench.settle(node, 1);
 }
@@ -54,7 +54,7 @@ fn a_replay_is_a_new_message_of_the_present_stay_and_takes_effect_once() {
     let id = id_of(&bench, "roamed");
     let appended = bench.core.replay(id, bench.now).unwrap();
     assert!(!appended.promises.are_kept());
-    // Not sent before the letter is gone from the file, so a crash here brings the letter back and nothing else.
+    // The replay is not sent before it is durable, so a crash here restores the dead letter and no message.
     bench.connect();
     bench.attach(&mut node);
     assert!(!bench.exchange(&mut node));
@@ -62,7 +62,7 @@ fn a_replay_is_a_new_message_of_the_present_stay_and_takes_effect_once() {
     assert_eq!((ids(&bench).len(), bench.core.messages()), (2, 0));
     bench.core.replay(id, bench.now).unwrap();
     bench.commit_busy();
-    // And here the message, without the letter.
+    // A crash after the commit leaves the message and no dead letter.
     bench.crash();
     assert_eq!((ids(&bench).len(), bench.core.messages()), (1, 1));
     assert_eq!(bench.core.replay(id, bench.now).unwrap_err(), NotReplayed::NotFound { id });
@@ -112,7 +112,7 @@ fn state_that_the_device_has_replaced_since_is_outdated() {
     bench.drain(&mut node);
     bench.crash();
     assert_eq!(outlook_of(&bench, "roamed"), Outlook::Outdated, "also after a restart");
-    // Its owner may know better.
+    // An outdated dead letter can still be replayed by its id.
     bench.core.replay(id_of(&bench, "roamed"), bench.now).unwrap();
     bench.commit();
     bench.drain(&mut node);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::harness::{Bench, NaiveNode};
 
-/// Counts the single reports that are sent at once, after acks that took so many milliseconds.
+/// Counts the single reports that are sent immediately, after acks with these latencies in milliseconds.
 fn sent_without_waiting(acks_ms: &[u64]) -> usize {
     let (mut bench, mut node) = (Bench::new(8 << 20, false), NaiveNode::default());
     bench.connect();

@@ -14,12 +14,12 @@ use crate::outbox::body::Body;
 const DAY_BYTES: u64 = 8 * 1024 * 1024;
 const HOUR: Duration = Duration::from_secs(3600);
 
-/// In memory: thousands of commits.
+/// A bench with a flash budget, on an in-memory disk because the tests make thousands of commits.
 fn bench() -> Bench {
     Bench::with_budget(Arc::new(FaultyDisk::new()), 1 << 24, true, Some(DAY_BYTES)).unwrap()
 }
 
-/// Reports, each in a commit of its own, until it is refused; how often, and why not.
+/// Commits one report at a time until one is refused. Returns the number accepted, and the error.
 fn exhaust(bench: &mut Bench) -> (u64, AppendError) {
     for taken in 0..100_000u64 {
         if let Err(error) = bench.report(&format!("label-{}", taken % 50), "v", taken.cast_signed()) {
@@ -47,7 +47,7 @@ fn state_is_refused_with_a_time_when_only_the_reserve_is_left_and_events_when_th
     let AppendError::FlashBudget { day_bytes: DAY_BYTES, retry_after_ms } = error else { panic!("{error}") };
     assert!(error.to_string().contains("flash_bytes_per_day"), "{error}");
     assert!(left(&bench) <= DAY_BYTES / 8 && left(&bench) > DAY_BYTES / 16, "{}", left(&bench));
-    // The reserve.
+    // Events may use the reserve.
     let mut events = 0;
     while event(&mut bench).is_ok() {
         bench.commit();
@@ -55,12 +55,12 @@ fn state_is_refused_with_a_time_when_only_the_reserve_is_left_and_events_when_th
     }
     assert!(events > 10 && left(&bench) == 0, "{events}");
     assert!(matches!(event(&mut bench), Err(AppendError::FlashBudget { .. })));
-    // Time brings it back: to state what was promised, and no sooner.
+    // The budget refills over time. The retry delay was short, but the events have since used up the reserve.
     assert!(Duration::from_millis(retry_after_ms) < HOUR);
     bench.now += 5 * HOUR;
     bench.report("label-1", "v", -1).unwrap();
     bench.commit();
-    // Nothing that was taken is gone.
+    // No accepted message is lost.
     bench.crash();
     let mut node = NaiveNode::default();
     bench.drain(&mut node);
@@ -124,7 +124,7 @@ fn what_the_node_acks_needs_no_budget() {
         assert!(promise.are_kept());
     }
     assert_eq!(bench.core.space.written_bytes(), before);
-    // Without the link it is refused.
+    // Without a session, the report is refused.
     bench.core.disconnected();
     let error = bench.report("label-1", "v", 100).unwrap_err();
     assert!(matches!(error, AppendError::FlashBudget { .. }), "{error}");
@@ -143,7 +143,8 @@ fn as_the_budget_runs_out_commits_become_fewer() {
         assert!(bench.core.patience() >= patience, "it never shrinks while it runs out");
         patience = bench.core.patience();
         assert_eq!(patience > Duration::ZERO, left(&bench) < DAY_BYTES / 2);
-        // Nobody urges the writer: others share the commit. And what is unsent becomes one message.
+        // With a low budget, the write is not urgent, so that more messages share the commit. Unsent reports are
+        // merged.
         assert_eq!(bench.core.writes.is_urgent(), patience.is_zero());
         assert_eq!(bench.core.counters.coalesced > before, !patience.is_zero() && bench.core.messages() > 0);
         bench.commit();

@@ -1,4 +1,4 @@
-//! A gateway without sockets and a node without storage, moved by hand.
+//! The test harness: a gateway core without sockets and a model node without storage, both stepped manually.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -31,11 +31,11 @@ use crate::outbox::writer;
 pub(super) struct Bench {
     pub(super) core: GatewayCore,
     pub(super) now: Duration,
-    /// Bodies that were read from the disk to be sent.
+    /// The number of bodies read from disk for sending.
     pub(super) read: usize,
-    /// Of the last call.
+    /// The promises of the last append.
     pub(super) promises: DurabilityPromises,
-    /// Does each commit keep account of the file's pages, as where the file is large?
+    /// Whether commits use quick repair, as for a large file.
     pub(super) accounts: bool,
     disk: Arc<dyn OutboxDisk>,
     /// The outbox's directory, if it is on a real disk.
@@ -43,7 +43,7 @@ pub(super) struct Bench {
     rules: CoreSettings,
 }
 
-/// A batch that was taken.
+/// A batch taken from the core, with its decoded bodies.
 pub(super) struct TakenBatch {
     pub(super) class: Class,
     pub(super) batch: u64,
@@ -58,12 +58,12 @@ impl Bench {
         Self { _dir: Some(dir), ..bench }
     }
 
-    /// On this disk.
+    /// Opens a bench on this disk.
     pub(super) fn on(disk: Arc<dyn OutboxDisk>, cap_bytes: u64, coalesce: bool) -> Result<Self, OutboxError> {
         Self::with_budget(disk, cap_bytes, coalesce, None)
     }
 
-    /// With so many bytes to be written a day.
+    /// Opens a bench on this disk, with a daily flash budget.
     pub(super) fn with_budget(
         disk: Arc<dyn OutboxDisk>,
         cap_bytes: u64,
@@ -87,7 +87,7 @@ impl Bench {
         })
     }
 
-    /// Kill -9, and a new start: what was queued and not committed is gone.
+    /// Simulates `kill -9` and a restart: uncommitted writes are lost.
     pub(super) fn crash(&mut self) {
         self.restart().unwrap();
     }
@@ -106,7 +106,7 @@ impl Bench {
         self.try_commit(true).unwrap();
     }
 
-    /// Commits as the writer does that has more to do: what can wait waits.
+    /// Commits like a busy writer, which leaves out the non-urgent notes.
     pub(super) fn commit_busy(&mut self) {
         self.try_commit(false).unwrap();
     }
@@ -115,7 +115,7 @@ impl Bench {
         writer::commit(&mut self.core, all, self.accounts, self.now)
     }
 
-    /// Rows of messages and notes in the file.
+    /// Returns the numbers of message rows and notes in the file.
     pub(super) fn rows(&self) -> (usize, usize) {
         let txn = self.core.db.as_ref().unwrap().begin_read().unwrap();
         let chunks = txn.open_table(CHUNKS).unwrap().len().unwrap();
@@ -172,7 +172,7 @@ impl Bench {
         Ok(stamped)
     }
 
-    /// Finishes the promises that acks kept, as the gateway does after each step.
+    /// Finishes the promises fulfilled by acks, as the gateway does after each step.
     fn tell(&mut self) {
         self.core.chunks.take_kept().iter().for_each(|promise| promise.finish(Ok(())));
     }
@@ -186,7 +186,7 @@ impl Bench {
         }
     }
 
-    /// Attaches what wants to be attached.
+    /// Sends all due attaches to the node, and applies the results.
     pub(super) fn attach(&mut self, node: &mut NaiveNode) {
         while let Some(frame) = self.core.take_attach(self.now) {
             let results = frame.items.iter().map(|item| node.attach(&item.twin, item.stay, item.saw)).collect();
@@ -194,7 +194,7 @@ impl Bench {
         }
     }
 
-    /// The next batch, with its bodies as they are on the wire, read.
+    /// Takes the next state batch, with its bodies decoded from the wire format.
     pub(super) fn take(&mut self) -> Option<TakenBatch> {
         self.take_of(Class::State)
     }
@@ -217,7 +217,7 @@ impl Bench {
         Some(TakenBatch { class, batch, messages, bodies })
     }
 
-    /// Sends a batch of each class and brings back the answers; says whether there was any.
+    /// Sends one batch of each class and applies the acks. Returns whether any batch was sent.
     pub(super) fn exchange(&mut self, node: &mut NaiveNode) -> bool {
         let mut any = false;
         for class in CLASSES {
@@ -235,12 +235,12 @@ impl Bench {
         true
     }
 
-    /// Until there is nothing left in the outbox.
+    /// Runs until the outbox is empty, and panics if it does not drain.
     pub(super) fn drain(&mut self, node: &mut NaiveNode) {
         assert!(self.settle(node, 50), "{} messages do not go", self.core.messages());
     }
 
-    /// Lets everything go that can within some rounds of half a second; says whether nothing is left.
+    /// Sends everything possible for up to `rounds` rounds of half a second. Returns whether the outbox is empty.
     pub(super) fn settle(&mut self, node: &mut NaiveNode, rounds: u32) -> bool {
         for _ in 0..rounds {
             self.connect();
@@ -257,7 +257,7 @@ impl Bench {
     }
 }
 
-/// A twin by the rules of numbers, and nothing else.
+/// A model twin that enforces only the rules for stays and sequence numbers.
 #[derive(Default)]
 struct NaiveTwin {
     attachment: u64,
@@ -266,7 +266,7 @@ struct NaiveTwin {
     stay: Stay,
     seen: u64,
     alarms_seen: u64,
-    /// The highest boot that events came from, and how many.
+    /// The highest boot from which events arrived, and the last event number in it.
     events: (Boot, u64),
     document: Value,
 }
@@ -286,14 +286,14 @@ pub(super) struct NaiveNode {
     pub(super) values: BTreeMap<(TwinId, String), u32>,
     /// Number of times that each message number took effect.
     pub(super) effects: BTreeMap<(TwinId, Stay, u64), u32>,
-    /// Alarms taken, by twin and name, in the order of coming.
+    /// The accepted alarms, as twin and name, in order of arrival.
     pub(super) alarms: Vec<(String, String)>,
     /// Number of times that each alarm number took effect, even if only as a lost one.
     pub(super) alarm_effects: BTreeMap<(TwinId, Stay, u64), u32>,
 }
 
 impl NaiveNode {
-    /// That refuses what this says, and changes nothing by it.
+    /// Creates a node that refuses the messages that `refuse` selects, without changing its state.
     pub(super) fn refusing(refuse: impl Fn(&str, &Body) -> Option<Refusal> + 'static) -> Self {
         Self { refuse: Some(Box::new(refuse)), ..Self::default() }
     }
@@ -308,7 +308,7 @@ impl NaiveNode {
         if stay < twin.stay {
             return Err(Refusal::Superseded);
         }
-        // Stays of one outbox come in their order; the number that was seen counts where another gateway came in between.
+        // One outbox's stays arrive in order, so `saw` matters only if another gateway attached the device in between.
         if saw != last && twin.elsewhere {
             return Err(Refusal::Conflict { last });
         }

@@ -1,4 +1,4 @@
-//! Random histories of reports, commits, crashes, cuts and lost answers.
+//! Random histories of reports, commits, crashes, disconnects and lost acks.
 
 use std::collections::HashMap;
 
@@ -19,7 +19,7 @@ enum Event {
     Cut,
     Attach,
     Exchange,
-    /// The node takes a batch, but its answer is lost with the link.
+    /// The node commits a batch, but the link fails before the ack arrives.
     ExchangeAndCut,
 }
 
@@ -42,7 +42,7 @@ fn run(events: Vec<Event>, cap_bytes: u64, coalesce: bool) -> Result<(), TestCas
     let mut bench = Bench::new(cap_bytes, coalesce);
     let mut node = NaiveNode::default();
     let mut value = 0;
-    // Reports by twin, with their promises: those that are kept when the gateway crashes must have their effect.
+    // Each report with its promise. A report whose promise was fulfilled before a crash must take effect.
     let mut queued = Vec::new();
     let mut promised = Vec::new();
     let mut last: HashMap<usize, i64> = HashMap::new();
@@ -78,7 +78,7 @@ fn run(events: Vec<Event>, cap_bytes: u64, coalesce: bool) -> Result<(), TestCas
             }
         }
     }
-    // The devices are heard once more, and everything goes.
+    // Hear each device again, and drain the outbox.
     for _ in 0..2 {
         for (twin, name) in TWINS.iter().enumerate() {
             value += 1;
@@ -88,8 +88,8 @@ fn run(events: Vec<Event>, cap_bytes: u64, coalesce: bool) -> Result<(), TestCas
                     last.insert(twin, value);
                     break;
                 }
-                // No room. A device in conflict keeps its messages, and their room, until it is heard after the conflict: all
-                // are, then everything goes.
+                // The outbox is full. A device in conflict keeps its messages, and their space, until it is heard
+                // again. So hear all devices, then drain.
                 bench.settle(&mut node, 2);
                 for name in TWINS {
                     bench.core.attach(&name.parse().unwrap(), bench.now).unwrap();

@@ -21,7 +21,7 @@ thread_local! {
     static LINES: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Counts lines that people see, for each thread, which is each test.
+/// Counts warnings and errors per thread, and so per test.
 struct Lines;
 
 impl Subscriber for Lines {
@@ -46,9 +46,9 @@ impl Subscriber for Lines {
     fn exit(&self, _: &Id) {}
 }
 
-/// Lines from here on, in this thread.
+/// Starts counting this thread's log lines from zero.
 ///
-/// The subscriber is everybody's: of one that is a thread's own, tracing may not hear what another thread came to first.
+/// The subscriber is global: with a thread-local one, tracing may skip a callsite that another thread reached first.
 fn watch() {
     static EVERYBODY: Once = Once::new();
     EVERYBODY.call_once(|| tracing::subscriber::set_global_default(Lines).unwrap());

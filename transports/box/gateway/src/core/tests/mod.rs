@@ -1,4 +1,4 @@
-//! The whole state, driven one event at a time against a naive twin.
+//! Tests that drive the core one event at a time, against a simple model of the node's twins.
 
 mod alarms;
 mod cap;

@@ -1,4 +1,4 @@
-//! Pauses that a node asks for.
+//! Tests of the retry delays that a node requests.
 
 use twin_core::refusal::Refusal;
 
@@ -16,7 +16,7 @@ fn a_pause_holds_for_its_session_and_not_for_the_next_node() {
     node.refuse = None;
     assert!(!bench.exchange(&mut node), "the report waits");
 
-    // No time passes.
+    // Reconnect without any time passing.
     bench.core.disconnected();
     bench.connect();
     bench.attach(&mut node);

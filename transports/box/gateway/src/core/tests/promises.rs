@@ -1,4 +1,5 @@
-//! When a promise is kept by the node's ack, when it takes a commit, and what a crash finds in either case.
+//! Tests of when a durability promise is fulfilled by an ack and when by a commit, and what survives a crash in each
+//! case.
 
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use twin_core::refusal::Refusal;
 use super::harness::{Bench, NaiveNode};
 use crate::outbox::format::Class;
 
-/// Attached, and the file knows it.
+/// Attaches the device, and commits the attachment.
 fn attached(bench: &mut Bench, node: &mut NaiveNode, twin: &str) {
     bench.core.attach(&twin.parse().unwrap(), bench.now).unwrap();
     bench.connect();
@@ -15,7 +16,7 @@ fn attached(bench: &mut Bench, node: &mut NaiveNode, twin: &str) {
     bench.commit();
 }
 
-/// Reports and takes the promise.
+/// Reports a value, and returns its durability promise.
 fn report(bench: &mut Bench, twin: &str, value: i64) -> crate::core::append::DurabilityPromises {
     bench.report(twin, "v", value).unwrap();
     std::mem::take(&mut bench.promises)
@@ -34,7 +35,7 @@ fn what_is_acked_before_it_is_written_is_promised_and_never_written() {
         assert!(promise.are_kept());
     }
     assert!(bench.core.writes.due().is_none(), "nothing is left to wait for");
-    // The path's row is all that is left.
+    // Nothing was written. Only the path's dictionary row is still queued.
     assert_eq!((bench.core.writes.durable(), bench.rows()), (before, (0, 0)));
     bench.crash();
     assert_eq!(bench.core.messages(), 0);
@@ -80,7 +81,7 @@ fn what_is_merged_into_another_message_is_promised_with_that_one() {
     let mut bench = Bench::new(2_000, true);
     let mut node = NaiveNode::default();
     attached(&mut bench, &mut node, "a");
-    // All unsent, until the last takes some of them in.
+    // Queue unsent reports until the last one is merged with earlier ones.
     let mut promises = Vec::new();
     while bench.core.counters.coalesced == 0 {
         promises.push(report(&mut bench, "a", 7));
@@ -108,7 +109,7 @@ fn nothing_is_spared_before_the_file_knows_under_which_attachment_it_was_acked()
     assert!(promise.are_kept());
     bench.crash();
     assert_eq!(bench.core.twin(&"a".parse().unwrap()).unwrap().stays.saw().get(), 1);
-    // From here on acks are enough.
+    // Once the attachment is durable, an ack alone fulfils the promise.
     attached(&mut bench, &mut node, "a");
     let promise = report(&mut bench, "a", 2);
     assert!(bench.exchange(&mut node) && promise.are_kept());
@@ -150,7 +151,7 @@ fn where_no_ack_ever_came_soon_there_is_no_patience() {
         let mut bench = Bench::new(1 << 20, true);
         let mut node = NaiveNode::default();
         attached(&mut bench, &mut node, "a");
-        // Later ones take long in either case: the node has much to do.
+        // Later acks are slow in both cases, as from a busy node.
         for ms in [first_ms, 200, 200, 200] {
             report(&mut bench, "a", 1);
             let batch = bench.take().unwrap();

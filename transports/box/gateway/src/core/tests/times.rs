@@ -202,8 +202,8 @@ fn boots_are_bounded_and_forgotten_with_their_messages() {
     assert_eq!(boots(&mut bench), 2, "the last that connected, and this one");
 }
 
-/// The outbox of an agent of release d63ce038: a dead letter, then three reports, an event and an alarm of an outage. Each run of equal
-/// bytes is its length in 16 bits, and the byte.
+/// An outbox written by an agent of release d63ce038: a dead letter, then three reports, an event and an alarm from an
+/// outage. Run-length encoded: each run is a 16-bit length followed by the byte.
 const FORMAT_3: &[u8] = include_bytes!("outbox-format-3.rle");
 
 #[test]

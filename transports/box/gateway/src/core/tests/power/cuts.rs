@@ -1,4 +1,5 @@
-//! The cuts: at a sample of the calls, or at all of them, and again while the file is opened. See [`PowerCuts`] for how to choose.
+//! Cuts the power at a sample of the disk calls, or at all of them, and again while the file is reopened. See
+//! [`PowerCuts`] for how to choose.
 
 use std::sync::Arc;
 
@@ -7,13 +8,14 @@ use twin_faulty_disk::{FaultyDisk, PowerCutEffect, PowerCuts, SeededRng};
 use super::script::{CAP_BYTES, World, run};
 use crate::core::tests::harness::Bench;
 
-/// Second cuts come within so many calls: opening takes few.
+/// The second cut comes within this many disk calls, since opening makes only a few.
 const OPENING_CALLS: u64 = 24;
 
-/// Of a script's calls so many are one that meets a cut, unless all do.
+/// By default, the power is cut at one in this many disk calls.
 const STRIDE: u64 = 4;
 
-/// The power goes at this call of the script and once more while the file is opened again. Says whether the script came so far.
+/// Cuts the power at this disk call of the script, and again while the file is reopened. Returns whether the script
+/// reached that call.
 fn cut(cuts: PowerCuts, accounts: bool, call: u64, fate: PowerCutEffect) -> bool {
     let when = format!("seed {}, {fate:?} at call {call}", cuts.seed);
     let disk = FaultyDisk::new();
@@ -29,7 +31,7 @@ fn cut(cuts: PowerCuts, accounts: bool, call: u64, fate: PowerCutEffect) -> bool
 
     let mut chance = SeededRng(cuts.seed ^ call.rotate_left(32));
     disk.cut_at(chance.below(OPENING_CALLS), fate, chance.next());
-    // It may open before its power goes.
+    // Opening may succeed before the second cut.
     if let Ok(bench) = Bench::on(Arc::new(disk.clone()), CAP_BYTES, true) {
         witness.opened(&bench.core);
     }
@@ -44,7 +46,7 @@ fn cut(cuts: PowerCuts, accounts: bool, call: u64, fate: PowerCutEffect) -> bool
     came_so_far
 }
 
-/// Cuts at every `step`th call, from `first` on, until the script ends before it; says how many calls that were.
+/// Cuts at every `step`th call, starting at `first`. Returns the first such call that the script does not reach.
 fn cut_all(cuts: PowerCuts, accounts: bool, first: u64, step: u64) -> u64 {
     let mut call = first;
     loop {

@@ -1,4 +1,4 @@
-//! The faulty disk as the outbox's.
+//! Implements `OutboxDisk` for the faulty disk.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! The power goes at every call of the outbox to its disk.
+//! Simulates a power cut at each disk call that the outbox makes.
 
 mod cuts;
 mod disk;

@@ -1,5 +1,5 @@
-//! Everything that a gateway does with its outbox, in a small way: appends with and without a link, alarms, lost answers, removals and
-//! notes, refusals, stays that end, a source's positions, merged reports and rewritten rows near the cap, a restart, a new identity.
+//! A short script that exercises every use of the outbox: appends online and offline, alarms, lost acks, removals and
+//! notes, refusals, ended stays, source positions, merging and compaction near the cap, a restart, and a new identity.
 
 use std::sync::Arc;
 
@@ -19,18 +19,18 @@ use crate::core::tests::harness::{Bench, NaiveNode};
 use crate::outbox::body::{Body, encode_body};
 use crate::outbox::format::Class;
 
-/// The devices. The first is the source's.
+/// The devices. The first one gets the reports that have a source position.
 pub(super) const TWINS: [&str; 4] = ["source", "a", "b", "c"];
 /// Marks the messages that the node refuses permanently.
 const BAD: &str = "bad";
-/// Near it reports are merged and rows rewritten.
+/// A small cap, so that the script causes merging and compaction.
 pub(super) const CAP_BYTES: u64 = 6_000;
 
-/// The power went.
+/// The power was cut.
 #[derive(Debug)]
 pub(super) struct Off;
 
-/// A gateway, its node, and who watches.
+/// A gateway, its node, and the witness that checks their behaviour.
 pub(super) struct World {
     pub(super) bench: Bench,
     pub(super) node: NaiveNode,
@@ -38,7 +38,7 @@ pub(super) struct World {
     next: u64,
 }
 
-/// A node that refuses what is bad.
+/// A node that refuses the messages marked with `BAD`.
 fn strict() -> NaiveNode {
     NaiveNode::refusing(|_, body| {
         let bad = |op: &Op| matches!(op, Op::Set { value: Value::String(text), .. } if text.starts_with(BAD));
@@ -53,7 +53,7 @@ fn strict() -> NaiveNode {
     })
 }
 
-/// Runs the script until it ends, or the power goes; what there is then.
+/// Runs the script until it ends or the power is cut. Returns the node and the witness.
 pub(super) fn run(disk: &FaultyDisk, accounts: bool) -> (NaiveNode, Witness) {
     let Ok(bench) = Bench::on(Arc::new(disk.clone()), CAP_BYTES, true) else {
         return (strict(), Witness::default());
@@ -61,7 +61,7 @@ pub(super) fn run(disk: &FaultyDisk, accounts: bool) -> (NaiveNode, Witness) {
     let mut world = World { bench, node: strict(), witness: Witness::default(), next: 1 };
     world.bench.accounts = accounts;
     world.witness.opened(&world.bench.core);
-    // A power cut ends the script early: what was seen before it counts.
+    // A power cut ends the script early. The witness keeps everything recorded until then.
     drop(world.play());
     (world.node, world.witness)
 }
@@ -74,7 +74,7 @@ impl World {
     }
 
     fn play(&mut self) -> Result<(), Off> {
-        // A night without a link.
+        // Queue a backlog while offline.
         for round in 0..3 {
             self.report_all(&TWINS[1..]);
             self.event("a");
@@ -82,7 +82,7 @@ impl World {
             self.row();
             self.commit(round == 1)?;
         }
-        // Some is acked, some is under way, some answers are lost; removals wait, and ride along.
+        // Some messages are acked, some are in flight, and some acks are lost. Removals wait to share a later commit.
         for round in 0..4 {
             self.online();
             self.report(TWINS[1 + round % 3], "v");
@@ -94,7 +94,8 @@ impl World {
             }
         }
         self.commit(true)?;
-        // Refused for good, with others behind it; a row that is not promised before it is durable.
+        // Permanent refusals with further messages behind them, and a source row, which is not sent before it is
+        // durable.
         self.say("b", format!("{BAD} 1"));
         self.alarm("b", BAD);
         self.alarm("b", "door");
@@ -106,7 +107,7 @@ impl World {
         self.row();
         self.commit(false)?;
         self.exchange_all();
-        // The device goes and comes: its old stay is drained, its new one waits for that.
+        // The device is detached and returns. Its new stay waits until the old one is drained.
         self.report("c", "v");
         self.alarm("c", "door");
         self.bench.core.detach(&id("c"), self.bench.now);
@@ -115,7 +116,7 @@ impl World {
         self.commit(false)?;
         self.exchange_all();
         self.commit(true)?;
-        // Another gateway took over, and the device comes back: what is dead is replayed, and some of it discarded.
+        // Another gateway takes over, and the device returns. Some dead letters are replayed, and one is discarded.
         self.node.refuse = Some(Box::new(|twin, _| (twin == "c").then_some(Refusal::Superseded)));
         self.report("c", "v");
         self.report("c", "v");
@@ -135,12 +136,12 @@ impl World {
         self.exchange_all();
         self.discard_oldest();
         self.commit(true)?;
-        // Near the cap: merged, refused, rewritten.
+        // Near the cap, reports are merged or refused, and rows are compacted.
         self.bench.core.disconnected();
         for round in 0..30 {
             self.report(TWINS[1 + round % 3], &format!("a rather long name of a property {}", round % 2));
             if round % 6 == 5 {
-                // It has a share of its own.
+                // Alarms have a reserved share of the cap.
                 self.alarm("c", "full");
                 self.commit(round % 12 == 5)?;
             }
@@ -153,7 +154,7 @@ impl World {
         }
         self.bench.core.rewrite_for_test();
         self.commit(true)?;
-        // Started again with a backlog.
+        // Restart with a backlog.
         self.report_all(&TWINS[1..]);
         self.alarm("a", "door");
         self.row();
@@ -165,7 +166,7 @@ impl World {
         self.exchange_all();
         self.report("b", "v");
         self.commit(true)?;
-        // The node knows a higher boot.
+        // The node has seen a higher boot number, so the outbox gets a new identity.
         self.bench.core.disconnected();
         self.report_all(&TWINS[1..]);
         self.event("c");
@@ -198,7 +199,7 @@ impl World {
         while self.bench.exchange(&mut self.node) {}
     }
 
-    /// The node takes it, and the link is gone before it says so.
+    /// The node commits a batch, but the link fails before the ack arrives.
     fn lose_answer(&mut self) {
         for class in [Class::State, Class::Alarm] {
             if let Some(batch) = self.bench.take_of(class) {
@@ -223,7 +224,7 @@ impl World {
     }
 
     fn set(&mut self, twin: &str, key: &str, value: Value) {
-        // At the cap it is refused, and changes nothing.
+        // At the cap the report is refused, which changes nothing.
         if let Ok(stamped) = self.bench.report(twin, key, value) {
             self.witness.took(&self.bench.core, vec![stamped], std::mem::take(&mut self.bench.promises));
         }
@@ -245,7 +246,7 @@ impl World {
         }
     }
 
-    /// Raises one whose name begins like this, and was not raised before.
+    /// Raises an alarm with a unique name that starts with `kind`.
     fn alarm(&mut self, twin: &str, kind: &str) {
         let name = format!("{kind} {}", self.next());
         if let Ok(stamped) = self.bench.alarm(twin, &name) {
@@ -253,7 +254,7 @@ impl World {
         }
     }
 
-    /// The next row of the source, by the file's own word on which that is.
+    /// Reports the source's next row, according to the position stored in the outbox.
     pub(super) fn row(&mut self) {
         let position = self.bench.core.positions.get("source").copied().unwrap_or(0) + 1;
         let ops =
@@ -268,7 +269,7 @@ impl World {
         }
     }
 
-    /// Replays the oldest dead letter that can be.
+    /// Replays the oldest replayable dead letter.
     fn replay_oldest(&mut self) {
         let letters = self.bench.core.dead_letter_page(None, usize::MAX).letters;
         let Some(listed) = letters.into_iter().find(|listed| !matches!(listed.outlook, Outlook::None(_))) else {
@@ -287,7 +288,7 @@ impl World {
         }
     }
 
-    /// All devices are heard, and everything goes.
+    /// Attaches all devices again, so that they count as heard, and drains the outbox.
     pub(super) fn drain(&mut self) {
         for _ in 0..8 {
             for twin in TWINS {
@@ -300,7 +301,7 @@ impl World {
         panic!("{} messages do not go", self.bench.core.messages());
     }
 
-    /// As [`Bench::settle`], on a disk whose power may go: then nothing matters any more.
+    /// Like [`Bench::settle`], but returns `true` at once if the power is cut.
     fn settle(&mut self, rounds: u32) -> bool {
         for _ in 0..rounds {
             self.online();
@@ -317,10 +318,10 @@ impl World {
         false
     }
 
-    /// Goes on after a cut: everybody says something more, and all of it goes.
+    /// Continues after a cut: every device sends more messages, and the outbox is drained.
     pub(super) fn goes_on(&mut self) {
         self.drain();
-        // All that can be replayed, also what was before the cut, if it was not.
+        // Replay every replayable dead letter, including those left from before the cut.
         for _ in 0..self.bench.core.dead.len() {
             self.replay_oldest();
         }

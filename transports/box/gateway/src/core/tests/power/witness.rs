@@ -19,11 +19,11 @@ type Stamp = (TwinId, Class, Stay, u64);
 /// A record of the script's actions.
 #[derive(Default)]
 pub(super) struct Witness {
-    /// All that was ever stamped, with its promise.
+    /// Every stamp ever issued, with its promise.
     stamped: HashMap<Stamp, Rc<DurabilityPromises>>,
-    /// The highest boot that ever began.
+    /// The highest boot number seen.
     boot: Boot,
-    /// The position of the source: the last that was said, and the last that was promised.
+    /// The last source position that was reported.
     pub(super) said: u64,
     position: Option<(u64, Stamp)>,
     /// The new stamp of each replayed message, by its old stamp.
@@ -37,13 +37,13 @@ fn stamp_of(core: &GatewayCore, stamped: MessageStamp) -> Stamp {
 }
 
 impl Witness {
-    /// The outbox is open. **Numbers never go back**: its boot is above all before it.
+    /// Records that the outbox was opened. **Numbers never go back**: its boot must be above all earlier ones.
     pub(super) fn opened(&mut self, core: &GatewayCore) {
         assert!(core.boot > self.boot, "boot {} comes after boot {}", core.boot, self.boot);
         self.boot = core.boot;
     }
 
-    /// These were taken.
+    /// Records accepted messages, and checks that no stamp is reused.
     pub(super) fn took(&mut self, core: &GatewayCore, stamped: Vec<MessageStamp>, promises: DurabilityPromises) {
         let promises = Rc::new(promises);
         for one in stamped {
@@ -53,7 +53,7 @@ impl Witness {
         }
     }
 
-    /// The row of the source at this position was taken.
+    /// Records the accepted source row at this position.
     pub(super) fn took_row(
         &mut self,
         core: &GatewayCore,
@@ -82,7 +82,8 @@ impl Witness {
         }
     }
 
-    /// Under its own stamp, or that of its replay; with the node, in the outbox if that counts, or a dead letter.
+    /// Returns whether the message, under its own stamp or that of its replay, took effect or is a dead letter,
+    /// possibly discarded. With `pending`, being in the outbox counts too.
     fn is_there(&self, bench: &Bench, node: &NaiveNode, stamp: &Stamp, pending: bool) -> bool {
         let core = &bench.core;
         let there = |stamp: &Stamp| {
@@ -98,7 +99,7 @@ impl Witness {
         self.stamped.iter().filter(|(_, promises)| promises.are_kept()).map(|(stamp, _)| stamp)
     }
 
-    /// **What was promised is there, or with the node**, or a dead letter.
+    /// Checks that **every promised message is in the outbox, on the node**, or a dead letter.
     pub(super) fn verify(&self, bench: &Bench, node: &NaiveNode, when: &str) {
         for stamp in self.promised() {
             assert!(self.is_there(bench, node, stamp, true), "{when}: promised and lost: {stamp:?}");
@@ -111,8 +112,8 @@ impl Witness {
         }
     }
 
-    /// When nothing is left to be sent: **nothing has two effects**, what was promised has one or is a dead letter, and every row of
-    /// the source has exactly one.
+    /// Checks a drained outbox: **no message took effect twice**, every promised message took effect or is a dead
+    /// letter, and every source row took effect exactly once.
     pub(super) fn verify_drained(&self, bench: &Bench, node: &NaiveNode, rows: u64, when: &str) {
         for stamp in self.promised() {
             assert!(self.is_there(bench, node, stamp, false), "{when}: without effect: {stamp:?}");
@@ -123,7 +124,7 @@ impl Witness {
         for (value, effects) in &node.values {
             assert_eq!(*effects, 1, "{when}: {value:?}");
         }
-        // The script raises no name twice.
+        // The script never raises two alarms with the same name.
         let raised: HashSet<_> = node.alarms.iter().collect();
         assert_eq!(raised.len(), node.alarms.len(), "{when}: {:?}", node.alarms);
         let twin = TwinId::new(TWINS[0]).unwrap();
