@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_device_that_was_heard_is_taken_over_at_once_and_another_asked_for_ever_more_seldom() {
+    fn heard_device_is_taken_over_immediately_and_unheard_one_is_retried_with_backoff() {
         let mut contest = DeviceContention::default();
         let (mut now, mut pauses) = (at(100), Vec::new());
         for _ in 0..12 {
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn two_gateways_that_both_hear_a_device_pass_it_on_ever_more_seldom() {
+    fn two_gateways_hearing_one_device_swap_it_less_and_less_often() {
         let mut gateways = [DeviceContention::default(), DeviceContention::default()];
         let (mut now, mut taken) = (Duration::ZERO, 0);
         while now < at(24 * 3600) {
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_device_that_roams_back_after_a_while_finds_no_long_pause() {
+    fn backoff_resets_when_a_device_roams_back_much_later() {
         let mut contest = DeviceContention::default();
         for hour in 1..20 {
             let lost_at = at(hour * 3600);
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_device_that_left_is_not_claimed_back_for_having_been_heard_before() {
+    fn lost_device_is_not_taken_back_until_heard_again() {
         let mut contest = DeviceContention::default();
         contest.heard(at(9));
         contest.learn(n(2));
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_overtaken_while_asking_yields() {
+    fn losing_an_attach_race_starts_the_backoff() {
         let mut contest = DeviceContention::default();
         contest.heard(at(10));
         assert_eq!(contest.refused(n(0), n(1), at(10)), Duration::ZERO, "now it knows the number: at once");

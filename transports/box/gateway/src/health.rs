@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_load_is_read_and_what_is_none_is_not() {
+    fn load_average_is_parsed_and_invalid_text_is_rejected() {
         assert_eq!(parsed("1.57 0.98 0.50 2/1234 5678\n"), Some(157));
         assert_eq!((parsed(""), parsed("x"), parsed("-1 0 0"), parsed("inf 0 0")), (None, None, None, None));
     }

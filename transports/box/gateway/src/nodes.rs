@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_and_addresses_make_a_list_in_which_each_stands_once() {
+    fn node_list_parses_names_and_addresses_and_drops_duplicates() {
         let parsed = |text: &str| text.parse::<NodeList>().map(|nodes| nodes.to_string());
         for text in ["127.0.0.1:7443", "[::1]:7443", "::1:7443", "node.example:1", "a:1,b:2"] {
             assert_eq!(parsed(text).as_deref(), Ok(text));
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_is_named_with_what_is_wrong() {
+    fn invalid_address_error_names_the_address_and_the_cause() {
         for (text, named, why) in [
             ("", "\"\"", "empty"),
             ("n1:1,,n2:1", "\"\"", "empty"),
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_has_bounds() {
+    fn node_count_and_address_length_are_limited() {
         let many = |count: usize| (0..count).map(|n| format!("n{n}:1")).collect::<Vec<_>>().join(",");
         assert!(many(NODES_MAX).parse::<NodeList>().is_ok());
         assert_eq!(many(NODES_MAX + 1).parse::<NodeList>(), Err(NodeListError::TooMany { count: NODES_MAX + 1 }));
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn one_address_by_itself_is_taken_as_it_is() {
+    fn single_address_is_not_validated() {
         assert_eq!(NodeList::of_option("nowhere").unwrap().into_addresses(), ["nowhere"]);
         assert!(NodeList::of_option("nowhere,n2:1").is_err());
     }

@@ -149,7 +149,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(2000))]
         #[test]
-        fn it_encodes_what_the_general_way_encodes_and_refuses_what_that_refuses(patch in value()) {
+        fn fast_path_matches_the_slow_path_or_falls_back(patch in value()) {
             let mut dictionary = PathDictionary::load([]);
             for path in ["/a", "/b", "/a/a", "/a/b", "/b/a", "/a/a/a"] {
                 dictionary.intern(&Path::from_pointer(path).unwrap());
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_of_known_paths_needs_no_other_way() {
+    fn report_with_known_paths_takes_the_fast_path() {
         let mut dictionary = PathDictionary::load([]);
         dictionary.intern(&Path::from_keys(["a"]));
         dictionary.intern(&Path::from_keys(["b", "c"]));

@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn a_device_of_another_site_is_asked_for_again_in_a_while_and_as_soon_as_it_says_something() {
+    fn device_of_another_site_is_retried_after_a_delay_or_when_heard() {
         let mut stays = DeviceStays::default();
         let first = stays.open(BOOT);
         stays.attaching(first, NOW);
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn a_device_of_another_gateway_is_asked_for_under_its_number_only_when_it_is_heard() {
+    fn attach_names_the_other_gateways_number_only_after_hearing_the_device() {
         let mut stays = DeviceStays::default();
         let first = stays.open(BOOT);
         assert_eq!(stays.attaching(first, NOW), AttachmentNo::new(0));
@@ -406,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stay_of_an_earlier_boot_gives_way_to_another_gateway() {
+    fn stay_of_an_earlier_boot_is_superseded_on_conflict() {
         // The state as stored by an earlier release, with another gateway's attachment number in `saw`.
         let mut stays = DeviceStays::load(
             AttachmentNo::new(7),
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn who_loses_a_device_opens_another_stay_that_waits() {
+    fn stay_opened_after_losing_a_device_waits_for_the_backoff() {
         let mut stays = DeviceStays::default();
         let first = stays.open(BOOT);
         stays.attach_accepted(first, AttachmentNo::new(3));
@@ -449,7 +449,7 @@ mod tests {
     }
 
     #[test]
-    fn an_attached_stay_is_asked_for_again_only_in_a_new_session() {
+    fn attached_stay_is_reattached_only_in_a_new_session() {
         let mut stays = DeviceStays::default();
         let first = stays.open(BOOT);
         stays.attach_accepted(first, AttachmentNo::new(1));
@@ -459,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_stay_gives_way_to_the_next_one() {
+    fn current_stay_attaches_while_an_older_one_is_attached() {
         let mut stays = DeviceStays::load(AttachmentNo::new(5), None);
         let older = Stay { boot: Boot::new(1), counter: 1 };
         stays.attach_accepted(older, AttachmentNo::new(5));
@@ -492,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn another_sites_device_is_given_up_for_good() {
+    fn stay_of_another_sites_device_is_abandoned() {
         let mut stays = DeviceStays::default();
         let first = stays.open(BOOT);
         let refusal = Refusal::OtherSite { site: twin_core::ids::SiteId::default_site() };
@@ -500,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn a_twin_that_was_deleted_is_attached_again_at_once_and_then_waited_for() {
+    fn deleted_twin_is_reattached_immediately_and_then_after_a_delay() {
         let mut stays = DeviceStays::default();
         let first = stays.open(BOOT);
         stays.attach_accepted(first, AttachmentNo::new(1));

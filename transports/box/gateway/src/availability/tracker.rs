@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_periods_are_kept_and_none_from_while_another_gateway_served() {
+    fn longest_periods_are_kept_and_a_conflict_drops_the_history() {
         let mut tracker = Tracker::default();
         declare(&mut tracker, AvailabilityState::Offline, 0);
         for hour in 1..100 {

@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_boot_that_never_connected_has_its_wall_clock_only_between_its_neighbours() {
+    fn offline_boot_uses_its_wall_clock_only_if_it_fits_between_adjacent_boots() {
         for (wall_start, is_synchronised, placed) in [
             (at(5), true, (5, false)),
             (at(5), false, (5, true)),

@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_overtaken_call_runs_once_unless_it_is_too_far_behind() {
+    fn reordered_call_runs_once_unless_too_far_behind() {
         let mut seen = SeenCalls::default();
         let arrived = [3, 1, 3, 1, 2, 2, 67, 3, 4, 4, 1_000, 936, 937, 67, u64::MAX, 1_000];
         let run: Vec<u64> = arrived.into_iter().filter(|call| seen.admit(CallNo::new(*call))).collect();

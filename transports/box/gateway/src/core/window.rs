@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backlog_uses_the_way_and_leaves_room_for_alarms() {
+    fn backlog_fills_the_link_without_delaying_alarms_much() {
         for (bits_per_second, round_trip_ms, wait_ms) in
             [(1_000_000, 20, 300), (10_000_000, 40, 250), (10_000_000, 300, 250), (100_000_000, 5, 250)]
         {

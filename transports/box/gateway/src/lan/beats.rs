@@ -120,7 +120,7 @@ mod tests {
     const EVERY: Duration = Duration::from_secs(5);
 
     #[tokio::test(start_paused = true)]
-    async fn heartbeats_come_just_before_the_holders_and_never_much_later_than_the_node_wants() {
+    async fn heartbeats_lead_the_proxys_and_never_exceed_the_interval_by_much() {
         let start = Instant::now() + 10 * EVERY;
         let after = |ms: u64| start + Duration::from_millis(ms);
         assert_eq!(next_beat(start, EVERY, None), start + EVERY);

@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn neighbours_and_the_holder_are_there_after_a_restart_and_a_damaged_file_is_none() {
+    fn neighbours_and_proxy_survive_a_restart_and_a_corrupt_file_is_ignored() {
         let dir = tempfile::tempdir().unwrap();
         let file = NeighboursFile::load(Some(dir.path()), site("s", "pk"));
         let mut kept = file.kept();
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_counts_for_its_site_in_its_cluster_and_a_file_of_an_earlier_release_is_soon_of_one() {
+    fn file_is_valid_only_for_its_site_and_an_old_file_gets_the_site_added() {
         let dir = tempfile::tempdir().unwrap();
         let load = |id, product_key| NeighboursFile::load(Some(dir.path()), site(id, product_key));
         let earlier = r#"{"version":1,"neighbours":[{"name":"g1","address":"g1:1"}],"holder":"g1","epoch":7}"#;
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn another_order_is_no_news_and_who_is_not_heard_for_a_while_is_kept() {
+    fn reordered_or_unlisted_neighbours_cause_no_save() {
         let mut kept = StoredNeighbours::default();
         kept.told(&uplink(7, &["g1", "g2", "g3"]));
         let file = NeighboursFile { path: None, site: site("s", "pk"), names_site: true, kept: kept.clone() };
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn another_gateway_is_believed_where_it_knows_of_a_later_holder() {
+    fn neighbour_can_report_a_newer_proxy_but_not_change_known_addresses() {
         let mut kept = StoredNeighbours::default();
         kept.told(&uplink(7, &["g1", "g2"]));
         assert!(!kept.heard(&uplink(6, &["g2"])) && kept.held_by() == Some(&neighbour("g1")));

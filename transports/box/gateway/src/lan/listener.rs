@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_connection_that_panics_ends_alone() {
+    async fn panic_in_one_connection_does_not_end_the_others() {
         let peer = ([10, 0, 0, 1], 1).into();
         let mut connections = FuturesUnordered::new();
         for number in 0..3 {

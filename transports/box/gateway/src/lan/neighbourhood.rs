@@ -303,7 +303,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_the_node_says_before_the_kept_neighbours_are_read_counts() {
+    async fn uplink_from_the_node_overrides_neighbours_loaded_later() {
         let name = |name| GatewayName::new(name).unwrap();
         let uplink = |epoch, holder| {
             let neighbours = vec![Neighbour { name: name(holder), address: format!("{holder}:1") }];

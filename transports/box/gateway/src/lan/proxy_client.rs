@@ -144,7 +144,7 @@ mod tests {
     use crate::lan::Lan;
 
     #[tokio::test(start_paused = true)]
-    async fn a_holder_that_is_linked_again_is_asked_at_once() {
+    async fn reconnected_proxy_is_tried_immediately() {
         let name = |name| GatewayName::new(name).unwrap();
         let lan = Neighbourhood::open(&Lan::new("localhost:1"), name("g2")).unwrap();
         let neighbours = vec![Neighbour { name: name("g1"), address: "10.0.0.1:1".into() }];

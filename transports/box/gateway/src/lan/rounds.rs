@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_carried_it_last_is_always_asked_the_first_ones_before_the_others_and_soon_all() {
+    async fn likely_relay_is_tried_every_round_and_the_others_round_robin() {
         let (mut rounds, others, likely) = (NeighbourPolling::default(), names(0..63), names(7..8));
         let mut asked = Vec::new();
         while asked.len() < others.len() - 1 {
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn where_nobody_has_a_link_they_are_asked_ever_less_often() {
+    async fn rounds_back_off_while_no_neighbour_relays() {
         let (mut rounds, now, mut pauses) = (NeighbourPolling::default(), Instant::now(), Vec::new());
         for _ in 0..10 {
             assert_eq!(rounds.next(Vec::new(), names(0..2), 0, now).len(), 2);

@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_leaves_a_gateway_whose_link_is_about_to_end_and_no_other() {
+    fn session_leaves_its_relay_only_if_the_relays_link_is_ending() {
         let through = |is_passed_on| ProxyGateway {
             name: GatewayName::new("g1").unwrap(),
             address: ([10, 0, 0, 1], 1).into(),

@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_whose_numbers_have_no_end_is_refused() {
+    fn overflowing_sequence_range_is_refused() {
         let mut row = Vec::new();
         let twin = twin_core::ids::TwinId::new("label").unwrap();
         let stamp = StoredStamp {

@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kept_body_is_what_goes_on_the_wire() {
+    fn stored_body_equals_the_wire_body() {
         let mut dictionary = PathDictionary::load([]);
         let mut out = Vec::new();
         encode_body(&bodies()[0], &mut dictionary, &mut out);
@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn every_body_is_read_as_it_was_encoded_with_room_in_the_dictionary_and_without() {
+    fn bodies_round_trip_with_an_empty_and_a_full_dictionary() {
         let mut full = PathDictionary::load([]);
         while full.intern(&Path::from_keys([full.paths().len().to_string()])).is_some() {}
         for mut dictionary in [PathDictionary::load([]), full] {

@@ -77,7 +77,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(2000))]
         #[test]
-        fn coalesced_operations_do_what_both_lists_do(start in ops(), earlier in ops(), later in ops()) {
+        fn coalesced_operations_equal_both_lists_applied_in_order(start in ops(), earlier in ops(), later in ops()) {
             let mut one_by_one = Value::empty_object();
             apply_ops(&mut one_by_one, start);
             let mut at_once = one_by_one.clone();

@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn past_the_bound_the_oldest_goes_and_is_counted() {
+    fn oldest_letter_is_dropped_and_counted_beyond_the_limit() {
         let mut list = DeadLetters::default();
         for n in 0..DEAD_LETTERS_MAX as u64 {
             assert!(list.bury(letter(n), <_>::default(), 1).dropped_keys.is_empty());

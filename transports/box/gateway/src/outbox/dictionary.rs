@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn at_its_bounds_it_takes_no_more_and_keeps_what_it_has() {
+    fn full_dictionary_refuses_new_paths_and_keeps_existing_ones() {
         let mut dictionary = PathDictionary::load([]);
         for index in 0..DICTIONARY_PATHS_MAX {
             assert!(dictionary.intern(&Path::from_keys([index.to_string()])).is_some());

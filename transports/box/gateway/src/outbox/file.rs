@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_of_another_format_is_refused_with_what_to_do_and_left_as_it_is() {
+    fn unsupported_format_is_refused_with_advice_and_left_unchanged() {
         for (format, told) in [(1, "drain the outbox with the release"), (FORMAT_VERSION + 1, "run the newer release")]
         {
             let dir = tempfile::tempdir().unwrap();
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_from_before_alarms_is_opened_and_no_older_release_takes_it_then() {
+    fn oldest_supported_format_is_upgraded_on_open() {
         let dir = tempfile::tempdir().unwrap();
         let format = |set: Option<u32>| {
             let db = Database::open(dir.path().join(OUTBOX_FILE)).unwrap();
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_start_that_was_cut_short_left_is_made_anew() {
+    fn temporary_file_of_an_interrupted_first_start_is_reinitialized() {
         let parent = tempfile::tempdir().unwrap();
         let folder = parent.path().join("a/b");
         std::fs::create_dir_all(&folder).unwrap();
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_another_gateway_makes_is_left_to_it() {
+    fn file_being_created_by_another_gateway_is_refused() {
         let folder = tempfile::tempdir().unwrap();
         let _other = Database::create(folder.path().join(OUTBOX_FILE_NEW)).unwrap();
         let error = open_in(folder.path()).err().unwrap().to_string();
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn a_foreign_file_is_refused_by_name_and_left_as_it_is() {
+    fn foreign_file_is_refused_with_its_path_and_left_unchanged() {
         const OTHER: redb::TableDefinition<'_, &str, u64> = redb::TableDefinition::new("other");
         for empty in [false, true] {
             let dir = tempfile::tempdir().unwrap();
@@ -405,7 +405,7 @@ mod tests {
 
     /// The file is as a killed node leaves it. redb repairs such a file on opening, even if it is not an outbox.
     #[test]
-    fn a_foreign_file_that_was_not_closed_is_left_as_it_is_too() {
+    fn foreign_file_that_needs_repair_is_left_unchanged() {
         const OTHER: redb::TableDefinition<'_, &str, u64> = redb::TableDefinition::new("other");
         let dir = tempfile::tempdir().unwrap();
         let (path, killed) = (dir.path().join(OUTBOX_FILE), dir.path().join("killed"));
@@ -423,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn an_outbox_with_a_row_that_cannot_be_read_is_refused_by_that_row_and_left_as_it_is() {
+    fn corrupt_row_is_named_in_the_error_and_the_file_left_unchanged() {
         let dir = tempfile::tempdir().unwrap();
         with_content(dir.path());
         let path = dir.path().join(OUTBOX_FILE);
@@ -465,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_file_is_opened_or_refused_by_name_and_never_a_panic() {
+    fn corrupt_file_opens_or_is_refused_without_a_panic() {
         let dir = tempfile::tempdir().unwrap();
         with_content(dir.path());
         let whole = std::fs::read(dir.path().join(OUTBOX_FILE)).unwrap();
@@ -494,7 +494,7 @@ mod tests {
 
     #[cfg(unix)]
     #[test]
-    fn folder_and_file_are_for_the_owner_only() {
+    fn directory_and_file_have_owner_only_permissions() {
         use std::os::unix::fs::PermissionsExt as _;
         let parent = tempfile::tempdir().unwrap();
         let folder = parent.path().join("a/b");

@@ -111,7 +111,7 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3600);
 
     #[test]
-    fn it_is_refilled_evenly_and_holds_a_day_at_most() {
+    fn budget_refills_evenly_up_to_one_day() {
         let mut flash = FlashWriteBudget::load(Some(24_000), None);
         flash.advance(HOUR, 0);
         flash.advance(HOUR, 20_000);
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_overdrawn_is_paid_back_before_anything_is_allowed() {
+    fn overdraft_is_repaid_before_writes_are_allowed() {
         let mut flash = FlashWriteBudget::load(Some(24_000), None);
         flash.advance(HOUR, 30_000);
         assert!(!flash.allows(true) && flash.left_bytes() == Some(0));
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_never_says_more_than_is_left_and_is_told_seldom() {
+    fn stored_balance_is_a_lower_bound_and_rarely_written() {
         let mut flash = FlashWriteBudget::load(Some(64_000), None);
         let (mut filed, mut told) = (None, 0);
         for written in 0..500u64 {
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_budget_nothing_is_scarce() {
+    fn unlimited_budget_is_never_scarce() {
         let mut flash = FlashWriteBudget::load(None, None);
         flash.advance(HOUR, u64::MAX);
         assert!(flash.allows(false) && flash.left_bytes().is_none() && flash.next_filed().is_none());

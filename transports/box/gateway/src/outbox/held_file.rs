@@ -198,7 +198,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_held_back_is_read_as_if_it_were_there_and_is_there_once_let_through(
+        fn deferred_writes_are_visible_to_reads_and_applied_when_let_through(
             len in 0_u64..64,
             calls in prop::collection::vec(call(), 1..40),
             through_at in 0_usize..40,

@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_kept_needs_no_room_whatever_length_was_told_meanwhile() {
+    fn reserved_part_is_writable_on_a_full_disk_after_truncation() {
         let disk = FaultyDisk::new();
         let (file, _) = disk.open("file").unwrap();
         let file = MinLengthFile::new(file).unwrap();
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_has_too_little_keeps_the_file_as_it_is() {
+    fn failed_reservation_leaves_the_file_length_unchanged() {
         let disk = FaultyDisk::new();
         let (file, _) = disk.open("file").unwrap();
         file.set_len(8192).unwrap();

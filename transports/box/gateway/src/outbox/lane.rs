@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_from_before_a_rewind_is_stale() {
+    fn refusal_from_before_a_rewind_is_stale() {
         let mut lane = lane(2);
         lane.send_next(1);
         lane.send_next(1);
@@ -266,14 +266,14 @@ mod tests {
     }
 
     #[test]
-    fn a_message_under_way_is_never_taken_back() {
+    fn in_flight_message_is_never_popped_for_merging() {
         let mut lane = lane(1);
         lane.send_next(1);
         assert!(lane.pop_unsent_back().is_none());
     }
 
     #[test]
-    fn what_stands_for_gone_numbers_is_sent_first() {
+    fn placeholder_for_lost_numbers_is_sent_first() {
         let mut lane = lane(3);
         lane.send_next(1);
         lane.remove(0);

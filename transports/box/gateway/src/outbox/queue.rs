@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn when_all_is_spared_nothing_is_left_and_numbers_go_on() {
+    fn sparing_all_chunks_empties_the_queue_and_numbering_continues() {
         let mut queue = WriteQueue::default();
         for round in 0..3 {
             let writes: Vec<u64> = (0..4).map(|key| chunk(&mut queue, key, round)).collect();
@@ -431,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn a_commit_takes_what_is_due_and_what_is_before_it() {
+    fn commit_takes_due_writes_and_all_before_them() {
         let mut queue = WriteQueue::default();
         let writes: Vec<u64> = [10, 20, 30].into_iter().map(|due| chunk(&mut queue, due, due)).collect();
         assert!(!queue.has_lazy());
@@ -475,7 +475,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_first_word_on_a_promise_counts() {
+    async fn first_result_of_a_promise_wins() {
         let promise = DurabilityPromise::default();
         assert!(!promise.is_kept());
         promise.finish(Ok(()));

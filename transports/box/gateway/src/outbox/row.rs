@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_is_read_as_it_was_written_and_a_cut_one_is_told() {
+    fn row_round_trips_and_truncation_is_an_error() {
         let mut row = Vec::new();
         let twin = TwinId::new("label-1").unwrap();
         let detail = MeasurementDetail { origin: 2, ..MeasurementDetail::default() };

@@ -42,7 +42,7 @@ fn names(viewed: ReadResults) -> Vec<String> {
 }
 
 #[test]
-fn who_asks_at_the_same_time_shares_a_frame_and_each_gets_its_own() {
+fn concurrent_reads_share_a_frame_and_get_their_own_results() {
     let mut readings = open();
     let mut asked: Vec<_> = (0..10).map(|n| readings.ask(vec![twin(n)], SECOND).unwrap()).collect();
     let mut many = readings.ask(twins(100..103), SECOND).unwrap();
@@ -58,7 +58,7 @@ fn who_asks_at_the_same_time_shares_a_frame_and_each_gets_its_own() {
 }
 
 #[test]
-fn with_frames_under_way_a_further_one_is_sent_when_it_is_worth_while_up_to_the_bound() {
+fn further_frames_wait_for_enough_twins_and_respect_the_in_flight_limit() {
     let mut readings = open();
     let mut kept = Vec::new();
     let mut frames = Vec::new();
@@ -82,7 +82,7 @@ fn with_frames_under_way_a_further_one_is_sent_when_it_is_worth_while_up_to_the_
 const READ_CALLS: usize = READ_TWINS_MAX * (READS_IN_FLIGHT_MAX + 1);
 
 #[test]
-fn a_session_that_ends_answers_nothing_and_the_rest_is_asked_again_before_anything_newer() {
+fn unanswered_reads_are_resent_first_in_the_next_session() {
     let mut readings = open();
     let mut first = readings.ask(twins(0..300), SECOND).unwrap();
     let frames = [readings.take(Duration::ZERO).unwrap(), readings.take(Duration::ZERO).unwrap()];
@@ -106,7 +106,7 @@ fn a_session_that_ends_answers_nothing_and_the_rest_is_asked_again_before_anythi
 }
 
 #[test]
-fn without_a_session_or_one_in_sight_nothing_is_taken_but_what_was_taken_waits() {
+fn new_reads_fail_offline_but_queued_reads_wait() {
     let mut readings = PendingReads::default();
     assert!(matches!(readings.ask(vec![twin(1)], SECOND), Err(GetError::NotConnected)));
     readings.connected();
@@ -122,7 +122,7 @@ fn without_a_session_or_one_in_sight_nothing_is_taken_but_what_was_taken_waits()
 }
 
 #[test]
-fn what_is_refused_for_the_moment_is_asked_again_in_time_and_told_past_the_deadline() {
+fn temporary_refusal_is_retried_unless_past_the_deadline() {
     let mut readings = open();
     let mut asked = readings.ask(twins(0..3), SECOND).unwrap();
     let frame = readings.take(Duration::ZERO).unwrap();
@@ -152,7 +152,7 @@ fn what_is_refused_for_the_moment_is_asked_again_in_time_and_told_past_the_deadl
 }
 
 #[test]
-fn readings_have_a_bound_that_who_gave_up_does_not_count_against() {
+fn cancelled_reads_do_not_count_against_the_limit() {
     let mut readings = open();
     let mut kept = readings.ask(twins(0..READINGS_MAX - 1), SECOND).unwrap();
     let given_up = readings.ask(vec![twin(1)], SECOND).unwrap();
@@ -189,7 +189,7 @@ fn act() -> impl Strategy<Value = Act> {
 
 proptest! {
     #[test]
-    fn whatever_happens_each_call_gets_each_of_its_twins_once(acts in prop::collection::vec(act(), 1..80)) {
+    fn each_read_gets_each_of_its_twins_once_in_any_history(acts in prop::collection::vec(act(), 1..80)) {
         let mut readings = open();
         let (mut now, mut next) = (Duration::ZERO, 0);
         let mut asked: Vec<(std::ops::Range<usize>, oneshot::Receiver<ReadResults>)> = Vec::new();

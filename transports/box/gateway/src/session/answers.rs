@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn each_address_is_named_with_what_it_said_last() {
+    fn error_lists_each_address_with_its_last_outcome() {
         let silent = SessionEnd::Failed("10.0.0.1:8443 does not answer".into());
         let standby = SessionEnd::Standby("10.0.0.2:8443 is a standby".into());
         let busy = refused(RefusalCode::Busy, 5);
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn one_address_by_itself_speaks_for_itself() {
+    fn single_outcome_is_returned_unwrapped() {
         let busy = refused(RefusalCode::Busy, 5);
         assert_eq!(end(&[(1, busy.clone())]), busy);
         let lookup = ConnectOutcomes::new(vec!["cannot look up \"n1\"".into()]).into_end(None);
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn an_active_node_decides_before_a_standby_and_a_standby_before_a_silent_one() {
+    fn refusal_outranks_standby_and_standby_outranks_silence() {
         let decisive = |answers: &[(u8, SessionEnd)]| end(answers).decisive().clone();
         let (silent, standby) = (SessionEnd::Failed("silent".into()), SessionEnd::Standby("standby".into()));
         let (credential, unavailable) = (refused(RefusalCode::BadCredential, 60), refused(RefusalCode::Unavailable, 1));

@@ -74,7 +74,7 @@ mod tests {
     use twin_transports::limits::{FRAME_BYTES_MAX, FRAME_DEPTH_MAX};
 
     #[test]
-    fn an_answer_that_fits_no_frame_becomes_an_error_for_its_caller() {
+    fn unencodable_method_response_becomes_an_error_response() {
         let payload = (0..=FRAME_DEPTH_MAX).fold(Value::Null, |inner, _| Value::Array(vec![inner]));
         let outcome = CallOutcome::Answered { status: 200, payload: payload.into() };
         let frame = CallResult { twin: TwinId::new("t").unwrap(), call: CallNo::new(1), outcome }.into();

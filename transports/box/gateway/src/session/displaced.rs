@@ -41,7 +41,7 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3600);
 
     #[test]
-    fn two_boxes_with_the_same_credentials_displace_each_other_ever_more_seldom() {
+    fn boxes_with_the_same_credentials_displace_each_other_rarely() {
         let mut boxes = [DisplacementBackoff::default(), DisplacementBackoff::default()];
         let (mut now, mut times) = (Duration::ZERO, 0);
         while now < 24 * HOUR {
@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_left_in_peace_is_back_soon_the_next_time() {
+    fn backoff_resets_after_a_long_session_and_is_capped() {
         let mut displaced = DisplacementBackoff::default();
         for hour in 1..10 {
             assert_eq!(displaced.again(LEAST, hour * HOUR), LEAST);

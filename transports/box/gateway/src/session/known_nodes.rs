@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_owner_is_known_after_a_restart_for_the_same_site_of_the_same_cluster() {
+    fn owner_order_survives_a_restart_for_the_same_site_and_cluster() {
         let dir = tempfile::tempdir().unwrap();
         let (mine, renewed) = (credentials("s", "pk", "ca"), credentials("s", "pk", "another"));
         let mut known = KnownNodes::load(Some(dir.path()), "ca");
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_read_by_the_release_before_and_its_files_here() {
+    fn file_format_is_compatible_with_the_previous_release() {
         #[derive(Deserialize, Serialize)]
         struct Before {
             version: u32,
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_told_is_there_after_a_restart_for_the_same_cluster() {
+    fn node_list_survives_a_restart_for_the_same_ca() {
         let dir = tempfile::tempdir().unwrap();
         let mut known = KnownNodes::load(Some(dir.path()), "ca");
         assert!(known.nodes().is_empty());
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_asked_is_left_out_and_a_damaged_file_is_none() {
+    fn invalid_addresses_are_dropped_and_a_corrupt_file_is_ignored() {
         let dir = tempfile::tempdir().unwrap();
         let mut known = KnownNodes::load(Some(dir.path()), "ca");
         let mut many = list(&["", "n1", "a,b:1", "n1:1"]);

@@ -125,13 +125,13 @@ mod tests {
     }
 
     #[test]
-    fn who_said_nothing_is_owed_nothing() {
+    fn idle_connection_stays_quiet() {
         let mut liveness = LivenessMonitor::new(counters(9, 5), 0);
         assert_eq!(verdicts(&mut liveness, counters(9, 5), 0), [(0, LivenessVerdict::Quiet)]);
     }
 
     #[test]
-    fn an_answer_that_does_not_come_is_overdue_and_then_the_node_is_silent() {
+    fn missing_response_becomes_overdue_and_then_silent() {
         let mut liveness = LivenessMonitor::new(counters(9, 5), 0);
         let seen = verdicts(&mut liveness, counters(10, 5), 0);
         assert_eq!(
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_network_is_not_silence() {
+    fn silence_timeout_scales_with_the_round_trip_time() {
         let mut liveness = LivenessMonitor::new(counters(9, 5), 0);
         let slow = TrafficCounters { round_trip: Duration::from_secs(1), ..counters(10, 5) };
         let seen = verdicts(&mut liveness, slow, 0);
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn false_alarms_make_it_patient_within_a_bound() {
+    fn false_alarms_double_the_silence_timeout_up_to_a_limit() {
         let mut liveness = LivenessMonitor::new(counters(0, 0), 0);
         let mut silent_after_ms = Vec::new();
         for round in 1..=6 {

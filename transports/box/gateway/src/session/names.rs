@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_name_server_that_is_silent_holds_up_only_its_own_name_and_is_asked_once() {
+    async fn slow_lookup_delays_only_its_own_name_and_is_not_duplicated() {
         static ASKED: AtomicUsize = AtomicUsize::new(0);
         let mut names = names("slow:1,10.0.0.2:2", |name| {
             Box::pin(async move {
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_name_that_is_looked_up_no_more_keeps_its_addresses_and_one_that_moved_has_the_new_ones() {
+    async fn failed_lookup_keeps_the_old_addresses_and_success_replaces_them() {
         static ASKED: AtomicUsize = AtomicUsize::new(0);
         let mut names = names("n1:1", |_| {
             Box::pin(async {
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nodes_that_the_cluster_tells_of_come_after_those_of_the_options() {
+    async fn nodes_listed_by_the_cluster_follow_the_configured_ones() {
         let mut names = NodeNameResolver::new("127.0.0.1:1".parse().unwrap());
         let known = async |names: &mut NodeNameResolver| names.look_up(PATIENCE).await.addresses.concat();
         names.told(&["127.0.0.1:2".into(), "127.0.0.1:1".into(), "127.0.0.1:3".into()]);
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn addresses_need_no_name_server() {
+    async fn ip_addresses_need_no_dns() {
         let mut names = NodeNameResolver::new("127.0.0.1:1,[::1]:2".parse().unwrap());
         let found = names.look_up(PATIENCE).await;
         assert_eq!(found.addresses, [address("127.0.0.1:1"), address("[::1]:2")]);

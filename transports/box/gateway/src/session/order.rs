@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn the_one_that_served_last_comes_first_and_the_one_that_ended_the_session_last() {
+    fn last_good_address_is_tried_first_and_a_failed_one_last() {
         let names = [vec![at(1), at(11)], vec![at(2), at(1)], vec![at(3)]];
         let mut order = AddressPreference::default();
         assert_eq!(order.of(&names), [at(1), at(2), at(3), at(11)]);

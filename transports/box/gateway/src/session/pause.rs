@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_planned_change_the_next_node_is_asked_at_once_and_again_for_a_moment() {
+    fn standbys_are_retried_quickly_just_after_a_leadership_transfer() {
         let (mut now, mut asked) = (Duration::ZERO, 0);
         while now < HANDED_OVER_MAX {
             let absence = OutageDuration { longest: RECONNECT_CAP_MIN, handed_over: Some(now) };
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_sent_on_goes_when_its_turn_comes_but_not_to_and_fro() {
+    fn redirect_uses_the_nodes_delay_unless_the_session_was_short() {
         let turn = Duration::from_millis(3);
         let sent_on = SessionEnd::Refused {
             code: RefusalCode::Unavailable.as_str().into(),
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nodes_retry_time_is_kept_but_not_believed_without_bound() {
+    fn nodes_retry_delay_is_honoured_but_capped() {
         let mut backoff = Duration::default();
         let end = refused(RefusalCode::Busy, Some(Duration::from_secs(5)));
         assert!(pause(&end, Duration::ZERO, away(RECONNECT_MAX), &mut backoff, 7) >= Duration::from_secs(5));
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn standbys_are_asked_again_soon_however_often_they_were() {
+    fn standby_delay_grows_with_the_outage_not_with_the_attempts() {
         let mut backoff = Duration::default();
         let standby = SessionEnd::NoneServes {
             decisive: Box::new(SessionEnd::Standby(String::new())),
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_a_person_can_mend_is_tried_slowly_and_for_ever() {
+    fn revoked_gateway_keeps_retrying_slowly() {
         let delay = pause(
             &refused(RefusalCode::Revoked, None),
             Duration::ZERO,
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_of_a_lineage_that_was_given_up_is_asked_ever_more_seldom() {
+    fn node_of_an_abandoned_lineage_is_retried_with_backoff() {
         let (mut backoff, end) = (Duration::default(), SessionEnd::GivenUp("it is older".into()));
         let mut next = |random| pause(&end, Duration::ZERO, away(RECONNECT_CAP_MIN), &mut backoff, random);
         let (first, last) = (next(7), (1..100_u64).map(|n| next(n.wrapping_mul(0x9E37_79B9_7F4A_7C15))).max());
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stale_boot_is_mended_and_tried_at_once() {
+    fn stale_boot_is_retried_promptly() {
         let delay = pause(
             &refused(RefusalCode::StaleBoot, None),
             Duration::ZERO,
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn sessions_that_end_at_once_make_the_pauses_grow() {
+    fn short_sessions_increase_the_backoff() {
         let mut backoff = Duration::default();
         let failed = SessionEnd::Failed("cut".into());
         let sum = |backoff: &mut Duration, lived| {

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_version_negotiation_with_the_questions_id_is_an_answer() {
+    fn only_a_version_negotiation_with_the_probes_id_is_an_answer() {
         let answer = [&[0xc5, 0, 0, 0, 0, 8][..], &[7; 8], &[8], &[7; 8], &[0, 0, 0, 1]].concat();
         assert!(is_answer(&answer, [7; 8]));
         assert!(!is_answer(&answer, [8; 8]) && !is_answer(&answer[..9], [7; 8]) && !is_answer(&[], [7; 8]));
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_tcp_port_that_listens_is_measured_and_what_is_no_address_is_not() {
+    async fn listening_tcp_port_is_measured_and_an_invalid_address_is_not() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         assert!(by_tcp(listener.local_addr().unwrap()).await.is_ok());
         assert_eq!(round_trip("no port", true, &SystemEntropy::new()).await, None);

@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn new_credentials_end_a_pause_once_and_bad_ones_never() {
+    async fn new_credentials_end_the_delay_once_and_invalid_ones_never() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("gw.json");
         let ca = NodeCertificates::load_or_create(folder.path(), SERVER_NAME, &[]).unwrap().ca_pem();

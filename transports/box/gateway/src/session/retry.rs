@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn an_almost_empty_new_leader_does_not_make_a_crowd_impatient() {
+    fn attempt_timeout_shrinks_slowly_after_a_new_leader_lowers_the_spread() {
         let mut retry = ReconnectState::new();
         retry.set_spread(2 * SECOND);
         retry.set_spread(Duration::ZERO);
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crowd_spreads_its_attempts_except_for_alarms() {
+    fn retries_are_spread_unless_an_alarm_is_queued() {
         let busy = SessionEnd::Refused {
             code: "busy".into(),
             message: String::new(),
@@ -204,14 +204,14 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_away_is_asked_often_at_first_and_seldom_later() {
+    fn unreachable_node_is_retried_often_at_first_and_rarely_later() {
         assert!(attempts(4 * SECOND).len() >= 3, "{:?}", attempts(4 * SECOND));
         let day = attempts(24 * 3600 * SECOND).len();
         assert!((24 * 3600 / 45..24 * 3600 / 12).contains(&day), "{day}");
     }
 
     #[test]
-    fn sessions_that_lasted_do_not_shorten_the_pauses_of_a_gateway_that_is_displaced_again_and_again() {
+    fn displacement_backoff_grows_despite_good_sessions_in_between() {
         let (mut retry, mut now, mut pauses) = (ReconnectState::new(), Duration::ZERO, Vec::new());
         let refused = |code: RefusalCode| SessionEnd::Refused {
             code: code.as_str().into(),
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_network_is_given_time_from_the_first_attempt_on_once_it_is_known() {
+    fn attempt_timeout_adapts_to_the_last_connection_time() {
         let mut retry = ReconnectState::new();
         retry.connected(3 * SECOND);
         assert_eq!(retry.patience(), 6 * SECOND);

@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nobody_waits_for_a_silent_address() {
+    async fn silent_addresses_do_not_block_the_search() {
         let nodes = Nodes::new();
         // Trying them sequentially would exceed the test's timeout, since QUIC gives each 15 s.
         let (_sockets, mut addresses): (Vec<_>, Vec<_>) = (0..5).map(|_| silent()).unzip();
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_busy_node_is_asked_again_while_another_address_is_silent() {
+    async fn busy_node_is_retried_while_another_address_is_silent() {
         let nodes = Nodes::new();
         let (_socket, silent) = silent();
         let (_node, address) = nodes.start(None);
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn when_the_silent_ones_are_given_up_it_is_known_when_a_standby_was_to_be_asked_again() {
+    async fn failed_search_reports_the_standbys_retry_time() {
         let nodes = Nodes::new();
         let ((_socket, silent), (_node, standby)) = (silent(), nodes.start(Some(STANDBY_ALPN)));
         let mut search = nodes.search(&[silent, standby]);
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn it_is_over_when_all_have_answered() {
+    async fn search_ends_when_all_addresses_have_responded() {
         let nodes = Nodes::new();
         let ((_first, first), (_second, second)) = (nodes.start(Some(STANDBY_ALPN)), nodes.start(Some(STANDBY_ALPN)));
         let mut search = nodes.search(&[first, second]);

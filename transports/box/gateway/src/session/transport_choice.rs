@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn tcp_is_tried_when_quic_was_silent_for_long_enough_over_all_attempts() {
+    async fn tcp_is_tried_after_quic_silence_summed_over_attempts() {
         let (mut ways, begun) = (TransportChoice::default(), Instant::now());
         let after = |ms: u64| begun + Duration::from_millis(ms);
         assert_eq!(ways.asked(at(1), begun), begun + QUIC_SILENCE_MAX);
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn where_quic_is_blocked_no_node_has_to_be_silent_first() {
+    async fn blocked_quic_gets_only_a_head_start_at_any_address() {
         let (mut ways, now) = (TransportChoice::default(), Instant::now());
         ways.blocked(now);
         assert_eq!(ways.asked(at(2), now), now + QUIC_HEAD_START);
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn quic_that_comes_and_goes_is_tried_ever_less_often() {
+    async fn flapping_quic_is_retried_with_backoff() {
         let (mut ways, mut now) = (TransportChoice::default(), Instant::now());
         let mut pauses = Vec::new();
         for _ in 0..10 {
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_remembered_has_a_bound() {
+    async fn list_of_silent_addresses_is_bounded() {
         let mut ways = TransportChoice::default();
         for port in 0..10 * ADDRESSES_MAX as u16 {
             ways.asked(([10, 0, 0, 1], port).into(), Instant::now());

@@ -16,7 +16,7 @@ fn crash(from: &Path) -> tempfile::TempDir {
 }
 
 #[twin_sim_kernel::test]
-async fn what_was_promised_is_there_after_a_crash() {
+async fn durable_reports_survive_a_crash() {
     let world = World::new(true);
     let node = Node::start(world);
     let dir = tempfile::tempdir().unwrap();
@@ -34,7 +34,7 @@ async fn what_was_promised_is_there_after_a_crash() {
 }
 
 #[twin_sim_kernel::test]
-async fn what_was_promised_while_connected_is_with_the_node_or_in_the_file() {
+async fn reports_made_while_connected_take_effect_once_across_crashes() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
     let labels: Vec<_> = (0..8).map(|n| id(&format!("label-{n}"))).collect();
@@ -75,7 +75,7 @@ async fn what_was_promised_while_connected_is_with_the_node_or_in_the_file() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_source_that_goes_on_from_its_position_has_each_row_take_effect_once() {
+async fn source_resumed_from_its_position_applies_each_row_once() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
     let label = id("sensor");
@@ -122,7 +122,7 @@ async fn a_position_that_does_not_rise_is_refused_and_changes_nothing() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_rolled_back_outbox_goes_on_under_a_new_identity_with_what_is_new() {
+async fn rolled_back_outbox_gets_a_new_identity_and_sends_only_new_reports() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
     let label = id("label-1");

@@ -8,7 +8,7 @@ use twin_gateway::{NotReplayed, Outlook, ReplayError};
 use crate::node::{Node, World, id, within};
 
 #[twin_sim_kernel::test]
-async fn what_was_refused_for_a_while_is_replayed_once_and_what_is_wrong_is_discarded() {
+async fn replayable_dead_letters_are_replayed_once_and_useless_ones_discarded() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());

@@ -10,7 +10,7 @@ use twin_transports::frames::device::CallOutcome;
 use crate::node::{Node, World, id, within};
 
 #[twin_sim_kernel::test]
-async fn a_desired_change_comes_down_and_its_ack_goes_up() {
+async fn desired_change_is_delivered_and_the_devices_response_is_recorded() {
     let node = Node::start(World::new(false));
     let label = id("label-1");
     node.world.put(&label, r#"{"price": 2}"#);
@@ -38,7 +38,7 @@ async fn a_desired_change_comes_down_and_its_ack_goes_up() {
 }
 
 #[twin_sim_kernel::test]
-async fn what_was_missed_while_away_comes_as_one_delta() {
+async fn changes_after_a_reconnect_arrive_as_deltas_not_a_snapshot() {
     let node = Node::start(World::new(false));
     let label = id("label-1");
     node.world.put(&label, r#"{"price": 1, "old": true}"#);
@@ -61,7 +61,7 @@ async fn what_was_missed_while_away_comes_as_one_delta() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_method_is_answered_once_however_often_the_call_comes() {
+async fn duplicate_method_call_is_answered_once() {
     let node = Node::start(World::new(true));
     let label = id("label-1");
     let dir = tempfile::tempdir().unwrap();
@@ -84,7 +84,7 @@ async fn a_method_is_answered_once_however_often_the_call_comes() {
 }
 
 #[twin_sim_kernel::test]
-async fn many_changes_are_taken_and_acked_at_once() {
+async fn many_changes_are_received_and_acked_in_batches() {
     let node = Node::start(World::new(true));
     let labels: Vec<_> = (0..600).map(|number| id(&format!("label-{number}"))).collect();
     let dir = tempfile::tempdir().unwrap();

@@ -69,7 +69,7 @@ async fn fill(gateway: &Gateway) -> (u64, BlockedReportTask) {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_full_disk_refuses_by_name_keeps_what_was_promised_and_goes_on_when_there_is_room() {
+async fn full_disk_refuses_reports_keeps_durable_ones_and_recovers() {
     let node = Node::start(World::new(true));
     let disk = FaultyDisk::new();
     let gateway = Gateway::open(offline(options(&node, &disk))).unwrap();
@@ -104,7 +104,7 @@ async fn a_full_disk_refuses_by_name_keeps_what_was_promised_and_goes_on_when_th
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn on_a_full_disk_what_the_node_acks_is_taken_and_the_backlog_is_sent() {
+async fn full_disk_accepts_only_reports_that_an_ack_makes_durable() {
     let node = Node::start(World::new(true));
     let disk = FaultyDisk::new();
     // With fast acks, messages are durable on the node without being written.
@@ -146,7 +146,7 @@ async fn on_a_full_disk_what_the_node_acks_is_taken_and_the_backlog_is_sent() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_gateway_that_waits_for_room_ends_when_it_is_told_to_and_starts_again() {
+async fn gateway_blocked_on_a_full_disk_shuts_down_and_reopens() {
     let node = Node::start(World::new(true));
     let disk = FaultyDisk::new();
     let brief = Options { drain_timeout: Duration::ZERO, ..offline(options(&node, &disk)) };
@@ -167,7 +167,7 @@ async fn a_gateway_that_waits_for_room_ends_when_it_is_told_to_and_starts_again(
 
 /// A first start has no reserved pages yet.
 #[twin_sim_kernel::test]
-async fn a_first_start_on_a_full_disk_says_why_not() {
+async fn first_start_on_a_full_disk_fails_with_advice() {
     let node = Node::start(World::new(true));
     let disk = FaultyDisk::new();
     disk.leave_room(Some(0));
@@ -182,7 +182,7 @@ async fn stop(gateway: Gateway) {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_gateway_that_was_stopped_opens_on_a_full_disk_sends_what_it_has_and_takes_more_once_there_is_room() {
+async fn gateway_reopens_on_a_full_disk_and_sends_its_backlog() {
     let node = Node::start(World::new(true));
     for (reports, bytes) in [(0, 0), (1, 10), (7, 200), (400, 200), (700, 4_000)] {
         let disk = FaultyDisk::new();
@@ -252,7 +252,7 @@ impl Drop for Mounted {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_real_disk_without_room_is_no_other() {
+async fn real_full_disk_refuses_reports_and_recovers() {
     let Some(mounted) = Mounted::new("3m") else {
         skipped("an outbox on a real full disk: mounting a tmpfs of 3 MB needs root");
         return;
@@ -282,7 +282,7 @@ async fn a_real_disk_without_room_is_no_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_gateway_that_was_stopped_opens_on_a_real_disk_of_which_others_took_the_last_byte() {
+async fn gateway_reopens_on_a_real_disk_filled_by_other_files() {
     let Some(mounted) = Mounted::new("8m") else {
         return skipped("a gateway that opens on a full disk: mounting a tmpfs of 8 MB needs root");
     };

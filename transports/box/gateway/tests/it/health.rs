@@ -11,7 +11,7 @@ use twin_testkit::until;
 use crate::node::{Node, World, id};
 
 #[tokio::test]
-async fn heartbeats_tell_of_backlog_load_link_power_and_signal() {
+async fn heartbeats_carry_backlog_load_link_power_and_signal() {
     let world = World::new(true);
     // This device is not registered, so its messages stay queued.
     let waits = id("waits");

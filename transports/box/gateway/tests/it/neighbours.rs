@@ -53,7 +53,7 @@ async fn asked_to_carry(gateway: TcpStream, name: &str) -> Option<TcpStream> {
 }
 
 #[twin_sim_kernel::test]
-async fn a_handshake_through_a_neighbour_goes_on_while_the_gateway_searches_for_a_node_again() {
+async fn handshake_through_a_neighbour_continues_across_searches() {
     let active = Node::start(World::new(true));
     let standby = active.standby();
     let (neighbour, dir) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), tempfile::tempdir().unwrap());
@@ -87,7 +87,7 @@ async fn a_gateway_that_is_named_as_its_own_neighbour_does_not_go_through_itself
 }
 
 #[twin_sim_kernel::test]
-async fn a_gateway_that_is_refused_through_a_neighbour_says_so() {
+async fn refusal_through_a_neighbour_appears_in_the_status() {
     let active = Node::start(World::new(true));
     let standby = active.standby();
     let (neighbour, dir) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), tempfile::tempdir().unwrap());

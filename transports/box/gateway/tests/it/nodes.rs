@@ -36,7 +36,7 @@ async fn the_active_node_is_found_behind_a_silent_address_and_a_standby() {
 }
 
 #[twin_sim_kernel::test]
-async fn gateways_go_to_the_next_active_node_as_often_as_it_changes() {
+async fn gateways_follow_repeated_changes_of_the_active_node() {
     let first = Node::start(World::new(true));
     let (second, third) = (first.standby(), first.standby());
     let (_socket, silent) = silent().await;
@@ -62,7 +62,7 @@ async fn gateways_go_to_the_next_active_node_as_often_as_it_changes() {
 }
 
 #[twin_sim_kernel::test]
-async fn without_an_active_node_the_status_says_what_each_answered_and_the_next_one_is_found() {
+async fn status_lists_each_nodes_outcome_until_one_becomes_active() {
     let node = Node::start(World::new(true));
     node.serve_gateways(false);
     let standby = node.standby();
@@ -84,7 +84,7 @@ async fn without_an_active_node_the_status_says_what_each_answered_and_the_next_
 }
 
 #[twin_sim_kernel::test]
-async fn a_node_that_goes_silent_is_left_for_the_next_active_one() {
+async fn gateway_fails_over_from_a_silent_node() {
     let first = Node::start(World::new(true));
     let second = first.standby();
     let (path, network) = path_to(first.addr()).await;
@@ -101,7 +101,7 @@ async fn a_node_that_goes_silent_is_left_for_the_next_active_one() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_gateway_goes_to_the_node_that_its_last_one_names_though_it_knew_of_none() {
+async fn gateway_follows_a_redirect_to_an_unknown_node() {
     let first = Node::start(World::new(true));
     let second = first.standby();
     let dir = tempfile::tempdir().unwrap();
@@ -115,7 +115,7 @@ async fn a_gateway_goes_to_the_node_that_its_last_one_names_though_it_knew_of_no
 }
 
 #[twin_sim_kernel::test]
-async fn a_gateway_that_was_told_of_one_node_learns_of_the_others_and_keeps_them() {
+async fn gateway_learns_the_other_nodes_and_remembers_them_across_a_restart() {
     let first = Node::start(World::new(true));
     let second = first.standby();
     first.world.tell_nodes(&[&first, &second]);
@@ -134,7 +134,7 @@ async fn a_gateway_that_was_told_of_one_node_learns_of_the_others_and_keeps_them
 }
 
 #[twin_sim_kernel::test]
-async fn a_gateway_reports_to_no_cluster_that_was_given_up_for_one_that_it_has_met_also_after_a_restart() {
+async fn gateway_rejects_an_older_lineage_even_after_a_restart() {
     let node = Node::start(World::new(true));
     let owner = |lineage| OwnerOrder { site_epoch: lineage, lineage, term: 1 };
     node.world.owned_by(owner(2));
@@ -152,7 +152,7 @@ async fn a_gateway_reports_to_no_cluster_that_was_given_up_for_one_that_it_has_m
 }
 
 #[test]
-fn a_list_with_a_mistake_in_it_is_refused_with_what_is_wrong() {
+fn invalid_node_list_is_refused_with_the_cause() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let _inside = runtime.enter();
     let node = Node::start(World::new(true));

@@ -22,7 +22,7 @@ async fn connected(node: &Node, dir: &std::path::Path) -> Gateway {
 }
 
 #[twin_sim_kernel::test]
-async fn a_view_tells_what_is_reported_desired_and_followed() {
+async fn view_has_reported_desired_and_convergence() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = connected(&node, dir.path()).await;
@@ -42,7 +42,7 @@ async fn a_view_tells_what_is_reported_desired_and_followed() {
 }
 
 #[twin_sim_kernel::test]
-async fn many_are_read_in_one_call_each_or_its_refusal_in_its_place() {
+async fn read_all_returns_each_view_or_refusal_in_order() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = connected(&node, dir.path()).await;
@@ -64,7 +64,7 @@ async fn many_are_read_in_one_call_each_or_its_refusal_in_its_place() {
 }
 
 #[twin_sim_kernel::test]
-async fn readings_side_by_side_each_get_their_own_answer() {
+async fn concurrent_reads_each_get_their_own_result() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = connected(&node, dir.path()).await;
@@ -84,7 +84,7 @@ async fn readings_side_by_side_each_get_their_own_answer() {
 }
 
 #[twin_sim_kernel::test]
-async fn what_is_refused_for_the_moment_is_asked_again_also_in_the_next_session() {
+async fn temporarily_refused_read_is_retried_across_sessions() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = connected(&node, dir.path()).await;
@@ -110,7 +110,7 @@ async fn what_is_refused_for_the_moment_is_asked_again_also_in_the_next_session(
 }
 
 #[twin_sim_kernel::test]
-async fn a_reading_ends_with_the_gateway() {
+async fn pending_read_fails_on_shutdown() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = connected(&node, dir.path()).await;

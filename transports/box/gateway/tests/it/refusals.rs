@@ -16,7 +16,7 @@ fn rule() -> Refusal {
 }
 
 #[twin_sim_kernel::test]
-async fn a_message_refused_for_good_is_a_dead_letter_and_the_next_ones_go_on() {
+async fn permanently_refused_message_becomes_a_dead_letter_and_later_ones_succeed() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());
@@ -61,7 +61,7 @@ async fn an_unregistered_device_waits_and_blocks_nobody() {
 }
 
 #[twin_sim_kernel::test]
-async fn busy_makes_one_device_wait_in_order_and_no_other() {
+async fn busy_refusal_delays_only_its_device_and_keeps_the_order() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());
@@ -83,7 +83,7 @@ async fn busy_makes_one_device_wait_in_order_and_no_other() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_roamed_devices_old_gateway_cannot_overwrite_and_says_so() {
+async fn old_gateways_late_report_is_superseded_after_roaming() {
     let node = Node::start(World::new(true));
     let (dir_a, dir_b) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (a, b) = (node.gateway("a", dir_a.path()), node.gateway("b", dir_b.path()));
@@ -114,7 +114,7 @@ async fn a_roamed_devices_old_gateway_cannot_overwrite_and_says_so() {
 }
 
 #[twin_sim_kernel::test]
-async fn numbers_that_the_node_lost_are_declared_lost_and_hold_up_nothing() {
+async fn numbers_missing_on_the_node_are_declared_lost_and_block_nothing() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());
@@ -140,7 +140,7 @@ async fn numbers_that_the_node_lost_are_declared_lost_and_hold_up_nothing() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_device_that_gets_a_forgotten_ones_place_gets_neither_its_name_nor_its_receipts() {
+async fn reused_device_index_inherits_neither_id_nor_receipts() {
     let node = Node::start(World::new(false));
     let (typo, fridge) = (id("typo"), id("fridge"));
     node.world.put(&fridge, "{}");

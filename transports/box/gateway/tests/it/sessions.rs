@@ -11,7 +11,7 @@ use twin_testkit::until;
 use crate::node::{Node, World, id, within};
 
 #[twin_sim_kernel::test]
-async fn a_report_is_acked_and_stands_in_the_twin() {
+async fn report_is_acked_and_appears_in_the_twin() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());
@@ -28,7 +28,7 @@ async fn a_report_is_acked_and_stands_in_the_twin() {
 }
 
 #[twin_sim_kernel::test]
-async fn what_was_reported_without_a_node_is_sent_when_there_is_one() {
+async fn reports_made_offline_are_sent_after_connecting() {
     let world = World::new(true);
     let stopped = {
         let node = Node::start(world.clone());
@@ -52,7 +52,7 @@ async fn what_was_reported_without_a_node_is_sent_when_there_is_one() {
 }
 
 #[twin_sim_kernel::test]
-async fn cuts_in_the_middle_lose_nothing_and_repeat_nothing() {
+async fn disconnects_lose_and_duplicate_nothing() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());
@@ -124,7 +124,7 @@ async fn events_need_no_attach_and_keep_their_order() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_wrong_secret_is_told_and_tried_again_slowly() {
+async fn wrong_credentials_show_in_the_status_and_reports_stay_queued() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
     let mut options = node.options("g1", dir.path());
@@ -142,7 +142,7 @@ async fn a_wrong_secret_is_told_and_tried_again_slowly() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_gateway_that_stops_says_how_it_leaves() {
+async fn gateway_sends_a_final_heartbeat_on_shutdown() {
     // The first heartbeat comes with the session, the next one long after this test.
     let node = Node::start_asking(World::new(true), Duration::from_secs(60));
     let dir = tempfile::tempdir().unwrap();
@@ -157,7 +157,7 @@ async fn a_gateway_that_stops_says_how_it_leaves() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_node_that_is_not_trusted_is_told() {
+async fn untrusted_node_certificate_shows_in_the_status() {
     let (node, other) = (Node::start(World::new(true)), Node::start(World::new(true)));
     let dir = tempfile::tempdir().unwrap();
     let mut options = node.options("g1", dir.path());

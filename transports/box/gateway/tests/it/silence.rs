@@ -76,7 +76,7 @@ async fn connected(node: &Node, dir: &std::path::Path) -> (Gateway, Arc<Mutex<Ne
 }
 
 #[twin_sim_kernel::test]
-async fn a_path_that_died_is_left_for_a_new_connection() {
+async fn dead_path_is_replaced_by_a_new_connection() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
     let (gateway, network) = connected(&node, dir.path()).await;
@@ -90,7 +90,7 @@ async fn a_path_that_died_is_left_for_a_new_connection() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_hiccup_of_the_network_ends_no_session() {
+async fn network_hiccup_does_not_end_the_session() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
     let (gateway, network) = connected(&node, dir.path()).await;
@@ -116,7 +116,7 @@ async fn a_hiccup_of_the_network_ends_no_session() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_reading_that_waits_on_a_path_that_died_is_asked_again_on_the_new_one() {
+async fn read_on_a_dead_path_is_retried_on_the_new_connection() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
     let (gateway, network) = connected(&node, dir.path()).await;

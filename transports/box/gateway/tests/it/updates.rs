@@ -9,7 +9,7 @@ use twin_gateway::{Gateway, NotAcked, Options, Report, Update};
 use crate::node::{Node, World, id, within};
 
 #[twin_sim_kernel::test]
-async fn prepared_properties_do_what_the_same_report_does() {
+async fn prepared_properties_set_and_remove_values() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());
@@ -38,7 +38,7 @@ async fn prepared_properties_do_what_the_same_report_does() {
 }
 
 #[twin_sim_kernel::test]
-async fn an_update_that_breaks_a_rule_is_told_and_changes_nothing() {
+async fn update_that_violates_a_rule_fails_and_changes_nothing() {
     let node = Node::start(World::new(true));
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (gateway, other) = (node.gateway("g1", dir.path()), node.gateway("g2", other.path()));
@@ -59,7 +59,7 @@ async fn an_update_that_breaks_a_rule_is_told_and_changes_nothing() {
 }
 
 #[twin_sim_kernel::test]
-async fn more_paths_than_have_numbers_are_reported_all_the_same_also_after_a_restart() {
+async fn paths_beyond_the_dictionary_limit_are_delivered_even_after_a_restart() {
     let world = World::new(true);
     let node = Node::start(world);
     let dir = tempfile::tempdir().unwrap();
@@ -93,7 +93,7 @@ async fn more_paths_than_have_numbers_are_reported_all_the_same_also_after_a_res
 }
 
 #[twin_sim_kernel::test]
-async fn one_receipt_for_many_waits_for_all_and_says_what_was_refused() {
+async fn batch_receipt_waits_for_all_reports_and_returns_a_refusal() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());
@@ -116,7 +116,7 @@ async fn one_receipt_for_many_waits_for_all_and_says_what_was_refused() {
 }
 
 #[twin_sim_kernel::test]
-async fn a_report_of_nothing_waits_for_nothing() {
+async fn empty_batch_completes_immediately() {
     let node = Node::start(World::new(true));
     let dir = tempfile::tempdir().unwrap();
     let gateway = node.gateway("g1", dir.path());

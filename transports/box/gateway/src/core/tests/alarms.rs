@@ -14,7 +14,7 @@ fn names(node: &NaiveNode) -> Vec<&str> {
 }
 
 #[test]
-fn an_alarm_that_was_raised_before_a_restart_waits_for_a_device_that_another_gateway_has() {
+fn alarm_from_before_a_restart_waits_while_another_gateway_serves_the_device() {
     let mut bench = Bench::new(1 << 20, true);
     let mut node = NaiveNode::default();
     bench.alarm("label", "door").unwrap();
@@ -32,7 +32,7 @@ fn an_alarm_that_was_raised_before_a_restart_waits_for_a_device_that_another_gat
 }
 
 #[test]
-fn a_full_outbox_refuses_reports_and_still_takes_alarms() {
+fn full_outbox_refuses_reports_but_accepts_alarms() {
     let mut bench = Bench::new(64 * 1024, false);
     // Only a device that the node has accepted may fill the outbox.
     let mut node = NaiveNode::default();
@@ -51,7 +51,7 @@ fn a_full_outbox_refuses_reports_and_still_takes_alarms() {
 }
 
 #[test]
-fn an_alarm_is_not_behind_a_backlog_of_state() {
+fn alarm_overtakes_a_state_backlog() {
     let mut bench = Bench::new(1 << 20, false);
     let mut node = NaiveNode::default();
     bench.report("a", "v", 0).unwrap();
@@ -71,7 +71,7 @@ fn an_alarm_is_not_behind_a_backlog_of_state() {
 }
 
 #[test]
-fn an_attach_that_an_alarm_waits_for_goes_first_and_says_so() {
+fn attach_blocking_an_alarm_is_sent_first_and_marked_urgent() {
     let mut bench = Bench::new(1 << 20, false);
     for n in 0..5 {
         bench.report(&format!("twin-{n}"), "v", n).unwrap();
@@ -93,7 +93,7 @@ fn an_attach_that_an_alarm_waits_for_goes_first_and_says_so() {
 }
 
 #[test]
-fn after_a_restart_what_is_in_an_alarms_way_goes_first() {
+fn backlog_blocking_an_alarm_is_sent_first_after_a_restart() {
     let mut bench = Bench::new(4 << 20, false);
     let mut node = NaiveNode::default();
     for n in 0..500 {
@@ -124,7 +124,7 @@ fn after_a_restart_what_is_in_an_alarms_way_goes_first() {
 }
 
 #[test]
-fn an_alarm_of_a_stay_that_another_gateway_ended_still_goes_and_its_state_does_not() {
+fn superseded_stay_still_delivers_its_alarms_but_not_its_state() {
     let mut bench = Bench::new(1 << 20, false);
     let mut node = NaiveNode::default();
     bench.report("a", "v", 0).unwrap();
@@ -167,7 +167,7 @@ fn an_alarm_of_a_stay_that_the_node_forgot_waits_for_the_attach() {
 }
 
 #[test]
-fn an_alarm_that_is_refused_for_good_is_a_dead_letter_and_holds_up_nothing() {
+fn permanently_refused_alarm_becomes_a_dead_letter_and_blocks_nothing() {
     let mut bench = Bench::new(1 << 20, false);
     let bad = |body: &Body| matches!(body, Body::Alarm(Some(alarm)) if alarm.name == "bad");
     let refusal = Refusal::Invalid { message: "no".into() };
@@ -184,7 +184,7 @@ fn an_alarm_that_is_refused_for_good_is_a_dead_letter_and_holds_up_nothing() {
 }
 
 #[test]
-fn a_node_that_takes_no_alarms_gets_none_and_the_rest_goes() {
+fn node_without_alarm_support_gets_only_other_messages() {
     let mut bench = Bench::new(1 << 20, false);
     let mut node = NaiveNode::default();
     bench.report("a", "v", 1).unwrap();
@@ -239,7 +239,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(60))]
 
     #[test]
-    fn every_durable_alarm_is_taken_once_and_in_order(events in prop::collection::vec(event(), 1..60)) {
+    fn every_durable_alarm_takes_effect_once_and_in_order(events in prop::collection::vec(event(), 1..60)) {
         let mut bench = Bench::new(1 << 20, true);
         let mut node = NaiveNode::default();
         let (mut queued, mut promised, mut next) = (Vec::new(), Vec::new(), 0);

@@ -19,7 +19,7 @@ fn near_the_cap_a_devices_unsent_reports_become_one_message() {
 }
 
 #[test]
-fn at_the_cap_the_caller_is_told_and_an_ack_makes_room() {
+fn full_outbox_refuses_reports_until_acks_free_space() {
     let mut bench = Bench::new(2_000, false);
     let mut taken = 0;
     let error = loop {
@@ -38,7 +38,7 @@ fn at_the_cap_the_caller_is_told_and_an_ack_makes_room() {
 }
 
 #[test]
-fn a_message_larger_than_the_cap_is_refused_for_that_reason() {
+fn message_larger_than_the_cap_is_refused_as_too_large() {
     let mut bench = Bench::new(200, true);
     let text = "x".repeat(150);
     assert!(bench.report("a", "k", text.as_str()).is_err_and(|error| matches!(error, AppendError::TooLarge { .. })));
@@ -46,7 +46,7 @@ fn a_message_larger_than_the_cap_is_refused_for_that_reason() {
 }
 
 #[test]
-fn a_backlog_larger_than_the_window_in_memory_is_read_from_disk_in_order() {
+fn backlog_larger_than_the_row_cache_is_read_from_disk_in_order() {
     let mut bench = Bench::new(64 << 20, false);
     let text = "x".repeat(1000);
     let reports = i64::try_from(crate::limits::WINDOW_BYTES_MAX / 1000 + 500).unwrap();
@@ -68,7 +68,7 @@ fn a_backlog_larger_than_the_window_in_memory_is_read_from_disk_in_order() {
 }
 
 #[test]
-fn a_session_of_an_owner_lower_than_one_seen_before_is_refused() {
+fn session_with_a_stale_term_is_rejected() {
     use twin_core::numbers::OwnerOrder;
 
     use crate::core::SessionState;

@@ -44,7 +44,7 @@ fn drain(bench: &mut Bench, node: &mut NaiveNode) {
 }
 
 #[test]
-fn messages_appended_together_share_a_row_which_goes_when_all_are_done() {
+fn shared_row_is_deleted_once_all_its_messages_are_settled() {
     let mut bench = Bench::new(16 << 20, true);
     let mut node = busy("d7");
     bench.report_all(&names(300), 1).unwrap();
@@ -57,7 +57,7 @@ fn messages_appended_together_share_a_row_which_goes_when_all_are_done() {
 }
 
 #[test]
-fn a_crash_after_a_row_is_done_in_part_sends_only_what_the_numbers_make_harmless() {
+fn crash_with_a_partly_settled_row_resends_only_harmless_duplicates() {
     for commit in [false, true] {
         let mut bench = Bench::new(16 << 20, true);
         let mut node = busy("d7");
@@ -76,7 +76,7 @@ fn a_crash_after_a_row_is_done_in_part_sends_only_what_the_numbers_make_harmless
 }
 
 #[test]
-fn what_was_done_of_a_row_that_lingers_is_noted_with_the_next_commit_and_of_a_young_one_in_idle_time() {
+fn busy_writer_writes_notes_only_for_lingering_rows() {
     let mut bench = Bench::new(16 << 20, true);
     let mut node = busy("d7");
     bench.report_all(&names(10), 1).unwrap();
@@ -95,7 +95,7 @@ fn what_was_done_of_a_row_that_lingers_is_noted_with_the_next_commit_and_of_a_yo
 }
 
 #[test]
-fn a_dead_letter_in_the_middle_of_a_row_is_one_also_after_a_crash() {
+fn dead_letter_in_a_shared_row_survives_a_crash() {
     let mut bench = Bench::new(16 << 20, true);
     // d3's report and d7's stay are refused permanently. d5 has to wait, which keeps the row in the file.
     let refuse = |twin: &str, body: &Body| match (twin, body) {
@@ -123,7 +123,7 @@ fn a_dead_letter_in_the_middle_of_a_row_is_one_also_after_a_crash() {
 }
 
 #[test]
-fn what_was_coalesced_away_stays_away_after_a_crash() {
+fn merged_reports_do_not_reappear_after_a_crash() {
     let mut bench = Bench::new(3_000, true);
     let mut node = NaiveNode::default();
     // All reports share one row, within which some are merged. Device "b" keeps the row in the file.
@@ -144,7 +144,7 @@ fn what_was_coalesced_away_stays_away_after_a_crash() {
 }
 
 #[test]
-fn rows_that_are_mostly_done_are_rewritten_so_that_one_waiting_device_does_not_fill_the_outbox() {
+fn compaction_keeps_one_waiting_device_from_filling_the_outbox() {
     let cap_bytes = 256 * 1024;
     let mut bench = Bench::new(cap_bytes, false);
     let mut node = busy("d7");
@@ -163,7 +163,7 @@ fn rows_that_are_mostly_done_are_rewritten_so_that_one_waiting_device_does_not_f
 }
 
 #[test]
-fn a_body_is_found_on_disk_also_after_its_row_was_rewritten() {
+fn body_is_found_on_disk_after_its_row_is_compacted() {
     let mut bench = Bench::new(1 << 20, false);
     let mut node = busy("d77");
     bench.report_all(&names(100), 5).unwrap();
@@ -182,7 +182,7 @@ fn a_body_is_found_on_disk_also_after_its_row_was_rewritten() {
 }
 
 #[test]
-fn what_the_devices_row_says_is_done_is_not_sent_again() {
+fn stay_marked_settled_in_the_device_row_is_not_resent() {
     let mut bench = Bench::new(1 << 20, false);
     let mut node = busy("d1");
     bench.report_all(&names(2), 1).unwrap();

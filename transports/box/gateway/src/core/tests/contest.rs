@@ -148,7 +148,7 @@ impl Site {
 }
 
 #[test]
-fn a_takeover_replays_no_reading_that_is_older_than_the_twins() {
+fn takeover_discards_readings_older_than_the_twins_latest() {
     let mut site = Site::new();
     for value in 0..200 {
         // Each receiver misses some readings.
@@ -187,7 +187,7 @@ fn a_reading_from_before_a_gateways_first_session_does_not_overwrite_newer_ones(
 }
 
 #[test]
-fn a_device_that_two_gateways_hear_goes_from_one_to_the_other_ever_more_seldom() {
+fn device_heard_by_two_gateways_changes_gateway_rarely() {
     let mut site = Site::new();
     for round in 0..720 {
         for gateway in &mut site.gateways {
@@ -209,7 +209,7 @@ fn a_device_that_two_gateways_hear_goes_from_one_to_the_other_ever_more_seldom()
 }
 
 #[test]
-fn a_device_that_only_listens_stays_with_the_gateway_that_has_it() {
+fn receive_only_device_stays_with_its_gateway_until_detached() {
     let mut site = Site::new();
     let label = TwinId::new(LABEL).unwrap();
     for gateway in 0..2 {

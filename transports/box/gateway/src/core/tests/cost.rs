@@ -37,7 +37,7 @@ fn patch(n: usize) -> Value {
 }
 
 #[test]
-fn a_report_in_a_batch_costs_hardly_an_allocation() {
+fn batched_report_needs_almost_no_allocations() {
     let mut bench = Bench::new(64 << 20, true);
     let mut node = NaiveNode::default();
     let twins: Vec<TwinId> = (0..1000).map(|n| TwinId::new(&format!("label-0-{n}")).unwrap()).collect();

@@ -41,14 +41,14 @@ fn batches(credit: Option<u64>) -> Vec<usize> {
 }
 
 #[test]
-fn the_usual_window_changes_no_batch() {
+fn full_credit_window_does_not_limit_batches() {
     let free = batches(None);
     assert_eq!(free, [256; 8], "as many as may be under way");
     assert_eq!(batches(Some(CREDIT_WINDOW_BYTES_MAX)), free);
 }
 
 #[test]
-fn what_is_not_covered_stays_in_the_outbox_and_goes_as_credit_comes() {
+fn messages_beyond_the_credit_wait_for_more_credit() {
     assert_eq!(batches(Some(1)), [1], "the first always goes");
     let few = batches(Some(50 * MESSAGE_CREDIT_BYTES));
     assert!(few.len() <= 2 && (40..=50).contains(&few.iter().sum::<usize>()), "{few:?}");
@@ -78,7 +78,7 @@ fn what_is_not_covered_stays_in_the_outbox_and_goes_as_credit_comes() {
 }
 
 #[test]
-fn where_state_has_no_credit_left_alarms_go_all_the_same() {
+fn alarms_are_sent_when_state_credit_is_exhausted() {
     let mut bench = Bench::new(8 << 20, false);
     let mut node = NaiveNode::default();
     for n in 0..50 {

@@ -47,7 +47,7 @@ fn id_of(bench: &Bench, twin: &str) -> DeadLetterId {
 }
 
 #[test]
-fn a_replay_is_a_new_message_of_the_present_stay_and_takes_effect_once() {
+fn replay_is_atomic_across_crashes_and_takes_effect_once() {
     let mut bench = Bench::new(1 << 20, true);
     let mut node = NaiveNode::default();
     buried(&mut bench, &mut node);
@@ -71,7 +71,7 @@ fn a_replay_is_a_new_message_of_the_present_stay_and_takes_effect_once() {
 }
 
 #[test]
-fn what_a_replay_cannot_help_is_said_and_left() {
+fn useless_replay_is_refused_and_keeps_the_dead_letter() {
     let mut bench = Bench::new(1 << 20, true);
     let mut node = NaiveNode::default();
     let (what, pointer) = ("reported".to_owned(), "/reported".to_owned());
@@ -90,7 +90,7 @@ fn what_a_replay_cannot_help_is_said_and_left() {
 }
 
 #[test]
-fn what_broke_a_rule_is_replayed_by_its_id_for_a_node_that_has_other_rules_since() {
+fn rule_violation_can_be_replayed_by_id_after_a_node_upgrade() {
     let mut bench = Bench::new(1 << 20, true);
     let mut node = NaiveNode::default();
     buried(&mut bench, &mut node);
@@ -103,7 +103,7 @@ fn what_broke_a_rule_is_replayed_by_its_id_for_a_node_that_has_other_rules_since
 }
 
 #[test]
-fn state_that_the_device_has_replaced_since_is_outdated() {
+fn dead_letter_is_outdated_after_a_newer_report() {
     let mut bench = Bench::new(1 << 20, true);
     let mut node = NaiveNode::default();
     buried(&mut bench, &mut node);
@@ -137,7 +137,7 @@ fn a_replay_does_not_claim_a_device_that_another_gateway_serves() {
 }
 
 #[test]
-fn a_device_that_is_not_served_is_attached_for_its_replay_and_no_longer() {
+fn unserved_device_is_attached_only_for_the_replay() {
     let mut bench = Bench::new(1 << 20, true);
     let mut node = NaiveNode::default();
     buried(&mut bench, &mut node);
@@ -167,7 +167,7 @@ fn discarded_letters_are_gone_and_their_ids_are_not_used_again() {
 }
 
 #[test]
-fn pages_are_bounded_the_oldest_go_and_are_counted_also_after_a_restart() {
+fn dead_letters_are_paged_and_dropped_count_survives_a_restart() {
     let mut bench = Bench::new(1 << 24, true);
     let mut node = NaiveNode::refusing(|_, _| Some(Refusal::Superseded));
     for n in 0..DEAD_LETTERS_MAX + 3 {
@@ -189,7 +189,7 @@ fn pages_are_bounded_the_oldest_go_and_are_counted_also_after_a_restart() {
 }
 
 #[test]
-fn at_the_cap_a_letter_stays() {
+fn replay_into_a_full_outbox_keeps_the_dead_letter() {
     let mut bench = Bench::new(2_000, false);
     let mut node = NaiveNode::default();
     buried(&mut bench, &mut node);

@@ -23,7 +23,7 @@ fn sent_without_waiting(acks_ms: &[u64]) -> usize {
 }
 
 #[test]
-fn more_small_batches_are_under_way_on_a_long_line_but_not_to_a_busy_node() {
+fn more_small_batches_are_in_flight_to_a_distant_node_than_to_a_busy_one() {
     assert_eq!(sent_without_waiting(&[1, 1]), 1);
     assert_eq!(sent_without_waiting(&[42, 45]), 4);
     assert_eq!(sent_without_waiting(&[600, 600]), 6);

@@ -41,7 +41,7 @@ fn left(bench: &Bench) -> u64 {
 }
 
 #[test]
-fn state_is_refused_with_a_time_when_only_the_reserve_is_left_and_events_when_that_is_gone() {
+fn reports_are_refused_at_the_reserve_and_events_once_it_is_spent() {
     let mut bench = bench();
     let (taken, error) = exhaust(&mut bench);
     let AppendError::FlashBudget { day_bytes: DAY_BYTES, retry_after_ms } = error else { panic!("{error}") };
@@ -68,7 +68,7 @@ fn state_is_refused_with_a_time_when_only_the_reserve_is_left_and_events_when_th
 }
 
 #[test]
-fn a_restart_gains_nothing_and_costs_little() {
+fn restart_never_raises_the_budget_and_costs_little() {
     let mut bench = bench();
     exhaust(&mut bench);
     for _ in 0..5 {
@@ -82,7 +82,7 @@ fn a_restart_gains_nothing_and_costs_little() {
 }
 
 #[test]
-fn in_days_of_reports_without_a_link_no_more_is_written_than_the_budgets_of_one_day_more() {
+fn offline_writes_over_n_days_stay_within_n_plus_one_daily_budgets() {
     let mut bench = bench();
     const DAYS: u64 = 3;
     let (mut taken, mut refused) = (0u64, 0u64);
@@ -103,7 +103,7 @@ fn in_days_of_reports_without_a_link_no_more_is_written_than_the_budgets_of_one_
 }
 
 #[test]
-fn what_the_node_acks_needs_no_budget() {
+fn reports_acked_in_time_need_no_flash_budget() {
     let mut bench = bench();
     let mut node = NaiveNode::default();
     exhaust(&mut bench);
@@ -131,7 +131,7 @@ fn what_the_node_acks_needs_no_budget() {
 }
 
 #[test]
-fn as_the_budget_runs_out_commits_become_fewer() {
+fn commits_are_delayed_more_as_the_budget_runs_out() {
     let mut bench = bench();
     assert_eq!((bench.core.patience(), bench.core.idle_flush_after()), (Duration::ZERO, IDLE_FLUSH_AFTER));
     let mut patience = Duration::ZERO;

@@ -125,12 +125,12 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 32, max_shrink_iters: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_is_promised_takes_effect_once_whatever_happens(events in prop::collection::vec(event(), 1..60)) {
+    fn durable_reports_take_effect_once_in_any_history(events in prop::collection::vec(event(), 1..60)) {
         run(events, 1 << 20, true)?;
     }
 
     #[test]
-    fn near_the_cap_nothing_promised_is_lost_either(events in prop::collection::vec(event(), 1..60)) {
+    fn durable_reports_take_effect_once_near_the_cap(events in prop::collection::vec(event(), 1..60)) {
         run(events, 900, true)?;
     }
 }

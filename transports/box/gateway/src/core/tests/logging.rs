@@ -56,7 +56,7 @@ fn watch() {
 }
 
 #[test]
-fn a_device_whose_stays_are_refused_by_the_hundred_is_told_once_for_each_reason_and_counted() {
+fn repeated_stay_refusals_are_all_counted_but_logged_once_per_reason() {
     const ROWS: u64 = 300;
     watch();
     let mut bench = Bench::on(Arc::new(FaultyDisk::new()), 1 << 20, true).unwrap();
@@ -74,7 +74,7 @@ fn a_device_whose_stays_are_refused_by_the_hundred_is_told_once_for_each_reason_
 }
 
 #[test]
-fn a_device_that_waits_says_why_and_the_log_tells_it_once() {
+fn waiting_device_has_a_reason_in_the_status_and_is_logged_once() {
     watch();
     let (mut bench, mut node) = (Bench::new(1 << 20, false), NaiveNode::default());
     let why = |bench: &mut Bench| {
@@ -109,7 +109,7 @@ fn a_device_that_waits_says_why_and_the_log_tells_it_once() {
 }
 
 #[test]
-fn letters_that_are_dropped_by_the_thousand_are_told_as_their_number_doubles() {
+fn dropped_dead_letters_are_logged_each_time_their_count_doubles() {
     watch();
     let mut letters = DeadLetters::default();
     for number in 0..DEAD_LETTERS_MAX as u64 + 1000 {

@@ -5,7 +5,7 @@ use twin_core::refusal::Refusal;
 use super::harness::{Bench, NaiveNode};
 
 #[test]
-fn a_pause_holds_for_its_session_and_not_for_the_next_node() {
+fn retry_delay_ends_with_its_session() {
     let mut bench = Bench::new(16 << 20, true);
     let mut node = NaiveNode::refusing(|_, _| Some(Refusal::Busy { what: "disk".into(), retry_after_ms: 2_000 }));
     bench.report("d1", "v", 1).unwrap();

@@ -23,7 +23,7 @@ fn report(bench: &mut Bench, twin: &str, value: i64) -> crate::core::append::Dur
 }
 
 #[test]
-fn what_is_acked_before_it_is_written_is_promised_and_never_written() {
+fn ack_before_the_write_fulfils_the_promise_without_writing() {
     let mut bench = Bench::new(1 << 20, true);
     let mut node = NaiveNode::default();
     attached(&mut bench, &mut node, "a");
@@ -43,7 +43,7 @@ fn what_is_acked_before_it_is_written_is_promised_and_never_written() {
 }
 
 #[test]
-fn what_is_not_acked_is_promised_by_its_commit_and_is_there_after_a_crash() {
+fn unacked_report_is_durable_only_after_its_commit() {
     let mut bench = Bench::new(1 << 20, true);
     let mut node = NaiveNode::default();
     attached(&mut bench, &mut node, "a");
@@ -61,7 +61,7 @@ fn what_is_not_acked_is_promised_by_its_commit_and_is_there_after_a_crash() {
 }
 
 #[test]
-fn a_dead_letter_keeps_no_promise_before_it_is_durable() {
+fn refused_report_is_durable_only_once_its_dead_letter_is() {
     let mut bench = Bench::new(1 << 20, true);
     let mut node = NaiveNode::default();
     attached(&mut bench, &mut node, "a");
@@ -77,7 +77,7 @@ fn a_dead_letter_keeps_no_promise_before_it_is_durable() {
 }
 
 #[test]
-fn what_is_merged_into_another_message_is_promised_with_that_one() {
+fn merged_reports_are_durable_only_once_the_merged_message_is() {
     let mut bench = Bench::new(2_000, true);
     let mut node = NaiveNode::default();
     attached(&mut bench, &mut node, "a");
@@ -97,7 +97,7 @@ fn what_is_merged_into_another_message_is_promised_with_that_one() {
 }
 
 #[test]
-fn nothing_is_spared_before_the_file_knows_under_which_attachment_it_was_acked() {
+fn ack_does_not_replace_the_write_until_the_attachment_is_durable() {
     let mut bench = Bench::new(1 << 20, true);
     let mut node = NaiveNode::default();
     bench.connect();
@@ -116,7 +116,7 @@ fn nothing_is_spared_before_the_file_knows_under_which_attachment_it_was_acked()
 }
 
 #[test]
-fn a_row_is_given_time_only_where_acks_come_soon() {
+fn write_is_delayed_only_while_acks_are_known_to_be_fast() {
     let mut bench = Bench::new(1 << 20, true);
     let mut node = NaiveNode::default();
     attached(&mut bench, &mut node, "a");
@@ -134,7 +134,7 @@ fn a_row_is_given_time_only_where_acks_come_soon() {
 }
 
 #[test]
-fn a_row_that_cannot_be_sent_is_given_no_time() {
+fn unsendable_row_is_written_immediately() {
     let mut bench = Bench::new(1 << 20, true);
     let mut node = NaiveNode::default();
     attached(&mut bench, &mut node, "a");
@@ -146,7 +146,7 @@ fn a_row_that_cannot_be_sent_is_given_no_time() {
 }
 
 #[test]
-fn where_no_ack_ever_came_soon_there_is_no_patience() {
+fn write_waits_for_slow_acks_only_if_an_earlier_ack_was_fast() {
     for (first_ms, patient) in [(2, true), (200, false)] {
         let mut bench = Bench::new(1 << 20, true);
         let mut node = NaiveNode::default();

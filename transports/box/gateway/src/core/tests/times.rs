@@ -132,7 +132,7 @@ fn a_connection_dates_its_whole_boot_and_a_boot_in_1970_ends_just_before_the_nex
 }
 
 #[test]
-fn a_suspension_counts_towards_an_age() {
+fn machine_suspend_counts_towards_message_age() {
     let mut bench = started(1, 100);
     bench.report("a", "v", 1).unwrap();
     pass(&mut bench, 5);
@@ -141,7 +141,7 @@ fn a_suspension_counts_towards_an_age() {
 }
 
 #[test]
-fn a_programs_time_counts_unless_it_is_ahead_or_before_2020_also_on_a_box_in_1970() {
+fn application_time_is_used_unless_in_the_future_or_before_2020() {
     for is_time_known in [true, false] {
         let mut bench = started(1, 100);
         if is_time_known {

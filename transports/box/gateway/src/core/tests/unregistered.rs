@@ -81,7 +81,7 @@ fn beyond_the_budget_a_refused_devices_messages_are_refused_until_it_is_register
 }
 
 #[test]
-fn a_batch_with_a_registered_device_is_accepted_whatever_else_it_has() {
+fn batch_that_includes_a_registered_device_is_always_accepted() {
     let (mut bench, mut node) = start(CAP_BYTES);
     bench.append(events(&bench, &["typo"])).unwrap();
     bench.settle(&mut node, 1);
@@ -98,7 +98,7 @@ fn a_batch_with_a_registered_device_is_accepted_whatever_else_it_has() {
 }
 
 #[test]
-fn a_mistyped_id_that_filled_the_outbox_offline_gives_way_and_works_once_it_is_registered() {
+fn offline_backlog_of_a_mistyped_id_is_trimmed_and_resumes_after_registration() {
     let (mut bench, mut node) = start(CAP_BYTES);
     fill_with_events(&mut bench, "typo");
     let queued = bench.core.messages();
@@ -141,7 +141,7 @@ fn events_that_overtake_the_attach_which_creates_their_twin_lose_nothing() {
 }
 
 #[test]
-fn the_events_of_a_deleted_twin_have_the_budget_too_and_do_not_keep_a_report_from_recreating_it() {
+fn deleted_twins_events_are_budgeted_but_do_not_block_a_report() {
     let (mut bench, mut node) = start(CAP_BYTES);
     let refuse_device = node.refuse_device.take();
     bench.report("typo", "v", 1).unwrap();
@@ -157,7 +157,7 @@ fn the_events_of_a_deleted_twin_have_the_budget_too_and_do_not_keep_a_report_fro
 }
 
 #[test]
-fn releasing_a_refused_device_frees_its_backlog_also_before_the_refusal() {
+fn detaching_a_refused_device_frees_its_backlog_even_before_the_refusal() {
     let (mut bench, mut node) = start(CAP_BYTES);
     for twin in ["typo-1", "typo-2"] {
         bench.report(twin, "v", 1).unwrap();
@@ -202,7 +202,7 @@ fn thousands_of_unknown_ids_take_bounded_memory() {
 }
 
 #[test]
-fn attached_devices_that_are_refused_give_up_their_places_only_to_new_devices() {
+fn attached_but_refused_devices_are_evicted_only_for_new_devices() {
     let (mut bench, mut node) = start(CAP_BYTES);
     for number in 0..TWINS_MAX {
         bench.core.attach(&id(&format!("typo-{number}")), bench.now).unwrap();

@@ -78,11 +78,11 @@ fn cut_everywhere(accounts: bool) {
 }
 
 #[test]
-fn a_power_cut_at_any_call_loses_nothing_promised_and_nothing_has_two_effects() {
+fn power_cut_at_any_disk_call_loses_and_duplicates_nothing() {
     cut_everywhere(false);
 }
 
 #[test]
-fn nor_where_each_commit_keeps_account_of_the_pages() {
+fn power_cut_with_quick_repair_loses_and_duplicates_nothing() {
     cut_everywhere(true);
 }
