@@ -198,9 +198,9 @@ impl PendingReads {
                 self.wait(run);
             }
         }
-        let under_way = self.sent.len();
-        let worthwhile = under_way < EAGER_BATCHES || self.waiting_twins >= WORTHWHILE_MESSAGES;
-        if self.waiting.is_empty() || under_way >= READS_IN_FLIGHT_MAX || !worthwhile {
+        let in_flight = self.sent.len();
+        let worthwhile = in_flight < EAGER_BATCHES || self.waiting_twins >= WORTHWHILE_MESSAGES;
+        if self.waiting.is_empty() || in_flight >= READS_IN_FLIGHT_MAX || !worthwhile {
             return Err(self.later.first_key_value().map(|(time, _)| *time));
         }
         let mut twins = Vec::with_capacity(self.waiting_twins.min(READ_TWINS_MAX));

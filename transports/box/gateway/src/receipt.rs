@@ -60,7 +60,7 @@ impl Receipt {
             }
             self.stamp.promise(&mut core)
         };
-        self.shared.told(receiver).await
+        self.shared.await_outcome(receiver).await
     }
 
     /// Returns the message's outcome without waiting, or `None` while it is still in the outbox.
@@ -104,7 +104,7 @@ impl Receipts {
                     settled += 1;
                 }
             };
-            self.shared.told(receiver).await?;
+            self.shared.await_outcome(receiver).await?;
             settled += 1;
         }
     }

@@ -145,8 +145,8 @@ impl GatewayShared {
         let result = step(&mut core, now);
         let mut wakes = std::mem::take(&mut core.wakes);
         // Wake the writer only if it would sleep past a deadline. It picks up other writes at its next wake-up.
-        wakes.writer &= core.writes.is_overslept(core.has_lazy_writes());
-        let kept = core.chunks.take_kept();
+        wakes.writer &= core.writes.needs_wakeup(core.has_lazy_writes());
+        let kept = core.chunks.take_fulfilled();
         drop(core);
         self.wake(wakes);
         for promise in kept {
@@ -156,9 +156,9 @@ impl GatewayShared {
     }
 
     /// Waits for the outcome of a message, or for shutdown.
-    pub(crate) async fn told(&self, told: AckReceiver) -> Result<(), NotAcked> {
+    pub(crate) async fn await_outcome(&self, receiver: AckReceiver) -> Result<(), NotAcked> {
         tokio::select! {
-            fate = told => fate.unwrap_or(Err(NotAcked::ShutDown)),
+            fate = receiver => fate.unwrap_or(Err(NotAcked::ShutDown)),
             () = self.stop.cancelled() => Err(NotAcked::ShutDown),
         }
     }

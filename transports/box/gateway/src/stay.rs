@@ -119,7 +119,7 @@ impl DeviceStays {
 
     /// Returns whether the node is believed to accept this stay's alarms. It does while it remembers that the stay was
     /// attached, even after another gateway has attached the device, and in a new session before any attach.
-    pub(crate) fn is_marked(&self, stay: Stay) -> bool {
+    pub(crate) fn accepts_alarms_of(&self, stay: Stay) -> bool {
         let was_attached = self.attached.is_some_and(|(attached, _)| attached == stay);
         self.link == AttachState::Attached(stay) || (was_attached && !self.forgotten)
     }

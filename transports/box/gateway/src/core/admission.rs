@@ -183,7 +183,7 @@ impl GatewayCore {
     /// Returns whether outbox usage exceeds `percent`, not counting the space that compaction would free.
     pub(super) fn stays_above(&self, percent: u64) -> bool {
         let is_above = |bytes: u64| bytes * 100 >= self.rules.cap_bytes * percent;
-        is_above(self.used_bytes) || (is_above(self.held_bytes()) && self.chunks.wasteful(true, 1).is_empty())
+        is_above(self.used_bytes) || (is_above(self.held_bytes()) && self.chunks.compactable(true, 1).is_empty())
     }
 
     /// Bytes counted against the cap: pending messages, plus settled ones that still occupy rows.
@@ -200,7 +200,7 @@ impl GatewayCore {
     /// frees little space.
     fn rewrite(&mut self, eager: bool) {
         self.chunks.seal(&mut self.writes);
-        for chunk in self.chunks.wasteful(eager, REWRITES_MAX) {
+        for chunk in self.chunks.compactable(eager, REWRITES_MAX) {
             let Some(key) = self.chunks.key(chunk) else { continue };
             let read = || crate::outbox::file::read_row(self.db.as_ref()?, key).ok()?;
             let Some(old) = self.chunks.row(chunk).or_else(read) else { continue };

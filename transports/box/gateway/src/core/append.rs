@@ -136,8 +136,8 @@ impl DurabilityPromises {
     }
 
     #[cfg(test)]
-    pub(crate) fn are_kept(&self) -> bool {
-        self.others.iter().chain(&self.last).all(|promise| promise.is_kept())
+    pub(crate) fn are_fulfilled(&self) -> bool {
+        self.others.iter().chain(&self.last).all(|promise| promise.is_fulfilled())
     }
 
     /// Waits until all rows are durable.
@@ -161,9 +161,9 @@ impl GatewayCore {
             self.heard(&drafts, now);
             return Err((error, drafts));
         }
-        self.file_paths();
-        let patience = self.patience();
-        self.chunks.expect(drafts.bodies.len() + drafts.items.len() * 64, now + patience);
+        self.queue_new_paths();
+        let write_delay = self.write_delay();
+        self.chunks.expect(drafts.bodies.len() + drafts.items.len() * 64, now + write_delay);
         let mut appended =
             AppendedMessages { stamped: Vec::with_capacity(drafts.items.len()), ..AppendedMessages::default() };
         let mut last_chunk = None;
@@ -196,8 +196,8 @@ impl GatewayCore {
             all_sent &= self.twins[index as usize].queued[lane_of(stamped.class)];
         }
         if !all_sent && self.flash.scarcity() > 0.0 {
-            self.writes.hasten(now + patience.min(FLASH_GATHER_MAX));
-        } else if patience.is_zero() || !all_sent {
+            self.writes.hasten(now + write_delay.min(FLASH_GATHER_MAX));
+        } else if write_delay.is_zero() || !all_sent {
             self.writes.urge();
         }
         self.wakes.writer = true;
@@ -218,11 +218,11 @@ impl GatewayCore {
     /// Normally zero without a session or on a high-latency link, where the disk is faster. If a nearby node acks
     /// slowly, it is busy, and the wait grows with the ack time, up to `patience_max`. Writing the rows would only wear
     /// the flash and use resources that the acks need. A low flash budget lengthens the wait.
-    pub(crate) fn patience(&self) -> Duration {
-        self.stretched(self.usual_patience())
+    pub(crate) fn write_delay(&self) -> Duration {
+        self.extend_for_flash_budget(self.base_write_delay())
     }
 
-    fn usual_patience(&self) -> Duration {
+    fn base_write_delay(&self) -> Duration {
         if self.session.is_none() || !self.rules.send_before_durable {
             return Duration::ZERO;
         }
@@ -317,7 +317,7 @@ impl GatewayCore {
             sent: false,
             hold,
             appended_ms: now.as_millis() as u64,
-            stand_in: None,
+            placeholder: None,
         };
         self.used_bytes += pending.weight();
         self.messages += 1;

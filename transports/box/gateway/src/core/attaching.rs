@@ -178,7 +178,8 @@ impl GatewayCore {
         let twin = &mut self.twins[index as usize];
         let row = twin.row();
         if row != *before {
-            twin.remembered = self.writes.push(OutboxWrite::Twin { id: twin.id.clone(), row: encode_record(&row) });
+            twin.attachment_write =
+                self.writes.push(OutboxWrite::Twin { id: twin.id.clone(), row: encode_record(&row) });
             self.wakes.writer = true;
         }
     }

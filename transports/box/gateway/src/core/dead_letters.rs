@@ -117,7 +117,7 @@ fn nothing_to_send(letter: &DeadLetter) -> Option<&'static str> {
 }
 
 /// Returns a reason if a node of any release would refuse the message again.
-fn refused_for_good(letter: &DeadLetter) -> Option<&'static str> {
+fn permanent_refusal_reason(letter: &DeadLetter) -> Option<&'static str> {
     match letter.code.as_str() {
         "too-large" => Some("the message or the resulting document exceeds the size limit"),
         "invalid" if !letter.message.starts_with(ROLLED_BACK_BEGINS) => {
@@ -136,7 +136,8 @@ fn breaks_a_rule(letter: &DeadLetter) -> Option<&'static str> {
 
 impl GatewayCore {
     fn outlook(&self, letter: &DeadLetter) -> Outlook {
-        if let Some(why) = [nothing_to_send, refused_for_good, breaks_a_rule].iter().find_map(|why| why(letter)) {
+        if let Some(why) = [nothing_to_send, permanent_refusal_reason, breaks_a_rule].iter().find_map(|why| why(letter))
+        {
             return Outlook::None(why);
         }
         // Only state can be outdated, because events and alarms do not replace each other. A superseded message is
@@ -165,7 +166,7 @@ impl GatewayCore {
     pub(crate) fn replay(&mut self, id: DeadLetterId, now: Duration) -> Result<AppendedMessages, NotReplayed> {
         let letter = Arc::clone(self.dead.get(id).ok_or(NotReplayed::NotFound { id })?);
         let twin_name = || letter.twin.to_string();
-        let body = match (nothing_to_send(&letter).or_else(|| refused_for_good(&letter)), &letter.body) {
+        let body = match (nothing_to_send(&letter).or_else(|| permanent_refusal_reason(&letter)), &letter.body) {
             (None, Some(body)) => body,
             (why, _) => {
                 let why = why.unwrap_or_default();
@@ -182,13 +183,13 @@ impl GatewayCore {
         }
         let serving = twin.is_some_and(|twin| twin.serving);
         // A replay is not sent before it is durable, so it always needs a write.
-        self.no_write(!state).map_or(Ok(()), Err)?;
+        self.write_refusal(!state).map_or(Ok(()), Err)?;
         let mut drafts = MessageDrafts::one(letter.twin.clone(), body, &self.dictionary);
         drafts.replayed = true;
         drafts.set_measurement(self.dead.measurement(id).unwrap_or_default());
         let appended = self.append(drafts, now).map_err(|(error, _)| error)?;
         self.dead.remove(id);
-        let write = self.unbury(vec![id.0]);
+        let write = self.queue_dead_letter_removal(vec![id.0]);
         for stamped in &appended.stamped {
             let lane = &mut self.twins[stamped.twin as usize].lanes[lane_of(stamped.class)];
             if let Some(last) = lane.last_unsent_mut() {
@@ -208,14 +209,14 @@ impl GatewayCore {
     pub(crate) fn discard(&mut self, ids: &[DeadLetterId]) -> (u64, u64) {
         let there: Vec<u64> = ids.iter().filter(|id| self.dead.remove(**id)).map(|id| id.0).collect();
         let discarded = there.len() as u64;
-        let write = if there.is_empty() { self.writes.durable() } else { self.unbury(there) };
+        let write = if there.is_empty() { self.writes.durable() } else { self.queue_dead_letter_removal(there) };
         (write, discarded)
     }
 
-    fn unbury(&mut self, keys: Vec<u64>) -> u64 {
+    fn queue_dead_letter_removal(&mut self, keys: Vec<u64>) -> u64 {
         self.wakes.writer = true;
         // Store the counter, so that keys are not reused even if the newest dead letters are removed.
         self.writes.push(OutboxWrite::DeadLetters { row: encode_record(&self.dead.count()) });
-        self.writes.push(OutboxWrite::Unbury { keys })
+        self.writes.push(OutboxWrite::RemoveDeadLetters { keys })
     }
 }

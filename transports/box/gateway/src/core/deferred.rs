@@ -36,7 +36,7 @@ impl DeviceState {
     /// has no availability declaration, which counts only while the device is attached.
     pub(super) fn may_defer_attach(&self) -> bool {
         self.stays.link() == AttachState::Idle
-            && self.wanted_stay().is_some_and(|stay| self.stays.is_marked(stay) && !self.must_wait(stay))
+            && self.wanted_stay().is_some_and(|stay| self.stays.accepts_alarms_of(stay) && !self.must_wait(stay))
             && self.front_stay(Class::State).is_none()
             && self.desired.version().get() > 0
             && !self.is_declared

@@ -55,7 +55,7 @@ impl GatewayCore {
 
     /// Should the unsent reports of this device be merged?
     pub(super) fn merges_reports_of(&self, index: TwinIndex) -> bool {
-        self.merges()
+        self.should_merge()
             && (!self.monitored.contains_key(&self.twins[index as usize].id)
                 || (self.session.is_none() && self.flash.scarcity() > COALESCE_MONITORED_FROM_SCARCITY)
                 || self.stays_above(COALESCE_MONITORED_FROM_PERCENT))

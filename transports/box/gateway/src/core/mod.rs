@@ -57,7 +57,7 @@ use crate::core::counters::Counters;
 use crate::core::dead_letters::ROLLED_BACK;
 use crate::core::deferred::DeferredAttaches;
 use crate::core::merging::ReadingsGap;
-use crate::core::refusals::stand_in;
+use crate::core::refusals::placeholder;
 use crate::core::sending::{AckLatency, InFlightBatch};
 use crate::core::twin::DeviceState;
 use crate::core::unregistered::RefusedDevices;
@@ -123,7 +123,7 @@ pub(crate) struct GatewayCore {
     /// The path dictionary. Lock order: after the core's lock, never before it.
     pub(crate) dictionary: Arc<RwLock<PathDictionary>>,
     /// The number of dictionary paths that are written or queued for writing.
-    paths_filed: usize,
+    paths_queued: usize,
     pub(crate) chunks: OutboxChunks,
     pub(crate) writes: WriteQueue,
     pub(crate) space: Arc<OutboxDiskSpace>,
@@ -181,7 +181,7 @@ pub(crate) struct GatewayCore {
     /// The monitored devices, whose reports are merged only as a last resort.
     monitored: HashMap<TwinId, ReadingsGap, RandomState>,
     /// The number of waiting devices when it was last logged.
-    waits_told: usize,
+    waits_logged: usize,
     /// Health data about the machine, supplied by the application.
     pub(crate) health: GatewayHealth,
     random: u64,
@@ -218,7 +218,7 @@ impl GatewayCore {
             by_id: HashMap::default(),
             vacant: VecDeque::new(),
             refused: RefusedDevices::default(),
-            paths_filed: opened.content.dictionary.paths().len(),
+            paths_queued: opened.content.dictionary.paths().len(),
             dictionary: Arc::new(RwLock::new(opened.content.dictionary)),
             chunks: OutboxChunks::default(),
             writes: WriteQueue::default(),
@@ -263,7 +263,7 @@ impl GatewayCore {
             heartbeats: 0,
             ages: MessageAges::load(opened.content.boots),
             monitored: HashMap::default(),
-            waits_told: 0,
+            waits_logged: 0,
             health: GatewayHealth::default(),
             random,
             db: Some(Arc::new(opened.db)),
@@ -292,7 +292,7 @@ impl GatewayCore {
                 None => self.add_twin(DeviceState::new(header.twin)),
             };
             let gone = note.as_ref().is_some_and(|note| note.gone.contains(&laid.place));
-            if gone || self.twins[index as usize].is_done(header.class, header.stay) {
+            if gone || self.twins[index as usize].is_settled(header.class, header.stay) {
                 continue;
             }
             let message = PendingMessage {
@@ -311,7 +311,7 @@ impl GatewayCore {
                 sent: true,
                 hold: 0,
                 appended_ms: 0,
-                stand_in: lost_code(note.as_ref(), laid.place).map(|code| stand_in(header.class, &code)),
+                placeholder: lost_code(note.as_ref(), laid.place).map(|code| placeholder(header.class, &code)),
             };
             self.ages.load_message(
                 key,
@@ -401,7 +401,7 @@ impl GatewayCore {
             writes.push(OutboxWrite::Boots { row });
         }
         if !writes.is_empty()
-            && let Some(left_bytes) = self.flash.next_filed()
+            && let Some(left_bytes) = self.flash.next_stored_balance()
         {
             writes.push(OutboxWrite::Flash { row: encode_record(&FlashRow { left_bytes }) });
         }
@@ -410,12 +410,12 @@ impl GatewayCore {
 
     /// Queues the new dictionary paths for writing, so that they are durable no later than the first message that uses
     /// them.
-    fn file_paths(&mut self) {
+    fn queue_new_paths(&mut self) {
         let dictionary = self.dictionary.read();
-        for (index, path) in dictionary.paths().iter().enumerate().skip(self.paths_filed) {
+        for (index, path) in dictionary.paths().iter().enumerate().skip(self.paths_queued) {
             self.writes.push_lazy(OutboxWrite::Path { index: index as u32, row: encode_record(path) });
         }
-        self.paths_filed = dictionary.paths().len();
+        self.paths_queued = dictionary.paths().len();
     }
 
     /// Handles the commit of all writes up to `upto`: evicts written rows beyond the cache limit, and re-evaluates the
@@ -446,7 +446,7 @@ impl GatewayCore {
         let refusal = Refusal::Invalid { message: ROLLED_BACK.into() };
         for index in 0..self.twins.len() as TwinIndex {
             for class in CLASSES {
-                self.bury_where(index, class, &refusal, |boot, pending| pending.stay.boot < boot);
+                self.dead_letter_where(index, class, &refusal, |boot, pending| pending.stay.boot < boot);
             }
             self.refresh(index, now);
         }

@@ -47,7 +47,7 @@ impl GatewayCore {
                 self.ready[lane_of(class)].push(Reverse((rank, index)));
                 self.wakes.of(class);
             }
-            SendReadiness::At(time) => self.look_again_at(index, time),
+            SendReadiness::At(time) => self.set_timer(index, time),
             SendReadiness::Held => self.hold(index),
             SendReadiness::No => {}
         }
@@ -55,8 +55,8 @@ impl GatewayCore {
 
     /// The sort key in the ready queue: by age, except that messages which block an alarm go first.
     pub(crate) fn rank(&self, index: TwinIndex, class: Class, key: u64) -> u64 {
-        let in_the_way = class != Class::Alarm && self.twins[index as usize].is_urgent();
-        if in_the_way { 0 } else { key }
+        let blocks_alarm = class != Class::Alarm && self.twins[index as usize].is_urgent();
+        if blocks_alarm { 0 } else { key }
     }
 
     /// Moves the attach and the messages that block a new alarm to the front of their queues. The device's old queue
@@ -86,7 +86,7 @@ impl GatewayCore {
             return SendReadiness::No;
         }
         let takes_alarms = self.session.is_some_and(|session| session.alarms);
-        if class == Class::Alarm && !(takes_alarms && twin.stays.is_marked(next.stay)) {
+        if class == Class::Alarm && !(takes_alarms && twin.stays.accepts_alarms_of(next.stay)) {
             return SendReadiness::No;
         }
         let durable = self.writes.durable();
@@ -129,7 +129,7 @@ impl GatewayCore {
             }
             self.wakes.control = true;
         } else if let Some(at) = twin.stays.attach_at(stay) {
-            self.look_again_at(index, at);
+            self.set_timer(index, at);
         }
     }
 
@@ -153,7 +153,7 @@ impl GatewayCore {
     }
 
     /// Sets a timer to re-evaluate the device.
-    pub(crate) fn look_again_at(&mut self, index: TwinIndex, time: Duration) {
+    pub(crate) fn set_timer(&mut self, index: TwinIndex, time: Duration) {
         let twin = &mut self.twins[index as usize];
         if twin.timer.is_some_and(|timer| timer <= time) {
             return;

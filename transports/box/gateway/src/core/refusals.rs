@@ -73,7 +73,7 @@ impl GatewayCore {
             }
             refusal => {
                 let lane = &self.twins[message.twin as usize].lanes[lane_of(Class::State)];
-                let lost_already = lane.next_unsent().is_some_and(|pending| pending.stand_in.is_some());
+                let lost_already = lane.next_unsent().is_some_and(|pending| pending.placeholder.is_some());
                 if lost_already {
                     // Even the placeholder was refused, so the stay cannot continue.
                     self.settle_stay(message.twin, StayOutcome::Abandon(stay, refusal), now);
@@ -93,13 +93,13 @@ impl GatewayCore {
                 self.settle_stay(message.twin, outcome, now);
             }
             Refusal::Superseded | Refusal::OtherSite { .. } | Refusal::Conflict { .. } => {
-                self.bury_where(message.twin, Class::Alarm, &refusal, |_, pending| pending.stay == stay);
+                self.dead_letter_where(message.twin, Class::Alarm, &refusal, |_, pending| pending.stay == stay);
             }
             refusal => {
                 let lane = &self.twins[message.twin as usize].lanes[lane_of(Class::Alarm)];
-                if lane.next_unsent().is_some_and(|pending| pending.stand_in.is_some()) {
+                if lane.next_unsent().is_some_and(|pending| pending.placeholder.is_some()) {
                     // Even the placeholder was refused.
-                    self.bury_where(message.twin, Class::Alarm, &refusal, |_, pending| pending.stay == stay);
+                    self.dead_letter_where(message.twin, Class::Alarm, &refusal, |_, pending| pending.stay == stay);
                 } else {
                     self.lose(message, &refusal);
                 }
@@ -126,7 +126,7 @@ impl GatewayCore {
                 twin.not_before[lane_of(Class::Event)] = now + REATTACH_AFTER;
             }
             Refusal::Superseded | Refusal::OtherSite { .. } => {
-                self.bury_where(message.twin, Class::Event, &refusal, |_, pending| pending.key == message.key);
+                self.dead_letter_where(message.twin, Class::Event, &refusal, |_, pending| pending.key == message.key);
             }
             refusal => self.lose(message, &refusal),
         }
@@ -137,19 +137,19 @@ impl GatewayCore {
         let StayOutcome::Abandon(stay, refusal) = outcome else { return };
         self.counters.stays_given_up += 1;
         let twin = &mut self.twins[index as usize];
-        if twin.tells(refusal.code()) {
+        if twin.should_log_refusal(refusal.code()) {
             tracing::warn!(twin = %twin.id, ?stay, %refusal, "node refused to attach the device to this gateway; its queued messages are set aside as dead letters \
                 (logged once per device and reason)");
         } else {
             tracing::debug!(twin = %twin.id, ?stay, %refusal, "node refused to attach the device to this gateway");
         }
-        self.bury_where(index, Class::State, &refusal, |_, pending| pending.stay == stay);
+        self.dead_letter_where(index, Class::State, &refusal, |_, pending| pending.stay == stay);
         // A stay that was once attached can still deliver its alarms. If it never was, the node has accepted none of
         // them. Alarms of an earlier boot remain valid even if another gateway now serves the device, so they are
         // replayed in the current stay.
-        if !self.twins[index as usize].stays.is_marked(stay) {
+        if !self.twins[index as usize].stays.accepts_alarms_of(stay) {
             let before = DeadLetterId(self.dead.ever());
-            self.bury_where(index, Class::Alarm, &refusal, |_, pending| pending.stay == stay);
+            self.dead_letter_where(index, Class::Alarm, &refusal, |_, pending| pending.stay == stay);
             if refusal == Refusal::Superseded && stay.boot < self.boot {
                 let alarms: Vec<DeadLetterId> = self.dead.after(Some(before), usize::MAX).map(|(id, _)| id).collect();
                 for id in alarms {
@@ -189,15 +189,15 @@ impl GatewayCore {
                      the outbox no longer has (they are dead letters, the twin was deleted, or the node was restored from a backup); \
                      continuing without them");
                 self.counters.numbers_lost += lost;
-                let body = stand_in(class, "gone");
+                let body = placeholder(class, "gone");
                 let lane = &mut self.twin_mut(index).lanes[lane_of(class)];
                 if class == Class::Event {
                     // An event cannot cover a range of numbers, so each number needs its own placeholder.
                     for number in (next.get()..=last.get()).rev().map(Seq::new) {
-                        lane.push_gone(stay, number, number, Arc::clone(&body));
+                        lane.push_placeholder(stay, number, number, Arc::clone(&body));
                     }
                 } else {
-                    lane.push_gone(stay, next, last, body);
+                    lane.push_placeholder(stay, next, last, body);
                 }
             }
             (Some(at), _) if next != refused => lane.rewind(at),
@@ -216,11 +216,11 @@ impl GatewayCore {
         let lane = &mut twin.lanes[lane_of(class)];
         let Some(pending) = lane.position(message.key).and_then(|index| lane.get_mut(index)) else { return };
         let original = pending.clone();
-        let stand_in = stand_in(class, refusal.code());
-        pending.body_bytes = stand_in.encoded.len() as u32;
-        pending.stand_in = Some(stand_in);
-        self.bury(message.twin, class, &original, refusal);
-        self.twin_mut(message.twin).tell_waiters();
+        let placeholder = placeholder(class, refusal.code());
+        pending.body_bytes = placeholder.encoded.len() as u32;
+        pending.placeholder = Some(placeholder);
+        self.add_dead_letter(message.twin, class, &original, refusal);
+        self.twin_mut(message.twin).notify_settled();
         if original.key != 0 {
             self.chunks.lost(original.chunk, original.key, refusal.code(), &self.writes);
             let hold = self.writes.issued();
@@ -239,7 +239,7 @@ impl GatewayCore {
     }
 
     /// Turns the class's messages that `meant` selects into dead letters.
-    pub(crate) fn bury_where(
+    pub(crate) fn dead_letter_where(
         &mut self,
         index: TwinIndex,
         class: Class,
@@ -261,20 +261,20 @@ impl GatewayCore {
                 0 => {}
                 _ if place < skipped => {
                     self.dead.skip(1);
-                    self.count_buried(index, class, pending, refusal);
+                    self.count_dead_letter(index, class, pending, refusal);
                 }
-                _ => self.bury(index, class, pending, refusal),
+                _ => self.add_dead_letter(index, class, pending, refusal),
             }
-            self.forget(pending, RemovalReason::Buried);
+            self.forget(pending, RemovalReason::DeadLettered);
             self.raise_fence(index, pending.stay);
         }
         if skipped > 0 {
             self.writes.push(OutboxWrite::DeadLetters { row: encode_record(&self.dead.count()) });
         }
-        self.twin_mut(index).tell_waiters();
+        self.twin_mut(index).notify_settled();
     }
 
-    fn bury(&mut self, index: TwinIndex, class: Class, pending: &PendingMessage, refusal: &Refusal) {
+    fn add_dead_letter(&mut self, index: TwinIndex, class: Class, pending: &PendingMessage, refusal: &Refusal) {
         let letter = DeadLetter {
             twin: self.twins[index as usize].id.clone(),
             class,
@@ -287,25 +287,25 @@ impl GatewayCore {
         };
         let measurement = self.ages.measurement(pending);
         let row = encode_letter(&letter, measurement);
-        let buried = self.dead.bury(letter, measurement, row.len());
+        let buried = self.dead.add_dead_letter(letter, measurement, row.len());
         let dropped = !buried.dropped_keys.is_empty();
-        self.writes.push(OutboxWrite::Bury { key: buried.key, row, dropped_keys: buried.dropped_keys });
+        self.writes.push(OutboxWrite::AddDeadLetter { key: buried.key, row, dropped_keys: buried.dropped_keys });
         if dropped {
             self.writes.push(OutboxWrite::DeadLetters { row: encode_record(&self.dead.count()) });
         }
         self.wakes.writer = true;
-        self.count_buried(index, class, pending, refusal);
+        self.count_dead_letter(index, class, pending, refusal);
     }
 
-    fn count_buried(&mut self, index: TwinIndex, class: Class, pending: &PendingMessage, refusal: &Refusal) {
+    fn count_dead_letter(&mut self, index: TwinIndex, class: Class, pending: &PendingMessage, refusal: &Refusal) {
         self.counters.dead_lettered += 1;
         self.twin_mut(index).remember_refusal(class, pending.stay, pending.first, pending.last, refusal);
     }
 
     /// Returns a message's body, reading it from disk if necessary.
     pub(crate) fn body_of(&mut self, class: Class, pending: &PendingMessage) -> Option<Body> {
-        if let Some(stand_in) = &pending.stand_in {
-            return Some(stand_in.body.clone());
+        if let Some(placeholder) = &pending.placeholder {
+            return Some(placeholder.body.clone());
         }
         if self.chunks.is_open(pending.chunk) {
             self.chunks.seal(&mut self.writes);
@@ -322,7 +322,7 @@ impl GatewayCore {
 }
 
 /// Builds the placeholder sent for numbers whose content is lost.
-pub(crate) fn stand_in(class: Class, code: &str) -> Arc<LostPlaceholder> {
+pub(crate) fn placeholder(class: Class, code: &str) -> Arc<LostPlaceholder> {
     let body = match class {
         Class::State => Body::State(StateBody::Lost),
         Class::Alarm => Body::Alarm(None),

@@ -56,7 +56,7 @@ impl GatewayCore {
     }
 
     pub(crate) fn next_heartbeat(&mut self, now: Duration) -> Heartbeat {
-        let (elsewhere, unregistered) = self.tell_waits(now);
+        let (elsewhere, unregistered) = self.log_waits(now);
         let (attached, ..) = self.count_attached();
         self.heartbeats += 1;
         let lanes = self.twins.iter().flat_map(|twin| &twin.lanes);

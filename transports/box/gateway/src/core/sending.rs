@@ -90,10 +90,10 @@ impl GatewayCore {
         self.session?;
         let lane = lane_of(class);
         let bytes_max = if self.is_windowed(class) { self.window.batch_bytes()? } else { BATCH_BYTES_MAX };
-        let under_way = self.batches[lane].len();
+        let in_flight = self.batches[lane].len();
         // Alarms never wait for a batch to fill.
-        let waits = class != Class::Alarm && under_way >= self.eager_batches() && !self.worth_while(class);
-        if under_way >= BATCHES_IN_FLIGHT_MAX || waits {
+        let waits = class != Class::Alarm && in_flight >= self.eager_batches() && !self.has_enough_for_batch(class);
+        if in_flight >= BATCHES_IN_FLIGHT_MAX || waits {
             return None;
         }
         if !self.credit[lane].may_send() {
@@ -138,8 +138,8 @@ impl GatewayCore {
                 let Some(pending) = twin.lanes[lane].send_next(batch) else { break };
                 size_bytes += next_bytes + 64;
                 sent.push(InFlightMessage { twin: index, key });
-                let body = if let Some(stand_in) = &pending.stand_in {
-                    Some(stand_in.encoded.clone())
+                let body = if let Some(placeholder) = &pending.placeholder {
+                    Some(placeholder.encoded.clone())
                 } else {
                     if self.chunks.is_open(pending.chunk) {
                         self.chunks.seal(&mut self.writes);
@@ -154,8 +154,8 @@ impl GatewayCore {
                     last: pending.last,
                     filed: (self.chunks.key(pending.chunk).unwrap_or(0), key),
                     slot: index,
-                    paths: if pending.stand_in.is_some() { 0 } else { pending.paths },
-                    provenance: if pending.stand_in.is_some() {
+                    paths: if pending.placeholder.is_some() { 0 } else { pending.paths },
+                    provenance: if pending.placeholder.is_some() {
                         Provenance::default()
                     } else {
                         self.ages.provenance(pending, now)
@@ -203,9 +203,9 @@ impl GatewayCore {
     /// Removes the batch's messages from position `from` on, for example because they do not fit in the frame. They are
     /// sent in a later batch.
     pub(crate) fn take_back(&mut self, class: Class, batch: u64, from: usize, now: Duration) {
-        let Some(under_way) = self.batches[lane_of(class)].get_mut(&batch) else { return };
-        let back = under_way.sent.split_off(from.min(under_way.sent.len()));
-        if under_way.sent.is_empty() {
+        let Some(in_flight) = self.batches[lane_of(class)].get_mut(&batch) else { return };
+        let back = in_flight.sent.split_off(from.min(in_flight.sent.len()));
+        if in_flight.sent.is_empty() {
             // The batch is not sent at all, so its number is reused.
             self.batches[lane_of(class)].remove(&batch);
             self.next_batch[lane_of(class)] = batch;
@@ -219,7 +219,7 @@ impl GatewayCore {
         }
     }
 
-    fn worth_while(&self, class: Class) -> bool {
+    fn has_enough_for_batch(&self, class: Class) -> bool {
         let mut messages = 0;
         // Each ready device normally has an unsent message, so checking this many devices suffices.
         for Reverse((_, index)) in self.ready[lane_of(class)].iter().take(WORTHWHILE_MESSAGES) {
@@ -237,7 +237,7 @@ impl GatewayCore {
         let Some(InFlightBatch { sent, since, cost }) = self.batches[lane_of(class)].remove(&batch) else { return };
         self.credit[lane_of(class)].answered(cost);
         let took = now.saturating_sub(since);
-        self.ack_took(took);
+        self.record_ack_time(took);
         if self.is_windowed(class) {
             let bytes = bulk_bytes(cost, sent.len());
             let quickest = self.acks.map_or(took, |acks| acks.quickest);
@@ -263,7 +263,7 @@ impl GatewayCore {
         touched.sort_unstable();
         touched.dedup();
         for index in touched {
-            self.twin_mut(index).tell_waiters();
+            self.twin_mut(index).notify_settled();
             self.refresh(index, now);
         }
         self.wakes.of(class);
@@ -271,9 +271,9 @@ impl GatewayCore {
 
     /// Charges a sent batch to its stream's credit and to the send window.
     pub(crate) fn charged(&mut self, class: Class, batch: u64, cost: u64) {
-        let Some(under_way) = self.batches[lane_of(class)].get_mut(&batch) else { return };
-        under_way.cost = cost;
-        let bytes = bulk_bytes(cost, under_way.sent.len());
+        let Some(in_flight) = self.batches[lane_of(class)].get_mut(&batch) else { return };
+        in_flight.cost = cost;
+        let bytes = bulk_bytes(cost, in_flight.sent.len());
         if self.is_windowed(class) {
             self.window.sent(bytes);
         }
@@ -293,13 +293,13 @@ impl GatewayCore {
     }
 
     /// Records a round-trip sample. Only the minimum is kept, because load on either side inflates samples.
-    pub(crate) fn link_took(&mut self, round_trip: Duration) {
+    pub(crate) fn record_round_trip(&mut self, round_trip: Duration) {
         self.round_trip = self.round_trip.min(round_trip);
     }
 
     /// Records an ack time in a moving average with a weight of 1/4. Samples are capped at about twice the average,
     /// because a node that writes a checkpoint acks a few batches late.
-    fn ack_took(&mut self, took: Duration) {
+    fn record_ack_time(&mut self, took: Duration) {
         self.acks = Some(match self.acks {
             Some(AckLatency { usual, quickest }) => AckLatency {
                 usual: (3 * usual + took.min(2 * usual + ACK_TIME_STEP)) / 4,
@@ -313,10 +313,10 @@ impl GatewayCore {
         self.confirm_registered(message.twin);
         let twin = &mut self.twins[message.twin as usize];
         twin.stays.taken();
-        twin.was_taken();
+        twin.end_wait_on_accept();
         let lane = &mut twin.lanes[lane_of(class)];
         let Some(gone) = lane.position(message.key).and_then(|index| lane.remove(index)) else { return };
-        let known = twin.remembered <= self.writes.durable();
+        let known = twin.attachment_write <= self.writes.durable();
         self.counters.acked += u64::from(gone.key != 0);
         self.forget(&gone, if known { RemovalReason::Acked } else { RemovalReason::AckedUnknown });
         self.raise_fence(message.twin, gone.stay);
@@ -331,8 +331,8 @@ impl GatewayCore {
         let older_boot_done = gone.boot < boot && twin.oldest_boot() != Some(gone.boot);
         let older_stay_done = gone.counter != 0 && twin.stays.current() != Some(gone) && twin.has_drained(gone);
         let news = match (older_boot_done, older_stay_done) {
-            (true, _) => twin.all_done(Stay { boot: gone.boot, counter: u32::MAX }, gone.boot),
-            (false, true) => twin.all_done(gone, Boot::new(0)),
+            (true, _) => twin.mark_settled(Stay { boot: gone.boot, counter: u32::MAX }, gone.boot),
+            (false, true) => twin.mark_settled(gone, Boot::new(0)),
             (false, false) => return,
         };
         if news {

@@ -57,7 +57,7 @@ impl Gateway {
             };
             let last = device.lanes[lane_of(Class::State)].iter().take(at_most).take_while(is_earlier).last();
             if let Some((last_key, why)) = last.map(|pending| pending.key).zip(device.registration.refusal().cloned()) {
-                core.bury_where(index, Class::State, &why, |_, pending| pending.key <= last_key);
+                core.dead_letter_where(index, Class::State, &why, |_, pending| pending.key <= last_key);
                 core.enforce_budget(index, now);
             }
             core.stranded_letters(twin, until, at_most)

@@ -9,7 +9,7 @@
 use twin_core::numbers::Seq;
 use twin_core::refusal::Refusal;
 
-use crate::core::refusals::stand_in;
+use crate::core::refusals::placeholder;
 use crate::core::{GatewayCore, lane_of};
 use crate::outbox::format::Class;
 use crate::outbox::lane::PendingMessage;
@@ -33,11 +33,11 @@ impl GatewayCore {
             let Some(last) = outdated.filter(|pending| pending.stay == stay).map(|pending| pending.last).last() else {
                 continue;
             };
-            self.bury_where(index, Class::State, &Refusal::Superseded, |_, pending| is_outdated(pending));
+            self.dead_letter_where(index, Class::State, &Refusal::Superseded, |_, pending| is_outdated(pending));
             let twin = self.twin_mut(index);
             if twin.stays.current() == Some(stay) || twin.front_stay(Class::State) == Some(stay) {
-                let lost = stand_in(Class::State, Refusal::Superseded.code());
-                twin.lanes[lane_of(Class::State)].push_gone(stay, Seq::new(1), last, lost);
+                let lost = placeholder(Class::State, Refusal::Superseded.code());
+                twin.lanes[lane_of(Class::State)].push_placeholder(stay, Seq::new(1), last, lost);
             }
         }
     }

@@ -42,7 +42,7 @@ pub(crate) struct DeviceState {
     /// restore the drained stay's messages after a newer stay was attached, and they would be refused as superseded.
     pub(crate) fence: u64,
     /// The number of the write that stores the device's latest attachment.
-    pub(crate) remembered: u64,
+    pub(crate) attachment_write: u64,
     /// All state and alarms up to this stay are settled. Stored in the device's row.
     done: Stay,
     /// All events up to this boot are settled. Stored in the device's row.
@@ -66,7 +66,7 @@ pub(crate) struct DeviceState {
     /// A detach to send once everything is drained.
     pub(crate) detaching: Option<Stay>,
     /// The codes of the stay refusals that have been logged.
-    told: Vec<&'static str>,
+    logged_refusals: Vec<&'static str>,
     waiters: Vec<AckWaiter>,
     refusals: VecDeque<RefusedRange>,
     forgotten: [(Stay, Seq); LANES],
@@ -108,7 +108,7 @@ impl DeviceState {
             last_event: Seq::new(0),
             not_before: [Duration::ZERO; LANES],
             fence: 0,
-            remembered: 0,
+            attachment_write: 0,
             done: row.done,
             done_events: row.done_events,
             desired: DesiredCopy::default(),
@@ -121,7 +121,7 @@ impl DeviceState {
             timer: None,
             wait: None,
             detaching: None,
-            told: Vec::new(),
+            logged_refusals: Vec::new(),
             waiters: Vec::new(),
             refusals: VecDeque::new(),
             forgotten: Default::default(),
@@ -131,10 +131,10 @@ impl DeviceState {
     /// Records a refusal code, and returns whether it is new for this device and should be logged. Each further report
     /// may open a stay that is refused in the same way, which would flood the log. There are few codes, so the list
     /// stays short.
-    pub(crate) fn tells(&mut self, code: &'static str) -> bool {
-        let first = !self.told.contains(&code);
+    pub(crate) fn should_log_refusal(&mut self, code: &'static str) -> bool {
+        let first = !self.logged_refusals.contains(&code);
         if first {
-            self.told.push(code);
+            self.logged_refusals.push(code);
         }
         first
     }
@@ -149,7 +149,7 @@ impl DeviceState {
     }
 
     /// Returns whether the device's row marks this stay as settled. A chunk may still contain the stay's messages.
-    pub(crate) fn is_done(&self, class: Class, stay: Stay) -> bool {
+    pub(crate) fn is_settled(&self, class: Class, stay: Stay) -> bool {
         match class {
             Class::State | Class::Alarm => stay <= self.done,
             Class::Event => stay.boot <= self.done_events,
@@ -158,7 +158,7 @@ impl DeviceState {
 
     /// Marks all state and alarms up to `stay`, and all events up to the boot `events`, as settled. Returns whether
     /// anything changed.
-    pub(crate) fn all_done(&mut self, stay: Stay, events: Boot) -> bool {
+    pub(crate) fn mark_settled(&mut self, stay: Stay, events: Boot) -> bool {
         let news = stay > self.done || events > self.done_events;
         self.done = self.done.max(stay);
         self.done_events = self.done_events.max(events);
@@ -178,7 +178,7 @@ impl DeviceState {
     /// The stay that should be attached: that of the oldest message that needs an attachment, or else the current stay
     /// if the device is served.
     pub(crate) fn wanted_stay(&self) -> Option<Stay> {
-        let alarm = self.front_stay(Class::Alarm).filter(|stay| !self.stays.is_marked(*stay));
+        let alarm = self.front_stay(Class::Alarm).filter(|stay| !self.stays.accepts_alarms_of(*stay));
         let front = self.front_stay(Class::State).into_iter().chain(alarm).min();
         front.or_else(|| if self.serving { self.stays.current() } else { None })
     }
@@ -194,7 +194,7 @@ impl DeviceState {
     /// devices' traffic.
     pub(crate) fn is_urgent(&self) -> bool {
         let next = self.lanes[lane_of(Class::Alarm)].next_unsent();
-        next.is_some_and(|next| self.oldest_boot() != Some(next.stay.boot) || !self.stays.is_marked(next.stay))
+        next.is_some_and(|next| self.oldest_boot() != Some(next.stay.boot) || !self.stays.accepts_alarms_of(next.stay))
     }
 
     /// Returns whether all state and alarms of this stay and earlier stays are settled.
@@ -223,13 +223,13 @@ impl DeviceState {
 
     /// Returns a receiver for the message's outcome.
     pub(crate) fn promise(&mut self, class: Class, stay: Stay, number: Seq) -> AckReceiver {
-        let (reply, told) = oneshot::channel();
+        let (reply, receiver) = oneshot::channel();
         self.waiters.push(AckWaiter { class, stay, number, reply });
-        told
+        receiver
     }
 
     /// Notifies the callers whose messages now have an outcome.
-    pub(crate) fn tell_waiters(&mut self) {
+    pub(crate) fn notify_settled(&mut self) {
         if self.waiters.is_empty() {
             return;
         }
@@ -243,7 +243,8 @@ impl DeviceState {
         }
     }
 
-    /// Remembers a refusal for receipts. Call [`Self::tell_waiters`] once all messages that have left their lane are remembered.
+    /// Remembers a refusal for receipts. Call [`Self::notify_settled`] only after the refusals of all messages that
+    /// have left their lane are recorded.
     pub(crate) fn remember_refusal(&mut self, class: Class, stay: Stay, first: Seq, last: Seq, refusal: &Refusal) {
         if let Some(range) = self.refusals.back_mut()
             && (range.class, range.stay, range.last.next(), &*range.refusal) == (class, stay, first, refusal)

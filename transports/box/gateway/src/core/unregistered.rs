@@ -266,7 +266,7 @@ impl GatewayCore {
             let lane = &self.twins[index as usize].lanes[lane_of(class)];
             let last_key = lane.iter().rev().find(exceeds).map(|pending| pending.key);
             if let Some(last_key) = last_key {
-                self.bury_where(index, class, why, |_, pending| pending.key <= last_key);
+                self.dead_letter_where(index, class, why, |_, pending| pending.key <= last_key);
             }
         }
         kept

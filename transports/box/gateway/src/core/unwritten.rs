@@ -37,15 +37,15 @@ impl GatewayCore {
             self.chunks.seal(&mut self.writes);
         }
         self.unwritten = unwritten;
-        if !unwritten || (self.is_spared(drafts, size_bytes) && (full || self.acks_come_in_time())) {
+        if !unwritten || (self.can_skip_write(drafts, size_bytes) && (full || self.acks_come_in_time())) {
             return Ok(());
         }
-        self.no_write(reserve).map_or(Ok(()), Err)
+        self.write_refusal(reserve).map_or(Ok(()), Err)
     }
 
     /// Returns an error if the disk is full or the flash budget is exhausted. `reserve`: whether the write may use the
     /// budget's reserve.
-    pub(crate) fn no_write(&self, reserve: bool) -> Option<AppendError> {
+    pub(crate) fn write_refusal(&self, reserve: bool) -> Option<AppendError> {
         if self.space.is_full() {
             return Some(AppendError::NoRoom {
                 path: self.space.path().to_owned(),
@@ -59,24 +59,24 @@ impl GatewayCore {
     }
 
     /// Do these messages need only an ack, and no write to the outbox?
-    fn is_spared(&self, drafts: &MessageDrafts, size_bytes: u64) -> bool {
+    fn can_skip_write(&self, drafts: &MessageDrafts, size_bytes: u64) -> bool {
         self.session.is_some()
             && self.rules.send_before_durable
             && self.writes.queued_bytes() + size_bytes <= UNWRITTEN_BYTES_MAX
             // Near the cap, reports are merged, and a merged message is not sent before it is durable.
             && !self.is_near_cap()
             && drafts.items.iter().all(|draft| {
-                draft.source.is_none() && draft.index().is_some_and(|index| self.goes_at_once(index, draft.class))
+                draft.source.is_none() && draft.index().is_some_and(|index| self.can_send_now(index, draft.class))
             })
     }
 
-    fn goes_at_once(&self, index: TwinIndex, class: Class) -> bool {
+    fn can_send_now(&self, index: TwinIndex, class: Class) -> bool {
         let twin = &self.twins[index as usize];
         let durable = self.writes.durable();
         let attached = || twin.stays.current().is_some_and(|stay| twin.stays.link() == AttachState::Attached(stay));
         let lane = &twin.lanes[lane_of(class)];
         (class != Class::State || attached())
-            && twin.remembered <= durable
+            && twin.attachment_write <= durable
             && twin.fence <= durable
             && twin.oldest_boot().is_none_or(|boot| boot == self.boot)
             && lane.unsent() <= HELD_LOOK_MAX
@@ -94,17 +94,17 @@ impl GatewayCore {
 
     /// Lengthens the wait before a write when the flash budget is low. Online, this gives the ack more time to make the
     /// write unnecessary. Offline, it gathers more messages into each commit.
-    pub(crate) fn stretched(&self, patience: Duration) -> Duration {
+    pub(crate) fn extend_for_flash_budget(&self, write_delay: Duration) -> Duration {
         let scarcity = self.flash.scarcity();
         if scarcity <= 0.0 {
-            return patience;
+            return write_delay;
         }
         let longest = if self.session.is_some() && self.rules.send_before_durable {
             FLASH_PATIENCE_MAX
         } else {
             FLASH_GATHER_MAX
         };
-        patience.max(longest.mul_f64(scarcity))
+        write_delay.max(longest.mul_f64(scarcity))
     }
 
     /// How long non-urgent writes may wait to share a commit.
@@ -114,7 +114,7 @@ impl GatewayCore {
 
     /// Returns whether unsent reports should be merged: near the cap, or while offline with a low flash budget. The
     /// latter keeps the file small, so that commits rewrite fewer pages.
-    pub(crate) fn merges(&self) -> bool {
+    pub(crate) fn should_merge(&self) -> bool {
         self.rules.coalesce && (self.is_near_cap() || (self.session.is_none() && self.flash.scarcity() > 0.0))
     }
 }

@@ -108,7 +108,7 @@ impl DeviceState {
     }
 
     /// Ends the device's wait because the node accepted one of its messages. A wait caused by a conflict continues.
-    pub(crate) fn was_taken(&mut self) {
+    pub(crate) fn end_wait_on_accept(&mut self) {
         if self.wait.as_ref().is_some_and(|wait| !matches!(wait.why, Refusal::Conflict { .. })) {
             self.wait = None;
         }
@@ -188,7 +188,7 @@ impl GatewayCore {
 
     /// Returns how many devices wait for another gateway, and how many for registration. Logs when devices start
     /// waiting, each time that their number doubles, and when none is left.
-    pub(crate) fn tell_waits(&mut self, now: Duration) -> (usize, usize) {
+    pub(crate) fn log_waits(&mut self, now: Duration) -> (usize, usize) {
         let waits = self.waits(now);
         let devices = waits.len();
         let count = |is: fn(&Refusal) -> bool| waits.iter().filter(|waiting| waiting.why.is(is)).count();
@@ -196,15 +196,17 @@ impl GatewayCore {
         // A device of another site is not registered in this gateway's site.
         let unregistered = count(|why| matches!(why, Refusal::NotFound { .. } | Refusal::OtherSite { .. }));
         match waits.first() {
-            Some(LongWaitingDevice { index, why, .. }) if self.waits_told == 0 || devices >= 2 * self.waits_told => {
+            Some(LongWaitingDevice { index, why, .. })
+                if self.waits_logged == 0 || devices >= 2 * self.waits_logged =>
+            {
                 let first = &self.twins[*index as usize];
                 let why = why.text(first.stays.yields(now));
                 tracing::warn!(devices, first = %first.id, why, "messages of some devices are delayed: the node has not accepted them yet");
-                self.waits_told = devices;
+                self.waits_logged = devices;
             }
-            None if self.waits_told > 0 && self.session.is_some() => {
+            None if self.waits_logged > 0 && self.session.is_some() => {
                 tracing::info!("messages of devices are no longer delayed");
-                self.waits_told = 0;
+                self.waits_logged = 0;
             }
             _ => {}
         }

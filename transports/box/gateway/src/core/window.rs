@@ -16,14 +16,14 @@ const PARTS: u64 = 4;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SendWindow {
     limit_bytes: u64,
-    under_way_bytes: u64,
+    in_flight_bytes: u64,
     /// When the window last shrank. Late acks of batches sent before then do not shrink it again.
     narrowed_at: Duration,
 }
 
 impl Default for SendWindow {
     fn default() -> Self {
-        Self { limit_bytes: CARRIED_BYTES_MIN, under_way_bytes: 0, narrowed_at: Duration::ZERO }
+        Self { limit_bytes: CARRIED_BYTES_MIN, in_flight_bytes: 0, narrowed_at: Duration::ZERO }
     }
 }
 
@@ -31,19 +31,19 @@ impl SendWindow {
     /// Returns the maximum size of the next batch; `None` if the window is full.
     pub(crate) fn batch_bytes(&self) -> Option<u64> {
         let part = self.limit_bytes / PARTS;
-        let has_room = self.under_way_bytes == 0 || self.under_way_bytes + part <= self.limit_bytes;
+        let has_room = self.in_flight_bytes == 0 || self.in_flight_bytes + part <= self.limit_bytes;
         has_room.then(|| part.min(BATCH_BYTES_MAX))
     }
 
     /// Records a sent batch.
     pub(crate) fn sent(&mut self, bytes: u64) {
-        self.under_way_bytes += bytes;
+        self.in_flight_bytes += bytes;
     }
 
     /// Records the ack of a batch sent at `sent_at`. `quickest` is the shortest ack time seen.
     pub(crate) fn acked(&mut self, bytes: u64, sent_at: Duration, quickest: Duration, now: Duration) {
-        let was_used = self.under_way_bytes >= self.limit_bytes / 2;
-        self.under_way_bytes = self.under_way_bytes.saturating_sub(bytes);
+        let was_used = self.in_flight_bytes >= self.limit_bytes / 2;
+        self.in_flight_bytes = self.in_flight_bytes.saturating_sub(bytes);
         let took = now.saturating_sub(sent_at);
         let in_time = quickest + CARRIED_WAIT_MAX;
         if took <= in_time {
@@ -68,19 +68,19 @@ mod tests {
     /// that an alarm would have waited in the second half of the run.
     fn backlog(bytes_per_second: f64, round_trip: Duration) -> (f64, Duration) {
         const TIME: Duration = Duration::from_secs(20);
-        let (mut window, mut under_way) = (SendWindow::default(), VecDeque::new());
+        let (mut window, mut in_flight) = (SendWindow::default(), VecDeque::new());
         let (mut now, mut free_at, mut quickest) = (Duration::ZERO, Duration::ZERO, Duration::MAX);
         let (mut carried, mut longest) = (0, Duration::ZERO);
         while now < TIME {
             if let Some(bytes) = window.batch_bytes() {
                 window.sent(bytes);
                 free_at = free_at.max(now) + Duration::from_secs_f64(bytes as f64 / bytes_per_second);
-                under_way.push_back((bytes, now, free_at + round_trip));
+                in_flight.push_back((bytes, now, free_at + round_trip));
                 if now > TIME / 2 {
                     longest = longest.max(free_at.saturating_sub(now));
                 }
             } else {
-                let (bytes, sent_at, acked_at) = under_way.pop_front().unwrap();
+                let (bytes, sent_at, acked_at) = in_flight.pop_front().unwrap();
                 now = acked_at;
                 quickest = quickest.min(now.saturating_sub(sent_at));
                 window.acked(bytes, sent_at, quickest, now);

@@ -32,13 +32,13 @@ impl Gateway {
 
     /// Like [`Gateway::report`], but takes the patch as this SDK's `Value`.
     pub async fn report_value(&self, twin: &TwinId, patch: Value) -> Result<Receipt, ReportError> {
-        let drafts = self.drafted([Report::new(twin.clone(), patch)])?;
+        let drafts = self.draft_reports([Report::new(twin.clone(), patch)])?;
         self.append_one(drafts, self.running.wait_at_cap).await
     }
 
     /// Like [`Gateway::report`], but waits for space if the outbox is full, regardless of `Options::wait_at_cap`.
     pub async fn report_waiting(&self, twin: &TwinId, patch: &serde_json::Value) -> Result<Receipt, ReportError> {
-        let drafts = self.drafted([Report::new(twin.clone(), draft::value_of(patch)?)])?;
+        let drafts = self.draft_reports([Report::new(twin.clone(), draft::value_of(patch)?)])?;
         self.append_one(drafts, true).await
     }
 
@@ -52,7 +52,7 @@ impl Gateway {
         source: &str,
         position: u64,
     ) -> Result<Receipt, ReportError> {
-        let drafts = self.drafted([Report::new(twin.clone(), draft::value_of(patch)?).at(source, position)])?;
+        let drafts = self.draft_reports([Report::new(twin.clone(), draft::value_of(patch)?).at(source, position)])?;
         self.append_one(drafts, self.running.wait_at_cap).await
     }
 
@@ -64,7 +64,7 @@ impl Gateway {
 
     /// Like [`Gateway::report_many`], but returns a single receipt for all reports.
     pub async fn report_all(&self, reports: Vec<Report>) -> Result<Receipts, ReportError> {
-        let drafts = self.drafted(reports)?;
+        let drafts = self.draft_reports(reports)?;
         self.append(drafts, self.running.wait_at_cap).await
     }
 
@@ -105,13 +105,13 @@ impl Gateway {
     /// Reports prepared properties, which is the cheapest way to report. Like [`Gateway::report`], returns once the
     /// update is durable.
     pub async fn update(&self, update: Update) -> Result<Receipt, ReportError> {
-        let drafts = self.updated([update])?;
+        let drafts = self.draft_updates([update])?;
         self.append_one(drafts, self.running.wait_at_cap).await
     }
 
     /// Adds several updates to the outbox atomically and in order.
     pub async fn update_all(&self, updates: Vec<Update>) -> Result<Receipts, ReportError> {
-        let drafts = self.updated(updates)?;
+        let drafts = self.draft_updates(updates)?;
         self.append(drafts, self.running.wait_at_cap).await
     }
 
@@ -173,7 +173,7 @@ impl Gateway {
         self.append_body(twin, &draft::rejected(path, version, reason)?).await
     }
 
-    fn drafted(
+    fn draft_reports(
         &self,
         reports: impl IntoIterator<Item = Report, IntoIter: ExactSizeIterator>,
     ) -> Result<MessageDrafts, ReportError> {
@@ -185,7 +185,7 @@ impl Gateway {
         Ok(drafts)
     }
 
-    fn updated(
+    fn draft_updates(
         &self,
         updates: impl IntoIterator<Item = Update, IntoIter: ExactSizeIterator>,
     ) -> Result<MessageDrafts, ReportError> {

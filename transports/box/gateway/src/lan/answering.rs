@@ -53,7 +53,7 @@ impl Neighbourhood {
         let silent_for = self.own_link.lock().as_mut().and_then(|link| link.silent_for(shared, now));
         self.look(|state| {
             let away = match state.carrier() {
-                _ if state.sends_others_away() => Some(HOLDER_AWAY_MAX),
+                _ if state.has_stopped_relaying() => Some(HOLDER_AWAY_MAX),
                 Some(_) => silent_for,
                 None if matches!(state.session, Some(SessionKind::Own(_))) => Some(Duration::ZERO),
                 None if state.is_refused => Some(HOLDER_AWAY_MAX),
@@ -62,9 +62,9 @@ impl Neighbourhood {
             let next = || {
                 // **No loops:** a session is forwarded at most once, and never back to the requesting gateway.
                 let asker = asked.from.as_ref().filter(|_| !asked.is_passed_on)?;
-                state.passes_on_to().filter(|through| through.name != *asker).cloned()
+                state.forwarding_target().filter(|through| through.name != *asker).cloned()
             };
-            let road = match away {
+            let relay_path = match away {
                 None => state.carrier().cloned().map(RelayPath::Own),
                 Some(_) => next().map(RelayPath::Next),
             };
@@ -78,9 +78,9 @@ impl Neighbourhood {
                 reaches_asker: None,
                 beats_in_ms: state.carrier().map(|_| self.beats_in_ms()),
                 is_full: false,
-                passes_on: matches!(road, Some(RelayPath::Next(_))),
+                passes_on: matches!(relay_path, Some(RelayPath::Next(_))),
             };
-            (answer, road)
+            (answer, relay_path)
         })
     }
 }

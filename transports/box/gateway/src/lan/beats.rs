@@ -33,8 +33,8 @@ fn next_beat(at: Instant, every: Duration, holders: Option<Instant>) -> Instant 
 impl Neighbourhood {
     /// Returns whether the session goes through the proxy, and the proxy reports a healthy uplink. Heartbeats then need
     /// no acknowledgement from the node.
-    pub(crate) fn way_is_open(&self) -> bool {
-        self.look(LanState::way_is_open)
+    pub(crate) fn is_proxy_route_healthy(&self) -> bool {
+        self.look(LanState::is_proxy_route_healthy)
     }
 
     /// Waits until the heartbeat after the one at `at` is due, and returns that time. Returns early if the route
@@ -43,11 +43,11 @@ impl Neighbourhood {
         let mut changes = self.watch();
         let holders = {
             let state = changes.borrow_and_update();
-            state.way_is_open().then_some(state.holder_beats_at)
+            state.is_proxy_route_healthy().then_some(state.holder_beats_at)
         };
         if let Some(holders) = holders {
             let next = next_beat(at, every, holders);
-            let is_in_doubt = timeout_at(next, changes.wait_for(|state| !state.way_is_open())).await.is_ok();
+            let is_in_doubt = timeout_at(next, changes.wait_for(|state| !state.is_proxy_route_healthy())).await.is_ok();
             if is_in_doubt { Instant::now() } else { next }
         } else {
             // Relayed gateways align with this time, so it must not drift.
@@ -108,7 +108,7 @@ impl Neighbourhood {
 
 /// Converts a neighbour's `beats_in_ms` to an instant. Ignores a delay above the longest heartbeat interval that a node
 /// may request.
-pub(super) fn heard_beat(beats_in_ms: Option<u64>) -> Option<Instant> {
+pub(super) fn heartbeat_instant(beats_in_ms: Option<u64>) -> Option<Instant> {
     let beats_in = beats_in_ms.map(Duration::from_millis).filter(|beats_in| beats_in <= HEARTBEAT_INTERVALS.end())?;
     Some(Instant::now() + beats_in)
 }
@@ -129,6 +129,6 @@ mod tests {
         }
         // The proxy's time was received several intervals ago.
         assert_eq!(next_beat(after(20_000), EVERY, Some(after(1_018))), after(21_000));
-        assert_eq!(heard_beat(Some(u64::MAX)), None);
+        assert_eq!(heartbeat_instant(Some(u64::MAX)), None);
     }
 }

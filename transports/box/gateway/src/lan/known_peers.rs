@@ -69,7 +69,7 @@ pub(super) struct StoredNeighbours {
 impl StoredNeighbours {
     /// Merges in the uplink state from the node, which is authoritative. Neighbours that the node does not list at the
     /// moment, as after a failover, are kept.
-    pub(super) fn told(&mut self, uplink: &Uplink) {
+    pub(super) fn update_from_node(&mut self, uplink: &Uplink) {
         self.name(&uplink.neighbours);
         (self.holder, self.epoch) = (uplink.holder.clone(), uplink.epoch);
     }
@@ -109,7 +109,7 @@ impl StoredNeighbours {
     }
 
     /// Returns whether `other` has the same content, ignoring the order of neighbours.
-    fn says_the_same(&self, other: &Self) -> bool {
+    fn has_same_content(&self, other: &Self) -> bool {
         (&self.holder, self.epoch, self.neighbours.len()) == (&other.holder, other.epoch, other.neighbours.len())
             && self.neighbours.iter().all(|neighbour| other.neighbours.contains(neighbour))
     }
@@ -141,7 +141,7 @@ impl NeighboursFile {
 
     /// Returns whether these neighbours need to be saved.
     pub(super) fn is_news(&self, kept: &StoredNeighbours) -> bool {
-        !kept.neighbours.is_empty() && (!self.names_site || !self.kept.says_the_same(kept))
+        !kept.neighbours.is_empty() && (!self.names_site || !self.kept.has_same_content(kept))
     }
 
     /// Saves the neighbours to the file.
@@ -215,7 +215,7 @@ mod tests {
         let file = NeighboursFile::load(Some(dir.path()), site("s", "pk"));
         let mut kept = file.kept();
         assert!(!file.is_news(&kept));
-        kept.told(&uplink(7, &["g1", "g2"]));
+        kept.update_from_node(&uplink(7, &["g1", "g2"]));
         assert!(file.is_news(&kept));
         assert!(!file.save(kept.clone()).is_news(&kept));
         let loaded = NeighboursFile::load(Some(dir.path()), site("s", "pk")).kept();
@@ -250,23 +250,23 @@ mod tests {
     #[test]
     fn reordered_or_unlisted_neighbours_cause_no_save() {
         let mut kept = StoredNeighbours::default();
-        kept.told(&uplink(7, &["g1", "g2", "g3"]));
+        kept.update_from_node(&uplink(7, &["g1", "g2", "g3"]));
         let file = NeighboursFile { path: None, site: site("s", "pk"), names_site: true, kept: kept.clone() };
         kept.neighbours.reverse();
         assert!(!file.is_news(&kept));
-        kept.told(&uplink(7, &["g1"]));
+        kept.update_from_node(&uplink(7, &["g1"]));
         assert!(!file.is_news(&kept));
-        kept.told(&uplink(8, &["g2"]));
+        kept.update_from_node(&uplink(8, &["g2"]));
         assert!(file.is_news(&kept));
         let moved = Neighbour { address: "elsewhere:1".into(), ..neighbour("g3") };
-        kept.told(&Uplink { neighbours: vec![moved.clone()], ..uplink(8, &["g2"]) });
+        kept.update_from_node(&Uplink { neighbours: vec![moved.clone()], ..uplink(8, &["g2"]) });
         assert_eq!((kept.neighbours.len(), &kept.neighbours[0]), (3, &moved));
     }
 
     #[test]
     fn neighbour_can_report_a_newer_proxy_but_not_change_known_addresses() {
         let mut kept = StoredNeighbours::default();
-        kept.told(&uplink(7, &["g1", "g2"]));
+        kept.update_from_node(&uplink(7, &["g1", "g2"]));
         assert!(!kept.heard(&uplink(6, &["g2"])) && kept.held_by() == Some(&neighbour("g1")));
         assert!(kept.heard(&uplink(8, &["g2"])) && kept.held_by() == Some(&neighbour("g2")));
         // A compromised gateway lists many invented neighbours, and a wrong address for a real one.
@@ -279,7 +279,7 @@ mod tests {
             kept.neighbours.contains(&neighbour("g1")) && kept.neighbours.iter().all(|kept| is_node(&kept.address))
         );
         // A restore can lower the epoch, and the node is authoritative.
-        kept.told(&uplink(3, &["g1"]));
+        kept.update_from_node(&uplink(3, &["g1"]));
         assert_eq!(kept.held_by(), Some(&neighbour("g1")));
     }
 }

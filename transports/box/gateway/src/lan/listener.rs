@@ -40,7 +40,7 @@ pub(super) async fn listen(listener: std::net::TcpListener, shared: Arc<GatewayS
         tokio::select! {
             (stream, peer) = accept(&listener) => {
                 let Ok(place) = Arc::clone(&places).try_acquire_owned() else { continue };
-                connections.push(alone(peer, serve(stream, place, &shared, &lan)));
+                connections.push(run_isolated(peer, serve(stream, place, &shared, &lan)));
             }
             Some(()) = connections.next() => {}
         }
@@ -48,7 +48,7 @@ pub(super) async fn listen(listener: std::net::TcpListener, shared: Arc<GatewayS
 }
 
 /// Runs a neighbour's connection to completion. Catches a panic, so that the other connections continue.
-async fn alone(peer: SocketAddr, connection: impl Future<Output = ServeResult>) {
+async fn run_isolated(peer: SocketAddr, connection: impl Future<Output = ServeResult>) {
     match AssertUnwindSafe(connection).catch_unwind().await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::debug!(%peer, %error, "connection from a neighbouring gateway failed"),
@@ -90,15 +90,15 @@ async fn serve(
                     reaches_asker = Some(reaches(lan, from).await);
                 }
             }
-            let (answer, road) = lan.answer(shared, shared.clock.monotonic(), &asked);
+            let (answer, relay_path) = lan.answer(shared, shared.clock.monotonic(), &asked);
             let answer = NeighbourAnswer { reaches_asker, ..answer };
-            let Some(road) = road.filter(|_| asked.carry) else {
+            let Some(relay_path) = relay_path.filter(|_| asked.carry) else {
                 writer.send(answer).await?;
                 continue;
             };
-            match road.place(lan).await {
+            match relay_path.place(lan).await {
                 Ok(place) => {
-                    let counted = lan.count_passenger();
+                    let counted = lan.count_relayed_session();
                     writer.send(NeighbourAnswer { away_ms: None, ..answer }).await?;
                     break (place, counted, asked.beats_along);
                 }
@@ -123,7 +123,7 @@ mod tests {
         let peer = ([10, 0, 0, 1], 1).into();
         let mut connections = FuturesUnordered::new();
         for number in 0..3 {
-            connections.push(alone(peer, async move {
+            connections.push(run_isolated(peer, async move {
                 assert_ne!(number, 1, "this panic is part of the test");
                 Ok(())
             }));

@@ -33,5 +33,5 @@ pub(crate) use self::keeper::{answer_node, keep};
 pub(crate) use self::neighbourhood::Neighbourhood;
 pub use self::options::Lan;
 pub(crate) use self::state::ProxyGateway;
-pub(crate) use paths::{better, carried_by_holder};
-pub(crate) use proxy_client::carried_by_any;
+pub(crate) use paths::{better, connect_via_proxy};
+pub(crate) use proxy_client::connect_via_any;

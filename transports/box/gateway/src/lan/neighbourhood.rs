@@ -13,7 +13,7 @@ use twin_transports::frames::uplink::{NeighbourAnswer, Uplink};
 use twin_transports::link::{Link, ProxyUplink};
 use twin_transports::uplink::claiming::{HolderStatus, WantedRoute};
 
-use super::beats::heard_beat;
+use super::beats::heartbeat_instant;
 use super::known_peers::StoredNeighbours;
 use super::options::Lan;
 use super::own_link::DirectLink;
@@ -97,10 +97,10 @@ impl Neighbourhood {
     }
 
     /// The address at which other gateways reach this one, to be sent in a session's hello.
-    pub(crate) fn address_to_tell(&self) -> Option<String> {
+    pub(crate) fn announce_address(&self) -> Option<String> {
         let mut address = None;
         self.state.send_if_modified(|state| {
-            state.told_address.clone_from(&state.address);
+            state.announced_address.clone_from(&state.address);
             address.clone_from(&state.address);
             false
         });
@@ -115,11 +115,11 @@ impl Neighbourhood {
     pub(super) fn begin(&self, kept: StoredNeighbours, now: Duration) {
         self.state.send_modify(|state| {
             state.kept = kept;
-            if state.is_told {
+            if state.has_uplink_state {
                 // The node's uplink state arrived before the file was read, and takes precedence.
-                state.kept.told(&state.uplink);
+                state.kept.update_from_node(&state.uplink);
             }
-            (state.begun_at, state.turned_at, state.unlinked_at) = (now, now, now);
+            (state.begun_at, state.connectivity_changed_at, state.unlinked_at) = (now, now, now);
         });
     }
 
@@ -138,25 +138,25 @@ impl Neighbourhood {
     }
 
     /// Handles an `Uplink` frame from the node.
-    pub(crate) fn told(&self, mut uplink: Uplink, now: Duration) {
+    pub(crate) fn update_from_node(&self, mut uplink: Uplink, now: Duration) {
         self.state.send_modify(|state| {
             // Frames may be reordered, so ignore a lower epoch. The first frame of a session always counts, because a
             // restore can lower the epoch.
-            if state.is_told && uplink.epoch < state.uplink.epoch {
+            if state.has_uplink_state && uplink.epoch < state.uplink.epoch {
                 return;
             }
-            state.is_told = true;
+            state.has_uplink_state = true;
             // If the frame lacks the proxy's address, fill it in from the known neighbours. Do this first, because
             // merging the frame may evict neighbours from a full list.
             let known = state.uplink.neighbours.iter().chain(&state.kept.neighbours).cloned().collect::<Vec<_>>();
             uplink.complete(&known);
-            state.kept.told(&uplink);
+            state.kept.update_from_node(&uplink);
             if uplink.epoch != state.uplink.epoch || uplink.one != state.uplink.one {
                 tracing::info!(one = uplink.one, epoch = uplink.epoch, holder = ?uplink.holder, "the site's proxy gateway or connection mode (shared or direct) changed");
                 (state.uplink_at, state.claimed) = (now, None);
             }
             if uplink.holder != state.uplink.holder {
-                (state.holder, state.not_carried_since) = (HolderStatus::Unasked, None);
+                (state.holder, state.relay_failing_since) = (HolderStatus::Unasked, None);
             }
             state.uplink = uplink;
         });
@@ -164,9 +164,9 @@ impl Neighbourhood {
 
     /// Records the result of polling the proxy.
     pub(super) fn heard(&self, holder: &GatewayName, heard: HolderStatus) {
-        self.note_of(holder, |state| {
+        self.change_if_holder(holder, |state| {
             let before = std::mem::replace(&mut state.holder, heard);
-            state.openings += u64::from(heard == HolderStatus::Linked && before != HolderStatus::Linked);
+            state.relay_recoveries += u64::from(heard == HolderStatus::Linked && before != HolderStatus::Linked);
             before != heard
         });
     }
@@ -174,25 +174,25 @@ impl Neighbourhood {
     /// Records the link number and the next heartbeat time from the proxy's response. Only a new link number notifies
     /// the subscribers.
     pub(super) fn holder_answered(&self, answer: &NeighbourAnswer) {
-        let beats_at = heard_beat(answer.beats_in_ms);
-        self.note_of(&answer.name, |state| {
+        let beats_at = heartbeat_instant(answer.beats_in_ms);
+        self.change_if_holder(&answer.name, |state| {
             state.holder_beats_at = beats_at;
             std::mem::replace(&mut state.holder_link, answer.link) != answer.link
         });
     }
 
     /// Applies `note` if `holder` is still the proxy. `note` returns whether to notify the subscribers.
-    fn note_of(&self, holder: &GatewayName, note: impl FnOnce(&mut LanState) -> bool) {
+    fn change_if_holder(&self, holder: &GatewayName, note: impl FnOnce(&mut LanState) -> bool) {
         self.change(|state| state.uplink.holder.as_ref() == Some(holder) && note(state));
     }
 
     /// Records the result of polling this gateway's current or last relay. `answer` is `None` if it did not respond.
-    pub(super) fn carrier_heard(&self, name: &GatewayName, answer: Option<&NeighbourAnswer>) {
+    pub(super) fn record_relay_status(&self, name: &GatewayName, answer: Option<&NeighbourAnswer>) {
         self.change(|state| {
             let through = state.last_through.as_ref().filter(|through| through.name == *name);
             let Some(says) = through.map(|through| through.says(answer)) else { return false };
             let before = std::mem::replace(&mut state.last_through_says, says);
-            state.openings += u64::from(says.carries && !before.carries);
+            state.relay_recoveries += u64::from(says.carries && !before.carries);
             before != says
         });
     }
@@ -206,12 +206,12 @@ impl Neighbourhood {
     }
 
     /// Records a failed attempt to connect through the proxy. Only a failure to reach the node through it counts.
-    pub(super) fn not_carried(&self, holder: &GatewayName, why: &RelayFailure, now: Duration) {
+    pub(super) fn record_relay_failure(&self, holder: &GatewayName, why: &RelayFailure, now: Duration) {
         if matches!(why, RelayFailure::NodeSilent) {
             self.change(|state| {
-                let is_news = state.uplink.holder.as_ref() == Some(holder) && state.not_carried_since.is_none();
+                let is_news = state.uplink.holder.as_ref() == Some(holder) && state.relay_failing_since.is_none();
                 if is_news {
-                    state.not_carried_since = Some(now);
+                    state.relay_failing_since = Some(now);
                 }
                 is_news
             });
@@ -219,7 +219,7 @@ impl Neighbourhood {
     }
 
     /// Merges in the uplink state reported by another gateway.
-    pub(super) fn heard_of(&self, uplink: &Uplink) {
+    pub(super) fn merge_peer_uplink(&self, uplink: &Uplink) {
         self.change(|state| state.kept.heard(uplink));
     }
 
@@ -235,13 +235,13 @@ impl Neighbourhood {
         self.state.send_modify(|state| {
             let is_holder = |through: &ProxyGateway| state.uplink.holder.as_ref() == Some(&through.name);
             if through.is_some_and(is_holder) {
-                state.not_carried_since = None;
+                state.relay_failing_since = None;
             } else if state.through().is_some_and(is_holder) && state.known(&self.me, now).way() != WantedRoute::Own {
                 // The node stopped responding through the proxy, but responds over another route.
-                state.not_carried_since.get_or_insert(now);
+                state.relay_failing_since.get_or_insert(now);
             }
             if state.session.is_none() {
-                state.turned_at = now;
+                state.connectivity_changed_at = now;
             }
             state.leave_link(now);
             state.links += 1;
@@ -259,7 +259,7 @@ impl Neighbourhood {
         self.state.send_modify(|state| {
             state.leave_link(now);
             if state.session.take().is_some() {
-                state.turned_at = now;
+                state.connectivity_changed_at = now;
             }
             state.is_refused = for_good;
         });
@@ -310,9 +310,9 @@ mod tests {
             Uplink { one: true, epoch, holder: Some(name(holder)), neighbours, ..Uplink::default() }
         };
         let lan = Neighbourhood::open(&Lan::new("localhost:1"), name("g1")).unwrap();
-        lan.told(uplink(7, "g2"), Duration::ZERO);
+        lan.update_from_node(uplink(7, "g2"), Duration::ZERO);
         let mut kept = StoredNeighbours::default();
-        kept.told(&uplink(6, "g3"));
+        kept.update_from_node(&uplink(6, "g3"));
         lan.begin(kept, Duration::ZERO);
         let holder = lan.look(|state| state.kept.held_by().map(|holder| holder.name.clone()));
         assert_eq!(holder, Some(name("g2")));

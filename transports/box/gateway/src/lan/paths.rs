@@ -14,7 +14,7 @@ use twin_transports::frames::uplink::Neighbour as Known;
 use twin_transports::uplink::claiming::{HOLDER_AWAY_MAX, WantedRoute};
 
 use super::neighbourhood::Neighbourhood;
-use super::proxy_client::{RelayFailure, carried_by, carried_by_any};
+use super::proxy_client::{RelayFailure, connect_via, connect_via_any};
 use super::state::LanState;
 use crate::limits::{
     HOLDER_BACK_LOOK, NEIGHBOURS_ASKED_AFTER, OTHER_WAY_AGAIN_MAX, OTHER_WAY_AGAIN_MIN, OTHER_WAY_LOOK, QUIC_HEAD_START,
@@ -24,10 +24,10 @@ use crate::shared::GatewayShared;
 
 /// Connects through the proxy, if there is one that this gateway should use. A proxy that has just lost the node gets
 /// up to `HOLDER_AWAY_MAX` to reconnect.
-pub(crate) async fn carried_by_holder(
+pub(crate) async fn connect_via_proxy(
     shared: &GatewayShared,
     lan: &Neighbourhood,
-    shown: &Arc<Credentials>,
+    credentials: &Arc<Credentials>,
 ) -> Option<FreshLink> {
     let since = Instant::now();
     loop {
@@ -36,13 +36,13 @@ pub(crate) async fn carried_by_holder(
             WantedRoute::Through(holder) => Some(holder.clone()),
             WantedRoute::Same => state.uplink.held_by().cloned(),
         })?;
-        match carried_by(lan, &holder.address, shown).await {
+        match connect_via(lan, &holder.address, credentials).await {
             Ok(reached) => return Some(reached),
             Err(RelayFailure::Away(away)) if away.max(since.elapsed()) < HOLDER_AWAY_MAX => {
                 sleep_until(Instant::now() + HOLDER_BACK_LOOK).await;
             }
             Err(why) => {
-                lan.not_carried(&holder.name, &why, shared.clock.monotonic());
+                lan.record_relay_failure(&holder.name, &why, shared.clock.monotonic());
                 return None;
             }
         }
@@ -59,7 +59,7 @@ pub(crate) async fn better<F: Future<Output = Option<FreshLink>>>(
     let mut changes = lan.watch();
     let mut again = OTHER_WAY_AGAIN_MIN;
     loop {
-        let wanted = other_way(shared, lan, present);
+        let wanted = alternative_route(shared, lan, present);
         let reached = match &wanted {
             None => {
                 // The wanted route also depends on time, so check again after a timeout.
@@ -73,18 +73,20 @@ pub(crate) async fn better<F: Future<Output = Option<FreshLink>>>(
                 // Only a direct link has relayed sessions to wait for: forwarded sessions do not use this gateway's
                 // link.
                 if present.through.is_none() {
-                    lan.until_empty().await;
+                    lan.until_none_relayed().await;
                 }
-                let carried = carried_by(lan, &holder.address, &present.shown).await;
+                let carried = connect_via(lan, &holder.address, &present.credentials).await;
                 if let Err(why) = &carried {
-                    lan.not_carried(&holder.name, why, shared.clock.monotonic());
+                    lan.record_relay_failure(&holder.name, why, shared.clock.monotonic());
                 }
                 carried.ok()
             }
             Some(AlternativeRoute::Any) => {
                 let carried = async {
                     sleep_until(Instant::now() + QUIC_HEAD_START).await;
-                    timeout(NEIGHBOURS_ASKED_AFTER, carried_by_any(lan, || Arc::clone(&present.shown))).await.ok()
+                    timeout(NEIGHBOURS_ASKED_AFTER, connect_via_any(lan, || Arc::clone(&present.credentials)))
+                        .await
+                        .ok()
                 };
                 match select(pin!(own()), pin!(carried)).await {
                     Either::Left((None, carried)) => carried.await,
@@ -99,7 +101,7 @@ pub(crate) async fn better<F: Future<Output = Option<FreshLink>>>(
         let next = Instant::now() + again;
         again = Backoff::new(OTHER_WAY_AGAIN_MIN, OTHER_WAY_AGAIN_MAX).after(again);
         while Instant::now() < next {
-            if other_way(shared, lan, present) != wanted {
+            if alternative_route(shared, lan, present) != wanted {
                 again = OTHER_WAY_AGAIN_MIN;
                 break;
             }
@@ -118,11 +120,11 @@ enum AlternativeRoute {
 }
 
 /// Returns the route that the session should take, if it differs from the current one.
-fn other_way(shared: &GatewayShared, lan: &Neighbourhood, present: &FreshLink) -> Option<AlternativeRoute> {
+fn alternative_route(shared: &GatewayShared, lan: &Neighbourhood, present: &FreshLink) -> Option<AlternativeRoute> {
     if lan.look(|state| state.is_leaving) {
         return None;
     }
-    if lan.look(LanState::has_news_for_node) {
+    if lan.look(LanState::has_unannounced_address) {
         return Some(AlternativeRoute::Any);
     }
     lan.look(|state| match state.known(&lan.me, shared.clock.monotonic()).way() {

@@ -28,27 +28,27 @@ pub(super) enum RelayFailure {
     NodeSilent,
 }
 
-/// Tries neighbours in rounds until one of them relays this gateway, and returns the link. `shown` supplies the
+/// Tries neighbours in rounds until one of them relays this gateway, and returns the link. `credentials` supplies the
 /// credentials.
-pub(crate) async fn carried_by_any(lan: &Neighbourhood, shown: impl Fn() -> Arc<Credentials>) -> FreshLink {
+pub(crate) async fn connect_via_any(lan: &Neighbourhood, credentials: impl Fn() -> Arc<Credentials>) -> FreshLink {
     let mut changes = lan.watch();
     loop {
         let addresses = lan.next_round(&mut changes).await;
-        let shown = shown();
-        if let Some(reached) = carried_by_some(lan, addresses, &shown).next().await {
+        let credentials = credentials();
+        if let Some(reached) = connect_via_each(lan, addresses, &credentials).next().await {
             return reached;
         }
     }
 }
 
 /// Tries these neighbours concurrently, and yields each link as it is established.
-fn carried_by_some<'a>(
+fn connect_via_each<'a>(
     lan: &'a Neighbourhood,
     addresses: Vec<String>,
-    shown: &'a Arc<Credentials>,
+    credentials: &'a Arc<Credentials>,
 ) -> impl Stream<Item = FreshLink> + Unpin + 'a {
     let attempts =
-        stream::iter(addresses).map(move |address| async move { carried_by(lan, &address, shown).await.ok() });
+        stream::iter(addresses).map(move |address| async move { connect_via(lan, &address, credentials).await.ok() });
     Box::pin(attempts.buffer_unordered(NEIGHBOURS_AT_ONCE).filter_map(std::future::ready))
 }
 
@@ -59,43 +59,43 @@ impl Neighbourhood {
     pub(crate) async fn until_neighbours_are_due(&self, away: impl Fn() -> (Duration, Duration)) {
         let mut changes = self.watch();
         loop {
-            let may_be_carried = changes.borrow_and_update().may_be_carried();
-            let (away_for, usual) = away();
-            let after = if may_be_carried { usual.min(NEIGHBOURS_ASKED_AFTER) } else { NEIGHBOURS_ASKED_AFTER };
-            if away_for >= after {
+            let may_have_relay = changes.borrow_and_update().may_have_relay();
+            let (offline_for, usual) = away();
+            let after = if may_have_relay { usual.min(NEIGHBOURS_ASKED_AFTER) } else { NEIGHBOURS_ASKED_AFTER };
+            if offline_for >= after {
                 return;
             }
-            drop(timeout(after.saturating_sub(away_for), changes.changed()).await);
+            drop(timeout(after.saturating_sub(offline_for), changes.changed()).await);
         }
     }
 
     /// Waits for the next round of relay attempts, and returns the addresses to try.
     async fn next_round(&self, changes: &mut watch::Receiver<LanState>) -> Vec<String> {
-        let (next_at, openings) = {
+        let (next_at, relay_recoveries) = {
             let rounds = self.rounds.lock();
-            (rounds.next_at, rounds.openings)
+            (rounds.next_at, rounds.relay_recoveries)
         };
         if let Some(next_at) = next_at {
             // Start the round early if a relay has become available again.
-            drop(timeout_at(next_at, changes.wait_for(|state| state.openings != openings)).await);
+            drop(timeout_at(next_at, changes.wait_for(|state| state.relay_recoveries != relay_recoveries)).await);
         }
-        let (openings, likely) = self.look(|state| {
+        let (relay_recoveries, likely) = self.look(|state| {
             let holder = state.uplink.held_by().or_else(|| state.kept.held_by());
             let holder = holder.filter(|holder| holder.name != self.me).map(|holder| holder.address.clone());
             let mut likely: Vec<String> =
                 state.last_through.iter().map(|through| through.address.to_string()).chain(holder).collect();
             likely.dedup();
-            (state.openings, likely)
+            (state.relay_recoveries, likely)
         });
-        self.rounds.lock().next(likely, self.others(), openings, Instant::now())
+        self.rounds.lock().next(likely, self.others(), relay_recoveries, Instant::now())
     }
 }
 
 /// Connects to the node through the gateway at `address`.
-pub(super) async fn carried_by(
+pub(super) async fn connect_via(
     lan: &Neighbourhood,
     address: &str,
-    shown: &Arc<Credentials>,
+    credentials: &Arc<Credentials>,
 ) -> Result<FreshLink, RelayFailure> {
     let begun = Instant::now();
     let mut neighbour = NeighbourConnection::connect(address).await.map_err(|_| RelayFailure::Silent)?;
@@ -106,7 +106,7 @@ pub(super) async fn carried_by(
         // If all boxes share the same options, each lists itself as a neighbour too.
         return Err(RelayFailure::Silent);
     }
-    lan.heard_of(&answer.uplink);
+    lan.merge_peer_uplink(&answer.uplink);
     if let Some(away_ms) = answer.away_ms {
         return Err(RelayFailure::Away(Duration::from_millis(away_ms)));
     }
@@ -116,7 +116,7 @@ pub(super) async fn carried_by(
     let linking = async {
         let stream = neighbour.into_stream()?;
         let address = stream.peer_addr()?;
-        let link = Link::connect_on(stream, address, shown).await.map_err(std::io::Error::other)?;
+        let link = Link::connect_on(stream, address, credentials).await.map_err(std::io::Error::other)?;
         let on_link = answer.link;
         let is_passed_on = answer.passes_on;
         Ok::<_, std::io::Error>((link, ProxyGateway { name: answer.name.clone(), address, on_link, is_passed_on }))
@@ -124,7 +124,7 @@ pub(super) async fn carried_by(
     match timeout(CARRIED_CONNECT_TIMEOUT, linking).await {
         Ok(Ok((link, through))) => {
             tracing::info!(through = %through.name, address = %through.address, "this gateway is connected to the node through another gateway");
-            Ok(FreshLink::carried(link, through, Arc::clone(shown), begun))
+            Ok(FreshLink::carried(link, through, Arc::clone(credentials), begun))
         }
         Ok(Err(error)) => {
             tracing::debug!(through = %answer.name, %error, "failed to reach the node through another gateway");
@@ -149,7 +149,7 @@ mod tests {
         let lan = Neighbourhood::open(&Lan::new("localhost:1"), name("g2")).unwrap();
         let neighbours = vec![Neighbour { name: name("g1"), address: "10.0.0.1:1".into() }];
         let holder = Some(name("g1"));
-        lan.told(Uplink { one: true, epoch: 1, holder, neighbours, ..Uplink::default() }, Duration::ZERO);
+        lan.update_from_node(Uplink { one: true, epoch: 1, holder, neighbours, ..Uplink::default() }, Duration::ZERO);
         let mut changes = lan.watch();
         let mut waited = async || {
             let begun = Instant::now();

@@ -71,23 +71,30 @@ pub(super) async fn carry(
             let mut from_node = reader.into_inner();
             let mut to_node = writer.into_inner();
             let up = lan.carry_up(&mut from_neighbour, &mut to_node, beats_along);
-            both(up, moved(&mut from_node, &mut to_neighbour)).await?;
+            run_both_directions(up, copy_and_shut_down(&mut from_node, &mut to_neighbour)).await?;
         }
         RelaySlot::Next(mut next) => {
             let (mut from_next, mut to_next) = next.split();
-            both(moved(&mut from_neighbour, &mut to_next), moved(&mut from_next, &mut to_neighbour)).await?;
+            run_both_directions(
+                copy_and_shut_down(&mut from_neighbour, &mut to_next),
+                copy_and_shut_down(&mut from_next, &mut to_neighbour),
+            )
+            .await?;
         }
     }
     Ok(())
 }
 
-async fn moved(from: &mut (impl AsyncRead + Unpin), to: &mut (impl AsyncWrite + Unpin)) -> std::io::Result<()> {
+async fn copy_and_shut_down(
+    from: &mut (impl AsyncRead + Unpin),
+    to: &mut (impl AsyncWrite + Unpin),
+) -> std::io::Result<()> {
     copy(from, to).await?;
     to.shutdown().await
 }
 
 /// Runs both directions. Once one has finished, the other gets `FAREWELL_TIMEOUT` to finish too.
-async fn both(
+async fn run_both_directions(
     up: impl Future<Output = std::io::Result<()>>,
     down: impl Future<Output = std::io::Result<()>>,
 ) -> std::io::Result<()> {
@@ -106,7 +113,7 @@ pub(super) struct RelayedNeighbourGuard<'a>(&'a Neighbourhood);
 
 impl Neighbourhood {
     /// Counts one more session relayed by this gateway, until the guard is dropped.
-    pub(super) fn count_passenger(&self) -> RelayedNeighbourGuard<'_> {
+    pub(super) fn count_relayed_session(&self) -> RelayedNeighbourGuard<'_> {
         self.passengers.send_modify(|passengers| *passengers += 1);
         RelayedNeighbourGuard(self)
     }

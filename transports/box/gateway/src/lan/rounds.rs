@@ -16,8 +16,8 @@ pub(super) struct NeighbourPolling {
     pause: Duration,
     /// The number of neighbours tried in the current pass over the list.
     asked: usize,
-    /// The value of [`LanState::openings`](super::state::LanState::openings) at the start of the last round.
-    pub(super) openings: u64,
+    /// The value of [`LanState::relay_recoveries`](super::state::LanState::openings) at the start of the last round.
+    pub(super) relay_recoveries: u64,
 }
 
 impl NeighbourPolling {
@@ -27,7 +27,7 @@ impl NeighbourPolling {
         &mut self,
         likely: Vec<String>,
         others: Vec<String>,
-        openings: u64,
+        relay_recoveries: u64,
         now: Instant,
     ) -> Vec<String> {
         let others: Vec<String> = others.into_iter().filter(|other| !likely.contains(other)).collect();
@@ -36,7 +36,7 @@ impl NeighbourPolling {
         asked.extend(others.iter().cycle().skip(self.asked).take(count).cloned());
         self.asked += count;
         self.pause = self.pause.max(NEIGHBOURS_AGAIN_MIN);
-        (self.next_at, self.openings) = (Some(now + self.pause), openings);
+        (self.next_at, self.relay_recoveries) = (Some(now + self.pause), relay_recoveries);
         if self.asked >= others.len() {
             self.asked = 0;
             self.pause = Backoff::new(NEIGHBOURS_AGAIN_MIN, NEIGHBOURS_AGAIN_MAX).after(self.pause);

@@ -27,14 +27,14 @@ impl Neighbourhood {
         let mut changes = self.watch();
         let left = async {
             // The other gateways learn of the next proxy from the node at the same time as this one.
-            drop(changes.wait_for(|state| state.sends_others_away() || state.carrier().is_none()).await);
-            self.until_empty().await;
+            drop(changes.wait_for(|state| state.has_stopped_relaying() || state.carrier().is_none()).await);
+            self.until_none_relayed().await;
         };
         drop(timeout(LEAVE_TIMEOUT, left).await);
     }
 
     /// Waits until no session is relayed any more, for at most `PASSENGERS_LEAVE_WITHIN`.
-    pub(super) async fn until_empty(&self) {
+    pub(super) async fn until_none_relayed(&self) {
         let mut passengers = self.passengers.subscribe();
         drop(timeout(PASSENGERS_LEAVE_WITHIN, passengers.wait_for(|passengers| *passengers == 0)).await);
     }

@@ -19,7 +19,7 @@ pub(super) struct LanState {
     /// Why the listener could not be bound, if that failed.
     pub(super) not_listening: Option<String>,
     /// The address announced in the session's hello.
-    pub(super) told_address: Option<String>,
+    pub(super) announced_address: Option<String>,
     pub(super) uplink: Uplink,
     /// When the uplink's epoch or mode last changed.
     pub(super) uplink_at: Duration,
@@ -32,19 +32,19 @@ pub(super) struct LanState {
     /// link.
     pub(super) links: u64,
     /// Since when the node has been unreachable through the proxy, although the proxy responds on the LAN.
-    pub(super) not_carried_since: Option<Duration>,
+    pub(super) relay_failing_since: Option<Duration>,
     pub(super) session: Option<SessionKind>,
     /// The session's relay. Kept after the session ends, until the next one opens.
     pub(super) last_through: Option<ProxyGateway>,
     /// The status reported by the gateway in `last_through`.
     pub(super) last_through_says: RelayStatus,
     /// The number of times that the proxy, or this gateway's current or last relay, has become available for relaying.
-    pub(super) openings: u64,
+    pub(super) relay_recoveries: u64,
     /// Whether the node has sent the uplink state in this session, which shows that it accepts relayed sessions on the
     /// link.
-    pub(super) is_told: bool,
+    pub(super) has_uplink_state: bool,
     /// When the gateway last went from having no session to having one, or the reverse.
-    pub(super) turned_at: Duration,
+    pub(super) connectivity_changed_at: Duration,
     /// Since when the gateway has had no direct link, if it has none.
     pub(super) unlinked_at: Duration,
     /// Whether the node has revoked the gateway, so that neighbours should not wait for it to reconnect.
@@ -117,10 +117,10 @@ impl LanState {
             uplink: &self.uplink,
             known_for: since(self.uplink_at),
             holder: self.holder,
-            not_carried_for: self.not_carried_since.map(since),
+            not_carried_for: self.relay_failing_since.map(since),
             session: self.session.as_ref().map(|session| OpenSessionInfo {
                 is_carried: matches!(session, SessionKind::Carried),
-                open_for: since(self.turned_at),
+                open_for: since(self.connectivity_changed_at),
             }),
             up_for: since(self.begun_at),
             claimed: self.claimed.map(|(times, at)| (times, since(at))),
@@ -132,7 +132,7 @@ impl LanState {
         if matches!(self.session, Some(SessionKind::Own(_))) {
             self.unlinked_at = now;
         }
-        self.is_told = false;
+        self.has_uplink_state = false;
     }
 
     /// A neighbour's address, if the node or another gateway named it in this run or an earlier one.
@@ -148,41 +148,41 @@ impl LanState {
 
     /// Returns whether a relay is known to be possible: the site shares an uplink or had a proxy, or a gateway has
     /// relayed this one before.
-    pub(super) fn may_be_carried(&self) -> bool {
+    pub(super) fn may_have_relay(&self) -> bool {
         self.uplink.one || self.last_through.is_some() || self.kept.holder.is_some()
     }
 
     /// Returns whether the session goes through the proxy, and the proxy reports a healthy link.
-    pub(super) fn way_is_open(&self) -> bool {
+    pub(super) fn is_proxy_route_healthy(&self) -> bool {
         let holder = self.uplink.holder.as_ref();
         self.through().is_some_and(|through| Some(&through.name) == holder) && self.holder == HolderStatus::Linked
     }
 
     /// Returns whether the LAN address has changed since it was sent to the node.
-    pub(super) fn has_news_for_node(&self) -> bool {
-        self.address != self.told_address
+    pub(super) fn has_unannounced_address(&self) -> bool {
+        self.address != self.announced_address
     }
 
     /// Returns the direct link, if other gateways can be relayed over it.
     pub(super) fn carrier(&self) -> Option<&ProxyUplink> {
         match self.session.as_ref()? {
-            SessionKind::Own(carrier) => Some(carrier).filter(|_| self.is_told),
+            SessionKind::Own(carrier) => Some(carrier).filter(|_| self.has_uplink_state),
             SessionKind::Carried => None,
         }
     }
 
     /// Returns whether this gateway is shutting down and relayed gateways must switch routes now. After a release, that
     /// is once the node has announced the next epoch.
-    pub(super) fn sends_others_away(&self) -> bool {
+    pub(super) fn has_stopped_relaying(&self) -> bool {
         self.is_leaving && self.released != Some(self.uplink.epoch)
     }
 
     /// Returns the relay to which this gateway can forward neighbours' sessions while it has no direct link.
-    pub(super) fn passes_on_to(&self) -> Option<&ProxyGateway> {
+    pub(super) fn forwarding_target(&self) -> Option<&ProxyGateway> {
         let through = self.through().filter(|through| !through.is_passed_on)?;
         let is_holder = self.uplink.holder.as_ref() == Some(&through.name);
         let is_well = !is_holder || matches!(self.holder, HolderStatus::Linked | HolderStatus::Unasked);
-        (is_well && !self.sends_others_away()).then_some(through)
+        (is_well && !self.has_stopped_relaying()).then_some(through)
     }
 }
 

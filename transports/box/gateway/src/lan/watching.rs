@@ -29,7 +29,7 @@ pub(super) async fn watch_holder(shared: &GatewayShared, lan: &Neighbourhood) {
             Err(silent_for) => HolderStatus::Silent(silent_for),
         };
         lan.heard(&holder.name, heard);
-        lan.carrier_heard(&holder.name, answer.ok());
+        lan.record_relay_status(&holder.name, answer.ok());
     };
     watch(shared, lan, holder, hear).await;
 }
@@ -41,7 +41,7 @@ pub(super) async fn watch_carrier(shared: &GatewayShared, lan: &Neighbourhood) {
         let is_watched = state.uplink.one && state.uplink.held_by().is_some_and(|holder| holder.name == through.name);
         (!is_watched).then(|| Known { name: through.name.clone(), address: through.address.to_string() })
     };
-    watch(shared, lan, carrier, |carrier, answer| lan.carrier_heard(&carrier.name, answer.ok())).await;
+    watch(shared, lan, carrier, |carrier, answer| lan.record_relay_status(&carrier.name, answer.ok())).await;
 }
 
 /// A gateway's response, or for how long it has not responded.
@@ -77,7 +77,7 @@ async fn watch(
             let answer = asking.await.ok().filter(|answer| answer.name == asked.name);
             if let Some(answer) = &answer {
                 silent_since = None;
-                lan.heard_of(&answer.uplink);
+                lan.merge_peer_uplink(&answer.uplink);
                 hear(&asked, Ok(answer));
             } else {
                 connection = None;

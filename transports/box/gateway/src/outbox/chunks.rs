@@ -46,7 +46,7 @@ pub(crate) struct OutboxChunk {
     unsettled: bool,
     /// The chunk's position in creation order, which gives its age in rows.
     born: u64,
-    fates: Option<Box<MessageOutcomes>>,
+    outcomes: Option<Box<MessageOutcomes>>,
 }
 
 /// The outcomes of individual messages of a chunk.
@@ -77,7 +77,7 @@ pub(crate) enum RemovalReason {
     /// The message was merged into a later one.
     Merged,
     /// The message became a dead letter, which must survive a crash.
-    Buried,
+    DeadLettered,
 }
 
 /// The location of a message in its chunk.
@@ -142,7 +142,7 @@ impl OutboxChunks {
     }
 
     /// Takes the promises fulfilled since the last call. The caller must finish them.
-    pub(crate) fn take_kept(&mut self) -> Vec<Arc<DurabilityPromise>> {
+    pub(crate) fn take_fulfilled(&mut self) -> Vec<Arc<DurabilityPromise>> {
         std::mem::take(&mut self.kept)
     }
 
@@ -184,7 +184,7 @@ impl OutboxChunks {
 
     /// Adds a row found in the file. Call [`OutboxChunks::load_message`] for its messages next.
     pub(crate) fn load(&mut self, key: u64, row_bytes: usize, note: Option<MessageOutcomesRow>) -> ChunkIndex {
-        let fates = note.map(|note| Box::new(MessageOutcomes { note, on_disk: true, ..MessageOutcomes::default() }));
+        let outcomes = note.map(|note| Box::new(MessageOutcomes { note, on_disk: true, ..MessageOutcomes::default() }));
         self.garbage_bytes += row_bytes as u64;
         self.file_bytes += row_bytes as u64;
         self.born += 1;
@@ -200,7 +200,7 @@ impl OutboxChunks {
             promise: Arc::default(),
             unsettled: false,
             born: self.born,
-            fates,
+            outcomes,
         };
         self.insert(chunk)
     }
@@ -274,7 +274,7 @@ impl OutboxChunks {
             promise,
             unsettled: false,
             born: self.born,
-            fates: None,
+            outcomes: None,
         };
         OpenChunk { index: self.insert(chunk), row: Vec::with_capacity(self.expected_bytes) }
     }
@@ -370,7 +370,9 @@ impl OutboxChunks {
         self.garbage_bytes += u64::from(row_bytes);
         if live > 0 || open {
             let durable = writes.durable();
-            self.fate(index, left == RemovalReason::Buried, durable, |note| note.gone.push((message - key) as u32));
+            self.update_note(index, left == RemovalReason::DeadLettered, durable, |note| {
+                note.gone.push((message - key) as u32);
+            });
         } else {
             self.remove(index, writes);
         }
@@ -382,17 +384,23 @@ impl OutboxChunks {
             chunk.unsettled = true;
             let key = chunk.key;
             let lost = ((message - key) as u32, code.to_owned());
-            self.fate(index, true, writes.durable(), |note| note.lost.push(lost));
+            self.update_note(index, true, writes.durable(), |note| note.lost.push(lost));
         }
     }
 
-    fn fate(&mut self, index: ChunkIndex, due: bool, durable: u64, change: impl FnOnce(&mut MessageOutcomesRow)) {
+    fn update_note(
+        &mut self,
+        index: ChunkIndex,
+        due: bool,
+        durable: u64,
+        change: impl FnOnce(&mut MessageOutcomesRow),
+    ) {
         let count = self.count;
         let Some(chunk) = self.slab.get_mut(index as usize).and_then(Option::as_mut) else { return };
-        let fates = chunk.fates.get_or_insert_default();
-        change(&mut fates.note);
-        fates.due |= due;
-        if std::mem::replace(&mut fates.stale, true) {
+        let outcomes = chunk.outcomes.get_or_insert_default();
+        change(&mut outcomes.note);
+        outcomes.due |= due;
+        if std::mem::replace(&mut outcomes.stale, true) {
             return;
         }
         if chunk.first_write <= durable {
@@ -428,7 +436,10 @@ impl OutboxChunks {
             }
             return;
         }
-        writes.push_lazy(OutboxWrite::Remove { key: chunk.key, noted: chunk.fates.is_some_and(|fates| fates.on_disk) });
+        writes.push_lazy(OutboxWrite::Remove {
+            key: chunk.key,
+            noted: chunk.outcomes.is_some_and(|outcomes| outcomes.on_disk),
+        });
     }
 
     /// Returns the notes for the commit of all writes up to `upto`: due notes and those of lingering rows, or with
@@ -441,14 +452,14 @@ impl OutboxChunks {
         let known = std::mem::take(&mut self.stale).into_iter().chain(std::mem::take(&mut self.unwritten_stale));
         for (index, key) in known {
             let Some(chunk) = self.same(index, key) else { continue };
-            let Some(fates) = chunk.fates.as_deref_mut() else { continue };
+            let Some(outcomes) = chunk.outcomes.as_deref_mut() else { continue };
             if chunk.first_write > upto {
                 unwritten.push((index, key));
-            } else if all || fates.due || chunk.born + LINGER_CHUNKS < born {
-                fates.stale = false;
-                fates.due = false;
-                fates.on_disk = true;
-                notes.push(OutboxWrite::Note { key, row: encode_record(&fates.note) });
+            } else if all || outcomes.due || chunk.born + LINGER_CHUNKS < born {
+                outcomes.stale = false;
+                outcomes.due = false;
+                outcomes.on_disk = true;
+                notes.push(OutboxWrite::Note { key, row: encode_record(&outcomes.note) });
             } else {
                 stale.push((index, key));
             }
@@ -464,13 +475,13 @@ impl OutboxChunks {
 
     /// Returns up to `at_most` of the oldest sealed rows in which at least half of the bytes (with `eager`, an eighth)
     /// are settled messages.
-    pub(crate) fn wasteful(&self, eager: bool, at_most: usize) -> Vec<ChunkIndex> {
-        let wasteful = |chunk: &OutboxChunk| {
+    pub(crate) fn compactable(&self, eager: bool, at_most: usize) -> Vec<ChunkIndex> {
+        let compactable = |chunk: &OutboxChunk| {
             let garbage = chunk.row_bytes - chunk.live_bytes;
             garbage > 0 && if eager { garbage * 8 >= chunk.row_bytes } else { garbage * 2 >= chunk.row_bytes }
         };
         let same = |(index, key): &(ChunkIndex, u64)| {
-            self.get(*index).filter(|chunk| chunk.key == *key && wasteful(chunk)).map(|_| *index)
+            self.get(*index).filter(|chunk| chunk.key == *key && compactable(chunk)).map(|_| *index)
         };
         self.order.iter().filter_map(same).filter(|index| !self.is_open(*index)).take(at_most).collect()
     }

@@ -108,7 +108,12 @@ impl DeadLetters {
     }
 
     /// Adds a dead letter of this encoded size, and drops the oldest ones beyond the limits.
-    pub(crate) fn bury(&mut self, letter: DeadLetter, measurement: Measurement, size_bytes: usize) -> DeadLetterWrites {
+    pub(crate) fn add_dead_letter(
+        &mut self,
+        letter: DeadLetter,
+        measurement: Measurement,
+        size_bytes: usize,
+    ) -> DeadLetterWrites {
         let key = self.next_key.max(1);
         self.next_key = key + 1;
         self.size_bytes += size_bytes;
@@ -220,9 +225,9 @@ mod tests {
     fn oldest_letter_is_dropped_and_counted_beyond_the_limit() {
         let mut list = DeadLetters::default();
         for n in 0..DEAD_LETTERS_MAX as u64 {
-            assert!(list.bury(letter(n), <_>::default(), 1).dropped_keys.is_empty());
+            assert!(list.add_dead_letter(letter(n), <_>::default(), 1).dropped_keys.is_empty());
         }
-        assert_eq!(list.bury(letter(9999), <_>::default(), 1).dropped_keys, [1]);
+        assert_eq!(list.add_dead_letter(letter(9999), <_>::default(), 1).dropped_keys, [1]);
         assert_eq!((list.len(), list.dropped()), (DEAD_LETTERS_MAX, 1));
         assert_eq!(list.list()[0].first, Seq::new(1));
     }
@@ -230,8 +235,8 @@ mod tests {
     #[test]
     fn one_letter_larger_than_the_bound_is_kept() {
         let mut list = DeadLetters::default();
-        list.bury(letter(1), <_>::default(), 1);
-        let buried = list.bury(letter(2), <_>::default(), DEAD_LETTERS_BYTES_MAX + 1);
+        list.add_dead_letter(letter(1), <_>::default(), 1);
+        let buried = list.add_dead_letter(letter(2), <_>::default(), DEAD_LETTERS_BYTES_MAX + 1);
         assert_eq!((buried.dropped_keys, list.len()), (vec![1], 1));
     }
 }

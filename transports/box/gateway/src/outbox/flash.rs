@@ -23,7 +23,7 @@ pub(crate) struct FlashWriteBudget {
     day_bytes: i64,
     left_bytes: i64,
     /// The remaining budget as recorded in the file.
-    filed_bytes: Option<i64>,
+    stored_bytes: Option<i64>,
     /// The bytes written in this run that have been deducted from the budget.
     paid_bytes: u64,
     /// The time up to which the budget is refilled.
@@ -32,10 +32,10 @@ pub(crate) struct FlashWriteBudget {
 
 impl FlashWriteBudget {
     /// Builds the budget from what the file records, which may be nothing yet.
-    pub(crate) fn load(day_bytes: Option<u64>, filed_bytes: Option<i64>) -> Self {
+    pub(crate) fn load(day_bytes: Option<u64>, stored_bytes: Option<i64>) -> Self {
         let day_bytes = day_bytes.map_or(0, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
-        let left_bytes = filed_bytes.unwrap_or(day_bytes).min(day_bytes);
-        Self { day_bytes, left_bytes, filed_bytes, paid_bytes: 0, refilled: None }
+        let left_bytes = stored_bytes.unwrap_or(day_bytes).min(day_bytes);
+        Self { day_bytes, left_bytes, stored_bytes, paid_bytes: 0, refilled: None }
     }
 
     /// Updates the budget to time `now`, given the total bytes written in this run.
@@ -90,16 +90,16 @@ impl FlashWriteBudget {
     }
 
     /// The remaining budget for the next commit to record, if the recorded value is too high or much too low.
-    pub(crate) fn next_filed(&mut self) -> Option<i64> {
+    pub(crate) fn next_stored_balance(&mut self) -> Option<i64> {
         if self.day_bytes == 0 {
             return None;
         }
         let step = self.day_bytes / FLASH_STEP_PART;
         let told = self.left_bytes - step;
-        if self.filed_bytes.is_some_and(|filed| (filed..filed.saturating_add(4 * step)).contains(&self.left_bytes)) {
+        if self.stored_bytes.is_some_and(|filed| (filed..filed.saturating_add(4 * step)).contains(&self.left_bytes)) {
             return None;
         }
-        self.filed_bytes = Some(told);
+        self.stored_bytes = Some(told);
         Some(told)
     }
 }
@@ -145,7 +145,7 @@ mod tests {
         let (mut filed, mut told) = (None, 0);
         for written in 0..500u64 {
             flash.advance(HOUR, written * 100);
-            if let Some(left) = flash.next_filed() {
+            if let Some(left) = flash.next_stored_balance() {
                 (filed, told) = (Some(left), told + 1);
             }
             assert!(filed.unwrap() <= flash.left_bytes, "{filed:?} of {}", flash.left_bytes);
@@ -159,7 +159,7 @@ mod tests {
     fn unlimited_budget_is_never_scarce() {
         let mut flash = FlashWriteBudget::load(None, None);
         flash.advance(HOUR, u64::MAX);
-        assert!(flash.allows(false) && flash.left_bytes().is_none() && flash.next_filed().is_none());
+        assert!(flash.allows(false) && flash.left_bytes().is_none() && flash.next_stored_balance().is_none());
         assert!(flash.scarcity().abs() < f64::EPSILON);
     }
 }

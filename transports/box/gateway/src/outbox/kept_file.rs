@@ -29,15 +29,15 @@ struct MinLengthFileInner {
 #[derive(Debug)]
 struct FileLengths {
     /// The length that redb gave the file.
-    told: u64,
-    /// The length on disk, which is never less than `told`.
+    logical: u64,
+    /// The length on disk, which is never less than `logical`.
     real: u64,
 }
 
 impl MinLengthFile {
     pub(crate) fn new(file: Box<dyn StorageBackend>) -> io::Result<Self> {
-        let told = file.len()?;
-        Ok(Self(Arc::new(MinLengthFileInner { file, lengths: Mutex::new(FileLengths { told, real: told }) })))
+        let logical = file.len()?;
+        Ok(Self(Arc::new(MinLengthFileInner { file, lengths: Mutex::new(FileLengths { logical, real: logical }) })))
     }
 
     /// Extends the file to the reserved size. A failure is only logged, since only a later start needs the space.
@@ -64,11 +64,11 @@ impl MinLengthFile {
 
 impl StorageBackend for MinLengthFile {
     fn len(&self) -> Result<u64, io::Error> {
-        Ok(self.0.lengths.lock().told)
+        Ok(self.0.lengths.lock().logical)
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), io::Error> {
-        if offset + out.len() as u64 > self.0.lengths.lock().told {
+        if offset + out.len() as u64 > self.0.lengths.lock().logical {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         self.0.file.read(offset, out)
@@ -81,7 +81,7 @@ impl StorageBackend for MinLengthFile {
             self.0.file.set_len(real)?;
             lengths.real = real;
         }
-        lengths.told = len;
+        lengths.logical = len;
         Ok(())
     }
 

@@ -43,7 +43,7 @@ pub(crate) struct PendingMessage {
     /// The monotonic time of the append, in milliseconds; 0 for a message of an earlier boot.
     pub(crate) appended_ms: u64,
     /// A placeholder sent instead of the stored body, declaring the message's numbers lost.
-    pub(crate) stand_in: Option<Arc<LostPlaceholder>>,
+    pub(crate) placeholder: Option<Arc<LostPlaceholder>>,
 }
 
 /// A placeholder for lost content.
@@ -171,7 +171,7 @@ impl SendQueue {
     }
 
     /// Rewinds the lane, and puts a placeholder for lost numbers at its front, to be sent next.
-    pub(crate) fn push_gone(&mut self, stay: Stay, first: Seq, last: Seq, stand_in: Arc<LostPlaceholder>) {
+    pub(crate) fn push_placeholder(&mut self, stay: Stay, first: Seq, last: Seq, placeholder: Arc<LostPlaceholder>) {
         self.rewind(0);
         self.queue.push_front(PendingMessage {
             key: 0,
@@ -180,7 +180,7 @@ impl SendQueue {
             last,
             chunk: 0,
             at: 0,
-            body_bytes: stand_in.encoded.len() as u32,
+            body_bytes: placeholder.encoded.len() as u32,
             row_bytes: 0,
             paths: 0,
             uptime_ms: 0,
@@ -188,7 +188,7 @@ impl SendQueue {
             sent: true,
             hold: 0,
             appended_ms: 0,
-            stand_in: Some(stand_in),
+            placeholder: Some(placeholder),
         });
     }
 
@@ -232,7 +232,7 @@ mod tests {
             sent: false,
             hold: 0,
             appended_ms: 0,
-            stand_in: None,
+            placeholder: None,
         }
     }
 
@@ -279,7 +279,7 @@ mod tests {
         lane.remove(0);
         lane.send_next(1);
         let gone = LostPlaceholder { body: Body::State(StateBody::Lost), encoded: Bytes::new() };
-        lane.push_gone(STAY, Seq::new(1), Seq::new(1), Arc::new(gone));
+        lane.push_placeholder(STAY, Seq::new(1), Seq::new(1), Arc::new(gone));
         assert_eq!(lane.next_unsent().unwrap().first, Seq::new(1));
         assert_eq!(lane.unsent(), 3);
     }

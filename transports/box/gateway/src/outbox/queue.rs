@@ -68,13 +68,13 @@ pub(crate) enum OutboxWrite {
         source: Arc<str>,
         position: u64,
     },
-    Bury {
+    AddDeadLetter {
         key: u64,
         row: Vec<u8>,
         dropped_keys: Vec<u64>,
     },
     /// Removes dead letters that were replayed or discarded.
-    Unbury {
+    RemoveDeadLetters {
         keys: Vec<u64>,
     },
     /// The dead letter counters.
@@ -140,7 +140,7 @@ impl DurabilityPromise {
     }
 
     #[cfg(test)]
-    pub(crate) fn is_kept(&self) -> bool {
+    pub(crate) fn is_fulfilled(&self) -> bool {
         matches!(self.done.get(), Some(Ok(())))
     }
 }
@@ -191,7 +191,7 @@ impl WriteQueue {
     /// Queues a write that can wait; returns its number.
     pub(crate) fn push_lazy(&mut self, write: OutboxWrite) -> u64 {
         match &write {
-            OutboxWrite::Bury { row, .. } => self.queued_bytes += row.len() as u64,
+            OutboxWrite::AddDeadLetter { row, .. } => self.queued_bytes += row.len() as u64,
             OutboxWrite::Chunk { row, .. } => self.queued_bytes += row.len() as u64,
             _ => {}
         }
@@ -302,7 +302,7 @@ impl WriteQueue {
 
     /// Returns whether the writer must be woken because it would sleep too long. `waiting`: whether lazy writes are
     /// pending.
-    pub(crate) fn is_overslept(&self, waiting: bool) -> bool {
+    pub(crate) fn needs_wakeup(&self, waiting: bool) -> bool {
         let Some(until) = self.sleeps else { return false };
         self.urgent || self.closing || self.due().is_some_and(|due| due < until) || (waiting && until == Duration::MAX)
     }
@@ -464,22 +464,22 @@ mod tests {
     fn the_writer_is_woken_only_if_it_would_come_too_late() {
         let mut queue = WriteQueue::default();
         chunk(&mut queue, 1, 10);
-        assert!(!queue.is_overslept(true), "it is at work, and looks when it is done");
+        assert!(!queue.needs_wakeup(true), "it is at work, and looks when it is done");
         queue.sleeps(Some(Duration::from_millis(10)));
-        assert!(!queue.is_overslept(true));
+        assert!(!queue.needs_wakeup(true));
         queue.sleeps(Some(Duration::MAX));
-        assert!(queue.is_overslept(true));
+        assert!(queue.needs_wakeup(true));
         queue.sleeps(Some(Duration::from_millis(10)));
         queue.urge();
-        assert!(queue.is_overslept(false));
+        assert!(queue.needs_wakeup(false));
     }
 
     #[tokio::test]
     async fn first_result_of_a_promise_wins() {
         let promise = DurabilityPromise::default();
-        assert!(!promise.is_kept());
+        assert!(!promise.is_fulfilled());
         promise.finish(Ok(()));
         promise.finish(Err("the disk".into()));
-        assert!(promise.is_kept() && promise.wait().await.is_ok());
+        assert!(promise.is_fulfilled() && promise.wait().await.is_ok());
     }
 }

@@ -16,7 +16,7 @@ pub(crate) struct OutboxDiskSpace {
     written_bytes: AtomicU64,
     /// Whether a write is waiting for free space.
     waits: AtomicBool,
-    patience: WriteWaitSwitch,
+    wait_switch: WriteWaitSwitch,
 }
 
 impl OutboxDiskSpace {
@@ -25,7 +25,7 @@ impl OutboxDiskSpace {
             path,
             written_bytes: AtomicU64::new(0),
             waits: AtomicBool::new(false),
-            patience: WriteWaitSwitch::default(),
+            wait_switch: WriteWaitSwitch::default(),
         })
     }
 
@@ -46,12 +46,12 @@ impl OutboxDiskSpace {
 
     /// Makes writes wait for free space instead of failing, until [`Self::give_up`].
     pub(crate) fn be_patient(&self) {
-        self.patience.be_patient();
+        self.wait_switch.be_patient();
     }
 
     /// Fails any write that waits for space, now or later. Called when the file is being closed.
     pub(crate) fn give_up(&self) {
-        self.patience.give_up();
+        self.wait_switch.give_up();
     }
 }
 
@@ -61,7 +61,7 @@ pub(crate) struct OutboxFileSpace(pub(crate) Arc<OutboxDiskSpace>);
 
 impl FreeSpace for OutboxFileSpace {
     fn wait(&self) -> bool {
-        self.0.patience.wait(DISK_RETRY_INTERVAL, || {
+        self.0.wait_switch.wait(DISK_RETRY_INTERVAL, || {
             if !self.0.waits.swap(true, Ordering::Relaxed) {
                 let path = self.0.path.display();
                 tracing::error!(%path, "outbox disk is full; refusing reports until space is freed, but still sending queued messages");

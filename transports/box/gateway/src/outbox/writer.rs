@@ -90,7 +90,7 @@ fn wait(shared: &GatewayShared, core: &mut MutexGuard<'_, GatewayCore>) -> Optio
         if core.writes.due().is_some_and(|due| due <= now) {
             // Also take the rows that are past half of their wait, since they would soon be due. This keeps commits at
             // least half a wait apart.
-            return Some((CommitExtent::Due(now + core.patience() / 2), false));
+            return Some((CommitExtent::Due(now + core.write_delay() / 2), false));
         }
         idle_until = waiting.then(|| idle_until.unwrap_or(now + core.idle_flush_after()));
         if idle_until.is_some_and(|until| until <= now) {
@@ -157,13 +157,13 @@ fn apply_rare(txn: &WriteTransaction, writes: &[OutboxWrite]) -> Result<(), redb
             OutboxWrite::ForgetTwin { id } => drop(twins.remove(id.as_str())?),
             OutboxWrite::Twin { id, row } => drop(twins.insert(id.as_str(), row.as_slice())?),
             OutboxWrite::Position { source, position } => drop(positions.insert(&**source, position)?),
-            OutboxWrite::Bury { key, row, dropped_keys } => {
+            OutboxWrite::AddDeadLetter { key, row, dropped_keys } => {
                 dead_letters.insert(key, row.as_slice())?;
                 for key in dropped_keys {
                     dead_letters.remove(key)?;
                 }
             }
-            OutboxWrite::Unbury { keys } => {
+            OutboxWrite::RemoveDeadLetters { keys } => {
                 for key in keys {
                     dead_letters.remove(key)?;
                 }

@@ -193,7 +193,7 @@ proptest! {
         let mut readings = open();
         let (mut now, mut next) = (Duration::ZERO, 0);
         let mut asked: Vec<(std::ops::Range<usize>, oneshot::Receiver<ReadResults>)> = Vec::new();
-        let mut under_way: VecDeque<(OutgoingReadFrame, usize)> = VecDeque::new();
+        let mut in_flight: VecDeque<(OutgoingReadFrame, usize)> = VecDeque::new();
         let finish = (0..2000).flat_map(|_| [Act::Take, Act::Answer(300, 1000), Act::Wait(10)]);
         for act in acts.into_iter().chain(finish) {
             match act {
@@ -203,9 +203,9 @@ proptest! {
                         next += count;
                     }
                 }
-                Act::Take => under_way.extend(readings.take(now).ok().map(|frame| (frame, 0))),
+                Act::Take => in_flight.extend(readings.take(now).ok().map(|frame| (frame, 0))),
                 Act::Answer(count, every) => {
-                    let Some((frame, from)) = under_way.pop_front() else { continue };
+                    let Some((frame, from)) = in_flight.pop_front() else { continue };
                     let to = frame.twins.len().min(from + count);
                     let mut views = views(&frame, from..to);
                     for result in views.results.iter_mut().skip(every).step_by(every) {
@@ -215,12 +215,12 @@ proptest! {
                     answered.into_iter().for_each(CompletedRead::tell);
                     prop_assert_eq!(complete, to == frame.twins.len());
                     if !complete {
-                        under_way.push_front((frame, to));
+                        in_flight.push_front((frame, to));
                     }
                 }
                 Act::Cut => {
                     readings.disconnected();
-                    under_way.clear();
+                    in_flight.clear();
                     readings.connected();
                 }
                 Act::Wait(ms) => now += Duration::from_millis(ms),

@@ -27,7 +27,7 @@ pub(crate) struct FreshLink {
     /// The gateway that relays the link, if any.
     pub(crate) through: Option<ProxyGateway>,
     /// The credentials that the connection was made with.
-    pub(crate) shown: Arc<Credentials>,
+    pub(crate) credentials: Arc<Credentials>,
     /// When the attempt began.
     pub(crate) begun: Instant,
     /// How long the connection took.
@@ -36,10 +36,10 @@ pub(crate) struct FreshLink {
 
 impl FreshLink {
     /// A link that goes through another gateway.
-    pub(crate) fn carried(link: Link, through: ProxyGateway, shown: Arc<Credentials>, begun: Instant) -> Self {
+    pub(crate) fn carried(link: Link, through: ProxyGateway, credentials: Arc<Credentials>, begun: Instant) -> Self {
         let address = through.address;
         let took = begun.elapsed();
-        Self { endpoint: None, link, address, through: Some(through), shown, begun, took }
+        Self { endpoint: None, link, address, through: Some(through), credentials, begun, took }
     }
 
     pub(crate) fn is_by_tcp(&self) -> bool {
@@ -73,43 +73,43 @@ impl From<ConnectFailure> for SessionEnd {
 /// Connects to the node at `address`, with a timeout.
 pub(crate) async fn reach(
     address: SocketAddr,
-    shown: Arc<Credentials>,
-    patience: Duration,
-    ways: Arc<Mutex<TransportChoice>>,
+    credentials: Arc<Credentials>,
+    attempt_timeout: Duration,
+    transport_choice: Arc<Mutex<TransportChoice>>,
 ) -> Result<FreshLink, SessionEnd> {
     let begun = Instant::now();
-    match timeout(patience, reach_by_either(address, &shown, &ways)).await {
+    match timeout(attempt_timeout, reach_by_either(address, &credentials, &transport_choice)).await {
         Ok(Ok(reached)) => Ok(FreshLink { begun, ..reached }),
         Ok(Err(end)) => Err(end),
-        Err(_) => Err(SessionEnd::Failed(format!("{address} did not respond within {patience:?}"))),
+        Err(_) => Err(SessionEnd::Failed(format!("{address} did not respond within {attempt_timeout:?}"))),
     }
 }
 
 async fn reach_by_either(
     address: SocketAddr,
-    shown: &Arc<Credentials>,
-    ways: &Mutex<TransportChoice>,
+    credentials: &Arc<Credentials>,
+    transport_choice: &Mutex<TransportChoice>,
 ) -> Result<FreshLink, SessionEnd> {
-    let tcp_at = ways.lock().asked(address, Instant::now());
-    let mut quic = pin!(by_quic(address, shown, ways));
+    let tcp_at = transport_choice.lock().asked(address, Instant::now());
+    let mut quic = pin!(by_quic(address, credentials, transport_choice));
     let mut tcp = pin!(async {
         sleep_until(tcp_at).await;
-        by_tcp(address, shown).await
+        by_tcp(address, credentials).await
     });
     let (quic, tcp) = tokio::select! {
         biased;
         quic = &mut quic => match quic {
             Err(ConnectFailure::Silent(_)) => (quic, tcp.await),
             answered => {
-                ways.lock().answered(address);
+                transport_choice.lock().answered(address);
                 return answered.map_err(Into::into);
             }
         },
         tcp = &mut tcp => match tcp {
             // The node may have restarted since the QUIC attempt began, in which case QUIC works too. Try it once more.
-            Ok(reached) if !ways.lock().is_blocked() => {
-                let patience = QUIC_HEAD_START.max(reached.took * WELCOME_CONNECTS);
-                let again = timeout(patience, by_quic(address, shown, ways)).await;
+            Ok(reached) if !transport_choice.lock().is_blocked() => {
+                let attempt_timeout = QUIC_HEAD_START.max(reached.took * WELCOME_CONNECTS);
+                let again = timeout(attempt_timeout, by_quic(address, credentials, transport_choice)).await;
                 (again.unwrap_or_else(|late| Err(ConnectFailure::Silent(SessionEnd::failed(late)))), Ok(reached))
             }
             Err(ConnectFailure::Silent(_)) => (quic.await, tcp),
@@ -119,13 +119,13 @@ async fn reach_by_either(
     match (quic, tcp) {
         (Err(ConnectFailure::Silent(_)), Ok(reached)) => {
             tracing::info!(%address, "node responds over TCP but not over QUIC; falling back to TCP");
-            ways.lock().blocked(Instant::now());
+            transport_choice.lock().blocked(Instant::now());
             Ok(reached)
         }
         (Err(ConnectFailure::Silent(_)), Err(ConnectFailure::Answered(end)))
         | (Err(ConnectFailure::Silent(end)), Err(ConnectFailure::Silent(_))) => Err(end),
         (answered, _) => {
-            ways.lock().answered(address);
+            transport_choice.lock().answered(address);
             answered.map_err(Into::into)
         }
     }
@@ -134,21 +134,21 @@ async fn reach_by_either(
 /// Connects over QUIC. The caller sets the timeout.
 pub(crate) async fn by_quic(
     address: SocketAddr,
-    shown: &Arc<Credentials>,
-    ways: &Mutex<TransportChoice>,
+    credentials: &Arc<Credentials>,
+    transport_choice: &Mutex<TransportChoice>,
 ) -> Result<FreshLink, ConnectFailure> {
     let begun = Instant::now();
-    let QuicSettings { large_packets, endpoint } = ways.lock().quic.clone();
+    let QuicSettings { large_packets, endpoint } = transport_choice.lock().quic.clone();
     let endpoint = endpoint
         .map_or_else(|| client_endpoint(address), Ok)
         .map_err(|error| ConnectFailure::Silent(SessionEnd::failed(error)))?;
-    match connect_with(&endpoint, address, shown, large_packets).await {
+    match connect_with(&endpoint, address, credentials, large_packets).await {
         Ok(connection) => Ok(FreshLink {
             endpoint: Some(endpoint),
             link: Link::Quic(connection),
             address,
             through: None,
-            shown: Arc::clone(shown),
+            credentials: Arc::clone(credentials),
             begun,
             took: begun.elapsed(),
         }),
@@ -156,12 +156,20 @@ pub(crate) async fn by_quic(
     }
 }
 
-async fn by_tcp(address: SocketAddr, shown: &Arc<Credentials>) -> Result<FreshLink, ConnectFailure> {
+async fn by_tcp(address: SocketAddr, credentials: &Arc<Credentials>) -> Result<FreshLink, ConnectFailure> {
     let begun = Instant::now();
-    match Link::connect_tcp(address, shown).await {
+    match Link::connect_tcp(address, credentials).await {
         Ok(link) => {
             let took = begun.elapsed();
-            Ok(FreshLink { endpoint: None, link, address, through: None, shown: Arc::clone(shown), begun, took })
+            Ok(FreshLink {
+                endpoint: None,
+                link,
+                address,
+                through: None,
+                credentials: Arc::clone(credentials),
+                begun,
+                took,
+            })
         }
         Err(HandshakeFailure::Standby) => Err(ConnectFailure::Answered(standby(address))),
         Err(HandshakeFailure::NotTrusted(error)) => Err(ConnectFailure::Answered(not_trusted(&error))),

@@ -14,7 +14,7 @@ use twin_transports::frames::session::Welcome;
 use twin_transports::refuse::RefusalCode;
 
 use crate::error::OpenError;
-use crate::lan::{better, carried_by_any, carried_by_holder, keep};
+use crate::lan::{better, connect_via_any, connect_via_proxy, keep};
 use crate::limits::{
     CONNECT_TIMEOUT, FAREWELL_TIMEOUT, OUTAGE_MIN, QUIC_AGAIN_MAX, QUIC_AGAIN_MIN, SESSION_GOOD_AFTER,
     WELCOME_CONNECTS, WELCOME_TIMEOUT_MIN,
@@ -43,7 +43,7 @@ pub(crate) struct Connector {
     boot_nonce: [u8; 16],
     started: Instant,
     retry: Mutex<ReconnectState>,
-    ways: Arc<Mutex<TransportChoice>>,
+    transport_choice: Arc<Mutex<TransportChoice>>,
     renewal: RenewableCredentials,
 }
 
@@ -69,7 +69,7 @@ impl Connector {
         let state_dir = options.disk.is_none().then_some(options.state_dir.as_path());
         let known = KnownNodes::load(state_dir, &options.credentials.ca);
         let mut names = NodeNameResolver::new(nodes);
-        names.told(known.nodes());
+        names.update_known_nodes(known.nodes());
         let names = tokio::sync::Mutex::new(names);
         let known = Arc::new(Mutex::new(known));
         Ok(Self {
@@ -80,7 +80,7 @@ impl Connector {
             boot_nonce,
             started: Instant::now(),
             retry: Mutex::new(ReconnectState::new()),
-            ways: Arc::new(Mutex::new(TransportChoice::new(quic))),
+            transport_choice: Arc::new(Mutex::new(TransportChoice::new(quic))),
             renewal,
         })
     }
@@ -154,8 +154,8 @@ impl Connector {
         *carried = self.carried();
         self.retry.lock().connected(reached.begun.elapsed());
         self.retry.lock().set_spread(Duration::from_millis(control.welcome.spread_ms.into()));
-        self.ways.lock().crowd_delay = self.retry.lock().crowd_delay();
-        self.told(&control.welcome, &reached.shown).await;
+        self.transport_choice.lock().crowd_delay = self.retry.lock().crowd_delay();
+        self.update_known_nodes(&control.welcome, &reached.credentials).await;
         let begun = self.now();
         if let Some(lan) = &self.shared.lan {
             lan.opened(&reached.link, reached.through.as_ref(), begun);
@@ -178,7 +178,7 @@ impl Connector {
         {
             tracing::info!(from = %reached.address, to = next, "redirected to another node; if this repeats, check that the firewall \
                  allows the new address");
-            self.names.lock().await.handed_on(next);
+            self.names.lock().await.redirect_to(next);
         }
         if matches!(over, SessionOutcome::Ended(SessionEnd::Stopped)) {
             // Let the close reach the node, so that it need not wait for its idle timeout. Other cases need no wait,
@@ -189,13 +189,13 @@ impl Connector {
     }
 
     /// Stores the node list and the owner order from a welcome.
-    async fn told(&self, welcome: &Welcome, shown: &Credentials) {
+    async fn update_known_nodes(&self, welcome: &Welcome, credentials: &Credentials) {
         let known = Arc::clone(&self.known);
-        let is_news = known.lock().told(welcome.nodes.clone(), welcome.owner, shown);
-        let latest = known.lock().owner(shown);
+        let is_news = known.lock().update_known_nodes(welcome.nodes.clone(), welcome.owner, credentials);
+        let latest = known.lock().owner(credentials);
         self.shared.with(|core, _| core.owner = latest);
         if is_news {
-            self.names.lock().await.told(known.lock().nodes());
+            self.names.lock().await.update_known_nodes(known.lock().nodes());
             // Save in the background, so that the disk does not delay the session.
             drop(tokio::task::spawn_blocking(move || known.lock().save()));
         }
@@ -221,7 +221,7 @@ impl Connector {
         }
         self.retry.lock().lost(self.now());
         if let Some(lan) = &self.shared.lan
-            && let Some(reached) = carried_by_holder(&self.shared, lan, &self.renewal.to_show()).await
+            && let Some(reached) = connect_via_proxy(&self.shared, lan, &self.renewal.for_next_connection()).await
         {
             match self.greet(&reached).await {
                 Ok(control) => return Ok((reached, control)),
@@ -250,7 +250,7 @@ impl Connector {
             let Some(reached) = reached else {
                 let Some(mut search) = search.take() else { continue };
                 search.explain(refused);
-                return Err(self.none_serves(search));
+                return Err(self.finish_failed_search(search));
             };
             let another = async {
                 let crowd_delay = self.retry.lock().crowd_delay();
@@ -303,10 +303,10 @@ impl Connector {
         Box::pin(async move {
             let away = || {
                 let retry = self.retry.lock();
-                (retry.away_for(self.now()), retry.usual())
+                (retry.offline_for(self.now()), retry.usual())
             };
             lan.until_neighbours_are_due(away).await;
-            carried_by_any(lan, || self.renewal.to_show()).await
+            connect_via_any(lan, || self.renewal.for_next_connection()).await
         })
     }
 
@@ -317,14 +317,17 @@ impl Connector {
             let follows_outage = core.session_failure.is_some() && self.started + OUTAGE_MIN <= Instant::now();
             GatewayBootIdentity { outbox: core.outbox, boot: core.boot, boot_nonce: self.boot_nonce, follows_outage }
         };
-        let patience = self.retry.lock().patience();
-        let until = (reached.begun + patience).max(Instant::now() + WELCOME_TIMEOUT_MIN);
-        let lan = self.shared.lan.as_ref().and_then(|lan| lan.address_to_tell());
+        let attempt_timeout = self.retry.lock().attempt_timeout();
+        let until = (reached.begun + attempt_timeout).max(Instant::now() + WELCOME_TIMEOUT_MIN);
+        let lan = self.shared.lan.as_ref().and_then(|lan| lan.announce_address());
         let agent = &self.options.agent;
         let entropy = &*self.shared.entropy;
-        let control = handshake(&reached.link, &reached.shown, run, agent, lan.as_deref(), entropy);
+        let control = handshake(&reached.link, &reached.credentials, run, agent, lan.as_deref(), entropy);
         let Ok(control) = timeout_at(until, control).await else {
-            return Err(SessionEnd::Failed(format!("{} did not open a session within {patience:?}", reached.address)));
+            return Err(SessionEnd::Failed(format!(
+                "{} did not open a session within {attempt_timeout:?}",
+                reached.address
+            )));
         };
         // A frame error may be only the first sign of a close, whose reason is more informative. For example, TLS
         // rejects a client certificate after this side considers the connection established.
@@ -336,8 +339,8 @@ impl Connector {
 
     /// Resolves the nodes' names and starts a search.
     async fn search(&self) -> NodeSearch<impl Fn(&SessionEnd) -> Option<Duration>> {
-        let patience = self.retry.lock().patience();
-        let found = self.names.lock().await.look_up(patience).await;
+        let attempt_timeout = self.retry.lock().attempt_timeout();
+        let found = self.names.lock().await.look_up(attempt_timeout).await;
         let addresses = {
             let order = &mut self.retry.lock().order;
             if let Some(next) = found.next {
@@ -346,14 +349,14 @@ impl Connector {
             order.of(&found.addresses)
         };
         // If the credential files were replaced, new connections use the new credentials.
-        let shown = self.renewal.to_show();
+        let credentials = self.renewal.for_next_connection();
         let repeat_after = |end: &SessionEnd| self.retry_state().repeat_after(end, self.now(), self.draw());
         let mut search = NodeSearch::new(
             addresses,
             ConnectOutcomes::new(found.failures),
-            shown,
-            Arc::clone(&self.ways),
-            patience,
+            credentials,
+            Arc::clone(&self.transport_choice),
+            attempt_timeout,
             repeat_after,
         );
         search.next_after = self.retry_state().next_node_after(self.draw());
@@ -370,7 +373,7 @@ impl Connector {
                 if let Some(reached) = search.next().await {
                     return reached;
                 }
-                let end = self.none_serves(search);
+                let end = self.finish_failed_search(search);
                 let delay = self.pause(&end, Duration::ZERO);
                 tracing::debug!(%end, delay_ms = delay.as_millis() as u64, "failed to open a new connection to replace the \
                      unresponsive one");
@@ -395,24 +398,27 @@ impl Connector {
             }
         });
         tokio::select! {
-            reached = self.quic_again(present) => reached,
+            reached = self.retry_quic(present) => reached,
             reached = on_lan => reached,
         }
     }
 
     /// While the session uses TCP, retries QUIC with a backoff, and returns the QUIC link once it connects.
-    async fn quic_again(&self, present: &FreshLink) -> FreshLink {
+    async fn retry_quic(&self, present: &FreshLink) -> FreshLink {
         if !present.is_by_tcp() {
             return std::future::pending().await;
         }
-        let mut pause = self.ways.lock().pause();
+        let mut pause = self.transport_choice.lock().pause();
         loop {
             sleep_until(Instant::now() + jitter_up(pause, self.draw())).await;
-            if let Ok(Ok(reached)) =
-                timeout(CONNECT_TIMEOUT, by_quic(present.address, &self.renewal.to_show(), &self.ways)).await
+            if let Ok(Ok(reached)) = timeout(
+                CONNECT_TIMEOUT,
+                by_quic(present.address, &self.renewal.for_next_connection(), &self.transport_choice),
+            )
+            .await
             {
                 tracing::info!(address = %present.address, "QUIC connectivity restored");
-                self.ways.lock().returned(present.address, Instant::now());
+                self.transport_choice.lock().returned(present.address, Instant::now());
                 return reached;
             }
             pause = Backoff::new(QUIC_AGAIN_MIN, QUIC_AGAIN_MAX).after(pause);
@@ -420,7 +426,7 @@ impl Connector {
     }
 
     /// Ends a search that produced no session. Addresses that failed are tried last in the next search.
-    fn none_serves(&self, search: NodeSearch<impl Fn(&SessionEnd) -> Option<Duration>>) -> SessionEnd {
+    fn finish_failed_search(&self, search: NodeSearch<impl Fn(&SessionEnd) -> Option<Duration>>) -> SessionEnd {
         let order = &mut self.retry.lock().order;
         for address in search.failed() {
             order.left(address);

@@ -33,7 +33,7 @@ pub(crate) async fn downlink(
             }
             Ok(Some(Frame::Uplink(uplink))) => {
                 if let Some(lan) = &shared.lan {
-                    lan.told(uplink, shared.clock.monotonic());
+                    lan.update_from_node(uplink, shared.clock.monotonic());
                 }
             }
             Ok(Some(Frame::HolderAsked(asked))) => {

@@ -72,7 +72,7 @@ pub struct Enrolment {
     serial: String,
     secret: GatewaySecret,
     credentials_path: PathBuf,
-    ways: Arc<Mutex<TransportChoice>>,
+    transport_choice: Arc<Mutex<TransportChoice>>,
 }
 
 fn in_file(path: &Path, error: impl Display) -> EnrolmentError {
@@ -123,7 +123,7 @@ impl Enrolment {
         }
         let secret = GatewaySecret::from_bytes(&key.secret).map_err(|error| in_file(&path, error))?;
         let credentials_path = state_dir.join(CREDENTIALS_FILE);
-        Ok(Self { invitation, serial: key.serial, secret, credentials_path, ways: Arc::default() })
+        Ok(Self { invitation, serial: key.serial, secret, credentials_path, transport_choice: Arc::default() })
     }
 
     /// The stored credentials; `None`: the box is not enrolled yet.
@@ -188,7 +188,7 @@ impl Enrolment {
         // Connecting uses only the CA and the server's name.
         let name = GatewayName::new("unnamed").map_err(SessionEnd::failed)?;
         let trust = Arc::new(self.credentials_of(GatewayId { site: SiteId::default_site(), name }, String::new()));
-        let reached = Box::pin(reach(address, trust, CONNECT_TIMEOUT, Arc::clone(&self.ways))).await?;
+        let reached = Box::pin(reach(address, trust, CONNECT_TIMEOUT, Arc::clone(&self.transport_choice))).await?;
         let answer = timeout(CONNECT_TIMEOUT, self.exchange(&reached.link, request)).await;
         reached.link.close("");
         drop(timeout(FAREWELL_TIMEOUT, reached.gone()).await);

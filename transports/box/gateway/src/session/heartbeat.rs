@@ -25,7 +25,7 @@ pub(crate) async fn heartbeats(
     let every = Duration::from_millis(every_ms.into()).clamp(*HEARTBEAT_INTERVALS.start(), *HEARTBEAT_INTERVALS.end());
     let mut at = Instant::now();
     loop {
-        let sent = if shared.lan.as_ref().is_some_and(|lan| lan.way_is_open()) {
+        let sent = if shared.lan.as_ref().is_some_and(|lan| lan.is_proxy_route_healthy()) {
             link.send_unanswered(heartbeat(shared, link))
         } else {
             due.sent();

@@ -67,9 +67,9 @@ impl KnownNodes {
     }
 
     /// Returns the highest owner order seen with the site and product key of these credentials.
-    pub(crate) fn owner(&self, shown: &Credentials) -> OwnerOrder {
+    pub(crate) fn owner(&self, credentials: &Credentials) -> OwnerOrder {
         let mut kept = self.kept.owner.iter();
-        let its = kept.find(|owner| owner.site == shown.site && owner.product_key == shown.product_key);
+        let its = kept.find(|owner| owner.site == credentials.site && owner.product_key == credentials.product_key);
         its.map(|owner| owner.order).unwrap_or_default()
     }
 
@@ -80,17 +80,22 @@ impl KnownNodes {
     /// Records the nodes and the owner order from a welcome. An empty list, which an earlier release sends, keeps the
     /// known nodes. Returns whether anything changed and must be [saved](Self::save). A welcome with a stale owner
     /// order changes nothing.
-    pub(crate) fn told(&mut self, nodes: Vec<String>, order: OwnerOrder, shown: &Credentials) -> bool {
-        if order < self.owner(shown) {
+    pub(crate) fn update_known_nodes(
+        &mut self,
+        nodes: Vec<String>,
+        order: OwnerOrder,
+        credentials: &Credentials,
+    ) -> bool {
+        if order < self.owner(credentials) {
             return false;
         }
         let before = self.kept.clone();
         let nodes = usable(nodes);
         if !nodes.is_empty() {
-            (self.kept.ca, self.kept.nodes) = (shown.ca.clone(), nodes);
+            (self.kept.ca, self.kept.nodes) = (credentials.ca.clone(), nodes);
         }
-        let site = shown.site.clone();
-        let product_key = shown.product_key.clone();
+        let site = credentials.site.clone();
+        let product_key = credentials.product_key.clone();
         self.kept.owner = Some(StoredOwner { site, product_key, order });
         self.kept != before
     }
@@ -156,8 +161,11 @@ mod tests {
         let (mine, renewed) = (credentials("s", "pk", "ca"), credentials("s", "pk", "another"));
         let mut known = KnownNodes::load(Some(dir.path()), "ca");
         assert_eq!(known.owner(&mine), OwnerOrder::default());
-        assert!(known.told(list(&["n1:1"]), owner(2), &mine));
-        assert!(!known.told(list(&["old:1"]), owner(1), &mine), "nothing of an owner from the past is kept");
+        assert!(known.update_known_nodes(list(&["n1:1"]), owner(2), &mine));
+        assert!(
+            !known.update_known_nodes(list(&["old:1"]), owner(1), &mine),
+            "nothing of an owner from the past is kept"
+        );
         known.save();
         let known = KnownNodes::load(Some(dir.path()), "another");
         assert_eq!((known.owner(&mine), known.owner(&renewed), known.nodes().len()), (owner(2), owner(2), 0));
@@ -177,7 +185,7 @@ mod tests {
         let (dir, mine) = (tempfile::tempdir().unwrap(), credentials("s", "pk", "ca"));
         let path = dir.path().join(NODES_FILE);
         let mut known = KnownNodes::load(Some(dir.path()), "ca");
-        assert!(known.told(list(&["n1:1"]), owner(2), &mine));
+        assert!(known.update_known_nodes(list(&["n1:1"]), owner(2), &mine));
         known.save();
         let before: Before = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
         assert_eq!((before.version, &*before.ca, &before.nodes), (VERSION, "ca", &list(&["n1:1"])));
@@ -192,10 +200,13 @@ mod tests {
         let mut known = KnownNodes::load(Some(dir.path()), "ca");
         assert!(known.nodes().is_empty());
         let mine = credentials("s", "pk", "ca");
-        assert!(known.told(list(&["n1:1", "n2:1"]), owner(1), &mine));
+        assert!(known.update_known_nodes(list(&["n1:1", "n2:1"]), owner(1), &mine));
         known.save();
-        assert!(!known.told(list(&["n1:1", "n2:1"]), owner(1), &mine), "nothing new is not written again");
-        assert!(!known.told(Vec::new(), owner(1), &mine), "an earlier release tells nothing");
+        assert!(
+            !known.update_known_nodes(list(&["n1:1", "n2:1"]), owner(1), &mine),
+            "nothing new is not written again"
+        );
+        assert!(!known.update_known_nodes(Vec::new(), owner(1), &mine), "an earlier release tells nothing");
         assert_eq!(KnownNodes::load(Some(dir.path()), "ca").nodes(), ["n1:1", "n2:1"]);
         assert!(KnownNodes::load(Some(dir.path()), "another").nodes().is_empty());
     }
@@ -206,7 +217,7 @@ mod tests {
         let mut known = KnownNodes::load(Some(dir.path()), "ca");
         let mut many = list(&["", "n1", "a,b:1", "n1:1"]);
         many.extend((0..1000).map(|n| format!("m{n}:1")));
-        assert!(known.told(many, owner(1), &credentials("s", "pk", "ca")));
+        assert!(known.update_known_nodes(many, owner(1), &credentials("s", "pk", "ca")));
         assert_eq!((known.nodes().len(), known.nodes()[0].as_str()), (NODES_MAX, "n1:1"));
         known.save();
         let path = dir.path().join(NODES_FILE);

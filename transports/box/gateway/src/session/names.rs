@@ -27,8 +27,8 @@ pub(crate) struct NodeNameResolver {
 struct NodeHostName {
     text: String,
     /// The name came from the cluster, not from the options.
-    was_told: bool,
-    is_looked_up: bool,
+    is_from_cluster: bool,
+    is_lookup_pending: bool,
     /// The addresses from the last lookup that found any.
     addresses: Vec<SocketAddr>,
     failure: Option<String>,
@@ -58,8 +58,8 @@ impl NodeNameResolver {
     }
 
     /// Sets the nodes that the cluster has listed. The configured nodes are always kept.
-    pub(crate) fn told(&mut self, nodes: &[String]) {
-        self.all.retain(|name| !name.was_told || nodes.contains(&name.text));
+    pub(crate) fn update_known_nodes(&mut self, nodes: &[String]) {
+        self.all.retain(|name| !name.is_from_cluster || nodes.contains(&name.text));
         for node in nodes {
             if self.all.iter().all(|name| name.text != *node) {
                 self.all.push(NodeHostName::new(node.clone(), true));
@@ -68,7 +68,7 @@ impl NodeNameResolver {
     }
 
     /// Records a redirect, so that the next search starts with that node.
-    pub(crate) fn handed_on(&mut self, next: &str) {
+    pub(crate) fn redirect_to(&mut self, next: &str) {
         if self.all.iter().all(|name| name.text != next) {
             self.all.push(NodeHostName::new(next.to_owned(), true));
         }
@@ -77,9 +77,9 @@ impl NodeNameResolver {
 
     /// Resolves all names. Once any address is known, a slow lookup delays the result only briefly, and is used in the
     /// next search. Otherwise the full timeout applies. A name whose lookup fails keeps its previous addresses.
-    pub(crate) async fn look_up(&mut self, patience: Duration) -> ResolvedAddresses {
-        for name in self.all.iter_mut().filter(|name| !name.is_looked_up) {
-            name.is_looked_up = true;
+    pub(crate) async fn look_up(&mut self, lookup_timeout: Duration) -> ResolvedAddresses {
+        for name in self.all.iter_mut().filter(|name| !name.is_lookup_pending) {
+            name.is_lookup_pending = true;
             let text = name.text.clone();
             let looked_up = (self.look_up)(name.text.clone());
             self.lookups.push(Box::pin(async move { (text, looked_up.await) }));
@@ -87,7 +87,7 @@ impl NodeNameResolver {
         let begun = Instant::now();
         loop {
             let some_known = self.all.iter().any(|name| !name.addresses.is_empty());
-            let until = begun + if some_known { NEXT_NODE_AFTER.min(patience) } else { patience };
+            let until = begun + if some_known { NEXT_NODE_AFTER.min(lookup_timeout) } else { lookup_timeout };
             let Ok(Some((text, result))) = timeout_at(until, self.lookups.next()).await else { break };
             if let Some(name) = self.all.iter_mut().find(|name| name.text == text) {
                 name.note(result);
@@ -111,12 +111,12 @@ impl NodeNameResolver {
 }
 
 impl NodeHostName {
-    fn new(text: String, was_told: bool) -> Self {
-        Self { text, was_told, is_looked_up: false, addresses: Vec::new(), failure: None }
+    fn new(text: String, is_from_cluster: bool) -> Self {
+        Self { text, is_from_cluster, is_lookup_pending: false, addresses: Vec::new(), failure: None }
     }
 
     fn note(&mut self, result: io::Result<Vec<SocketAddr>>) {
-        self.is_looked_up = false;
+        self.is_lookup_pending = false;
         match result {
             Ok(addresses) if addresses.is_empty() => self.failure = Some("no addresses found".into()),
             Ok(addresses) => self.addresses = addresses,
@@ -186,9 +186,9 @@ mod tests {
     async fn nodes_listed_by_the_cluster_follow_the_configured_ones() {
         let mut names = NodeNameResolver::new("127.0.0.1:1".parse().unwrap());
         let known = async |names: &mut NodeNameResolver| names.look_up(PATIENCE).await.addresses.concat();
-        names.told(&["127.0.0.1:2".into(), "127.0.0.1:1".into(), "127.0.0.1:3".into()]);
+        names.update_known_nodes(&["127.0.0.1:2".into(), "127.0.0.1:1".into(), "127.0.0.1:3".into()]);
         assert_eq!(known(&mut names).await, ["127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"].map(|it| address(it)[0]));
-        names.told(&["127.0.0.1:3".into()]);
+        names.update_known_nodes(&["127.0.0.1:3".into()]);
         assert_eq!(known(&mut names).await, ["127.0.0.1:1", "127.0.0.1:3"].map(|it| address(it)[0]));
     }
 

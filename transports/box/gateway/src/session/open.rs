@@ -79,7 +79,7 @@ pub(crate) async fn run_session<F: Future<Output = FreshLink>>(
     if !is_current {
         link.close_as_stale();
         let latest = shared.core.lock().owner;
-        let text = of_the_past(welcome.owner, latest);
+        let text = stale_owner_message(welcome.owner, latest);
         // After a stale term, the new leader is found soon. An older lineage was abandoned by an operator, so back off
         // for longer.
         let is_given_up = welcome.owner.lineage < latest.lineage;
@@ -125,7 +125,7 @@ pub(crate) async fn run_session<F: Future<Output = FreshLink>>(
 }
 
 /// Builds the operator's message for a node that this gateway rejects because it has seen a higher owner order.
-fn of_the_past(found: OwnerOrder, latest: OwnerOrder) -> String {
+fn stale_owner_message(found: OwnerOrder, latest: OwnerOrder) -> String {
     format!(
         "another node has taken over from this node: this node has lineage (restore count) {}, Raft term {}, but \
          the gateway has already reported to lineage {}, term {}. If the newer cluster was abandoned, bring this \

@@ -16,25 +16,25 @@ pub(crate) struct RenewableCredentials(Mutex<RenewalState>);
 #[derive(Debug)]
 struct RenewalState {
     /// The credentials of the last connection attempt.
-    shown: Arc<Credentials>,
+    credentials: Arc<Credentials>,
     /// The last logged error about the credential files.
-    told: Option<String>,
+    logged_error: Option<String>,
 }
 
 impl RenewalState {
     /// Reads the credential files; `Some` if they are valid and differ from the credentials last used.
     fn look(&mut self) -> Option<Credentials> {
-        match self.shown.renewed() {
+        match self.credentials.renewed() {
             Ok(renewed) => {
-                self.told = None;
+                self.logged_error = None;
                 renewed
             }
             Err(error) => {
                 // Log each error only once, since it may persist and the files are polled.
                 let text = error.to_string();
-                if self.told.as_ref() != Some(&text) {
+                if self.logged_error.as_ref() != Some(&text) {
                     tracing::warn!(%error, "failed to reload credentials; keeping the current credentials");
-                    self.told = Some(text);
+                    self.logged_error = Some(text);
                 }
                 None
             }
@@ -44,17 +44,17 @@ impl RenewalState {
 
 impl RenewableCredentials {
     pub(crate) fn new(credentials: Credentials) -> Self {
-        Self(Mutex::new(RenewalState { shown: Arc::new(credentials), told: None }))
+        Self(Mutex::new(RenewalState { credentials: Arc::new(credentials), logged_error: None }))
     }
 
     /// The credentials for the next connection, renewed if their files changed.
-    pub(crate) fn to_show(&self) -> Arc<Credentials> {
+    pub(crate) fn for_next_connection(&self) -> Arc<Credentials> {
         let mut state = self.0.lock();
         if let Some(renewed) = state.look() {
             tracing::info!("loaded renewed gateway credentials");
-            state.shown = Arc::new(renewed);
+            state.credentials = Arc::new(renewed);
         }
-        Arc::clone(&state.shown)
+        Arc::clone(&state.credentials)
     }
 
     /// Waits for `pause`, or until the files hold credentials other than those last used. New credentials justify an
@@ -117,7 +117,7 @@ mod tests {
         let new = made();
         new.save(&path).unwrap();
         assert!(waited().await < CREDENTIALS_LOOK_INTERVAL, "before the pause began");
-        assert_eq!(renewal.to_show().identity, new.identity);
+        assert_eq!(renewal.for_next_connection().identity, new.identity);
         assert!(waited().await > long, "they were tried");
         let (elapsed, ()) = tokio::join!(waited(), async {
             tokio::time::advance(Duration::from_secs(20)).await;

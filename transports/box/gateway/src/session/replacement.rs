@@ -29,7 +29,7 @@ pub(crate) async fn replacement<F: Future<Output = FreshLink>>(
     let random = shared.with(|core, _| core.draw());
     let mut liveness = LivenessMonitor::new(TrafficCounters::of(link), random);
     // The interval between probes while a response is outstanding. It doubles for as long as no response arrives.
-    let mut patience = SILENCE_TICK;
+    let mut probe_interval = SILENCE_TICK;
     let mut answered = 0;
     loop {
         let mut pause = SILENCE_TICK;
@@ -37,15 +37,15 @@ pub(crate) async fn replacement<F: Future<Output = FreshLink>>(
             LivenessVerdict::Quiet => match due.look() {
                 (_, false) => due.something_sent().await,
                 (answers, true) => {
-                    patience = if answers == answered {
-                        Backoff::new(SILENCE_TICK, ASK_EVERY_MAX).after(patience)
+                    probe_interval = if answers == answered {
+                        Backoff::new(SILENCE_TICK, ASK_EVERY_MAX).after(probe_interval)
                     } else {
                         SILENCE_TICK
                     };
                     answered = answers;
                     // Ignore a send error: the session's own loops detect the failure.
                     drop(beat(shared, link));
-                    pause = patience;
+                    pause = probe_interval;
                 }
             },
             LivenessVerdict::Waiting => {}

@@ -22,13 +22,13 @@ pub(crate) struct ReconnectState {
     backoff: Duration,
     displaced: DisplacementBackoff,
     /// The start of the current outage, if there is one.
-    away_since: Option<Duration>,
+    offline_since: Option<Duration>,
     /// When a node last announced a leadership transfer.
     handed_over_at: Option<Duration>,
     /// The timeout of the next attempt.
-    patience: Duration,
+    attempt_timeout: Duration,
     /// The timeout of the first attempt in an outage: twice the duration of the last successful attempt, within limits.
-    patience_min: Duration,
+    initial_timeout: Duration,
     /// The time over which the last node asked its gateways to spread their attempts.
     pub(crate) spread: Duration,
     /// Whether the outbox holds an alarm. If so, the gateway does not spread its attempts.
@@ -42,10 +42,10 @@ impl ReconnectState {
         Self {
             backoff: Duration::ZERO,
             displaced: DisplacementBackoff::default(),
-            away_since: None,
+            offline_since: None,
             handed_over_at: None,
-            patience: ATTEMPT_TIMEOUT_MIN,
-            patience_min: ATTEMPT_TIMEOUT_MIN,
+            attempt_timeout: ATTEMPT_TIMEOUT_MIN,
+            initial_timeout: ATTEMPT_TIMEOUT_MIN,
             spread: Duration::ZERO,
             holds_alarm: false,
             order: AddressPreference::default(),
@@ -54,9 +54,9 @@ impl ReconnectState {
 
     /// Returns the timeout of the next attempt, including the welcome. It doubles with each attempt, so a slow network
     /// or an overloaded node eventually gets enough time, while a restarted node is retried soon.
-    pub(crate) fn patience(&self) -> Duration {
+    pub(crate) fn attempt_timeout(&self) -> Duration {
         // When many gateways reconnect at once, an abandoned handshake only adds to the node's load.
-        self.patience.max(self.spread * ATTEMPT_SPREADS).min(CONNECT_TIMEOUT)
+        self.attempt_timeout.max(self.spread * ATTEMPT_SPREADS).min(CONNECT_TIMEOUT)
     }
 
     /// Sets the spread that a node has asked for. It shrinks slowly, because a new leader asks its first gateways for
@@ -79,30 +79,30 @@ impl ReconnectState {
 
     /// Returns the approximate usual duration of a connection attempt.
     pub(crate) fn usual(&self) -> Duration {
-        self.patience_min / 2
+        self.initial_timeout / 2
     }
 
     /// Starts an outage, unless one is already in progress.
     pub(crate) fn lost(&mut self, now: Duration) {
-        self.away_since.get_or_insert(now);
+        self.offline_since.get_or_insert(now);
     }
 
     /// Ends the outage, and resets the attempt timeout.
     pub(crate) fn found(&mut self) {
-        self.away_since = None;
-        self.patience = self.patience_min;
+        self.offline_since = None;
+        self.attempt_timeout = self.initial_timeout;
     }
 
     /// Records that an attempt opened a session after `took`.
     pub(crate) fn connected(&mut self, took: Duration) {
-        self.patience_min = (took * 2).clamp(ATTEMPT_TIMEOUT_MIN, CONNECT_TIMEOUT);
+        self.initial_timeout = (took * 2).clamp(ATTEMPT_TIMEOUT_MIN, CONNECT_TIMEOUT);
         self.found();
     }
 
     /// Returns the delay after a failed attempt, or after a session that lasted for `lived`.
     pub(crate) fn pause(&mut self, end: &SessionEnd, lived: Duration, now: Duration, random: u64) -> Duration {
         self.lost(now);
-        self.patience = Backoff::new(ATTEMPT_TIMEOUT_MIN, CONNECT_TIMEOUT).after(self.patience);
+        self.attempt_timeout = Backoff::new(ATTEMPT_TIMEOUT_MIN, CONNECT_TIMEOUT).after(self.attempt_timeout);
         if end.is(RefusalCode::Unavailable) && !lived.is_zero() {
             self.handed_over_at = Some(now);
         }
@@ -125,7 +125,7 @@ impl ReconnectState {
             SessionEnd::Refused { retry_after, .. } if end.is(RefusalCode::Unavailable) => (*retry_after)?,
             SessionEnd::Refused { retry_after, .. } if end.is(RefusalCode::Busy) => {
                 // A busy node is active, so its pauses grow more slowly than those of a cluster without a leader.
-                absence.longest = longest_after(self.away_for(now) / 4).max(self.own_spread());
+                absence.longest = longest_after(self.offline_for(now) / 4).max(self.own_spread());
                 (*retry_after)?
             }
             // With a large spread, the search outlasts a failed handshake by seconds, so retry within it.
@@ -140,12 +140,12 @@ impl ReconnectState {
     }
 
     /// The duration of the current outage.
-    pub(crate) fn away_for(&self, now: Duration) -> Duration {
-        now.saturating_sub(self.away_since.unwrap_or(now))
+    pub(crate) fn offline_for(&self, now: Duration) -> Duration {
+        now.saturating_sub(self.offline_since.unwrap_or(now))
     }
 
     fn absence(&self, now: Duration) -> OutageDuration {
-        let longest = longest_after(self.away_for(now)).max(self.own_spread());
+        let longest = longest_after(self.offline_for(now)).max(self.own_spread());
         OutageDuration { longest, handed_over: self.handed_over_at.map(|at| now.saturating_sub(at)) }
     }
 }
@@ -163,7 +163,7 @@ mod tests {
         let (mut now, mut begun) = (Duration::ZERO, Vec::new());
         while now < until {
             begun.push(now);
-            now += retry.patience();
+            now += retry.attempt_timeout();
             now += retry.pause(&SessionEnd::Failed("no answer".into()), Duration::ZERO, now, u64::MAX / 3);
         }
         begun
@@ -174,9 +174,9 @@ mod tests {
         let mut retry = ReconnectState::new();
         retry.set_spread(2 * SECOND);
         retry.set_spread(Duration::ZERO);
-        assert_eq!(retry.patience(), CONNECT_TIMEOUT);
+        assert_eq!(retry.attempt_timeout(), CONNECT_TIMEOUT);
         (0..20).for_each(|_| retry.set_spread(Duration::ZERO));
-        assert_eq!(retry.patience(), ATTEMPT_TIMEOUT_MIN);
+        assert_eq!(retry.attempt_timeout(), ATTEMPT_TIMEOUT_MIN);
     }
 
     #[test]
@@ -232,8 +232,8 @@ mod tests {
     fn attempt_timeout_adapts_to_the_last_connection_time() {
         let mut retry = ReconnectState::new();
         retry.connected(3 * SECOND);
-        assert_eq!(retry.patience(), 6 * SECOND);
+        assert_eq!(retry.attempt_timeout(), 6 * SECOND);
         retry.connected(Duration::from_millis(5));
-        assert_eq!(retry.patience(), ATTEMPT_TIMEOUT_MIN);
+        assert_eq!(retry.attempt_timeout(), ATTEMPT_TIMEOUT_MIN);
     }
 }

@@ -36,10 +36,10 @@ pub(crate) struct NodeSearch<P> {
     unanswered: usize,
     found: VecDeque<FreshLink>,
     answers: ConnectOutcomes,
-    shown: Arc<Credentials>,
-    ways: Arc<Mutex<TransportChoice>>,
+    credentials: Arc<Credentials>,
+    transport_choice: Arc<Mutex<TransportChoice>>,
     /// The timeout of each attempt.
-    patience: Duration,
+    attempt_timeout: Duration,
     /// Returns the delay before retrying a node after this outcome, or `None` for no retry.
     repeat_after: P,
     /// The time of each node's scheduled retry.
@@ -57,9 +57,9 @@ impl<P: Fn(&SessionEnd) -> Option<Duration>> NodeSearch<P> {
     pub(crate) fn new(
         addresses: VecDeque<SocketAddr>,
         answers: ConnectOutcomes,
-        shown: Arc<Credentials>,
-        ways: Arc<Mutex<TransportChoice>>,
-        patience: Duration,
+        credentials: Arc<Credentials>,
+        transport_choice: Arc<Mutex<TransportChoice>>,
+        attempt_timeout: Duration,
         repeat_after: P,
     ) -> Self {
         Self {
@@ -70,9 +70,9 @@ impl<P: Fn(&SessionEnd) -> Option<Duration>> NodeSearch<P> {
             unanswered: 0,
             found: VecDeque::new(),
             answers,
-            shown,
-            ways,
-            patience,
+            credentials,
+            transport_choice,
+            attempt_timeout,
             repeat_after,
             again_at: HashMap::new(),
         }
@@ -139,9 +139,9 @@ impl<P: Fn(&SessionEnd) -> Option<Duration>> NodeSearch<P> {
     }
 
     fn ask(&mut self, address: SocketAddr, again_at: Option<Instant>) {
-        let shown = Arc::clone(&self.shown);
-        let patience = self.patience;
-        let ways = Arc::clone(&self.ways);
+        let credentials = Arc::clone(&self.credentials);
+        let attempt_timeout = self.attempt_timeout;
+        let transport_choice = Arc::clone(&self.transport_choice);
         self.attempts.push(Box::pin(async move {
             if let Some(again_at) = again_at {
                 sleep_until(again_at).await;
@@ -149,7 +149,7 @@ impl<P: Fn(&SessionEnd) -> Option<Duration>> NodeSearch<P> {
             ConnectAttempt {
                 address,
                 is_repeated: again_at.is_some(),
-                result: reach(address, shown, patience, ways).await,
+                result: reach(address, credentials, attempt_timeout, transport_choice).await,
             }
         }));
     }
@@ -290,7 +290,7 @@ mod tests {
         let nodes = Nodes::new();
         let ((_socket, silent), (_node, standby)) = (silent(), nodes.start(Some(STANDBY_ALPN)));
         let mut search = nodes.search(&[silent, standby]);
-        search.patience = Duration::from_secs(2);
+        search.attempt_timeout = Duration::from_secs(2);
         search.repeat_after = |end| matches!(end, SessionEnd::Standby(_)).then_some(FOR_EVER);
         let begun = Instant::now();
         assert!(tokio::time::timeout(WAIT, search.next()).await.expect("an end in time").is_none());

@@ -108,46 +108,54 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn tcp_is_tried_after_quic_silence_summed_over_attempts() {
-        let (mut ways, begun) = (TransportChoice::default(), Instant::now());
+        let (mut transport_choice, begun) = (TransportChoice::default(), Instant::now());
         let after = |ms: u64| begun + Duration::from_millis(ms);
-        assert_eq!(ways.asked(at(1), begun), begun + QUIC_SILENCE_MAX);
-        assert_eq!(ways.asked(at(1), after(1_600)), begun + QUIC_SILENCE_MAX);
-        assert_eq!(ways.asked(at(2), after(1_600)), after(1_600) + QUIC_SILENCE_MAX, "each address for itself");
-        assert_eq!(ways.asked(at(1), after(60_000)), after(60_000) + QUIC_HEAD_START, "QUIC always comes first");
-        ways.answered(at(1));
-        assert_eq!(ways.asked(at(1), after(60_000)), after(60_000) + QUIC_SILENCE_MAX);
+        assert_eq!(transport_choice.asked(at(1), begun), begun + QUIC_SILENCE_MAX);
+        assert_eq!(transport_choice.asked(at(1), after(1_600)), begun + QUIC_SILENCE_MAX);
+        assert_eq!(
+            transport_choice.asked(at(2), after(1_600)),
+            after(1_600) + QUIC_SILENCE_MAX,
+            "each address for itself"
+        );
+        assert_eq!(
+            transport_choice.asked(at(1), after(60_000)),
+            after(60_000) + QUIC_HEAD_START,
+            "QUIC always comes first"
+        );
+        transport_choice.answered(at(1));
+        assert_eq!(transport_choice.asked(at(1), after(60_000)), after(60_000) + QUIC_SILENCE_MAX);
     }
 
     #[tokio::test(start_paused = true)]
     async fn blocked_quic_gets_only_a_head_start_at_any_address() {
-        let (mut ways, now) = (TransportChoice::default(), Instant::now());
-        ways.blocked(now);
-        assert_eq!(ways.asked(at(2), now), now + QUIC_HEAD_START);
-        ways.answered(at(3));
-        assert_eq!(ways.asked(at(4), now), now + QUIC_SILENCE_MAX);
+        let (mut transport_choice, now) = (TransportChoice::default(), Instant::now());
+        transport_choice.blocked(now);
+        assert_eq!(transport_choice.asked(at(2), now), now + QUIC_HEAD_START);
+        transport_choice.answered(at(3));
+        assert_eq!(transport_choice.asked(at(4), now), now + QUIC_SILENCE_MAX);
     }
 
     #[tokio::test(start_paused = true)]
     async fn flapping_quic_is_retried_with_backoff() {
-        let (mut ways, mut now) = (TransportChoice::default(), Instant::now());
+        let (mut transport_choice, mut now) = (TransportChoice::default(), Instant::now());
         let mut pauses = Vec::new();
         for _ in 0..10 {
-            ways.blocked(now);
-            pauses.push(ways.pause());
-            now += ways.pause();
-            ways.returned(at(1), now);
+            transport_choice.blocked(now);
+            pauses.push(transport_choice.pause());
+            now += transport_choice.pause();
+            transport_choice.returned(at(1), now);
         }
         assert!(pauses.windows(2).all(|pair| pair[0] <= pair[1]) && pauses[9] == QUIC_AGAIN_MAX, "{pauses:?}");
-        ways.blocked(now + QUIC_AGAIN_MAX);
-        assert_eq!(ways.pause(), QUIC_AGAIN_MIN);
+        transport_choice.blocked(now + QUIC_AGAIN_MAX);
+        assert_eq!(transport_choice.pause(), QUIC_AGAIN_MIN);
     }
 
     #[tokio::test(start_paused = true)]
     async fn list_of_silent_addresses_is_bounded() {
-        let mut ways = TransportChoice::default();
+        let mut transport_choice = TransportChoice::default();
         for port in 0..10 * ADDRESSES_MAX as u16 {
-            ways.asked(([10, 0, 0, 1], port).into(), Instant::now());
+            transport_choice.asked(([10, 0, 0, 1], port).into(), Instant::now());
         }
-        assert_eq!(ways.silent.len(), ADDRESSES_MAX);
+        assert_eq!(transport_choice.silent.len(), ADDRESSES_MAX);
     }
 }

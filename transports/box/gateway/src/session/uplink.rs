@@ -216,7 +216,7 @@ async fn read(
                 due.answered();
                 let round_trip = link.round_trip();
                 shared.with(|core, now: Duration| {
-                    core.link_took(round_trip);
+                    core.record_round_trip(round_trip);
                     core.credited(class, ack.credit);
                     core.batch_acked(class, ack.batch, ack.refused, now);
                 });

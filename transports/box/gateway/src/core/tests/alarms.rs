@@ -253,7 +253,7 @@ proptest! {
                 }
                 Event::Commit => bench.commit(),
                 Event::Crash => {
-                    promised.extend(queued.drain(..).filter(|(_, promises)| promises.are_kept()).map(|(alarm, _)| alarm));
+                    promised.extend(queued.drain(..).filter(|(_, promises)| promises.are_fulfilled()).map(|(alarm, _)| alarm));
                     bench.crash();
                 }
                 Event::Cut => bench.core.disconnected(),

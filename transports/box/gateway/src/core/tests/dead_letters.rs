@@ -53,7 +53,7 @@ fn replay_is_atomic_across_crashes_and_takes_effect_once() {
     buried(&mut bench, &mut node);
     let id = id_of(&bench, "roamed");
     let appended = bench.core.replay(id, bench.now).unwrap();
-    assert!(!appended.promises.are_kept());
+    assert!(!appended.promises.are_fulfilled());
     // The replay is not sent before it is durable, so a crash here restores the dead letter and no message.
     bench.connect();
     bench.attach(&mut node);

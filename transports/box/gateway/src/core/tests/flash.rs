@@ -121,7 +121,7 @@ fn reports_acked_in_time_need_no_flash_budget() {
         assert!(bench.core.writes.due() >= Some(bench.now + FLASH_PATIENCE_MAX), "it is given time");
         assert!(!bench.core.writes.is_urgent());
         assert!(bench.exchange(&mut node));
-        assert!(promise.are_kept());
+        assert!(promise.are_fulfilled());
     }
     assert_eq!(bench.core.space.written_bytes(), before);
     // Without a session, the report is refused.
@@ -133,24 +133,24 @@ fn reports_acked_in_time_need_no_flash_budget() {
 #[test]
 fn commits_are_delayed_more_as_the_budget_runs_out() {
     let mut bench = bench();
-    assert_eq!((bench.core.patience(), bench.core.idle_flush_after()), (Duration::ZERO, IDLE_FLUSH_AFTER));
-    let mut patience = Duration::ZERO;
+    assert_eq!((bench.core.write_delay(), bench.core.idle_flush_after()), (Duration::ZERO, IDLE_FLUSH_AFTER));
+    let mut write_delay = Duration::ZERO;
     loop {
         let before = bench.core.counters.coalesced;
         if bench.report("label-1", "v", 1).is_err() {
             break;
         }
-        assert!(bench.core.patience() >= patience, "it never shrinks while it runs out");
-        patience = bench.core.patience();
-        assert_eq!(patience > Duration::ZERO, left(&bench) < DAY_BYTES / 2);
+        assert!(bench.core.write_delay() >= write_delay, "it never shrinks while it runs out");
+        write_delay = bench.core.write_delay();
+        assert_eq!(write_delay > Duration::ZERO, left(&bench) < DAY_BYTES / 2);
         // With a low budget, the write is not urgent, so that more messages share the commit. Unsent reports are
         // merged.
-        assert_eq!(bench.core.writes.is_urgent(), patience.is_zero());
-        assert_eq!(bench.core.counters.coalesced > before, !patience.is_zero() && bench.core.messages() > 0);
+        assert_eq!(bench.core.writes.is_urgent(), write_delay.is_zero());
+        assert_eq!(bench.core.counters.coalesced > before, !write_delay.is_zero() && bench.core.messages() > 0);
         bench.commit();
     }
-    assert_eq!(bench.core.patience(), FLASH_GATHER_MAX);
+    assert_eq!(bench.core.write_delay(), FLASH_GATHER_MAX);
     assert!(bench.core.idle_flush_after() > Duration::from_secs(60));
     bench.connect();
-    assert_eq!(bench.core.patience(), FLASH_PATIENCE_MAX);
+    assert_eq!(bench.core.write_delay(), FLASH_PATIENCE_MAX);
 }

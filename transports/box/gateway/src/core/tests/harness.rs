@@ -174,7 +174,7 @@ impl Bench {
 
     /// Finishes the promises fulfilled by acks, as the gateway does after each step.
     fn tell(&mut self) {
-        self.core.chunks.take_kept().iter().for_each(|promise| promise.finish(Ok(())));
+        self.core.chunks.take_fulfilled().iter().for_each(|promise| promise.finish(Ok(())));
     }
 
     pub(super) fn connect(&mut self) {

@@ -59,7 +59,9 @@ fn run(events: Vec<Event>, cap_bytes: u64, coalesce: bool) -> Result<(), TestCas
             Event::CommitBusy => bench.commit_busy(),
             Event::Crash => {
                 bench.crash();
-                promised.extend(queued.drain(..).filter(|(_, promises)| promises.are_kept()).map(|(report, _)| report));
+                promised.extend(
+                    queued.drain(..).filter(|(_, promises)| promises.are_fulfilled()).map(|(report, _)| report),
+                );
             }
             Event::Cut => bench.core.disconnected(),
             Event::Attach => {
@@ -103,7 +105,7 @@ fn run(events: Vec<Event>, cap_bytes: u64, coalesce: bool) -> Result<(), TestCas
     }
     bench.drain(&mut node);
     for (report, promises) in queued {
-        prop_assert!(promises.are_kept(), "everything is acked or committed: {report:?}");
+        prop_assert!(promises.are_fulfilled(), "everything is acked or committed: {report:?}");
         promised.push(report);
     }
 

@@ -113,7 +113,7 @@ fn dropped_dead_letters_are_logged_each_time_their_count_doubles() {
     watch();
     let mut letters = DeadLetters::default();
     for number in 0..DEAD_LETTERS_MAX as u64 + 1000 {
-        letters.bury(letter(number), <_>::default(), 1);
+        letters.add_dead_letter(letter(number), <_>::default(), 1);
     }
     assert_eq!((letters.dropped(), LINES.get()), (1000, 10));
 }

@@ -30,9 +30,9 @@ fn ack_before_the_write_fulfils_the_promise_without_writing() {
     let before = bench.core.writes.durable();
     for value in 0..10 {
         let promise = report(&mut bench, "a", value);
-        assert!(!promise.are_kept());
+        assert!(!promise.are_fulfilled());
         assert!(bench.exchange(&mut node));
-        assert!(promise.are_kept());
+        assert!(promise.are_fulfilled());
     }
     assert!(bench.core.writes.due().is_none(), "nothing is left to wait for");
     // Nothing was written. Only the path's dictionary row is still queued.
@@ -50,10 +50,10 @@ fn unacked_report_is_durable_only_after_its_commit() {
     let first = report(&mut bench, "a", 1);
     bench.take().unwrap();
     bench.commit_busy();
-    assert!(first.are_kept(), "on its way, and durable");
+    assert!(first.are_fulfilled(), "on its way, and durable");
     let second = report(&mut bench, "a", 2);
     bench.take().unwrap();
-    assert!(!second.are_kept(), "on its way, and in memory only");
+    assert!(!second.are_fulfilled(), "on its way, and in memory only");
     bench.crash();
     assert_eq!(bench.core.messages(), 1);
     bench.drain(&mut node);
@@ -69,9 +69,9 @@ fn refused_report_is_durable_only_once_its_dead_letter_is() {
     let promise = report(&mut bench, "a", 1);
     assert!(bench.exchange(&mut node));
     assert_eq!((bench.core.messages(), bench.core.dead.len()), (0, 1));
-    assert!(!promise.are_kept());
+    assert!(!promise.are_fulfilled());
     bench.commit_busy();
-    assert!(promise.are_kept());
+    assert!(promise.are_fulfilled());
     bench.crash();
     assert_eq!((bench.core.messages(), bench.core.dead.len()), (0, 1));
 }
@@ -86,11 +86,11 @@ fn merged_reports_are_durable_only_once_the_merged_message_is() {
     while bench.core.counters.coalesced == 0 {
         promises.push(report(&mut bench, "a", 7));
     }
-    assert!(promises.iter().all(|promise| !promise.are_kept()));
+    assert!(promises.iter().all(|promise| !promise.are_fulfilled()));
     while bench.exchange(&mut node) {}
-    assert!(promises.iter().all(|promise| !promise.are_kept()), "the merged one is not sent before it is durable");
+    assert!(promises.iter().all(|promise| !promise.are_fulfilled()), "the merged one is not sent before it is durable");
     bench.commit_busy();
-    assert!(promises.iter().all(crate::core::append::DurabilityPromises::are_kept));
+    assert!(promises.iter().all(crate::core::append::DurabilityPromises::are_fulfilled));
     bench.crash();
     bench.drain(&mut node);
     assert_eq!(node.effects.len(), promises.len());
@@ -104,15 +104,15 @@ fn ack_does_not_replace_the_write_until_the_attachment_is_durable() {
     let promise = report(&mut bench, "a", 1);
     bench.attach(&mut node);
     assert!(bench.exchange(&mut node));
-    assert!(!promise.are_kept(), "else a crash now would leave neither the message nor the attachment's number");
+    assert!(!promise.are_fulfilled(), "else a crash now would leave neither the message nor the attachment's number");
     bench.commit_busy();
-    assert!(promise.are_kept());
+    assert!(promise.are_fulfilled());
     bench.crash();
     assert_eq!(bench.core.twin(&"a".parse().unwrap()).unwrap().stays.saw().get(), 1);
     // Once the attachment is durable, an ack alone fulfils the promise.
     attached(&mut bench, &mut node, "a");
     let promise = report(&mut bench, "a", 2);
-    assert!(bench.exchange(&mut node) && promise.are_kept());
+    assert!(bench.exchange(&mut node) && promise.are_fulfilled());
 }
 
 #[test]

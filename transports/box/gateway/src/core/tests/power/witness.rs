@@ -96,7 +96,7 @@ impl Witness {
     }
 
     fn promised(&self) -> impl Iterator<Item = &Stamp> {
-        self.stamped.iter().filter(|(_, promises)| promises.are_kept()).map(|(stamp, _)| stamp)
+        self.stamped.iter().filter(|(_, promises)| promises.are_fulfilled()).map(|(stamp, _)| stamp)
     }
 
     /// Checks that **every promised message is in the outbox, on the node**, or a dead letter.
@@ -105,7 +105,7 @@ impl Witness {
             assert!(self.is_there(bench, node, stamp, true), "{when}: promised and lost: {stamp:?}");
         }
         if let Some((position, stamp)) = &self.position
-            && self.stamped.get(stamp).is_some_and(|promises| promises.are_kept())
+            && self.stamped.get(stamp).is_some_and(|promises| promises.are_fulfilled())
         {
             let found = bench.core.positions.get("source").copied();
             assert!(found >= Some(*position), "{when}: the source went back from {position} to {found:?}");
