@@ -115,7 +115,8 @@ impl Gateway {
         self.append(drafts, self.running.wait_at_cap).await
     }
 
-    /// Returns the last durable position of a source, or `None` if none is stored.
+    /// Returns the last position accepted for a source, or `None` if there is none. The position is durable once its
+    /// report has returned, so after a restart this is where to resume.
     pub fn position(&self, source: &str) -> Option<u64> {
         self.shared.core.lock().positions.get(source).copied()
     }
