@@ -1,4 +1,4 @@
-//! Nodes of another cluster, as this one's operators and devices should hear of them.
+//! Detects nodes of another cluster at this cluster's addresses, and describes the conflict to operators.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -7,17 +7,17 @@ use twin_storage::families::Family;
 
 use super::handle::NodeHandle;
 
-/// Evidence that two clusters take one address for their own.
+/// Evidence that two clusters claim the same peer address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AddressConflict {
-    /// Nodes of another cluster call this node as one of theirs.
+    /// Nodes of another cluster connect to this node as if it were their member.
     Callers {
         /// The callers' addresses.
         from: Vec<IpAddr>,
         /// This node has no twins: it lost its disk, or was set up by mistake.
         is_empty: bool,
     },
-    /// A node of another cluster answers where these members should.
+    /// A node of another cluster responds at the addresses of the members with these names.
     InPlaceOf(Vec<String>),
 }
 
@@ -61,7 +61,7 @@ impl AddressConflict {
 }
 
 impl NodeHandle {
-    /// Signs of another cluster at an address of this one; `None`: there are none at the moment.
+    /// Returns the current address conflict with another cluster, if any.
     pub fn address_conflict(&self) -> Option<AddressConflict> {
         let membership = &self.membership;
         let from = membership.called_by_foreign_nodes();
@@ -75,7 +75,8 @@ impl NodeHandle {
             .then(|| AddressConflict::InPlaceOf(displaced.into_iter().map(|member| member.name).collect()))
     }
 
-    /// Is this an empty node that others take for a member of their cluster? It knows none of their devices, and must not say so to them.
+    /// Whether this node is empty, and another cluster treats it as a member. Such a node knows none of that cluster's
+    /// devices, and must not tell them that they are unknown.
     pub fn is_mistaken_for_member(&self) -> bool {
         matches!(self.address_conflict(), Some(AddressConflict::Callers { is_empty: true, .. }))
     }

@@ -1,11 +1,13 @@
-//! A node deletes its replica of a cell that goes on without it.
+//! Deletes this node's replica of a cell after the node has left the cell's membership.
 //!
-//! The node keeps its replica number, and the cell may return. An empty replica has forgotten its votes and acknowledgements, so together with a
-//! voter that slept through both changes it could elect a leader that lacks committed entries. The node therefore keeps a **fence**: the id of a
-//! committed entry at which it was no member, named by the cell's leader after the replica had stopped.
+//! The node keeps its replica id, and may become a member again. An empty replica has forgotten its votes and
+//! acknowledgements. Together with a voter that missed both membership changes, it could elect a leader that lacks
+//! committed entries. The node therefore keeps a **fence**: the id of a committed entry at which it was not a member,
+//! obtained from the cell's leader after the replica stopped.
 //!
-//! **Invariant:** the new replica follows no leader of a term before the fence, and supports no candidate whose log ends before it, including
-//! itself. All that the old replica helped to commit precedes the fence, and its votes count for no candidate that has the fence.
+//! **Invariant:** the new replica follows no leader of a term before the fence, and supports no candidate whose log
+//! ends before the fence, including itself. Every entry that the old replica helped to commit precedes the fence, and
+//! its votes count for no candidate whose log contains the fence.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -25,12 +27,13 @@ use crate::limits::{CELL_HEALTH_TIMEOUT, RETRY_RECOVERY_MS};
 use crate::run_blocking;
 
 impl NodeHandle {
-    /// Deletes this node's replica, if the cell's leader confirms that it is no member.
+    /// Deletes this node's replica, if the cell's leader confirms that it is not a member.
     #[boxed_future]
     pub(super) async fn leave_cell(&self, cell: CellId) -> Result<(), Refusal> {
         let request = MemberRequest::Fence(cell, self.membership.own.replica);
         let ask = || timeout(CELL_HEALTH_TIMEOUT, self.ask_leader::<LogId>(cell, &request));
-        // The replica runs until the first answer, since it may still be a voter. Only an answer after its stop covers all that it did.
+        // The replica runs until the first response, since it may still be a voter. Only a fence obtained after the
+        // replica has stopped covers all its votes and acknowledgements.
         ask().await.map_err(|_| owner_changed())??;
         self.stop_cell(cell).await;
         let fence = ask().await.map_err(|_| owner_changed())??;
@@ -41,7 +44,7 @@ impl NodeHandle {
         self.drop_cell(cell).await
     }
 
-    /// Names the fence of a former member. Runs on the cell's leader.
+    /// Returns the fence for a former member. Runs on the cell's leader.
     #[boxed_future]
     pub(super) async fn fence_for(&self, cell: CellId, replica: ReplicaId) -> Result<LogId, Refusal> {
         let raft = self.led_cell(cell)?.raft()?;
@@ -55,7 +58,7 @@ impl NodeHandle {
         metrics.last_applied.filter(|_| has_left).ok_or_else(owner_changed)
     }
 
-    /// `None`: this node has never left the cell.
+    /// Reads the cell's fence from disk; `None` if this node has never left the cell.
     pub(super) fn read_fence(&self, cell: CellId) -> io::Result<Option<LogId>> {
         let Some(path) = self.fence_path(cell) else { return Ok(None) };
         let bytes = match std::fs::read(&path) {
@@ -68,13 +71,13 @@ impl NodeHandle {
         }
     }
 
-    /// The replica number is in the name, because a node that joins again is a new replica.
+    /// The file name includes the replica id, because a node that rejoins the cluster is a new replica.
     fn fence_path(&self, cell: CellId) -> Option<PathBuf> {
         Some(self.options.peers.as_ref()?.data_dir.join(format!("cell-{cell}-{}.fence", self.membership.own.replica)))
     }
 }
 
-/// Writes the term and the index twice, so that damage shows.
+/// Writes the term and the index twice, so that corruption can be detected.
 fn write_fence(path: &Path, fence: LogId) -> io::Result<()> {
     let partial = path.with_extension("partial");
     let mut file = File::create(&partial)?;

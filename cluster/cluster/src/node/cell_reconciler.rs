@@ -1,4 +1,4 @@
-//! Starts and stops this node's replicas of further cells, as its copy of the registry changes.
+//! Starts and stops this node's replicas of further cells, as its replica of the registry changes.
 
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use twin_consensus::boxed_future;
@@ -19,13 +19,13 @@ use crate::registry::cell_recovery::CellRecoveries;
 use crate::registry::directory::CellRow;
 
 impl NodeHandle {
-    /// Has earlier releases refuse this node's files.
+    /// Raises the storage format, so that earlier releases refuse to open this node's files.
     pub(crate) async fn raise_format_for_cells(&self) -> Result<(), Refusal> {
         let raised = self.storage.lock().as_ref().map(Storage::raise_format_for_cells).ok_or_else(owner_changed)?;
         raised.await.map_err(|failure| Refusal::Unavailable { message: failure.to_string(), retry_after_ms: 10_000 })
     }
 
-    /// Replica that leads a further cell in which this node votes.
+    /// The leader of a further cell, according to this node's replica of that cell.
     pub(crate) fn known_leader(&self, cell: CellId) -> Option<ReplicaId> {
         match self.further_cell(cell)?.role() {
             NodeRole::Active => Some(self.membership.own.replica),
@@ -34,7 +34,8 @@ impl NodeHandle {
         }
     }
 
-    /// Runs this node's part in further cells as soon as its copy of the registry has them, and learns who leads the others, until the node stops.
+    /// Starts and stops this node's replicas of further cells according to the local registry, and tracks the leaders
+    /// of the other cells. Runs until the node stops.
     #[boxed_future]
     pub(crate) async fn reconcile_cells(self) {
         let mut looks = interval(CELLS_LOOK_INTERVAL);
@@ -53,7 +54,8 @@ impl NodeHandle {
                 continue;
             }
             if !is_ready {
-                // A node that joined since the first of them was made. And one whose cluster goes on elsewhere is about to hear of it.
+                // A node that joined after the first further cell was created has not raised its format yet. A node
+                // whose cluster was recovered without it must start no cell: it is about to be stopped.
                 let may_stand = match &self.peers {
                     Some(peers) => may_stand(peers, registry).await.is_ok(),
                     None => true,
@@ -97,7 +99,8 @@ impl NodeHandle {
         }
         if row.voters.contains(&me) {
             if self.further_cell(row.cell).is_none() && self.cell_recovery().may_start(row.cell, recoveries).await {
-                // After a power cut, a copy of the registry without this move would not start the replica, whose vote may be needed.
+                // The registry must be durable first. Otherwise a power cut could lose this replica move, and the node
+                // would not restart the replica, whose vote may be needed.
                 if row.has_other_voters
                     && !self.stored_groups().contains(&row.cell)
                     && self.make_registry_durable().await.is_err()
@@ -125,13 +128,13 @@ impl NodeHandle {
         }
     }
 
-    /// Asks one voter, another in each turn, for the leader of a cell that has no usable replica here.
+    /// Asks one voter, chosen round-robin by `turn`, for the leader of a cell that has no usable replica on this node.
     async fn find_leader(&self, row: &CellRow, turn: usize) {
         let Some(voter) = row.voters.get(turn % row.voters.len().clamp(1, VOTERS_MAX)) else { return };
         let question = MemberRequest::Leader(row.cell);
         let asked = timeout(CELLS_LOOK_INTERVAL, self.ask_node::<Option<ReplicaId>>(*voter, &question));
         let answer = asked.await;
-        // Only the leader's own word counts: its followers go on naming it after it is lost.
+        // Only a response from the leader itself counts, because followers keep naming a leader that is dead.
         self.note_leader_check(row.cell, matches!(answer, Ok(Ok(Some(leader))) if leader == *voter));
         if let Ok(Ok(leader)) = answer {
             let leader = leader.and_then(|leader| self.membership.by_replica(leader));
@@ -143,7 +146,7 @@ impl NodeHandle {
         }
     }
 
-    /// Tells the node whether it leads a further cell now.
+    /// Recomputes and publishes whether this node leads any further cell.
     pub(crate) fn update_leads_further_cell(&self) {
         self.leads_further_cell.send_if_modified(|before| {
             let leads = self.further_cells.lock().values().any(|part| part.role().is_active());
@@ -153,7 +156,8 @@ impl NodeHandle {
 }
 
 impl CellHandle {
-    /// Says to the node whether it leads a further cell, and so serves gateways. Until it stops.
+    /// Updates the node's `leads_further_cell` flag, which makes it serve gateways, on each role change in this cell.
+    /// Runs until the node stops.
     pub(crate) async fn publish_leadership(self) {
         let mut roles = self.roles();
         loop {

@@ -1,4 +1,5 @@
-//! A further cell is removed: each node stops its replica and deletes its files once its copy of the registry says so, also one that was away.
+//! Removal of a further cell. Each node stops its replica and deletes its files once its replica of the registry shows
+//! the removal, even if the node was offline at the time.
 
 use twin_consensus::refusals::owner_changed;
 use twin_core::numbers::CellId;
@@ -8,7 +9,7 @@ use twin_storage::{Storage, StorageFailure};
 use super::handle::NodeHandle;
 
 impl NodeHandle {
-    /// The groups of which this node has files, in use or not.
+    /// The Raft groups that have files on this node, whether running or not.
     pub fn stored_groups(&self) -> Vec<CellId> {
         self.storage.lock().as_ref().map(Storage::groups).unwrap_or_default()
     }
@@ -16,7 +17,8 @@ impl NodeHandle {
     /// Stops this node's replica of a group, and deletes its rows and its log.
     pub(crate) async fn drop_cell(&self, cell: CellId) -> Result<(), Refusal> {
         self.stop_cell(cell).await;
-        // After a crash the copy of the registry must not have the cell again: this replica would start it with no memory of its votes.
+        // The cell must not reappear in the local registry after a crash: the node would restart the replica with no
+        // memory of its votes.
         self.make_registry_durable().await?;
         let node = self.clone();
         let drop_group = move || node.storage.lock().as_ref().map(|storage| storage.drop_group(cell));
@@ -26,7 +28,7 @@ impl NodeHandle {
         Ok(())
     }
 
-    /// Resolves once no restart finds an older copy of the registry than the present one.
+    /// Writes a checkpoint, so that the local registry cannot be older after a restart than it is now.
     pub(crate) async fn make_registry_durable(&self) -> Result<(), Refusal> {
         let checkpoint = self.storage.lock().as_ref().map(Storage::checkpoint).ok_or_else(owner_changed)?;
         let written = self.stop.run_until_cancelled(checkpoint).await;

@@ -1,6 +1,6 @@
-//! How long each cell's leader has been silent, so that requests need not wait for a cell that is down.
+//! Tracks how long each cell's leader has been silent, so that requests need not wait for a cell that is down.
 //!
-//! Silence is only a hint for routing. No answer's correctness depends on it.
+//! Silence is only a hint for routing. No response depends on it for correctness.
 
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use super::handle::NodeHandle;
 use crate::limits::{CELL_DOWN_AFTER, CELL_DOWN_LOOK_INTERVAL, CELLS_LOOK_INTERVAL, LEADER_ANSWER_GAP_MAX};
 
 impl NodeHandle {
-    /// Records whether a cell's leader was heard. Checks are counted and not timed: a node that was held up has learnt nothing meanwhile.
+    /// Records whether a cell's leader responded. Silence is measured in missed checks rather than elapsed time,
+    /// because a node that was paused has learnt nothing during the pause.
     pub(super) fn note_leader_check(&self, cell: CellId, was_heard: bool) {
         let mut missed = self.missed_leader_checks.lock();
         if was_heard {
@@ -30,7 +31,7 @@ impl NodeHandle {
         }
     }
 
-    /// The least time for which this node has not heard a leader of the cell. Zero in a cluster of one cell.
+    /// A lower bound on the time since this node last heard from a leader of the cell. Zero in a cluster of one cell.
     pub fn cell_silence(&self, cell: CellId) -> Duration {
         if self.role_in(cell).is_active() {
             return Duration::ZERO;

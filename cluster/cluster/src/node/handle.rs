@@ -25,34 +25,36 @@ use crate::registry::RegistryHandle;
 use crate::registry::directory::Directory;
 use crate::registry::moves::MoveSignals;
 
-/// This node: its storage, its links to the others, and what it knows of the cluster as a whole. Sites, twins and sessions belong to a cell.
+/// Node-wide state: storage, links to other nodes, and cluster metadata. Sites, twins and sessions belong to a cell
+/// instead.
 pub struct SharedNodeState {
     pub(crate) options: ClusterOptions,
     pub(crate) clock: Arc<dyn Clock>,
-    /// Nodes and tokens. Rows of the first cell's group, of which each node has a copy.
+    /// The local replica of the registry (nodes, tokens, cells), whose rows belong to the first cell's Raft group.
     pub(crate) registry: Arc<Directory>,
     pub(crate) membership: Arc<Membership>,
-    /// `None`: it is a node by itself.
+    /// Links to other nodes; `None` on a standalone node.
     pub(crate) peers: Option<PeerLinks>,
     pub(crate) budgets: Arc<StorageBudgets>,
     pub(crate) storage: Mutex<Option<Storage>>,
-    /// This node's parts of further cells, until it stops.
+    /// This node's running replicas of further cells. Emptied at shutdown.
     pub(crate) further_cells: Mutex<BTreeMap<CellId, CellHandle>>,
-    /// Leaders of the cells of which this node has no usable replica, as one of their voters said last.
+    /// The leader of each cell that has no usable replica on this node, as last reported by one of the cell's voters.
     pub(crate) leaders: Mutex<BTreeMap<CellId, ClusterMember>>,
-    /// For each cell, the number of checks in a row at which its leader was not heard.
+    /// For each cell, the number of consecutive checks at which its leader did not respond.
     pub(crate) missed_leader_checks: Mutex<BTreeMap<CellId, u32>>,
-    /// This node leads a further cell.
+    /// Whether this node leads a further cell.
     pub(crate) leads_further_cell: watch::Sender<bool>,
-    /// This node knows of further cells, and so of where to send any gateway.
+    /// Whether this node knows of further cells, and so redirects gateways to their cell's leader.
     pub(crate) redirects_gateways: watch::Sender<bool>,
     pub(crate) granting: IdsBeingGranted,
-    /// How many sites each cell had then, by the monotonic clock, and got here since.
+    /// Cache for placing new sites: the monotonic time of the last count, and each cell's number of sites, including
+    /// those that this node has placed since.
     pub(crate) sites_by_cell: Mutex<Option<(Duration, BTreeMap<CellId, usize>)>>,
-    /// Moves of sites that this node drives.
+    /// Signals for the site moves that this node drives.
     pub(crate) moves: MoveSignals,
     pub(crate) controller: crate::registry::controller::ControllerState,
-    /// Places for questions that look at all twins.
+    /// Permits for queries that scan all twins.
     pub(crate) scans: Arc<Semaphore>,
     pub(crate) tasks: TaskTracker,
     pub(crate) stop: CancellationToken,
@@ -84,22 +86,23 @@ impl NodeHandle {
         CellHandle::new(self.first.clone(), self.clone())
     }
 
-    /// Has this node a copy of a cell that is neither arriving nor outdated by a move?
+    /// Whether this node has a usable replica of the cell: one that is not still being transferred, or outdated by a
+    /// replica move.
     pub fn has_replica_of(&self, cell: CellId) -> bool {
         self.cell(cell).is_some() && !self.leaders.lock().contains_key(&cell)
     }
 
-    /// This node's part of each cell that it has a copy of, with the cell's name.
+    /// This node's replicas of cells, each with the cell's name.
     pub fn replicas(&self) -> Vec<(String, CellHandle)> {
         let further = self.further_cells.lock().clone();
         let first = self.cell(FIRST_CELL).map(|first| (FIRST_CELL, first));
         let name = |cell| self.registry().name_of_cell(cell).unwrap_or_else(|_| cell.to_string());
-        // The replica of a cell that was just removed is about to stop.
+        // Skip cells that were just removed: their replicas are about to stop.
         let further = further.into_iter().filter(|(cell, _)| matches!(self.registry.cell_row(*cell), Ok(Some(_))));
         first.into_iter().chain(further).map(|(cell, part)| (name(cell), part)).collect()
     }
 
-    /// This node's part of a further cell, if it has one.
+    /// This node's replica of a further cell, if it has one.
     pub fn further_cell(&self, cell: CellId) -> Option<CellHandle> {
         self.further_cells.lock().get(&cell).cloned()
     }
@@ -109,7 +112,7 @@ impl NodeHandle {
         if cell == FIRST_CELL { Some(self.first_cell()) } else { self.further_cell(cell) }
     }
 
-    /// Role of this node in a cell. Where it has no part in the cell, the role names the node that led it a moment ago.
+    /// This node's role in a cell. Without a usable replica, the node is a standby of the cell's last known leader.
     pub fn role_in(&self, cell: CellId) -> NodeRole {
         if cell == FIRST_CELL {
             return self.first.route.role();
@@ -120,18 +123,19 @@ impl NodeHandle {
         }
     }
 
-    /// The cell that has the site, where this node leads it.
+    /// The site's cell, if this node leads that cell.
     pub(crate) fn led_cell_of_site(&self, site: &SiteId) -> Option<CellHandle> {
         let cell = self.registry().cell_of_site(site).ok()?.unwrap_or(FIRST_CELL);
         self.cell(cell).filter(|part| part.role().is_active())
     }
 
-    /// Turns to `true` while this node leads a further cell.
+    /// Watches whether this node leads a further cell.
     pub fn leads_further_cell(&self) -> tokio::sync::watch::Receiver<bool> {
         self.leads_further_cell.subscribe()
     }
 
-    /// Turns to `true`, for good, once this node knows of further cells: it then tells any gateway where its site is served.
+    /// Watches whether this node redirects gateways to their cell's leader. Becomes permanently `true` once the node
+    /// knows of further cells.
     pub fn redirects_gateways(&self) -> tokio::sync::watch::Receiver<bool> {
         self.redirects_gateways.subscribe()
     }

@@ -12,7 +12,7 @@ use crate::node::membership::changes::NodeChangeError;
 use crate::node::membership::{NodeStopReason, SuccessorRequirement};
 
 impl NodeHandle {
-    /// Gives the leads of further cells that are here to other nodes.
+    /// Transfers leadership of every further cell that this node leads.
     pub(crate) async fn hand_over_further_cells(&self, successor: SuccessorRequirement) -> Result<(), Refusal> {
         let parts: Vec<CellHandle> = self.further_cells.lock().values().cloned().collect();
         let mut handed_over = Ok(());
@@ -24,11 +24,11 @@ impl NodeHandle {
         handed_over
     }
 
-    /// Has this node leave the lead to the others until it stops, or for an hour at most, and gives it away if it is here. Refused, and
-    /// nothing changed, where no other node can lead.
+    /// Drains this node: it transfers its leaderships, and avoids leading until it stops, or for at most an hour. Fails
+    /// without effect if no other node can lead the first cell.
     pub async fn drain(&self) -> Result<(), NodeChangeError> {
         self.membership.drain(&self.first_cell().raft()?).await?;
-        // What cannot be given away now is tried again while the drain lasts.
+        // A transfer that fails now is retried while the drain lasts.
         Ok(self.hand_over_further_cells(SuccessorRequirement::NotDrained).await?)
     }
 
@@ -38,21 +38,22 @@ impl NodeHandle {
         Ok(())
     }
 
-    /// Says where REST clients and gateways reach this node, for other nodes and for people.
+    /// Sets the addresses at which REST clients and gateways reach this node, and starts announcing them to the
+    /// cluster.
     pub fn reached_at(&self, http: String, quic: String) {
         if self.membership.own.reached_at.set((http, quic)).is_ok() {
             self.tasks.spawn(self.membership.clone().announce());
         }
     }
 
-    /// Time for which this node has led and committed nothing, once that is too long; no other node could take over meanwhile. Needs none of the threads
-    /// that commit.
+    /// How long this node has led the first cell without a commit, once that counts as a stall. No other node could
+    /// take over in that time. Does not depend on the threads that commit.
     pub fn standstill(&self) -> Option<std::time::Duration> {
         *self.membership.standstill.lock()
     }
 
-    /// Names of the further cells that this node leads and that have committed nothing for too long, each with that time. Needs none of the
-    /// threads that commit. A cell that has lost its majority is not among them.
+    /// The stalled further cells that this node leads: each cell's name, and its time without a commit. Does not depend
+    /// on the threads that commit. Excludes cells that have lost their majority.
     pub fn stalled_cells(&self) -> Vec<(String, std::time::Duration)> {
         let stalled = self.membership.stalled_cells.lock().clone();
         stalled
@@ -62,12 +63,12 @@ impl NodeHandle {
             .collect()
     }
 
-    /// All nodes but this one, as its copy of the directory has them.
+    /// All other nodes, according to the local registry.
     pub fn other_nodes(&self) -> Vec<ClusterMember> {
         self.membership.others()
     }
 
-    /// This node, as its copy of the directory has it. Its number is 0 until there are rows.
+    /// This node, according to the local registry. Its node number is 0 until the registry has rows.
     pub fn this_node(&self) -> ClusterMember {
         self.membership.this_node()
     }
@@ -86,17 +87,18 @@ impl NodeHandle {
         }
     }
 
-    /// Is another node being sent a copy of all twins, or catching up behind one?
+    /// Whether another node is receiving a snapshot from this node, or catching up after one.
     pub fn has_copied(&self) -> bool {
         self.peers.as_ref().is_some_and(PeerLinks::has_copied)
     }
 
-    /// Turns to `Some`, with the reason, when this node must stop, as its cluster goes on without it.
+    /// Watches for the reason that this node must stop, because its cluster continues without it.
     pub fn given_up(&self) -> watch::Receiver<Option<NodeStopReason>> {
         self.membership.given_up()
     }
 
-    /// Hands over all leads that this node has, before it stops. It keeps leading the cells that it cannot hand over.
+    /// Transfers all of this node's leaderships before it stops. The node keeps leading the cells that it cannot hand
+    /// over.
     pub async fn hand_over_all(&self) {
         self.announce_stop().await;
         if self.first_cell().role().is_active()

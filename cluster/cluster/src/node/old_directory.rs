@@ -1,9 +1,9 @@
-//! Data of commit 9180401 and before: the directory was a Raft group of its own, number 0. Its rows move into the cell's group at the first
-//! start.
+//! Migrates data written by commit 9180401 or earlier, in which the directory was a separate Raft group, number 0. Its
+//! rows are copied into the first cell's group at the first start.
 //!
-//! - Both groups lead first: after a kill the directory's last changes are in its log only.
-//! - The cluster's own row is copied last. A start that does not find it copies everything again, one that does copies nothing: otherwise
-//!   tokens that were revoked since would come back.
+//! - Both groups must have a leader before the copy: after a crash, the directory's last changes exist only in its log.
+//! - The cluster row is copied last, and marks completion. A start without that row copies everything again. A start
+//!   with it copies nothing, since that would restore tokens that were revoked in the meantime.
 //! - Then the old group is dropped.
 
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::OLD_DIRECTORY;
 use crate::refusals::unreadable;
 use crate::registry::directory::Directory;
 
-/// Rows that are read at once.
+/// Rows read per page.
 const PAGE_ROWS: usize = 512;
 
 /// Copies the rows of the old group, if this storage has one whose rows were not copied yet.

@@ -1,4 +1,4 @@
-//! How a node's part of the cluster is started, and why it may not.
+//! Options and errors for starting a node's cluster layer.
 
 use std::sync::Arc;
 
@@ -16,10 +16,10 @@ use crate::node::membership::PeersOptions;
 use crate::node::membership::lineages::LineageMismatch;
 use crate::node::zones::Zone;
 
-/// Why a node's cluster part does not start.
+/// Why a node's cluster layer failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// A Raft group does not start.
+    /// A Raft group failed to start.
     #[error("failed to start Raft group {group}: {cause}")]
     Group {
         /// The group's name.
@@ -36,7 +36,7 @@ pub enum StartError {
     /// The cluster uses a feature that this release does not have.
     #[error("the cluster uses the feature {0}, which this release does not support: install the cluster's release")]
     UnsupportedFeature(String),
-    /// The node has a copy of a cell that stays within a zone, and is started outside that zone.
+    /// The node has a replica of a cell that must stay within a zone, and was started outside that zone.
     #[error(
         "this node has a copy of cell (Raft group) {cell}, which must stay within {within}: start the node with a --zone in that region, or remove the \
          node from the cluster"
@@ -44,7 +44,7 @@ pub enum StartError {
     OutsideZone {
         /// The cell's name.
         cell: String,
-        /// The zone that its copies stay in.
+        /// The zone that the cell's replicas must stay within.
         within: String,
     },
     /// The rows of a new cluster could not be committed.
@@ -64,28 +64,31 @@ impl StartError {
     }
 }
 
-/// How a node takes part.
+/// Configuration of a node's cluster layer.
 #[derive(Clone)]
 pub struct ClusterOptions {
-    /// Name of the node, for people. `None`: the one that it has; of a new node [`NODE_NAME_DEFAULT`](crate::node::membership::NODE_NAME_DEFAULT).
+    /// The node's display name. `None` keeps the stored name; a new node gets
+    /// [`NODE_NAME_DEFAULT`](crate::node::membership::NODE_NAME_DEFAULT).
     pub node_name: Option<String>,
     /// The node's [zone](crate::node::zones).
     pub zone: Option<Zone>,
-    /// Address of the node's REST, shown to people.
+    /// The address of the node's REST API, for display.
     pub http: Option<String>,
     /// The address that the QUIC endpoint listens on, for display.
     pub quic: Option<String>,
     /// The memory that the grains of all cells share.
     pub grain_memory: Arc<GrainMemory>,
-    /// Budget of bytes of commands under way.
+    /// Maximum total bytes of commands in flight.
     pub admitted_bytes_max: usize,
-    /// Bytes of events of devices that are kept for observers who come back. For alarms there is a part of it more.
+    /// Bytes of device events that are kept for observers that reconnect. Alarm events have an additional budget, a
+    /// fraction of this size.
     pub kept_events_bytes_max: u64,
     /// Random numbers for credentials.
     pub random: Arc<dyn SecureRandom + Send + Sync>,
-    /// Name and product key of the gateway that the node is for the MQTT devices of a site. `None`: it serves none.
+    /// Name and product key of the virtual gateway through which the node serves a site's MQTT devices. `None` if the
+    /// node serves no MQTT devices.
     pub mqtt_gateway: Option<(GatewayName, &'static str)>,
-    /// Hears of what should not happen where all is well.
+    /// Callback for security events.
     pub on_security_event: Option<OnSecurityEvent>,
     /// Options for links to other nodes; `None`: the node runs by itself.
     pub peers: Option<PeersOptions>,

@@ -1,4 +1,4 @@
-//! Requests between nodes, beside Raft.
+//! Requests between nodes, other than Raft's own.
 
 use std::sync::Weak;
 
@@ -25,79 +25,83 @@ use crate::registry::directory::ClaimRow;
 use crate::registry::directory::moves::PlacedBy;
 use crate::registry::moves::MoveTask;
 
-/// A request from one member to another. Asked again after an answer was lost, it changes nothing more.
+/// A request from one member to another. Requests are idempotent, so they can be retried after a lost response.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum MemberRequest {
-    /// Have earlier releases refuse this node's files.
+    /// Asks a node to raise its storage format, so that earlier releases refuse its files.
     RaiseFormat,
-    /// The node with this replica stands in this zone. To the leader of the first cell.
+    /// Asks the first cell's leader to record the zone of the node with this replica id.
     Zone(ReplicaId, String),
     /// Asks one of the cell's voters for the replica that leads it.
     Leader(CellId),
-    /// Asks a node for its relation to the group of a further cell.
+    /// Asks a node for the state of its replica of a further cell's group.
     Standing(CellId),
-    /// Was this group removed or given up? To any node.
+    /// Asks any node whether this group was removed or abandoned.
     GivenUp(CellId),
-    /// The first of these groups is recovered as the second, with floors in this span. To the leader of the first cell.
+    /// Tells the first cell's leader that the first of these groups was recovered as the second, with version floors in
+    /// this span.
     Recovered(CellId, CellId, u64),
-    /// May these sites of a further cell have twins of these ids? To the leader of the first cell.
+    /// Asks the first cell's leader to grant claims to these twin ids, for these sites of a further cell.
     Claims(CellId, Vec<(TwinId, SiteId)>),
-    /// Asks a cell's leader which of these ids have no twin there. The cell then makes none by their claims up to these
-    /// numbers.
+    /// Asks a cell's leader which of these ids have no twin in its cell. From then on, the cell creates no twin for
+    /// such an id under a claim up to the given number.
     Free(CellId, Vec<(TwinId, Option<u64>)>),
-    /// Begin the site in this cell. To the leader of the first cell.
+    /// Asks the first cell's leader to place a new site in this cell.
     Place(SiteId, CellId),
-    /// A further cell has deleted all of a site. To the leader of the first cell.
+    /// Tells the first cell's leader that a further cell has deleted all of a site's data.
     Release(SiteRelease),
-    /// Have the site move to this cell, or stay there, for this reason. To the leader of the first cell.
+    /// Asks the first cell's leader to move the site to this cell, or to keep it there, for this reason.
     Move(SiteId, CellId, String, PlacedBy),
-    /// Asks the leader of a cell where gateways reach it, and how far its nearest other voter is.
+    /// Asks a cell's leader for its gateway address, and for the round-trip time to its nearest other voter.
     Reach(CellId),
-    /// Asks the leader of the first cell for a move that the rule of nearness wants.
+    /// Asks the first cell's leader for a move that automatic placement has chosen.
     MoveNearer(AutoMoveRequest),
-    /// A task for the leader of this cell in the move of a site with this number.
+    /// Asks this cell's leader to run a task of the site move with this number.
     MoveTask(CellId, SiteId, u64, MoveTask),
     /// Asks the leader of the site's cell for the credential that a gateway must prove.
     Credential(GatewayId),
-    /// Asks the owner of the site's twins for its position among all owners.
+    /// Asks the leader of the site's cell for its `OwnerOrder`, which orders it among all past owners of the site's
+    /// twins.
     Owner(SiteId),
-    /// How a cell is. To its leader.
+    /// Asks a cell's leader for the cell's health.
     Health(CellId),
-    /// See [`crate::RegistryHandle::proven_placement`]. To the leader of the first cell.
+    /// Asks the first cell's leader for [`crate::RegistryHandle::proven_placement`].
     Placement,
-    /// The key that keys of MQTT devices are derived from, made if there is none. To the leader of the first cell.
+    /// Asks the first cell's leader for the master key from which MQTT device keys are derived. Creates the key if
+    /// there is none.
     DeviceMasterKey,
-    /// Have this AWS certificate, by the SHA-256 of its public key, stand for things of the site of a further cell. To the leader of the first cell.
+    /// Asks the first cell's leader to register this AWS certificate, identified by the SHA-256 of its public key, for
+    /// a site of a further cell.
     PlaceCertificate(SiteId, [u8; 32]),
-    /// The certificate stands for nothing of the site any more. To the leader of the first cell.
+    /// Asks the first cell's leader to unregister this AWS certificate from the site.
     ForgetCertificate(SiteId, [u8; 32]),
-    /// Asks a node for its round trips to the others.
+    /// Asks a node for its round-trip times to the other nodes.
     RoundTrips,
-    /// Asks a node for the time by its wall clock.
+    /// Asks a node for its wall-clock time.
     WallClock,
-    /// Record the first use of the named cluster feature. To the leader of the first cell.
+    /// Asks the first cell's leader to record the first use of the named cluster feature.
     EnableFeature(String),
-    /// Do these ids belong to other sites than those that want them? To the leader of this cell.
+    /// Asks this cell's leader whether each id belongs to a site other than the given one.
     CheckIds(CellId, IdCheck, Vec<(TwinId, SiteId)>),
-    /// The node with this replica has redirected a gateway. To the leader of the gateway's cell.
+    /// Tells the leader of a gateway's cell that the node with this replica id has redirected the gateway.
     Redirected(GatewayId, ReplicaId),
-    /// Takes or releases the hold with this id. To the leader of the first cell.
+    /// Asks the first cell's leader to take or release the hold on site moves that has this id.
     HoldSites(u64, bool),
     /// Asks a cell's leader for its report to the controller, with or without the load.
     Report(CellId, bool),
     /// Asks a cell's leader to hand over to this voter.
     HandOver(CellId, ReplicaId),
-    /// Asks a cell's leader to confirm that this replica is no member.
+    /// Asks a cell's leader to confirm that this replica is not a member, and to return its fence.
     Fence(CellId, ReplicaId),
-    /// The node with this replica is stopping on purpose. To all nodes.
+    /// Tells every node that the node with this replica id is stopping on purpose.
     Stopping(ReplicaId),
 }
 
-/// Outcome of each claim of a question.
+/// The outcome of each claim in a `Claims` request.
 pub(crate) type ClaimResults = Vec<Result<ClaimRow, Refusal>>;
 
 impl NodeHandle {
-    /// Asks the node that leads a cell, if that is another one.
+    /// Sends a request to a cell's leader. Fails if this node is the leader.
     pub(crate) async fn ask_leader<A: DeserializeOwned>(
         &self,
         cell: CellId,
@@ -115,7 +119,7 @@ impl NodeHandle {
         self.ask_node(leader.replica, question).await
     }
 
-    /// Asks another node.
+    /// Sends a request to another node, and waits for the response.
     pub(crate) async fn ask_node<A: DeserializeOwned>(
         &self,
         node: ReplicaId,

@@ -1,6 +1,6 @@
-//! Requests to a cell's leader through a third node, while the direct link is cut.
+//! Relays requests to a cell's leader through a third node, while the direct link is cut.
 //!
-//! **Invariant:** a request is relayed at most once on its way, and only by a node that hears the leader.
+//! **Invariant:** a request is relayed at most once, and only by a node that is in contact with the leader.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -18,12 +18,13 @@ use crate::node::routing::NodeRole;
 /// Encoded like a variant of [`MemberRequest`], but a type of its own so that it cannot nest. Earlier releases answer [`Refusal::Invalid`].
 #[derive(Serialize, Deserialize)]
 pub(super) enum RelayRequest<R> {
-    /// Pass this request to the leader of this cell.
+    /// Forwards this request to the leader of this cell.
     Relay(CellId, R),
 }
 
 impl NodeHandle {
-    /// Tries the other nodes in turn, except silent ones. `None`: none of them got a final answer from the leader.
+    /// Tries each other node as a relay, except silent ones. Returns `None` if none of them got a final response from
+    /// the leader.
     pub(super) async fn ask_through_others<A: DeserializeOwned>(
         &self,
         cell: CellId,

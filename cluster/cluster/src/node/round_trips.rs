@@ -11,22 +11,22 @@ use super::handle::NodeHandle;
 use super::peer_requests::MemberRequest;
 use crate::limits::{AWAY_AFTER, CELL_HEALTH_TIMEOUT};
 
-/// The round trip from one node to another.
+/// The round-trip time from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RoundTrip {
     /// Name of the node that measured the round trip.
     pub from: String,
     /// Name of the other node.
     pub to: String,
-    /// The usual time there and back.
+    /// The typical round-trip time.
     pub time: Duration,
 }
 
 impl NodeHandle {
-    /// Asks each node for its round trips. A node that does not answer, or is of a release that does not tell, gives none.
+    /// Asks each node for its round-trip times. Omits nodes that do not respond, or whose release lacks the request.
     ///
     /// # Errors
-    /// [`Refusal::Unavailable`]: the registry's copy cannot be read.
+    /// [`Refusal::Unavailable`]: the local registry cannot be read.
     pub async fn round_trips(&self) -> Result<Vec<RoundTrip>, Refusal> {
         let Some(peers) = &self.peers else { return Ok(Vec::new()) };
         let members = self.registry.node_table().members()?;
@@ -69,7 +69,8 @@ impl NodeHandle {
         Ok(join_all(asked).await.into_iter().flatten().collect())
     }
 
-    /// This node's round trips, by the other node's name. A connection outlives its node for a while, so silent nodes are left out.
+    /// This node's round-trip times, by the other node's name. Omits silent nodes, because a connection stays open for
+    /// a while after its peer has died.
     pub(crate) fn round_trips_from_here(&self) -> Result<Vec<(String, Duration)>, Refusal> {
         let Some(peers) = &self.peers else { return Ok(Vec::new()) };
         let members = self.registry.node_table().members()?;

@@ -1,4 +1,4 @@
-//! A node's part of the cluster starts.
+//! Startup of a node's cluster layer.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -39,7 +39,8 @@ use crate::registry::moves::{MoveSignals, drive_moves};
 use crate::{FIRST_CELL, OLD_DIRECTORY};
 
 impl NodeHandle {
-    /// Starts the first cell, which has the registry, on the current tokio runtime, and founds it in an empty storage.
+    /// Starts the first cell, which holds the registry, on the current tokio runtime. Founds a new cluster if the
+    /// storage is empty.
     #[boxed_future]
     pub async fn start(storage: Storage, options: ClusterOptions, clock: Arc<dyn Clock>) -> Result<Self, StartError> {
         let stored = OpenedCell::new(FIRST_CELL, &storage, &options, &clock, None)?;
@@ -57,24 +58,24 @@ impl NodeHandle {
         check_zone(&registry, number, options.zone.as_ref())?;
         let roster = Arc::new(MemberRoster::new(registry.clone(), joined));
 
-        // 1. The socket for other nodes, and their word on whether this disk may take part.
+        // 1. Bind the peer socket, and check with the other nodes that this disk's lineage may take part.
         let peers = bind_peers(&options, number, &roster)?;
         let replicas = peers.as_ref().map(|peers| peers.of_group(FIRST_CELL));
         let tasks = TaskTracker::new();
         let stop = CancellationToken::new();
-        // A start that fails leaves nothing behind.
+        // Cancels the spawned tasks if the start fails.
         let unwind = stop.clone().drop_guard();
         let asked = match &peers {
             Some(peers) => meet_peers(peers, &registry, &tasks, &stop).await?,
             None => false,
         };
 
-        // 2. The replica of the first cell, which applies its log again.
+        // 2. Start the first cell's replica, which replays its log.
         let founders = (number == FOUNDING_REPLICA).then(|| BTreeSet::from([number]));
         let replica = ReplicaOptions { number, founders, peers: replicas.clone() };
         let replicated = stored.start(replica, (storage.budgets(), &options), roster.clone()).await?;
 
-        // 3. What all cells of the node share.
+        // 3. Build the state that all cells of the node share.
         let route = LeaderRoute::new(replicas, clock.clone());
         let own = LocalNodeInfo {
             given_name: options.node_name.clone(),
@@ -113,7 +114,7 @@ impl NodeHandle {
         });
         let node = Self { first: replicated.on(node, route) };
 
-        // 4. The cell serves: at once where the node is alone. Further cells are started by a background task.
+        // 4. Serve the first cell, immediately if this node is the only voter. A background task starts further cells.
         let first = node.first_cell();
         first.serve(roster)?;
         if is_sole_voter(&first.raft_at_start()?).await {
@@ -132,8 +133,8 @@ impl NodeHandle {
         Ok(node)
     }
 
-    /// Starts this node's replica of a further cell. `founders`: this node founds the cell's group, unless it did so before, with these
-    /// replicas. `voters`: those that have copies of the cell.
+    /// Starts this node's replica of a further cell. If `founders` is given, this node initializes the Raft group with
+    /// those replicas, unless it already has. `voters` are the nodes that replicate the cell.
     pub(crate) async fn start_cell(
         &self,
         id: CellId,
@@ -169,7 +170,8 @@ impl NodeHandle {
         Ok(cell)
     }
 
-    /// Starts a node that leads because there is no other. `asked` means that another node that it knew did not object.
+    /// Starts a node that leads as the only voter. `asked` means that the lineage check against the other known nodes
+    /// has already passed.
     #[boxed_future]
     async fn start_as_sole_voter(&self, asked: bool) -> Result<(), StartError> {
         self.first_cell().until_leading().await;
@@ -182,7 +184,8 @@ impl NodeHandle {
             drop_old_directory(storage)?;
         }
         *self.storage.lock() = storage;
-        // A node that joined just before this one was killed stood in the log only until now. Nobody was served yet.
+        // A node that joined just before this node crashed existed only in the log until now, so the lineage check
+        // skipped it. No client has been served yet.
         if let Some(peers) = self.peers.as_ref().filter(|_| !asked)
             && directory.node_table().members().is_ok_and(|members| members.len() == 2)
         {
@@ -203,7 +206,8 @@ impl NodeHandle {
         Ok(())
     }
 
-    /// Serves the other nodes, if there may be any, and does what each new leader of the registry has to do.
+    /// Installs the handlers for other nodes, if peers are configured, and spawns the background tasks of the node and
+    /// the first cell.
     fn start_background_tasks(&self, raft: Raft) {
         let SharedNodeState { tasks, membership, options, peers, budgets, .. } = &**self;
         if let (Some(peers), Some(how)) = (peers, &options.peers) {
@@ -260,7 +264,7 @@ impl NodeHandle {
     }
 }
 
-/// Refuses a zone that would take this node's copy of a cell out of the zone that the cell stays in.
+/// Refuses to start in a zone outside the one that any of this node's cells must stay within.
 fn check_zone(registry: &Directory, replica: ReplicaId, zone: Option<&Zone>) -> Result<(), StartError> {
     let zone = zone.map_or("", Zone::as_str);
     let cells = registry.cells().map_err(|error| StartError::group("registry", error))?;
@@ -268,7 +272,7 @@ fn check_zone(registry: &Directory, replica: ReplicaId, zone: Option<&Zone>) -> 
     left.map_or(Ok(()), |row| Err(StartError::OutsideZone { cell: row.name, within: row.within }))
 }
 
-/// Binds the socket for other nodes, unless this node is to stay alone.
+/// Binds the peer socket, unless the node is standalone.
 fn bind_peers(
     options: &ClusterOptions,
     number: ReplicaId,
@@ -280,7 +284,8 @@ fn bind_peers(
     bound.transpose().map_err(|error| StartError::group("peers", error))
 }
 
-/// Begins to answer other nodes, and asks them first where this node could lead without them. `true`: they were asked.
+/// Starts serving other nodes. If this node could lead without them, first checks their lineages. Returns whether it
+/// checked.
 async fn meet_peers(
     peers: &PeerLinks,
     registry: &Directory,
@@ -289,7 +294,8 @@ async fn meet_peers(
 ) -> Result<bool, StartError> {
     let serving = (peers.clone(), peers.clone().run(stop.clone()));
     tasks.spawn(async move { serving.0.on_threads(serving.1).await });
-    // What was just recovered has no other members, and of two nodes one votes alone: both would go on at once.
+    // A just-recovered node has no other members, and in a two-node cluster one node is the only voter. Either would
+    // become leader immediately.
     let must_ask = registry.is_new_lineage() || registry.node_table().members().is_ok_and(|members| members.len() == 2);
     if must_ask {
         may_stand(peers, registry).await?;
@@ -301,8 +307,8 @@ fn drop_old_directory(storage: &Storage) -> Result<(), StartError> {
     storage.drop_group(OLD_DIRECTORY).map_err(|error| StartError::group("storage", error))
 }
 
-/// Carries out what a start cannot do without, as often as the disk has no room for it: only people make room, and a start that gives
-/// up makes none. What it carries out looks first whether that was done.
+/// Runs an essential startup step, and retries it while the disk is full: only an operator can free space, so failing
+/// the start would not help. `work` must be idempotent.
 pub(crate) async fn once_there_is_room<W>(budgets: &StorageBudgets, work: impl Fn() -> W) -> Result<(), Refusal>
 where
     W: Future<Output = Result<(), Refusal>>,
@@ -319,7 +325,7 @@ where
     }
 }
 
-/// Draws random bytes for names, not for secrets: they may be zeros.
+/// Generates random bytes for ids. Not for secrets: the bytes may be zeros if the generator fails.
 pub(crate) fn random_bytes(random: &dyn SecureRandom) -> [u8; 24] {
     let mut bytes = [0; 24];
     if random.fill(&mut bytes).is_err() {
@@ -372,7 +378,8 @@ async fn trim_grains(cell: Arc<Cell>, stop: CancellationToken) {
 }
 
 impl CellHandle {
-    /// Runs a task that knows only of the node's end until the cell ends here.
+    /// Spawns a task, and cancels it when this replica stops. The task itself only needs to watch for the node's
+    /// shutdown.
     fn spawn_until_stopped(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.node.tasks.spawn(self.stop.clone().run_until_cancelled_owned(task));
     }
@@ -381,7 +388,7 @@ impl CellHandle {
         self.raft().map_err(|refusal| StartError::group("cell", refusal))
     }
 
-    /// Keeps the cell's grains, sessions and role in order while the node runs.
+    /// Spawns the tasks that trim the cell's grains, expire old gateway keys, and track the node's role.
     fn serve(&self, roster: Arc<MemberRoster>) -> Result<(), StartError> {
         let tasks = &self.node.tasks;
         let stop = &self.stop;
@@ -391,7 +398,8 @@ impl CellHandle {
         Ok(())
     }
 
-    /// Does what each new leader of the cell has to do, and looks how old this node's copy of it is.
+    /// Spawns the tasks that run on each new leader of the cell, and the task that tracks the local replica's
+    /// staleness.
     fn start_leader_tasks(&self, raft: Raft) {
         let tasks = &self.node.tasks;
         let stop = &self.stop;

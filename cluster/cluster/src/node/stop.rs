@@ -5,14 +5,16 @@ use twin_consensus::boxed_future;
 use super::handle::NodeHandle;
 
 impl NodeHandle {
-    /// Gives the lead to another node if there is one, lets entries in flight finish, stops the group and writes a last checkpoint.
+    /// Transfers leadership if another node can take it, lets entries in flight finish, stops the Raft groups, and
+    /// writes a final checkpoint.
     #[boxed_future]
     pub async fn shutdown(&self) {
         self.hand_over_all().await;
         self.stop.cancel();
         self.tasks.close();
         self.tasks.wait().await;
-        // What waits for room on the disk was answered so, and may fail now: nothing of it was acknowledged.
+        // Writes that wait for disk space may fail now: their callers were already told that the disk is full, and none
+        // was acknowledged.
         if let Some(storage) = &*self.storage.lock() {
             storage.give_up_waiting();
         }

@@ -1,4 +1,4 @@
-//! A node tells the registry its zone.
+//! Records this node's zone in the registry.
 
 use twin_storage::ClusterFeature;
 
@@ -34,7 +34,8 @@ impl NodeHandle {
             if let Some(Err(refusal)) = node.stop.run_until_cancelled(tell).await {
                 tracing::debug!(%refusal, "failed to register this node's zone (--zone) with the cluster");
             }
-            // Without a zone there is none to drop. An old copy of the registry may not show one that this node had before.
+            // An empty zone cannot be dropped, so the task can end. It first waits until the local registry has caught
+            // up, since a stale replica may lack a zone that this node had earlier.
             let is_settled = is_noted && zone.is_empty() && self.first_cell().staleness().is_some();
             if is_settled || !self.first_cell().pause(CELLS_LOOK_INTERVAL).await {
                 return;

@@ -1,4 +1,5 @@
-//! Zones: where nodes stand, as paths from the wide to the narrow such as `eu/berlin`. Two zones are the nearer the more parts they begin with in common.
+//! Zones: node locations, written as paths with the widest part first, such as `eu/berlin`. The more leading parts two
+//! zones share, the nearer they are.
 
 use std::cmp::Reverse;
 use std::str::FromStr;
@@ -11,7 +12,7 @@ use crate::limits::{VOTERS_MAX, ZONE_BYTES_MAX};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Zone(String);
 
-/// A text that is no [`Zone`].
+/// A string that is not a valid [`Zone`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "a zone must look like eu/berlin: up to {ZONE_BYTES_MAX} letters, digits, dots, dashes and underscores, in \
@@ -36,12 +37,12 @@ impl Zone {
     }
 }
 
-/// Number of parts that two zones begin with in common. A node without a zone is near to none.
+/// The number of leading parts that two zones share. Zero if either zone is empty.
 pub(crate) fn nearness(one: &str, other: &str) -> usize {
     one.split('/').zip(other.split('/')).take_while(|(one, other)| one == other && !one.is_empty()).count()
 }
 
-/// Is `zone` the zone `outer`, or a part of it? Any zone is within the empty one; a node without a zone is within no other.
+/// Whether `zone` is `outer` or lies inside it. Every zone is within the empty zone; the empty zone is within no other.
 pub(crate) fn is_within(zone: &str, outer: &str) -> bool {
     outer.is_empty() || zone.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
@@ -50,14 +51,15 @@ pub(crate) fn is_within(zone: &str, outer: &str) -> bool {
 #[derive(Clone, Debug)]
 pub(crate) struct VoterCandidate {
     pub(crate) replica: ReplicaId,
-    /// Empty: it has none.
+    /// Empty if the node has no zone.
     pub(crate) zone: String,
-    /// Cells in which the node votes already.
+    /// The number of cells in which the node already votes.
     pub(crate) votes: usize,
 }
 
-/// Adds to the voters of a cell that is led from `zone` until there are three, or no candidates: a second one as near as there is, so that commits are
-/// quick, and a third as far as there is, so that a copy outlives the zone. Of equals the one with the fewest votes is taken.
+/// Adds voters to a cell whose leader is in `zone`, until there are three or no candidate is left. The second voter is
+/// the nearest candidate, for fast commits. The third is the farthest, so that a replica survives the loss of the zone.
+/// Ties go to the candidate that votes in the fewest cells.
 pub(crate) fn fill_voters(mut voters: Vec<ReplicaId>, zone: &str, candidates: &[VoterCandidate]) -> Vec<ReplicaId> {
     while voters.len() < VOTERS_MAX {
         let free = candidates.iter().filter(|candidate| !voters.contains(&candidate.replica));

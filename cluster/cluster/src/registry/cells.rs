@@ -23,24 +23,24 @@ use crate::registry::directory::{CellChangeError, CellRow, FIRST_CELL_NAME};
 pub struct CellView {
     /// Name of the cell.
     pub name: String,
-    /// The node that leads it, if one is known to.
+    /// The name of the cell's leader, if known.
     pub leader: Option<String>,
-    /// The nodes that have a copy of it and vote; of the first cell all that have a copy.
+    /// The cell's voters. For the first cell, all nodes, including learners.
     pub voters: Vec<String>,
-    /// The nodes of the cell that do not answer the leader of the first cell.
+    /// The cell's nodes that do not respond to the first cell's leader.
     pub away: Vec<String>,
-    /// The node from whose copy it is being recovered.
+    /// The node whose replica the cell is being recovered from.
     pub recovering_from: Option<String>,
-    /// The zone that it is to be led from, if there is one.
+    /// The zone in which the cell's leader should be, if any.
     pub zone: Option<String>,
-    /// The zone that all its copies stay in, if there is one.
+    /// The zone that all of the cell's replicas must stay within, if any.
     pub within: Option<String>,
     /// The number of the cell's sites.
     pub sites: usize,
 }
 
 impl RegistryHandle {
-    /// All cells. To be asked of the leader of the first one.
+    /// Lists all cells. Must be called on the first cell's leader.
     pub async fn cells(&self) -> Result<Vec<CellView>, Refusal> {
         self.node.first_cell().committed_before().await?;
         let registry = &self.node.registry;
@@ -54,13 +54,13 @@ impl RegistryHandle {
                 NodeRole::Standby { active } => active.map(|active| active.name),
                 NodeRole::TakingOver => None,
             };
-            // A replica goes on naming a leader that is lost until there is another.
+            // A replica keeps naming a dead leader until another is elected.
             let leader = leader.filter(|leader| !away.contains(leader) && row.recovery.is_none());
             let recovering_from = row.recovery.and_then(|recovery| name(recovery.from));
             let voters: Vec<String> = if row.cell == FIRST_CELL {
                 members.iter().map(|member| member.name.clone()).collect()
             } else {
-                // A fourth is the target of a move.
+                // A fourth entry is the target of a replica move.
                 row.voters.iter().take(VOTERS_MAX).filter_map(|voter| name(*voter)).collect()
             };
             let sites = sites.get(&row.cell).copied().unwrap_or_default();
@@ -80,10 +80,12 @@ impl RegistryHandle {
         Ok(registry.cells()?.into_iter().map(view).collect())
     }
 
-    /// Makes a further cell with three voters, led from the node `near`, or from one that leads none. To be asked of the leader of the first
-    /// one. Resolves when a node leads it, or a while later. With `within`, only nodes in that zone ever get a copy.
+    /// Adds a further cell with three voters. Its leader is the node `near`, or else the node that leads the fewest
+    /// cells. With `within`, only nodes in that zone ever get a replica. Must be called on the first cell's leader.
+    /// Resolves when the cell has a leader, or after a timeout.
     ///
-    /// **Invariant:** no earlier release opens the files of any node from then on. It would lead the first cell without a look at claims.
+    /// **Invariant:** from then on, no earlier release opens any node's files. Such a release would lead the first cell
+    /// without checking claims.
     pub async fn add_cell(
         &self,
         name: &str,
@@ -99,7 +101,7 @@ impl RegistryHandle {
         }
         let within = within.map_or("", Zone::as_str);
         let voters = self.voters_near(near, within).await?;
-        // Before the step that cannot be undone: a cell that is refused leaves the way back to the earlier release open.
+        // Validate before the irreversible steps, so that a refused request still allows a downgrade.
         self.node.registry.new_cell(name.to_owned(), voters.clone())?;
         if !within.is_empty() {
             // An earlier release would drop the restriction from the cell's row.
@@ -120,7 +122,7 @@ impl RegistryHandle {
                 NodeChangeError::Needed(message)
             })?;
         }
-        // Beside nodes of an earlier release the cell is added all the same, and its replicas stay where they are.
+        // If some nodes run a release without replica moves, the cell is still added, and its replicas never move.
         if let Err(FeatureError::Refusal(refusal)) = self.require_feature(ClusterFeature::REPLICA_MOVES).await {
             return Err(refusal.into());
         }
@@ -132,7 +134,8 @@ impl RegistryHandle {
         added.ok_or_else(|| owner_changed().into())
     }
 
-    /// Three nodes that answer: the one that is named, or leads least, and two more by their zones.
+    /// Chooses a new cell's three voters: first its leader, which is `near` or the node that leads the fewest cells,
+    /// and then two more by zone. Fails if any node is offline.
     async fn voters_near(&self, near: Option<&str>, within: &str) -> Result<Vec<ReplicaId>, NodeChangeError> {
         let view = self.node.first_cell().proven_overview().await?;
         let cells = self.node.registry.cells()?;
@@ -172,10 +175,10 @@ impl RegistryHandle {
         Ok(fill_voters(vec![leader.replica], &leader.zone, &candidates))
     }
 
-    /// Removes a further cell. To be asked of the leader of the first one.
+    /// Removes a further cell. Must be called on the first cell's leader.
     ///
     /// # Errors
-    /// [`CellChangeError::NotEmpty`]: it has sites, or one is on its way to it or from it.
+    /// [`CellChangeError::NotEmpty`]: the cell has sites, or a site is moving to or from it.
     pub async fn remove_cell(&self, name: &str) -> Result<(), CellChangeError> {
         self.node.registry.remove_cell(name).await
     }

@@ -15,19 +15,21 @@ use crate::registry::directory::{ClusterRow, FormerDeviceKey};
 use crate::rows::encode;
 
 impl RegistryHandle {
-    /// The key that the keys of MQTT devices are derived from, as committed and applied here; `None`: none was registered yet.
+    /// The master key from which MQTT device keys are derived, as applied locally; `None` until the first such device
+    /// is registered.
     pub fn device_master_key(&self) -> Result<Option<[u8; 32]>, Refusal> {
         Ok(self.node.registry.cluster()?.device_master_key)
     }
 
-    /// The key before [`Self::device_master_key`], while keys that were derived from it still work.
+    /// The previous [`Self::device_master_key`], for as long as its derived keys still work.
     pub fn former_device_master_key(&self) -> Result<Option<[u8; 32]>, Refusal> {
         let now = self.node.clock.wall();
         let former = self.node.registry.cluster()?.former_device_key;
         Ok(former.filter(|former| now < former.until).map(|former| former.key))
     }
 
-    /// Makes a new [`Self::device_master_key`], beside which the present one works for a while longer. Gives the end of that.
+    /// Generates a new [`Self::device_master_key`]. The current key keeps working for `overlap`. Returns the time at
+    /// which it expires.
     pub async fn rotate_device_master_key(&self, overlap: Duration) -> Result<WallTime, Refusal> {
         let writing = self.node.registry.writing().await?;
         let cluster = self.node.registry.cluster()?;
@@ -44,7 +46,7 @@ impl RegistryHandle {
         Ok(until)
     }
 
-    /// The site that the registry has for a client's certificate, whatever there is of its things.
+    /// The site for which the registry has an AWS client's certificate, regardless of whether its things exist.
     pub(crate) fn registered_site_of_certificate(&self, sha256: &[u8; 32]) -> Result<Option<SiteId>, Refusal> {
         self.node.registry.aws_clients().site_of_certificate(sha256)
     }
@@ -56,7 +58,7 @@ impl RegistryHandle {
         self.node.ask_leader(FIRST_CELL, &MemberRequest::DeviceMasterKey).await
     }
 
-    /// Returns the devices' master key, made if there is none; runs on the leader of the first cell.
+    /// Returns the devices' master key, and creates it if there is none. Runs on the first cell's leader.
     pub(crate) async fn make_device_master_key(&self) -> Result<[u8; 32], Refusal> {
         let writing = self.node.registry.writing().await?;
         let cluster = self.node.registry.cluster()?;

@@ -2,15 +2,15 @@
 
 use crate::node::NodeHandle;
 
-/// The handle to the registry. Reads use this node's copy, unless they say otherwise; changes need the node that leads the first cell.
-/// Cheap to clone.
+/// The handle to the registry. Reads use the local replica, unless documented otherwise. Changes must be made on the
+/// first cell's leader. Cheap to clone.
 #[derive(Clone)]
 pub struct RegistryHandle {
     pub(crate) node: NodeHandle,
 }
 
 impl RegistryHandle {
-    /// The life of the cell's data: one more with each restore.
+    /// The cluster's lineage, which rises with each restore or recovery.
     pub fn lineage(&self) -> u64 {
         self.node.registry.lineage()
     }

@@ -17,7 +17,7 @@ use crate::node::MemberRequest;
 use crate::node::membership::overview::ClusterView;
 use crate::registry::directory::CellRow;
 
-/// A further cell, as the node sees it that leads it.
+/// A further cell's health, as its leader sees it.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct CellHealth {
     leader: String,
@@ -30,8 +30,8 @@ pub(crate) struct CellHealth {
 }
 
 impl RegistryHandle {
-    /// The nodes with what each cell needs of them: a node is needed where any cell needs it, and so many losses are survived as the weakest cell
-    /// survives. To be asked of the leader of the first cell.
+    /// The cluster overview, combined over all cells: a node is needed if any cell needs it, and the cluster survives
+    /// as many losses as its weakest cell. Must be called on the first cell's leader.
     ///
     /// # Errors
     /// [`Refusal::Unavailable`]: this node does not lead the first cell.
@@ -55,7 +55,7 @@ impl RegistryHandle {
         let all_answer = answers.iter().all(Result::is_ok);
         let members = self.node.registry.node_table().members()?;
         for (row, health) in rows.iter().zip(answers) {
-            // Nobody leads it: each of its voters is needed.
+            // If no leader of the cell responds, all of its voters count as needed.
             let voters = members.iter().filter(|member| row.voters.contains(&member.replica));
             let health = health.unwrap_or_else(|_| CellHealth {
                 leader: String::new(),
@@ -72,7 +72,7 @@ impl RegistryHandle {
             }
         }
         for node in view.nodes.iter_mut().filter(|_| all_answer) {
-            // Gateways have sessions with leaders only.
+            // Only leaders have gateway sessions, so every other node has none.
             node.gateways.get_or_insert_default();
         }
         Ok(view)

@@ -1,4 +1,5 @@
-//! The registry, of which every node has a copy: nodes, cells, tokens, and the cell of each site. [`RegistryHandle`] is the handle to it.
+//! The registry, which every node replicates: nodes, cells, tokens, and the cell of each site. [`RegistryHandle`] is
+//! the handle to it.
 //!
 //! - [`directory`]: the rows, and the rules of claims and moves;
 //! - [`moves`], [`auto_placement`] and [`cell_recovery`]: changes of a site's cell, driven by the first cell's leader;

@@ -10,13 +10,13 @@ use crate::node::membership::invitations::JoinToken;
 use crate::node::membership::overview::NodeState;
 
 impl RegistryHandle {
-    /// Names of the nodes that do not answer this one, which leads the first cell.
+    /// Names of the nodes that do not respond to this node, which must be the first cell's leader.
     pub(crate) fn offline_nodes(&self) -> Result<Vec<String>, Refusal> {
         let nodes = self.node.first_cell().overview()?.nodes.into_iter();
         Ok(nodes.filter(|node| node.state == NodeState::Away).map(|node| node.name).collect())
     }
 
-    /// Removes a node: it is a member no longer, and can come back only by a new invitation with an empty directory.
+    /// Removes a node from the cluster. It can rejoin only with a new invitation and an empty data directory.
     pub async fn remove_node(&self, name: &str) -> Result<(), NodeChangeError> {
         let view = self.overview_of_all_cells().await?;
         if self.cell_ids()?.len() > 1 && view.nodes.iter().any(|node| node.name == name) {
@@ -38,7 +38,7 @@ impl RegistryHandle {
         self.node.membership.remove_node(&view, name).await
     }
 
-    /// Refuses if no other node could take over this one's copy of a cell that stays within a zone.
+    /// Fails if the named node is in the zone that a cell must stay within, and that zone has no spare node.
     fn check_zones_can_spare(&self, name: &str) -> Result<(), NodeChangeError> {
         for cell in self.node.registry.cells()?.into_iter().filter(|cell| !cell.within.is_empty()) {
             let in_zone = self.candidates(&cell.within)?;
@@ -52,7 +52,8 @@ impl RegistryHandle {
         Ok(())
     }
 
-    /// Moves the lead to a node, which must have caught up. If it has no vote, it gets that of another one first.
+    /// Transfers leadership of the first cell to a node, which must have caught up. A learner first takes over another
+    /// node's vote.
     pub async fn prefer_node(&self, name: &str) -> Result<(), NodeChangeError> {
         self.node
             .membership
@@ -60,8 +61,8 @@ impl RegistryHandle {
             .await
     }
 
-    /// Makes an invitation for one node, which ends after an hour. `replaces`: the name of a member that is lost, which goes once the new
-    /// node has caught up.
+    /// Creates an invitation for one node, which expires after an hour. `replaces` names a lost member, which is
+    /// removed once the new node has caught up.
     pub async fn invite_node(
         &self,
         ca: String,

@@ -1,4 +1,4 @@
-//! The cell of each site and twin, by this node's copy of the registry.
+//! Looks up the cell of a site or twin in the local registry.
 
 use tokio::time::{Instant, sleep_until};
 use twin_consensus::boxed_future;
@@ -14,16 +14,16 @@ use crate::node::MemberRequest;
 use crate::registry::directory::{CellRow, ClaimRow, FIRST_CELL_NAME};
 
 impl RegistryHandle {
-    /// Ids of all cells, as this node knows them.
+    /// The ids of all cells in the local registry.
     ///
     /// # Errors
-    /// [`Refusal::Unavailable`]: the registry's copy cannot be read.
+    /// [`Refusal::Unavailable`]: the local registry cannot be read.
     pub fn cell_ids(&self) -> Result<Vec<CellId>, Refusal> {
         Ok(self.node.registry.cells()?.into_iter().map(|row| row.cell).collect())
     }
 
-    /// Resolves once this node's copy of the registry has all that was committed there before the call. At once on the node that leads it, which has to
-    /// prove that.
+    /// Resolves once the local registry has everything that was committed before the call. On the registry's leader it
+    /// returns immediately, without confirming leadership.
     pub(crate) async fn wait_until_current(&self) -> Result<(), Refusal> {
         let first = self.node.first_cell();
         if first.role().is_active() {
@@ -39,7 +39,7 @@ impl RegistryHandle {
         Ok(())
     }
 
-    /// Resolves once this node's copy of the registry has no claim of the id that is older than `granted`, or at the deadline.
+    /// Resolves once the local registry has no claim to the id that is older than `granted`, or at the deadline.
     pub(crate) async fn wait_for_granted_claim(&self, twin: &TwinId, granted: &ClaimRow, deadline: Instant) {
         let is_older = |claim: ClaimRow| claim.number < granted.number;
         while self.node.registry.claim(twin).is_ok_and(|claim| claim.is_some_and(is_older)) && Instant::now() < deadline
@@ -48,20 +48,20 @@ impl RegistryHandle {
         }
     }
 
-    /// Number of moves by which sites have changed their cell, as this node knows it; `None`: one is doing so. Where it is the same before all cells
-    /// were asked and, [proven](Self::proven_placement), after that, no site was missed on its way.
+    /// The number of completed site moves in the local registry; `None` while a committed move is unfinished. A read of
+    /// all cells has missed no moving site if this value before the read equals the [confirmed
+    /// value](Self::proven_placement) after it.
     ///
     /// # Errors
-    /// [`Refusal::Unavailable`]: the registry's copy cannot be read.
+    /// [`Refusal::Unavailable`]: the local registry cannot be read.
     pub fn placement(&self) -> Result<Option<u64>, Refusal> {
         self.node.registry.placement()
     }
 
-    /// Returns `placement` so that it reflects all commits made before the call, by asking whichever node leads the
-    /// registry.
+    /// Like `placement`, but asks the registry's leader, so that the result reflects all commits made before the call.
     ///
     /// # Errors
-    /// [`Refusal::Unavailable`]: none is known to.
+    /// [`Refusal::Unavailable`]: no leader is known.
     #[boxed_future]
     pub async fn proven_placement(&self) -> Result<Option<u64>, Refusal> {
         if self.node.role_in(FIRST_CELL).is_active() {
@@ -76,12 +76,12 @@ impl RegistryHandle {
         self.placement()
     }
 
-    /// Are there further cells, or were there any, as far as this node knows?
+    /// Whether the cluster has or ever had further cells, according to the local registry.
     pub fn has_further_cells(&self) -> bool {
         self.node.registry.has_further_cells()
     }
 
-    /// The cell of this name, as this node knows it.
+    /// Looks up a cell by name in the local registry.
     pub fn cell_named(&self, name: &str) -> Result<Option<CellId>, Refusal> {
         let is_named = |cell: &CellRow| cell.name == name || cell.cell == FIRST_CELL && name == FIRST_CELL_NAME;
         Ok(self.node.registry.cells()?.into_iter().find(is_named).map(|cell| cell.cell))
@@ -93,13 +93,13 @@ impl RegistryHandle {
         Ok(row.map(|row| row.name).filter(|name| !name.is_empty()).unwrap_or_else(|| FIRST_CELL_NAME.to_owned()))
     }
 
-    /// The cell that has the site, as this node knows it; `None`: it knows of no such site.
+    /// The site's cell according to the local registry; `None` if the site is unknown.
     pub fn cell_of_site(&self, site: &SiteId) -> Result<Option<CellId>, Refusal> {
         Ok(self.node.registry.placed(site)?.map(|row| row.cell))
     }
 
-    /// The cell for a new site where none is asked for: the further one with the fewest sites, so that the first cell has the registry to itself.
-    /// Cells that are down are passed over.
+    /// Chooses the default cell for a new site: the further cell with the fewest sites, which leaves the first cell to
+    /// the registry. Skips cells that are down.
     pub fn cell_for_new_site(&self) -> Result<CellId, Refusal> {
         let registry = &self.node.registry;
         if !registry.has_further_cells() {
@@ -118,12 +118,12 @@ impl RegistryHandle {
         Ok(fewest)
     }
 
-    /// The number of a cell's sites, as this node knows it.
+    /// The number of a cell's sites, according to the local registry.
     pub fn site_count_of(&self, cell: CellId) -> Result<usize, Refusal> {
         Ok(self.node.registry.sites_by_cell()?.get(&cell).copied().unwrap_or_default())
     }
 
-    /// The cell that has or may have a twin of this id, as this node knows it.
+    /// The cell that has or may create a twin with this id, according to the local registry.
     pub fn cell_of_twin(&self, twin: &TwinId) -> Result<CellId, Refusal> {
         match self.node.registry.claim(twin)? {
             Some(claim) => Ok(self.cell_of_site(&claim.site)?.unwrap_or(FIRST_CELL)),
@@ -131,14 +131,14 @@ impl RegistryHandle {
         }
     }
 
-    /// Waits until this node's copy of the registry has all that is committed there, or for a while where it cannot.
+    /// Waits until the local registry has caught up with its leader. Gives up silently on an error or a timeout.
     pub(crate) async fn catch_up(&self) {
         let first = self.node.first_cell();
         let Ok(raft) = first.raft() else { return };
         let _ = tokio::time::timeout(MOVE_CATCH_UP_PATIENCE, first.route.catch_up(&raft)).await;
     }
 
-    /// Begins a site in a further cell, through whichever node leads the first one.
+    /// Places a new site in a further cell, through the first cell's leader.
     pub async fn place_site(&self, site: &SiteId, cell: CellId) -> Result<(), Refusal> {
         if self.node.role_in(FIRST_CELL).is_active() {
             return self.node.registry.place_site(site, cell).await;

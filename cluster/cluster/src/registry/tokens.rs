@@ -1,4 +1,4 @@
-//! Admin tokens, as REST asks for them.
+//! The operations on admin tokens that the REST API uses.
 
 use twin_core::history::Author;
 use twin_core::ids::{SiteId, TokenName};
@@ -14,19 +14,19 @@ use crate::registry::directory::tokens::{
 use crate::run_blocking;
 
 impl RegistryHandle {
-    /// Authenticates a token by this node's own copy of the registry.
+    /// Authenticates a token against the local registry.
     pub fn admit(&self, text: &str) -> Result<AuthenticatedAdmin, TokenRejection> {
         self.node.registry.token_store().admit(text, self.node.clock.wall())
     }
 
-    /// Authenticates a token on the leading node, for an answer to the caller: it reports an unknown token only once it has proven its
-    /// lead. All callers that wait for that share one round to the other nodes.
+    /// Authenticates a token on the leader, for a final response: a token is reported as unknown only after leadership
+    /// is confirmed. Concurrent callers share one quorum round.
     pub async fn admit_proven(&self, text: &str) -> Result<AuthenticatedAdmin, TokenRejection> {
         self.node.registry.token_store().proven_unknown(|| self.admit(text)).await
     }
 
-    /// Authenticates a policy, and returns it with the site of the devices that it registers. `is_signed` says whether a key signed the
-    /// request. As [`Self::admit_proven`].
+    /// Authenticates an Azure policy, and returns it with the site of the devices that it registers. `is_signed` checks
+    /// whether a key signed the request. Confirms an unknown policy like [`Self::admit_proven`].
     pub async fn admit_policy(
         &self,
         name: &TokenName,
@@ -34,7 +34,8 @@ impl RegistryHandle {
     ) -> Result<(AuthenticatedAdmin, SiteId), TokenRejection> {
         let directory = &self.node.registry;
         let find = || directory.token_store().admit_policy(name.clone(), &is_signed, self.node.clock.wall());
-        // The leader of a further cell goes by its copy. What is not in that may have been made just now.
+        // A further cell's leader uses its local registry, which may lack a policy that was just created. So it catches
+        // up before it refuses.
         if self.has_further_cells() && !self.node.role_in(FIRST_CELL).is_active() {
             return match find() {
                 Err(TokenRejection::Unknown) => {
@@ -47,15 +48,16 @@ impl RegistryHandle {
         directory.token_store().proven_unknown(find).await
     }
 
-    /// Is the admin's token still valid? For answers that take long: they end with the token.
+    /// Whether the admin's token is still valid. Long-running responses check this, so that they end with the token.
     pub fn still_admits(&self, admin: &AuthenticatedAdmin) -> bool {
         self.node.registry.token_store().still_admits(admin, self.node.clock.wall())
     }
 
-    /// Makes a token. Its text is in the answer and nowhere else; with a key that made one before, it is [`Refusal::KeySpent`].
+    /// Creates a token, whose text exists only in the result. Fails with [`Refusal::KeySpent`] if the idempotency key
+    /// has already created a token.
     pub async fn add_token(&self, wanted: TokenRequest, once: Option<KeyedChange>) -> Result<NewToken, TokenError> {
         if let Some(site) = &wanted.policy_site {
-            // The site of a further cell is there as long as the registry says where.
+            // For a site of a further cell, the registry's row is sufficient proof that the site exists.
             match self.node.registry.placed(site)? {
                 Some(row) if row.cell != FIRST_CELL && !row.deleting => {}
                 _ => drop(self.node.first_cell().sites().open_site(site).await?),
@@ -66,12 +68,13 @@ impl RegistryHandle {
         self.node.registry.token_store().make_token(wanted, now, random, once).await
     }
 
-    /// Was this token made for the console?
+    /// Whether the admin's token is a console token.
     pub fn is_of_console(&self, admin: &AuthenticatedAdmin) -> Result<bool, Refusal> {
         Ok(self.node.registry.token_store().token(&admin.name)?.is_some_and(|row| row.parent.is_some()))
     }
 
-    /// Makes a token for the console that may do what this one may, and ends with it. Its text is in the answer and nowhere else.
+    /// Creates a console token, which has the permissions of the admin's token, and ends with it. Its text exists only
+    /// in the result.
     pub async fn add_console_token(&self, admin: &AuthenticatedAdmin) -> Result<NewToken, TokenError> {
         let now = self.node.clock.wall();
         let random = &*self.node.options.random;
@@ -86,19 +89,19 @@ impl RegistryHandle {
         run_blocking(move || registry.token_store().token_views(now)).await
     }
 
-    /// The token of this name; `None`: there is none of this name.
+    /// Looks up a token by name.
     pub async fn token(&self, name: &TokenName) -> Result<Option<TokenView>, Refusal> {
         self.node.registry.confirm_committed().await?;
         self.node.registry.token_store().token_view(name, self.node.clock.wall())
     }
 
-    /// Removes a token: the next request that shows it is refused.
+    /// Revokes a token: the next request that presents it is refused.
     pub async fn revoke_token(&self, name: &TokenName) -> Result<(), TokenError> {
         self.node.registry.token_store().revoke_token(name).await
     }
 
-    /// Takes the token of a data directory's file over as [`FIRST_TOKEN`](crate::tokens::FIRST_TOKEN), unless it did so before. Where the
-    /// disk has no room for it, when it has.
+    /// Imports the token from a data directory's file as [`FIRST_TOKEN`](crate::tokens::FIRST_TOKEN), unless it was
+    /// imported before. Waits while the disk is full.
     pub async fn hand_over_token(&self, text: &str) -> Result<(), Refusal> {
         once_there_is_room(&self.node.budgets, || {
             self.node.registry.token_store().hand_over(text, self.node.clock.wall())
@@ -106,7 +109,7 @@ impl RegistryHandle {
         .await
     }
 
-    /// Is there any token, or was there one? If not, a first one must be made.
+    /// Whether the cluster has or ever had a token. If not, a first token must be created.
     pub fn has_tokens(&self) -> Result<bool, Refusal> {
         self.node.registry.token_store().was_handed_over()
     }

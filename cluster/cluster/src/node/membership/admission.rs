@@ -24,18 +24,19 @@ pub(super) enum JoinDecision {
     Member,
     /// The node is not a member, and has no invitation.
     Stranger {
-        /// The cluster's.
+        /// The cluster's incarnation.
         life: ClusterIncarnation,
-        /// The reason, which the node gets as the answer.
+        /// The reason, which is sent to the node.
         why: String,
     },
 }
 
 impl NodeTable<'_> {
-    /// Makes a node a member, or takes note of where a member is reached now, and of its name. `check_lost` refuses unless a node may be
-    /// replaced.
+    /// Admits a new member, or updates an existing member's name and addresses. `check_lost` fails unless the given
+    /// node may be replaced.
     ///
-    /// **Invariant:** only a proven leader says no: the rows of an old one may lack the node.
+    /// **Invariant:** a request is refused only after leadership is confirmed, because a deposed leader's rows may lack
+    /// the node.
     pub(super) async fn admit_node(
         self,
         key: [u8; 32],
@@ -134,7 +135,8 @@ impl NodeTable<'_> {
         Ok((JoinDecision::New, vec![member, Directory::cluster_change(&cluster)]))
     }
 
-    /// A member whose disk was set back joins as a new node, which takes its place and its vote once it has caught up. Asked again it changes nothing.
+    /// Admits a member whose disk was rolled back as a new node, which takes over the old node's place and vote once it
+    /// has caught up. Idempotent.
     fn renewal(
         self,
         key: [u8; 32],
@@ -154,7 +156,7 @@ impl NodeTable<'_> {
                 message: "the joining node's random replica id is already in use by another node".into(),
             });
         }
-        // One that was begun before, and whose key was lost since, never comes.
+        // Delete the rows of earlier attempts to rejoin: their keys were lost, so those replicas will never connect.
         let earlier = nodes.iter().filter(|(_, row)| row.replaces == Some(old.get()));
         let mut changes: Vec<RowChange> =
             earlier.map(|(id, _)| RowChange::delete(Family::Node, node_family::key(*id))).collect();

@@ -1,7 +1,7 @@
-//! A node says where it is reached and what it is called, and hears whether it is a member still.
+//! Announces this node's name and addresses to the cluster, and checks that it is still a member.
 //!
-//! One that was removed while it was away has old rows, by which it is a member. The others refuse what it says without a word, so it asks
-//! whenever no leader answers it, at its start to begin with.
+//! A node that was removed while offline still has rows that list it as a member. The other nodes refuse its messages
+//! without giving a reason. So it asks about its membership whenever no leader responds, which includes its start.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,7 @@ enum AnnouncementAnswer {
 }
 
 impl Membership {
-    /// Runs until the cluster stops, or has removed this node, or another process is this node.
+    /// Runs until the node stops, is removed from the cluster, or finds that another process runs with its identity.
     pub(crate) async fn announce(self: Arc<Self>) {
         tokio::select! {
             biased;
@@ -41,13 +41,13 @@ impl Membership {
         let mut turn = 0;
         let mut unanswered = 0;
         loop {
-            // Its name may be known only once its copy has it.
+            // Read on each iteration, since the node may learn its name only from the local registry.
             let me = self.own_member();
             let is_known = self.directory.node_table().knows(&me, &self.own.features);
             if is_known && self.own.peers.is_none() {
                 return;
             }
-            // A leader answers members only.
+            // A leader responds only to members, so a recent response proves membership.
             let has_leader = self.route.staleness().is_some_and(|age| age < LEADERLESS_AFTER);
             let mut pause = COPY_LOOK_INTERVAL;
             if !is_known || !has_leader {
@@ -87,8 +87,8 @@ impl Membership {
                 return settled.map(|()| AnnouncementAnswer::Well).map_err(|refusal| refusal.to_string());
             }
             NodeRole::Standby { active: Some(active) } if unanswered == 0 => Some(active.peer),
-            // None is active, or the one that led when this node stopped is silent. So this one asks the others in turn, and the one that it was told
-            // of at its start: all may have come back at new addresses.
+            // No node is active, or the last known leader does not respond. Try the other nodes round-robin, and also
+            // the configured join address, since all nodes may have restarted at new addresses.
             NodeRole::Standby { .. } | NodeRole::TakingOver => {
                 let told_of = self.own.options.as_ref().and_then(|options| options.join_at.clone());
                 let others: Vec<String> = self.others().into_iter().map(|other| other.peer).chain(told_of).collect();
@@ -127,7 +127,8 @@ impl Membership {
             (answer, _) = ask(&peer, &options.tls, &request, unanswered).await?;
         }
         match answer {
-            // A restored backup of this cluster, or a recovered node, may have come to a member's address.
+            // Only this incarnation of the cluster can remove the node. A restored backup or a recovered node may be
+            // running at a member's address.
             JoinAnswer::Removed { life, why } if life == self.roster.life() => Ok(AnnouncementAnswer::Removed(why)),
             JoinAnswer::Refused { why } => Err(JoinError::Refused(why)),
             JoinAnswer::Member { joined, .. } => {

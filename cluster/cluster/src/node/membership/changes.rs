@@ -8,19 +8,19 @@ use super::handover::SuccessorRequirement;
 use super::overview::{ClusterView, NodeState};
 use super::participant::Membership;
 
-/// Why a change of the nodes is refused.
+/// Why a change to the cluster's nodes is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NodeChangeError {
-    /// There is none of that name.
+    /// No node has this name.
     #[error("there is no node {name}; `twinctl node list` lists them")]
     NotFound {
         /// The name.
         name: String,
     },
-    /// The cluster needs it.
+    /// The cluster's current state does not allow the change, for example because the node is needed for a majority.
     #[error("{0}")]
     Needed(String),
-    /// The directory says no.
+    /// The registry or the Raft group refused the operation.
     #[error(transparent)]
     Refused(#[from] Refusal),
 }
@@ -35,7 +35,7 @@ impl From<NodeChangeError> for Refusal {
 }
 
 impl Membership {
-    /// Removes a node: it is a member no longer, and can come back only by a new invitation with an empty directory.
+    /// Removes a node from the cluster. It can rejoin only with a new invitation and an empty data directory.
     pub(crate) async fn remove_node(&self, view: &ClusterView, name: &str) -> Result<(), NodeChangeError> {
         let node = view.nodes.iter().find(|node| node.name == name);
         let node = node.ok_or_else(|| NodeChangeError::NotFound { name: name.to_owned() })?;
@@ -54,7 +54,8 @@ impl Membership {
             )));
         }
         let members = self.directory.node_table().members()?;
-        // Names are unique but for a node that is being replaced, which is the older one.
+        // Names are unique, except during a replacement. Then the first match is the older node, which is being
+        // replaced.
         let id = members.iter().find(|member| member.name == name).map(|member| NodeId::new(member.node));
         self.directory
             .node_table()
@@ -64,7 +65,7 @@ impl Membership {
         Ok(())
     }
 
-    /// Moves the lead to a node, which must have caught up. If it has no vote, it gets that of another one first.
+    /// Transfers leadership to a node, which must have caught up. A learner first takes over another node's vote.
     #[boxed_future]
     pub(crate) async fn prefer_node(&self, raft: &Raft, view: &ClusterView, name: &str) -> Result<(), NodeChangeError> {
         let node = view.nodes.iter().find(|node| node.name == name);
@@ -79,7 +80,8 @@ impl Membership {
         let nodes = self.directory.node_table().nodes()?;
         let row = nodes.iter().map(|(_, row)| row).find(|row| row.name == name);
         let row = row.ok_or_else(|| NodeChangeError::NotFound { name: name.to_owned() })?;
-        // With the vote of a third one there would be a voter fewer once the one that is replaced goes.
+        // If a replacement took a third node's vote, the cluster would be a voter short once the replaced node is
+        // removed.
         if !node.voter && row.replaces.is_some() && view.nodes.iter().filter(|node| node.voter).count() > 1 {
             return Err(NodeChangeError::Needed(format!(
                 "{name} is replacing another node, and becomes a voter once it has caught up: try again then"

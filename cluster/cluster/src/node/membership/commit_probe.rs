@@ -1,4 +1,4 @@
-//! Whether the leader's changes are committed.
+//! Detects a leader whose commits have stalled.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,15 +10,16 @@ use twin_core::refusal::Refusal;
 use crate::limits::DISK_LOOK_INTERVAL;
 use crate::registry::directory::Directory;
 
-/// Asks again and again for a proof that all is committed that was given to the committer. The question runs where the committer does, so that
-/// threads which stand still are noticed as well.
+/// Repeatedly asks for confirmation that everything submitted to the committer is committed. The probe runs on the
+/// committer's runtime, so it also detects blocked threads.
 #[derive(Debug)]
 pub(super) struct CommitProbe {
     runtime: Handle,
-    /// Time between a proof and the next question.
+    /// The pause between a confirmation and the next probe.
     pause: Duration,
     asked: Option<JoinHandle<Result<(), Refusal>>>,
-    /// For how long it was looked and no question was answered by a proof. A pause of this process is no standstill of its commits.
+    /// Time without a confirmation. Each poll adds a bounded amount, so that a pause of the whole process does not
+    /// count as a stall.
     unproven_for: Duration,
     looked_at: Duration,
 }
@@ -28,7 +29,8 @@ impl CommitProbe {
         Self { runtime, pause, asked: None, unproven_for: Duration::ZERO, looked_at: now }
     }
 
-    /// For how long nothing has been committed, though something may wait. To be called now and then; `leads`: by Raft.
+    /// Returns how long commits have been stalled. Call periodically. `leads` is whether Raft considers this node the
+    /// leader.
     pub(super) async fn look(&mut self, leads: bool, directory: &Arc<Directory>, now: Duration) -> Duration {
         let passed = now.saturating_sub(std::mem::replace(&mut self.looked_at, now));
         self.unproven_for = if leads { self.unproven_for + passed.min(2 * DISK_LOOK_INTERVAL) } else { Duration::ZERO };

@@ -1,4 +1,5 @@
-//! Each node tells all others how its disk is: whichever leads next knows at once whom it can give the lead to, and on whom it can rely.
+//! Each node reports its disk's condition to all others, so that a new leader knows immediately which nodes can take
+//! writes or leadership.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,12 +12,12 @@ use super::participant::Membership;
 use crate::limits::CONDITION_INTERVAL;
 
 impl Membership {
-    /// Runs until the cluster stops.
+    /// Sends this node's disk condition to the other nodes periodically, until the node stops.
     pub(crate) async fn tell_condition(self: Arc<Self>) {
         let Some(peers) = self.own.peers.clone() else { return };
         let mut turns = interval(CONDITION_INTERVAL);
         turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // One that does not answer keeps nobody else waiting.
+        // One task per peer, so that an unresponsive peer does not delay the others.
         let mut telling = JoinSet::new();
         let mut told = BTreeSet::new();
         loop {
@@ -35,7 +36,7 @@ impl Membership {
                 if told.insert(replica) {
                     let peers = peers.clone();
                     telling.spawn(async move {
-                        // What it does not hear now it hears within a second.
+                        // A failure is ignored: the next report follows within a second.
                         let _heard = timeout(PEER_HEADER_TIMEOUT, peers.tell_condition(replica, condition)).await;
                         replica
                     });

@@ -1,9 +1,11 @@
-//! An active node that takes no writes stops those of all, though others could go on, and a slow one slows them down where the others are no
-//! majority without it, or where more comes in than it takes. Such a node gives the lead to one that is better off. Where there is none, it leads
-//! on.
+//! Transfers leadership away from a node whose disk is full, slow or hung, or whose commits have stalled.
 //!
-//! **Invariant:** the lead does not go to and fro between nodes that are all in trouble: each gives it away once in
-//! [`LEAD_LEFT_INTERVAL`] at most.
+//! A leader that cannot write blocks all writes, although the other nodes could continue. A slow leader slows writes
+//! down if the others are not a majority without it, or if writes arrive faster than it stores them. Such a leader
+//! hands over to a healthier node. If there is none, it keeps leading.
+//!
+//! **Invariant:** leadership does not flap between nodes that are all unhealthy: each hands over at most once per
+//! [`LEAD_LEFT_INTERVAL`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -53,7 +55,7 @@ impl StepDownReason {
     }
 }
 
-/// How this node's disk is, for those who ask and for the other nodes.
+/// The latest condition of this node's disk, for local readers and for reports to other nodes.
 #[derive(Debug)]
 pub(crate) struct LocalDiskCondition(Mutex<DiskCondition>);
 
@@ -69,12 +71,12 @@ impl LocalDiskCondition {
     }
 }
 
-/// Looks at the disk's room where it may wait: asking a disk that hangs may take for ever.
+/// Checks free disk space on a blocking thread, because the call may never return if the disk hangs.
 #[derive(Debug, Default)]
 struct FreeSpaceProbe(Option<JoinHandle<()>>);
 
 impl FreeSpaceProbe {
-    /// Whether the disk is full, as of the last look that has ended.
+    /// Whether the disk was full at the last completed check.
     fn is_full(&mut self, budgets: &Arc<StorageBudgets>) -> bool {
         if self.0.as_ref().is_none_or(JoinHandle::is_finished) {
             let budgets = Arc::clone(budgets);
@@ -86,18 +88,18 @@ impl FreeSpaceProbe {
     }
 }
 
-/// This node's replicas of further cells.
+/// Returns this node's replicas of further cells.
 pub(crate) type FurtherCellReplicas = Arc<dyn Fn() -> Vec<(CellId, Raft, Arc<Directory>)> + Send + Sync>;
 
-/// The watch over a further cell in which this node has a replica.
+/// The monitoring state for this node's replica of a further cell.
 #[derive(Debug)]
 struct FurtherCellWatch {
     commits: CommitProbe,
-    /// When this node last tried to give the cell's lead away.
+    /// When this node last tried to transfer the cell's leadership.
     left_at: Option<Duration>,
 }
 
-/// Does this node lead, by Raft? It may serve nobody all the same.
+/// Whether Raft considers this node the leader. The node is not necessarily serving requests.
 fn leads(raft: &Raft) -> bool {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();
@@ -105,8 +107,8 @@ fn leads(raft: &Raft) -> bool {
 }
 
 impl Membership {
-    /// Keeps [`LocalDiskCondition`] up to date; while this node leads, gives the lead to one that is better off. Runs until the cluster stops, beside
-    /// Raft: what commits on `runtime` may stand still.
+    /// Keeps [`LocalDiskCondition`] up to date, and transfers each leadership to a healthier node when needed. Runs
+    /// until the node stops, on Raft's threads, because `runtime`, which runs the committers, may be blocked.
     #[boxed_future]
     pub(crate) async fn watch_disk(
         self: Arc<Self>,
@@ -137,7 +139,7 @@ impl Membership {
                 rounds.look(log.count(), Duration::from_nanos(log.sum_ns()), now);
                 rounds_looked_at = Some(now);
             }
-            // A round that waits for room has its own remedy.
+            // A log write that waits for disk space counts as a full disk, not as a hang.
             let hangs = stats.round_under_way.elapsed().filter(|_| !budgets.log_waits_for_room());
             let hangs = hangs.filter(|elapsed| *elapsed >= ROUND_HANGS_AFTER);
             *self.condition.0.lock() = DiskCondition {
@@ -149,7 +151,7 @@ impl Membership {
             let leads = leads(&raft);
             let stands_still_for = commits.look(leads, &self.directory, now).await;
             *self.standstill.lock() = Some(stands_still_for).filter(|time| *time >= STANDSTILL_AFTER);
-            // The disk is the same for all cells; that one of them stands still says nothing of others.
+            // Disk problems affect all cells, but a commit stall applies only to its own cell.
             let no_writes = disk.is_full(now).then_some(StepDownReason::NoRoom).or(hangs.map(StepDownReason::Hangs));
             let slow = rounds.usual().filter(|usual| *usual >= SLOW_ROUND_MIN).map(StepDownReason::Slow);
             let trouble_after = move |standstill: Duration| {
@@ -190,7 +192,7 @@ impl Membership {
         }
     }
 
-    /// Is it time to say again in the log that this node leads and takes no writes?
+    /// Rate-limits the warning that this node leads but cannot commit. Returns `true` if the warning is due.
     fn standstill_is_news(&self, now: Duration) -> bool {
         let mut logged_at = self.standstill_logged_at.lock();
         let is_news = logged_at.is_none_or(|at| now.saturating_sub(at) >= STANDSTILL_LOG_INTERVAL);
@@ -200,7 +202,8 @@ impl Membership {
         is_news
     }
 
-    /// Whether it is time to give the lead of a cell away, and a node is better off. `left_at`: when that was so last; set if it is so now.
+    /// Whether to transfer a cell's leadership now: the last attempt is old enough, and a healthier node exists.
+    /// `left_at` is the time of the last attempt, and is updated if the result is `true`.
     fn may_leave_lead(
         &self,
         raft: &Raft,
@@ -212,7 +215,8 @@ impl Membership {
             return false;
         }
         if let Err(refusal) = check_voters_settled(raft).and_then(|()| self.successor(raft, trouble.wanted())) {
-            // A slow disk among equally slow ones is how the machines are, and a full one has said so itself.
+            // No warning for a slow disk, which is normal among equally slow ones, or for a full disk, which is logged
+            // elsewhere.
             if matches!(trouble, StepDownReason::Hangs(_) | StepDownReason::StandsStill(_))
                 && self.standstill_is_news(now)
             {
@@ -224,13 +228,14 @@ impl Membership {
         true
     }
 
-    /// Gives the leads of these cells to nodes that are better off.
+    /// Transfers leadership of these cells to healthier nodes.
     async fn leave_leads(&self, leads: &[(Raft, StepDownReason)]) {
         let wanted: Vec<_> = leads.iter().map(|(raft, trouble)| (raft, trouble.wanted())).collect();
         for (given, (_, trouble)) in self.hand_over_all(&wanted).await.into_iter().zip(leads) {
             match given {
                 Ok(()) => tracing::warn!(why = %trouble, "transferred leadership to another node"),
-                // Its vote for the next leader may wait for the disk as well.
+                // The transfer may still have succeeded: this node's vote for the next leader may also be waiting for
+                // the disk.
                 Err(refusal) => {
                     tracing::warn!(%refusal, why = %trouble, "could not confirm leadership transfer to another node");
                 }

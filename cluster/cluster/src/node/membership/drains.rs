@@ -1,9 +1,9 @@
-//! Drains: a node that is about to be restarted, or looked after, leaves the lead to the others.
+//! Drains: a node that is about to be restarted or serviced avoids leadership.
 //!
-//! A drain belongs to one run of the node's process, and has an end for the case that nobody starts the node again.
+//! A drain lasts only for one run of the node's process, and expires in case the node is never restarted.
 //!
-//! **Invariant:** a drain leaves no cluster without a leader. A drained node that hears of no leader for a while stands for election; if
-//! it wins, it leads until another node can.
+//! **Invariant:** a drain never leaves the cluster without a leader. A drained node that has no contact with a leader
+//! for a while stands for election. If it wins, it leads until another node can.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::limits::{DRAIN_LOOK_INTERVAL, DRAIN_TELL_PAUSE, LEADERLESS_AFTER};
 use crate::node::routing::LeaderRoute;
 
 impl Membership {
-    /// Has this node leave the lead to the others, and gives it away if it is here. Refused, and nothing changed, where no other node can
+    /// Marks this node as drained, and transfers leadership if it leads. Fails without effect if no other node can
     /// lead.
     pub(crate) async fn drain(&self, raft: &Raft) -> Result<(), NodeChangeError> {
         if self.others().is_empty() {
@@ -46,14 +46,14 @@ impl Membership {
         self.tell_of_drain(raft).await;
     }
 
-    /// The active node shows it, and gives the lead to others first. What it does not hear now, as the next one has only just been elected, it hears
-    /// within a second.
+    /// Sends this node's drain state to the leader, which displays it and prefers other nodes as successors. If this
+    /// fails because the leader was only just elected, the next periodic request delivers the state within a second.
     async fn tell_of_drain(&self, raft: &Raft) {
         let told = async { while self.route.catch_up(raft).await.is_err() && self.pause(DRAIN_TELL_PAUSE).await {} };
         let _heard = timeout(DRAIN_LOOK_INTERVAL, told).await;
     }
 
-    /// Keeps this node from the lead of a cell while it is drained and others can have it. Runs until the cluster stops.
+    /// Keeps this node from leading a cell while it is drained and another node can lead. Runs until the node stops.
     #[boxed_future]
     pub(crate) async fn keep_drain(self: Arc<Self>, raft: Raft, route: Arc<LeaderRoute>) {
         let mut looks = interval(DRAIN_LOOK_INTERVAL);
@@ -65,12 +65,12 @@ impl Membership {
                 _ = looks.tick() => {}
             }
             let is_drained = route.is_drained();
-            // A node that leads hears of itself.
+            // Also true if this node is the leader.
             let has_leader = route.staleness().is_some_and(|age| age < LEADERLESS_AFTER);
             if is_drained && has_leader {
                 raft.runtime_config().elect(false);
             } else if is_held_back {
-                // A leader answered since the start: no other lineage speaks against this node.
+                // A leader has responded since the start, so no other lineage forbids this node to stand for election.
                 raft.runtime_config().elect(true);
             }
             is_held_back = is_drained && has_leader;

@@ -1,4 +1,5 @@
-//! Lines of the log for people who look for the cause of a failover: who fell silent, who is back, and who leads.
+//! Log messages that help operators find the cause of a failover: which nodes went silent, which returned, and which
+//! leads.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -14,21 +15,21 @@ use super::participant::Membership;
 use crate::limits::{KEEPER_INTERVAL, SILENT_AFTER};
 use crate::node::routing::{LeaderRoute, NodeRole};
 
-/// Lines that were logged of the other nodes so far.
+/// The last logged state of the other nodes, so that only changes are logged.
 #[derive(Debug, Default)]
 struct LoggedPeerStates {
-    /// The node that was said to lead.
+    /// The last known active node.
     active: Option<ClusterMember>,
-    /// Nodes that were said to be silent.
+    /// Nodes that were logged as silent.
     silent: BTreeSet<ReplicaId>,
-    /// Members at whose address a node of another cluster was said to be.
+    /// Members whose address was logged as taken by a node of another cluster.
     displaced: BTreeSet<ReplicaId>,
-    /// Nodes of another cluster were said to call this one.
+    /// Whether connections from another cluster's nodes were logged.
     is_called: bool,
 }
 
 impl LoggedPeerStates {
-    /// Says which node leads now, if it is another one than before. `silence`: for how long a replica has said nothing.
+    /// Logs the active node if it has changed. `silence` returns how long a replica has been silent.
     fn tell_who_leads(&mut self, active: ClusterMember, silence: impl Fn(ReplicaId) -> Option<Duration>) {
         let Some(before) = self.active.replace(active.clone()) else { return };
         if before.replica == active.replica {
@@ -71,7 +72,7 @@ impl LoggedPeerStates {
 }
 
 impl Membership {
-    /// The node that leads a cell in which this one has that role.
+    /// The leader of a cell in which this node has the given role.
     fn leader_by(&self, role: NodeRole) -> Option<ClusterMember> {
         match role {
             NodeRole::Active => Some(self.this_node()),
@@ -80,7 +81,7 @@ impl Membership {
         }
     }
 
-    /// Says which node leads a further cell, whenever it is another one than before. To be ended with this node's replica of the cell.
+    /// Logs each leader change of a further cell. The caller must cancel this task when the local replica stops.
     pub(crate) async fn tell_who_leads_cell(self: Arc<Self>, cell: CellId, route: Arc<LeaderRoute>) {
         let Some(peers) = self.own.peers.clone() else { return };
         let mut said = None::<ClusterMember>;
@@ -106,7 +107,7 @@ impl Membership {
         }
     }
 
-    /// Runs until the cluster stops.
+    /// Logs changes of the active node, silent peers and address conflicts, until the node stops.
     pub(crate) async fn tell_people(self: Arc<Self>) {
         let Some(peers) = self.own.peers.clone() else { return };
         let mut said = LoggedPeerStates::default();

@@ -1,4 +1,5 @@
-//! Two clusters that take one address for their own: a member lost its disk and was started as at its first start, and founded another one.
+//! Detects two clusters that claim the same address. This happens if a member loses its disk and is restarted without
+//! `--join`, so that it founds a new cluster.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -14,9 +15,10 @@ impl Membership {
         self.others().into_iter().filter(|other| displaced.contains(&other.replica)).collect()
     }
 
-    /// Addresses of nodes of another cluster that take this one for a member of theirs. Empty where this node has a cluster with others.
+    /// Addresses of another cluster's nodes that treat this node as their member. Always empty if this node's cluster
+    /// has other nodes.
     pub(crate) fn called_by_foreign_nodes(&self) -> BTreeSet<IpAddr> {
-        // Callers prove nothing, so they count only where nobody else depends on this node.
+        // The callers are unauthenticated, so they count only if no other node depends on this one.
         if !self.others().is_empty() {
             return BTreeSet::new();
         }

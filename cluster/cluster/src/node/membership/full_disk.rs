@@ -1,18 +1,18 @@
-//! Since when a disk is full, and for how long it has had room.
+//! Tracks how long a disk has been full, and how long it has had free space.
 //!
-//! The lead leaves a disk that has been full for a moment, for one that has room: rather for one that has had it for long, as disks that are nearly
-//! full take turns.
+//! A leader whose disk stays full hands over to a node with free space. It prefers a node whose disk has not been full
+//! recently, because nearly full disks fill up in turn.
 
 use std::time::Duration;
 
 use crate::limits::{FULL_DISK_AFTER, ROOM_AGAIN_AFTER};
 
-/// Since when a disk is as it is, by the monotonic clock.
+/// A disk's recent fullness, in monotonic time.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct DiskState {
-    /// `None`: it is not full.
+    /// When the disk became full; `None` if it is not full now.
     full_since: Option<Duration>,
-    /// When it was last full; `None`: not since the node started.
+    /// When the disk was last full; `None` if never since the node started.
     last_full: Option<Duration>,
 }
 
@@ -26,17 +26,17 @@ impl DiskState {
         }
     }
 
-    /// Took it no writes at the last look?
+    /// Whether the disk was full at the last check.
     pub(super) fn is_full_now(&self) -> bool {
         self.full_since.is_some()
     }
 
-    /// Takes it no writes, and not for a moment only?
+    /// Whether the disk has been full continuously for `FULL_DISK_AFTER`.
     pub(super) fn is_full(&self, now: Duration) -> bool {
         self.full_since.is_some_and(|since| now.saturating_sub(since) >= FULL_DISK_AFTER)
     }
 
-    /// Does it take writes, and has it for a while?
+    /// Whether the disk has not been full within the last `ROOM_AGAIN_AFTER`.
     pub(super) fn has_room(&self, now: Duration) -> bool {
         self.last_full.is_none_or(|last| now.saturating_sub(last) >= ROOM_AGAIN_AFTER)
     }
@@ -56,7 +56,7 @@ mod tests {
         assert!(!disk.has_room(second(10)) && !disk.is_full(second(10)), "it may be for a moment");
         disk.look(true, second(11));
         assert!(disk.is_full(second(11)) && disk.is_full_now());
-        // Others make room and take it again, all the time.
+        // Other programs keep freeing space and filling it again.
         for now in 17..200 {
             disk.look(now % 4 == 0, second(now));
             assert!(!disk.is_full(second(now)) && !disk.has_room(second(now)), "{now}");

@@ -1,11 +1,11 @@
-//! The lead goes to another node.
+//! Leadership transfer.
 //!
-//! With one voter among several nodes there is nobody to give it to. Where an operator wants it all the same, another node gets the vote
-//! first, in one change, and then the lead. The keeper gives the vote back if the lead does not follow. Likewise a node that an operator names
-//! gets the vote of another one, if it has none: there are as many voters as before.
+//! A sole voter has no other voter to hand over to. If a transfer is wanted anyway, another node first gets the vote,
+//! in one membership change, and then leadership. The keeper returns the vote if the transfer fails. Likewise, a
+//! learner that an operator names takes over another node's vote, so the number of voters stays the same.
 //!
-//! **Invariant:** the lead is given away only while no other change of the voters is under way. In the midst of one the others may be no
-//! majority without this node, which is handing over because it is about to stop.
+//! **Invariant:** leadership is transferred only while no other change of the voters is in progress. During such a
+//! change, the others may not be a majority without this node, which may be about to stop.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -27,16 +27,18 @@ use super::slow_disk::is_slow_beside;
 use super::voters::VoterSets;
 use crate::limits::{CAUGHT_UP_ENTRIES, HANDOVER_STEP_TIMEOUT};
 
-/// The requirement for the node that takes over the lead.
+/// The requirement for the node that takes over leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SuccessorRequirement {
-    /// Any that votes, a drained one last. For a node that stops: where all stop, none is to be left with a vote that it had for a moment.
+    /// Any voter, preferably not a drained one. Used by a stopping node: if the whole cluster is stopping, no learner
+    /// may be left with a vote that was meant to be temporary.
     Voter,
-    /// Any that is not drained.
+    /// Any node that is not drained.
     NotDrained,
-    /// Any that is not drained, and has said that its disk takes writes.
+    /// Any node that is not drained, and has reported that its disk takes writes.
     TakesWrites,
-    /// Of those, any whose disk is much quicker than one on which a round of the log takes this.
+    /// Like `TakesWrites`, but the node's disk must not have been full recently, and its log writes must be much faster
+    /// than this latency.
     IsQuicker(Duration),
     /// This replica and no other.
     Is(ReplicaId),
@@ -59,7 +61,7 @@ pub(super) fn check_voters_settled(raft: &Raft) -> Result<(), Refusal> {
 }
 
 impl Membership {
-    /// Gives the lead away, and resolves when another node has it. Refused where none has caught up that may have it.
+    /// Transfers leadership, and resolves when another node leads. Fails if no eligible node has caught up.
     #[boxed_future]
     pub(crate) async fn hand_over_to(&self, raft: &Raft, wanted: SuccessorRequirement) -> Result<(), Refusal> {
         let settled = timeout(HANDOVER_STEP_TIMEOUT, self.settled_voters(raft)).await;
@@ -67,8 +69,8 @@ impl Membership {
         self.transfer_lead(raft, wanted).await
     }
 
-    /// Gives the leads of several cells away at once, each like [`Self::hand_over_to`]. A node whose disk hangs never hears that one was taken, so
-    /// one after the other each would wait for the time that the one before may take.
+    /// Transfers leadership of several cells concurrently, each like [`Self::hand_over_to`]. A node whose disk hangs
+    /// never learns that a transfer succeeded, so sequential transfers would each wait for the previous one's timeout.
     pub(super) async fn hand_over_all(&self, leads: &[(&Raft, SuccessorRequirement)]) -> Vec<Result<(), Refusal>> {
         let Ok(_guard) = timeout(HANDOVER_STEP_TIMEOUT, self.changing_voters.lock()).await else {
             return vec![Err(voters_are_changing()); leads.len()];
@@ -82,8 +84,9 @@ impl Membership {
 
     /// Records a replica of the first cell as preferred, and waits until it has flushed that entry.
     ///
-    /// Recent heartbeats may be from before a restart, and openraft's target accepts a transfer only if its flushed log is the leader's. A
-    /// transfer cannot be taken back: if the target does not accept it, any node wins the election.
+    /// Recent heartbeats may be from before a restart, and openraft's target accepts a transfer only if its flushed log
+    /// matches the leader's. A transfer cannot be cancelled: if the target does not accept it, any node may win the
+    /// election.
     pub(super) async fn record_preferred(&self, raft: &Raft, replica: ReplicaId) -> Result<(), Refusal> {
         self.successor(raft, SuccessorRequirement::Is(replica))?;
         let before = raft.metrics().borrow_watched().last_log_index;
@@ -98,7 +101,7 @@ impl Membership {
         })
     }
 
-    /// Moves the lead. The caller holds the guard against changes of the voters.
+    /// Transfers leadership. The caller holds the `changing_voters` lock.
     #[boxed_future]
     async fn transfer_lead(&self, raft: &Raft, wanted: SuccessorRequirement) -> Result<(), Refusal> {
         let next = self.successor(raft, wanted)?;
@@ -113,7 +116,7 @@ impl Membership {
             tracing::debug!(%error, "leadership transfer did not complete");
             unavailable("timed out waiting for the target node to confirm that it is the leader".into())
         })?;
-        // One that has just started, or stands still, does not take the lead, and then any other may.
+        // A target that has just started, or is stalled, does not take over, and then any other node may win.
         match (wanted, led.current_leader) {
             (SuccessorRequirement::Is(wanted) | SuccessorRequirement::IsVoter(wanted), Some(leader))
                 if leader != wanted =>
@@ -125,14 +128,14 @@ impl Membership {
         }
     }
 
-    /// Would this node give a lead away again, because its disk is much slower than another's?
+    /// Whether the node's disk is so much slower than another's that it would hand any leadership over again.
     pub(crate) fn has_slow_disk(&self, replica: ReplicaId) -> bool {
         let mut conditions = self.own.peers.as_ref().map(PeerLinks::conditions).unwrap_or_default();
         conditions.insert(self.own.replica, self.condition.get());
         is_slow(&conditions, replica)
     }
 
-    /// The node that would get the lead.
+    /// Chooses the node that would take over leadership.
     pub(super) fn successor(&self, raft: &Raft, wanted: SuccessorRequirement) -> Result<SuccessorCandidate, Refusal> {
         let drained = self.own.peers.as_ref().map(PeerLinks::drained).unwrap_or_default();
         let conditions = self.own.peers.as_ref().map(PeerLinks::conditions).unwrap_or_default();
@@ -163,9 +166,11 @@ impl Membership {
         })
     }
 
-    /// The vote of one node goes to another one, in one change. If it is the only vote, this node leads on without it.
+    /// Moves one node's vote to `replica`, in one membership change. If it is the only vote, this node keeps leading
+    /// without a vote.
     async fn give_vote_to(&self, raft: &Raft, replica: ReplicaId) -> Result<(), Refusal> {
-        // From here on another node may lead: reads need their proof before the change is in any log.
+        // Another node may become leader from now on, so reads must start confirming leadership before the change
+        // reaches any log.
         self.directory.node_table().others_may_lead()?;
         let voters = ChangeMembers::ReplaceAllVoters(voters_with(&raft.metrics().borrow_watched(), replica));
         match timeout(HANDOVER_STEP_TIMEOUT, raft.change_membership(voters, true)).await {
@@ -176,7 +181,7 @@ impl Membership {
         Err(unavailable("timed out promoting the target node to voter".into()))
     }
 
-    /// Waits until every change of the voters has come to its end. None begins while the guard is held.
+    /// Waits until no change of the voters is in progress. No change begins while the returned guard is held.
     async fn settled_voters(&self, raft: &Raft) -> Result<MutexGuard<'_, ()>, Refusal> {
         loop {
             let wait = raft.wait(Some(HANDOVER_STEP_TIMEOUT));
@@ -191,8 +196,8 @@ impl Membership {
     }
 }
 
-/// The voters after `replica` takes the vote of another node: one that is away, if there is any, or else the one that lags most. This node
-/// gives up its own vote only if it is the sole voter.
+/// The voters after `replica` takes over another node's vote: that of an offline voter if there is one, or else of the
+/// voter that lags most. This node gives up its own vote only if it is the sole voter.
 fn voters_with(metrics: &RaftMetrics, replica: ReplicaId) -> BTreeSet<ReplicaId> {
     let mut voters: BTreeSet<ReplicaId> = metrics.membership_config.voter_ids().collect();
     let matched = |voter: ReplicaId| {
@@ -217,12 +222,15 @@ fn is_slow(conditions: &BTreeMap<ReplicaId, DiskCondition>, replica: ReplicaId) 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SuccessorCandidate {
     replica: ReplicaId,
-    /// Otherwise it gets the vote first.
+    /// Whether the node is a voter. A learner must be promoted first.
     votes: bool,
 }
 
-/// Of those that answer, lack little and may have the lead, the one with the longest log; drained ones come last, before them those whose disk
-/// takes no writes, then those whose disk was full lately, and before these those whose disk is slow. A node without a vote is among them only where this one votes alone, or if it was named.
+/// Chooses a successor among the nodes that respond, have caught up and meet `wanted`.
+///
+/// In order of priority, it prefers a node that is not drained, whose disk takes writes, was not full recently and is
+/// not slow, and that has the longest log. A learner is eligible only if `wanted` is `Is`, or if this node is the sole
+/// voter and `wanted` is not `Voter`.
 fn successor(
     metrics: &RaftMetrics,
     wanted: SuccessorRequirement,
@@ -257,7 +265,7 @@ fn successor(
     let matched = matched.filter_map(|(replica, matched)| Some((*replica, matched.as_ref()?.index)));
     let current = matched.filter(|(_, matched)| last.saturating_sub(*matched) <= CAUGHT_UP_ENTRIES);
     let (replica, _) = current.max_by_key(|(replica, matched)| {
-        // Nodes of earlier releases do not say how their disks are.
+        // Nodes of earlier releases do not report their disk's condition, and count as healthy.
         let is_well =
             (takes_writes(replica) != Some(false), has_room(replica) != Some(false), !is_slow(conditions, *replica));
         (!drained.contains(replica), is_well, *matched)
@@ -275,7 +283,7 @@ mod tests {
 
     use super::*;
 
-    /// As replica 10 has them while it leads, with a spare replica 40.
+    /// The metrics of leader 10, with the learner 40. The replica `away` does not respond.
     fn metrics(voters: &[ReplicaId], away: ReplicaId) -> RaftMetrics {
         let mut metrics = RaftMetrics::new_initial(10);
         let voters: BTreeSet<ReplicaId> = voters.iter().copied().collect();

@@ -1,4 +1,4 @@
-//! Invitations: what lets one new node in, for an hour.
+//! Invitations, each of which lets one new node join within an hour.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -17,32 +17,32 @@ use crate::registry::directory::{ClusterRow, Directory, InvitationRow};
 
 /// The prefix of a join token.
 const PREFIX: &str = "twj.";
-/// Longest join token that is read: it has the CA's certificate in it.
+/// Maximum length of a join token, which includes the CA certificate.
 const TOKEN_BYTES_MAX: usize = 16 * 1024;
 
 /// The token that a new node is given in a file; a secret until it is used.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinToken {
-    /// The node that shows it may join, once.
+    /// The single-use secret that lets a node join.
     pub secret: [u8; 32],
-    /// PEM text of the cluster's CA: the new node shows the secret to nobody else.
+    /// The cluster's CA certificate in PEM. The new node sends the secret only to a peer that this CA has certified.
     pub ca: String,
 }
 
-/// A text that is no join token.
+/// A string that is not a valid join token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a join token: create one with `twinctl node invite --out FILE`")]
 pub struct InvalidJoinToken;
 
 impl JoinToken {
-    /// As it stands in its file.
+    /// Encodes the token as the text of a token file.
     pub fn to_text(&self) -> String {
         // Plain records always encode.
         let bytes = rmp_serde::to_vec(self).unwrap_or_default();
         format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
     }
 
-    /// From its file.
+    /// Parses the text of a token file.
     pub fn from_text(text: &str) -> Result<Self, InvalidJoinToken> {
         let text = text.trim();
         let encoded = text.strip_prefix(PREFIX).filter(|_| text.len() <= TOKEN_BYTES_MAX).ok_or(InvalidJoinToken)?;
@@ -58,8 +58,8 @@ pub(super) fn hash(secret: &[u8; 32]) -> [u8; 32] {
 }
 
 impl Membership {
-    /// Makes an invitation for one node, which ends after an hour. `replaces`: the name of a member that is lost, which goes once the new
-    /// node has caught up. Refused where that one answers.
+    /// Creates an invitation for one node, which expires after an hour. `replaces` names a lost member, which is
+    /// removed once the new node has caught up. Fails if that member still responds.
     pub(crate) async fn invite_node(
         &self,
         raft: &Raft,
@@ -81,7 +81,8 @@ impl Membership {
         Ok((JoinToken { secret, ca }, until))
     }
 
-    /// The cluster's row, with room for another invitation. Refused where there is none, and where the node that is to be replaced is not lost.
+    /// Returns the cluster row without expired invitations. Fails if the limit of invitations is reached, or if the
+    /// node to be replaced is not lost.
     fn may_invite(&self, raft: &Raft, replaces: Option<&str>, now: WallTime) -> Result<ClusterRow, NodeChangeError> {
         if let Some(name) = replaces {
             let members = self.directory.node_table().members()?;

@@ -1,7 +1,8 @@
-//! A new node becomes a member; and a member says where it is reached now.
+//! The join protocol, by which a new node becomes a member, and a member announces its current addresses.
 //!
-//! The new node knows the CA from its invitation, so it shows its secret to the cluster only. The invitation then belongs to the key that
-//! the node made and saved: a node that is killed half way asks again with the same words and is let in again, and nobody else is.
+//! The new node knows the CA from its join token, so it sends its secret only to the right cluster. The invitation is
+//! then bound to the key that the node generated and saved. A node that crashes during the join repeats its request and
+//! is admitted again, but no other node is.
 
 use std::io;
 use std::net::SocketAddr;
@@ -26,15 +27,15 @@ use crate::limits::JOIN_ANSWER_TIMEOUT_MAX;
 use crate::node::routing::NodeRole;
 use crate::registry::directory::{JoinedCluster, NodeRow};
 
-/// A node's description of itself when it asks to join. Sent with the names of its fields, so that nodes of other releases read what they
-/// know of it.
+/// A node's description of itself when it asks to join. Encoded with field names, so that other releases can read the
+/// fields that they know.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct JoinRequest {
-    /// Of its invitation; a member needs none.
+    /// The invitation's secret; an existing member needs none.
     pub secret: Option<[u8; 32]>,
     /// The node's name.
     pub name: String,
-    /// The replica that it drew.
+    /// The node's random replica id.
     pub replica: ReplicaId,
     /// The node's address for other nodes.
     pub peer: String,
@@ -42,14 +43,15 @@ pub struct JoinRequest {
     pub http: String,
     /// The node's address for gateways.
     pub quic: String,
-    /// The node has a state key, and so keeps secrets as the cluster does.
+    /// Whether the node has a state key, with which it seals secrets.
     pub seals: bool,
-    /// Newest format of the state that it reads.
+    /// The newest state format that the node can read.
     pub state_format: u32,
-    /// The node encrypts all that it stores; `None` from a release that does not say.
+    /// Whether the node encrypts all stored data; `None` from releases without this field.
     #[serde(default)]
     pub encrypts: Option<bool>,
-    /// A member asks to go on as another replica: its disk was [set back](super::NodeStopReason::SetBack).
+    /// Set if a member asks to rejoin as a new replica, because its disk was [rolled
+    /// back](super::NodeStopReason::SetBack).
     #[serde(default)]
     pub renewed: Option<RenewedIdentity>,
     /// The named cluster features that the node supports.
@@ -57,12 +59,12 @@ pub struct JoinRequest {
     pub features: Vec<String>,
 }
 
-/// New identity of a member that joins anew.
+/// The new identity of a member that rejoins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RenewedIdentity {
-    /// SHA-256 of its new key's public half.
+    /// The SHA-256 of the new public key.
     pub key: [u8; 32],
-    /// The replica that it drew.
+    /// The new random replica id.
     pub replica: ReplicaId,
 }
 
@@ -73,27 +75,27 @@ pub enum JoinAnswer {
     Member {
         /// The facts that the node needs before it has rows.
         joined: JoinedCluster,
-        /// Files of its data directory: the CA's, which all nodes have.
+        /// Files that every node keeps in its data directory (those of the CA), as names and contents.
         files: Vec<(String, String)>,
     },
-    /// The active node is there: ask it.
+    /// Redirects the request to the active node.
     Elsewhere {
         /// The peer address of the node to ask instead.
         peer: String,
     },
-    /// There is no active node at the moment: ask again.
+    /// The cluster cannot decide now, for example because no node is active. The node should retry.
     Later,
-    /// No.
+    /// The request is refused.
     Refused {
-        /// Why, and the way out.
+        /// The reason and the remedy.
         why: String,
     },
-    /// The node was a member, and no longer is. For nodes that say whether they [encrypt](JoinRequest::encrypts): earlier ones know no such
-    /// answer.
+    /// The node is no longer a member. Sent only if the request sets [`encrypts`](JoinRequest::encrypts), because
+    /// earlier releases do not know this variant.
     Removed {
-        /// Of the cluster that says so. In another life it may have another say.
+        /// The responding cluster's incarnation. The node ignores a removal by another incarnation.
         life: ClusterIncarnation,
-        /// Why, and the way out.
+        /// The reason and the remedy.
         why: String,
     },
 }
@@ -101,10 +103,10 @@ pub enum JoinAnswer {
 /// Why a node did not join.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// The cluster says no.
+    /// The cluster refused the node.
     #[error("the cluster refused this node: {0}")]
     Refused(String),
-    /// Another cluster answers.
+    /// The address belongs to another cluster.
     #[error(
         "the node at {peer} belongs to a different cluster than the join token: use the address of a node in the \
          token's cluster, or create a token in that node's cluster (`twinctl node invite`)"
@@ -113,13 +115,13 @@ pub enum JoinError {
         /// The address that was tried.
         peer: String,
     },
-    /// Gateways are served there.
+    /// The address is a gateway endpoint, not a peer endpoint.
     #[error("{peer} is not a peer address: use the --peer address of a cluster node, not its gateway address")]
     NotForNodes {
         /// The address that was tried.
         peer: String,
     },
-    /// No member could be asked.
+    /// No member could be reached.
     #[error("no cluster member responds at {peer}: {cause}")]
     Unreachable {
         /// The address that was tried.
@@ -129,10 +131,10 @@ pub enum JoinError {
     },
 }
 
-/// Gives the files that every node has: names and contents.
+/// Returns the names and contents of the files that every node has.
 pub type SharedFiles = std::sync::Arc<dyn Fn() -> Result<Vec<(String, String)>, String> + Send + Sync>;
 
-/// The active node's side.
+/// Handles join requests. Only the active node decides; a standby redirects.
 pub(crate) struct JoinHandler {
     pub(crate) membership: Weak<Membership>,
     pub(crate) files: SharedFiles,
@@ -143,14 +145,14 @@ pub(crate) struct JoinHandler {
 }
 
 impl JoinHandler {
-    /// `key` is the node's, and `from` is where it speaks from.
+    /// Reads one join request and responds. `key` identifies the requesting node, and `from` is its source address.
     pub(crate) async fn answer(
         &self,
         (key, from): ([u8; 32], SocketAddr),
         mut send: SendStream,
         mut recv: RecvStream,
     ) -> io::Result<()> {
-        // A stranger keeps nothing open by saying nothing.
+        // The timeout keeps an unauthenticated peer from holding an idle stream open.
         let request: JoinRequest = timeout(PEER_HEADER_TIMEOUT, wire::read_at_most(&mut recv, PEER_HEADER_BYTES_MAX))
             .await??
             .ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof))?;
@@ -165,7 +167,7 @@ impl JoinHandler {
         }
     }
 
-    /// Why a new node cannot keep what the cluster has, if it cannot.
+    /// The reason that a new node cannot store the cluster's data, if any: missing encryption, or an old state format.
     fn misfit(&self, membership: &Membership, request: &JoinRequest) -> Option<String> {
         if self.seals && !request.seals {
             return Some(
@@ -194,21 +196,22 @@ impl JoinHandler {
         (key, from): ([u8; 32], SocketAddr),
         request: JoinRequest,
     ) -> JoinAnswer {
-        // Before there is a leader, who would tell all others.
+        // Note the peer's new address even without a leader, which would otherwise replicate it to all nodes.
         membership.roster.hear_of_move(key, &request.peer);
         match membership.route.role() {
             NodeRole::Active => {}
             NodeRole::Standby { active: Some(active) } => return JoinAnswer::Elsewhere { peer: active.peer },
             NodeRole::Standby { active: None } | NodeRole::TakingOver => return JoinAnswer::Later,
         }
-        // Not the address that it gives: it is to be found by this.
+        // Security events name the connection's source address, not the one that the node claims, so that an operator
+        // can trace it.
         let name = request.name.clone();
         let peer = from.ip().to_string();
         let refused = |why: String| {
             self.notify(SecurityEvent::NodeRefused { name: name.clone(), peer: peer.clone(), how: why.clone() });
             JoinAnswer::Refused { why }
         };
-        // A member is one with what it has; a new node has to fit.
+        // Only a new node is checked for compatibility. An existing member stays one, whatever its options.
         if request.secret.is_some()
             && let Some(why) = self.misfit(membership, &request)
         {
@@ -245,7 +248,7 @@ impl JoinHandler {
     }
 }
 
-/// Asks members of the cluster at `peers` (each `host:port`) in turn to let this node in, until one says yes or no.
+/// Asks the members at `peers` (each `host:port`) round-robin to admit this node, until one accepts or refuses.
 pub async fn join(
     peers: &[String],
     tls: &PeerTls,
@@ -282,8 +285,8 @@ pub async fn join(
     }
 }
 
-/// Asks the node at `peer` once, and says by which key it is known. It gets more time with each question before that was `unanswered`: a machine that is busy enough would never
-/// answer in what is plenty on others.
+/// Sends one join request to `peer`, and returns the response and the peer's key. The timeout grows with the number of
+/// `unanswered` attempts, because a very busy machine might never respond within the initial one.
 pub(super) async fn ask(
     peer: &str,
     tls: &PeerTls,
@@ -324,7 +327,7 @@ mod tests {
 
     use super::*;
 
-    /// As nodes of the first releases with clusters have it.
+    /// `JoinRequest` as the first releases with clusters define it.
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Earlier {
         secret: Option<[u8; 32]>,

@@ -1,12 +1,13 @@
-//! Brings Raft's membership in line with the directory's nodes. Runs on the node that leads, so that each leader finishes what the one
-//! before left half done.
+//! Reconciles Raft's membership with the registry's nodes. Runs on the leader, so that each leader finishes the changes
+//! that the previous one began.
 //!
-//! - Voters are one or three: with two nodes there is one voter and a learner, since two voters survive no loss and can each stop the
-//!   other.
-//! - A voter is made only of a learner that has caught up, and three are made in one change.
-//! - **Nothing here lowers the number of voters** but an operator's removal of a node, and that only where fewer than three are left.
-//! - A node that takes the place of another one gets its vote in the same change in which that one loses it.
-//! - So does a spare node, which has a copy and no vote, where a voter has been away for long. One that comes back is the spare one then.
+//! - There are one or three voters. Two nodes have one voter and a learner, since two voters survive no loss, and the
+//!   failure of either stops writes.
+//! - Only a learner that has caught up becomes a voter, and the step from one voter to three is a single change.
+//! - **The number of voters never falls**, except after an operator has removed a node and fewer than three remain.
+//! - A replacement gets its vote in the same change in which the replaced node loses it.
+//! - Likewise, a spare node (a learner) takes over the vote of a voter that has been offline for long. If that voter
+//!   returns, it is the spare.
 
 mod further_cells;
 
@@ -34,23 +35,23 @@ struct RaftMembers {
     me: ReplicaId,
     voters: BTreeSet<ReplicaId>,
     learners: BTreeSet<ReplicaId>,
-    /// Members that answer, and whose logs are about as long as the leader's.
+    /// Members that respond, and whose logs have caught up with the leader's.
     current: BTreeSet<ReplicaId>,
-    /// A change is under way.
+    /// Whether an uncommitted membership change is in the log.
     changes: bool,
-    /// The voters that a change was to end with whose leader is gone.
+    /// The target voters of a joint configuration that a previous leader left unfinished.
     unfinished: Option<BTreeSet<ReplicaId>>,
-    /// Voters that have been away for so long that they are not waited for.
+    /// Voters that have been offline long enough to lose their vote.
     lost: BTreeSet<ReplicaId>,
 }
 
-/// Since when each voter that does not answer this leader has been away, by the monotonic clock.
+/// The monotonic time since which each offline voter has not responded to this leader.
 #[derive(Debug, Default)]
 struct VoterAbsences(BTreeMap<ReplicaId, Duration>);
 
 impl VoterAbsences {
-    /// Voters that are away now and have been since [`VOTE_MOVES_AFTER`]; those that were drained before, as they are looked after, for as
-    /// long as a drain lasts. To be called at each look.
+    /// Updates the absences, and returns the voters that have been offline for [`VOTE_MOVES_AFTER`]. A drained voter is
+    /// under maintenance, and gets the full duration of a drain instead. Call on each round of the keeper.
     fn look(
         &mut self,
         away: &BTreeSet<ReplicaId>,
@@ -68,18 +69,18 @@ impl VoterAbsences {
     }
 }
 
-/// The next step towards what the directory says.
+/// One step from Raft's membership towards the registry's nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum MembershipStep {
-    /// These get a copy.
+    /// Add these replicas as learners.
     Learners(BTreeSet<ReplicaId>),
-    /// These vote from now on, and no others.
+    /// Make exactly these replicas the voters.
     Voters(BTreeSet<ReplicaId>),
-    /// These are gone.
+    /// Remove these learners from the membership.
     Forget(BTreeSet<ReplicaId>),
-    /// This node's place was taken by another one, and so was its vote, if it had one.
+    /// Delete this node's row: its replacement has caught up, and has taken over its vote, if any.
     Replaced(NodeId),
-    /// The place of the leader itself is to be taken: it came back before its replacement was ready. Another one leads first.
+    /// Transfer leadership first: this leader is being replaced, but returned before its replacement was ready.
     LeaveLead,
 }
 
@@ -104,7 +105,7 @@ impl MembershipStep {
     }
 }
 
-/// Picks the next single step; `None` if all is as it should be, or something must be waited for.
+/// Picks the next step; `None` if the membership is as wanted, or the keeper must wait.
 fn next_step(nodes: &[(NodeId, NodeRow)], raft: &RaftMembers) -> Option<MembershipStep> {
     if raft.changes {
         return None;
@@ -131,7 +132,7 @@ fn next_step(nodes: &[(NodeId, NodeRow)], raft: &RaftMembers) -> Option<Membersh
         let others = raft.voters.iter().copied().filter(|voter| *voter != row.replica);
         return Some(MembershipStep::Voters(others.chain([new.replica]).collect()));
     }
-    // Those that vote keep their vote; then come those that have caught up. The leader is always among them.
+    // Current voters keep their votes, and learners that have caught up fill the rest. The leader is always a voter.
     let mut voters: BTreeSet<ReplicaId> = raft.voters.intersection(&wanted).copied().collect();
     let is_due = |row: &&NodeRow| raft.current.contains(&row.replica) && row.replaces.is_none();
     for row in nodes.iter().map(|(_, row)| row).filter(is_due) {
@@ -140,8 +141,8 @@ fn next_step(nodes: &[(NodeId, NodeRow)], raft: &RaftMembers) -> Option<Membersh
         }
     }
     if voters.len() < VOTERS_MAX {
-        // Of two nodes the leader votes alone, and the other one keeps its copy. Where there are more, all votes stay until there are three
-        // nodes to have them, also that of a node that was removed.
+        // With two nodes, the leader is the only voter and the other is a learner. With more, the voters stay
+        // unchanged, even a removed node, until three nodes are ready to vote.
         let are_few = nodes.iter().filter(|(_, row)| row.replaces.is_none()).count() < VOTERS_MAX;
         voters = if are_few || raft.voters.len() <= 1 { BTreeSet::from([raft.me]) } else { raft.voters.clone() };
     }
@@ -187,7 +188,7 @@ fn members(
 }
 
 impl Membership {
-    /// Runs until the cluster stops. `is_ready`: this node leads.
+    /// Runs the keeper until the node stops. `is_ready` returns whether this node leads the first cell.
     pub(crate) async fn keep(self: Arc<Self>, raft: Raft, is_ready: impl Fn() -> bool + Send + Sync) {
         let mut looks = tokio::time::interval(KEEPER_INTERVAL);
         let mut absences = VoterAbsences::default();
@@ -198,7 +199,7 @@ impl Membership {
                 () = self.changed.notified() => {}
             }
             if !is_ready() {
-                // Who answers the next leader is not known here.
+                // Only a leader sees which voters respond, so the absences start over with each leadership.
                 absences = VoterAbsences::default();
                 continue;
             }
@@ -231,7 +232,8 @@ impl Membership {
                 ChangeMembers::AddNodes(new)
             }
             MembershipStep::Voters(voters) => {
-                // From here on another node may lead: reads need their proof before the change is in any log.
+                // Another node may become leader from now on, so reads must start confirming leadership before the
+                // change reaches any log.
                 self.directory.node_table().others_may_lead()?;
                 ChangeMembers::ReplaceAllVoters(voters)
             }
@@ -246,7 +248,7 @@ impl Membership {
     }
 }
 
-/// Changes the membership. The outcome shows in that as well, which is looked at again.
+/// Changes the membership. The outcome also shows in Raft's metrics, which the keeper reads on its next round.
 async fn change_members(raft: &Raft, change: ChangeMembers<ReplicaId, Peer>) -> Result<(), Refusal> {
     raft.change_membership(change, true).await.map(drop).map_err(|error| Refusal::Unavailable {
         message: format!("failed to change membership: {error}"),
@@ -330,7 +332,7 @@ mod tests {
         let gone = Some(MembershipStep::Replaced(NodeId::new(3)));
         assert_eq!(next_step(&nodes, &raft(swapped[0], swapped[1], &[1, 2, 4])), gone);
         let nodes = [node(1, None), node(2, None), node(4, None)];
-        // The new one may lag by then.
+        // The replacement may be lagging by then.
         assert_eq!(
             next_step(&nodes, &raft(swapped[0], swapped[1], &[1, 2])),
             Some(MembershipStep::Forget([30].into()))
@@ -350,7 +352,7 @@ mod tests {
         let nodes = [node(1, None), node(2, None), node(4, None)];
         assert_eq!(next_step(&nodes, &raft(&[1, 2, 3], &[4], &[1, 2])), None);
         assert_eq!(next_step(&nodes, &raft(&[1, 2, 3], &[4], &[1, 2, 4])), Some(voters(&[1, 2, 4])));
-        // Nor does one that takes a place count before it has it.
+        // A replacement does not count as a third node until it has taken over.
         let nodes = [node(1, None), node(2, None), node(4, Some(2))];
         assert_eq!(next_step(&nodes, &raft(&[1, 2, 3], &[4], &[1])), Some(voters(&[1])));
     }
@@ -362,13 +364,13 @@ mod tests {
         assert_eq!(next_step(&nodes, &away), None);
         let lost = RaftMembers { lost: [30].into(), ..away };
         assert_eq!(next_step(&nodes, &lost), Some(voters(&[1, 2, 4])));
-        // The fourth has not caught up, or there is none.
+        // No change if the fourth node has not caught up, or does not exist.
         assert_eq!(next_step(&nodes, &RaftMembers { current: [10, 20].into(), ..lost.clone() }), None);
         assert_eq!(next_step(&nodes[..3], &RaftMembers { learners: BTreeSet::new(), ..lost }), None);
     }
 
     proptest! {
-        /// Nodes go and come back at any time, while those that lead have a majority.
+        /// Nodes go offline and return at any time. The keeper runs only while a majority of voters is online.
         #[test]
         fn votes_move_one_by_one_to_nodes_that_are_there_from_nodes_that_are_not(
             count in 3_u64..7,
@@ -378,7 +380,7 @@ mod tests {
             let (mut absences, mut now) = (VoterAbsences::default(), Duration::ZERO);
             let all: BTreeSet<ReplicaId> = (1..=count).map(|id| id * 10).collect();
             let (mut votes, mut present): (BTreeSet<ReplicaId>, _) = ([10, 20, 30].into(), all.clone());
-            // In the end all that there are have been there for long.
+            // At the end, all nodes return and stay online for a long time.
             let settles = (2..=count).map(|id| (id, 1)).chain([(7, 1000), (7, 1000), (7, 1000)]);
             let events = events.into_iter().chain(settles.map(|(id, seconds)| (id + 10, seconds)));
             for (id, seconds) in events {
@@ -388,11 +390,11 @@ mod tests {
                     present.insert(id * 10);
                 }
                 if votes.intersection(&present).count() < 2 {
-                    // Nobody leads, and the next leader begins to count anew.
+                    // There is no leader, and the next leader counts absences from zero.
                     absences = VoterAbsences::default();
                     continue;
                 }
-                // A look when it happens, and one after a while.
+                // Run the keeper at the time of the event, and again after a delay.
                 for passed in [0, seconds] {
                     now += Duration::from_secs(passed);
                     let raft = RaftMembers {

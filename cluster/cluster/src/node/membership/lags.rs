@@ -1,4 +1,4 @@
-//! How far the copies of the other nodes are, as the leader sees them.
+//! Replication lag of the other nodes, as the leader sees it.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -10,13 +10,13 @@ use twin_storage::consensus::{Raft, ReplicaId};
 
 use crate::limits::{CAUGHT_UP_ENTRIES, CAUGHT_UP_WITHIN};
 
-/// Would a voter go on with the writes at once if another one were lost? One that lacks few entries, but has for long, gets no more of them:
-/// its disk may be full.
+/// Whether a voter could keep commits going immediately if another voter were lost. A voter that lacks only a few
+/// entries, but has lacked them for long, is stuck: its disk may be full.
 pub(super) fn has_caught_up(lag_entries: u64, lag: Option<Duration>) -> bool {
     lag_entries <= CAUGHT_UP_ENTRIES && lag.is_some_and(|lag| lag <= CAUGHT_UP_WITHIN)
 }
 
-/// Up to when each replica has all that its cell committed, by the monotonic clock.
+/// For each replica, the monotonic time up to which it has all of its cell's committed entries.
 #[derive(Debug, Default)]
 pub(crate) struct ReplicaLags(Mutex<HashMap<(CellId, ReplicaId), ReplicaLag>>);
 
@@ -29,7 +29,9 @@ struct ReplicaLag {
 }
 
 impl ReplicaLag {
-    /// **Invariant:** a busy replica that is always a little behind is seen to keep up.
+    /// Updates `whole_at` from the replica's matched index.
+    ///
+    /// **Invariant:** a busy replica that is always slightly behind still counts as keeping up.
     fn look(&mut self, matched: u64, committed: u64, now: Duration) {
         let (index, then) = self.awaited;
         if matched >= committed {
@@ -44,7 +46,7 @@ impl ReplicaLag {
 }
 
 impl ReplicaLags {
-    /// To be called now and then.
+    /// Samples the lag of each replica of a cell. Call periodically.
     pub(super) fn look(&self, cell: CellId, raft: &Raft, now: Duration) {
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -57,7 +59,7 @@ impl ReplicaLags {
         }
     }
 
-    /// How long ago all was committed that the replica has; `None`: that is not known.
+    /// The replica's lag: it has every entry that was committed this long ago. `None` if unknown.
     pub(super) fn of(&self, cell: CellId, replica: ReplicaId, now: Duration) -> Option<Duration> {
         let whole_at = self.0.lock().get(&(cell, replica))?.whole_at?;
         Some(now.saturating_sub(whole_at))

@@ -1,16 +1,17 @@
-//! Two clusters of one past: which of them goes on.
+//! Decides which of two clusters with a common history continues.
 //!
-//! A cluster that lost its majority is recovered from one disk, as a new lineage. The members of the old one may turn up again, and could
-//! be a majority. So before a node stands for election, it asks the others where they live:
+//! A cluster that lost its majority is recovered from one disk, as a new lineage. The old lineage's members may return,
+//! and could form a majority. So before a node stands for election, it asks the other nodes for their lineages:
 //!
-//! | it finds | it |
+//! | the node finds | result |
 //! |---|---|
-//! | a leader of its own lineage | takes part |
-//! | a later lineage | stops: its cluster was given up |
-//! | a leader of an older lineage, and was just recovered itself | stops: there is nothing to recover |
-//! | two nodes of an older lineage, and was just recovered itself | stops: they may be a majority in the midst of an election |
+//! | a leader of its own lineage | it takes part |
+//! | a later lineage | it stops: its cluster was abandoned |
+//! | a leader of an older lineage, and was just recovered itself | it stops: there is nothing to recover |
+//! | two nodes of an older lineage, and was just recovered itself | it stops: they may be a majority that is electing a leader |
 //!
-//! **Invariant:** of two lineages whose nodes reach each other at their known addresses, one stands for election.
+//! **Invariant:** if the nodes of two lineages reach each other at their known addresses, only one lineage stands for
+//! election.
 
 use std::sync::Arc;
 
@@ -35,9 +36,9 @@ pub enum LineageMismatch {
     Later {
         /// The node that reported the later lineage.
         peer: String,
-        /// The other's lineage.
+        /// The other node's lineage.
         theirs: u64,
-        /// This node's.
+        /// This node's lineage.
         own: u64,
     },
     /// This node was recovered from a cluster that is still running.
@@ -49,18 +50,18 @@ pub enum LineageMismatch {
         /// The node that leads that cluster.
         peer: String,
     },
-    /// This node was recovered from a cluster of which enough nodes run to elect a leader.
+    /// This node was recovered from a cluster that still has enough running nodes to elect a leader.
     #[error(
         "the cluster that this disk was recovered from could still elect a leader: the nodes at {peers} are still \
          running. Discard the recovered directory, or stop those nodes first if it is meant to replace that cluster"
     )]
     EarlierMajority {
-        /// Addresses of the nodes that answered, with commas between them.
+        /// The comma-separated addresses of the nodes that responded.
         peers: String,
     },
 }
 
-/// Draws the conclusion from one node's answer; `None` means waiting for the others.
+/// Judges one node's response; `None` if that response alone decides nothing.
 fn judge(own: u64, is_recovered: bool, peer: &str, other: PeerPresence) -> Option<Result<(), LineageMismatch>> {
     let PeerPresence { lineage: theirs, leads } = other;
     if theirs > own {
@@ -72,16 +73,16 @@ fn judge(own: u64, is_recovered: bool, peer: &str, other: PeerPresence) -> Optio
     (is_recovered && leads).then(|| Err(LineageMismatch::Earlier { peer: peer.to_owned() }))
 }
 
-/// Answers that decide nothing until all nodes were asked.
+/// Responses that count only after all nodes have been asked.
 #[derive(Debug, Default)]
 struct LineageAnswers {
     later: Option<LineageMismatch>,
-    /// Nodes of the cluster that this one was just recovered from, which run and do not lead.
+    /// Addresses of running non-leaders of the cluster that this node was just recovered from.
     earlier: Vec<String>,
 }
 
 impl LineageAnswers {
-    /// Takes one node's answer, and gives the verdict if no other answer can change it.
+    /// Records one node's response, and returns the verdict if no other response can change it.
     fn hear(
         &mut self,
         own: u64,
@@ -90,7 +91,7 @@ impl LineageAnswers {
         other: PeerPresence,
     ) -> Option<Result<(), LineageMismatch>> {
         match judge(own, is_recovered, peer, other) {
-            // A leader of this lineage outweighs a copy that was restored where one of its nodes was.
+            // Not final yet: a leader of this lineage outweighs a backup that was restored at one member's address.
             Some(Err(why @ LineageMismatch::Later { .. })) => self.later = Some(why),
             Some(verdict) => return Some(verdict),
             None if is_recovered && other.lineage < own => self.earlier.push(peer.to_owned()),
@@ -99,7 +100,8 @@ impl LineageAnswers {
         None
     }
 
-    /// The verdict where no node leads. Neither the recovered rows nor the answers say which nodes vote, so each counts as a voter.
+    /// The verdict if no leader responded. Neither the recovered rows nor the responses show which nodes vote, so each
+    /// counts as a voter.
     fn verdict(self) -> Result<(), LineageMismatch> {
         match self.later {
             Some(why) => Err(why),
@@ -111,7 +113,8 @@ impl LineageAnswers {
     }
 }
 
-/// Asks all nodes that the directory knows, those of the old cluster if this one was just recovered. `true`: nobody is left to ask.
+/// Checks this node's lineage against all nodes in the registry, which are those of the old cluster if it was just
+/// recovered. Returns `true` if the result is final, and `false` if a node that did not respond must be asked again.
 pub(crate) async fn may_stand(peers: &PeerLinks, directory: &Directory) -> Result<bool, LineageMismatch> {
     // A node that has no rows yet has no vote either.
     let Ok(cell) = directory.cell() else { return Ok(true) };
@@ -139,8 +142,9 @@ pub(crate) async fn may_stand(peers: &PeerLinks, directory: &Directory) -> Resul
 }
 
 impl Membership {
-    /// Lets this node acknowledge entries, vote and stand for election once no other lineage speaks against it, and nobody knows that its disk was
-    /// set back. Those that do not answer are asked until they do: they may have gone on without it.
+    /// Lets this node acknowledge entries and vote once no peer reports that its disk was rolled back, and stand for
+    /// election once the lineage check has passed too. Unresponsive peers are asked until they respond, since they may
+    /// have continued without this node.
     pub(crate) async fn stand(self: Arc<Self>, raft: Raft) {
         let mut asks = tokio::time::interval(LINEAGE_ASK_INTERVAL);
         let mut stands = false;
@@ -155,7 +159,8 @@ impl Membership {
                     None => Ok(true),
                 }
             };
-            // Where nobody knows of a setback the node acknowledges and votes at once: others may need it to go on.
+            // Acknowledge and vote as soon as the rollback check passes, without waiting for the lineage check: the
+            // others may need this node for a majority.
             let acknowledged = async {
                 let acknowledged = self.check_not_set_back(&raft).await;
                 if let (Ok(_), Some(peers)) = (&acknowledged, &self.own.peers) {
@@ -217,7 +222,7 @@ mod tests {
             }
             heard.verdict()
         };
-        // The first answer is its own, from the address that it had before.
+        // The first response is the node's own, from its former address.
         assert_eq!(verdict(true, &[5, 4]), Ok(()));
         let peers = "n2:9443, n3:9443".to_owned();
         assert_eq!(verdict(true, &[5, 4, 4]), Err(LineageMismatch::EarlierMajority { peers }));

@@ -1,19 +1,23 @@
-//! The cluster's membership: how nodes join and leave.
+//! Cluster membership: how nodes join and leave.
 //!
-//! - [`joining`] is what a new node and the active one say to each other, on an invitation from [`invitations`], and `admission` decides on it;
-//! - [`changes`] is what operators ask for;
-//! - `drains` keeps a node from the lead that is to be restarted;
-//! - `keeper` brings Raft's membership in line with the directory's nodes, on whichever node leads;
-//! - `voters` says which losses are survived, also while the voters change;
-//! - [`lineages`] decides which of two clusters with one past goes on, and [`NodeStopReason`] says why a node is no part of it;
-//! - [`overview`] is what operators see of it, `seen_by_standby` what is left of that while no node leads, and `lags` how far the copies are;
-//! - `announcing` says where a node is reached, and hears whether it is a member still;
-//! - `rolled_back_disk` finds out that this node's disk lacks what it has acknowledged;
-//! - `foreign_nodes` notices that a node of another cluster has a member's address;
-//! - `replacing` lets a new node take the place of a lost one only;
-//! - `handover` gives the lead to another node, and `disk_watch` does so where this one's disk is full (`full_disk`), slow (`slow_disk`) or
-//!   hangs, or where nothing is committed (`commit_probe`);
-//! - `disk_reports` tells the other nodes how this one's disk is, and `failover_log` writes into the log who is gone and who leads.
+//! - [`joining`] is the protocol between a new node and the active node, [`invitations`] issues its tokens, and
+//!   `admission` decides on a request;
+//! - [`changes`] has the operators' commands;
+//! - `drains` keeps leadership away from a node that is about to be restarted;
+//! - `keeper` runs on the leader, and reconciles Raft's membership with the registry's nodes;
+//! - `voters` computes how many losses the voters survive, also during joint consensus;
+//! - [`lineages`] decides which of two clusters with a common history continues, and [`NodeStopReason`] says why a node
+//!   must stop;
+//! - [`overview`] is the operators' view of the nodes, `seen_by_standby` is that view without a leader, and `lags`
+//!   tracks replication lag;
+//! - `announcing` publishes a node's addresses, and checks that it is still a member;
+//! - `rolled_back_disk` detects that this node's disk lacks entries that it has acknowledged;
+//! - `foreign_nodes` detects a node of another cluster at a member's address;
+//! - `replacing` ensures that only a lost node is replaced;
+//! - `handover` transfers leadership, and `disk_watch` triggers a transfer if the local disk is full (`full_disk`),
+//!   slow (`slow_disk`) or hangs, or if commits stall (`commit_probe`);
+//! - `disk_reports` sends the disk's condition to the other nodes, and `failover_log` logs silent nodes and leader
+//!   changes.
 
 mod admission;
 mod announcing;

@@ -18,26 +18,26 @@ use super::voters::VoterSets;
 use crate::cell::gateways::GatewaysSummary;
 use crate::limits::{AWAY_AFTER, CAUGHT_UP_ENTRIES};
 
-/// How a node takes part now.
+/// A node's current state in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NodeState {
     /// The node leads: it serves gateways and answers requests.
     Active,
-    /// The node votes, holds a copy, and can take over.
+    /// The node votes, holds a replica, and can take over.
     Standby,
-    /// The node holds a copy, and does not vote.
+    /// The node holds a replica, and does not vote.
     Learner,
     /// The node has not caught up since it joined.
     Joining,
-    /// The node follows, and leaves the lead to the others.
+    /// The node is a drained follower, which avoids leadership.
     Draining,
-    /// The node does not answer.
+    /// The node is offline.
     Away,
 }
 
 impl NodeState {
-    /// As it stands in bodies.
+    /// The state's name in REST bodies.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Active => "active",
@@ -50,19 +50,19 @@ impl NodeState {
     }
 }
 
-/// How a node's disk is now.
+/// The current condition of a node's disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskView {
-    /// Takes writes.
+    /// The disk takes writes.
     Well,
-    /// Has no room.
+    /// The disk is full.
     Full,
-    /// A write has been under way for so long that it may never end.
+    /// A write has been in progress for so long that it may never complete.
     Hangs,
 }
 
 impl DiskView {
-    /// As it stands in bodies.
+    /// The condition's name in REST bodies.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Well => "ok",
@@ -82,14 +82,14 @@ impl From<DiskCondition> for DiskView {
     }
 }
 
-/// A node.
+/// One node in the cluster overview.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NodeView {
     /// The node's name.
     pub name: String,
-    /// `core` or `edge`.
+    /// Always `core`.
     pub role: String,
-    /// The zone in which it stands, if it was given one.
+    /// The node's zone, if it has one.
     pub zone: Option<String>,
     /// The address of the node's REST API.
     pub http: Option<String>,
@@ -97,38 +97,39 @@ pub struct NodeView {
     pub quic: Option<String>,
     /// The node's address for other nodes.
     pub peer: Option<String>,
-    /// When it was started, if that is known here.
+    /// When the node started. Known only for the local node.
     pub started_at: Option<WallTime>,
     /// The node's Raft groups.
     pub groups: Vec<GroupView>,
-    /// The gateways with sessions on it; `None`: that is known to the active node and to itself.
+    /// A summary of the node's gateway sessions; `None` if the local node does not know them.
     pub gateways: Option<GatewaysSummary>,
-    /// How it takes part.
+    /// The node's current state.
     pub state: NodeState,
-    /// A node of another cluster answers at its address for other nodes.
+    /// Whether a node of another cluster responds at this node's peer address.
     pub address_taken: bool,
-    /// How its disk is; `None`: it has not said so lately.
+    /// The disk's condition; `None` if the node has not reported it recently.
     pub disk: Option<DiskView>,
-    /// Does it vote?
+    /// Whether the node is a voter.
     pub voter: bool,
-    /// Does it leave the lead to the others? `None`: that is known to the active node and to itself.
+    /// Whether the node is drained. Known only to the node itself and to the active node.
     pub draining: Option<bool>,
-    /// Log entries that it lacks; `None`: only the active node knows.
+    /// The number of log entries that the node lacks. Known only to the active node.
     pub lag_entries: Option<u64>,
     /// The node has everything that was committed this long ago; `None` if unknown.
     pub lag: Option<Duration>,
-    /// Without it the voters that answer and have caught up are no majority; `None`: only the active node knows.
+    /// Whether the voters that respond and have caught up are not a majority without this voter. Known only to the
+    /// active node.
     pub needed: Option<bool>,
 }
 
 /// A Raft group on a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupView {
-    /// The group's number; 0 is the directory.
+    /// The group's number.
     pub group: u32,
-    /// `directory` or `cell-N`.
+    /// The group's name, `cell-N`.
     pub name: String,
-    /// Does it lead here (barrier applied)?
+    /// Whether the node leads the group, and has applied its barrier entry.
     pub leader: bool,
     /// Raft term.
     pub term: u64,
@@ -138,26 +139,30 @@ pub struct GroupView {
     pub applied: u64,
 }
 
-/// All nodes, as the active one sees them, or as another one does.
+/// All nodes, as the local node sees them. Only the active node's view is complete.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ClusterView {
     /// The nodes, by number.
     pub nodes: Vec<NodeView>,
-    /// Name of the active one.
+    /// The active node's name.
     pub active: Option<String>,
-    /// How many of the nodes that vote, answer and have caught up may be lost now before writes stop; `None`: only the active node knows.
+    /// How many of the voters that respond and have caught up can be lost before writes stop. Known only to the active
+    /// node.
     pub losses_survived: Option<usize>,
 }
 
-/// Has it answered a heartbeat of this leader lately?
+/// Whether the replica has recently acknowledged a heartbeat of this leader.
 pub(crate) fn answers(metrics: &RaftMetrics, replica: ReplicaId) -> bool {
     let acked = metrics.heartbeat.as_ref().and_then(|heartbeat| heartbeat.get(&replica)).and_then(Option::as_ref);
     acked.is_some_and(|acked| acked.elapsed() < AWAY_AFTER)
 }
 
 impl Membership {
-    /// The nodes, as this one sees them: the active one knows all, others know themselves, and which nodes there are. `leads`: this is the active
-    /// one. `gateways` are those with sessions here. `raft` may be that of a further cell, `cell`, whose voters then count.
+    /// Builds this node's view of the cluster. A leader knows every node's state; a follower knows only its own state
+    /// and the list of nodes.
+    ///
+    /// `leads` is whether this node leads, and `gateways` summarizes its sessions. If `cell` is a further cell, the
+    /// view uses that cell's voters.
     pub(crate) fn overview(
         &self,
         (cell, raft): (CellId, &Raft),
@@ -177,7 +182,7 @@ impl Membership {
         let mut conditions = self.own.peers.as_ref().map(PeerLinks::conditions).unwrap_or_default();
         conditions.insert(metrics.id, self.condition.get());
         let displaced = self.own.peers.as_ref().map(PeerLinks::displaced).unwrap_or_default();
-        // Those that would go on with the writes.
+        // `present` collects the voters that can keep committing writes.
         let mut nodes = Vec::new();
         let mut present = BTreeSet::new();
         for member in members.iter().cloned() {
@@ -190,7 +195,8 @@ impl Membership {
             let condition = conditions.get(&member.replica);
             let state = match (is_here, votes) {
                 (true, _) if leads => NodeState::Active,
-                // One whose replica waits for its disk answers no heartbeat, and is there.
+                // A node whose replica is blocked on its disk misses heartbeats, but still sends disk reports, and so
+                // is online.
                 (false, _) if leads && !answers(&metrics, member.replica) && condition.is_none() => NodeState::Away,
                 (_, true) => NodeState::Standby,
                 (_, false) if lag_entries > CAUGHT_UP_ENTRIES => NodeState::Joining,
@@ -233,7 +239,7 @@ impl Membership {
                 peer: text(member.peer),
                 started_at: is_here.then_some(self.own.started_at),
                 groups: if leads || is_here { vec![group] } else { Vec::new() },
-                // Gateways have sessions on the active node only.
+                // With only one cell, the active node has all gateway sessions, so it knows that the others have none.
                 gateways: if is_here {
                     Some(gateways)
                 } else {

@@ -1,4 +1,4 @@
-//! This node, as it knows itself.
+//! This node's own name, addresses and identity.
 
 use std::sync::OnceLock;
 
@@ -13,7 +13,7 @@ pub const NODE_NAME_DEFAULT: &str = "node-1";
 
 /// The facts about this node that it announces to others.
 pub(crate) struct LocalNodeInfo {
-    /// For people; `None`: it keeps the name that it has.
+    /// The configured display name; `None` keeps the stored name.
     pub(crate) given_name: Option<String>,
     /// The address that the REST API listens on.
     pub(crate) http: Option<String>,
@@ -21,20 +21,21 @@ pub(crate) struct LocalNodeInfo {
     pub(crate) quic: Option<String>,
     /// The addresses at which REST clients and gateways reach this node, once they are known.
     pub(crate) reached_at: OnceLock<(String, String)>,
-    /// This node's replica of the group.
+    /// This node's replica id, which is the same in all groups.
     pub(crate) replica: ReplicaId,
-    /// When it was started.
+    /// When the node started.
     pub(crate) started_at: WallTime,
-    /// How it speaks to others, if it does.
+    /// Options for links to other nodes; `None` on a standalone node.
     pub(crate) options: Option<PeersOptions>,
-    /// The links to them.
+    /// The links to other nodes; `None` on a standalone node.
     pub(crate) peers: Option<PeerLinks>,
     /// The named cluster features that this node supports.
     pub(crate) features: Vec<String>,
 }
 
 impl LocalNodeInfo {
-    /// As others are to know it, who know it by this name now.
+    /// Builds the member record that this node announces. `name` is its current name in the cluster, used unless one is
+    /// configured.
     pub(super) fn member(&self, name: Option<String>) -> ClusterMember {
         let listens = || self.peers.as_ref().and_then(|peers| peers.local_addr().ok()).map(|addr| addr.to_string());
         let (http, quic) = self.reached_at.get().cloned().unzip();

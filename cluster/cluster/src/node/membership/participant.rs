@@ -1,4 +1,4 @@
-//! This node as one that takes part in the membership.
+//! The state that the membership tasks of a node share.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,34 +19,34 @@ use super::stop_reason::NodeStopReason;
 use crate::node::routing::LeaderRoute;
 use crate::registry::directory::{Directory, MemberRoster};
 
-/// The nodes of the cluster, as this one takes part in changing them.
+/// This node's view of the cluster's members, and its state for changing the membership.
 pub(crate) struct Membership {
     pub(crate) own: LocalNodeInfo,
     pub(super) directory: Arc<Directory>,
     pub(super) roster: Arc<MemberRoster>,
     pub(super) route: Arc<LeaderRoute>,
     pub(super) clock: Arc<dyn Clock>,
-    /// The directory's nodes are others than before.
+    /// Wakes the keeper when the registry's nodes have changed.
     pub(super) changed: Notify,
-    /// Held while the voters change, or have to stay as they are.
+    /// Held during a change of the voters, and during a leadership transfer, which needs stable voters.
     pub(super) changing_voters: Mutex<()>,
     pub(super) lags: ReplicaLags,
     pub(super) condition: LocalDiskCondition,
-    /// Time for which this node has led the first cell and committed nothing, once that is too long.
+    /// How long this node has led the first cell without a commit, once that counts as a stall.
     pub(crate) standstill: parking_lot::Mutex<Option<Duration>>,
-    /// Time for which this node has led each further cell and committed nothing, for those where that is too long.
+    /// The stalled further cells that this node leads, each with its time without a commit.
     pub(crate) stalled_cells: parking_lot::Mutex<BTreeMap<CellId, Duration>>,
-    /// When the log said last that this node leads and takes no writes, by the monotonic clock.
+    /// The monotonic time of the last warning that this node leads but cannot commit.
     pub(super) standstill_logged_at: parking_lot::Mutex<Option<Duration>>,
-    /// The cluster goes on without this node.
+    /// Set to the reason when this node must stop, because the cluster continues without it.
     pub(super) given_up: watch::Sender<Option<NodeStopReason>>,
-    /// The address of the running node whose data directory this one is a copy of, if any.
+    /// Caches the peer address of a running node that has a copy of this node's data directory, if any.
     pub(super) original: OnceCell<Option<String>>,
     pub(super) stop: CancellationToken,
 }
 
 impl Membership {
-    /// Until `stop`.
+    /// Creates the membership state, whose tasks run until `stop` is cancelled.
     pub(crate) fn new(
         own: LocalNodeInfo,
         directory: Arc<Directory>,
@@ -84,28 +84,29 @@ impl Membership {
         self.roster.clone()
     }
 
-    /// The node that has this replica of each group in which it takes part.
+    /// Looks up a node by its replica id, which is the same in all groups.
     pub(crate) fn by_replica(&self, replica: ReplicaId) -> Option<ClusterMember> {
         self.roster.by_replica(replica)
     }
 
-    /// All nodes but this one, as its copy of the directory has them.
+    /// All other nodes, according to the local registry.
     pub(crate) fn others(&self) -> Vec<ClusterMember> {
         self.roster.members().into_iter().filter(|member| member.replica != self.own.replica).collect()
     }
 
-    /// This node, as its copy of the directory has it. Its number is 0 until there are rows.
+    /// This node, according to the local registry. Its node number is 0 until the registry has rows.
     pub(crate) fn this_node(&self) -> ClusterMember {
         self.roster.by_replica(self.own.replica).unwrap_or_else(|| self.own_member())
     }
 
-    /// This node, as others are to know it. In a cluster that was restored or recovered it is a new one.
+    /// The member record that this node announces. After a restore or recovery the node is new, and does not inherit a
+    /// stored name.
     pub(crate) fn own_member(&self) -> ClusterMember {
         let known = self.roster.by_replica(self.own.replica).filter(|_| !self.directory.is_new_lineage());
         self.own.member(known.map(|member| member.name))
     }
 
-    /// Waits. `false`: the node is stopping.
+    /// Sleeps for `pause`. Returns `false` if the node is stopping.
     pub(super) async fn pause(&self, pause: Duration) -> bool {
         self.stop.run_until_cancelled(sleep_until(Instant::now() + pause)).await.is_some()
     }

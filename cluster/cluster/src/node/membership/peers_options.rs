@@ -1,4 +1,4 @@
-//! How a node speaks to others.
+//! Configuration of the links between nodes.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -8,7 +8,7 @@ use twin_transports::tls::PeerTls;
 use super::JoinedCluster;
 use super::joining::SharedFiles;
 
-/// How a node speaks to others.
+/// Options for a node's links to other nodes.
 #[derive(Clone)]
 pub struct PeersOptions {
     /// The address to listen on for other nodes.
@@ -21,9 +21,9 @@ pub struct PeersOptions {
     pub join_at: Option<String>,
     /// The certificate that this node presents, and the CA that it trusts.
     pub tls: PeerTls,
-    /// SHA-256 of its own key's public half.
+    /// The SHA-256 of this node's public key.
     pub key: [u8; 32],
-    /// The cluster's answer when it joined; `None`: it founded the cluster.
+    /// The cluster's response when this node joined; `None` if the node founded the cluster.
     pub joined: Option<JoinedCluster>,
     /// The files that this node gives to nodes that join.
     pub files: SharedFiles,

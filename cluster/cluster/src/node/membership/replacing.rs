@@ -1,6 +1,7 @@
-//! A new node takes the place of another one.
+//! Checks that a node may be replaced by a new one.
 //!
-//! **Invariant:** only a node that does not answer is replaced. One that does would lose its vote while the others need it, or the lead.
+//! **Invariant:** only an unresponsive node is replaced. A responsive node would lose its vote or its leadership while
+//! the others need it.
 
 use openraft::async_runtime::watch::WatchReceiver as _;
 use twin_core::refusal::Refusal;
@@ -12,7 +13,7 @@ use super::participant::Membership;
 use crate::limits::AWAY_AFTER;
 
 impl Membership {
-    /// Refused unless the node of this name and replica is lost, as far as the leader can know.
+    /// Fails unless the node with this name and replica id is lost, as far as the leader can tell.
     pub(super) fn check_lost(&self, raft: &Raft, name: &str, replica: ReplicaId) -> Result<(), NodeChangeError> {
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();

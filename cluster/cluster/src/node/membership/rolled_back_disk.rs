@@ -1,7 +1,10 @@
-//! A node whose disk was set back: a virtual machine that was put back to an older image, or a disk that lost what it had called durable.
+//! Detects a rolled-back disk: a virtual machine that was reverted to an older image, or a disk that lost writes which
+//! it had reported as durable.
 //!
-//! It lacks entries that it has acknowledged, which may be on no majority of the disks without it. **Invariant:** it acknowledges and votes no more
-//! under its number. It joins as a new replica, which gets the old one's vote in one change once it has caught up.
+//! Such a node lacks entries that it has acknowledged, and without it those entries may not be on a majority of disks.
+//!
+//! **Invariant:** the node never acknowledges or votes under its old replica id again. It rejoins as a new replica,
+//! which takes over the old replica's vote in one change once it has caught up.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,11 +21,12 @@ use super::stop_reason::NodeStopReason;
 use crate::FIRST_CELL;
 use crate::limits::LINEAGE_ASK_INTERVAL;
 
-/// How long this node's log may take to show what was just acknowledged.
+/// How long a just-acknowledged entry may take to appear in this node's Raft metrics.
 const LOG_SHOWN_WITHIN: Duration = Duration::from_secs(1);
 
 impl Membership {
-    /// Asks the other nodes what this one has acknowledged. `true`: all have said so.
+    /// Asks the other nodes what this node has acknowledged in the first cell, and fails if its log lacks any of that.
+    /// Returns `true` if all have responded.
     pub(super) async fn check_not_set_back(&self, raft: &Raft) -> Result<bool, NodeStopReason> {
         let Some(peers) = &self.own.peers else { return Ok(true) };
         self.check_not_set_back_in(&peers.of_group(FIRST_CELL), raft, self.others()).await
@@ -38,7 +42,7 @@ impl Membership {
         let asked = others.iter().map(|other| timeout(PEER_CONNECT_TIMEOUT, group.ask_acknowledged(other.replica)));
         let answers = join_all(asked).await;
         let upto = answers.iter().flatten().flatten().copied().max().unwrap_or_default();
-        // Behind the answers: what was acknowledged by then is here, unless it is lost.
+        // Check the log after the responses arrive: it has every entry acknowledged by then, unless the disk lost some.
         let wait = raft.wait(Some(LOG_SHOWN_WITHIN));
         let has_all = wait.log_index_at_least(Some(upto), "the log has all acknowledged entries");
         if upto > group.fence().map_or(0, |fence| fence.index) && has_all.await.is_err() {
@@ -48,8 +52,8 @@ impl Membership {
         Ok(answers.iter().all(|answer| matches!(answer, Ok(Ok(_)))))
     }
 
-    /// Lets this node acknowledge entries, vote and stand for election in a further cell once nobody knows that its disk was set back. Those of the cell's
-    /// voters that do not answer are asked until they do.
+    /// Lets this node acknowledge entries, vote and stand for election in a further cell, once no peer reports that its
+    /// disk was rolled back. The cell's unresponsive voters are asked until they respond.
     #[boxed_future]
     pub(crate) async fn stand_in_further_cell(self: Arc<Self>, group: GroupPeers, raft: Raft, voters: Vec<ReplicaId>) {
         let mut asks = tokio::time::interval(LINEAGE_ASK_INTERVAL);
@@ -69,7 +73,8 @@ impl Membership {
             };
             if !std::mem::replace(&mut stands, true) {
                 group.serve_raft(raft.clone());
-                // The log before the fence has memberships in which this replica's former self voted.
+                // Do not stand for election before the log reaches the fence: earlier entries have memberships in which
+                // the deleted replica with this id was a voter.
                 let fence = group.fence().map(|fence| fence.index);
                 if raft
                     .wait(None)

@@ -1,4 +1,5 @@
-//! The cluster as a node sees it that does not lead: by its own copy, and by which nodes answer it. Without a majority there is nothing else.
+//! The cluster overview on a node that does not lead, built from its own replica and by probing the other nodes. This
+//! is the only overview available without a majority.
 
 use futures_util::future::join_all;
 use tokio::time::timeout;
@@ -11,7 +12,7 @@ use crate::cell::gateways::GatewaysSummary;
 use crate::limits::PRESENCE_TIMEOUT;
 
 impl Membership {
-    /// The nodes that this one's copy has, and which of them answer it now.
+    /// Lists the nodes in the local registry, and probes each for its current state.
     pub(crate) async fn seen_by_standby(&self, raft: &Raft, gateways: GatewaysSummary) -> Result<ClusterView, Refusal> {
         let mut view = self.overview((crate::FIRST_CELL, raft), false, gateways)?;
         let me = self.this_node().name;
@@ -24,7 +25,7 @@ impl Membership {
         Ok(view)
     }
 
-    /// A node of another lineage at its address is not it.
+    /// Probes a node's state. A node counts as offline if a node of another lineage responds at its address.
     async fn state_of(&self, node: &NodeView, is_here: bool) -> NodeState {
         let (Some(peers), Some(peer)) = (&self.own.peers, &node.peer) else { return node.state };
         if is_here {

@@ -1,8 +1,10 @@
-//! How long the rounds of a node's log usually take, and when that is slow.
+//! Tracks the typical latency of a node's log writes, and decides when a disk is slow.
 //!
-//! Slow is what takes much longer than on another node. One pause of the machine changes nothing that is usual.
+//! A disk is slow if its writes take much longer than another node's. The typical latency is a median, so a single
+//! pause of the machine does not affect it.
 //!
-//! **Invariant:** two slow disks do not pass the lead to and fro: for a while a node reports what was usual when it was slowest.
+//! **Invariant:** leadership does not flap between two slow disks, because a node keeps reporting its highest typical
+//! latency for a while.
 
 use std::collections::VecDeque;
 use std::iter::repeat_n;
@@ -12,31 +14,31 @@ use crate::limits::{
     QUICK_AGAIN_AFTER, ROUNDS_LOOK_INTERVAL, ROUNDS_LOOKS_MIN, ROUNDS_WINDOW, SLOW_ROUND_MIN, SLOWER_TIMES,
 };
 
-/// A long round counts as many samples as it lasted intervals, but as no more than one part in this many of the samples that define the
-/// usual time.
+/// A long write counts as one sample for each interval that it lasted, up to `ROUNDS_LOOKS_MIN` divided by this number.
 const LONG_ROUND_PART: usize = 3;
 
-/// Is a disk so slow, beside another node's, that the lead should not be there? Of both: what a round of the log usually takes.
+/// Whether a disk with the typical write latency `own` is too slow to lead, compared with another node's latency
+/// `other`.
 pub(super) fn is_slow_beside(own: Duration, other: Duration) -> bool {
     own >= SLOW_ROUND_MIN && own >= other * SLOWER_TIMES
 }
 
-/// The recent durations of a node's log rounds, by the monotonic clock.
+/// The recent latencies of a node's log writes, in monotonic time.
 #[derive(Debug, Default)]
 pub(super) struct LogWriteLatencies {
-    /// All rounds up to the last look, and the time that they took.
+    /// The total number of writes at the last sample. `took` is their total duration.
     rounds: u64,
     took: Duration,
-    /// The mean duration of a round in each sample that saw one, and the time of that sample.
+    /// The samples that saw a write: each has its time, and the mean latency of its writes.
     looks: VecDeque<(Duration, Duration)>,
     /// The median of the samples.
     usual: Option<Duration>,
-    /// When it was highest lately, and what it was.
+    /// The time and value of the highest recent median.
     slowest: Option<(Duration, Duration)>,
 }
 
 impl LogWriteLatencies {
-    /// Takes in how many rounds there were since the start, and what they took in all.
+    /// Takes a sample from the total number and the total duration of log writes since the start.
     pub(super) fn look(&mut self, rounds: u64, took: Duration, now: Duration) {
         let new = u32::try_from(rounds.saturating_sub(self.rounds)).unwrap_or(u32::MAX);
         if let Some(round) = took.saturating_sub(self.took).checked_div(new) {
@@ -60,12 +62,12 @@ impl LogWriteLatencies {
         rounds.get(rounds.len() / 2).copied().filter(|_| rounds.len() >= ROUNDS_LOOKS_MIN)
     }
 
-    /// The current usual duration of a round; `None` if there were too few.
+    /// The current median write latency; `None` if there are too few samples.
     pub(super) fn usual(&self) -> Option<Duration> {
         self.usual
     }
 
-    /// The highest recent value of the usual duration, which is reported to the active node.
+    /// The highest recent median, which is reported to the other nodes.
     pub(super) fn slowest(&self) -> Option<Duration> {
         self.usual.and(self.slowest).map(|(_, slowest)| slowest)
     }
@@ -78,7 +80,7 @@ mod tests {
     const QUICK: Duration = Duration::from_micros(300);
     const SLOW: Duration = Duration::from_millis(100);
 
-    /// A node, looked at each second.
+    /// A simulated node that is sampled each second.
     #[derive(Default)]
     struct Node {
         times: LogWriteLatencies,
@@ -88,7 +90,7 @@ mod tests {
     }
 
     impl Node {
-        /// So many seconds with so many rounds each that took this.
+        /// Simulates `seconds` seconds, each with `rounds` log writes of latency `round`.
         fn pass(&mut self, seconds: u64, rounds: u32, round: Duration) -> &mut Self {
             for _ in 0..seconds {
                 self.now += Duration::from_secs(1);
@@ -150,7 +152,7 @@ mod tests {
         first.pass(60, 8, SLOW);
         second.pass(60, 20, QUICK);
         assert!(first.gives_lead_to(&second));
-        // As soon as the other one leads, it is slow, and the first is quick.
+        // As soon as the second node leads, its disk becomes slow, and the first node's becomes fast.
         let mut kept = 0;
         while !second.gives_lead_to(&first) {
             first.pass(1, 20, QUICK);

@@ -1,4 +1,4 @@
-//! A node that its cluster goes on without.
+//! Reasons for which a node must stop while its cluster continues.
 
 use tokio::sync::watch;
 use twin_consensus::peers::MemberLookup as _;
@@ -6,10 +6,10 @@ use twin_consensus::peers::MemberLookup as _;
 use super::lineages::LineageMismatch;
 use super::participant::Membership;
 
-/// Why a node takes no part any more, and should stop.
+/// Why a node is no longer part of its cluster, and must stop.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NodeStopReason {
-    /// Another lineage has taken its cluster's place.
+    /// The node's lineage conflicts with that of other running nodes.
     #[error(transparent)]
     OtherLineage(#[from] LineageMismatch),
     /// The node was removed, or another has taken its place.
@@ -18,7 +18,7 @@ pub enum NodeStopReason {
         /// The active node's explanation, with the remedy.
         why: String,
     },
-    /// The disk was set back, and lacks entries that it has acknowledged. The node has to join anew.
+    /// The disk was rolled back, and lacks entries that the node has acknowledged. The node must rejoin.
     #[error(
         "this node's disk is missing log entries that the node acknowledged: it was rolled back to an older image, or \
          lost writes. The node must rejoin the cluster"
@@ -27,7 +27,8 @@ pub enum NodeStopReason {
         /// The addresses of the other nodes.
         peers: Vec<String>,
     },
-    /// The node's data directory is a copy of another node's, or was copied. Both would have one vote, and could give it to two leaders.
+    /// Another node runs on a copy of the same data directory. The two would share one replica id, and could vote for
+    /// two leaders in one term.
     #[error(
         "another node at {peer} runs with a copy of this data directory, and the cluster uses that node. A new node \
          needs its own data directory (`twinctl node invite`)"
@@ -39,7 +40,7 @@ pub enum NodeStopReason {
 }
 
 impl Membership {
-    /// Turns to `Some`, with the reason, when this node must stop.
+    /// Watches for the reason that this node must stop.
     pub(crate) fn given_up(&self) -> watch::Receiver<Option<NodeStopReason>> {
         self.given_up.subscribe()
     }
@@ -49,7 +50,7 @@ impl Membership {
         self.given_up.send_replace(Some(self.copied().await.unwrap_or(set_back)));
     }
 
-    /// Checks, once in each start, whether another process answers with this node's key where the cluster reached it before.
+    /// Checks, once per run, whether another process responds with this node's key at the node's previous address.
     pub(super) async fn copied(&self) -> Option<NodeStopReason> {
         let peer = self.original.get_or_init(|| self.find_original()).await.clone()?;
         Some(NodeStopReason::Copied { peer })

@@ -1,7 +1,8 @@
 //! The voters in Raft's membership.
 //!
-//! While the voters change there are two sets of them, and each must have a majority: a node without a vote in one of them is no substitute
-//! for one that has it. A change goes on until the new set alone is committed, and is left half done by a leader that goes meanwhile.
+//! During a change (joint consensus) there are two sets of voters, and each needs its own majority: a voter of one set
+//! cannot stand in for a voter of the other. A change lasts until the new set alone is committed. A leader that fails
+//! before then leaves it unfinished.
 
 use std::collections::BTreeSet;
 
@@ -13,9 +14,9 @@ type ReplicaIdSet = BTreeSet<ReplicaId>;
 /// The sets of voters that must each have a majority.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct VoterSets {
-    /// By the newest membership in the log. The last one is what a change ends with.
+    /// The sets of the newest membership in the log. The last set is the target of a change.
     newest: Vec<ReplicaIdSet>,
-    /// By the newest one that is committed, which may hold again where a leader is lost.
+    /// The sets of the newest committed membership, which may apply again if the leader is lost.
     committed: Vec<ReplicaIdSet>,
 }
 
@@ -31,23 +32,24 @@ impl VoterSets {
         self.newest != self.committed
     }
 
-    /// The target voters of a membership change whose leader is gone. Checked by the leader when it has no change under way itself.
+    /// The target voters of a joint configuration that a previous leader left unfinished. The leader calls this only
+    /// when it has no change in progress itself.
     pub(super) fn unfinished(&self) -> Option<&ReplicaIdSet> {
         self.newest.last().filter(|_| self.newest.len() > 1 && !self.are_changing())
     }
 
-    /// Has every change come to its end?
+    /// Whether there is a single, committed set of voters.
     pub(super) fn are_settled(&self) -> bool {
         self.newest.len() == 1 && !self.are_changing()
     }
 
-    /// Do writes go on with those that are present?
+    /// Whether the voters that are present form a majority of every set, so that writes can commit.
     pub(super) fn have_majority(&self, is_present: impl Fn(&ReplicaId) -> bool) -> bool {
         let majority = |set: &ReplicaIdSet| set.iter().filter(|voter| is_present(voter)).count() > set.len() / 2;
         self.newest.iter().chain(&self.committed).all(majority)
     }
 
-    /// How many of those that are present may be lost, whichever they are, before writes stop.
+    /// How many of the voters that are present can be lost, in the worst case, before writes stop.
     pub(super) fn losses_survived(&self, is_present: impl Fn(&ReplicaId) -> bool) -> usize {
         let spare =
             |set: &ReplicaIdSet| set.iter().filter(|voter| is_present(voter)).count().saturating_sub(set.len() / 2 + 1);

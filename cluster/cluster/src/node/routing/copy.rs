@@ -1,8 +1,8 @@
-//! How old this node's own copy may be, which can be read whichever node leads, also without a majority.
+//! Tracks the staleness of the local replica, which can be read on any node, even without a majority.
 //!
-//! **Invariant:** the copy has everything that was committed before its age. The age counts from when the question was asked up to
-//! which entry all is committed; a leader answers it after a round to a quorum that began later, and it holds once that entry is applied
-//! here.
+//! **Invariant:** the replica has every entry that was committed longer ago than its staleness. Staleness counts from
+//! when this node sent a ReadIndex request. The leader answers after a quorum round that began later, and the new value
+//! takes effect once the returned index is applied locally.
 
 use std::io;
 use std::sync::Arc;
@@ -21,26 +21,29 @@ use super::role::NodeRole;
 use super::route::LeaderRoute;
 use crate::limits::{COPY_LOOK_INTERVAL, LEADER_SILENT_MAX};
 
-/// The age of this node's copy as the leader last confirmed it, by the monotonic clock. The fields are `None` until it has.
+/// The local replica's staleness as last confirmed by a leader, in monotonic time. The fields are `None` until the
+/// first confirmation.
 #[derive(Debug, Default)]
 pub(super) struct ReplicaStaleness {
-    /// The time since which the copy may lack something.
+    /// The replica has every entry that was committed before this time.
     whole_at: Mutex<Option<Duration>>,
-    /// When a question was asked that a leader answered.
+    /// When this node sent the last ReadIndex request that a leader answered.
     answered_at: Mutex<Option<Duration>>,
 }
 
 impl LeaderRoute {
-    /// How old the copy may be at most; `None`: this node has not heard of a leader since it started.
+    /// An upper bound on the local replica's staleness; `None` if it has not caught up with a leader since the node
+    /// started.
     pub(crate) fn staleness(&self) -> Option<Duration> {
         if self.peers.is_none() {
-            // Nobody else writes.
+            // A standalone node is the only writer.
             return Some(Duration::ZERO);
         }
         self.since(&self.copy_age.whole_at)
     }
 
-    /// Did a leader with a majority answer this node lately? Raft goes on naming one that is dead or out of reach until there is another.
+    /// Whether a leader with a majority has responded recently. Raft alone keeps naming a dead or unreachable leader
+    /// until another is elected.
     pub(crate) fn hears_leader(&self) -> bool {
         self.heard_leader_within(LEADER_SILENT_MAX)
     }
@@ -55,14 +58,14 @@ impl LeaderRoute {
         at.map(|at| self.clock.monotonic().saturating_sub(at))
     }
 
-    /// Keeps the age up to date while the cluster runs.
+    /// Keeps the staleness up to date until `stop` is cancelled.
     pub(crate) async fn keep_copy_age(self: Arc<Self>, raft: Raft, stop: CancellationToken) {
         if self.peers.is_none() {
             return;
         }
         let mut looks = interval(COPY_LOOK_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // Up to which entry the copy has to be whole, and since when it may lack what follows.
+        // The oldest ReadIndex result that is not applied yet: the time of its request, and its index.
         let mut lacking: Option<(Duration, u64)> = None;
         loop {
             tokio::select! {
@@ -82,7 +85,7 @@ impl LeaderRoute {
                 Ok(Err(error)) => tracing::debug!(%error, "failed to check replication lag with the leader"),
                 Err(_) => tracing::debug!("timed out checking replication lag with the leader"),
             }
-            // The leader is asked again while the copy catches up.
+            // Wait for only one interval, so that the leader is still polled while the replica catches up.
             let Some((asked_at, index)) = lacking else { continue };
             let whole = tokio::select! {
                 () = stop.cancelled() => return,
@@ -95,7 +98,7 @@ impl LeaderRoute {
         }
     }
 
-    /// Resolves once all is applied here that was committed before the call.
+    /// Resolves once every entry that was committed before the call is applied locally.
     #[boxed_future]
     pub(crate) async fn catch_up(&self, raft: &Raft) -> io::Result<()> {
         applied(raft, self.committed_index(raft).await?).await
@@ -106,7 +109,7 @@ impl LeaderRoute {
         self.committed_index(raft).await.is_ok()
     }
 
-    /// Index of an entry up to which all is committed that was committed before the call.
+    /// Runs ReadIndex: returns an index that covers every entry committed before the call.
     #[boxed_future]
     async fn committed_index(&self, raft: &Raft) -> io::Result<u64> {
         match (self.role(), &self.peers) {

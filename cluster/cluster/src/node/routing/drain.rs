@@ -1,4 +1,4 @@
-//! Whether this node leaves the lead to the others.
+//! This node's drain state. A drained node avoids leadership.
 
 use std::time::Duration;
 
@@ -7,7 +7,8 @@ use parking_lot::Mutex;
 use super::route::LeaderRoute;
 use crate::limits::DRAIN_LIFE;
 
-/// When this node's drain ends, by the monotonic clock; `None`: it has none. In memory only, so that it is gone at the next start.
+/// The monotonic time at which this node's drain ends; `None` if it is not drained. Kept only in memory, so that a
+/// restart ends the drain.
 #[derive(Debug, Default)]
 pub(super) struct DrainDeadline(Mutex<Option<Duration>>);
 
@@ -26,7 +27,7 @@ impl DrainDeadline {
 }
 
 impl LeaderRoute {
-    /// Does this node leave the lead to the others?
+    /// Whether this node is drained.
     pub(crate) fn is_drained(&self) -> bool {
         self.drain.is_on(self.clock.monotonic())
     }

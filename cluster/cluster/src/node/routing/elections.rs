@@ -1,21 +1,23 @@
-//! Recent elections of a cell. A cell that keeps electing looks well at most moments, and drops its gateways each time.
+//! Counts a cell's recent elections. A cell with repeated elections looks healthy most of the time, but disconnects its
+//! gateways at each one.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::limits::ELECTIONS_COUNTED_FOR;
 
-/// The elections that a node has seen end, by its monotonic clock.
+/// The completed elections that this node has observed, in monotonic time.
 #[derive(Debug, Default)]
 pub(super) struct RecentElections {
     /// The latest term that had a leader.
     term: Option<u64>,
-    /// When each was seen, oldest first.
+    /// When each election was observed, oldest first.
     seen_at: VecDeque<Duration>,
 }
 
 impl RecentElections {
-    /// Notes that `term` has a leader. The first one after the node's start was elected at some unknown time, and does not count.
+    /// Notes that `term` has a leader. The first leader after the node's start was elected at an unknown time, and does
+    /// not count.
     pub(super) fn note_leader(&mut self, term: u64, now: Duration) {
         if self.term.replace(term).is_some_and(|before| before != term) {
             self.forget_old(now);
@@ -23,7 +25,7 @@ impl RecentElections {
         }
     }
 
-    /// Counts those of the last [`ELECTIONS_COUNTED_FOR`].
+    /// Counts the elections within the last [`ELECTIONS_COUNTED_FOR`].
     pub(super) fn count(&mut self, now: Duration) -> u64 {
         self.forget_old(now);
         self.seen_at.len() as u64

@@ -1,4 +1,4 @@
-//! Routing: the active node and the way to it, the age of this node's own copy, and whether this node leaves the lead to others.
+//! Routing: the active node and the route to it, the staleness of the local replica, and this node's drain state.
 
 mod copy;
 mod drain;

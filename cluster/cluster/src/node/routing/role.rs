@@ -17,12 +17,12 @@ use crate::limits::COPY_LOOK_INTERVAL;
 pub enum NodeRole {
     /// The node leads: it serves gateways and answers requests.
     Active,
-    /// The node holds a copy. Requests go to the active node, if one is known.
+    /// The node holds a replica. Requests go to the active node, if one is known.
     Standby {
         /// The active node.
         active: Option<ClusterMember>,
     },
-    /// The node has the lead, and becomes active as soon as it has all earlier commits.
+    /// The node has won an election, and becomes active once it has applied all earlier commits.
     TakingOver,
 }
 
@@ -44,8 +44,8 @@ impl fmt::Display for NodeRole {
     }
 }
 
-/// Keeps `role` up to date until stopped. `serves`: this node leads, and has not lost its quorum. `has_leader` is called with each term that has
-/// a leader, at least once.
+/// Keeps `role` up to date until stopped. `serves` is true while this node leads and has its quorum. `has_leader` is
+/// called at least once for each observed term that has a leader.
 pub(crate) async fn watch_role(
     raft: Raft,
     nodes: Arc<dyn MemberLookup>,
@@ -55,7 +55,8 @@ pub(crate) async fn watch_role(
     stop: CancellationToken,
 ) {
     let mut metrics = raft.server_metrics();
-    // The term in which this node was active last. Where it still has the lead of that one, it has lost its quorum.
+    // The last term in which this node was active. If it is still that term's leader but no longer serves, it has lost
+    // its quorum.
     let mut served_in = None;
     loop {
         let is_active = *serves.borrow_and_update();

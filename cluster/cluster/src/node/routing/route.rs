@@ -1,4 +1,4 @@
-//! The way to the other nodes.
+//! Tracks a cell's leader, and opens connections to other nodes.
 
 use std::io;
 use std::net::SocketAddr;
@@ -17,24 +17,24 @@ use super::drain::DrainDeadline;
 use super::elections::RecentElections;
 use super::role::{NodeRole, watch_role};
 
-/// The leader of a cell, and the way to it and to the others.
+/// This node's routing state for one cell: its role, the leader, and the links to the other replicas.
 pub(crate) struct LeaderRoute {
     role: watch::Sender<NodeRole>,
     elections: Arc<Mutex<RecentElections>>,
     pub(super) peers: Option<GroupPeers>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) copy_age: ReplicaStaleness,
-    /// The node's own: all its cells leave their leads to others together.
+    /// Shared by all cells of the node, because a drain applies to the whole node.
     pub(super) drain: Arc<DrainDeadline>,
 }
 
 impl LeaderRoute {
-    /// Creates a route with no active node known yet. `peers` is `None` for a node by itself.
+    /// Creates a route with no active node known yet. `peers` is `None` on a standalone node.
     pub(crate) fn new(peers: Option<GroupPeers>, clock: Arc<dyn Clock>) -> Arc<Self> {
         Self::with_drain(peers, clock, Arc::default())
     }
 
-    /// Creates the route of another cell on this node, sharing this one's clock and drain state.
+    /// Creates the route of another cell on this node, sharing this route's clock and drain state.
     pub(crate) fn beside(&self, peers: Option<GroupPeers>) -> Arc<Self> {
         Self::with_drain(peers, self.clock.clone(), self.drain.clone())
     }
@@ -44,7 +44,7 @@ impl LeaderRoute {
         Arc::new(Self { role, elections: Arc::default(), peers, clock, copy_age: ReplicaStaleness::default(), drain })
     }
 
-    /// Keeps the role up to date until stopped. `serves`: this node leads, and has not lost its quorum.
+    /// Keeps the role up to date until stopped. `serves` is true while this node leads and has its quorum.
     pub(crate) fn keep_role(
         &self,
         raft: Raft,
@@ -68,7 +68,7 @@ impl LeaderRoute {
         self.role.borrow().clone()
     }
 
-    /// Looks at the role, for those who ask often.
+    /// Calls `look` with the current role. Avoids the clone of `role` on hot paths.
     pub(crate) fn with_role<T>(&self, look: impl FnOnce(&NodeRole) -> T) -> T {
         look(&self.role.borrow())
     }
@@ -78,7 +78,8 @@ impl LeaderRoute {
         self.role.subscribe()
     }
 
-    /// Opens a connection to the REST of another node, on behalf of a client at this address. `is_download`: for a backup or an export.
+    /// Opens a connection to another node's REST API, on behalf of the client at this address. `is_download` marks a
+    /// backup or an export.
     pub(crate) async fn open_rest(
         &self,
         to: &ClusterMember,
@@ -89,8 +90,8 @@ impl LeaderRoute {
         peers.links().open_rest(to.replica, client, is_download).await
     }
 
-    /// Opens a connection to what serves devices on the active node, on behalf of one. The future resolves when another node is active, or
-    /// none.
+    /// Opens a connection to the active node's device server, on behalf of a device. The returned future resolves when
+    /// that node is no longer the active one.
     pub(crate) async fn open_device(
         &self,
         client: DeviceConnectionInfo,
@@ -106,7 +107,7 @@ impl LeaderRoute {
         let is_active =
             move |role: &NodeRole| matches!(role, NodeRole::Standby { active: Some(now) } if now.node == active.node);
         let changed = async move {
-            // Where the node stops, the role no longer changes.
+            // Fails only at shutdown, when the role no longer changes.
             let _ = roles.wait_for(|role| !is_active(role)).await;
         };
         Ok((stream, changed))

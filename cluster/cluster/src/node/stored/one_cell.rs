@@ -1,10 +1,12 @@
-//! The rows of all cells as those of one: so a backup of several cells restores into the first cell of a new cluster, whose operator may make further ones.
+//! Merges the rows of all cells into those of a single cell, for backups. A backup of several cells thus restores into
+//! the first cell of a new cluster, whose operator may add further cells.
 //!
-//! Ids of twins and of sites are unique in the whole cluster, and so are the keys of their rows. What only says where something is, is left out.
-//! The rows of different cells arrive interleaved, and the last row of a key counts. So a cell's deletion of a twin can follow the rows of the
-//! id's next twin in another cell. The merger notes such keys, to be read again from all cells at the end.
+//! Twin ids and site ids are unique across the cluster, and so are the keys of their rows. Rows that only record
+//! placement are left out. The rows of different cells arrive interleaved, and the last row for a key wins. So one
+//! cell's deletion of a twin can arrive after the rows of the id's next twin in another cell. The merger records such
+//! keys, which are read again from all cells at the end.
 //!
-//! **Invariant:** versions do not go back: of the floors that cells have for a slot the highest counts.
+//! **Invariant:** versions never go back: each slot gets the highest floor that any cell has for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,13 +45,13 @@ pub enum MergeError {
 pub struct CellMerger {
     registry: RegistryHandle,
     floors: BTreeMap<HomeSlot, Floor>,
-    /// Keys of the sites whose rows have passed.
+    /// Keys of the site rows that are in the merged output so far.
     sites: BTreeSet<Bytes>,
-    /// The tokens, which wait until all sites are known.
+    /// Token rows, held back until all sites are known.
     tokens: BTreeMap<Bytes, Option<Bytes>>,
-    /// Keys that one cell has deleted, and that another may have.
+    /// Keys that one cell has deleted, and that may exist in another cell.
     contested: BTreeSet<(Family, Bytes)>,
-    /// The cells' points are fixed, so the registry may be ahead of the rows that arrive.
+    /// Whether the cells' backup points are fixed. From then on, the registry may be newer than the rows that arrive.
     has_points: bool,
 }
 
@@ -66,25 +68,26 @@ impl CellMerger {
         }
     }
 
-    /// Notes that all further rows are read at their cells' points.
+    /// Notes that all further rows are read at their cells' backup points.
     pub const fn points_fixed(&mut self) {
         self.has_points = true;
     }
 
-    /// Takes the keys to read again from all cells, after all other rows have passed.
+    /// Takes the keys that must be read again from all cells, after all other rows have been merged.
     pub fn take_contested(&mut self) -> Vec<BackupRow> {
         let keys = std::mem::take(&mut self.contested).into_iter();
         keys.map(|(family, key)| BackupRow { family, key, value: None }).collect()
     }
 
-    /// The row of a cell as it is in the one; `None`: it has none.
+    /// Converts a row of the cell `from` to its form in the merged cell. Returns `None` if the row is left out, or held
+    /// back for `last_rows`.
     pub fn row(&mut self, from: CellId, row: BackupRow) -> Result<Option<BackupRow>, MergeError> {
         if row.value.is_none() {
             if let Some(site) = self.site_elsewhere(from, &row)? {
                 return Err(MergeError::SiteRecreated(site));
             }
             if self.is_contested(from, &row)? {
-                // A copy, as the key shares the memory of its chunk.
+                // Copy the key, which would otherwise keep its whole chunk in memory.
                 self.contested.insert((row.family, Bytes::copy_from_slice(&row.key)));
             }
             if self.contested.len() > BACKUP_CONTESTED_ROWS_MAX {
@@ -107,7 +110,7 @@ impl CellMerger {
         Ok(self.registry.cell_of_site(&site).ok().flatten().is_some_and(|cell| cell != from).then_some(site))
     }
 
-    /// May a deleted row's key have a value in another cell, which has passed already?
+    /// Whether another cell may already have supplied a value for a deleted row's key.
     fn is_contested(&self, from: CellId, row: &BackupRow) -> Result<bool, RecoveryError> {
         let row_type = RowType::of(row.family, &row.key)?;
         Ok(match row_type.owner {
@@ -139,8 +142,8 @@ impl CellMerger {
             }
             (Family::Site, Some(value)) => {
                 let row: SiteRow = decode("site", &value)?;
-                // That of another cell only says where the site is.
-                // And a site that its cell has released may have been made again elsewhere.
+                // Skip a row that names another cell: it is only the registry's stub. Also skip a deleted site that its
+                // cell has released, since the site may have been recreated elsewhere.
                 let is_released =
                     || self.registry.cell_of_site(&site::decode(&key).ok()?).ok().map(|of| of != Some(from));
                 let is_gone = !is_first && row.deleting && is_released() == Some(true);
@@ -158,18 +161,20 @@ impl CellMerger {
         Ok(value.map(|value| BackupRow { family, key, value }))
     }
 
-    /// Is a row left over in the first cell, from before its id passed to another? Those that are read at the point were just written.
+    /// Whether a twin's row is a leftover in the first cell, from before the id passed to another cell. Rows read at
+    /// the backup point were just written, and are never leftovers.
     fn is_left_over(&self, cell: CellId, twin: &TwinId) -> bool {
         cell == FIRST_CELL && !self.has_points && self.registry.cell_of_twin(twin).is_ok_and(|of| of != FIRST_CELL)
     }
 
-    /// Does a cell's row count in the merged cell, by the row's declared owner? A deleted row has no value.
+    /// Whether a cell's row belongs in the merged cell, judged by the row's declared owner. `value` is `None` for a
+    /// deleted row.
     fn counts(&self, from: CellId, family: Family, key: &[u8], value: Option<&[u8]>) -> Result<bool, RecoveryError> {
         let row_type = RowType::of(family, key)?;
         let cell_of = |site: &SiteId| self.registry.cell_of_site(site).ok().flatten();
         Ok(match (row_type.owner, value) {
             _ if !row_type.is_backed_up => false,
-            // Another cell's blocks are the copy of a move.
+            // Blocks outside the site's own cell are a copy made for a move.
             _ if *row_type == RowType::SERIES_BLOCK => cell_of(&row_type.site_of(key)?).is_none_or(|cell| cell == from),
             (RowOwner::Twin | RowOwner::Device, Some(_)) => !self.is_left_over(from, &row_type.twin_of(key)?),
             (RowOwner::SiteIndex | RowOwner::Site(SiteLocator::Key), _)
@@ -186,12 +191,13 @@ impl CellMerger {
         })
     }
 
-    /// The tokens and the floors of all slots, once all other rows have passed.
+    /// Returns the token rows and the floors of all slots. Call after all other rows have been merged.
     pub fn last_rows(&mut self) -> Result<Vec<BackupRow>, RecoveryError> {
         let mut rows = Vec::new();
         for (key, value) in std::mem::take(&mut self.tokens) {
             let Some(value) = value else { continue };
-            // A site that was made behind its cell's point is missing, and a later one of its id must not inherit its tokens.
+            // A site created after its cell's backup point is not in the backup. Drop its tokens, so that a later site
+            // with that id does not inherit them.
             let is_missing = |id: &SiteId| {
                 self.registry.cell_of_site(id) != Ok(Some(FIRST_CELL)) && !self.sites.contains(&site::key(id))
             };

@@ -1,16 +1,17 @@
-//! A cluster restored from a backup is a new lineage: its rows, raised.
+//! Converts the rows of a backup to a new lineage, by raising their counters. A recovery from a surviving node's disk
+//! uses the same conversion.
 //!
-//! What that means to a twin is in [`twin_core::recovery`]. Here are the rows around it: the cell's lineage and the sites' epochs, which
-//! together order all owners, so that a gateway hears no more of the older one; and the floors of all home slots, also of those that had
-//! none, because twins may have been made after the backup.
+//! [`twin_core::recovery`] describes the effect on a twin. This module raises the other counters:
 //!
-//! And sites that were deleted while the backup was taken: the cell is read first, so what hung on them may be in it, and the directory no
-//! longer has them. They are in the new lineage as sites whose deletion is under way, which its first node ends.
+//! - the cell's lineage and the sites' epochs, which together order all owners, so that gateways ignore the old
+//!   cluster;
+//! - the floors of all home slots, even of those that had none, because twins may have been created after the backup.
 //!
-//! The same is done where a node's disk is all that is left of a cluster.
+//! A site that was deleted during the backup may have rows in it but no site row, because the cell's rows are read
+//! before the directory's. The new lineage gets such a site as being deleted, and its first node finishes the deletion.
 //!
-//! What is left as it was: sites, gateways and their keys, admin tokens. **A gateway or a token that was revoked after the backup is let
-//! in again, and one that was added after it is unknown**: nobody but the operator knows.
+//! Sites, gateways and their keys, and admin tokens are otherwise unchanged. **A gateway or token that was revoked
+//! after the backup is valid again, and one that was added after it is unknown.** Only the operator can correct this.
 
 use std::collections::BTreeSet;
 
@@ -32,10 +33,10 @@ use crate::registry::directory::certificates::DeviceCertificateRow;
 use crate::registry::directory::{CellRow, ClusterRow, EnrolmentPolicy, NodeRow, SiteRow};
 use crate::rows::{RowError, decode, encode};
 
-/// Rows that cannot be brought into a new lineage.
+/// Why rows cannot be converted to a new lineage.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
-    /// The new lineage is not above the backup's.
+    /// The new lineage is not above the backup's, or is too far above it.
     #[error(
         "lineage {to} cannot follow the backup's lineage {from} (a number that each restore must increase): \
          choose a lineage from {} to {} that is higher than any ever restored from this or an older backup",
@@ -43,12 +44,12 @@ pub enum RecoveryError {
         from + LINEAGES_PASSED_MAX
     )]
     Lineage {
-        /// The backup's.
+        /// The backup's lineage.
         from: u64,
         /// The lineage that was asked for.
         to: u64,
     },
-    /// A cell of another lineage than the backup says it is of.
+    /// A cell's row has a different lineage than the backup declares.
     #[error(
         "the backup is inconsistent: it declares lineage (restore count) {expected}, but its cell {cell} has lineage \
         {found}: use another backup"
@@ -61,49 +62,49 @@ pub enum RecoveryError {
         /// The lineage that the row states.
         found: u64,
     },
-    /// The rows name a further cell, which those of a whole cluster never do.
+    /// The rows name a further cell, which a backup of a whole cluster never does.
     #[error("the data covers only one of several cells (Raft groups): use a backup of the whole cluster")]
     SeveralCells,
-    /// Cells that have sites are on none of the disks.
+    /// None of the disks has a replica of some cells that have sites.
     #[error(
         "no replica of {cells} was found: add the data directory of one of these nodes with --also DIR. If all of \
          them are lost, restore a backup"
     )]
     CellsMissing {
-        /// Each with the nodes that have copies of it.
+        /// The missing cells, each with the nodes that replicate it.
         cells: String,
     },
-    /// A further disk does not belong to the first one.
+    /// An additional disk belongs to a different cluster than the first disk.
     #[error("the directory given with --also (position {number}) does not belong to a node of this cluster")]
     OtherCluster {
-        /// Position of the disk among the further disks, from 1.
+        /// The disk's position among the additional disks, counted from 1.
         number: usize,
     },
     /// A row of a feature that this release does not have.
     #[error("rows of type {0} belong to a feature that this release does not support: use the release that wrote them")]
     UnsupportedRows(&'static str),
-    /// A row of a twin.
+    /// A twin's row is invalid.
     #[error("invalid backup: {0}")]
     Twin(#[from] TwinRowError),
-    /// The history of a twin.
+    /// A twin's history is invalid.
     #[error("invalid backup: {0}")]
     History(#[from] HistoryError),
-    /// A row of the cluster.
+    /// A row of cluster metadata is invalid.
     #[error("invalid backup: {0}")]
     Row(#[from] RowError),
-    /// A key.
+    /// A row's key is invalid.
     #[error("invalid backup: {0}")]
     Key(#[from] KeyError),
-    /// A node's log.
+    /// A node's log or state cannot be read.
     #[error(transparent)]
     Log(#[from] LogTailError),
 }
 
-/// The lineage of the cluster whose rows and log these are; `None`: there is no cluster in them.
+/// Reads the cluster's lineage from a node's state or log; `None` if the storage holds no cluster.
 pub async fn lineage_of(storage: &Storage) -> Result<Option<u64>, RecoveryError> {
     let stored = storage.reader().get(FIRST_CELL, Family::Cell, &cell::key(FIRST_CELL)).map_err(LogTailError::from)?;
     let mut found = stored;
-    // The first checkpoint may not have been made yet.
+    // Before the first checkpoint, the row exists only in the log.
     let mut tail = storage.log_tail(FIRST_CELL).await?;
     while found.is_none()
         && let Some(rows) = tail.next().await?
@@ -113,7 +114,7 @@ pub async fn lineage_of(storage: &Storage) -> Result<Option<u64>, RecoveryError>
     Ok(found.map(|row| decode::<CellRow>("cell", &row)).transpose()?.map(|row| row.lineage))
 }
 
-/// Takes rows from one lineage to a later one.
+/// Converts rows from one lineage to a later one.
 #[derive(Debug)]
 pub struct LineageRecovery {
     from: u64,
@@ -121,15 +122,16 @@ pub struct LineageRecovery {
     raise: CounterRaise,
     /// The features, which convert their own rows.
     features: Features,
-    /// Slots whose floor was among the rows.
+    /// For each home slot, whether its floor was among the rows.
     floors: Vec<bool>,
-    /// Sites of which there was anything in a cell.
+    /// Sites that own any of the rows seen so far.
     hanging: BTreeSet<SiteId>,
-    /// Sites of the directory.
+    /// Sites whose own site row was seen.
     sites: BTreeSet<SiteId>,
-    /// The highest epoch that any site had which was deleted.
+    /// The highest epoch of any deleted site, raised to the new lineage.
     site_epoch_floor: u64,
-    /// Nodes of the old cluster stay in the rows, to be asked whether it goes on.
+    /// Whether to keep the peer addresses of the old cluster's nodes, so that the new node can check whether that
+    /// cluster still runs.
     keeps_nodes: bool,
     /// When the backup began; `None`: the rows come from a disk.
     backup_at: Option<WallTime>,
@@ -157,23 +159,26 @@ impl LineageRecovery {
         })
     }
 
-    /// The new cluster takes the old one's place: where that goes on, it must not start. A restored backup is a cluster of its own.
+    /// Marks the new cluster as a replacement for the old one, so that it refuses to start while the old cluster runs.
+    /// Without this, as for a restored backup, the new cluster is independent.
     pub fn in_place_of_the_old(self) -> Self {
         Self { keeps_nodes: true, ..self }
     }
 
-    /// The rows are those of a backup that began at this time. With `holds`, devices keep a `desired` that is newer.
+    /// Marks the rows as those of a backup that began at `backup_at`. With `holds`, devices keep a `desired` that is
+    /// newer than the backup's.
     #[must_use]
     pub fn of_backup(self, backup_at: WallTime, holds: bool) -> Self {
         Self { backup_at: Some(backup_at), raise: self.raise.holding_desired(holds), ..self }
     }
 
-    /// The lineage that follows one, if nothing speaks against it.
+    /// The default lineage after `from`.
     pub fn next_lineage(from: u64) -> u64 {
         from.saturating_add(1)
     }
 
-    /// A row of the backup, as it is in the new lineage. The same row may come again: what it was in the backup counts.
+    /// Converts one row to the new lineage. The same key may be passed again, since each result depends only on the
+    /// given value.
     pub fn row(&mut self, family: Family, key: &[u8], value: Bytes) -> Result<Bytes, RecoveryError> {
         let row_type = RowType::of(family, key)?;
         if matches!(row_type.owner, RowOwner::SiteIndex | RowOwner::Site(SiteLocator::Key)) {
@@ -221,7 +226,7 @@ impl LineageRecovery {
                             row.backups.add_restore(backup_at, self.to, self.raise.holds_desired() == Some(true));
                         }
                         self.site_epoch_floor = self.raise.number(row.site_epoch_floor);
-                        // There is one cell, and no site is on its way.
+                        // The new cluster has one cell, and no site move in progress.
                         let row = ClusterRow { last_cell: 0, highest_span: 0, sites_given: 0, sites_arrived: 0, ..row };
                         encode(&ClusterRow { site_epoch_floor: self.site_epoch_floor, ..row })
                     }
@@ -245,7 +250,7 @@ impl LineageRecovery {
         Ok(self.raise.row(kind, &value)?)
     }
 
-    /// A row that came before is no more.
+    /// Notes that a row which was passed earlier has been deleted.
     pub fn gone(&mut self, family: Family, key: &[u8]) -> Result<(), RecoveryError> {
         if family == Family::Site {
             self.sites.remove(&site::decode(key)?);
@@ -253,16 +258,17 @@ impl LineageRecovery {
         Ok(())
     }
 
-    /// Sites that were deleted behind the reading of their cell: the rows that the directory needs besides, once all of its own were seen.
+    /// Returns site rows, marked as being deleted, for the sites that were deleted after their cell was read. Call
+    /// after all of the directory's rows were passed.
     pub fn vanished_sites(&self) -> impl Iterator<Item = (Family, Bytes, Bytes)> {
-        // The epoch is one that it may have had: its deletion raised the floor to it.
+        // The floor is at least the site's last epoch, since the site's deletion raised it to that.
         let row =
             SiteRow { deleting: true, epoch: self.site_epoch_floor, ..SiteRow::new(EnrolmentPolicy::default(), 0) };
         let row = encode(&row);
         self.hanging.difference(&self.sites).map(move |vanished| (Family::Site, site::key(vanished), row.clone()))
     }
 
-    /// Floors of the slots that had none: the rows that the cell with the home slots needs besides.
+    /// Returns a raised floor for each home slot that had no row.
     pub fn missing_floors(&self) -> impl Iterator<Item = (Family, Bytes, Bytes)> {
         let row = encode(&HomeSlotRow { floor: self.raise.floor(Floor::default()), claims_from: 0 });
         let missing = (0..HOME_SLOTS).filter(|slot| !self.floors[usize::from(*slot)]).filter_map(HomeSlot::new);

@@ -1,7 +1,7 @@
-//! Leaving secrets out of rows, for backups that others may read.
+//! Removes secrets from rows, for backups that others may read.
 //!
-//! Gateways, nodes, AWS's certificates and admin tokens have public keys and hashes only. Secrets are the keys of MQTT devices and of policies,
-//! and whatever a feature removes from its own rows.
+//! Gateways, nodes, AWS certificates and admin tokens have only public keys and hashes. The secrets are the keys of
+//! MQTT devices and of policies, and whatever a feature removes from its own rows.
 
 use bytes::Bytes;
 use twin_storage::families::{Family, RowType, cluster};
@@ -13,7 +13,7 @@ use crate::registry::directory::certificates::DeviceCertificateRow;
 use crate::registry::directory::tokens::TokenRow;
 use crate::rows::{decode, encode};
 
-/// The row without its secret; `None`: nothing would be left of use, as of a policy, which is its key.
+/// Returns the row without its secrets; `None` for a policy's row, which is useless without its key.
 pub fn without_secrets(
     features: &Features,
     family: Family,

@@ -1,8 +1,11 @@
-//! The cells on the disks of a cluster whose first cell has lost its majority, as the rows of one cell.
+//! Merges the cells on the surviving disks into the rows of a single cell, after the first cell has lost its majority.
 //!
-//! The copies are of different moments, and that of the registry may be the oldest. So the rows themselves say which of them count. A site is where its
-//! own row has the highest epoch, which each move raises. Of two twins of one id the later life counts, as a new twin begins above the floor of the
-//! old one. Of the floors of a slot the highest counts.
+//! The replicas are from different points in time, and the registry's may be the oldest. So conflicts are resolved by
+//! the rows themselves:
+//!
+//! - A site belongs to the cell in which its own row has the highest epoch, since each move raises the epoch.
+//! - Of two twins with one id, the higher incarnation wins, since a new twin begins above the old twin's floor.
+//! - Each slot gets the highest of its floors.
 //!
 //! All cells become one, because the surviving registry may lack claims and moves that other cells have acted on.
 
@@ -22,17 +25,18 @@ use crate::node::stored::stored_copy::{OfflineCellCopy, OwnerId};
 use crate::registry::directory::{CellRow, ClusterRow, NodeRow, SiteRow};
 use crate::rows::{decode, encode};
 
-/// Copies of all cells that have sites.
+/// Offline replicas of all cells that have sites.
 pub struct StoredCells {
     copies: BTreeMap<CellId, OfflineCellCopy>,
-    /// The cell whose rows of a site count, and the site's row there.
+    /// For each site, the cell whose rows are used, and the site's row in that cell.
     sites: BTreeMap<SiteId, (CellId, SiteRow)>,
-    /// The numbers that the copy of the registry has given out, by row type. Higher ones will be given out again.
+    /// The numbers that the surviving registry has assigned, by row type. Higher numbers will be assigned again, so
+    /// rows under them are dropped.
     numbers: BTreeSet<(&'static str, u64)>,
     first: CellRow,
 }
 
-/// All rows of a family that are no twin's.
+/// Decodes all rows of a family. Not for twins' rows, which have their own encoding.
 fn all<T: serde::de::DeserializeOwned>(
     copy: &OfflineCellCopy,
     family: Family,
@@ -44,11 +48,12 @@ fn all<T: serde::de::DeserializeOwned>(
 }
 
 impl StoredCells {
-    /// Takes the first cell from `own`, and each further one from the disk that has most of it. `None`: the cluster never had further cells. No node may
-    /// run on the disks. Blocks.
+    /// Opens the first cell from `own`, and each further cell from the disk with its most advanced replica. Returns
+    /// `None` if the cluster never had further cells. No node may be running on the disks. Blocks.
     ///
     /// # Errors
-    /// [`RecoveryError::CellsMissing`]: a cell with sites is on none of them. [`RecoveryError::OtherCluster`]: one of `others` is another cluster's.
+    /// [`RecoveryError::CellsMissing`]: no disk has a replica of a cell with sites. [`RecoveryError::OtherCluster`]:
+    /// one of `others` belongs to another cluster.
     pub async fn open(own: &Storage, others: &[Storage]) -> Result<Option<Self>, RecoveryError> {
         let registry = OfflineCellCopy::open(own, FIRST_CELL).await?;
         let of_cluster = |copy: &OfflineCellCopy| copy.get::<ClusterRow>(Family::Cluster, &cluster::key(), "cluster");
@@ -65,7 +70,7 @@ impl StoredCells {
         }
         let mut copies: BTreeMap<CellId, OfflineCellCopy> = BTreeMap::new();
         for storage in [own].into_iter().chain(others) {
-            // Of a cell that is newer than this copy of the registry there is no row yet.
+            // Include cells that are newer than the surviving registry, and so have no row in it.
             let counts = |group: &CellId| cells.iter().any(|row| row.cell == *group) || group.get() > cluster.last_cell;
             for group in storage.groups().into_iter().filter(|group| *group > FIRST_CELL).filter(counts) {
                 let copy = OfflineCellCopy::open(storage, group).await?;
@@ -82,14 +87,14 @@ impl StoredCells {
         Ok(Some(Self { copies, sites, numbers, first }))
     }
 
-    /// Gives each row of the one cell to `put`. Blocks.
+    /// Passes each row of the merged cell to `put`. Blocks.
     ///
     /// # Errors
-    /// Those of `put`, or a row cannot be read.
+    /// `put` fails, or a row cannot be read.
     pub fn write<E: From<RecoveryError>>(&self, mut put: impl FnMut(BackupRow) -> Result<(), E>) -> Result<(), E> {
         let mut put = |family, key, value| put(BackupRow { family, key, value: Some(value) });
         let mut floors: BTreeMap<Bytes, Floor> = BTreeMap::new();
-        // The first cell last: where keys of whole cells meet, its rows count.
+        // The first cell comes last, so that its rows win if several cells have the same key.
         for (cell, copy) in self.copies.iter().rev() {
             for family in Family::ALL {
                 copy.each(family, |key, value| {
@@ -131,7 +136,7 @@ impl StoredCells {
         self.sites.get(site).is_some_and(|(of, _)| *of == cell)
     }
 
-    /// The cell whose twin of this id counts.
+    /// The cell that has the latest incarnation of this twin, among the cells that own the twin's site.
     fn cell_of_twin(&self, twin: &TwinId) -> Result<Option<CellId>, RecoveryError> {
         let mut latest = None;
         for (cell, copy) in &self.copies {
@@ -143,7 +148,7 @@ impl StoredCells {
 }
 
 record! {
-    /// The beginning of a registry row under whose number sites have rows.
+    /// The leading field of a registry row whose number keys rows of sites.
     struct NumberedRow {
         number: u64,
     }
@@ -164,7 +169,7 @@ fn parent_numbers(registry: &OfflineCellCopy) -> Result<BTreeSet<(&'static str, 
     Ok(numbers)
 }
 
-/// Refuses where the registry has sites in a cell of which there is no copy.
+/// Fails if the registry has sites in a cell of which no replica was found.
 fn check_none_missing(
     registry: &OfflineCellCopy,
     cells: &[CellRow],
@@ -184,7 +189,8 @@ fn check_none_missing(
     if missing.is_empty() { Ok(()) } else { Err(RecoveryError::CellsMissing { cells: missing.join(" and ") }) }
 }
 
-/// The cell that has each site, and the site's row. `placed`: the registry's rows. Sites up to `epoch_floor` that it lacks were deleted.
+/// Finds each site's cell and row. `placed` has the registry's site rows. A site that is not among them, and has an
+/// epoch up to `epoch_floor`, was deleted.
 fn sites(
     copies: &BTreeMap<CellId, OfflineCellCopy>,
     placed: Vec<(Bytes, SiteRow)>,
@@ -207,7 +213,8 @@ fn sites(
             row.epoch = row.epoch.max(stub.epoch);
             continue;
         }
-        // No cell has opened it. If it was leaving the first one, that has all of it but its own row.
+        // No cell has opened this site. If it was leaving the first cell, that cell still has all of its rows except
+        // the site row.
         let coming = copies.get(&stub.cell).map(|copy| copy.coming_site(&id)).transpose()?.flatten();
         let epoch = stub.epoch;
         sites.insert(id, (FIRST_CELL, SiteRow { epoch, ..coming.unwrap_or(stub) }));

@@ -1,4 +1,5 @@
-//! A node's copy of a cell that has lost its majority: its rows, and all that its log has behind them, committed or not.
+//! Reads a stopped replica of a cell that has lost its majority: its state, plus all later log entries, committed or
+//! not.
 
 use std::collections::BTreeMap;
 
@@ -15,24 +16,24 @@ use crate::node::stored::recovery::RecoveryError;
 use crate::registry::directory::{SiteRow, site_in_value};
 use crate::rows::decode;
 
-/// The rows of a cell whose replica does not run. Reads block.
+/// The rows of a cell whose replica is not running. Reads block.
 pub(crate) struct OfflineCellCopy {
     reader: GroupReader,
-    /// Rows that take the place of the reader's; `None`: deleted.
+    /// Changes from the log, which override the reader's rows. `None` marks a deleted row.
     newer: BTreeMap<Family, BTreeMap<Bytes, Option<Bytes>>>,
-    /// The approximate index of the copy's last entry; 0: the node has nothing of the cell.
+    /// The approximate index of the replica's last entry; 0 if the node has no data of the cell.
     pub(crate) reach: u64,
 }
 
 record! {
-    /// The beginning of a part of a site that moves.
+    /// The leading field of a stored part of a moving site.
     struct MovedPartRows {
         pub rows: Vec<RowChange>,
     }
 }
 
 impl OfflineCellCopy {
-    /// Reads the log behind the cell's rows into memory.
+    /// Opens a replica, and reads the log entries that follow its state into memory.
     pub(crate) async fn open(storage: &Storage, cell: CellId) -> Result<Self, RecoveryError> {
         let mut tail = storage.log_tail(cell).await?;
         let reader = storage.reader().group(cell).map_err(LogTailError::from)?;
@@ -59,7 +60,7 @@ impl OfflineCellCopy {
         }
     }
 
-    /// A row that is no twin's. `what` names it in errors.
+    /// Reads and decodes a row that is not a twin's. `what` names the row in errors.
     pub(crate) fn get<T: DeserializeOwned>(
         &self,
         family: Family,
@@ -69,12 +70,12 @@ impl OfflineCellCopy {
         Ok(self.bytes(family, key)?.map(|row| decode(what, &row)).transpose()?)
     }
 
-    /// The site and the life of a twin.
+    /// A twin's site and incarnation.
     pub(crate) fn home(&self, twin: &TwinId) -> Result<Option<HomeRow>, RecoveryError> {
         Ok(self.bytes(Family::Home, &home::key(twin))?.map(|row| decode_twin(RowKind::Home, &row)).transpose()?)
     }
 
-    /// The row of a site that was on its way to this cell. It is in the first part that was copied.
+    /// The row of a site that was being moved to this cell, taken from the first copied part.
     pub(crate) fn coming_site(&self, site: &SiteId) -> Result<Option<SiteRow>, RecoveryError> {
         let part: Option<MovedPartRows> =
             self.get(Family::Cluster, &cluster::site_part(site, u64::MAX - 1), "part of a site")?;
@@ -82,7 +83,7 @@ impl OfflineCellCopy {
         Ok(row.and_then(|row| row.value).map(|row| decode("site", &row)).transpose()?)
     }
 
-    /// Shows each row of a family that outlives a recovery, once and in no order.
+    /// Calls `look` once for each row of a family that backups include, in no particular order.
     pub(crate) fn each<E: From<RecoveryError>>(
         &self,
         family: Family,
@@ -124,7 +125,7 @@ pub(crate) enum OwnerId {
     Site(SiteId),
     /// A site, under the number of a registry row of the type `parent`.
     NumberedSite { parent: &'static RowType, number: u64, site: SiteId },
-    /// The cluster: the row counts in the first cell only.
+    /// The cluster. Only the first cell's copy of the row is kept.
     Registry,
     /// The placement of cells, sites and ids. A recovery rebuilds these rows.
     Placement,

@@ -12,16 +12,16 @@ use crate::cell::sites::PlacementView;
 use crate::limits::NEARER_MARGIN;
 use crate::registry::auto_placement::nearness::{CellRoundTrips, PlacementDecision, PlacementHistory};
 
-/// The explanation for a site that has had no survey of all cells.
+/// The explanation for a site whose surveys do not cover all cells yet.
 const NOT_MEASURED_YET: &str = "the nearest cell is not known yet: the site's round-trip time to every cell must be measured first, which \
     needs a leader and a second voter in each cell. This takes a few minutes after `twinctl cell add`";
 
-/// The part of the rule that decides about a site now.
+/// The part of the placement rule that currently applies to a site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PlacementReason {
     /// The cluster has one cell.
     OneCell,
-    /// An operator has named the cell.
+    /// An operator has pinned the site to its cell.
     Pinned,
     /// There are too few measurements.
     Unmeasured,
@@ -29,29 +29,29 @@ pub enum PlacementReason {
     Nearest,
     /// Another cell is nearer, but not for long enough yet.
     Waiting,
-    /// The site would move, and something holds it back.
+    /// The site should move, but the move is blocked for now.
     Held,
-    /// The site is on its way, or about to be.
+    /// The site is moving, or is about to move.
     Moving,
 }
 
-/// A site's distance to one cell. `None`: not measured.
+/// A site's distance to one cell. A round-trip time is `None` if it was not measured.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CellDistance {
     /// Name of the cell.
     pub cell: String,
-    /// Name of the node that led it.
+    /// The name of the cell's leader at the time of the measurement.
     pub leader: Option<String>,
-    /// Round trip from the site to that node.
+    /// The round-trip time from the site to the leader.
     pub to_leader: Option<Duration>,
-    /// Round trip from that node to the nearest other voter.
+    /// The round-trip time from the leader to its nearest other voter.
     pub to_voter: Option<Duration>,
 }
 
-/// The reasons for a site's place.
+/// Explains why a site is in its cell.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlacementExplanation {
-    /// The place; `None`: the cluster has one cell.
+    /// The site's placement; `None` if the cluster has one cell.
     pub place: Option<PlacementView>,
     /// The part of the rule that decides.
     pub rule: PlacementReason,
@@ -59,12 +59,13 @@ pub struct PlacementExplanation {
     pub detail: String,
     /// The gateway that answered the latest survey, and when.
     pub measured: Option<(GatewayName, WallTime)>,
-    /// Distances by that survey. Without one, the round trip of a gateway's own link to this cell's leader.
+    /// The distances from that survey. Without a survey, only the site's own cell, with the round-trip time of its
+    /// gateways' links.
     pub distances: Vec<CellDistance>,
 }
 
 impl AutoPlacement {
-    /// Explains the place of a site of this cell, which this node leads.
+    /// Explains the placement of a site of this cell, which this node must lead.
     ///
     /// # Errors
     /// There is no such site, or this node does not lead its cell.
@@ -195,7 +196,7 @@ impl AutoPlacement {
     }
 }
 
-/// Was a survey taken before one of these cells existed, or had a leader that had measured its voters?
+/// Whether a survey was taken before one of these cells existed, or had a leader that had measured its voters.
 fn lacks_a_cell(distances: &[CellRoundTrips], cells: &[CellId]) -> bool {
     !cells.iter().all(|cell| distances.iter().any(|distance| distance.cell == *cell && distance.to_voter.is_some()))
 }

@@ -16,14 +16,15 @@ use crate::limits::{NEARNESS_LOOK_INTERVAL, NEW_SITE_MARGIN};
 use crate::registry::auto_placement::nearness::{PlacementHistory, RedirectStreak};
 use crate::registry::directory::moves::{MoveRow, PlacedBy};
 
-/// Measurements of a cell's leader.
+/// The distance measurements that a cell's leader keeps in memory.
 #[derive(Debug, Default)]
 pub(crate) struct DistanceMeasurements {
-    /// By site, of those that have gateways here or had lately.
+    /// The surveys of each site that has or recently had gateways connected to this node.
     pub(super) sites: Mutex<HashMap<SiteId, SiteSurveys>>,
-    /// Round trips to the nearest other voter at the latest looks; empty: none answers.
+    /// Recent samples of the round-trip time to the nearest other voter, newest first. Empty if no voter responds.
     pub(super) to_voter: Mutex<VecDeque<Duration>>,
-    /// Of gateways that were redirected here and have not arrived. Only authenticated ones, so bounded by their number.
+    /// Gateways that were redirected to this node, and have not connected. Only authenticated gateways are listed,
+    /// which bounds the size.
     pub(super) redirects: Mutex<HashMap<GatewayId, RedirectStreak>>,
 }
 
@@ -81,10 +82,11 @@ impl AutoPlacement {
         self.cell.node.stop.run_until_cancelled(looking).await;
     }
 
-    /// The standing of a site of this cell whose row of moves this is.
+    /// Classifies a site of this cell by its latest move row.
     pub(super) fn site_standing(&self, row: Option<&MoveRow>) -> PlacementHistory {
         match row.map(|row| (row.by, row.number)) {
-            // Older than the further cells, or restored: it is in use, and in no hurry.
+            // The site predates the further cells, or was restored. It is in use, so the slower rule for settled sites
+            // applies.
             None if self.cell.id == FIRST_CELL => PlacementHistory::Settled,
             None | Some((PlacedBy::Default, _)) => PlacementHistory::New,
             Some((PlacedBy::Pinned, _)) => PlacementHistory::Pinned,

@@ -1,9 +1,12 @@
-//! Sites go to their nearest cell by themselves.
+//! Automatic placement, which moves each site to its nearest cell.
 //!
-//! The leader of each cell has one gateway of each of its sites measure the way to all leaders (`surveys`), who say how far their nearest other voter is
-//! (`reach`). It applies the [rule](crate::registry::auto_placement::nearness), and asks the leader of the registry for the move (`moving`). `explain` shows it all to operators.
-//! A new site that cannot reach its leader at all is found by its gateways' `redirects`.
-//! Measurements live in the leader's memory only; the registry keeps by whom a site is placed.
+//! Each cell's leader asks one gateway of each of its sites to measure the round-trip time to every cell's leader
+//! (`surveys`). Those leaders report the round-trip time to their nearest other voter (`reach`). The cell's leader
+//! applies the [placement rule](crate::registry::auto_placement::nearness), and asks the registry's leader for the move
+//! (`moving`). `explain` shows the decision to operators. `redirects` detects a new site whose gateways cannot reach
+//! their leader at all.
+//!
+//! Measurements exist only in the leader's memory. The registry stores who placed each site.
 
 mod explain;
 mod measurements;

@@ -1,4 +1,5 @@
-//! A cell's leader asks for the moves that the rule wants, and the registry's leader grants them while the cluster is calm.
+//! A cell's leader requests the moves that the placement rule chooses, and the registry's leader grants them while the
+//! cluster is stable.
 
 use serde::{Deserialize, Serialize};
 use twin_consensus::boxed_future;
@@ -14,15 +15,16 @@ use crate::node::membership::overview::NodeState;
 use crate::registry::auto_placement::nearness::requests_of_look;
 use crate::registry::directory::moves::MoveRow;
 
-/// A move that the rule wants; from a cell to itself: a new site has found its place.
+/// A move that the placement rule has chosen. If `from` equals `to`, the request marks a new site as settled in its
+/// cell.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct AutoMoveRequest {
     pub(super) site: SiteId,
-    /// The site's row of moves by which the rule decided.
+    /// The site's move row on which the decision was based.
     pub(super) seen: Option<MoveRow>,
     pub(super) from: CellId,
     pub(super) to: CellId,
-    /// For people.
+    /// A human-readable reason.
     pub(super) reason: String,
 }
 
@@ -30,14 +32,15 @@ pub(crate) struct AutoMoveRequest {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum AutoMoveAnswer {
     Begun,
-    /// Not now, for this reason.
+    /// The move is deferred, for this reason.
     Later(String),
-    /// Not now, for this reason, which also makes the measurements doubtful.
+    /// The move is deferred because the cluster is unstable, which also invalidates the measurements.
     Troubled(String),
 }
 
 impl AutoPlacement {
-    /// Asks the registry to note the new sites that stay, and for one move: that of the site which has waited longest.
+    /// Asks the registry to mark the new sites that stay as settled, and requests one move, for the site that has
+    /// waited longest.
     pub(super) async fn request_moves(&self) {
         let now = self.cell.node.clock.monotonic();
         let wanted = |(site, surveys): (&SiteId, &SiteSurveys)| {
@@ -66,7 +69,7 @@ impl AutoPlacement {
                 Err(refusal) => Some(refusal.to_string()),
             };
             if granted.is_err_and(|refusal| refusal.retry_after().is_some()) {
-                // The others would wait for the registry as long.
+                // The registry is unavailable, so the remaining requests would wait just as long.
                 return;
             }
         }
@@ -91,7 +94,7 @@ impl AutoPlacement {
         }
     }
 
-    /// Begins the move unless something speaks against it now. For the leader of the first cell.
+    /// Begins the move, unless it must be deferred. Runs on the first cell's leader.
     pub(crate) async fn grant_nearer_move(&self, wanted: AutoMoveRequest) -> Result<AutoMoveAnswer, Refusal> {
         let AutoMoveRequest { site, seen, from, to, reason } = wanted;
         self.cell.directory.lead()?;
@@ -113,7 +116,8 @@ impl AutoPlacement {
         Ok(AutoMoveAnswer::Begun)
     }
 
-    /// The reason why leads may not be where they usually are, if there is one.
+    /// The reason that leaders may be away from their usual nodes, if any: an offline or drained node, or a cell that
+    /// is short of a voter.
     async fn instability(&self) -> Result<Option<String>, Refusal> {
         let view = self.cell.registry().overview_of_all_cells().await?;
         let absent = view.nodes.iter().find_map(|node| match node.state {

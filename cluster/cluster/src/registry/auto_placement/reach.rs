@@ -1,4 +1,5 @@
-//! The second part of a site's distance to a cell: from its leader to the nearest other voter, which has to confirm each write.
+//! The second part of a site's distance to a cell: the round-trip time from the cell's leader to its nearest other
+//! voter, which must acknowledge each write.
 
 use std::time::Duration;
 
@@ -18,19 +19,19 @@ use crate::node::MemberRequest;
 use crate::node::membership::overview::answers;
 use crate::registry::directory::gateway_address;
 
-/// A cell's leader, as far as distances depend on it.
+/// The facts about a cell's leader that a site's distance depends on.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct CellLeaderInfo {
-    /// Name of the node.
+    /// The leader's node name.
     pub(super) leader: String,
-    /// Address at which gateways reach it; `None`: it advertises none.
+    /// The leader's address for gateways; `None` if it advertises none.
     pub(super) address: Option<String>,
-    /// Round trip to the nearest other voter; `None`: not known yet, or none answers.
+    /// The round-trip time to the nearest other voter; `None` if not measured yet, or if no voter responds.
     pub(super) to_voter: Option<Duration>,
 }
 
 impl AutoPlacement {
-    /// Notes the round trip to the nearest other voter of this cell, which this node leads.
+    /// Samples the round-trip time to the nearest other voter of this cell, which this node leads.
     pub(super) fn measure_voters(&self) {
         let (Ok(raft), Some(peers)) = (self.cell.raft(), &self.cell.node.peers) else { return };
         let metrics = raft.metrics().borrow_watched().clone();
@@ -45,7 +46,7 @@ impl AutoPlacement {
         looks.truncate(VOTER_LOOKS);
     }
 
-    /// The reach of a cell that this node leads.
+    /// Returns the leader information of a cell that this node leads.
     pub(crate) fn reach_of(&self, cell: CellId) -> Result<CellLeaderInfo, Refusal> {
         let part = self.cell.node().cell(cell).filter(CellHandle::is_ready).ok_or_else(owner_changed)?;
         let me = self.cell.node().this_node();
@@ -53,7 +54,7 @@ impl AutoPlacement {
         Ok(CellLeaderInfo { leader: me.name.clone(), address: gateway_address(me), to_voter })
     }
 
-    /// The reach of each cell; `None`: no leader of it answers.
+    /// Collects each cell's leader information; `None` for a cell whose leader does not respond.
     #[boxed_future]
     pub(super) async fn reach_of_cells(&self) -> Vec<(CellId, Option<CellLeaderInfo>)> {
         let ask = async |cell: CellId| {

@@ -1,6 +1,7 @@
-//! Gateways that are redirected to their cell's leader and never arrive, as behind a firewall.
+//! Detects gateways that are redirected to their cell's leader but never connect, for example because of a firewall.
 //!
-//! Such a site answers no survey. Instead each node that redirects a gateway tells the leader, which so learns which nodes the gateway reaches.
+//! Such a site answers no survey. Instead, each node that redirects a gateway tells the leader, which thus learns which
+//! nodes the gateway can reach.
 
 use twin_core::ids::{GatewayId, SiteId};
 use twin_core::numbers::CellId;
@@ -12,7 +13,7 @@ use crate::node::routing::NodeRole;
 use crate::registry::auto_placement::nearness::PlacementHistory;
 
 impl AutoPlacement {
-    /// Records that the node with the replica `by` has redirected an authenticated gateway to this one.
+    /// Records that the node with the replica id `by` has redirected an authenticated gateway to this node.
     pub(crate) fn note_redirect(&self, gateway: &GatewayId, by: ReplicaId) {
         let now = self.cell.node.clock.monotonic();
         let has_become_blocked = {
@@ -28,7 +29,7 @@ impl AutoPlacement {
         }
     }
 
-    /// Forgets the redirects of a gateway that has arrived.
+    /// Forgets the redirects of a gateway that has connected.
     pub(crate) fn note_arrival(&self, gateway: &GatewayId) {
         self.cell.nearness.redirects.lock().remove(gateway);
     }
@@ -50,7 +51,8 @@ impl AutoPlacement {
         );
     }
 
-    /// Only a new site moves. Any other has reached its cell before, and a fault of this node's port would otherwise move them all.
+    /// Chooses a move for a new site that cannot reach this node. Only new sites move: any other has reached its cell
+    /// before, and a fault of this node's port would otherwise move all sites away.
     fn wanted_for_blocked_site(&self) -> Option<AutoMoveRequest> {
         let now = self.cell.node.clock.monotonic();
         let blocked: Vec<_> = {

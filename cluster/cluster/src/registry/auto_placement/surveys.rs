@@ -1,7 +1,8 @@
-//! The first part of a site's distance to a cell: one of its gateways measures the round trip to each leader.
+//! The first part of a site's distance to a cell: one of its gateways measures the round-trip time to each leader.
 //!
-//! The measurement is not authenticated. A host on the path can sway the choice of a site's cell, as it could anyway by delaying packets. A site
-//! whose gateways answer no survey stays where it is: its link shows the distance to its own leader, but not the direction.
+//! The measurement is not authenticated. A host on the path can influence the choice of a site's cell, as it could
+//! anyway by delaying packets. A site whose gateways answer no survey stays in its cell: its link shows the distance to
+//! its own leader, but not which cell is nearer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,27 +32,28 @@ struct PendingSurvey {
 #[derive(Clone, Debug)]
 pub(super) struct AnsweredSurvey {
     pub(super) gateway: GatewayName,
-    /// For people.
+    /// When the answer arrived. Only for display.
     pub(super) at: WallTime,
     pub(super) cells: SurveyedCells,
-    /// In the order of the cells.
+    /// In the same order as `cells`.
     pub(super) distances: Vec<CellRoundTrips>,
 }
 
-/// The surveys of one site. Times are of the monotonic clock.
+/// The surveys of one site. Times are monotonic.
 #[derive(Debug)]
 pub(super) struct SiteSurveys {
-    /// The site's row of moves that the trend is for.
+    /// The site's move row to which the trend applies.
     pub(super) row: Option<MoveRow>,
     pub(super) trend: SurveyTrend,
     pub(super) latest: Option<AnsweredSurvey>,
-    /// Reason why the move that the rule wants has not begun.
+    /// Why the move that the placement rule chose has not begun.
     pub(super) held: Option<String>,
-    /// When the registry was asked for that move last.
+    /// When the registry was last asked for that move.
     pub(super) tried_at: Duration,
-    /// Surveys in a row that got no answer, as from a gateway of an earlier release. Each makes it another gateway's turn.
+    /// Consecutive surveys without an answer, for example from a gateway of an earlier release. After each, the next
+    /// gateway is asked.
     pub(super) unanswered: u32,
-    /// Surveys since the row changed.
+    /// The number of surveys sent since `row` changed.
     asked: u32,
     turn: usize,
     asked_at: Option<Duration>,
@@ -76,7 +78,8 @@ impl SiteSurveys {
         }
     }
 
-    /// Begins anew where the site was placed anew, by whomever. A site that has moved since was measured in another time.
+    /// Resets the state if the site's move row has changed. Keeps the latest survey only if the site has not moved
+    /// since.
     pub(super) fn follow(&mut self, row: Option<MoveRow>, now: Duration) {
         if self.row != row {
             let number = |row: &Option<MoveRow>| row.as_ref().map_or(0, |row| row.number);
@@ -85,7 +88,7 @@ impl SiteSurveys {
         }
     }
 
-    /// Is it time for the next survey? Gives up one that is not answered in time.
+    /// Whether the next survey is due. Abandons a pending survey that has timed out.
     fn is_due(&mut self, standing: PlacementHistory, now: Duration) -> bool {
         let Some(age) = self.asked_at.map(|at| now.saturating_sub(at)) else { return true };
         if self.pending.is_some() {
@@ -100,7 +103,7 @@ impl SiteSurveys {
 }
 
 impl AutoPlacement {
-    /// Asks a gateway of each site that is due.
+    /// Sends a survey to one gateway of each site that is due for one.
     pub(super) async fn survey_sites(&self) {
         let now = self.cell.node.clock.monotonic();
         let mut due = Vec::new();
@@ -144,7 +147,7 @@ impl AutoPlacement {
         (surveys.asked_at, surveys.asked) = (Some(self.cell.node.clock.monotonic()), surveys.asked.saturating_add(1));
     }
 
-    /// Takes a gateway's answer. One that nobody awaits from it changes nothing.
+    /// Records a gateway's answer to a survey. Ignores an answer that is not awaited from that gateway.
     pub(crate) fn take_survey(&self, gateway: &GatewayId, answer: &SurveyAnswer) {
         let mut sites = self.cell.nearness.sites.lock();
         let Some(surveys) = sites.get_mut(&gateway.site) else { return };

@@ -1,14 +1,18 @@
-//! A further cell that has lost its majority is recovered from one node's copy, as a new group of the same name.
+//! Recovers a further cell that has lost its majority from one node's replica, as a new Raft group with the same cell
+//! name.
 //!
-//! 1. The registry gives up the old group. Each node that hears of it stops its replica.
-//! 2. The surviving node founds the new group alone, and commits the rows that count into it, with all numbers raised (`survivor`, `rows`).
-//! 3. The registry puts the new group in the old one's place, and gives it the sites at higher epochs. The old group's files go on all nodes.
+//! 1. The registry abandons the old group. Each node stops its replica when it learns this.
+//! 2. The surviving node founds the new group alone, and commits the valid rows to it, with all counters raised
+//!    (`survivor`, `rows`).
+//! 3. The registry replaces the old group with the new one, and gives it the sites at higher epochs. All nodes delete
+//!    the old group's files.
 //! 4. The new group gets three voters again.
 //!
-//! **Invariant:** the old group commits nothing once its nodes reach any other. A node that starts asks all others whether a group was given up before
-//! it runs its replica. Gateways that have met the new group refuse the old one, whose epochs are lower.
+//! **Invariant:** the old group commits nothing once its nodes reach any other node. Before a starting node runs its
+//! replica, it asks all others whether the group was abandoned. Gateways that have connected to the new group refuse
+//! the old group, whose epochs are lower.
 //!
-//! The new group has a new number, so that old messages cannot pass for new ones.
+//! The new group has a new number, so that old messages cannot be mistaken for new ones.
 
 mod recovery;
 mod rows;

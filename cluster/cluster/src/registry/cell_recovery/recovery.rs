@@ -17,7 +17,7 @@ use crate::node::{MemberRequest, NodeHandle};
 use crate::registry::directory::{CellChangeError, CellRow, FIRST_CELL_NAME};
 use crate::registry::{CellView, RegistryHandle};
 
-/// A node's relation to the group of a further cell.
+/// The state of a node's replica of a further cell.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) enum ReplicaStanding {
     /// The node has no rows of the group.
@@ -30,12 +30,12 @@ pub(crate) enum ReplicaStanding {
     Leads,
 }
 
-/// Recoveries as the task that keeps a node's cells knows them.
+/// The state that a node's cell reconciler keeps about recoveries.
 #[derive(Default)]
 pub(crate) struct CellRecoveries {
-    /// Tasks that copy a group on this node, by the old group and the new one.
+    /// Tasks that copy a group on this node, keyed by the old and the new group.
     copying: BTreeMap<[CellId; 2], JoinHandle<()>>,
-    /// Groups that another node has called given up.
+    /// Groups that another node has reported as abandoned.
     given_up: BTreeSet<CellId>,
 }
 
@@ -60,7 +60,8 @@ impl NodeHandle {
 }
 
 impl CellRecovery {
-    /// Asks a node, this one or another, for its relation to a group; `None`: it does not answer.
+    /// Asks a node, which may be this one, for the state of its replica of a group. Returns `None` if it does not
+    /// respond.
     async fn standing_of(&self, node: ReplicaId, group: CellId) -> Option<ReplicaStanding> {
         if node == self.node.membership.own.replica {
             return Some(self.standing(group));
@@ -68,7 +69,7 @@ impl CellRecovery {
         timeout(CELL_HEALTH_TIMEOUT, self.node.ask_node(node, &MemberRequest::Standing(group))).await.ok()?.ok()
     }
 
-    /// This node's relation to a group.
+    /// The state of this node's replica of a group.
     pub(crate) fn standing(&self, group: CellId) -> ReplicaStanding {
         let reader = self.node.storage.lock().as_ref().and_then(|storage| storage.reader().group(group).ok());
         match self.node.further_cell(group) {
@@ -80,13 +81,14 @@ impl CellRecovery {
         }
     }
 
-    /// Was a group removed or given up, as this node's copy of the registry has it?
+    /// Whether a group was removed or abandoned, according to the local registry.
     pub(crate) fn is_given_up(&self, group: CellId) -> Result<bool, Refusal> {
         let registry = &self.node.registry;
         Ok(registry.cell_row(group)?.is_some_and(|row| row.recovery.is_some()) || registry.is_retired(group)?)
     }
 
-    /// May this node start its replica of a group? While its copy of the registry is from before its start, the others are asked.
+    /// Whether this node may start its replica of a group. Until the local registry has caught up after the node's
+    /// start, the other nodes are asked too.
     pub(crate) async fn may_start(&self, group: CellId, recoveries: &mut CellRecoveries) -> bool {
         if self.node.first_cell().staleness().is_none() && !recoveries.given_up.contains(&group) {
             let others = self.node.other_nodes();
@@ -101,7 +103,8 @@ impl CellRecovery {
         !recoveries.given_up.contains(&group) && self.is_given_up(group) == Ok(false)
     }
 
-    /// Does this node's part in the recovery of a cell. `true`: nothing else is to be done for the cell now.
+    /// Runs this node's part of a cell's recovery. Returns `true` if the reconciler must do nothing else for the cell
+    /// in this round.
     pub(crate) async fn reconcile_recovery(&self, row: &CellRow, recoveries: &mut CellRecoveries) -> bool {
         if recoveries.uses(row.cell) {
             return true;
@@ -114,7 +117,7 @@ impl CellRecovery {
             }
             return true;
         }
-        // The new group began with one voter, whose reads needed no proof.
+        // A recovered group starts with one voter, whose reads need no quorum round. With more voters, they do.
         if let Some(part) = self.node.further_cell(row.cell).filter(|_| row.voters.len() > 1) {
             let _where_it_leads = part.directory.node_table().others_may_lead();
         }
@@ -128,7 +131,8 @@ impl CellRecovery {
         })
     }
 
-    /// Gives a recovered cell its sites, and voters among the nodes that answer, as the leader of the registry. `true`: its row has changed.
+    /// Gives a recovered cell its sites, and then adds voters from the online nodes. Runs on the registry's leader.
+    /// Returns `true` if the cell's row has changed.
     async fn complete(&self, row: &CellRow) -> Result<bool, Refusal> {
         let registry = &self.node.registry;
         if row.follows.is_some() {
@@ -150,10 +154,12 @@ impl CellRecovery {
 }
 
 impl RegistryHandle {
-    /// Begins to recover a further cell from the copy of the node `from`. To be asked of the leader of the first cell. It goes on whichever nodes restart.
+    /// Begins to recover a further cell from the replica on the node `from`. Must be called on the first cell's leader.
+    /// The recovery continues across restarts of any node.
     ///
     /// # Errors
-    /// [`CellChangeError::NotLost`]: a majority of the cell's voters answers. [`CellChangeError::NoCopy`]: that node does not, or has no rows of the cell.
+    /// [`CellChangeError::NotLost`]: a majority of the cell's voters responds. [`CellChangeError::NoCopy`]: the node
+    /// `from` does not respond, or has no rows of the cell.
     pub async fn recover_cell(&self, name: &str, from: &str) -> Result<CellView, CellChangeError> {
         self.node.first_cell().committed_before().await?;
         if name == FIRST_CELL_NAME {

@@ -1,10 +1,10 @@
-//! The rows of a surviving copy that count in the recovered cell, with their numbers raised.
+//! Selects the rows of a surviving replica for the recovered cell, and raises their counters.
 //!
-//! The copy may lack the cell's last entries, and the registry knows better: sites count that it has in the cell, and twins whose ids their sites have
-//! claimed.
+//! The replica may lack the cell's last entries, so the registry decides. It keeps the sites that the registry places
+//! in the cell, and the twins whose ids those sites have claimed.
 //!
-//! **Invariant:** versions do not go back. Twins and floors get a span of numbers above every span that any cell has had, since what the copy lacks may
-//! have come from any of them.
+//! **Invariant:** versions never go back. Twins and floors get a span of numbers above every span that any cell has
+//! had, since the data that the replica lacks may have come from any cell.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use crate::refusals::unreadable;
 use crate::registry::directory::{Directory, SiteRow};
 use crate::rows::encode;
 
-/// A node's copy of a lost cell.
+/// A node's surviving replica of a lost cell.
 pub(super) struct SurvivingCopy {
     pub(super) copy: OfflineCellCopy,
     pub(super) registry: Arc<Directory>,
@@ -38,7 +38,7 @@ pub(super) struct SurvivingCopy {
     pub(super) into: CellId,
 }
 
-/// Why the rows are not written.
+/// Why the recovered rows could not be written.
 #[derive(Debug, thiserror::Error)]
 enum RowRecoveryError {
     #[error(transparent)]
@@ -47,7 +47,8 @@ enum RowRecoveryError {
     Refused(#[from] Refusal),
 }
 
-/// The copy's row of a site, if it is of the stay in the cell that the registry's row `stub` is of.
+/// The replica's row of a site, if it has the same epoch as the registry's row `stub`. A row with another epoch is from
+/// another stay of the site in this cell.
 pub(super) fn has_site(
     copy: &OfflineCellCopy,
     site: &SiteId,
@@ -58,7 +59,7 @@ pub(super) fn has_site(
 }
 
 impl SurvivingCopy {
-    /// Gives the rows to `commit`, an entry's at a time, and returns the new group's home slots. Blocks.
+    /// Passes the rows to `commit` in batches of one entry each, and returns the new group's home slots. Blocks.
     pub(super) fn write(
         &self,
         commit: impl FnMut(Vec<RowChange>) -> Result<(), Refusal>,
@@ -139,7 +140,7 @@ impl SurvivingCopy {
         Ok((lineages, (top + 1).max(highest + lineages)))
     }
 
-    /// `whole`: the sites that the copy has.
+    /// Whether a row is kept in the recovered cell. `whole` has the sites that the surviving replica contains.
     fn counts(&self, whole: &BTreeSet<&SiteId>, subject: &OwnerId) -> Result<bool, RowRecoveryError> {
         let claimed_by = |twin: &TwinId| -> Result<Option<SiteId>, RowRecoveryError> {
             let claim = self.registry.claim(twin)?;

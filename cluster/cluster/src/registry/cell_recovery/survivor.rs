@@ -1,6 +1,8 @@
-//! The surviving node of a lost cell copies its rows into a new group, which nobody else knows of until it has them all.
+//! The surviving node of a lost cell copies its rows into a new group, which no other node runs until the copy is
+//! complete.
 //!
-//! **Invariant:** a group that may have served is never copied into again. Its floors are the last entry of the copy, and a new group has none.
+//! **Invariant:** a group that may have served requests is never copied into again. The copy's last entry writes the
+//! floors, so a group that has floors is complete.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -31,7 +33,8 @@ fn failed(error: impl std::fmt::Display) -> Refusal {
 }
 
 impl CellRecovery {
-    /// Makes the group `into` of this node's copy of a cell, whose replica is stopped, and tells the registry. Begun again where it fails.
+    /// Builds the group `into` from this node's stopped replica of a cell, and tells the registry. After a failure, the
+    /// reconciler calls this again.
     pub(super) async fn recover_here(self, old: CellRow, into: CellId) {
         match self.copy_and_commit(old.cell, into).await {
             Ok(()) => tracing::info!(cell = old.name, "recovered cell (Raft group) from this node's replica"),
@@ -44,7 +47,7 @@ impl CellRecovery {
 
     async fn copy_and_commit(&self, old: CellId, into: CellId) -> Result<(), Refusal> {
         let node = &self.node;
-        // No restart runs the old replica again, whose rows would change.
+        // Make the recovery durable first, so that a restart cannot run the old replica again and change its rows.
         self.node.make_registry_durable().await?;
         let group = self.start_alone(into).await?;
         let span = node.stop.run_until_cancelled(self.fill(&group, old)).await;
@@ -59,7 +62,7 @@ impl CellRecovery {
         node.stop.run_until_cancelled(tell).await.ok_or_else(owner_changed)?
     }
 
-    /// Starts a group in which this node votes alone, and which serves nobody.
+    /// Starts a group in which this node is the only voter, and which serves no requests.
     async fn start_alone(&self, id: CellId) -> Result<CellHandle, Refusal> {
         let node = &self.node;
         let stored = {
@@ -76,7 +79,8 @@ impl CellRecovery {
         ))
     }
 
-    /// Commits the rows of `old` that count into `group`, unless it has them. Gives the span of its floors.
+    /// Commits the valid rows of `old` to `group`, unless an earlier attempt has completed. Returns the span of the
+    /// group's floors.
     #[boxed_future]
     async fn fill(&self, group: &CellHandle, old: CellId) -> Result<u64, Refusal> {
         group.until_leading().await;
@@ -89,7 +93,7 @@ impl CellRecovery {
                 surviving.write(|rows| entries.blocking_send(rows).map_err(|_| owner_changed()))
             });
             while let Some(rows) = to_commit.recv().await {
-                // Checkpoints make room for more.
+                // Retry while the cell is busy: checkpoints free the budgets.
                 while let Err(refusal) = lead.commit_rows(rows.clone()).await {
                     if !matches!(refusal, Refusal::Busy { .. }) || !self.node.first_cell().pause(MOVE_RETRY_PAUSE).await
                     {
@@ -103,7 +107,8 @@ impl CellRecovery {
         Ok(cell.home_slots().iter().map(|(_, row)| row.floor.get() / LINEAGE_SPAN).max().unwrap_or_default())
     }
 
-    /// This node's copy of a cell, with the sites that had been given to the cell and that their old cells still have.
+    /// Opens this node's replica of a cell. Adds the sites whose move to the cell was committed, but which the replica
+    /// lacks and their old cells still have.
     #[boxed_future]
     async fn surviving(&self, old: CellId, into: CellId) -> Result<SurvivingCopy, Refusal> {
         let node = self.node.clone();
@@ -122,7 +127,7 @@ impl CellRecovery {
             let Some(rows) = self.node.first_cell().site_moves().rows_of_given_site(site, old).await? else { continue };
             copy.change(rows);
             let key = site_family::key(site);
-            // The first cell has the site's own row no more.
+            // Prefer the copied site row: if the old cell is the first cell, its row is only a stub by now.
             let own =
                 copy.coming_site(site).map_err(failed)?.or(copy.get(Family::Site, &key, "site").map_err(failed)?);
             let row = SiteRow { cell: old, epoch: stub.epoch, ..own.unwrap_or_else(|| stub.clone()) };

@@ -43,13 +43,13 @@ impl ControllerState {
     }
 }
 
-/// What the controller may do, and is doing.
+/// The controller's settings and current activity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct BalanceStatus {
-    /// Cells are added, and sites are moved for load.
+    /// Whether the controller adds cells, and moves sites for load.
     pub is_enabled: bool,
-    /// Replicas are repaired and moved.
+    /// Whether the controller repairs and moves replicas.
     pub moves_replicas: bool,
     /// The current step with its reason, or the reason to wait. `None`: there is nothing to do.
     pub activity: Option<String>,
@@ -66,7 +66,8 @@ impl RegistryHandle {
         })
     }
 
-    /// Allows or forbids adding cells and moving sites for load. Once that was allowed, replicas are repaired for good.
+    /// Allows or forbids adding cells and moving sites for load. Allowing it once also enables the repair of replicas
+    /// permanently.
     pub async fn set_balance(&self, is_enabled: bool) -> Result<(), FeatureError> {
         if is_enabled {
             self.require_feature(ClusterFeature::REPLICA_MOVES).await?;
@@ -83,7 +84,8 @@ const STARTING: &str = "checking the nodes and cells";
 struct Controller {
     observer: Observer,
     is_levelling: bool,
-    /// When each site was sent out of a cell. A move that keeps failing would otherwise keep its site closed.
+    /// When the controller last moved each site out of a cell. Delays retries, since a move that keeps failing would
+    /// keep its site closed.
     sent: BTreeMap<(CellId, SiteId), Duration>,
     /// The last step that failed, and when.
     failure: Option<(String, Duration)>,

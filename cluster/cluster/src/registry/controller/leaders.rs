@@ -1,6 +1,7 @@
-//! The rules that bring leaders back to their zones, and even them out.
+//! The rules that return leaders to their zones, and spread them evenly over the nodes.
 //!
-//! Further cells have the twins, so they are spread first. The first cell then goes wherever that leaves room.
+//! Further cells have the twins, so their leaders are spread first. The first cell's leader then goes to a node with
+//! spare capacity.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -45,8 +46,9 @@ fn return_to_zone(cluster: &ClusterModel) -> Option<Transfer<'_>> {
     abroad.flat_map(|cell| transfers(cluster, cell)).find(|(cell, to)| is_in_zone(cluster, cell, *to))
 }
 
-/// A busy node may share no cell with an idle one. So this finds the shortest chain of transfers between two such nodes, and takes its last.
-/// That leaves a shorter chain, so the steps end.
+/// Evens out the leaders of further cells. A busy node may share no cell with an idle one, so this finds the shortest
+/// chain of transfers between two such nodes, and returns its last transfer. Each step leaves a shorter chain, so the
+/// process terminates.
 fn spread_further_cells(cluster: &ClusterModel) -> Option<Transfer<'_>> {
     let count = |node| cluster.led_by(node).count();
     // A breadth-first search. Each entry has the count of the chain's first node, and its last node.

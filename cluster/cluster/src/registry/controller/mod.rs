@@ -1,10 +1,11 @@
 //! The controller, which places leaders, replicas, cells and sites. It runs on the registry's leader.
 //!
-//! Each round, `observer` builds a `model` of the cluster from the registry, the nodes' `presence` and each cell's `report`. The pure function
-//! in `plan` chooses one step, by the rules in `replicas`, `leaders` and `sites`, and `driver` carries it out.
+//! Each round, `observer` builds a `model` of the cluster from the registry, the nodes' `presence` and each cell's
+//! `report`. The pure function in `plan` chooses one step, by the rules in `replicas`, `leaders` and `sites`, and
+//! `driver` carries it out.
 //!
-//! **Invariant:** the controller only states wishes. A cell's leader changes its own membership, and a node deletes a replica only on that
-//! leader's word, so a stale model can waste work but loses no data.
+//! **Invariant:** the controller only records the desired state. A cell's leader changes its own membership, and a node
+//! deletes a replica only after that leader confirms it. So a stale model can waste work, but loses no data.
 
 mod driver;
 mod leaders;

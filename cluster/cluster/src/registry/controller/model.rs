@@ -14,7 +14,7 @@ use crate::registry::directory::{CellRow, FIRST_CELL_NAME};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fitness {
     Ready,
-    /// Online, but only since recently.
+    /// Online, but only recently started, or with a slow disk.
     Settling,
     /// Drained, catching up, or unable to write.
     Unfit,
@@ -37,7 +37,7 @@ pub(crate) struct CellReport {
     pub(super) leader: ReplicaId,
     /// The committed voters; empty during a membership change.
     pub(super) voters: BTreeSet<ReplicaId>,
-    /// The voters that the leader's copy of the registry asks for.
+    /// The voters that the cell's row asks for, in the leader's replica of the registry.
     pub(super) wanted: BTreeSet<ReplicaId>,
     /// The members that respond and have caught up.
     pub(super) current: BTreeSet<ReplicaId>,
@@ -163,6 +163,6 @@ pub(super) enum Action {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Step {
     pub(super) action: Action,
-    /// The action and its reason, for people.
+    /// A human-readable description of the action and its reason.
     pub(super) text: String,
 }

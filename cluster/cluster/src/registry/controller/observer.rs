@@ -36,7 +36,8 @@ impl<K: Ord, V: Copy + PartialEq> Ages<K, V> {
     }
 }
 
-/// Lasts for one leadership of the registry, because a node that was cut off has seen all others as offline.
+/// The controller's observations over time. Kept for only one leadership of the registry, because a node that was
+/// partitioned has seen all others as offline.
 #[derive(Default)]
 pub(super) struct Observer {
     offline: Ages<ReplicaId, bool>,
@@ -118,7 +119,8 @@ impl Observer {
     }
 }
 
-/// `None` also for a leader of an earlier release.
+/// Fetches a cell's report from its leader. Returns `None` if that fails, also if the leader's release lacks the
+/// request.
 async fn report(node: &NodeHandle, cell: CellId, with_load: bool) -> Option<CellReport> {
     if node.role_in(cell).is_active() {
         return node.report_cell(cell, with_load).await.ok();

@@ -4,7 +4,7 @@ use super::model::{ClusterModel, Fitness, NodeModel, Step};
 use super::{leaders, replicas, sites};
 use crate::limits::VOTERS_MAX;
 
-/// Chooses the next step. `Ok(None)`: the cluster is balanced. `Err`: the reason to wait, for people.
+/// Chooses the next step. Returns `Ok(None)` if the cluster is balanced, or `Err` with a human-readable reason to wait.
 pub(super) fn next_step(cluster: &ClusterModel) -> Result<Option<Step>, String> {
     let mut blocked = None;
     for cell in cluster.further_cells().iter().filter(|cell| cell.row.recovery.is_none()) {

@@ -9,7 +9,7 @@ use twin_consensus::peers::wire::DiskCondition;
 use crate::limits::{CONTROLLER_INTERVAL, SETTLE_AFTER_FAILURE, SETTLE_TIME, STOP_NOTICE_TIMEOUT};
 use crate::node::{MemberRequest, NodeHandle};
 
-/// Times are by the controller's clock.
+/// One node's uptime and outages, by the controller's clock.
 #[derive(Debug, Default)]
 pub(crate) struct Presence {
     /// `None`: the node is down.
@@ -57,7 +57,8 @@ impl NodeHandle {
         }
     }
 
-    /// Tells the others that this node stops on purpose. One that misses this only waits longer before it gives the node work again.
+    /// Tells the other nodes that this stop is planned. If a node misses the notice, it only waits longer before it
+    /// gives this node work again.
     pub(crate) async fn announce_stop(&self) {
         if self.registry.has_further_cells() {
             let notice = MemberRequest::Stopping(self.membership.own.replica);

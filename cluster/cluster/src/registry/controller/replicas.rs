@@ -51,7 +51,8 @@ pub(super) fn repair(cluster: &ClusterModel, cell: &CellModel) -> Result<Option<
     Ok(Some(begin_move(&cell.row, lost, target, text)))
 }
 
-/// A removed node's replica number is never used again, so this needs neither a move nor its feature.
+/// Replaces a removed node in a cell's row. Its replica id is never reused, so this needs neither a move nor the
+/// feature `replica-moves`.
 fn replace_removed(cluster: &ClusterModel, row: &CellRow, removed: ReplicaId) -> Result<Step, String> {
     let mut voters = without(row, removed);
     if row.leaving.is_none() {
@@ -126,7 +127,8 @@ fn spares<'a>(cluster: &'a ClusterModel, row: &'a CellRow) -> impl Iterator<Item
     cluster.nodes.iter().filter(|node| !row.voters.contains(&node.replica) && is_within(&node.zone, &row.within))
 }
 
-/// Would the cell depend no more on one zone, at any level of the zones' paths?
+/// Whether replacing `from` with `to` leaves the replicas no more concentrated in one zone, at any level of the zone
+/// paths.
 fn keeps_zones_apart(cluster: &ClusterModel, row: &CellRow, from: ReplicaId, to: &NodeModel) -> bool {
     let others = without(row, from);
     let neighbours = |zone, depth| others.iter().filter(|other| nearness(zone, cluster.zone(**other)) >= depth).count();

@@ -1,4 +1,5 @@
-//! The part of a cell's leader: it reports to the controller, and hands over when asked.
+//! The side of the controller that runs on a cell's leader: it reports the cell's state, and transfers leadership on
+//! request.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,11 +22,11 @@ use crate::refusals::unreadable;
 use crate::registry::directory::moves::PlacedBy;
 use crate::run_blocking;
 
-/// The number of twins of a cell's sites, each with the time of its count.
+/// The number of twins in each of a cell's sites, with the time of the count.
 pub(crate) type SiteSizes = Mutex<BTreeMap<SiteId, (u64, Duration)>>;
 
 impl NodeHandle {
-    /// This node's replica of a cell, if it leads that.
+    /// This node's replica of a cell. Fails unless this node leads the cell.
     pub(crate) fn led_cell(&self, cell: CellId) -> Result<CellHandle, Refusal> {
         self.cell(cell).filter(CellHandle::is_ready).ok_or_else(owner_changed)
     }
@@ -45,7 +46,8 @@ impl NodeHandle {
     }
 }
 
-/// Counts some more sites. `None`: others have never been counted. Blocks.
+/// Computes the cell's load, and counts a bounded number of twins per call. Returns `None` while a site has not been
+/// counted yet, or is moving. Blocks.
 fn load_of(cell: &CellHandle) -> Result<Option<CellLoad>, Refusal> {
     let Some(mut sizes) = cell.site_sizes.try_lock() else { return Ok(None) };
     let sites = cell.node.registry.sites_in(cell.id)?;

@@ -28,7 +28,8 @@ pub(super) fn add_cell(cluster: &ClusterModel) -> Option<Step> {
     let rank = |node: &&NodeModel| {
         let cells_in_zone = cells.iter().filter(|cell| cell.row.zone == node.zone).count();
         let nodes_in_zone = cluster.nodes.iter().filter(|other| other.zone == node.zone).count();
-        // The active node comes last, or the first cell would leave it before the other nodes have their cells.
+        // The active node ranks last. Otherwise the first cell's leadership would move away from it before the other
+        // nodes have their cells.
         let is_active = cluster.cells.first().and_then(CellModel::leader) == Some(node.replica);
         let led = cluster.led_by(node.replica).count();
         (cells_in_zone / nodes_in_zone, led, is_active, cluster.replica_count(node.replica))
@@ -41,7 +42,7 @@ pub(super) fn add_cell(cluster: &ClusterModel) -> Option<Step> {
     Some(Step { action: Action::AddCell { name, near }, text })
 }
 
-/// Empties the first cell, and then levels the twins of the others. `Err`: the reason to wait.
+/// Moves sites out of the first cell, and then evens out the twins of the further cells. `Err` is the reason to wait.
 pub(super) fn move_site(cluster: &ClusterModel) -> Result<Option<Step>, String> {
     if !cluster.balances {
         return Ok(None);
@@ -73,14 +74,15 @@ fn level(cells: &[Loaded<'_>], is_levelling: bool) -> Option<Step> {
     }
     pairs.sort_by_key(|(gap, ..)| Reverse(*gap));
     pairs.into_iter().find_map(|(gap, from, heavy, to)| {
-        // A site nearly as large as the gap would only turn it round.
+        // A site nearly as large as the gap would only reverse the imbalance.
         let sites =
             heavy.movable.iter().filter(|site| (1..=gap * 2 / 3).contains(&site.twins) && may_move(site, from, to));
         Some(step(sites.min_by_key(|site| site.twins.abs_diff(gap / 2))?, from, to, "which has fewer twins"))
     })
 }
 
-/// Nearness wins over load, and no site enters or leaves a region that a cell is confined to.
+/// Whether a site may move for load. Latency takes priority over load, and no site enters or leaves a zone that a cell
+/// is confined to.
 fn may_move(site: &MovableSite, from: &CellModel, to: &CellModel) -> bool {
     let is_near = match &site.near {
         Some(cells) => cells.contains(&to.row.cell),

@@ -1,4 +1,4 @@
-//! The controller's rules, on a model whose cells do at once what they are asked.
+//! Tests of the controller's rules, on a model in which every step takes effect immediately.
 
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ fn load(cluster: &mut ClusterModel, cell: u32) -> &mut CellLoad {
     report(cluster, cell).load.as_mut().unwrap()
 }
 
-/// Returns the number of steps, or the reason to wait.
+/// Applies steps until none is left. Returns their number, or the reason to wait.
 fn settle(cluster: &mut ClusterModel) -> Result<usize, String> {
     for steps in 0..500 {
         let Some(step) = next_step(cluster)? else { return Ok(steps) };
@@ -194,7 +194,7 @@ fn cells_are_added_for_nodes_and_twins_with_consent() {
     assert!(settle(&mut cluster).unwrap_err().ends_with("for the number of twins"));
 }
 
-/// Four cells, with these numbers of sites of one twin.
+/// Builds four cells with these numbers of sites, each site with one twin.
 fn with_sites(counts: [u64; 4], near: Option<&[u32]>) -> ClusterModel {
     let mut cluster = ClusterModel { balances: true, ..cluster(&[""; 3], &[[1, 2, 3], [2, 1, 3], [3, 1, 2]]) };
     let near = near.map(|cells| cells.iter().copied().map(CellId::new).collect());

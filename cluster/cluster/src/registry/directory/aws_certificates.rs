@@ -1,7 +1,8 @@
-//! The things that a client of AWS's device shadows may access, by its certificate.
+//! Maps the certificate of an AWS device-shadow client to the things that it may access.
 //!
-//! Such a client is no device: one certificate may stand for several things of a site, or for all that the site has now and later. As with
-//! devices the SHA-256 of its public key is kept, and a thing counts in the life in which it was registered.
+//! Such a client is not a device: one certificate may cover several things of a site, or all of the site's present and
+//! future things. As for devices, the SHA-256 of the certificate's public key is stored. A registered thing counts only
+//! for the twin's incarnation at registration.
 
 use bytes::Bytes;
 use twin_consensus::LeaderHandle;
@@ -45,7 +46,7 @@ record! {
 }
 
 impl AwsCertificateRow {
-    /// Returns the row for a later lineage, where all lives have higher numbers.
+    /// Returns the row for a later lineage, with all incarnations raised.
     pub(crate) fn raised(mut self, raise: CounterRaise) -> Self {
         for thing in &mut self.things {
             thing.incarnation = Incarnation::new(raise.number(thing.incarnation.get()));
@@ -57,7 +58,7 @@ impl AwsCertificateRow {
 /// The things that a certificate may access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ThingAccess<'a> {
-    /// This thing, besides those that it may touch already.
+    /// This thing, in addition to those that the certificate may already access.
     Thing(&'a TwinId),
     /// All things of the site.
     AllThings,
@@ -72,13 +73,14 @@ impl AwsClients<'_> {
         Ok(self.directory.home(&thing.thing)?.is_some_and(|home| home.incarnation == thing.incarnation))
     }
 
-    /// The site for whose things a certificate stands, if it does. In the registry also those of further cells, whose things these cells know.
+    /// The site for which a certificate is registered, if any. The registry also knows the certificates of further
+    /// cells' sites, but only those cells know their things.
     pub(crate) fn site_of_certificate(self, sha256: &[u8; 32]) -> Result<Option<SiteId>, Refusal> {
         Ok(self.aws_certificate(sha256)?.map(|row| row.site))
     }
 
-    /// Records in the registry that a certificate stands for things of a site of a further cell. Refused where it has
-    /// another site.
+    /// Records in the registry that a certificate belongs to a site of a further cell. Fails if it belongs to another
+    /// site.
     pub(crate) async fn place_certificate(self, site: &SiteId, sha256: &[u8; 32]) -> Result<(), Refusal> {
         let writing = self.directory.writing().await?;
         let placed = || {
@@ -94,7 +96,8 @@ impl AwsClients<'_> {
         writing.commit(vec![RowChange::put(Family::Cluster, key, encode(&row))]).await
     }
 
-    /// The site of a client; `None`: its certificate is not registered, or all of its things are gone or locked out.
+    /// A client's site; `None` if its certificate is not registered, or all of its named things are deleted or
+    /// disabled.
     pub(crate) fn site_of_aws_client(self, sha256: &[u8; 32]) -> Result<Option<SiteId>, Refusal> {
         let Some(row) = self.aws_certificate(sha256)? else { return Ok(None) };
         let mut has_things = row.all_things;
@@ -107,7 +110,8 @@ impl AwsClients<'_> {
         Ok(has_things.then_some(row.site))
     }
 
-    /// May a client touch this thing? Where it may touch all of its site, also one that there is not, or that is locked out.
+    /// Whether a client may access this thing. A certificate for all things of its site may also access a thing that
+    /// does not exist, or is disabled.
     pub(crate) fn may_touch(self, sha256: &[u8; 32], thing: &TwinId) -> Result<bool, Refusal> {
         let Some(row) = self.aws_certificate(sha256)? else { return Ok(false) };
         let home = self.directory.home(thing)?;
@@ -138,14 +142,14 @@ impl AwsClients<'_> {
         Ok(only)
     }
 
-    /// Refuses what [`Self::let_touch`] would refuse of a certificate, before the thing is registered.
+    /// Runs the certificate checks of [`Self::let_touch`] in advance, before the thing is registered.
     pub(crate) fn check_touch(self, site: &SiteId, sha256: &[u8; 32], thing: &TwinId) -> Result<(), Refusal> {
         let Some(row) = self.aws_certificate(sha256)? else { return Ok(()) };
         check_site(&row, site)?;
         if row.all_things { Ok(()) } else { self.others(row.things, thing).map(drop) }
     }
 
-    /// The things besides this one that there still are; refused if there is no room for it.
+    /// Returns the things that still exist, other than `thing`. Fails if adding `thing` would exceed the limit.
     fn others(self, things: Vec<ThingRow>, thing: &TwinId) -> Result<Vec<ThingRow>, Refusal> {
         let mut alive = Vec::with_capacity(things.len() + 1);
         for other in things.into_iter().filter(|other| other.thing != *thing) {
@@ -163,7 +167,7 @@ impl AwsClients<'_> {
         Err(Refusal::Invalid { message })
     }
 
-    /// Lets a certificate touch more. Done twice it changes nothing.
+    /// Grants a certificate access to a thing, or to all things of a site. Idempotent.
     pub(crate) async fn let_touch(
         self,
         site: &SiteId,
@@ -180,7 +184,7 @@ impl AwsClients<'_> {
         }
     }
 
-    /// A certificate's row as it is to be; `None`: it is so already.
+    /// Computes a certificate's row after the grant; `None` if the row is unchanged.
     fn touching(
         self,
         site: &SiteId,
@@ -194,7 +198,7 @@ impl AwsClients<'_> {
         check_site(&row, site)?;
         match touch {
             ThingAccess::AllThings => row.all_things = true,
-            // It may already.
+            // The certificate already covers this thing.
             ThingAccess::Thing(_) if row.all_things => {}
             ThingAccess::Thing(thing) => {
                 let home = self.directory.home(thing)?.ok_or_else(|| Refusal::NotFound { twin: thing.to_string() })?;
@@ -206,7 +210,7 @@ impl AwsClients<'_> {
         Ok((known.as_ref() != Some(&row)).then_some(row))
     }
 
-    /// The certificate stands for nothing any more. `false`: it stood for nothing of this site.
+    /// Revokes a certificate, and deletes its sessions. Returns `false` if it was not registered for this site.
     pub(crate) async fn revoke_aws_certificate(self, site: &SiteId, sha256: &[u8; 32]) -> Result<bool, Refusal> {
         let writing = self.directory.writing().await?;
         if self.aws_certificate(sha256)?.is_none_or(|row| row.site != *site) {
@@ -218,7 +222,7 @@ impl AwsClients<'_> {
         Ok(true)
     }
 
-    /// Revokes all certificates of a site, which is being deleted. Done twice it changes nothing.
+    /// Revokes all certificates of a site that is being deleted. Idempotent.
     pub(crate) async fn revoke_aws_certificates(self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
         let writing = self.directory.writing_under(lead).await?;
         let mut after: Option<Bytes> = None;

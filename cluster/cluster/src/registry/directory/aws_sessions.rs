@@ -1,10 +1,11 @@
-//! Sessions of AWS's clients: what a client had subscribed to, by its certificate and its client id, so that its next connection goes on with it,
-//! at whichever node.
+//! Persistent sessions of AWS clients: each client's subscriptions, keyed by its certificate and client id, so that it
+//! can resume them on any node.
 //!
-//! A session says when it ends, which is put off while the client is connected. So nothing has to be written when a connection breaks, or a node
-//! dies. Those that have ended are swept away, as are those whose certificate has gone by another way than [`AwsClients::revoke_aws_certificate`].
+//! A session stores its expiry, which is extended while the client is connected. So no write is needed when a
+//! connection breaks, or a node dies. A periodic sweep deletes expired sessions, and those whose certificate was
+//! removed other than by [`AwsClients::revoke_aws_certificate`].
 //!
-//! Under a leader of a release without these rows, no client's session resumes.
+//! Under a leader whose release lacks these rows, no session resumes.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -27,14 +28,14 @@ record! {
     pub struct AwsSession {
         /// Site of the certificate's things.
         pub site: SiteId,
-        /// The time at which the session ends, if the client does not come before.
+        /// When the session expires, unless the client reconnects first.
         pub ends_at: WallTime,
         /// Topic filters that the client has subscribed to.
         pub filters: Vec<String>,
     }
 }
 
-/// Bytes of all sessions, as the last sweep has counted them and with what was added since.
+/// The total bytes of all sessions: the count of the last sweep, plus what was added since.
 #[derive(Debug, Default)]
 pub(super) struct SessionBytes(AtomicU64);
 
@@ -43,14 +44,15 @@ fn bytes(key: &[u8], row: &[u8]) -> u64 {
 }
 
 impl AwsClients<'_> {
-    /// The session of a client, as committed and applied here; `None`: there is none, or it has ended.
+    /// A client's session, as applied locally; `None` if there is none, or it has expired.
     pub(crate) fn aws_session(self, sha256: &[u8; 32], client_id: &str) -> Result<Option<AwsSession>, Refusal> {
         let row: Option<AwsSession> =
             self.directory.get(Family::Cluster, &cluster_family::aws_session(sha256, client_id), "session")?;
         Ok(row.filter(|session| session.ends_at > self.directory.wall()))
     }
 
-    /// Keeps a client's session in the place of what it had. `false`: there is no room for it, and nothing was changed.
+    /// Stores a client's session, replacing any earlier one. Returns `false`, and changes nothing, if the sessions'
+    /// byte limit would be exceeded.
     pub(crate) async fn keep_aws_session(
         self,
         sha256: &[u8; 32],
@@ -95,7 +97,7 @@ impl AwsClients<'_> {
         }
     }
 
-    /// Removes the sessions that have ended or have no certificate any more, and counts the others.
+    /// Deletes the sessions that have expired or lost their certificate, and recounts the bytes of the others.
     pub(crate) async fn sweep_aws_sessions(self) -> Result<(), Refusal> {
         let first = cluster_family::aws_sessions();
         let mut all = 0;
@@ -125,7 +127,8 @@ impl AwsClients<'_> {
         Ok(())
     }
 
-    /// `certificate` is that of the session before, which often is the same, and its site.
+    /// Whether a session has expired or lost its certificate. `certificate` caches the previous session's certificate
+    /// and its site, since consecutive rows often share one.
     fn is_session_over(
         self,
         key: &[u8],

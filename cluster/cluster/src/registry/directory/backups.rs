@@ -11,7 +11,7 @@ record! {
     /// The cluster's latest backup and its restores.
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
     pub struct BackupHistory {
-        /// When the latest backup began that a node has sent completely.
+        /// The start time of the latest backup that a node has sent completely.
         pub last_backup_at: Option<WallTime>,
         /// The latest restores, oldest first.
         pub restores: Vec<Restore>,
@@ -19,7 +19,7 @@ record! {
 }
 
 record! {
-    /// The restore of a backup. What the cluster acknowledged between its two times is lost.
+    /// The restore of a backup. Writes that the cluster acknowledged between `backup_at` and `at` are lost.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct Restore {
         /// When the backup began.
@@ -48,12 +48,12 @@ impl RegistryHandle {
         Ok(self.node.registry.cluster()?.cluster_id)
     }
 
-    /// Reads the history from this node's replica.
+    /// Reads the backup history from the local registry.
     pub fn backup_history(&self) -> Result<BackupHistory, Refusal> {
         Ok(self.node.registry.cluster()?.backups)
     }
 
-    /// Does the latest restore hold devices?
+    /// Whether the latest restore lets devices keep a `desired` that is newer than the backup's.
     pub(crate) fn holds_devices(&self) -> bool {
         self.lineage() > 1
             && self.backup_history().is_ok_and(|history| history.restores.last().is_some_and(|restore| restore.holds))

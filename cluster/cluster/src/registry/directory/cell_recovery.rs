@@ -1,7 +1,8 @@
-//! The registry's steps in the recovery of a further cell: it gives up the old group, puts the new one in its place, and has the sites follow.
+//! The registry's steps in the recovery of a further cell: abandon the old group, replace it with the new one, and
+//! reassign the sites.
 //!
-//! **Invariant:** from the first step to the last no site comes to the cell or leaves it, and no claim of its sites passes on. So the node that copies
-//! the rows knows by its copy of the registry which of them count.
+//! **Invariant:** from the first step to the last, no site enters or leaves the cell, and no claim of its sites passes
+//! to another site. So the node that copies the rows can tell from its local registry which rows are valid.
 
 use twin_core::numbers::CellId;
 use twin_core::recovery::LINEAGE_SPAN;
@@ -28,20 +29,22 @@ fn superseded() -> Refusal {
 }
 
 impl SiteRow {
-    /// The row once its cell is recovered as this group: the site's owners there are above all that it had.
+    /// Returns the row after the site's cell is recovered as the group `into`. The raised epoch orders the new owners
+    /// above all earlier ones.
     pub(crate) fn recovered(self, into: CellId) -> Self {
         Self { cell: into, epoch: self.epoch.saturating_add(LINEAGE_SPAN), ..self }
     }
 }
 
 impl Directory {
-    /// Refuses for a while where the cell is being recovered.
+    /// Returns a retryable refusal while the cell is being recovered.
     pub(crate) fn check_not_recovering(&self, cell: CellId) -> Result<(), Refusal> {
         let row = self.cell_row(cell)?.filter(|row| row.recovery.is_some() || row.follows.is_some());
         row.map_or(Ok(()), |row| Err(recovering(&row)))
     }
 
-    /// Gives up a cell's group for good, and has this replica make a new one of its copy. Done twice it changes nothing; with another replica it begins anew.
+    /// Permanently abandons a cell's group, and assigns the replica `from` to build a new group. Idempotent for the
+    /// same replica; with another replica, the recovery starts over.
     pub(crate) async fn begin_recovery(&self, cell: CellId, from: ReplicaId) -> Result<(), Refusal> {
         let writing = self.writing().await?;
         let row = newest(&writing, self.cell_row(cell).and_then(|row| row.ok_or_else(superseded))).await?;
@@ -57,7 +60,7 @@ impl Directory {
         writing.commit(vec![Self::cell_change(&row), Self::cluster_change(&cluster)]).await
     }
 
-    /// Puts the new group, which has all rows and floors in this span, in the old one's place. Done twice it changes nothing.
+    /// Replaces the old group with the new group, which has all rows, and floors in `span`. Idempotent.
     pub(crate) async fn replace_group(&self, old: CellId, into: CellId, span: u64) -> Result<(), Refusal> {
         let writing = self.writing().await?;
         if self.cell_row(into)?.is_some() {
@@ -82,7 +85,7 @@ impl Directory {
         writing.commit(vec![gone, Self::cell_change(&row), Self::cluster_change(&cluster)]).await
     }
 
-    /// Gives a recovered cell the sites of its old group. Goes on where an earlier call ended.
+    /// Reassigns the sites of a recovered cell's old group to the cell. Resumes an interrupted earlier call.
     pub(crate) async fn have_sites_follow(&self, cell: CellId) -> Result<(), Refusal> {
         let writing = self.writing().await?;
         let Some((old, row)) = self.cell_row(cell)?.and_then(|row| Some((row.follows?, row))) else { return Ok(()) };

@@ -1,9 +1,11 @@
-//! Removing a further cell from the registry.
+//! Removes a further cell from the registry.
 //!
-//! One entry does it, and the cell is not asked: a cell without sites has nothing that others lack. Each id that it ever had was claimed by one of its
-//! sites, and the id's floor has left with the site's move, with the site's deletion, or with the claim when that passed on.
+//! The removal is one entry, and does not involve the cell, because a cell without sites holds no unique data. Each id
+//! that it ever had was claimed by one of its sites. The id's floor left the cell with the site's move or deletion, or
+//! when the claim passed to another site.
 //!
-//! **Invariant:** the number of a cell is never used again. A node that was away would take its old files for a part of the new cell.
+//! **Invariant:** a cell's number is never reused. A node that was offline would mistake its old files for a replica of
+//! the new cell.
 
 use twin_core::ids::SiteId;
 use twin_core::numbers::CellId;
@@ -26,16 +28,16 @@ pub enum CellChangeError {
         /// The name.
         name: String,
     },
-    /// The cell has sites, or one is on its way.
+    /// The cell has sites, or a site is moving to or from it.
     #[error("{0}")]
     NotEmpty(String),
-    /// The cell has a majority, and is not recovered.
+    /// The cell still has a majority, so it needs no recovery.
     #[error("{0}")]
     NotLost(String),
-    /// The node that a cell is to be recovered from does not answer, or has no copy of it.
+    /// The node that a cell is to be recovered from does not respond, or has no replica of the cell.
     #[error("{0}")]
     NoCopy(String),
-    /// The registry says no.
+    /// The registry refused the operation.
     #[error(transparent)]
     Refused(#[from] Refusal),
 }
@@ -90,9 +92,10 @@ impl Directory {
         Ok(row)
     }
 
-    /// Is the group of this number over for good, as far as this copy of the registry knows? One that the copy has not heard of is not.
+    /// Whether a group is permanently out of use, according to the local registry. A group that is newer than the local
+    /// registry is not.
     pub(crate) fn is_retired(&self, group: CellId) -> Result<bool, Refusal> {
-        // In this order: a cell that is added between the two looks has a higher number.
+        // Read `last_cell` before the cells: a cell that is added between the two reads then has a higher number.
         let last = self.last_cell()?;
         let is_in_use =
             |row: &CellRow| row.cell == group || row.recovery.is_some_and(|recovery| recovery.into == group);

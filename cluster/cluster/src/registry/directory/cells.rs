@@ -1,7 +1,7 @@
-//! Further cells in the registry: their rows, the sites that were placed in them, and the ids that these sites have claimed.
+//! Further cells in the registry: their rows, the sites placed in them, and the twin ids that those sites have claimed.
 //!
-//! **Invariant:** an id that was claimed stays claimed, by one site at a time. Who finds an old claim in an old copy of the registry is led to a cell
-//! that knows that it is void.
+//! **Invariant:** an id that was claimed stays claimed, by one site at a time. An outdated claim in a stale replica of
+//! the registry leads to a cell that knows that the claim is void.
 
 use std::sync::atomic::Ordering;
 
@@ -23,7 +23,7 @@ use crate::refusals::newest;
 use crate::rows::{decode, encode};
 
 record! {
-    /// Lets a site of a further cell have a twin of an id.
+    /// A claim, which allows a site of a further cell to have a twin with a given id.
     #[derive(Clone, Debug, PartialEq)]
     pub struct ClaimRow {
         /// Site that claims the id.
@@ -35,7 +35,8 @@ record! {
     }
 }
 
-/// The answer of a cell that is asked about what another one has, as this node's copy of the registry was too old.
+/// The retryable refusal for a request that belongs to another cell, and was misrouted because of a stale replica of
+/// the registry.
 pub(crate) fn in_another_cell(what: impl std::fmt::Display) -> Refusal {
     let message = format!(
         "{what} belongs to another cell (Raft group), and this node's routing information is not up to date yet"
@@ -56,24 +57,26 @@ impl Directory {
         Ok(self.cells()?.iter().map(|row| row.cell).fold(counted.max(FIRST_CELL), CellId::max))
     }
 
-    /// The row of a cell; `None`: it was removed, or this copy has not heard of it yet.
+    /// A cell's row; `None` if the cell was removed, or is newer than the local registry.
     pub(crate) fn cell_row(&self, cell: CellId) -> Result<Option<CellRow>, Refusal> {
         self.get(Family::Cell, &cell_family::key(cell), "cell")
     }
 
-    /// Are there further cells, or were there any? As [`Self::look_for_cells`] found it last: a leader looks before it serves.
+    /// Whether the cluster has or ever had further cells, as of the last [`Self::look_for_cells`]. A leader refreshes
+    /// this before it serves.
     pub(crate) fn has_further_cells(&self) -> bool {
         self.has_further_cells.load(Ordering::Acquire)
     }
 
-    /// Looks whether there are further cells. Claims outlive them, so the answer stays yes when all are removed.
+    /// Refreshes `has_further_cells`. It stays true after all further cells are removed, because claims outlive them.
     pub(crate) fn look_for_cells(&self) {
         if !self.has_further_cells() && self.last_cell().is_ok_and(|last| last != FIRST_CELL) {
             self.has_further_cells.store(true, Ordering::Release);
         }
     }
 
-    /// Adds a cell whose group these replicas begin. The caller has seen to it that no earlier release opens any node's files.
+    /// Adds a cell with these initial voters. The caller must have ensured that no earlier release opens any node's
+    /// files.
     pub(crate) async fn add_cell(
         &self,
         name: String,
@@ -92,7 +95,8 @@ impl Directory {
         RowChange::put(Family::Cell, cell_family::key(row.cell), encode(row))
     }
 
-    /// Refuses a cell that no site may come to or leave. To be asked with the right to write the registry.
+    /// Fails if no site may enter or leave the cell, because it was removed or is being recovered. Call under the
+    /// registry's write lock.
     pub(crate) fn check_takes_sites(&self, cell: CellId) -> Result<(), Refusal> {
         match self.cell_row(cell)? {
             Some(_) => self.check_not_recovering(cell),
@@ -102,7 +106,7 @@ impl Directory {
         }
     }
 
-    /// The row of a cell that is to be added, or the reason why it cannot be. Changes nothing.
+    /// Validates a new cell, and builds its row. Commits nothing.
     pub(crate) fn new_cell(&self, name: String, voters: Vec<ReplicaId>) -> Result<CellRow, Refusal> {
         let refuse = |message: String| Err(Refusal::Invalid { message });
         let cells = self.cells()?;
@@ -128,7 +132,7 @@ impl Directory {
         })
     }
 
-    /// Sets the voters that a further cell's leader is to bring about, unless the row has changed since it was `seen`.
+    /// Sets the voters that a further cell's leader should configure, unless the row differs from `seen`.
     pub(crate) async fn set_voters_of_cell(
         &self,
         seen: &CellRow,
@@ -154,12 +158,13 @@ impl Directory {
         writing.commit(vec![Self::cluster_change(&cluster)]).await
     }
 
-    /// A site's row in this group, also where it only says which other cell has the site.
+    /// A site's row in this group, even if it is only a stub that names another cell.
     pub(crate) fn placed(&self, site: &SiteId) -> Result<Option<SiteRow>, Refusal> {
         self.get(Family::Site, &site_family::key(site), "site")
     }
 
-    /// Begins a site in a further cell: that one makes it as soon as its copy of the registry has this row. Refused where it is elsewhere.
+    /// Places a new site in a further cell, which can create the site once its replica of the registry has this row.
+    /// Fails if the site exists in another cell.
     pub(crate) async fn place_site(&self, site: &SiteId, cell: CellId) -> Result<(), Refusal> {
         let writing = self.writing().await?;
         match newest(&writing, self.placed(site)).await? {
@@ -185,17 +190,18 @@ impl Directory {
         }
     }
 
-    /// The site that may have a twin of this id in a further cell, as applied here; `None`: the first cell may have one.
+    /// The claim to a twin id, as applied locally. `None` if the id was never claimed, and so belongs to the first
+    /// cell.
     pub(crate) fn claim(&self, twin: &TwinId) -> Result<Option<ClaimRow>, Refusal> {
         self.get(Family::Cluster, &cluster_family::claim(twin), "claim")
     }
 
-    /// Number for a new claim: above those of all that were committed before, by whichever leader.
+    /// Allocates a claim number, above those of all claims that any leader has committed.
     pub(crate) fn next_claim(&self, lead: &LeaderHandle) -> u64 {
         (lead.term << 32) | (self.claims_numbered.fetch_add(1, Ordering::Relaxed) & u64::from(u32::MAX))
     }
 
-    /// Commits claims, in one entry, if this still is the lead under which it was seen that nobody has the ids.
+    /// Commits claims in one entry. Fails if `lead`, under which the ids were found to be free, has ended.
     pub(crate) async fn commit_claims(
         &self,
         lead: &LeaderHandle,
@@ -208,5 +214,5 @@ impl Directory {
     }
 }
 
-/// Name of the first cell, which has none in its row.
+/// The name of the first cell, whose row has an empty name.
 pub const FIRST_CELL_NAME: &str = "first";

@@ -1,14 +1,15 @@
-//! Stored device credentials, for devices that do not use the key that the cluster derives for them, or that are locked out.
+//! Stored device credentials, for devices that do not use the key that the cluster derives for them, or that are locked
+//! out.
 //!
-//! Of a certificate is kept the SHA-256 of its public key, as of gateways: a certificate that is renewed for its key needs no word to the cluster,
-//! and TLS proves that the device holds that key.
+//! As for gateways, only the SHA-256 of a certificate's public key is stored. So a certificate can be renewed for the
+//! same key without telling the cluster, and TLS proves that the device holds that key.
 //!
-//! **Invariant:** only who may register devices changes this. The row is written by a step of the twin (`cell/leadership.rs`) and stays when
-//! the twin is deleted: otherwise a token that may delete and make twins could let a locked-out device in again, or bring a stolen key back
-//! that a certificate had replaced.
+//! **Invariant:** only a caller that may register devices changes these credentials. The row is written by a step of
+//! the twin (`cell/store/leadership.rs`), and remains after the twin's deletion. Otherwise a token that may delete and
+//! create twins could readmit a locked-out device, or restore a stolen key that a certificate had replaced.
 //!
-//! A device has keys or a certificate, never both, so registering a certificate locks out a leaked key. A leader of a release that knows only derived
-//! keys lets no device authenticate with stored credentials.
+//! A device has keys or a certificate, never both, so registering a certificate locks out a leaked key. A leader of a
+//! release that knows only derived keys lets no device authenticate with stored credentials.
 
 use std::fmt;
 
@@ -31,15 +32,15 @@ record! {
     /// A device's stored credentials.
     #[derive(Clone, PartialEq)]
     pub struct DeviceCertificateRow {
-        /// SHA-256 of the device certificate's SubjectPublicKeyInfo; zeros: it has no certificate that is known by
-        /// that.
+        /// The SHA-256 of the device certificate's SubjectPublicKeyInfo; zeros if the device has no certificate
+        /// identified this way.
         pub sha256: [u8; 32],
-        /// Life of the twin in which it was registered. Earlier releases take no other for the device's.
+        /// The twin's incarnation at registration. Earlier releases accept the credentials only for this incarnation.
         pub incarnation: Incarnation,
-        /// Keys that the device had elsewhere and keeps. Where there is a certificate they count for nothing: earlier releases left
-        /// them there.
+        /// Keys that were imported with the device from another service. Ignored if there is a certificate, beside
+        /// which earlier releases left them.
         pub keys: Vec<Vec<u8>> = Vec::new(),
-        /// Fingerprints of certificates that it had elsewhere and keeps.
+        /// Fingerprints of certificates that were imported with the device from another service.
         pub thumbprints: Vec<Vec<u8>> = Vec::new(),
         /// Whether the device is locked out, whatever its credentials.
         pub is_disabled: bool = false,
@@ -89,12 +90,12 @@ impl From<DeviceCertificateRow> for DeviceCredentials {
 }
 
 impl DeviceCertificateRow {
-    /// Returns the row for a later lineage, where all lives have higher numbers.
+    /// Returns the row for a later lineage, with the incarnation raised.
     pub(crate) fn raised(self, raise: CounterRaise) -> Self {
         Self { incarnation: Incarnation::new(raise.number(self.incarnation.get())), ..self }
     }
 
-    /// Change of the device's row to these credentials.
+    /// The row change that stores these credentials. Deletes the row if they need none.
     pub(crate) fn change(device: &TwinId, registered: CredentialRegistration) -> RowChange {
         let key = cluster_family::device_certificate(device);
         if !registered.needs_row() {
@@ -111,7 +112,8 @@ impl Directory {
         row.map(|row| decode_twin(RowKind::Home, &row)).transpose().map_err(unreadable)
     }
 
-    /// A page of the credentials of devices whose ids the site has claimed and that have no twin, and the key behind which the next page begins.
+    /// Returns a page of the credentials of devices whose ids the site has claimed, but that have no twin. Also returns
+    /// the key after which the next page begins.
     pub(crate) fn credentials_without_twins(
         &self,
         site: &SiteId,
@@ -131,12 +133,12 @@ impl Directory {
         Ok((found, scan.rows.into_iter().last().filter(|_| scan.more).map(|(key, _)| key)))
     }
 
-    /// Has the site claimed this id, of which there is no twin?
+    /// Whether the site has claimed this id, and no twin with the id exists.
     pub(crate) fn is_claimed_without_twin(&self, site: &SiteId, device: &TwinId) -> Result<bool, Refusal> {
         Ok(self.home(device)?.is_none() && self.registry().claim(device)?.is_some_and(|claim| claim.site == *site))
     }
 
-    /// Credentials that let a device in, whether its twin exists or not.
+    /// The credentials that authenticate a device, whether or not its twin exists.
     pub(crate) fn device_credentials(&self, device: &TwinId) -> Result<DeviceCredentials, Refusal> {
         let key = cluster_family::device_certificate(device);
         let row = self.get::<DeviceCertificateRow>(Family::Cluster, &key, "certificate")?;

@@ -1,8 +1,8 @@
-//! Tokens of the console: each is derived from the admin token with which somebody asked for it, may do the same, and ends with it.
+//! Console tokens. Each is derived from the admin token that requested it, has the same permissions, and ends with it.
 //!
-//! A browser holds one in the place of the admin token itself, which may never end.
+//! A browser holds a console token instead of the admin token, which might never expire.
 //!
-//! Under a release that does not know the parent, a console token lasts its 12 hours even if the parent ends.
+//! Under a release that ignores the parent, a console token lasts its 12 hours even if the parent ends.
 
 use ring::rand::SecureRandom;
 use twin_core::ids::TokenName;
@@ -23,27 +23,27 @@ use crate::rows::encode;
 const PREFIX: &str = "console-";
 
 record! {
-    /// The admin token from which another one was derived.
+    /// The admin token from which a console token was derived.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct ParentToken {
         /// Name of the admin token.
         pub name: TokenName,
-        /// Hash in the admin token's row: a later token of that name is another one.
+        /// The hash in the admin token's row, which distinguishes it from a later token with the same name.
         pub hash: [u8; 32],
     }
 }
 
 impl TokenStore<'_> {
-    /// Is a token still there, and not over, from which another one was derived?
+    /// Whether a console token's parent still exists, and has not expired.
     pub(super) fn holds(self, parent: &ParentToken, now: WallTime) -> Result<bool, Refusal> {
         Ok(self.token(&parent.name)?.is_some_and(|row| row.hash == parent.hash && !row.has_ended(now)))
     }
 
-    /// Makes a token for the console from an admin token. Those that are over go with the same commit, and the oldest of the same admin token
-    /// where it has as many as it may have.
+    /// Creates a console token from an admin token. The same commit deletes expired console tokens, and the admin
+    /// token's oldest if it is at its limit.
     ///
     /// # Errors
-    /// [`TokenError::NotFound`]: the admin token was revoked, or has ended.
+    /// [`TokenError::NotFound`]: the admin token was revoked, or has expired.
     pub(crate) async fn make_console_token(
         self,
         admin: &AuthenticatedAdmin,
@@ -53,7 +53,7 @@ impl TokenStore<'_> {
         let key = secret(random)?;
         let name = key[..4].iter().fold(PREFIX.to_owned(), |name, byte| format!("{name}{byte:02x}"));
         let name = TokenName::new(&name).map_err(|error| Refusal::Invalid { message: error.to_string() })?;
-        // The name is no secret, and so not a part of what is.
+        // Generate a separate secret, because part of `key` is public in the name.
         let text = token_text(&name, &secret(random)?);
         let writing = self.directory.writing().await?;
         let (ended, parent) = newest(&writing, self.before_console_token(&name, admin, now)).await?;
@@ -74,13 +74,13 @@ impl TokenStore<'_> {
         Ok(NewToken { view: view(name, &row, now), text })
     }
 
-    /// Deletes the console's tokens that were derived from this one.
+    /// The row changes that delete the console tokens derived from `parent`.
     pub(super) fn console_tokens_removal(self, parent: &TokenName) -> Result<Vec<RowChange>, Refusal> {
         let is_derived = |row: &TokenRow| row.parent.as_ref().is_some_and(|of| of.name == *parent);
         Ok(self.tokens(PREFIX)?.iter().filter(|(_, row)| is_derived(row)).map(|(name, _)| removal(name)).collect())
     }
 
-    /// The tokens that are to go, and the row of the admin token.
+    /// Checks that a console token may be created. Returns the console tokens to delete, and the admin token's row.
     fn before_console_token(
         self,
         name: &TokenName,

@@ -1,4 +1,4 @@
-//! The directory: nodes, cells and sites, and where each site lives. No twins.
+//! Access to one cell's metadata rows. The first cell's `Directory` is the registry.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -35,26 +35,28 @@ use crate::limits::SITE_KEYS_MAX;
 use crate::refusals::newest;
 use crate::rows::{decode, encode};
 
-/// The directory on this node.
+/// Reads and commits one cell's metadata, such as its sites. In the first cell it also holds the registry's nodes,
+/// cells and tokens.
 pub(crate) struct Directory {
-    /// The cell whose sites these are.
+    /// The cell that this directory belongs to.
     pub(super) id: CellId,
-    /// The registry, where that is in another group: it says which sites there are here.
+    /// In a further cell, the local registry, which says which sites belong here. `None` in the first cell.
     pub(super) registry: Option<Arc<Self>>,
-    /// Sites for which this cell answers nothing.
+    /// Sites that are sealed for a move, whose requests this cell refuses.
     pub(crate) sealed: Arc<SealedSites>,
     pub(super) has_further_cells: AtomicBool,
-    /// Claims that this process has numbered.
+    /// The counter for the claim numbers that this process allocates.
     pub(super) claims_numbered: AtomicU64,
     reader: GroupReader,
     clock: Arc<dyn Clock>,
     lead: RwLock<Option<LeaderHandle>>,
-    /// The cell's life, see [`crate::node::stored::recovery`]; 0: there are no rows yet. Only a restore changes it.
+    /// The cached lineage (see [`crate::node::stored::recovery`]); 0 until there are rows. Only a restore or recovery
+    /// changes it.
     lineage: AtomicU64,
-    /// The time at which this node began to lead, by the clock.
+    /// The monotonic time at which this node began to lead.
     begun: RwLock<Duration>,
     ready: tokio::sync::watch::Sender<bool>,
-    /// Read-modify-write of sites is done by one at a time.
+    /// Serializes read-modify-write changes of the rows.
     writing: tokio::sync::Mutex<()>,
     pub(super) site_count: SiteCount,
     pub(super) session_bytes: SessionBytes,
@@ -63,7 +65,7 @@ pub(crate) struct Directory {
 }
 
 impl Directory {
-    /// A directory without a leader yet.
+    /// Creates the first cell's directory, without a leader yet.
     pub(crate) fn new(reader: GroupReader, clock: Arc<dyn Clock>) -> Arc<Self> {
         Self::of_cell(FIRST_CELL, reader, clock, None)
     }
@@ -105,7 +107,7 @@ impl Directory {
         Ok(self.get::<ClusterRow>(Family::Cluster, &cluster_family::key(), "cluster")?.is_some())
     }
 
-    /// The rows that a new cluster begins with; does nothing to an old one.
+    /// Commits the initial rows of a new cluster. Does nothing if the cluster already exists.
     pub(crate) async fn found(&self, node_name: &str, new_cluster: impl FnOnce() -> ClusterRow) -> Result<(), Refusal> {
         let _writing = self.writing.lock().await;
         if self.is_founded()? {
@@ -151,12 +153,13 @@ impl Directory {
         self.get(Family::Cell, &cell_family::key(FIRST_CELL), "cell")?.ok_or_else(owner_changed)
     }
 
-    /// Was the cluster just restored or recovered? Its first leader gives it a new life.
+    /// Whether the cluster was just restored or recovered, so that its first leader has yet to generate a new cluster
+    /// incarnation.
     pub(crate) fn is_new_lineage(&self) -> bool {
         matches!((self.cluster(), self.cell()), (Ok(cluster), Ok(cell)) if cluster.life_lineage != cell.lineage)
     }
 
-    /// The life of the cell's data: one more with each restore.
+    /// The lineage, which rises with each restore or recovery.
     pub(crate) fn lineage(&self) -> u64 {
         if self.lineage.load(Ordering::Relaxed) == 0 {
             self.learn_lineage();
@@ -164,14 +167,14 @@ impl Directory {
         self.lineage.load(Ordering::Relaxed)
     }
 
-    /// Reads the lineage once there are rows.
+    /// Caches the lineage, if the first cell's row exists.
     pub(crate) fn learn_lineage(&self) {
         if let Ok(cell) = self.cell() {
             self.lineage.store(cell.lineage, Ordering::Relaxed);
         }
     }
 
-    /// A site of this cell, as committed and applied here. Refused for a while where another cell has it.
+    /// A site of this cell, as applied locally. Returns a retryable refusal if another cell has the site.
     pub(crate) fn site(&self, site: &SiteId) -> Result<Option<SiteRow>, Refusal> {
         // A move commits the row together with its mark. If that happens between the reads below, the old row would pass the check.
         let mark = || if self.registry().has_further_cells() { self.mark(site) } else { Ok(None) };
@@ -185,7 +188,7 @@ impl Directory {
         }
     }
 
-    /// A site as it is made, where the registry has placed it if that is in another group.
+    /// Builds the row of a new site. A further cell requires that the registry has placed the site in it.
     fn new_site(&self, site: &SiteId) -> Result<SiteRow, Refusal> {
         let Some(registry) = &self.registry else {
             return Ok(SiteRow::new(EnrolmentPolicy::default(), self.cluster()?.site_epoch_floor));
@@ -199,7 +202,8 @@ impl Directory {
         })
     }
 
-    /// Creates a site or changes it. With a key it does so once: a repeat must not undo what others changed meanwhile.
+    /// Creates or changes a site. With an idempotency key, a retry has no effect, so that it cannot undo other callers'
+    /// later changes.
     pub(crate) async fn put_site(
         &self,
         site: &SiteId,
@@ -220,7 +224,7 @@ impl Directory {
         Ok(made)
     }
 
-    /// Computes the site's row after the change; `None`: the row is so already, or the change was made before.
+    /// Computes the site's row after the change; `None` if the row is unchanged, or the change is a replay.
     fn changed_site(
         &self,
         lead: &LeaderHandle,
@@ -269,14 +273,14 @@ impl Directory {
         Ok((Some(row), made))
     }
 
-    /// A site in which something new may begin.
+    /// The row of a site that accepts new work. Fails if the site is missing, sealed, or being deleted.
     pub(crate) fn open_site(&self, site: &SiteId) -> Result<SiteRow, Refusal> {
         let row = self.site(site)?.ok_or_else(|| Refusal::SiteNotFound { site: site.clone() })?;
         self.sealed.check(site)?;
         if row.deleting { Err(Refusal::SiteDeleting { site: site.clone() }) } else { Ok(row) }
     }
 
-    /// Marks a site as being deleted. Nothing takes that back.
+    /// Marks a site as being deleted. This cannot be undone.
     pub(crate) async fn mark_deleting(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
         let writing = self.writing_under(lead).await?;
         self.check_stays(site)?;
@@ -284,10 +288,11 @@ impl Directory {
         writing.commit(vec![RowChange::put(Family::Site, site_family::key(site), encode(&row))]).await
     }
 
-    /// Deletes the first cell's row of a site which has nothing hanging on it any more, in whichever cell. Done twice it changes nothing.
+    /// Deletes the first cell's row of a site whose other rows are gone from whichever cell had it. Idempotent.
     #[boxed_future]
     pub(crate) async fn erase_site(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
-        // Nobody registers another one: the site's gate is closed, or it is marked as being deleted.
+        // No certificate can be registered concurrently: the site's gate is closed, or the site is marked as being
+        // deleted.
         self.aws_clients().revoke_aws_certificates(lead, site).await?;
         let writing = self.writing_under(lead).await?;
         let Some(row) = self.placed(site)? else { return writing.confirm().await };
@@ -314,7 +319,7 @@ impl Directory {
         Ok(())
     }
 
-    /// Resolves when everything given before the call is applied; refused while that waits for room on the disk.
+    /// Resolves when everything submitted before the call is applied. Fails while that waits for disk space.
     pub(crate) async fn confirm(&self) -> Result<(), Refusal> {
         self.lead()?.confirmed().await
     }
@@ -324,19 +329,23 @@ impl Directory {
         self.lead()?.confirmed_committed().await
     }
 
-    /// Held while rows are read, changed and written.
+    /// Takes the write lock, which must be held while rows are read, changed and committed. Fails unless this node
+    /// leads.
     pub(crate) async fn writing(&self) -> Result<WriteGuard<'_>, Refusal> {
         let lock = self.writing.lock().await;
         WriteGuard::new(self.lead()?, lock)
     }
 
-    /// Takes the write lock for changes based on rows read under `lead`: nothing is committed once that lead has ended.
+    /// Takes the write lock for changes based on rows read under `lead`: nothing is committed once that leadership has
+    /// ended.
     pub(crate) async fn writing_under(&self, lead: &LeaderHandle) -> Result<WriteGuard<'_>, Refusal> {
         WriteGuard::new(lead.clone(), self.writing.lock().await)
     }
 
-    /// Runs `find` on the rows applied here. **Invariant:** a refusal leaves only once it is proven that they were the newest: a leader
-    /// that is cut off would refuse by what others have changed since.
+    /// Runs `find` on the locally applied rows.
+    ///
+    /// **Invariant:** a refusal is returned only after leadership is confirmed. A partitioned leader could otherwise
+    /// refuse on the basis of stale rows.
     pub(crate) async fn proven<T>(&self, find: impl FnOnce() -> Result<T, Refusal>) -> Result<T, Refusal> {
         let lead = self.lead()?;
         let found = find();
@@ -346,7 +355,7 @@ impl Directory {
         found
     }
 
-    /// Resolves when this lead is over.
+    /// Resolves when this leadership has ended.
     pub(crate) async fn is_over(&self, lead: &LeaderHandle) {
         let mut ready = self.readiness();
         while self.lead().is_ok_and(|now| now.epoch == lead.epoch) {
@@ -360,12 +369,12 @@ impl Directory {
         &self.reader
     }
 
-    /// The wall time, for showing to people.
+    /// The wall-clock time.
     pub(super) fn wall(&self) -> WallTime {
         self.clock.wall()
     }
 
-    /// Time by the clock of the lead.
+    /// The current time on this leadership's monotonic clock.
     pub(crate) fn time(&self) -> Result<OwnerTime, Refusal> {
         let owner = OwnerClock { cell: self.reader.cell(), lineage: self.lineage(), term: self.lead()?.term };
         Ok(OwnerTime { owner, begun: *self.begun.read(), now: self.clock.monotonic() })
@@ -375,7 +384,7 @@ impl Directory {
         self.lead.read().clone().ok_or_else(owner_changed)
     }
 
-    /// Commits rows that rest on none that were read.
+    /// Commits rows without the write lock. Only for rows that do not depend on a previous read.
     pub(crate) async fn commit(&self, rows: Vec<RowChange>) -> Result<(), Refusal> {
         self.lead()?.commit_rows(rows).await
     }
@@ -407,7 +416,7 @@ impl LeadershipHooks for Directory {
 
     fn end(&self, _: LeaderEpoch) {
         *self.lead.write() = None;
-        // Who hears of it finds no lead any more.
+        // Notify after clearing `lead`, so that a woken task finds the leadership gone.
         self.ready.send_replace(false);
     }
 

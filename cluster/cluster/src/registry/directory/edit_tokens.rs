@@ -1,7 +1,7 @@
-//! Tokens of scope `edit`, which handhelds show to a site's boxes.
+//! Tokens of scope `edit`, which handhelds present to a site's boxes.
 //!
-//! **Invariant:** no node accepts such a token. A node recognises it only to say why it is refused, and earlier releases compute its row's
-//! hash of no text.
+//! **Invariant:** no node accepts such a token. A node recognises it only to explain the refusal. Its hash has a
+//! prefix, so that no token text matches it in earlier releases.
 
 use twin_core::ids::{SiteId, TokenName};
 use twin_core::limits::EDIT_TOKEN_HASH_PREFIX;

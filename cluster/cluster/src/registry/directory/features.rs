@@ -17,7 +17,8 @@ impl NodeRow {
 }
 
 impl NodeTable<'_> {
-    /// The name of a node that does not support a feature, online or not. A single node needs no announcement: it is this one.
+    /// The name of a node that does not support a feature, whether online or not. A one-node cluster has none, since
+    /// its only node is this one.
     pub(crate) fn node_lacking(self, feature: ClusterFeature) -> Result<Option<String>, Refusal> {
         let nodes = self.directory.registry().node_table().nodes()?;
         let lacking = nodes.iter().find(|(_, node)| nodes.len() > 1 && !node.supports(feature));

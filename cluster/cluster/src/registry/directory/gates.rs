@@ -1,10 +1,10 @@
-//! Gates that keep new work out of a site while it is being deleted.
+//! Gates that keep new work out of a site while it is being deleted or sealed for a move.
 //!
-//! A site's row is in the directory and its twins are in a cell: no entry covers both. So a request that is about to put something into
-//! a site (a twin, a gateway) enters its gate, then looks at the row, and leaves when what it did is committed or refused; and
-//! a deletion of the site closes the gate first, which waits until no request is inside.
+//! No single entry covers both a site's row and its twins. So a request that adds a twin or gateway to a site first
+//! enters the site's gate, then checks the site's row, and leaves once its change is committed or refused. A deletion
+//! first closes the gate, which waits until no request is inside.
 //!
-//! **Invariant:** while a gate is closed, nothing is under way that was begun on an older look at the site's row.
+//! **Invariant:** once a gate is closed, no work is in flight that is based on an earlier read of the site's row.
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -30,17 +30,17 @@ struct SiteGate {
 pub(crate) struct SiteGates {
     used: Mutex<HashMap<SiteId, SiteGate>>,
     changed: Notify,
-    /// Sites whose gates stay closed, also under later leads.
+    /// Sealed sites, whose gates stay closed even under later leaders.
     sealed: Arc<SealedSites>,
 }
 
 impl SiteGates {
-    /// Gates of a cell of which these sites are sealed.
+    /// Creates the gates of a cell with these sealed sites.
     pub(crate) fn new(sealed: Arc<SealedSites>) -> Arc<Self> {
         Arc::new(Self { sealed, ..Self::default() })
     }
 
-    /// Goes in, unless the gate is closed just now. Whether there is a site at all is to be looked at from inside.
+    /// Enters a site's gate, unless it is closed. The caller must check that the site exists after entering.
     pub(crate) fn enter(self: &Arc<Self>, site: &SiteId) -> Result<GateEntryGuard, Refusal> {
         let mut gates = self.used.lock();
         self.sealed.check(site)?;
@@ -54,14 +54,15 @@ impl SiteGates {
         Ok(GateEntryGuard { gates: Arc::clone(self), site: site.clone() })
     }
 
-    /// Closes the gate until what this returns is dropped, and waits for those inside: a commit's deadline at most.
+    /// Closes a site's gate until the returned guard is dropped. Waits for the requests inside, which takes at most a
+    /// commit's deadline.
     pub(crate) async fn close(self: &Arc<Self>, site: &SiteId) -> ClosedGateGuard {
         self.until(|gates| {
             let gate = gates.entry(site.clone()).or_default();
             !std::mem::replace(&mut gate.is_closed, true)
         })
         .await;
-        // Made at once: should the caller give up while it waits, the gate opens again.
+        // Create the guard before waiting, so that the gate reopens if this future is cancelled.
         let closed = ClosedGateGuard { gates: Arc::clone(self), site: site.clone() };
         self.until(|gates| gates.get(site).is_none_or(|gate| gate.inside == 0)).await;
         closed
@@ -70,7 +71,7 @@ impl SiteGates {
     async fn until(&self, holds: impl Fn(&mut HashMap<SiteId, SiteGate>) -> bool) {
         loop {
             let mut changed = pin!(self.changed.notified());
-            // Before the look: what changes after it wakes this up.
+            // Register before the check, so that no notification after it is missed.
             changed.as_mut().enable();
             if holds(&mut self.used.lock()) {
                 return;
@@ -94,7 +95,7 @@ impl SiteGates {
     }
 }
 
-/// A request that is inside a gate, until this is dropped.
+/// Keeps a request inside a gate until it is dropped.
 #[derive(Debug)]
 pub(crate) struct GateEntryGuard {
     gates: Arc<SiteGates>,
@@ -102,7 +103,7 @@ pub(crate) struct GateEntryGuard {
 }
 
 impl GateEntryGuard {
-    /// Stays inside until the command is answered, whatever becomes of the caller.
+    /// Keeps the request inside the gate until the command's reply is sent, even if the caller is cancelled.
     pub(crate) fn until_answered(self, reply: ReplyHandle) -> ReplyHandle {
         ReplyHandle::once(move |answer| {
             reply.send(answer);
@@ -117,7 +118,7 @@ impl Drop for GateEntryGuard {
     }
 }
 
-/// A gate that is closed, until this is dropped.
+/// Keeps a gate closed until it is dropped.
 #[derive(Debug)]
 pub(crate) struct ClosedGateGuard {
     gates: Arc<SiteGates>,

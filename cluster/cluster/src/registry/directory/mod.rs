@@ -1,4 +1,4 @@
-//! Nodes, sites and tokens: few rows that every node has, and where each site lives. No twins.
+//! Cluster metadata: the rows of nodes, cells, sites and tokens, and each site's cell. Holds no twins.
 
 pub(crate) mod aws_certificates;
 pub(crate) mod aws_sessions;

@@ -1,43 +1,45 @@
-//! Rules by which a site moves from one cell to another: plain functions over plain rows.
+//! The rules for moving a site between cells, as pure functions of rows.
 //!
-//! The registry has a row for the latest move of a site ([`MoveRow`]), and each cell that the site touched has one of its own ([`MarkRow`]).
-//! Moves are numbered in the whole cluster. What the registry's leader asks of a cell names the move, may come late or twice, and changes
-//! nothing then.
+//! The registry has a row for each site's latest move ([`MoveRow`]), and each cell that was involved has its own mark
+//! ([`MarkRow`]). Moves are numbered across the cluster. Each request from the registry's leader to a cell carries the
+//! move's number, so a late or duplicate request changes nothing.
 //!
-//! **Invariant:** a site has one owner. The old cell answers nothing for a site from its seal on, and opens it again only for a move that the
-//! registry has cancelled. The new cell opens it only for a move that the registry has committed. The registry does one or the other.
+//! **Invariant:** a site has one owner. The old cell refuses all requests for a site from its seal on, and reopens it
+//! only if the registry has cancelled the move. The new cell opens it only if the registry has committed the move. The
+//! registry never does both.
 
 use serde::{Deserialize, Serialize};
 use twin_core::numbers::{CellId, WallTime};
 use twin_core::record;
 
-/// How far a move is.
+/// The phase of a move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum MoveStep {
     /// The old cell seals the site, and the new one copies its rows. Can be cancelled.
     Copying,
-    /// The site belongs to the new cell, which opens it; then the old one forgets its rows.
+    /// The site belongs to the new cell, which opens it. Then the old cell deletes its rows.
     Opening,
-    /// Cancelled: the old cell opens the site again, and the new one forgets its copy.
+    /// The move is cancelled: the old cell reopens the site, and the new cell deletes its copy.
     Cancelling,
-    /// Over. The row stays, as it says since when the site is where it is, and why.
+    /// The move has ended. The row remains, to record when and why the site came to its cell.
     Over,
 }
 
-/// The authority by which a site is in its cell.
+/// Who chose a site's cell.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PlacedBy {
-    /// Not chosen yet: the rule of nearness chooses, once it has measured.
+    /// Not chosen yet: automatic placement decides once it has measurements.
     #[default]
     Default,
-    /// The rule of nearness, which goes on watching.
+    /// Automatic placement, which keeps evaluating the site.
     Nearest,
-    /// An operator. The site does not move by itself.
+    /// An operator. The site does not move automatically.
     Pinned,
 }
 
 record! {
-    /// The latest move of a site, in the registry. Number 0: the site never moved, and the row only says by whom it is placed.
+    /// A site's latest move, in the registry. With number 0 the site has never moved, and the row only records who
+    /// placed it.
     #[derive(Clone, Debug, PartialEq)]
     pub(crate) struct MoveRow {
         /// Number among all moves of all sites.
@@ -50,17 +52,17 @@ record! {
         pub step: MoveStep,
         /// Epoch of the site in its new cell; 0: not committed.
         pub epoch: u64,
-        /// When the site came to the cell in which it is, for people.
+        /// When the site came to its current cell. Only for display.
         pub since: WallTime,
-        /// The reason why the site is in its cell, for people.
+        /// A human-readable reason why the site is in its cell.
         pub reason: String,
-        /// Authority that placed the site in its cell.
+        /// Who placed the site in its cell.
         pub by: PlacedBy = PlacedBy::Pinned,
     }
 }
 
 impl MoveRow {
-    /// Begins a move of a site that is where it is since then.
+    /// Creates the row of a new move. `since` is when the site came to its current cell.
     pub(crate) fn begin(number: u64, (from, to): (CellId, CellId), since: WallTime, reason: String) -> Self {
         Self { number, from, to, step: MoveStep::Copying, epoch: 0, since, reason, by: PlacedBy::Pinned }
     }
@@ -70,7 +72,7 @@ impl MoveRow {
         Self { by: PlacedBy::Default, ..Self::begin(0, (cell, cell), WallTime::default(), String::new()).over() }
     }
 
-    /// Is the site on its way, so that it can neither be deleted nor move elsewhere?
+    /// Whether the move is in progress, so that the site can neither be deleted nor begin another move.
     pub(crate) fn is_under_way(&self) -> bool {
         self.step != MoveStep::Over
     }
@@ -80,16 +82,18 @@ impl MoveRow {
         cells.contains(&self.from) || cells.contains(&self.to)
     }
 
-    /// The site belongs to the new cell from the commit of this on. `None`: the move is not copying any more.
+    /// Returns the row that, once committed, gives the site to the new cell. Returns `None` if the move is no longer
+    /// copying.
     ///
-    /// The epoch is above that of the sealed row and that in the registry, so that the new owner is above all that there were.
+    /// The new epoch is above both the sealed row's and the registry's, so that the new owner orders above all earlier
+    /// ones.
     pub(crate) fn committed(&self, sealed_epoch: u64, placed_epoch: u64, now: WallTime) -> Option<Self> {
         let epoch = sealed_epoch.max(placed_epoch) + 1;
         (self.step == MoveStep::Copying).then(|| Self { step: MoveStep::Opening, epoch, since: now, ..self.clone() })
     }
 
-    /// Returns the row of the cancelled move, in which the site stays where it is. `None`: it belongs to the new cell
-    /// already, or is about to stay anyway.
+    /// Returns the row that cancels the move, so that the site stays in its cell. Returns `None` if the move is already
+    /// committed or cancelled.
     pub(crate) fn cancelled(&self, why: &str) -> Option<Self> {
         let reason = format!("stayed: {why}");
         (self.step == MoveStep::Copying).then(|| Self { step: MoveStep::Cancelling, reason, ..self.clone() })
@@ -101,35 +105,36 @@ impl MoveRow {
     }
 }
 
-/// Relation of a cell to a site.
+/// A cell's state for a site that has moved, or is moving.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum SiteMoveMark {
     /// The cell has the site.
     Here,
-    /// The cell has the site's rows, and answers nothing for it.
+    /// The cell has the site's rows, and refuses all requests for the site.
     Sealed,
-    /// The cell copies the site's rows.
+    /// The cell is copying the site's rows.
     Coming,
-    /// The cell puts the copied rows in their places, where they may change. None is copied any more.
+    /// The cell is installing the copied rows under their real keys, where they may change. No more rows are copied.
     Opening,
     /// The cell has nothing of the site.
     Gone,
 }
 
 record! {
-    /// Memory of a cell of the latest move of a site.
+    /// A cell's record of the latest move of a site that involved it.
     #[derive(Clone, Copy, Debug, PartialEq)]
     pub(crate) struct MarkRow {
         /// Number of the move.
         pub number: u64,
-        /// Relation of the cell to the site since then.
+        /// The cell's state for the site in that move.
         pub mark: SiteMoveMark,
-        /// Highest epoch at which the site went to another cell: a row of the registry up to this one is an old copy.
+        /// The highest epoch at which the site left this cell. A registry row up to this epoch that places the site
+        /// here is stale.
         pub gone_epoch: u64 = 0,
     }
 }
 
-/// A request of a move that is over for this cell, or was never for it.
+/// A request for a move that has already ended in this cell, or never involved it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StaleMoveRequest;
 
@@ -144,7 +149,7 @@ impl MarkRow {
         Ok(Some(row).filter(|row| before != Some(*row)))
     }
 
-    /// Old cell, which has a site of this id: it is sealed for this move.
+    /// Old cell: seals the site for this move. The caller has checked that the cell has the site.
     pub(crate) fn seal(before: Option<Self>, number: u64) -> MoveMarkUpdate {
         match before {
             Some(MarkRow { number: last, .. }) if last > number => Err(StaleMoveRequest),
@@ -155,7 +160,7 @@ impl MarkRow {
         }
     }
 
-    /// Old cell: the move is cancelled. A seal of it that comes later finds that.
+    /// Old cell: reopens the site after a cancelled move. A late seal for that move is then refused as stale.
     pub(crate) fn reopen(before: Option<Self>, number: u64) -> MoveMarkUpdate {
         match before {
             Some(MarkRow { number: last, .. }) if last > number => Err(StaleMoveRequest),
@@ -168,7 +173,7 @@ impl MarkRow {
         }
     }
 
-    /// Old cell: the site went to another cell, at this epoch.
+    /// Old cell: records that the site has left for another cell, at this epoch.
     pub(crate) fn leave(before: Option<Self>, number: u64, epoch: u64) -> MoveMarkUpdate {
         match before {
             Some(MarkRow { number: last, mark: SiteMoveMark::Sealed, gone_epoch }) if last == number => {
@@ -179,7 +184,8 @@ impl MarkRow {
         }
     }
 
-    /// New cell: it copies the site's rows for this move. `has_site`: it has a site of this id.
+    /// New cell: begins to copy the site's rows for this move. `has_site` is whether the cell already has a site with
+    /// this id.
     pub(crate) fn come(before: Option<Self>, number: u64, has_site: bool) -> MoveMarkUpdate {
         match before {
             _ if has_site => Err(StaleMoveRequest),
@@ -191,7 +197,7 @@ impl MarkRow {
         }
     }
 
-    /// New cell: the site is this cell's, which puts its rows in their places.
+    /// New cell: begins to install the site's rows, after the move is committed.
     pub(crate) fn begin_opening(before: Option<Self>, number: u64) -> MoveMarkUpdate {
         match before {
             Some(MarkRow { number: last, mark: SiteMoveMark::Coming, .. }) if last == number => {
@@ -204,7 +210,7 @@ impl MarkRow {
         }
     }
 
-    /// New cell: the site is here, with all its rows.
+    /// New cell: opens the site, once all its rows are installed.
     pub(crate) fn open(before: Option<Self>, number: u64) -> MoveMarkUpdate {
         match before {
             Some(MarkRow { number: last, mark: SiteMoveMark::Opening, .. }) if last == number => {
@@ -215,7 +221,7 @@ impl MarkRow {
         }
     }
 
-    /// New cell: the move is cancelled. A request to copy that comes later finds that.
+    /// New cell: records that the move is cancelled. A late request to copy is then refused as stale.
     pub(crate) fn stay_away(before: Option<Self>, number: u64) -> MoveMarkUpdate {
         match before {
             Some(MarkRow { number: last, .. }) if last > number => Err(StaleMoveRequest),

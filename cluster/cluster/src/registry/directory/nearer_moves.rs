@@ -1,4 +1,4 @@
-//! The registry's side of moves that the rule of nearness asks for.
+//! The registry's side of moves that automatic placement or the controller requests.
 
 use twin_core::ids::SiteId;
 use twin_core::numbers::CellId;
@@ -14,10 +14,12 @@ use crate::refusals::newest;
 use crate::rows::encode;
 
 impl Directory {
-    /// Begins to move a site `from` its cell `to` a nearer one; where both are the same, notes that it has found its place. `seen` is the site's row
-    /// of moves by which the rule decided. `false`: nothing was changed, as the row is another one by now, or one of the cells is busy with a move.
+    /// Begins to move a site `from` its cell `to` another, or marks it as settled if both are the same. `seen` is the
+    /// move row on which the decision was based. Returns `false`, and changes nothing, if that row has changed, or if
+    /// either cell is busy with a move.
     ///
-    /// **Invariant:** the rule never overrules an operator. His word changes the row, and is looked for with the right to write.
+    /// **Invariant:** an automatic move never overrides an operator. An operator's decision changes the row, which is
+    /// compared under the write lock.
     pub(crate) async fn ask_nearer_move(
         &self,
         site: &SiteId,
@@ -45,7 +47,7 @@ impl Directory {
         writing.commit(rows).await.map(|()| true)
     }
 
-    /// Do both cells take sites, with no site on its way to or from either?
+    /// Whether both cells accept moves, and no site is moving to or from either.
     fn are_ready_for_move(&self, cells: [CellId; 2]) -> Result<bool, Refusal> {
         for site in self.moves_under_way()? {
             if self.latest_move(&site)?.is_some_and(|row| row.involves(cells)) {

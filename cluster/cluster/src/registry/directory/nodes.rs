@@ -56,7 +56,8 @@ impl NodeTable<'_> {
         Ok(read_by_all.unwrap_or(FORMAT_VERSION).min(FORMAT_VERSION))
     }
 
-    /// Does the directory know this node as it is now? One that was given another node's name keeps its own.
+    /// Whether this node's row matches its current addresses, format, features and name. A configured name that another
+    /// node has is ignored.
     pub(crate) fn knows(self, me: &ClusterMember, features: &[String]) -> bool {
         let Ok(nodes) = self.nodes() else { return false };
         let is_named = |row: &NodeRow| row.name == row.name_when_given(&me.name, &nodes);
@@ -81,7 +82,7 @@ impl NodeTable<'_> {
         members.into_iter().filter_map(gateway_address).collect()
     }
 
-    /// Notes the zone of the node that has this replica.
+    /// Records the zone of the node with this replica id.
     pub(crate) async fn set_zone(self, replica: ReplicaId, zone: String) -> Result<(), Refusal> {
         let writing = self.directory.writing().await?;
         match self.nodes()?.into_iter().find(|(_, row)| row.replica == replica && row.zone != zone) {
@@ -93,7 +94,7 @@ impl NodeTable<'_> {
         }
     }
 
-    /// Removes a node. The node that took its place is a node like any other from then on.
+    /// Deletes a node's row. Its replacement, if any, becomes an ordinary node.
     pub(crate) async fn erase_node(self, node: NodeId) -> Result<(), Refusal> {
         let writing = self.directory.writing().await?;
         let mut changes = vec![RowChange::delete(Family::Node, node_family::key(node))];
@@ -104,10 +105,11 @@ impl NodeTable<'_> {
         writing.commit(changes).await
     }
 
-    /// A node that leads alone says who it is and where; in a new lineage it gives the cluster a new life, in which there is no other node.
+    /// Updates the leader's own row with its name, key and addresses. In a new lineage, also gives the cluster a new
+    /// incarnation, and removes all other nodes.
     ///
-    /// **Invariants:** a restored or recovered cluster has another life than the one that it came from, before any other node can reach it.
-    /// And no two nodes get one name, but for a node and the one whose place it takes.
+    /// **Invariants:** a restored or recovered cluster has a different incarnation from its origin before any other
+    /// node can reach it. No two nodes share a name, except a node and its replacement.
     pub(crate) async fn settle(
         self,
         me: &ClusterMember,
@@ -134,11 +136,11 @@ impl NodeTable<'_> {
             .find(|(_, row)| !is_new_life && row.replica == me.replica)
             .or(nodes.first().filter(|_| is_new_life));
         let Some((id, own)) = own else {
-            // An operator removed this node, which is about to hear of it.
+            // An operator has removed this node, which is about to find out.
             return Ok(());
         };
         let id = *id;
-        // Where it is reached is known only once it listens.
+        // The REST and gateway addresses are empty until the node listens, so keep the stored ones.
         let or_before = |now: &String, before: &String| if now.is_empty() { before.clone() } else { now.clone() };
         let name = if is_new_life { me.name.clone() } else { own.name_when_given(&me.name, &nodes) };
         if name != me.name {
@@ -173,20 +175,20 @@ impl NodeTable<'_> {
         if changes.is_empty() { Ok(()) } else { writing.commit(changes).await }
     }
 
-    /// Notes that other nodes may lead: from now on a read needs a round that proves this node's lead.
+    /// Notes that other nodes may become leader, so that reads must confirm leadership with a quorum from now on.
     pub(crate) fn others_may_lead(self) -> Result<(), Refusal> {
         self.directory.lead()?.others_may_lead();
         Ok(())
     }
 }
 
-/// Does a storage that no node runs on hold a cluster of several nodes, which the node with this key founded? What was written just before a kill
-/// may not show yet.
+/// Whether a stopped node's storage holds a cluster of several nodes that the node with this key founded.
 ///
-/// **Invariant:** no other node starts as the founder's replica, whatever it lost of its files: two would vote under one number.
+/// **Invariant:** no other node starts with the founder's replica id, whichever of its files it has lost. Two nodes
+/// would vote under one id.
 pub async fn is_founder_of_others(storage: &Storage, key: &[u8; 32]) -> bool {
     let mut nodes = nodes_of(storage);
-    // After a kill, the latest joins may be in the log only. An unreadable log stops the node's start later on.
+    // After a crash, the latest joins may exist only in the log. An unreadable log fails the node's start later.
     if let Ok(mut tail) = storage.log_tail(FIRST_CELL).await {
         while !is_founder_among(&nodes, key)
             && let Ok(Some(rows)) = tail.next().await
@@ -198,14 +200,14 @@ pub async fn is_founder_of_others(storage: &Storage, key: &[u8; 32]) -> bool {
     is_founder_among(&nodes, key)
 }
 
-/// Do the rows, which may include several versions of one, name this founder and another node?
+/// Whether the rows name this founder and at least one other node. They may include several versions of one row.
 fn is_founder_among(nodes: &[NodeRow], key: &[u8; 32]) -> bool {
     nodes.iter().any(|row| row.replica != FOUNDING_REPLICA)
         && nodes.iter().any(|row| row.replica == FOUNDING_REPLICA && row.key == *key)
 }
 
-/// Does a storage that no node runs on belong to a cluster that the node with this key joined, or has no part in? One that was restored or recovered
-/// belongs to whoever starts it.
+/// Whether a stopped node's storage belongs to a cluster that the node with this key did not found: the node joined it,
+/// or is not a member. `false` for a restored or recovered storage, which any node may start.
 pub fn is_of_member(storage: &Storage, key: &[u8; 32]) -> bool {
     let Ok(reader) = storage.reader().group(FIRST_CELL) else { return false };
     let cluster = reader.get(Family::Cluster, &cluster_family::key()).ok().flatten();

@@ -12,7 +12,7 @@ use crate::rows::{RowError, decode};
 use crate::run_blocking;
 
 record! {
-    /// The beginning of a row with [`SiteLocator::Value`].
+    /// The leading field of a row with [`SiteLocator::Value`].
     struct RowWithSite {
         site: SiteId,
     }
@@ -23,7 +23,7 @@ pub(crate) fn site_in_value(row_type: &RowType, value: &[u8]) -> Result<SiteId, 
     Ok(decode::<RowWithSite>(row_type.name, value)?.site)
 }
 
-/// The types of rows that a site's move copies in turn. A twin's rows go with its entry in the site's index.
+/// The row types that a site's move copies, in order. A twin's rows are copied with its entry in the site's index.
 pub(crate) fn site_row_types() -> impl Iterator<Item = &'static RowType> {
     let is_of_site = |owner| matches!(owner, RowOwner::Site(_) | RowOwner::SiteIndex | RowOwner::Device);
     RowType::ALL.iter().filter(move |row_type| is_of_site(row_type.owner))
@@ -68,8 +68,8 @@ pub(crate) struct SiteRowsPage {
 }
 
 impl Directory {
-    /// Reads a page of a site's rows of one of the [`site_row_types`], looking at `limit` rows at most. Of a device's rows it returns only
-    /// those without a twin. Blocks.
+    /// Reads a page of a site's rows of one of the [`site_row_types`], scanning at most `limit` rows. Returns a
+    /// device's rows only if the device has no twin. Blocks.
     pub(crate) fn site_rows(
         &self,
         row_type: &RowType,
@@ -129,7 +129,8 @@ impl Directory {
         run_blocking(move || directory.site_rows(row_type, &site, after.as_deref(), limit)).await
     }
 
-    /// May an entry name a type of row, if only to delete one? A node of an earlier release stops at a family that it does not know.
+    /// Whether an entry may contain rows of this type, including deletions. A node of an earlier release stops at a
+    /// family that it does not know.
     pub(crate) fn may_write(&self, row_type: &RowType) -> bool {
         row_type
             .feature

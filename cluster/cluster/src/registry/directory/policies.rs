@@ -1,7 +1,7 @@
-//! Policies of Azure back offices. Such a client never shows its key: it signs with it, so the node has to have the key itself. A policy is a
-//! token in everything else.
+//! Shared access policies of Azure back offices. Such a client signs requests with its key instead of sending it, so
+//! the node must store the key itself. In all other respects a policy is a token.
 //!
-//! To a release without policies, a policy is a token that nobody holds.
+//! A release without policies sees a policy as a token that nobody holds.
 
 use std::fmt;
 
@@ -30,7 +30,8 @@ impl fmt::Debug for PolicyRow {
 }
 
 impl TokenStore<'_> {
-    /// The holder of the policy of this name, where `is_signed` says that its key signed the request, and the site of its new devices.
+    /// Authenticates a request by the named policy. `is_signed` checks whether a key signed the request. Returns the
+    /// caller, and the site of the devices that it registers.
     pub(crate) fn admit_policy(
         self,
         name: TokenName,

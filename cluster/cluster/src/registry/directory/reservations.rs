@@ -1,7 +1,8 @@
-//! Ids without a twin that belong to a site: those of its deleted MQTT devices (see [`twin_core::reservation`]), and those on its list.
+//! Twin ids that belong to a site although they have no twin: those of its deleted MQTT devices (see
+//! [`twin_core::reservation`]), and those on its enrolment list.
 //!
-//! **Invariant:** a reservation is in the cell that holds the id, and in no other. It is a device's row of credentials, committed with the
-//! twin's deletion, and it is deleted before the id passes to another cell.
+//! **Invariant:** a reservation exists only in the cell that holds the id. It is the device's credentials row, which is
+//! committed with the twin's deletion, and deleted before the id passes to another cell.
 
 use twin_core::credentials::{CredentialRegistration, DeviceCredentials};
 use twin_core::ids::{GatewayId, GatewayName, SiteId, TwinId};
@@ -14,7 +15,8 @@ use super::directory::{Directory, unreadable};
 pub(crate) use twin_core::ids::MQTT_GATEWAY;
 
 impl Directory {
-    /// A device's row of credentials. `latest`: what its grain has committed last, which may not be applied yet.
+    /// A device's credentials row. `latest` is the grain's most recent registration, which takes precedence because it
+    /// may not be applied yet.
     pub(crate) fn credential_row(
         &self,
         device: &TwinId,
@@ -26,7 +28,7 @@ impl Directory {
         }
     }
 
-    /// Is an id that has no twin reserved for another site than this one?
+    /// Whether an id without a twin is reserved for a site other than `site`.
     pub(crate) fn is_reserved_against(
         &self,
         device: &TwinId,
@@ -34,7 +36,7 @@ impl Directory {
         latest: Option<&CredentialRegistration>,
     ) -> Result<bool, Refusal> {
         let Some(row) = self.credential_row(device, latest)? else { return Ok(false) };
-        // An earlier release stored no site. Without a claim either, the id is reserved against all.
+        // Earlier releases stored no site. If there is no claim either, the id is reserved against every site.
         let holder = match row.reserved_for {
             Some(holder) => Some(holder),
             None => self.registry().claim(device)?.map(|claim| claim.site),
@@ -42,10 +44,11 @@ impl Directory {
         Ok(holder.as_ref() != Some(site))
     }
 
-    /// The credentials to store when a twin is deleted; `None`: it is no MQTT device, and its id becomes free.
+    /// The credentials to store when a twin is deleted; `None` if it is not an MQTT device, and its id becomes free.
     ///
-    /// `own`: its row of credentials, unless that goes with the twin. A device with a derived key has none, and is known by its last gateway.
-    /// A twin that was never attached counts where its site's devices have keys.
+    /// `own` is its credentials row, unless that is deleted with the twin. A device with a derived key has no row, and
+    /// is recognised by its last gateway. A twin that was never attached counts as an MQTT device if its site may have
+    /// device keys.
     pub(crate) fn credentials_to_reserve(
         &self,
         site: &SiteId,

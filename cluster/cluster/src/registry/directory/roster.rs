@@ -11,27 +11,28 @@ use twin_storage::consensus::ReplicaId;
 
 use super::directory::Directory;
 
-/// The cluster as a node that joined knows it before it has any rows. Kept in the node's data directory.
+/// The cluster's state as a new node learns it when it joins, before it has any rows. Stored in the node's data
+/// directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinedCluster {
-    /// The replica id that this node drew.
+    /// This node's random replica id.
     pub replica: ReplicaId,
-    /// The cluster's life.
+    /// The cluster's incarnation.
     pub life: ClusterIncarnation,
     /// The cluster's nodes at the time of joining, this one among them.
     pub members: Vec<ClusterMember>,
 }
 
-/// The nodes by the directory's rows on this node; while those are older than what the active node said last, by that.
+/// The cluster's members, from the local registry, or from the active node's last response while that is newer.
 ///
-/// **Invariant:** a node that joined knows all that were there. The copy that it gets first may be older, from when a founder was alone and
-/// had neither a key nor an address for others: by such rows it would refuse the leader that brings the newer ones. So would a member that
-/// was away while the present leader joined.
+/// **Invariant:** a node that has joined knows all members as of its join. The first rows that it receives may be
+/// older, from when the founder was alone, and had no key or peer address. With only those rows, it would refuse the
+/// leader that sends the newer ones. The same applies to a member that was offline while the current leader joined.
 pub(crate) struct MemberRoster {
     directory: Arc<Directory>,
-    /// The active node's last answer to this one: when it joined, or said where it is reached.
+    /// The active node's last response to this node's join request or announcement.
     told: RwLock<Option<JoinedCluster>>,
-    /// Members that were met elsewhere than the rows have them, by key.
+    /// Members that were seen at another address than their rows have, by key.
     moved: RwLock<BTreeMap<[u8; 32], AddressChange>>,
 }
 
@@ -47,9 +48,9 @@ impl MemberRoster {
         Self { directory, told: RwLock::new(joined), moved: RwLock::default() }
     }
 
-    /// The active node says who the members are.
+    /// Stores the member list that the active node has sent.
     pub(crate) fn hear(&self, told: JoinedCluster) {
-        // A restored backup of this cluster may have come to a member's address.
+        // Ignore another incarnation: a restored backup of this cluster may be running at a member's address.
         if told.life == self.life() {
             *self.told.write() = Some(told);
         }
@@ -59,7 +60,7 @@ impl MemberRoster {
     fn newer_than_rows(&self) -> Option<JoinedCluster> {
         let told = self.told.read();
         let newest = told.as_ref()?.members.iter().map(|member| member.node).max()?;
-        // Numbers of nodes only rise, also where one was removed since.
+        // Node numbers only rise, so this comparison also works if the newest node has since been removed.
         let has_all = self.directory.cluster().is_ok_and(|row| row.last_node >= newest);
         if has_all { None } else { told.clone() }
     }
@@ -71,7 +72,8 @@ impl MemberRoster {
         }
     }
 
-    /// The node with this key is reached there. Only a member that has proven its key is believed.
+    /// Records a new peer address for the member with this key. The caller must have authenticated the key. Ignores
+    /// keys of non-members.
     pub(crate) fn hear_of_move(&self, key: [u8; 32], to: &str) {
         let Some(member) = self.members_of_record().into_iter().find(|member| member.key == key) else { return };
         let mut moved = self.moved.write();

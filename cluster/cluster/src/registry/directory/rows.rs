@@ -14,31 +14,32 @@ use super::backups::BackupHistory;
 use super::sites::{ConflictPolicy, EnrolmentPolicy};
 use super::uplinks::UplinkRow;
 
-/// Newest format of the state that nodes read which say nothing of it.
+/// The newest state format that a node can read if its row names none.
 const FORMAT_OF_FIRST_CLUSTERS: u32 = 4;
 
 record! {
-    /// The cluster itself, in the directory.
+    /// The cluster-wide settings and counters.
     #[derive(Clone, Debug, PartialEq)]
     pub struct ClusterRow {
-        /// 16 random bytes in hexadecimal, made at the first start.
+        /// 16 random bytes in hexadecimal, generated at the first start.
         pub cluster_id: String,
         /// Product key that credentials of this cluster carry.
         pub product_key: String,
-        /// SHA-256 of the token that a data directory handed over last: it is not taken over a second time.
+        /// The SHA-256 of the last token imported from a data directory, so that it is not imported twice.
         pub handed_over: Option<[u8; 32]> = None,
-        /// Highest epoch of any site that was deleted: a site made now begins above it, so that owners stay in order when one is
-        /// made again.
+        /// The highest epoch of any deleted site. A new site begins above it, so that owners stay ordered if a site is
+        /// recreated.
         pub site_epoch_floor: u64 = 0,
-        /// Idempotency keys that made tokens. Here, and not with the tokens: a repeat must not make one again that was revoked.
+        /// The idempotency keys that have created tokens. They are not stored with the tokens, since a retry must not
+        /// recreate a revoked token.
         pub token_keys: UsedIdempotencyKeys = UsedIdempotencyKeys::default(),
-        /// The cluster's present [life](twin_consensus::peers::wire::ClusterIncarnation), and the lineage that it was drawn for.
+        /// The cluster's current random [incarnation](twin_consensus::peers::wire::ClusterIncarnation).
         pub life: [u8; 16] = [0; 16],
-        /// Zero: none was drawn.
+        /// The lineage for which `life` was generated; zero if it never was.
         pub life_lineage: u64 = 0,
-        /// Highest number of any node there was.
+        /// The highest node number ever assigned.
         pub last_node: u64 = 1,
-        /// Invitations of nodes that have not ended.
+        /// Invitations for nodes. Expired ones are removed when the next is created.
         pub invitations: Vec<InvitationRow> = Vec::new(),
         /// The key from which the keys of MQTT devices are derived; `None` if no such device was ever registered.
         pub device_master_key: Option<[u8; 32]> = None,
@@ -46,13 +47,14 @@ record! {
         pub former_device_key: Option<FormerDeviceKey> = None,
         /// Number of the latest move of any site.
         pub last_move: u64 = 0,
-        /// Moves that gave a site to its new cell.
+        /// The number of site moves that were committed.
         pub sites_given: u64 = 0,
-        /// Moves whose site only the new cell has any more.
+        /// The number of committed site moves that have finished, so that only the new cell has the site's rows.
         pub sites_arrived: u64 = 0,
         /// Highest number that a further cell ever had; 0: there never was one.
         pub last_cell: u32 = 0,
-        /// Highest [span](twin_core::recovery::LINEAGE_SPAN) of numbers into which the recovery of a further cell has raised any.
+        /// The highest [span](twin_core::recovery::LINEAGE_SPAN) to which the recovery of a further cell has raised any
+        /// counter.
         pub highest_span: u64 = 0,
         /// The changes of many twins that have started and not ended. Every cell reads this when a twin is written.
         pub open_changes: OpenChanges = OpenChanges::NONE,
@@ -73,7 +75,7 @@ record! {
     pub struct FormerDeviceKey {
         /// The key.
         pub key: [u8; 32],
-        /// Time from which no key derived from this one works. (The wall clock decides about the end of a credential, and about nothing else.)
+        /// The wall-clock time at which keys derived from this key stop working.
         pub until: WallTime,
     }
 }
@@ -90,12 +92,11 @@ record! {
     pub struct InvitationRow {
         /// SHA-256 of the invitation's secret.
         pub hash: [u8; 32],
-        /// Time from which the secret is refused. (As with tokens, the wall clock decides about the end of a credential, and about
-        /// nothing else.)
+        /// The wall-clock time at which the invitation expires.
         pub until: WallTime,
-        /// SHA-256 of the key of the node that used it: only that one may use it again.
+        /// The SHA-256 of the key of the node that used the invitation. Only that node may use it again.
         pub used_by: Option<[u8; 32]> = None,
-        /// Name of the node whose place the new one takes.
+        /// The name of the node that the new node replaces.
         pub replaces: Option<String> = None,
     }
 }
@@ -104,13 +105,13 @@ record! {
     /// A node, in the directory.
     #[derive(Clone, Debug, PartialEq)]
     pub struct NodeRow {
-        /// The node's name, shown to people.
+        /// The node's display name.
         pub name: String,
-        /// `core` or `edge`.
+        /// Always `core`.
         pub role: String,
-        /// The node's replica of the group.
+        /// The node's replica id, which is the same in all groups.
         pub replica: ReplicaId = FOUNDING_REPLICA,
-        /// SHA-256 of the public half of the node's key; zeros: it speaks to no other node.
+        /// The SHA-256 of the node's public key; zeros for a standalone node.
         pub key: [u8; 32] = [0; 32],
         /// The node's address for other nodes.
         pub peer: String = String::new(),
@@ -118,9 +119,9 @@ record! {
         pub http: String = String::new(),
         /// The node's address for gateways.
         pub quic: String = String::new(),
-        /// Number of the node that goes once this one has caught up.
+        /// The number of the node that this node replaces, which is removed once this node has caught up.
         pub replaces: Option<u64> = None,
-        /// Newest format of the state that it reads.
+        /// The newest state format that the node can read.
         pub state_format: u32 = FORMAT_OF_FIRST_CLUSTERS,
         /// The node's [zone](crate::node::zones); empty: it has none.
         pub zone: String = String::new(),
@@ -135,25 +136,26 @@ record! {
     pub struct CellRow {
         /// The cell's Raft group.
         pub cell: CellId,
-        /// A cell's life.
+        /// The cell's lineage, which rises with each restore or recovery.
         pub lineage: u64,
-        /// Whether the cell holds the home slots.
+        /// `true` for the first cell, and `false` for further cells.
         pub home: bool,
-        /// Name; empty: this is the first cell, which is called `first`.
+        /// The cell's name; empty for the first cell, which is called `first`.
         pub name: String = String::new(),
-        /// The replicas that have copies of a further cell, and vote. The first of those that its group began with founded it.
+        /// The replicas of a further cell, which all vote. The first of the initial voters founds the Raft group.
         pub voters: Vec<ReplicaId> = Vec::new(),
-        /// The voters are others than the group began with, and so none of them founds it.
+        /// Whether `voters` has changed since the group was created. If so, none of them may found the group.
         pub has_other_voters: bool = false,
-        /// [Zone](crate::node::zones) that a further cell is to be led from; empty: any.
+        /// The [zone](crate::node::zones) in which a further cell's leader should be; empty for any.
         pub zone: String = String::new(),
-        /// The group is given up, and one node's copy of it becomes another group.
+        /// Set while the group is abandoned, and one node's replica is being copied into a new group.
         pub recovery: Option<RecoveryRow> = None,
-        /// The group that this one was recovered from, while rows of sites still name that.
+        /// The group that this group was recovered from, while site rows still name the old group.
         pub follows: Option<CellId> = None,
-        /// The zone that all nodes with a copy are in; empty: any. Needs the feature `cell-within`.
+        /// The zone that all replicas must stay within; empty for any. Needs the feature `cell-within`.
         pub within: String = String::new(),
-        /// During a replica's move, the one of four `voters` that will go. The last voter is the target, and goes if the move is withdrawn.
+        /// During a replica move, the one of the four `voters` that will be removed. The last voter is the target, and
+        /// is named here if the move is withdrawn.
         pub leaving: Option<ReplicaId> = None,
     }
 }
@@ -162,7 +164,7 @@ record! {
     /// The recovery of a further cell.
     #[derive(Clone, Copy, Debug, PartialEq)]
     pub struct RecoveryRow {
-        /// The replica whose copy counts.
+        /// The surviving replica that the cell is recovered from.
         pub from: ReplicaId,
         /// Number of the new group.
         pub into: CellId,
@@ -210,25 +212,26 @@ record! {
         pub enrolment: EnrolmentPolicy,
         /// The policy for two gateways with the same credentials.
         pub conflict: ConflictPolicy = ConflictPolicy::Replace,
-        /// Whether the site is being deleted, with all that hangs on it: nothing new comes in, and the row goes last.
+        /// Whether the site is being deleted, with all of its data. It accepts no new work, and this row is deleted
+        /// last.
         pub deleting: bool = false,
         /// Idempotency keys of the site's changes.
         pub keys: UsedIdempotencyKeys = UsedIdempotencyKeys::default(),
         /// The mode and holder of the site's uplink.
         pub uplink: UplinkRow = UplinkRow::default(),
-        /// Title for people; empty: they call it by its id.
+        /// The site's display title; empty to show its id.
         pub title: String = String::new(),
-        /// Claims with lower numbers are those of an earlier site of this id.
+        /// Claims with lower numbers belong to an earlier site with the same id.
         pub claims_from: u64 = 0,
         /// Higher than that of every earlier site of this id: the cluster's epoch floor when the site was created.
         pub incarnation: u64 = 0,
-        /// Offline gateways and devices, and faults of boxes, open alarms without any rule.
+        /// Whether offline gateways, offline devices and faults of boxes open alarms without a rule.
         pub has_system_alarms: bool = true,
     }
 }
 
 impl SiteRow {
-    /// A site as it is made, where those deleted before had epochs up to `epoch_floor`.
+    /// Creates the row of a new site in the first cell. `epoch_floor` is the highest epoch of any deleted site.
     pub(crate) fn new(enrolment: EnrolmentPolicy, epoch_floor: u64) -> Self {
         let cell = crate::FIRST_CELL;
         let conflict = ConflictPolicy::default();

@@ -6,20 +6,20 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TokenScope {
-    /// Nothing at a node. The boxes of the token's site accept edits with it.
+    /// Grants nothing at a node. The boxes of the token's site accept edits with it.
     Edit,
     /// Only post devices' messages to templates.
     Report,
-    /// Look at twins and sites.
+    /// Read twins and sites.
     Read,
     /// Also change twins and call their devices.
     Steer,
-    /// Also change sites, gateways and tokens, and look at nodes and the audit log.
+    /// Also change sites, gateways and tokens, and read nodes and the audit log.
     Operate,
 }
 
 impl TokenScope {
-    /// All scopes, the least first.
+    /// All scopes, from the least to the most privileged.
     pub const ALL: [Self; 5] = [Self::Edit, Self::Report, Self::Read, Self::Steer, Self::Operate];
 
     /// The scope's name in request and response bodies.

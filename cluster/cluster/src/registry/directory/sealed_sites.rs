@@ -1,4 +1,5 @@
-//! Sites that are sealed in this cell: on their way to another one, or gone there with their rows not yet deleted.
+//! The sites that are sealed in this cell: they are moving to another cell, or have moved and their rows are not
+//! deleted yet.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,25 +11,26 @@ use twin_core::refusal::Refusal;
 
 use crate::limits::{MOVE_SLOW_AFTER, RETRY_MOVE_MS, RETRY_SLOW_MOVE_MS};
 
-/// Known to the leader. Looked at in each turn of a grain, which costs one read of memory where there is none.
+/// The leader's in-memory set of sealed sites. Checked in each turn of a grain, which costs one atomic load if the set
+/// is empty.
 #[derive(Debug, Default)]
 pub(crate) struct SealedSites {
     is_any: AtomicBool,
-    /// Each with the time since which this leader has known it as sealed.
+    /// The sealed sites, each with the time at which this leader first saw the seal.
     sites: RwLock<HashMap<SiteId, Instant>>,
-    /// For sites on their way here: the number of the latest move, and when a request first met it.
+    /// For sites that are moving here: the latest move's number, and when a request first ran into that move.
     arrivals: Mutex<HashMap<SiteId, (u64, Instant)>>,
 }
 
 impl SealedSites {
-    /// Takes over what is committed.
+    /// Replaces the set with the committed seals.
     pub(super) fn load(&self, sealed: HashSet<SiteId>) {
         let mut sites = self.sites.write();
         self.is_any.store(!sealed.is_empty(), Ordering::SeqCst);
         *sites = sealed.into_iter().map(|site| (site, Instant::now())).collect();
     }
 
-    /// Seals a site: nothing begins in it from now on.
+    /// Seals a site, so that no new work begins in it.
     pub(crate) fn insert(&self, site: &SiteId) {
         let mut sites = self.sites.write();
         sites.entry(site.clone()).or_insert_with(Instant::now);
@@ -41,13 +43,13 @@ impl SealedSites {
         self.is_any.store(!sites.is_empty(), Ordering::SeqCst);
     }
 
-    /// Refuses for a moment what concerns a sealed site.
+    /// Returns a retryable refusal if the site is sealed.
     pub(crate) fn check(&self, site: &SiteId) -> Result<(), Refusal> {
         let sealed = self.is_any.load(Ordering::SeqCst).then(|| self.sites.read().get(site).copied());
         sealed.flatten().map_or(Ok(()), |since| Err(closed_since(site, since)))
     }
 
-    /// The answer for a site that this move has given to the cell, but has not opened yet.
+    /// The refusal for a site that this move has given to the cell, but that the cell has not opened yet.
     pub(super) fn not_opened(&self, site: &SiteId, number: u64) -> Refusal {
         let mut arrivals = self.arrivals.lock();
         let known = arrivals.get(site).filter(|(known, _)| *known == number);
@@ -57,7 +59,8 @@ impl SealedSites {
     }
 }
 
-/// Writes stay closed however long it takes: only the registry knows whether the other cell has the site by now.
+/// The refusal for a site that a move has kept closed since `since`. The site stays closed however long the move takes,
+/// because only the registry knows whether the other cell owns it by now.
 fn closed_since(site: &SiteId, since: Instant) -> Refusal {
     if since.elapsed() < MOVE_SLOW_AFTER {
         return moves(site);
@@ -70,12 +73,12 @@ fn closed_since(site: &SiteId, since: Instant) -> Refusal {
     Refusal::Unavailable { message, retry_after_ms: RETRY_SLOW_MOVE_MS }
 }
 
-/// The answer while a site is between two cells. Gateways of all releases wait and send again.
+/// The refusal while a site is between two cells. Gateways of all releases wait and retry.
 pub(crate) fn moves(site: &SiteId) -> Refusal {
     Refusal::Busy { what: format!("site {site} is moving to another cell (Raft group)"), retry_after_ms: RETRY_MOVE_MS }
 }
 
-/// Takes the name of a twin's site out of a temporary refusal. Any site's gateway or token may have asked for the twin.
+/// Removes the name of a twin's site from a retryable refusal, since the caller may be another site's gateway or token.
 pub(super) fn without_site_name(mut refusal: Refusal, site: &SiteId) -> Refusal {
     if let Refusal::Busy { what: text, .. } | Refusal::Unavailable { message: text, .. } = &mut refusal {
         *text = text.replace(&format!("site {site}"), "the twin's site");

@@ -21,22 +21,22 @@ use crate::limits::REASON_BYTES_MAX;
 use crate::refusals::newest;
 use crate::rows::{decode, encode};
 
-/// Outcome of an operator's wish for a site's place.
+/// The outcome of an operator's request to place a site in a cell.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum MoveRequestOutcome {
-    /// The site is there, and stays.
+    /// The site is already in that cell, and stays.
     Stays,
-    /// The site is on its way there.
+    /// The site is moving to that cell, or its move away from the cell is being cancelled.
     UnderWay,
 }
 
 impl Directory {
-    /// The registry, as this node has it.
+    /// The local registry, which is `self` in the first cell.
     pub(crate) fn registry(&self) -> &Self {
         self.registry.as_deref().unwrap_or(self)
     }
 
-    /// The latest move of a site, as this node's copy of the registry has it.
+    /// A site's latest move, according to the local registry.
     pub(crate) fn latest_move(&self, site: &SiteId) -> Result<Option<MoveRow>, Refusal> {
         self.registry().get(Family::Cluster, &cluster_family::site_move(site), "move")
     }
@@ -54,25 +54,25 @@ impl Directory {
         Ok(found)
     }
 
-    /// Number of moves by which sites have changed their cell, as this node's copy of the registry has it; `None`: one is doing so.
+    /// The number of completed site moves in the local registry; `None` while a committed move is unfinished.
     ///
-    /// **Invariant:** between two looks that see the same number each site was in one cell, and in no other.
+    /// **Invariant:** between two calls that return the same number, each site was in exactly one cell.
     pub(crate) fn placement(&self) -> Result<Option<u64>, Refusal> {
         let ClusterRow { sites_given, sites_arrived, .. } = self.registry().cluster()?;
         Ok((sites_given == sites_arrived).then_some(sites_given))
     }
 
-    /// Memory of this cell of the latest move of a site.
+    /// This cell's mark for the latest move of a site that involved it.
     pub(crate) fn mark(&self, site: &SiteId) -> Result<Option<MarkRow>, Refusal> {
         self.get(Family::Cluster, &cluster_family::site_mark(site), "mark")
     }
 
-    /// Change of the cell's mark.
+    /// The row change that stores this cell's mark for a site.
     pub(crate) fn mark_change(site: &SiteId, row: &MarkRow) -> RowChange {
         RowChange::put(Family::Cluster, cluster_family::site_mark(site), encode(row))
     }
 
-    /// Learns which sites are sealed, before anything is served under a new lead.
+    /// Loads the sealed sites from their marks. A new leader must call this before it serves requests.
     pub(crate) fn learn_sealed(&self) -> Result<(), Refusal> {
         let mut sealed = HashSet::new();
         self.each_in_cluster(&cluster_family::site_marks(), |about, value| {
@@ -104,9 +104,10 @@ impl Directory {
         }
     }
 
-    /// Refuses for a moment where the site is, or may be, in another cell or on its way to this one. `row`: this cell's own.
+    /// Returns a retryable refusal if the site is or may be in another cell, or is still moving to this cell. `row` is
+    /// this cell's own row of the site.
     ///
-    /// The cell's own row counts, where it has one, and not a copy of the registry, which may be old.
+    /// The cell's own row takes precedence over the local registry, which may be stale.
     pub(super) fn check_here(&self, site: &SiteId, row: Option<&SiteRow>) -> Result<(), Refusal> {
         let elsewhere = || Err(in_another_cell(format_args!("site {site}")));
         if row.is_some_and(|row| row.cell != self.id) {
@@ -153,8 +154,8 @@ impl Directory {
         })
     }
 
-    /// Refuses an id without a claim while a site is copied to this further cell: this node's copy of the registry may lack the site's claims
-    /// until the cell opens the site.
+    /// Refuses an id without a claim while any site is being copied to this further cell: the local registry may lack
+    /// that site's claims until the cell opens the site.
     fn check_not_arriving(&self, twin: &TwinId) -> Result<(), Refusal> {
         let parts = || self.reader().scan(Family::Cluster, &cluster_family::all_site_parts(), None, 1);
         if self.registry.is_some() && !parts().map_err(unreadable)?.rows.is_empty() {
@@ -163,9 +164,11 @@ impl Directory {
         Ok(())
     }
 
-    /// Why the cell answers no command for a twin now. `site`: that of the twin, if there is one.
+    /// The reason why the cell must refuse commands for a twin now, if any. `site` is the twin's site, if the twin
+    /// exists.
     ///
-    /// **Invariant:** a cell never says that there is no twin of an id that another cell may have: a gateway would give up a message for good.
+    /// **Invariant:** a cell never reports a twin as missing if another cell may have it, because a gateway would
+    /// permanently give up on its message.
     pub(crate) fn closed_to(&self, twin: &TwinId, site: Option<&SiteId>) -> Option<Refusal> {
         if let Some(site) = site {
             return self.sealed.check(site).err().map(|refusal| without_site_name(refusal, site));
@@ -178,7 +181,7 @@ impl Directory {
             Ok(None) => return self.check_not_arriving(twin).err(),
             Err(refusal) => return Some(refusal),
         };
-        // The ids of a deleted site are the first cell's, wherever a later site of that id is.
+        // The ids of a deleted site belong to the first cell, even if a later site with the same id is in another cell.
         let is_void = |row: SiteRow| claim_rules::is_of_earlier_site(&claim, &row);
         if self.registry.is_none() && self.placed(&claim.site).is_ok_and(|row| row.is_some_and(is_void)) {
             return None;
@@ -190,10 +193,11 @@ impl Directory {
 
 /// Operations on moves that the registry's leader carries out.
 impl Directory {
-    /// Begins to move a site to a cell, or has it stay where it is.
+    /// Begins to move a site to a cell. If the site is already there, only records the reason and who placed it. If it
+    /// is being copied away from that cell, cancels that move.
     ///
     /// # Errors
-    /// The site is on its way to another cell, or can no longer stay.
+    /// The site is moving to another cell, or its move is too far advanced to cancel.
     pub(crate) async fn ask_move(
         &self,
         site: &SiteId,
@@ -246,7 +250,8 @@ impl Directory {
         newest(&writing, self.check_takes_sites(to).and_then(|()| self.check_takes_sites(placed.cell))).await?;
         let cluster = self.cluster()?;
         let cluster = ClusterRow { last_move: cluster.last_move + 1, ..cluster };
-        // A site that is sent out of a further cell rests as after any move, or the rule would bring it back before the cell can be removed.
+        // A site that is moved out of a further cell must not count as new. Automatic placement would otherwise move it
+        // back before the cell can be removed.
         let by = if by == PlacedBy::Default && placed.cell != crate::FIRST_CELL { PlacedBy::Nearest } else { by };
         let row = MoveRow { by, ..MoveRow::begin(cluster.last_move, (placed.cell, to), since, reason) };
         let own = RowChange::put(Family::Cluster, cluster_family::key(), encode(&cluster));
@@ -254,7 +259,8 @@ impl Directory {
         Ok(MoveRequestOutcome::UnderWay)
     }
 
-    /// Refuses for a moment while the site is on its way. To be asked of the registry, with the right to write it.
+    /// Returns a retryable refusal while the site is moving. Checks only in the registry, and must be called under its
+    /// write lock.
     pub(crate) fn check_stays(&self, site: &SiteId) -> Result<(), Refusal> {
         let is_registry = self.registry.is_none() && self.has_further_cells();
         if is_registry && self.latest_move(site)?.is_some_and(|row| row.is_under_way()) {
@@ -268,7 +274,7 @@ impl Directory {
         Ok((placed, self.latest_move(site)?))
     }
 
-    /// Changes the row of a move, if it still is this move in this step.
+    /// Replaces a move's row with `next`, if it still equals `before`.
     pub(crate) async fn step_move(
         &self,
         lead: &LeaderHandle,
@@ -289,9 +295,10 @@ impl Directory {
         writing.commit(rows).await
     }
 
-    /// Gives the site to its new cell, if it still is this move and copying.
+    /// Gives the site to its new cell, if the move's row still equals `before` and is copying.
     ///
-    /// **Invariant:** this entry is the moment of the move. Before it the site can only stay, after it only go.
+    /// **Invariant:** this entry is the commit point of the move. Before it the old cell owns the site, and after it
+    /// the move cannot be cancelled.
     pub(crate) async fn commit_move(
         &self,
         lead: &LeaderHandle,
@@ -323,7 +330,8 @@ impl Directory {
 
 /// Operations of the cells between which a site moves.
 impl Directory {
-    /// Serves a site that came from another cell, with the last of its rows. `gone`: the copy that is not needed any more.
+    /// Opens a site that has arrived from another cell, by committing the last of its rows. `gone` deletes the staged
+    /// part that held those rows.
     pub(crate) async fn open_moved(
         &self,
         lead: &LeaderHandle,
@@ -345,14 +353,16 @@ impl Directory {
         Ok(())
     }
 
-    /// Deletes a further cell's row of a site that the registry has no more. The mark keeps an old copy of the registry from making it again.
+    /// Deletes a further cell's row of a site that the registry has deleted. The mark keeps a stale registry from
+    /// recreating the site.
     pub(crate) async fn erase_released_site(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
         let Some(row) = self.placed(site)? else { return Ok(()) };
         let number = self.mark(site)?.map_or(0, |mark| mark.number);
         self.forget_site(lead, site, &MarkRow { number, mark: SiteMoveMark::Gone, gone_epoch: row.epoch }).await
     }
 
-    /// Forgets a site whose other rows are deleted. The first cell keeps its row, which says where the site is.
+    /// Deletes the row of a site whose other rows are deleted, and stores its mark. The first cell keeps its row, which
+    /// records the site's cell.
     pub(crate) async fn forget_site(&self, lead: &LeaderHandle, site: &SiteId, mark: &MarkRow) -> Result<(), Refusal> {
         let writing = self.writing_under(lead).await?;
         let mut rows = vec![Self::mark_change(site, mark)];

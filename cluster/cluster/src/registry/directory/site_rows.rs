@@ -17,38 +17,38 @@ use crate::rows::decode;
 /// A page of sites, ordered by id.
 pub(crate) struct SiteRowPage {
     pub(crate) rows: Vec<(SiteId, SiteRow)>,
-    /// More sites come behind the last row.
+    /// Whether more sites follow the last row.
     pub(crate) more: bool,
 }
 
-/// The number of sites, so that a new one is made without reading all others. Read and written by whoever may write sites.
+/// Caches the number of sites, so that creating a site needs no scan. Accessed only under the write lock.
 ///
-/// **Invariant:** a number counts under the lead that found it only, and none is kept while a change of it is under way: other leaders, and
-/// changes whose outcome is unknown, make and delete sites as well.
+/// **Invariant:** the count is valid only for the leadership that computed it, and is removed while a change is in
+/// flight. Other leaders, and changes with an unknown outcome, also create and delete sites.
 #[derive(Default)]
 pub(super) struct SiteCount(Mutex<Option<(LeaderEpoch, usize)>>);
 
 impl SiteCount {
-    /// The number, if it is known under this lead.
+    /// The count, if it is cached for this leadership.
     fn known(&self, lead: &LeaderHandle) -> Option<usize> {
         self.0.lock().filter(|(epoch, _)| *epoch == lead.epoch).map(|(_, sites)| sites)
     }
 
-    /// Takes the number out until the change that begins is committed.
+    /// Removes and returns the count. The caller stores the new count once its change is committed.
     pub(super) fn take(&self, lead: &LeaderHandle) -> Option<usize> {
         let known = self.known(lead);
         *self.0.lock() = None;
         known
     }
 
-    /// Keeps the number that holds under this lead.
+    /// Caches the count for this leadership.
     pub(super) fn keep(&self, lead: &LeaderHandle, sites: usize) {
         *self.0.lock() = Some((lead.epoch, sites));
     }
 }
 
 impl Directory {
-    /// Returns at most `limit` sites behind `after`, as applied here.
+    /// Returns at most `limit` sites after `after`, as applied locally.
     pub(crate) fn site_page(&self, after: Option<&SiteId>, limit: usize) -> Result<SiteRowPage, Refusal> {
         let after = after.map(site_family::key);
         let scan = self.reader().scan(Family::Site, &[], after.as_deref(), limit).map_err(unreadable)?;
@@ -75,14 +75,14 @@ impl Directory {
         Ok(found)
     }
 
-    /// How many sites are in each cell, as far as this group's rows say.
+    /// Counts the sites of each cell, according to this group's rows.
     pub(crate) fn sites_by_cell(&self) -> Result<BTreeMap<CellId, usize>, Refusal> {
         let mut sites = BTreeMap::new();
         self.each_site(|_, row| *sites.entry(row.cell).or_default() += 1)?;
         Ok(sites)
     }
 
-    /// The sites that are in a cell, as far as this group's rows say.
+    /// The sites of a cell, according to this group's rows.
     pub(crate) fn sites_in(&self, cell: CellId) -> Result<BTreeMap<SiteId, SiteRow>, Refusal> {
         let mut sites = BTreeMap::new();
         self.each_site(|site, row| sites.extend((row.cell == cell).then_some((site, row))))?;
@@ -101,7 +101,7 @@ impl Directory {
         }
     }
 
-    /// Refuses where there are as many sites as may be.
+    /// Fails if the limit of sites is reached.
     pub(super) fn has_room_for_a_site(&self, lead: &LeaderHandle) -> Result<(), Refusal> {
         if self.number_of_sites(lead)? >= SITES_MAX {
             return Err(Refusal::Invalid { message: format!("a cluster can have at most {SITES_MAX} sites") });
@@ -109,7 +109,7 @@ impl Directory {
         Ok(())
     }
 
-    /// Counts all sites, once a lead.
+    /// Returns the number of sites, and scans them only if no count is cached for this leadership.
     fn number_of_sites(&self, lead: &LeaderHandle) -> Result<usize, Refusal> {
         if let Some(sites) = self.site_count.known(lead) {
             return Ok(sites);
@@ -146,7 +146,7 @@ mod tests {
         NodeHandle::start(storage, ClusterOptions::default(), Arc::new(SystemClock::new())).await.unwrap().first_cell()
     }
 
-    /// Makes sites of these numbers, many in one entry.
+    /// Creates sites with these numbers, a thousand per entry.
     async fn make(cluster: &CellHandle, numbers: std::ops::Range<usize>) {
         let numbers: Vec<usize> = numbers.collect();
         for numbers in numbers.chunks(1000) {

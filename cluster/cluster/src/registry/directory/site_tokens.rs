@@ -1,13 +1,14 @@
-//! Tokens that are limited to one site: what the manager of a store gets.
+//! Tokens that are limited to one site, such as a store manager's.
 //!
-//! **Invariant:** to a release that does not know the limit such a token is one that nobody has. That release would pass over the site in the
-//! row and grant the scope for all sites, so the row holds a hash that it computes of no text.
+//! **Invariant:** a release that does not know the limit accepts no such token. It would ignore the site in the row,
+//! and grant the scope for all sites. So the row's hash has a prefix, and matches no token text in that release.
 //!
-//! **Invariant:** a token ends with its site. It is refused once the registry knows that the site is being deleted, and its row goes in the entry that deletes the
-//! site's, so a later site of that id does not inherit it.
+//! **Invariant:** a token ends with its site. It is refused once the registry knows that the site is being deleted. Its
+//! row is deleted in the same entry as the site's, so a later site with that id does not inherit it.
 //!
-//! Such a release counts these tokens towards its limit of 256, and sees only the first 256, even when it checks whether the last `operate` token is
-//! being revoked. A site that it deletes leaves its tokens valid for a new site with that id.
+//! An earlier release counts these tokens towards its limit of 256, and sees only the first 256, even when it checks
+//! whether the last `operate` token is being revoked. A site that it deletes leaves its tokens valid for a new site
+//! with that id.
 
 use parking_lot::Mutex;
 use twin_consensus::{LeaderEpoch, LeaderHandle};
@@ -19,10 +20,10 @@ use super::tokens::{TokenError, TokenRow, hash, removal};
 use super::views::TokenStore;
 use crate::limits::{SITE_TOKENS_MAX, TOKENS_MAX};
 
-/// Stands before the text of a site's token where that is hashed. No UTF-8 text has this byte.
+/// Prepended to a site token's text before hashing. This byte never occurs in UTF-8.
 const HASH_PREFIX: u8 = 0xff;
 
-/// Hash of a token's text, as the row of a token with this limit has it.
+/// The hash that a token's row stores for `text`, depending on whether the token is limited to a site.
 pub(super) fn text_hash(text: &str, site: Option<&SiteId>) -> [u8; 32] {
     match site {
         None => hash(text),
@@ -30,7 +31,7 @@ pub(super) fn text_hash(text: &str, site: Option<&SiteId>) -> [u8; 32] {
     }
 }
 
-/// Numbers of tokens, without those of the console.
+/// The numbers of tokens by kind, excluding console tokens.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct TokenCounts {
     unlimited: usize,
@@ -42,10 +43,10 @@ impl TokenCounts {
         *if is_of_site { &mut self.of_sites } else { &mut self.unlimited } += 1;
     }
 
-    /// The numbers with one more token.
+    /// Returns the counts with one more token.
     ///
     /// # Errors
-    /// There are as many of its kind as there may be.
+    /// The limit for that kind of token is reached.
     pub(super) fn with_one_more(mut self, is_of_site: bool) -> Result<Self, TokenError> {
         match is_of_site {
             true if self.of_sites >= SITE_TOKENS_MAX => return Err(TokenError::TooManyOfSites),
@@ -56,9 +57,11 @@ impl TokenCounts {
     }
 }
 
-/// The numbers as the latest new token left them, so that thousands are made in a row without reading all others each time.
+/// Caches the counts after the latest token creation, so that creating thousands of tokens does not scan all tokens
+/// each time.
 ///
-/// **Invariant:** numbers count under the lead that found them only, and every change of tokens takes them out before it commits.
+/// **Invariant:** the counts are valid only for the leadership that computed them, and every change of tokens clears
+/// them before it commits.
 #[derive(Default)]
 pub(super) struct CachedTokenCounts(Mutex<Option<(LeaderEpoch, TokenCounts)>>);
 
@@ -73,7 +76,7 @@ impl CachedTokenCounts {
 }
 
 impl TokenStore<'_> {
-    /// Takes the numbers of tokens out of the cache, or counts them. For the holder of the lock for writing.
+    /// Takes the token counts out of the cache, or computes them. The caller must hold the write lock.
     pub(super) fn take_token_counts(self, lead: &LeaderHandle) -> Result<TokenCounts, Refusal> {
         if let Some((_, counts)) = self.directory.token_counts.0.lock().take().filter(|(epoch, _)| *epoch == lead.epoch)
         {
@@ -86,7 +89,7 @@ impl TokenStore<'_> {
         Ok(counts)
     }
 
-    /// Refuses a site that is in no cell, or is being deleted.
+    /// Fails if the site does not exist, or is being deleted.
     pub(super) fn check_token_site(self, site: &SiteId) -> Result<(), Refusal> {
         match self.directory.placed(site)? {
             None => Err(Refusal::SiteNotFound { site: site.clone() }),
@@ -101,7 +104,8 @@ impl TokenStore<'_> {
         Ok(self.directory.placed(site)?.is_none_or(|row| row.deleting))
     }
 
-    /// Deletes the tokens of a site, in the entry that deletes its row. For the holder of the lock for writing.
+    /// The row changes that delete a site's tokens, for the entry that deletes the site's row. The caller must hold the
+    /// write lock.
     pub(super) fn site_tokens_removal(self, site: &SiteId) -> Result<Vec<RowChange>, Refusal> {
         self.directory.token_counts.clear();
         let tokens = self.tokens("")?;

@@ -16,12 +16,12 @@ pub enum EnrolmentPolicy {
     List,
 }
 
-/// The policy for two gateways that connect with the same credentials: one name, but different outboxes. A gateway that comes back with its
-/// own outbox always takes the place of its older session at once.
+/// The policy for two gateways that connect with the same credentials: one name, but different outboxes. A gateway that
+/// reconnects with its own outbox always replaces its older session immediately.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ConflictPolicy {
-    /// The newer gateway is let in and the older session is closed: a box that was exchanged goes on at once.
+    /// The newer gateway is admitted, and the older session is closed, so a replacement box works immediately.
     #[default]
     Replace,
     /// The newer gateway is refused while the older has a session: a stolen credential cannot push out its owner.
@@ -39,16 +39,16 @@ pub struct SiteChange {
     pub one_uplink: Option<bool>,
     /// The gateway that holds the uplink whenever it can; `Some(None)` allows any.
     pub pinned: Option<Option<GatewayName>>,
-    /// Title for people; empty: they call it by its id.
+    /// The site's display title; empty to show its id.
     pub title: Option<String>,
-    /// Whether offline gateways and devices, and faults of boxes, open alarms without any rule.
+    /// Whether offline gateways, offline devices and faults of boxes open alarms without a rule.
     pub has_system_alarms: Option<bool>,
 }
 
 /// The outcome of a change of a site, made now or earlier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SiteChangeOutcome {
-    /// The change made the site.
+    /// Whether the change created the site.
     pub created: bool,
     /// The change was made earlier, and this request had no effect.
     pub replayed: bool,

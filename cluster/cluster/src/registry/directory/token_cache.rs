@@ -1,9 +1,9 @@
-//! Tokens' rows as they were read last: every request over REST looks at one.
+//! A cache of token rows, since every REST request reads one.
 //!
-//! **Invariant:** what this gives is what reading the row now would give. A row is kept with the directory's last applied entry as it
-//! was *before* the row was read, and given only while that still is the last: nothing was applied since, so nothing changed. So there
-//! is nothing to invalidate, and a token that was revoked is refused by the next request that begins after its entry was applied,
-//! which is before the revocation is answered.
+//! **Invariant:** a cached row equals the result of a fresh read. Each row is tagged with the directory's last applied
+//! entry from *before* the read, and is returned only while that entry is still the last. So no explicit invalidation
+//! is needed. A revoked token is refused by every request that begins after the revocation is applied, which is before
+//! the revocation is acknowledged.
 
 use std::collections::HashMap;
 
@@ -14,19 +14,19 @@ use twin_storage::consensus::LogId;
 
 use super::tokens::TokenRow;
 
-/// Rows that were read, at most as many as there are tokens. Names that no token has are not kept: any client may invent them.
+/// The cached rows, at most one per token. Misses are not cached, since any client can invent names.
 #[derive(Default)]
 pub(crate) struct TokenCache(RwLock<CachedTokenRows>);
 
 #[derive(Default)]
 struct CachedTokenRows {
-    /// The last entry that was applied before all of them were read.
+    /// The last entry that was applied before all of `rows` were read.
     applied: Option<LogId>,
     rows: HashMap<TokenName, TokenRow>,
 }
 
 impl TokenCache {
-    /// The row of this name: as kept, or by `read`. `applied` says which entry was applied last.
+    /// Returns the named token's row from the cache, or else from `read`. `applied` returns the last applied entry.
     pub(crate) fn row(
         &self,
         name: &TokenName,
@@ -49,7 +49,7 @@ impl TokenCache {
                 kept.applied = before;
                 kept.rows.clear();
             }
-            // Otherwise it was read later than what is kept: then it shows a later state, too, and is not put among them.
+            // Otherwise another reader has moved the cache to a later entry, at which this row may be stale.
             if kept.applied == before {
                 kept.rows.insert(name.clone(), row.clone());
             }
@@ -124,7 +124,7 @@ mod tests {
         assert_eq!(scope(&one, None), None, "revoked by the second entry");
     }
 
-    /// Two threads: the one that began first comes last.
+    /// Simulates two threads, of which the one that began first finishes last.
     #[test]
     fn a_reading_that_was_overtaken_is_not_put_among_newer_ones() {
         let (kept, applied) = (TokenCache::default(), Cell::new(Some(at(1))));

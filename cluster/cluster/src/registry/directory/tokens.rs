@@ -1,14 +1,15 @@
-//! Admin tokens, in the directory: several, named, each with a scope and perhaps an end.
+//! Admin tokens. Each has a name, a scope and an optional expiry.
 //!
-//! **Invariant:** a token that is shown is nowhere but with its holder. The row has its SHA-256, and a token that is made here has 256
-//! random bits, so the hash gives nothing away: a stolen data directory can speak as nobody.
+//! **Invariant:** only its holder has a bearer token's text. The row stores its SHA-256, and a generated token has 256
+//! random bits, so the hash reveals nothing: a stolen data directory yields no usable bearer token.
 //!
-//! **The wall clock and the end of a token.** Nothing about twins is decided by wall time. The end of a credential is: there is no
-//! other way to say "until March", and a clock that is wrong does no more than refuse its holder early or late. Tokens without an
-//! end do not look at the clock.
+//! **Expiry uses the wall clock.** The order of twins' changes never depends on wall time, but there is no other way to
+//! express "until March". A wrong clock only makes a token expire early or late. Tokens without an expiry do not depend
+//! on the clock.
 //!
-//! A token is `twm.<name>.<secret>`: the name finds the row and is no secret, and the finder of a lost token knows which one to
-//! revoke. What has not that form is held against the token [`FIRST_TOKEN`], which the node's data directory hands over.
+//! A token's text is `twm.<name>.<secret>`. The name is not secret: it locates the row, and tells the finder of a lost
+//! token which one to revoke. Any other text is checked against the token [`FIRST_TOKEN`], which is imported from the
+//! node's data directory.
 
 use std::time::Duration;
 
@@ -42,7 +43,7 @@ pub use super::scopes::TokenScope;
 
 /// Name of the token that is in a node's data directory at its first start.
 pub const FIRST_TOKEN: &str = "admin";
-/// The prefix of tokens made here, by which a leaked one can be found.
+/// The prefix of generated tokens, by which a leaked token can be searched for.
 const PREFIX: &str = "twm.";
 /// Random bytes of a new token.
 const SECRET_BYTES: usize = 32;
@@ -51,21 +52,22 @@ record! {
     /// A token, in the directory.
     #[derive(Clone, Debug, PartialEq)]
     pub struct TokenRow {
-        /// Time at which the token was made.
+        /// When the token was created.
         pub created_at: WallTime,
         /// The token's permissions.
         pub scope: TokenScope,
-        /// SHA-256 of the token's text, behind a prefix where it has a site; of a policy's, of its key.
+        /// The SHA-256 of the token's text, which is prefixed if the token has a site. For a policy, the SHA-256 of its
+        /// key.
         pub hash: [u8; 32],
         /// Time from which the token is refused; `None`: never.
         pub expires_at: Option<WallTime>,
         /// The Azure back office's policy, if the token is one.
         pub policy: Option<PolicyRow> = None,
-        /// Admin token with which this one ends; `None`: this is no token of the console.
+        /// For a console token, the admin token that it ends with; otherwise `None`.
         pub parent: Option<ParentToken> = None,
-        /// The only site that the token reaches; `None`: all.
+        /// The only site that the token may access; `None` for all.
         pub site: Option<SiteId> = None,
-        /// The condition that selects the only sites that the token reaches.
+        /// A condition that selects the only sites that the token may access.
         pub group: Option<String> = None,
     }
 }
@@ -76,70 +78,71 @@ impl TokenRow {
     }
 }
 
-/// A token as it is shown: without anything that it could be guessed from.
+/// A token's public description, without its secret or hash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenView {
     /// The token's name.
     pub name: TokenName,
     /// The token's permissions.
     pub scope: TokenScope,
-    /// Time at which the token was made.
+    /// When the token was created.
     pub created_at: WallTime,
     /// Time from which the token is refused; `None`: never.
     pub expires_at: Option<WallTime>,
     /// Whether the token has expired.
     pub expired: bool,
-    /// The site in which an Azure back office's policy registers devices; `None`: the token is no policy.
+    /// The site in which an Azure back office's policy registers devices; `None` if the token is not a policy.
     pub policy_site: Option<SiteId>,
-    /// Admin token with which this one ends; `None`: this is no token of the console.
+    /// For a console token, the admin token that it ends with; otherwise `None`.
     pub console_of: Option<TokenName>,
-    /// The only site that the token reaches; `None`: all.
+    /// The only site that the token may access; `None` for all.
     pub site: Option<SiteId>,
-    /// The condition that selects the only sites that the token reaches.
+    /// A condition that selects the only sites that the token may access.
     pub group: Option<String>,
 }
 
-/// A token that is to be made.
+/// A request to create a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenRequest {
     /// The new token's name.
     pub name: TokenName,
     /// The new token's permissions.
     pub scope: TokenScope,
-    /// `None`: it never ends.
+    /// The token's lifetime; `None` if it never expires.
     pub lives_for: Option<Duration>,
     /// Makes the token the policy of an Azure back office, whose new devices belong to this site.
     pub policy_site: Option<SiteId>,
-    /// The only site that it is to reach; `None`: all. Not for a policy, nor with [`TokenScope::Operate`].
+    /// The only site that the token may access; `None` for all. Not allowed for a policy, or with
+    /// [`TokenScope::Operate`].
     pub site: Option<SiteId>,
-    /// The condition that selects the only sites that it is to reach, in place of `site`.
+    /// A condition that selects the only sites that the token may access, as an alternative to `site`.
     pub group: Option<String>,
 }
 
-/// A new token. Its text is here and nowhere else.
+/// A new token, with the only copy of its text.
 #[derive(Clone, PartialEq, Eq)]
 pub struct NewToken {
     /// The token's description.
     pub view: TokenView,
-    /// The token; of a policy, its key in base64.
+    /// The token's text, or a policy's key in base64.
     pub text: String,
 }
 
-/// The holder of a token that was taken.
+/// The caller behind an authenticated token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuthenticatedAdmin {
     /// The token's name.
     pub name: TokenName,
     /// The permissions of the caller's token.
     pub scope: TokenScope,
-    /// The only site that the token reaches; `None`: all.
+    /// The only site that the token may access; `None` for all.
     pub site: Option<SiteId>,
-    /// The condition that selects the only sites that the token reaches.
+    /// A condition that selects the only sites that the token may access.
     pub group: Option<String>,
     pub(super) hash: [u8; 32],
 }
 
-/// Why a token was not taken.
+/// Why a token failed authentication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TokenRejection {
     /// No such token, or revoked: the caller does not learn which.
@@ -158,7 +161,7 @@ pub enum TokenRejection {
     Unavailable(Refusal),
 }
 
-/// Why a token was not made or revoked.
+/// Why a token could not be created or revoked.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
     /// The name is taken.
@@ -173,7 +176,7 @@ pub enum TokenError {
         /// The name.
         name: TokenName,
     },
-    /// Without this token, nobody could make a token any more.
+    /// Without this token, nobody could create tokens any more.
     #[error(
         "{name} is the last non-expiring token with scope operate: create another first, or nobody could create tokens any more"
     )]
@@ -187,7 +190,7 @@ pub enum TokenError {
     /// The limit of sites' tokens is reached.
     #[error("a cluster can have at most {SITE_TOKENS_MAX} site tokens: revoke unused tokens")]
     TooManyOfSites,
-    /// The directory says no.
+    /// The registry refused the operation.
     #[error(transparent)]
     Refused(#[from] Refusal),
 }
@@ -222,7 +225,7 @@ pub(super) fn removal(name: &TokenName) -> RowChange {
     RowChange::delete(Family::Token, token_family::key(name))
 }
 
-/// A token's text. None of its key's characters is a dot.
+/// Formats a token's text. The encoded secret contains no dot, so the last dot ends the name.
 pub(super) fn token_text(name: &TokenName, key: &[u8; SECRET_BYTES]) -> String {
     format!("{PREFIX}{name}.{}", URL_SAFE_NO_PAD.encode(key))
 }
@@ -261,8 +264,10 @@ impl TokenStore<'_> {
         }
     }
 
-    /// **Invariant:** whatever is wrong with the token, the same is computed: one hash, one row looked for, one comparison that takes
-    /// as long wherever it fails. An attacker learns nothing from the time but whether a name is taken, and names are no secret.
+    /// Authenticates a token's text against the local rows.
+    ///
+    /// **Invariant:** every wrong token costs the same work: one hash, one row lookup, and one constant-time
+    /// comparison. Timing reveals only whether a name exists, and names are not secret.
     pub(crate) fn admit(self, text: &str, now: WallTime) -> Result<AuthenticatedAdmin, TokenRejection> {
         let name = claimed(text);
         let row =
@@ -294,8 +299,10 @@ impl TokenStore<'_> {
         Ok(!has_parent || self.has_lost_site(row)?)
     }
 
-    /// Returns the result of `find`. **Invariant:** that a credential is unknown leaves only once it is proven that this node leads: one that is
-    /// cut off has not heard of those that were made since.
+    /// Returns the result of `find`.
+    ///
+    /// **Invariant:** a credential is reported as unknown only after leadership is confirmed. A partitioned leader
+    /// lacks the credentials that were created since.
     pub(crate) async fn proven_unknown<T>(
         self,
         find: impl Fn() -> Result<T, TokenRejection>,
@@ -313,7 +320,7 @@ impl TokenStore<'_> {
         match self.token(&admin.name) {
             Ok(Some(row)) => row.hash == admin.hash && !row.has_ended(now) && self.is_orphan(&row, now) != Ok(true),
             Ok(None) => false,
-            // What cannot be read now was read before.
+            // The token was valid when it was authenticated, so a read error does not end it.
             Err(_) => true,
         }
     }
@@ -323,12 +330,12 @@ impl TokenStore<'_> {
         Ok(self.tokens("")?.into_iter().map(|(name, row)| view(name, &row, now)).collect())
     }
 
-    /// The token of this name; `None`: there is none of this name.
+    /// Looks up a token by name.
     pub(crate) fn token_view(self, name: &TokenName, now: WallTime) -> Result<Option<TokenView>, Refusal> {
         Ok(self.token(name)?.map(|row| view(name.clone(), &row, now)))
     }
 
-    /// Makes a token, with secrets from `random`.
+    /// Creates a token, with a secret from `random`.
     pub(crate) async fn make_token(
         self,
         wanted: TokenRequest,
@@ -366,8 +373,8 @@ impl TokenStore<'_> {
         Ok(NewToken { view: view(name, &row, now), text })
     }
 
-    /// Refuses a token that can't be made. Gives the row that remembers the key that it is made with, if it has one, and the numbers of
-    /// tokens with it.
+    /// Checks that a token can be created. Returns the row change that records its idempotency key, if any, and the
+    /// token counts including the new token.
     fn room_for(
         self,
         lead: &LeaderHandle,
@@ -385,7 +392,8 @@ impl TokenStore<'_> {
         Ok((spent, self.take_token_counts(lead)?.with_one_more(site.is_some())?))
     }
 
-    /// The row that remembers the key of a token that is made. Refused where it made a token before, also one that was revoked since.
+    /// Returns the row change that records a new token's idempotency key. Fails if the key has already created a token,
+    /// even one that was since revoked.
     fn spend(self, name: &TokenName, once: KeyedChange) -> Result<RowChange, Refusal> {
         let mut cluster = self.directory.cluster()?;
         let time = self.directory.time()?;
@@ -413,7 +421,7 @@ impl TokenStore<'_> {
 
     fn may_revoke(self, name: &TokenName) -> Result<(), TokenError> {
         let row = self.token(name)?.ok_or_else(|| TokenError::NotFound { name: name.clone() })?;
-        // A policy makes none.
+        // A policy does not count, since it cannot create tokens.
         let lasting =
             |row: &TokenRow| row.scope == TokenScope::Operate && row.expires_at.is_none() && row.policy.is_none();
         if lasting(&row) && !self.tokens("")?.iter().any(|(other, row)| other != name && lasting(row)) {
@@ -422,8 +430,8 @@ impl TokenStore<'_> {
         Ok(())
     }
 
-    /// Makes the token that a data directory hands over the token [`FIRST_TOKEN`], replacing an older one. The same text is accepted only
-    /// once, so that a revoked token does not come back because its file was forgotten.
+    /// Imports a data directory's token as [`FIRST_TOKEN`], replacing an older one. The same text is accepted only
+    /// once, so that a forgotten token file does not restore a revoked token.
     pub(crate) async fn hand_over(self, text: &str, now: WallTime) -> Result<(), Refusal> {
         let writing = self.directory.writing().await?;
         let cluster = self.directory.cluster()?;
@@ -492,7 +500,7 @@ mod tests {
         assert_ne!(one, secret(&ring::rand::SystemRandom::new()).unwrap());
     }
 
-    /// Of a release that knew no policies.
+    /// Decodes a row written by a release without policies.
     #[test]
     fn a_row_without_a_policy_is_a_token() {
         let earlier = encode(&(WallTime::new(1), TokenScope::Steer, [7_u8; 32], None::<WallTime>));

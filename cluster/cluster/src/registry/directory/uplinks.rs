@@ -24,9 +24,9 @@ record! {
         pub holder: Option<GatewayName> = None,
         /// Rises with each change of the holder.
         pub epoch: u64 = 0,
-        /// Time of the uplink's last change, for people.
+        /// When the uplink last changed. Only for display.
         pub since: WallTime = WallTime::default(),
-        /// Why, for people.
+        /// The reason for the last change. Only for display.
         pub why: String = String::new(),
     }
 }
@@ -53,7 +53,7 @@ impl UplinkRow {
 }
 
 impl Directory {
-    /// Passes the uplink on, if it still is as it was in this epoch. `false`: it is not.
+    /// Passes the uplink to `holder`, if its epoch still equals `epoch`. Returns `false` otherwise.
     pub(crate) async fn pass_uplink(
         &self,
         site: &SiteId,

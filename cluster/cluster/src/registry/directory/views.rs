@@ -1,4 +1,4 @@
-//! Parts of the directory that have a job of their own, as borrowed views of it.
+//! Borrowed views of the directory, each for one group of rows.
 
 use super::directory::Directory;
 

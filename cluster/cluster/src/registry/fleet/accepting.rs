@@ -21,11 +21,11 @@ use crate::limits::{ACCEPTED_BOXES_PAGE, INVITATIONS_OF_BOXES_MAX};
 use crate::registry::FeatureError;
 use crate::rows::{decode, encode, unreadable};
 
-/// A new invitation for boxes. The secret is shown once and stored nowhere.
+/// A new invitation for boxes. The secret is shown once, and only its hash is stored.
 pub struct NewInvitation {
     /// The secret that boxes present.
     pub secret: String,
-    /// The time from which it is refused.
+    /// When the invitation expires.
     pub expires_at: WallTime,
 }
 
@@ -36,7 +36,7 @@ pub struct Acceptance {
     pub serial: String,
     /// The gateway that the box becomes.
     pub gateway: GatewayId,
-    /// The box's public key; `None`: the first one that comes with a valid invitation.
+    /// The box's public key; `None` accepts the first key that comes with a valid invitation.
     pub key: Option<[u8; 32]>,
     /// Whether the box may take over an existing gateway and its twin. That revokes the gateway's key.
     pub replaces: bool,
@@ -49,7 +49,8 @@ impl Fleet {
         WriteGuard::new(self.context.lead()?, lock)
     }
 
-    /// Runs a change to its end even if the caller goes, so that no lock is released while a commit is in flight.
+    /// Runs a change to completion even if the caller is cancelled, so that no lock is released while a commit is in
+    /// flight.
     async fn to_the_end<T: Send + 'static>(
         &self,
         change: impl Future<Output = Result<T, FeatureError>> + Send + 'static,
@@ -174,7 +175,8 @@ impl Fleet {
             }
             AcceptPlan::Reserve(key) => {
                 self.context.require(ClusterFeature::BOX_ENROLMENT).await?;
-                // Without templates, an earlier release may lead the site's cell.
+                // Unless the feature `templates` is in use, the site's cell may be led by a release that lacks
+                // `ReserveReturning`.
                 let has_templates =
                     self.context.cell.node.registry.node_table().is_in_use(ClusterFeature::TEMPLATES)?;
                 let is_returning = has_templates

@@ -27,7 +27,7 @@ impl CellHandle {
         let Some((site, sender)) = restricted_caller(command) else { return Ok(()) };
         match self.box_of(twin)? {
             Some(owner) if sender == Some(&owner) => Ok(()),
-            // Released gateways back off after this refusal, and after no other permanent one.
+            // Gateways of existing releases back off after this refusal, but after no other permanent one.
             Some(owner) if sender.is_some() => Err(Refusal::OtherSite { site: owner.site }),
             Some(owner) if owner.site == *site => {
                 let message = format!(

@@ -28,14 +28,15 @@ pub struct FleetState {
     /// Held while the registry's rows are read, changed and committed.
     pub(super) writing: tokio::sync::Mutex<()>,
     pub(super) waiting: Mutex<WaitingList>,
-    /// Held from opening a tunnel's call until it is sent. A gateway drops a call that many later ones of the same twin have overtaken.
+    /// Held from opening a tunnel's call until it is sent, to keep calls in order. A gateway drops a call that many
+    /// later calls for the same twin have overtaken.
     pub(super) call_order: tokio::sync::Mutex<()>,
 }
 
 /// A request to a cell's leader.
 #[derive(Deserialize, Serialize)]
 pub enum FleetRequest {
-    /// Decides on a box that has proven its key from this address. To the first cell.
+    /// Asks the first cell to decide on a box that has proven its key from this address.
     Enrol(Box<Enrol>, String),
     /// Asks the site's cell whether the gateway exists.
     Exists(GatewayId),
@@ -56,7 +57,7 @@ pub enum FleetResponse {
     Exists(bool),
     /// The placeholder key.
     Reserve([u8; 32]),
-    /// The gateway's product key and devices; `None`: the gateway has neither key.
+    /// The gateway's product key and devices; `None` if the gateway's key is neither the placeholder nor the box's key.
     Install(Option<(String, Vec<TwinId>)>),
 }
 
@@ -91,7 +92,8 @@ impl Feature for Fleet {
 }
 
 impl Fleet {
-    /// Asks the leader of a site's cell. Boxed, since answering one request asks another.
+    /// Sends a request to the leader of a site's cell. Boxed because it is recursive: handling one request sends
+    /// another.
     pub(super) fn ask_site(
         &self,
         site: &SiteId,

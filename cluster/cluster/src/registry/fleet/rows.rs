@@ -36,7 +36,7 @@ record! {
         pub(super) gateway: GatewayId,
         /// The key under which the gateway was reserved.
         pub(super) placeholder: PublicKey,
-        /// The only key that may enrol under this serial number; `None`: the first invited one.
+        /// The only key that may enrol under this serial number; `None` accepts the first invited key.
         pub(super) key: Option<PublicKey>,
     }
 }

@@ -12,7 +12,7 @@ pub(super) struct Applicant<'a> {
     pub(super) key: PublicKey,
     /// The box's invitation is known, has not expired and is not used up.
     pub(super) is_invited: bool,
-    /// The gateway that it claims to have been, if it knows the cluster's product key.
+    /// The gateway that the box claims to have been, if the box knows the cluster's product key.
     pub(super) former: Option<&'a GatewayId>,
     /// Another serial number is accepted as that gateway.
     pub(super) is_replaced: bool,
@@ -21,7 +21,7 @@ pub(super) struct Applicant<'a> {
 /// The decision on an [`Applicant`].
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// The box is not even listed.
+    /// The box is refused, and not added to the waiting list.
     Uninvited,
     Wait(WaitReason),
     /// The serial number is to be bound to the box's key, which uses up one of the invitation's boxes.
@@ -30,7 +30,10 @@ pub(super) enum Verdict {
     Install(SerialRow),
 }
 
-/// **Invariant:** a serial number has one key. Without a valid invitation, only a key that the operator has named gets in.
+/// Decides on a box, given the row of its serial number.
+///
+/// **Invariant:** a serial number has one key. Without a valid invitation, only the key that is already named for or
+/// bound to the serial number is admitted.
 pub(super) fn judge(row: Option<SerialRow>, applicant: &Applicant<'_>) -> Verdict {
     let has_its_key = row.as_ref().is_some_and(|row| row.key == Some(applicant.key));
     if !has_its_key && !applicant.is_invited && applicant.former.is_none() {
@@ -109,7 +112,8 @@ pub(super) fn plan(
     if key.is_some() || row.key.is_none() {
         return Ok(AcceptPlan::Reserve(*key));
     }
-    // Unbinding would let the old key, which has the same invitation, come first again.
+    // Bind the new key directly. After an unbinding, the old key, which has the same invitation, could enrol first
+    // again.
     let mut others = waiting.iter().filter(|key| Some(**key) != row.key);
     match (others.next(), others.next()) {
         (None, _) => Ok(AcceptPlan::Unchanged),

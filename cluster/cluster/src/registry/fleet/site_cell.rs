@@ -86,8 +86,8 @@ impl Fleet {
         secret.map(|secret| secret.public_key()).ok_or_else(unexpected_response)
     }
 
-    /// Replaces the placeholder by the box's key. Returns the product key and the devices that the gateway served last; `None`: the gateway has
-    /// neither key.
+    /// Replaces the placeholder with the box's key. Returns the product key, and the devices that the gateway served
+    /// last. Returns `None` if the gateway's key is neither of the two.
     pub(super) async fn install(
         &self,
         gateway: &GatewayId,

@@ -17,7 +17,7 @@ pub enum WaitReason {
     OtherKey,
     /// The box's invitation is no longer valid, so the operator must name its key.
     NeedsKey,
-    /// The box holds the outbox of another gateway than the one that it is accepted as.
+    /// The box is accepted as one gateway, but still has another gateway's outbox.
     OtherGateway,
     /// The box's gateway was removed, or has other credentials now.
     Revoked,
@@ -73,11 +73,11 @@ pub struct WaitingBox {
     pub serial: String,
     /// The box's Ed25519 public key.
     pub key: [u8; 32],
-    /// The reason why it waits.
+    /// The reason why the box waits.
     pub reason: WaitReason,
     /// Whether its invitation is valid.
     pub is_invited: bool,
-    /// The gateway that it was before.
+    /// The gateway that the box was before.
     pub former: Option<GatewayId>,
     /// The address that it asked from.
     pub peer: String,
@@ -85,13 +85,13 @@ pub struct WaitingBox {
     pub self_test: String,
 }
 
-/// Waiting boxes with the monotonic time of their last request. Those without a valid invitation have a bound of their own, so that they cannot
-/// crowd out the others.
+/// Waiting boxes with the monotonic time of their last request. Boxes without a valid invitation have a separate bound,
+/// so that they cannot crowd out the others.
 #[derive(Default)]
 pub(super) struct WaitingList([BTreeMap<(String, PublicKey), (WaitingBox, Duration)>; 2]);
 
 impl WaitingList {
-    /// Lists a box, if there is room.
+    /// Adds a box to the list, unless the list is full.
     pub(super) fn note(&mut self, waiting: WaitingBox, now: Duration) {
         self.remove(&waiting.serial, waiting.key);
         let boxes = &mut self.0[usize::from(waiting.is_invited)];

@@ -1,10 +1,12 @@
-//! Copies the blocks of a site's series before the seal, so that the site is closed no longer for a year of readings than for none.
+//! Copies a site's series blocks before the seal, so that the time for which the site is closed does not grow with its
+//! stored readings.
 //!
-//! The old cell's leader watches the blocks, and the new cell puts all of them directly into their places, where nobody reads them until the
-//! site opens. After the seal it copies those that have changed. If the watch is gone by then, the copy starts again.
+//! The old cell's leader watches the blocks for changes. The new cell writes all blocks directly under their real keys,
+//! where they are not read until the site opens. After the seal it copies the blocks that have changed. If the watch is
+//! lost by then, the copy starts over.
 //!
-//! **Invariant:** a task reads the old cell when it runs, and makes a range of keys equal to what it read. So a task that comes late or twice
-//! only brings the copy up to date.
+//! **Invariant:** a task reads the old cell when it runs, and makes a range of keys equal to what it read. So a late or
+//! duplicate task only brings the copy up to date.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Bound;
@@ -62,7 +64,7 @@ impl BlockWatches {
         self.0.lock().remove(site);
     }
 
-    /// The next changed keys; `None`: the watch is gone.
+    /// Returns the next changed keys after `after`; `None` if the watch is lost.
     fn changed(&self, site: &SiteId, id: u64, after: Bytes) -> Option<Vec<Bytes>> {
         let mut watches = self.0.lock();
         let watch = watches.get_mut(site).filter(|watch| watch.id == id)?;
@@ -77,7 +79,7 @@ impl BlockWatches {
     }
 }
 
-/// The old cell.
+/// The old cell's side of copying blocks.
 impl SiteMoves {
     /// Reads the page at a cursor, and returns it with the next cursor.
     #[boxed_future]
@@ -119,10 +121,10 @@ impl SiteMoves {
         Ok((page.rows.into_iter().map(|(key, value)| RowChange::put(BLOCKS.family, key, value)).collect(), next))
     }
 
-    /// Begins to watch a site's blocks for a move, unless this node does so already.
+    /// Begins to watch a site's blocks for a move, unless this node already does. Returns the watch's id.
     fn watch_blocks(&self, site: &SiteId, move_number: u64) -> u64 {
         let mut watches = self.cell.block_watches.0.lock();
-        // A former leader does not hear that a move has ended.
+        // Drop the watches of finished moves, since a former leader is not told that a move has ended.
         watches.retain(|site, watch| {
             let latest = self.cell.directory.latest_move(site).ok().flatten();
             latest.is_none_or(|row| {
@@ -140,7 +142,7 @@ impl SiteMoves {
     }
 }
 
-/// The new cell.
+/// The new cell's side of copying blocks.
 impl SiteMoves {
     /// Copies the page at a cursor, and returns the next cursor.
     #[boxed_future]
@@ -169,7 +171,7 @@ impl SiteMoves {
         Ok(next)
     }
 
-    /// All blocks of a sealed site.
+    /// Fetches all blocks of a sealed site from the old cell.
     pub(super) async fn fetch_all_blocks(
         &self,
         site: &SiteId,
@@ -203,7 +205,8 @@ impl SiteMoves {
         }
     }
 
-    /// Deletes this cell's blocks of a site behind `after` and up to `upto`, except those to keep.
+    /// Deletes this cell's blocks of a site with keys after `after` and up to `upto`, except those for which `is_kept`
+    /// is true.
     pub(super) async fn delete_blocks(
         &self,
         lead: &LeaderHandle,
@@ -226,7 +229,7 @@ impl SiteMoves {
     }
 }
 
-/// The present rows of as many of these keys as fit into a part. Blocks.
+/// Reads the current rows of as many of these keys as fit into a part. Blocks the thread.
 fn read_keys(reader: &GroupReader, keys: Vec<Bytes>) -> Result<Vec<RowChange>, Refusal> {
     let mut rows = Vec::new();
     let mut bytes = 0;

@@ -26,12 +26,12 @@ pub(crate) struct MoveSignals {
     /// Notified when a move has begun.
     pub(crate) wake: Notify,
     pub(crate) holds: SiteHolds,
-    /// See [`RegistryHandle::hold_moves`].
+    /// The breakpoint that [`RegistryHandle::hold_moves`] has set.
     pub(super) hold: watch::Sender<Option<MoveBreakpoint>>,
     pub(super) held: watch::Sender<Option<MoveBreakpoint>>,
 }
 
-/// Point at which a move is held, for tests.
+/// A point at which tests can pause a move.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MoveBreakpoint {
@@ -115,7 +115,7 @@ impl Driver for MoveDriver {
 }
 
 impl MoveDriver {
-    /// Seals the site, has some of it copied, and commits the move once all is copied.
+    /// Seals the site, copies some of its parts, and commits the move once all are copied.
     async fn copy(
         &self,
         lead: &LeaderHandle,
@@ -156,7 +156,7 @@ impl MoveDriver {
         Ok(())
     }
 
-    /// Has the site's series blocks copied, as far as that is possible before the seal, or all of them.
+    /// Copies the site's series blocks: the bulk of them before the seal, and the changed ones too if `is_sealed`.
     async fn copy_blocks(
         &self,
         site: &SiteId,
@@ -183,7 +183,7 @@ impl MoveDriver {
         }
     }
 
-    /// Claims the ids of a sealed site's twins for it, which it needs in a further cell.
+    /// Commits claims for a sealed site's twin ids, which the site needs in a further cell.
     async fn claim_twins(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
         let mut after = None;
         loop {
@@ -209,7 +209,7 @@ impl MoveDriver {
         }
     }
 
-    /// Has the new cell serve the site, and then the old one forget it.
+    /// Finishes a committed move: the new cell opens the site, and then the old cell deletes its rows.
     async fn hand_over_site(
         &self,
         lead: &LeaderHandle,
@@ -228,16 +228,16 @@ impl MoveDriver {
         Ok(())
     }
 
-    /// Has the old cell serve the site again, and then the new one forget its copy.
+    /// Undoes a cancelled move: the old cell reopens the site, and then the new cell deletes its copy.
     async fn roll_back(&self, lead: &LeaderHandle, site: &SiteId, row: &MoveRow) -> Result<(), Refusal> {
-        // Where the site was deleted meanwhile, there is nothing to open.
+        // Ignore a permanent refusal: if the site was deleted meanwhile, there is nothing to reopen.
         if let Err(refusal) = self.cell.site_moves().run_task_in(row.from, site, row.number, MoveTask::Reopen).await
             && refusal.retry_after().is_some()
         {
             return Err(refusal);
         }
         if let Err(refusal) = self.cell.site_moves().run_task_in(row.to, site, row.number, MoveTask::StayAway).await {
-            // A copy that is left is hidden, and goes with the next one.
+            // A leftover copy is hidden, and the site's next move to that cell deletes it.
             tracing::warn!(%site, cell = %row.to, %refusal, "failed to delete the partial copy of a site after its move was cancelled");
         }
         self.cell.directory.step_move(lead, site, row, row.over()).await
@@ -256,11 +256,11 @@ impl MoveDriver {
     }
 }
 
-/// Memory of the driver of a move.
+/// The in-memory state of one site's move driver.
 struct MoveDriverState {
-    /// When a step succeeded last.
+    /// When a step last succeeded.
     progressed_at: Instant,
-    /// Number of the move for which the twins' ids are claimed.
+    /// The number of the move for which the twins' ids have been claimed.
     claimed: u64,
     /// The number of a move, and how far its series blocks are copied.
     blocks: (u64, BlockCursor),

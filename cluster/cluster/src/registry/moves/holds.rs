@@ -1,9 +1,10 @@
-//! Reads of all cells, and the holds that keep site moves from spoiling them.
+//! Reads of all cells, and the holds that keep site moves from invalidating them.
 //!
-//! A site that changes its cell during such a read could be missed, or counted twice. While any hold exists, no move closes its site.
+//! A site that changes its cell during such a read could be missed, or counted twice. While any hold exists, no move
+//! closes its site.
 //!
-//! **Invariant:** a read is validated by the registry's count of moves, never by its hold. Holds live only in the memory of the registry's
-//! leader, so a failover or an earlier release can cost a retry, but no wrong answer.
+//! **Invariant:** a read is validated by the registry's count of moves, never by its hold. Holds live only in the
+//! memory of the registry's leader, so a failover or an earlier release can cause a retry, but never a wrong result.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use crate::registry::RegistryHandle;
 /// The holds on the registry's leader.
 #[derive(Debug, Default)]
 pub(crate) struct SiteHolds {
-    /// Each belongs to a running request, and requests are bounded.
+    /// The expiry of each hold, by id. Each hold belongs to a running request, so their number is bounded.
     expiries: Mutex<BTreeMap<u64, Instant>>,
     permit: MovePermit,
 }
@@ -44,7 +45,8 @@ impl SiteHolds {
         self.expiries.lock().values().any(|expiry| Instant::now() < *expiry)
     }
 
-    /// An earlier leader's move ignores holds, because its site may be closed already.
+    /// Returns a permit to close a site, unless a hold exists. A move inherited from an earlier leader ignores holds,
+    /// because its site may be closed already.
     pub(super) fn permit(&self, is_inherited: bool) -> Option<MovePermit> {
         // Cloned first, so that a hold which arrives during the check waits for this move.
         let permit = self.permit.clone();
@@ -80,8 +82,8 @@ fn site_is_moving() -> Refusal {
 }
 
 impl RegistryHandle {
-    /// Runs a short read of all cells, and repeats it under a hold if a move has spoilt it. A result that `is_partial` is returned unchecked,
-    /// since a move may be waiting for the very cell that is missing.
+    /// Runs a short read of all cells, and repeats it under a hold if a move has invalidated it. A result that
+    /// `is_partial` is returned unchecked, since a move may be waiting for the very cell that is missing.
     pub async fn read_all_cells<T, E: From<Refusal>, F: Future<Output = Result<T, E>>>(
         &self,
         read: impl Fn() -> F,
@@ -105,7 +107,7 @@ impl RegistryHandle {
         Ok(result)
     }
 
-    /// Pauses new moves, and waits for those under way. This node's copy of the registry then knows every site's cell.
+    /// Pauses new moves, and waits for those in progress. The local registry then knows every site's cell.
     ///
     /// # Errors
     /// [`Refusal::Busy`]: a site stays between two cells for [`MOVE_PATIENCE`].
@@ -142,7 +144,8 @@ impl RegistryHandle {
         self.node.ask_leader(FIRST_CELL, &MemberRequest::HoldSites(id, is_held)).await
     }
 
-    /// A failed renewal or release leaves the hold to expire.
+    /// Renews a hold until `released` is cancelled, and then releases it. If a renewal or the release fails, the hold
+    /// expires.
     async fn renew_hold(self, id: u64, released: CancellationToken) {
         let renew = async {
             loop {

@@ -1,19 +1,23 @@
-//! A site moves from one cell to another, with its twins, gateways and lists, and all that lets its MQTT devices in.
+//! Moves a site from one cell to another, with its twins, gateways, enrolment lists and the credentials of its MQTT
+//! devices.
 //!
-//! The leader of the first cell drives it, by the [rules](crate::registry::directory::moves) and the registry's row, which says how far a move is; a new
-//! leader goes on from there. It asks the leaders of both cells for one thing after the other, each of which may be asked for twice:
+//! The first cell's leader drives the move, by the [rules](crate::registry::directory::moves) and the registry's move
+//! row, from which a new leader resumes. It sends the leaders of both cells one task at a time, and each task is
+//! idempotent:
 //!
-//! 1. The new cell copies the blocks of series (`blocks`). Then the old cell answers `busy` for the site from now on, waits for what is under way, and commits a seal (`old_cell`).
-//! 2. The new cell copies the rows, part by part, into rows that nobody reads, and raises its floors (`new_cell`).
+//! 1. The new cell copies the series blocks (`blocks`). Then the old cell starts refusing the site's requests as
+//!    `busy`, waits for work in flight, and commits a seal (`old_cell`).
+//! 2. The new cell copies the rows in parts, into hidden staging rows, and raises its floors (`new_cell`).
 //! 3. The registry gives the site to the new cell, at a higher epoch. Until then the move can be cancelled.
-//! 4. The new cell puts the rows in their places, the site's own last, and serves it.
-//! 5. The old cell sends the site's gateways on, and deletes its rows once all nodes of the new one have them. No observer hears of that: the twins live on.
+//! 4. The new cell installs the rows under their real keys, the site's own row last, and serves the site.
+//! 5. The old cell redirects the site's gateways, and deletes its rows once the new cell has replicated them. Observers
+//!    get no deletion events, since the twins still exist.
 //!
-//! **Invariant:** what was acknowledged is in the copy. The seal stands behind all of it in the old cell's log, and the copy is read behind the
-//! seal.
+//! **Invariant:** the copy contains every acknowledged write. The seal follows all of them in the old cell's log, and
+//! the copy is read after the seal.
 //!
-//! The site is closed to writes while it is copied, because a copy under writes would lose some of them or revive deleted twins. Only series blocks,
-//! which can outweigh all other rows, are copied earlier.
+//! The site is closed to writes while it is copied, because a copy under writes would lose some of them or revive
+//! deleted twins. Only series blocks, which can outweigh all other rows, are copied earlier.
 
 mod blocks;
 mod driver;

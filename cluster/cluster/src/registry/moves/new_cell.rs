@@ -1,4 +1,4 @@
-//! The new cell of a site that moves: copies its rows, hidden, and puts them in their places once the site is the cell's.
+//! The new cell's side of a site move: it copies the rows into hidden parts, and installs them once it owns the site.
 
 use std::sync::atomic::Ordering;
 
@@ -40,7 +40,8 @@ impl SiteMoves {
         Ok(lead)
     }
 
-    /// Copies parts of a sealed site for a while. `true`: all are here. Asked again it goes on behind the last.
+    /// Copies parts of a sealed site for a bounded time, resuming after the last stored part. Returns `true` once all
+    /// parts are stored.
     pub(super) async fn copy_site(&self, site: &SiteId, number: u64, from: CellId) -> Result<bool, Refusal> {
         let lead = self.expect_site(site, number).await?;
         let (mut count, after) = match self.latest_part(site)? {
@@ -68,7 +69,8 @@ impl SiteMoves {
         }
     }
 
-    /// All rows of a site that was given to a cell which was lost before it opened the site. `None`: the old cell has them no more.
+    /// Fetches all rows of a site whose new cell was lost after the move's commit, but before it opened the site.
+    /// Returns `None` if the old cell no longer has them.
     pub(crate) async fn rows_of_given_site(
         &self,
         site: &SiteId,
@@ -101,7 +103,7 @@ impl SiteMoves {
         }
     }
 
-    /// Reads a part where the old cell is led.
+    /// Fetches a part from the old cell's leader.
     async fn fetch(
         &self,
         site: &SiteId,
@@ -139,12 +141,12 @@ impl SiteMoves {
         if !self.cell.directory.mark(site)?.is_some_and(comes) {
             return Err(outdated(site)(crate::registry::directory::moves::StaleMoveRequest));
         }
-        // The latest comes first.
+        // Keys count down, so that the latest part sorts first.
         let key = cluster_family::site_part(site, u64::MAX - count);
         writing.commit(vec![RowChange::put(Family::Cluster, key, encode(&part))]).await
     }
 
-    /// The latest part that was copied, and how many there are.
+    /// The number of stored parts, and the latest part.
     fn latest_part(&self, site: &SiteId) -> Result<Option<(u64, SiteRowsPart)>, Refusal> {
         let broken = |error: &dyn std::fmt::Display| unreadable("a copy of a site", error);
         let scan = self.cell.store.reader().scan(Family::Cluster, &cluster_family::site_parts(site), None, 1);
@@ -171,7 +173,7 @@ impl SiteMoves {
     async fn drop_parts(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
         while let Some((last, _)) = self.latest_part(site)? {
             let all: Vec<u64> = (1..=last).collect();
-            // From the first on, so that the latest still says how many there were.
+            // Delete the oldest first, so that after an interruption the latest part still gives the count.
             for numbers in all.chunks(MOVE_PART_ROWS) {
                 let delete = |count: &u64| {
                     RowChange::delete(Family::Cluster, cluster_family::site_part(site, u64::MAX - *count))
@@ -182,7 +184,7 @@ impl SiteMoves {
         Ok(())
     }
 
-    /// Serves a site that belongs to this cell now, once all its rows are in their places.
+    /// Installs all copied rows of a site that this cell now owns, and then serves the site.
     pub(super) async fn open_moved(&self, site: &SiteId, number: u64, epoch: u64) -> Result<(), Refusal> {
         let directory = &self.cell.directory;
         let lead = directory.lead()?;
@@ -196,7 +198,7 @@ impl SiteMoves {
         };
         let hooks = self.cell.store.hooks();
         hooks.iter().try_for_each(|hook| hook.site_arriving(site))?;
-        // Before any twin is in its place, so that the mark precedes all of the site's events.
+        // Mark the arrival before any twin is installed, so that the mark precedes all of the site's events.
         if let Some(events_end) = self.events_end(site)? {
             self.cell.store.mark_arrival(&lead, site, events_end).await?;
         }
@@ -208,7 +210,7 @@ impl SiteMoves {
                 let opened = directory.open_moved(&lead, site, (epoch, &mark), part.rows, gone).await;
                 hooks.iter().for_each(|hook| hook.rows_installed());
                 opened?;
-                // Deletions of a removed gateway's twins go on here.
+                // Resume any deletion of a removed gateway's twins in this cell.
                 self.cell.sites().settle_mark(None);
                 return Ok(());
             }
@@ -217,22 +219,23 @@ impl SiteMoves {
             let committed = lead.commit_rows(part.rows.into_iter().chain([gone]).collect()).await;
             self.cell.arrivals_of_wills.fetch_add(u64::from(has_wills), Ordering::Relaxed);
             committed?;
-            // Who asked for them before found none here.
+            // Evict grains that were loaded before these rows arrived, and so found no twin.
             self.cell.store.passivate(&lead, &twins).await?;
         }
         Err(unreadable(format_args!("the copy of site {site}"), "no parts were copied"))
     }
 
-    /// Resolves once all nodes of this cell have what is committed, or some have lacked it for a while: the old cell keeps the site's rows until then.
+    /// Waits until all online nodes of this cell have the committed entries, or for a bounded time. The old cell keeps
+    /// the site's rows until then.
     pub(super) async fn wait_for_replication(&self) -> Result<(), Refusal> {
         let raft = self.cell.raft()?;
         let begun = Instant::now();
-        // Of the node that lacks most, and of what is committed.
+        // Returns the lowest matched index of the online nodes, and the commit index.
         let look = || {
             let metrics = raft.metrics();
             let metrics = metrics.borrow_watched();
             let index = |log_id: &Option<LogId>| log_id.as_ref().map(|log_id| log_id.index);
-            // Nobody waits for one that is away.
+            // Do not wait for offline nodes.
             let present = metrics.replication.iter().flatten().filter(|(replica, _)| answers(&metrics, **replica));
             let matched = present.map(|(_, matched)| index(matched)).min();
             (matched, index(&metrics.cluster_committed))
@@ -246,7 +249,7 @@ impl SiteMoves {
         Ok(())
     }
 
-    /// Forgets the copy of a site that does not come.
+    /// Deletes the copy of a site whose move is cancelled.
     pub(super) async fn abort_incoming_move(&self, site: &SiteId, number: u64) -> Result<(), Refusal> {
         let directory = &self.cell.directory;
         let lead = directory.lead()?;

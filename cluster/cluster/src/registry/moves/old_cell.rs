@@ -1,4 +1,5 @@
-//! The old cell of a site that moves: seals it, has its rows read, and forgets them, or opens it again.
+//! The old cell's side of a site move: it seals the site and serves its rows, and then deletes them, or reopens the
+//! site.
 
 use bytes::Bytes;
 use twin_consensus::LeaderHandle;
@@ -21,7 +22,8 @@ use crate::rows::encode;
 use crate::run_blocking;
 
 impl SiteMoves {
-    /// Seals a site of this cell: nothing is answered for it any more, and all that was acknowledged can be read. Gives its epoch.
+    /// Seals a site of this cell, and returns its epoch. Afterwards the site's requests are refused, and every
+    /// acknowledged write can be read.
     pub(super) async fn seal_site(&self, site: &SiteId, number: u64) -> Result<u64, Refusal> {
         let directory = &self.cell.directory;
         let lead = directory.lead()?;
@@ -54,7 +56,7 @@ impl SiteMoves {
         }
     }
 
-    /// Resolves once all that was begun in a sealed site is applied.
+    /// Resolves once all work that began in a sealed site is applied.
     async fn settle_site(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
         self.cell.gateways.settled().await;
         drop(self.cell.listing_devices.lock().await);
@@ -70,7 +72,7 @@ impl SiteMoves {
         }
     }
 
-    /// Returns a page of a site's twins, and the key behind which the next ones come.
+    /// Returns a page of a site's twins, and the key after which the next page begins.
     pub(super) async fn twins_after(
         &self,
         site: &SiteId,
@@ -105,11 +107,11 @@ impl SiteMoves {
         run_blocking(read).await
     }
 
-    /// Sends the gateways of a sealed site to the cell that serves it now.
+    /// Redirects the gateways of a sealed site to the cell that serves it now.
     pub(super) async fn redirect_gateways(&self, site: &SiteId, number: u64, to: CellId) -> Result<(), Refusal> {
         self.cell.directory.lead()?;
         self.knows_of_move(site, number).await?;
-        // A task that comes late finds the site gone, or back.
+        // A late task does nothing: the site has left by then, or has moved back.
         if self
             .cell
             .directory
@@ -133,7 +135,8 @@ impl SiteMoves {
         self.cell.uplinks.forget(site);
     }
 
-    /// Forgets a site that belongs to another cell, which serves it. Its gateways are sent there.
+    /// Deletes the rows of a site that another cell now serves, and redirects its gateways there. `to` is the site's
+    /// new epoch and cell.
     pub(super) async fn leave_site(&self, site: &SiteId, number: u64, to: (u64, CellId)) -> Result<(), Refusal> {
         let directory = &self.cell.directory;
         let lead = directory.lead()?;
@@ -152,7 +155,7 @@ impl SiteMoves {
         directory.forget_site(&lead, site, &gone).await
     }
 
-    /// Deletes the rows of the twins of a site that has left. No observer hears of it.
+    /// Deletes the twins' rows of a site that has left, without any events for observers.
     async fn delete_twin_rows(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
         let row_types: Vec<_> = twin_row_types().filter(|row_type| self.cell.directory.may_write(row_type)).collect();
         loop {
@@ -203,7 +206,7 @@ impl SiteMoves {
         }
     }
 
-    /// Serves a site again whose move is cancelled.
+    /// Reopens a site whose move is cancelled.
     pub(super) async fn reopen_site(&self, site: &SiteId, number: u64) -> Result<(), Refusal> {
         let directory = &self.cell.directory;
         let lead = directory.lead()?;

@@ -39,7 +39,7 @@ pub(super) fn read_site_part(
     let mut bytes = 0;
     let mut seen = 0;
     let mut after = Some(after).filter(|key| !key.is_empty());
-    // Series blocks are copied by themselves.
+    // Series blocks are copied separately.
     let row_types = site_row_types().filter(|row_type| **row_type != RowType::SERIES_BLOCK);
     for row_type in row_types.skip_while(|row_type| row_type.name != name) {
         loop {

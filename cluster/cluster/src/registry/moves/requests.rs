@@ -12,18 +12,20 @@ use crate::registry::directory::MoveRequestOutcome;
 use crate::registry::directory::moves::PlacedBy;
 
 impl RegistryHandle {
-    /// Has a site of this cell move to another one, or stay, through whichever node leads the first one. It goes on whether anybody waits or not.
+    /// Asks the first cell's leader to move a site to a cell, or keep it there, and pins the site. The move continues
+    /// in the background.
     pub async fn move_site(&self, site: &SiteId, to: CellId, reason: String) -> Result<(), Refusal> {
         self.move_site_by(PlacedBy::Pinned, site, to, reason).await
     }
 
-    /// Moves a site as [`Self::move_site`] does, which pins it. With [`PlacedBy::Default`] the rule of nearness judges it there as a new one.
+    /// Like [`Self::move_site`], but records `by` as who placed the site. [`PlacedBy::Default`] leaves the site to
+    /// automatic placement.
     pub async fn move_site_by(&self, by: PlacedBy, site: &SiteId, to: CellId, reason: String) -> Result<(), Refusal> {
         if self.node.role_in(FIRST_CELL).is_active() {
             return self.begin_move(site, to, reason, by).await;
         }
         self.node.ask_leader::<()>(FIRST_CELL, &MemberRequest::Move(site.clone(), to, reason, by)).await?;
-        // Otherwise the site's `place` could say here that the move is over.
+        // Otherwise the stale local registry could show the site's `place` as if the move were already over.
         self.catch_up().await;
         Ok(())
     }
@@ -43,7 +45,8 @@ impl RegistryHandle {
         Ok(())
     }
 
-    /// Has moves that this node drives stop at a point, as if it were slow there, until it is told otherwise. For tests that kill nodes at it.
+    /// Pauses the moves that this node drives at a breakpoint, until it is changed or cleared. For tests that kill
+    /// nodes at that point.
     #[doc(hidden)]
     pub fn hold_moves(&self, at: Option<MoveBreakpoint>) {
         self.node.moves.held.send_replace(None);

@@ -16,45 +16,45 @@ use crate::cell::store::HomeSlotRow;
 use crate::node::MemberRequest;
 use crate::registry::directory::moves::StaleMoveRequest;
 
-/// Work of a cell's leader for a move.
+/// A task that a cell's leader runs for a move.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum MoveTask {
     /// Old cell: seal the site.
     Seal,
-    /// Old cell: read a part of the sealed site.
+    /// Old cell: read the part of the sealed site at this cursor.
     Read(Option<SiteCopyCursor>),
-    /// New cell: copy some parts from this cell.
+    /// New cell: copy some parts from the given old cell.
     Copy(CellId),
     /// New cell: serve the site, at this epoch.
     Open(u64),
-    /// Old cell: send the site's gateways on to this cell.
+    /// Old cell: redirect the site's gateways to the given new cell.
     SendOn(CellId),
-    /// New cell: wait until all its nodes have the site.
+    /// New cell: wait until its online nodes have replicated the site.
     Spread,
-    /// Old cell: forget the site, which has this epoch in that cell.
+    /// Old cell: delete the site's rows. The fields are the site's new epoch and cell.
     Leave(u64, CellId),
     /// Old cell: serve the site again.
     Reopen,
-    /// New cell: forget what was copied.
+    /// New cell: delete the copy of a cancelled move.
     StayAway,
     /// Old cell: read a page of the site's series blocks.
     ReadBlocks(BlockCursor),
-    /// New cell: copy a page of the site's series blocks from this cell.
+    /// New cell: copy a page of the site's series blocks from the given old cell.
     CopyBlocks(CellId, BlockCursor),
 }
 
 /// Outcome of a task.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum MoveTaskOutcome {
-    /// Done, now or before.
+    /// The task is done, now or by an earlier attempt.
     Done,
-    /// Sealed, with this epoch.
+    /// The site is sealed, and has this epoch.
     Sealed(u64),
-    /// Parts were copied. `true`: these were the last.
+    /// Parts were copied. `true` if the copy is complete.
     Copied(bool),
     /// The part that was asked for.
     Part(SiteRowsPart),
-    /// The series blocks that were asked for, or none if they were copied, and where the next page begins.
+    /// The series blocks that were read (empty for `CopyBlocks`), and the cursor of the next page.
     Blocks(Vec<RowChange>, BlockCursor),
 }
 
@@ -62,26 +62,29 @@ pub(crate) enum MoveTaskOutcome {
 pub(super) type SiteCopyCursor = (String, Bytes);
 
 record! {
-    /// Part of a site's rows. Those of a twin are in one part.
+    /// One part of a site's rows. A twin's rows are never split across parts.
     #[derive(Clone, Debug)]
     pub struct SiteRowsPart {
         /// Rows as they are in the old cell.
         pub rows: Vec<RowChange>,
         /// The start of the next part; `None` for the last part.
         pub next: Option<SiteCopyCursor>,
-        /// Home slots of the old cell, by number. With the first part only.
+        /// The old cell's home slots, by number. Only in the first part.
         pub slots: Vec<(u16, HomeSlotRow)> = Vec::new(),
-        /// The old cell, and the id of its newest event behind the seal. With the first part only.
+        /// The old cell, and the id of its newest event as of the seal. Only in the first part.
         pub events_end: Option<(CellId, String)> = None,
     }
 }
 
-/// **Invariant:** a cell does one thing at a time for a site, and looks at its mark first. What was asked for twice, and waits, finds that it is
-/// done; and rows of a site that came back are not deleted by the one who began to delete them when it left.
+/// Locks that serialize a cell's move tasks for each site.
+///
+/// **Invariant:** a cell runs one task at a time for a site, and checks its mark first. So a duplicate task that waited
+/// finds its work done, and a task that began deleting a departed site's rows cannot delete those of the site after it
+/// has moved back.
 #[derive(Debug)]
 pub(crate) struct SiteMoveLocks([tokio::sync::Mutex<()>; MOVING_LOCKS]);
 
-/// Sites share locks by their hash.
+/// The number of locks, which sites share by hash.
 const MOVING_LOCKS: usize = 32;
 
 impl Default for SiteMoveLocks {
@@ -113,7 +116,7 @@ impl CellHandle {
 }
 
 impl SiteMoves {
-    /// Has the leader of a cell do something for a move.
+    /// Runs a move task on the leader of `cell`, locally or remotely.
     #[boxed_future]
     pub(super) async fn run_task_in(
         &self,
@@ -123,7 +126,8 @@ impl SiteMoves {
         task: MoveTask,
     ) -> Result<MoveTaskOutcome, Refusal> {
         if self.cell.node.registry.is_retired(cell)? {
-            // The group that it was recovered as serves the sites that the registry had there, whole, and has nothing of others.
+            // The group is gone. If it was recovered, the new group already serves all sites that the registry placed
+            // there, and has no rows of other sites.
             return match task {
                 MoveTask::Seal
                 | MoveTask::Read(_)
@@ -144,7 +148,7 @@ impl SiteMoves {
         }
     }
 
-    /// Does something for a move, as the leader of this cell.
+    /// Runs a move task as the leader of this cell.
     #[boxed_future]
     pub(crate) async fn run_task(
         &self,
@@ -178,8 +182,8 @@ impl SiteMoves {
         }
     }
 
-    /// Refuses for a moment while this node's copy of the registry does not know that the site belongs to its new cell. From then on nobody is
-    /// told here that there are no twins of its ids.
+    /// Returns a retryable refusal until the local registry shows the move as committed. From then on, this node never
+    /// reports the site's twins as missing.
     #[boxed_future]
     pub(super) async fn knows_of_move(&self, site: &SiteId, number: u64) -> Result<(), Refusal> {
         let knows = || {
@@ -193,7 +197,7 @@ impl SiteMoves {
     }
 }
 
-/// The answer to a task of a move that is over, or was cancelled.
+/// The refusal for a task whose move has finished, or was cancelled.
 pub(super) fn outdated(site: &SiteId) -> impl FnOnce(StaleMoveRequest) -> Refusal {
     let message = format!("the request belongs to a move of site {site} that has already finished, or was cancelled");
     move |StaleMoveRequest| Refusal::Invalid { message }

@@ -1,4 +1,4 @@
-//! Brings the membership of a further cell in line with its row in the registry.
+//! Reconciles a further cell's Raft membership with its row in the registry.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -27,15 +27,15 @@ fn cell_members(metrics: &RaftMetrics) -> RaftMembers {
     members
 }
 
-/// A leader's voters, which are empty during a change, and its members that have caught up.
+/// Returns a leader's voters (empty during a membership change), and the members that have caught up.
 pub(crate) fn voters_and_current(raft: &Raft) -> (BTreeSet<ReplicaId>, BTreeSet<ReplicaId>) {
     let RaftMembers { voters, current, changes, unfinished, .. } = cell_members(&raft.metrics().borrow_watched());
     (if changes || unfinished.is_some() { BTreeSet::new() } else { voters }, current)
 }
 
 impl Membership {
-    /// Brings the voters of a further cell that this node leads a step nearer to its row. The others keep their votes until a new one
-    /// has caught up.
+    /// Takes one step to reconcile the voters of a further cell that this node leads with the cell's row. Old voters
+    /// keep their votes until a new one has caught up.
     pub(crate) async fn keep_voters_of_cell(&self, id: CellId, raft: &Raft) -> Result<(), Refusal> {
         let changing = self.changing_voters.lock().await;
         let Some(cell) = self.directory.cell_row(id)? else { return Ok(()) };
@@ -46,17 +46,19 @@ impl Membership {
         let metrics = raft.metrics().borrow_watched().clone();
         let members = cell_members(&metrics);
         if let Some(peers) = &self.own.peers {
-            // A node that the cell returns to has deleted what it once acknowledged, and was not rolled back.
+            // Forget the acknowledgements of former members. A node that rejoins the cell has deleted those entries on
+            // purpose, and must not count as rolled back.
             peers.of_group(cell.cell).retain_acknowledged(|replica| {
                 members.voters.contains(&replica) || matched(&metrics, replica).is_some()
             });
         }
         if members.unfinished.is_none() {
-            // A stale row could undo a move. And while a node is missing that shall vote, all stay as they are.
+            // A stale row could undo a replica move. The voters also stay unchanged while an intended voter has no node
+            // row.
             if self.route.staleness().is_none_or(|age| age > CAUGHT_UP_WITHIN) || nodes.len() != wanted.len() {
                 return Ok(());
             }
-            // The withdrawal came too late, and the controller will finish the move.
+            // The move was withdrawn after its target had become a voter. The controller will finish the move.
             if cell.leaving == cell.target() && cell.leaving.is_some_and(|target| members.voters.contains(&target)) {
                 return Ok(());
             }
@@ -65,7 +67,8 @@ impl Membership {
                 return self.hand_over_to(raft, SuccessorRequirement::Voter).await;
             }
         }
-        // A replica follows the log for as long as the row names it, since its node routes requests by it.
+        // A leaving replica keeps receiving the log while the row names it, since its node routes requests by that
+        // replica.
         let is_due = |step: &MembershipStep| cell.leaving.is_none() || !matches!(step, MembershipStep::Forget(_));
         let Some(step) = next_step(&nodes, &members).filter(is_due) else { return Ok(()) };
         tracing::info!(
@@ -74,12 +77,13 @@ impl Membership {
         );
         let change = async {
             match step {
-                // Of a further cell others could always lead, and this node may have no say in the registry.
+                // Skips `others_may_lead`: other nodes can always lead a further cell, and this node may not lead the
+                // registry.
                 MembershipStep::Voters(voters) => change_members(raft, ChangeMembers::ReplaceAllVoters(voters)).await,
                 step => self.take_step(raft, &nodes, step).await,
             }
         };
-        // Without a majority the change hangs, and this node's other cells would wait for it.
+        // Without a majority the change hangs, and this node's other cells would wait for the `changing_voters` lock.
         tokio::time::timeout(HANDOVER_STEP_TIMEOUT, change).await.map_err(|_| Refusal::OutcomeUnknown)?
     }
 }

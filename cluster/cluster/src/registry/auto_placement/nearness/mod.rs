@@ -1,10 +1,11 @@
-//! The rule by which a site goes to its nearest cell: plain functions over measurements and the monotonic clock.
+//! The placement rule, which chooses a site's nearest cell. Pure functions of measurements and monotonic time.
 //!
-//! A report is acknowledged after two round trips: from the store to the cell's leader, and from there to the nearest other voter. Their sum is the
-//! site's **distance** to the cell.
+//! A report is acknowledged after two round trips: from the site to the cell's leader, and from there to the nearest
+//! other voter. Their sum is the site's **distance** to the cell.
 //!
-//! **Invariant:** a site that has found its place moves only to a cell that every survey of [`NEARER_FOR`](crate::limits::NEARER_FOR) found nearer by
-//! the margin, and at most once in [`REST_AFTER_MOVE`](crate::limits::REST_AFTER_MOVE). A new leader knows no surveys, and so waits anew.
+//! **Invariant:** a settled site moves only to a cell that every survey over [`NEARER_FOR`](crate::limits::NEARER_FOR)
+//! found nearer by the margin, and at most once per [`REST_AFTER_MOVE`](crate::limits::REST_AFTER_MOVE). A new leader
+//! has no surveys, so both waits start over.
 
 mod redirects;
 mod rule;

@@ -1,4 +1,5 @@
-//! The rule by which a cell's leader counts as unreachable for a gateway: other nodes keep redirecting the gateway to it, and it never arrives.
+//! Decides when a gateway cannot reach its cell's leader: other nodes keep redirecting the gateway, and it never
+//! connects.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use twin_storage::consensus::ReplicaId;
 use crate::FIRST_CELL;
 use crate::limits::{REDIRECT_LIFE, UNREACHABLE_AFTER};
 
-/// The redirects of one gateway since its last session. Times are of the monotonic clock.
+/// The redirects of one gateway since its last session. Times are monotonic.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RedirectStreak {
     first_at: Duration,
@@ -51,7 +52,7 @@ impl RedirectStreak {
 mod tests {
     use super::*;
 
-    /// Redirects by nodes, at times in seconds.
+    /// Builds a streak from pairs of a redirecting node and a time in seconds.
     fn streak(redirects: &[(ReplicaId, u64)]) -> RedirectStreak {
         let mut streak = RedirectStreak::default();
         for (by, at) in redirects {

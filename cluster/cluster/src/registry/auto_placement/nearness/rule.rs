@@ -1,7 +1,8 @@
-//! The rule, and the little that it remembers of a site's surveys.
+//! The placement rule, and the state that it keeps of a site's surveys.
 //!
-//! A new site moves for a narrower margin than a settled one. Its cell was chosen by count, and it has few twins to copy, so the wider margin would
-//! make an arbitrary choice permanent. An even narrower margin would follow jitter.
+//! A new site moves for a narrower margin than a settled one. Its cell was chosen by the number of sites, and it has
+//! few twins to copy, so the wider margin would make an arbitrary choice permanent. An even narrower margin would
+//! follow jitter.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use twin_core::numbers::CellId;
 use crate::FIRST_CELL;
 use crate::limits::{NEARER_FOR, NEARER_MARGIN, NEW_SITE_MARGIN, NEW_SITE_SURVEYS, REST_AFTER_MOVE, SURVEY_INTERVAL};
 
-/// Both round trips between a site and a cell, in one survey. `None`: not measured.
+/// Both round-trip times between a site and a cell, in one survey. A time is `None` if it was not measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CellRoundTrips {
     pub(crate) cell: CellId,
@@ -28,47 +29,47 @@ impl CellRoundTrips {
     }
 }
 
-/// A site's past, as the registry has it.
+/// A site's placement history, according to the registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PlacementHistory {
-    /// Never judged since it was made, or since an operator left it to the rule.
+    /// Not evaluated since it was created, or since an operator returned it to automatic placement.
     New,
-    /// In the cell in which it was made.
+    /// Settled in the cell in which it was created.
     Settled,
-    /// Moved at some time.
+    /// Settled after at least one move.
     Moved,
-    /// In the cell that an operator named.
+    /// Pinned to its cell by an operator.
     Pinned,
 }
 
 /// Outcome of the rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PlacementDecision {
-    /// An operator has decided.
+    /// An operator has pinned the site.
     Pinned,
     /// There are too few measurements.
     Unmeasured,
     /// No cell is nearer by the margin.
     Stay,
-    /// This cell is nearer by the margin; the site moves if that lasts for so much longer.
+    /// This cell is nearer by the margin. The site moves if it stays nearer for this much longer.
     Wait(CellId, Duration),
-    /// The site goes to this cell.
+    /// The site moves to this cell.
     Move(CellId),
 }
 
-/// Surveys in a row that found one cell nearer by the margin.
+/// Consecutive surveys that found one cell nearer by the margin.
 #[derive(Clone, Copy, Debug)]
 struct SurveyStreak {
     since: Duration,
     surveys: u32,
-    /// The cell's distance in the latest of them.
+    /// The cell's distance in the latest survey.
     total: Duration,
 }
 
-/// The trend of a site's surveys under one leader. Times are of the monotonic clock.
+/// The trend of a site's surveys under one leader. Times are monotonic.
 #[derive(Clone, Debug)]
 pub(crate) struct SurveyTrend {
-    /// The site has not moved since then.
+    /// When this leader began to track the site. The site has not moved since.
     known_since: Duration,
     surveys: u32,
     surveyed_at: Duration,
@@ -76,18 +77,19 @@ pub(crate) struct SurveyTrend {
 }
 
 impl SurveyTrend {
-    /// No survey yet, of a site that came to this leader at `now` or before.
+    /// Creates an empty trend for a site that came to this leader at or before `now`.
     pub(crate) fn new(now: Duration) -> Self {
         Self { known_since: now, surveys: 0, surveyed_at: now, streaks: BTreeMap::new() }
     }
 
-    /// Forgets all surveys, as they may be of a cluster in trouble.
+    /// Discards all surveys, because they may have been taken while the cluster was unstable.
     pub(crate) fn forget(&mut self) {
         self.surveys = 0;
         self.streaks.clear();
     }
 
-    /// Takes a survey of a site in the cell `here`. One in which any cell has no leader or no second voter ends all streaks: a zone may be away.
+    /// Adds a survey of a site in the cell `here`. If any cell had no leader or no second voter, all streaks end, since
+    /// a whole zone may be offline.
     pub(crate) fn add(
         &mut self,
         here: CellId,
@@ -105,7 +107,7 @@ impl SurveyTrend {
         let (least, percent) = if standing == PlacementHistory::New { NEW_SITE_MARGIN } else { NEARER_MARGIN };
         let margin = least.max(own * percent / 100);
         let before = std::mem::take(&mut self.streaks);
-        // The first cell copies each report to all nodes, and is left to the registry.
+        // The first cell is never a target: it replicates each report to all nodes, and is reserved for the registry.
         for distance in distances.iter().filter(|distance| distance.cell != FIRST_CELL) {
             if let Some(total) = distance.total().filter(|total| *total + margin <= own) {
                 let (since, surveys) =
@@ -116,7 +118,8 @@ impl SurveyTrend {
         self.surveys = self.surveys.saturating_add(1);
     }
 
-    /// The cell to ask the registry for, for a site in the cell `here`. That cell itself: a new site has found its place.
+    /// The cell to request from the registry for a site in the cell `here`. Returns `here` itself to mark a new site as
+    /// settled.
     pub(crate) fn wanted_cell(&self, here: CellId, standing: PlacementHistory, now: Duration) -> Option<CellId> {
         match self.verdict(standing, now) {
             PlacementDecision::Move(to) => Some(to),

@@ -1,4 +1,5 @@
-//! A whole chain finds its cells, by the rule and the turns that the leaders follow. Lines and the durations of moves come from a seed.
+//! Simulates how a retail chain's sites spread to their nearest cells, with the real placement rule and scheduling.
+//! Latencies and move durations are seeded.
 
 use std::time::Duration;
 
@@ -31,14 +32,14 @@ impl Random {
     }
 }
 
-/// The cell at this position; the first one is at 0.
+/// The cell with this index; the first cell has index 0.
 fn cell_at(at: u32) -> CellId {
     CellId::new(FIRST_CELL.get() + at)
 }
 
 struct Store {
     nearest: CellId,
-    /// Shortest round trip to each cell's leader.
+    /// The minimum round-trip time to each cell's leader.
     lines: Vec<(CellId, Duration)>,
     connects_at: Duration,
     cell: CellId,
@@ -82,11 +83,11 @@ impl Store {
     }
 }
 
-/// Has each cell's leader look in its interval, until all stores are in their nearest cells.
+/// Runs the periodic placement round of every cell's leader, until all stores are in their nearest cells.
 fn spread(seed: u64, standing: PlacementHistory, made_in: impl Fn(u32) -> CellId) {
     let mut random = Random(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15));
     let mut stores: Vec<Store> = (0..STORES).map(|at| Store::new(made_in(at), standing, &mut random)).collect();
-    // Each with the time of its end.
+    // The moves in progress, each with its end time.
     let mut under_way: Vec<(MoveRow, Duration)> = Vec::new();
     let mut now = Duration::ZERO;
     while !under_way.is_empty() || stores.iter().any(|store| store.cell != store.nearest) {
@@ -100,7 +101,7 @@ fn spread(seed: u64, standing: PlacementHistory, made_in: impl Fn(u32) -> CellId
                 wanted[(store.cell.get() - FIRST_CELL.get()) as usize].push((store.tried_at, (at, store.cell, to)));
             }
         }
-        // The leaders do not look in step.
+        // The leaders' rounds are not synchronized.
         wanted.rotate_left(random.below(CELLS) as usize);
         for (at, from, to) in wanted.into_iter().flat_map(|all| requests_of_look(all, |(_, from, to)| from == to)) {
             let store = &mut stores[at];

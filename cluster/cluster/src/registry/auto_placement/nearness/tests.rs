@@ -7,7 +7,7 @@ use twin_core::numbers::CellId;
 use super::{CellRoundTrips, PlacementDecision, PlacementHistory, SurveyTrend};
 use crate::limits::{NEARER_FOR, NEARNESS_LOOK_INTERVAL, REST_AFTER_MOVE, SURVEY_INTERVAL};
 
-/// Distances to the cells 1, 2, … in milliseconds, of which one is between the voters.
+/// Builds a survey from the total distances to the cells 1, 2, … in milliseconds. Of each, 1 ms is between the voters.
 fn survey(totals: &[u64]) -> Vec<CellRoundTrips> {
     let distance = |(total, cell): (&u64, u32)| CellRoundTrips {
         cell: CellId::new(cell),
@@ -17,7 +17,7 @@ fn survey(totals: &[u64]) -> Vec<CellRoundTrips> {
     totals.iter().zip(1..).map(distance).collect()
 }
 
-/// A site as its leaders treat it.
+/// A simulated site, which moves as the placement rule decides.
 struct Site {
     cell: CellId,
     standing: PlacementHistory,
@@ -106,7 +106,7 @@ fn a_store_that_was_silent_for_long_is_measured_anew() {
 }
 
 proptest! {
-    /// Each line is up to a fifth and 4 ms slower than at its best, and now and then one is congested for a survey.
+    /// Each link is up to 20% plus 4 ms slower than its minimum. In four of five surveys, one link is also congested.
     #[test]
     fn noisy_lines_move_a_site_that_is_at_its_nearest_cell_nowhere(
         lines in vec(5_u64..80, 4),

@@ -1,4 +1,4 @@
-//! The model's twins and requests for claims, in the order of `replica/claims.rs`.
+//! The model's twin creation and claim requests, which follow the steps in `cell/claims.rs`.
 
 use twin_core::numbers::Floor;
 
@@ -12,7 +12,7 @@ use crate::registry::directory::ClaimRow;
 /// A cell's request for a claim, and the command that waits for it.
 pub(super) struct Request {
     cell: usize,
-    /// Lead of the cell under which the command entered the site's gate.
+    /// The cell's leadership under which the command entered the site's gate.
     lead: u64,
     site: usize,
     id: usize,
@@ -22,9 +22,9 @@ pub(super) struct Request {
 
 enum Stage {
     Asked,
-    /// The question is on its way to the cell that must free the id.
+    /// The request is in flight to the cell that must free the id.
     Freeing(Grant, FreeingCell),
-    /// This cell has voided the old claim under this lead, and the look waits for its grain.
+    /// This cell has voided the old claim under this leadership, and has yet to check the grain for a twin.
     Looking(Grant, usize, u64),
     Freed(Grant),
     Granted(ClaimRow),
@@ -33,14 +33,14 @@ enum Stage {
 /// A claim that is being granted.
 struct Grant {
     claim: ClaimRow,
-    /// Lead of the first cell; `None`: it has stopped waiting for the cell that frees the id.
+    /// The first cell's leadership; `None` if it has stopped waiting for the cell that frees the id.
     lead: Option<u64>,
-    /// The site of a further cell that holds the id, and its settled epoch at the beginning.
+    /// The site of a further cell that holds the id, and its settled epoch when the grant began.
     holder: Option<(usize, Option<u64>)>,
 }
 
 impl Model {
-    /// Does a command wait inside the site's gate? A gate is in the memory of one leader.
+    /// Whether a command is waiting inside the site's gate. A gate exists only in one leader's memory.
     pub(super) fn is_gate_in_use(&self, cell: usize, site: usize) -> bool {
         let gate = (cell, self.cells[cell].lead, site);
         self.requests.iter().any(|request| request.is_awaited && (request.cell, request.lead, request.site) == gate)
@@ -107,7 +107,7 @@ impl Model {
         let request = &mut self.requests[at];
         request.is_awaited = false;
         match &mut request.stage {
-            // The question may arrive all the same.
+            // The grantor gives up, but its request may still arrive.
             Stage::Freeing(grant, _) => grant.lead = None,
             _ => drop(self.requests.remove(at)),
         }
@@ -123,7 +123,7 @@ impl Model {
             Stage::Granted(claim) => {
                 let has_outlived = lead != self.cells[cell].lead;
                 self.reached.extend((is_awaited && has_outlived).then_some(Case::GrantOutlivedLead));
-                // The node that asked may lead again.
+                // The requesting node may have lost and regained leadership in the meantime.
                 if is_awaited && (!has_outlived || self.omits(Omission::SameLead)) {
                     self.use_grant(&claim, cell, site, id);
                 }

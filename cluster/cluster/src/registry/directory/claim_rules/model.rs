@@ -1,6 +1,8 @@
-//! A cluster in small, for tests of the rules of claims: the registry, old copies of it, and three cells with real home slots.
+//! A small model of a cluster, for testing the claim rules: the registry, stale replicas of it, and three cells with
+//! real home slots.
 //!
-//! A step is what the service does in one entry or under one lock. Anything may happen between two steps. Recoveries are left out.
+//! A step is what the service does in one entry or under one lock. Anything may happen between two steps. Recoveries
+//! are not modelled.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -22,7 +24,7 @@ pub(super) const IDS: usize = 2;
 /// Index of the first cell.
 pub(super) const FIRST: usize = 0;
 
-/// Something that happens. Cells, sites and ids are indices. A step that is not possible at the moment changes nothing.
+/// An event in the model. Cells, sites and ids are indices. A step that is not possible at the moment changes nothing.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Step {
     Create {
@@ -33,18 +35,18 @@ pub(super) enum Step {
     Delete {
         id: usize,
     },
-    /// The request for a claim at this place among those under way gets one message further.
+    /// Delivers the next message of the pending claim request with this index.
     Deliver(usize),
-    /// The command of that request is refused, as the answer takes too long. The request goes on.
+    /// The command that waits for this request times out. The request itself continues.
     TimeOut(usize),
-    /// A message of that request is lost.
+    /// The next message of this request is lost.
     Lose(usize),
-    /// Another node leads the cell, whose copy of the registry lacks so many entries.
+    /// The cell gets a new leader, whose replica of the registry lacks `lag` entries.
     NewLeader {
         cell: usize,
         lag: usize,
     },
-    /// The copy of the cell's leader gets all entries but so many.
+    /// The leader's replica of the registry catches up to within `lag` entries.
     CatchUp {
         cell: usize,
         lag: usize,
@@ -63,13 +65,13 @@ pub(super) enum Step {
     BeginDeletion {
         site: usize,
     },
-    /// The making, move or deletion of the site gets one step further.
+    /// Advances the site's creation, move or deletion by one step.
     Advance {
         site: usize,
     },
 }
 
-/// A precaution of the service that a run does without, to show that the model notices.
+/// A safeguard that a run disables, to show that the model detects the resulting violation.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Omission {
     Voiding,
@@ -89,7 +91,7 @@ pub(super) enum Violation {
     TwinWithoutSite,
 }
 
-/// A situation that the seeds must reach, or they show nothing.
+/// A situation that the seeds must reach for the test to be meaningful.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Case {
     MadeAgainInOtherCell,
@@ -119,9 +121,9 @@ pub(super) struct Twin {
 
 #[derive(Default)]
 pub(super) struct Cell {
-    /// Counts the leaders.
+    /// Identifies the current leadership; incremented for each new leader.
     pub(super) lead: u64,
-    /// The entry of the registry that the leader's copy has reached.
+    /// The index of the last registry entry that the leader has applied.
     pub(super) copy: usize,
     /// Home slots in the leader's memory.
     pub(super) floors: VersionFloors,
@@ -138,7 +140,7 @@ impl Cell {
     }
 }
 
-/// The truth about an id, which no cell knows.
+/// The true history of an id across all cells, against which invariants are checked.
 #[derive(Clone, Copy, Default)]
 struct IdHistory {
     has_twin: bool,
@@ -229,7 +231,7 @@ impl Model {
         Rc::clone(self.entries.last().unwrap())
     }
 
-    /// The registry as the leader of a cell has it.
+    /// The registry as a cell's leader sees it.
     pub(super) fn copy(&self, cell: usize) -> Rc<Registry> {
         if cell == FIRST { self.registry() } else { Rc::clone(&self.entries[self.cells[cell].copy]) }
     }
@@ -254,7 +256,8 @@ impl Model {
         self.site_ids.iter().position(|site| *site == claim.site).unwrap()
     }
 
-    /// Mirrors `Directory::check_here`: does the cell take a site that it has no row of for one that is elsewhere, or on its way?
+    /// Mirrors `Directory::check_here`: whether the cell treats a site for which it has no row as being elsewhere, or
+    /// still moving.
     pub(super) fn is_elsewhere(&self, cell: usize, site: usize) -> bool {
         let copy = self.copy(cell);
         let own = &self.cells[cell];
@@ -280,7 +283,7 @@ impl Model {
         self.cells[cell].sealed[site] || self.is_elsewhere(cell, site)
     }
 
-    /// The grain's turn for a command that may make a twin. All invariants are checked here.
+    /// The grain's turn for a command that may create a twin. All invariants are checked here.
     pub(super) fn make_twin(&mut self, cell: usize, site: usize, id: usize) {
         if self.cells[cell].twins[id].is_some() || self.is_closed_to(cell, id) {
             return;
@@ -301,7 +304,7 @@ impl Model {
         self.cells[cell].twins[id] = Some(Twin { site, version });
     }
 
-    /// Deletes the twin where it is served.
+    /// Deletes the twin in the cell that serves it.
     pub(super) fn delete(&mut self, id: usize) {
         for cell in &mut self.cells {
             if let Some(twin) = cell.twins[id].take_if(|twin| !cell.sealed[twin.site]) {

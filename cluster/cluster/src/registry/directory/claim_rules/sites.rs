@@ -1,4 +1,5 @@
-//! The model's sites are made, moved and deleted, in the order of `moves/`, `sites/site_removal.rs` and `sites/site_release.rs`.
+//! The model's site creation, moves and deletion, which follow the steps in `registry/moves/`,
+//! `cell/sites/site_removal.rs` and `cell/sites/site_release.rs`.
 
 use twin_core::numbers::WallTime;
 use twin_storage::families::home_slot::HomeSlot;
@@ -9,7 +10,7 @@ use crate::cell::store::HomeSlotRow;
 use crate::registry::directory::moves::{MoveRow, MoveStep};
 use crate::registry::directory::{ClaimRow, EnrolmentPolicy, SiteRow};
 
-/// The next thing that a move does.
+/// The next stage of a move.
 #[derive(Clone, Copy, Default)]
 pub(super) enum MoveStage {
     #[default]
@@ -21,7 +22,7 @@ pub(super) enum MoveStage {
     End,
 }
 
-/// The last message about a deleted site, on its way to the first cell.
+/// The in-flight message that releases a deleted site to the first cell.
 pub(super) struct Release {
     slots: Vec<(HomeSlot, HomeSlotRow)>,
 }
@@ -61,7 +62,8 @@ impl Model {
 
     pub(super) fn begin_deletion(&mut self, site: usize) {
         let Some(cell) = (0..CELLS).find(|cell| self.is_open(*cell, site)) else { return };
-        // A further cell does not look for moves: their seal is refused, or the release waits for their end.
+        // A further cell does not check for moves: either the move's seal is refused, or the release waits for the move
+        // to end.
         if self.is_gate_in_use(cell, site) || (cell == FIRST && self.move_under_way(site).is_some()) {
             return;
         }
@@ -188,7 +190,7 @@ impl Model {
         }
         let own = self.cells[from].sites[site].clone().map(|own| SiteRow { cell: row.to, epoch: row.epoch, ..own });
         if to == FIRST {
-            // The first cell's own row is that of the registry.
+            // In the first cell, the site's own row is also the registry's row.
             self.commit(|registry| registry.sites[site].clone_from(&own));
         }
         self.cells[to].sites[site] = own;

@@ -1,4 +1,5 @@
-//! Twins of the same ids are made, deleted and made again over three cells, while sites move and go, messages are late and leaders are lost.
+//! Creates, deletes and recreates twins with the same ids across three cells, while sites move and are deleted,
+//! messages are delayed, and leaders fail.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ use crate::twin_hash;
 const SEEDS: u64 = 2000;
 const STEPS: usize = 300;
 
-/// Two ids of different home slots, and two of one slot.
+/// Two pairs of ids: one in different home slots, and one in the same slot.
 fn pairs_of_ids() -> [[TwinId; IDS]; 2] {
     let id = |number: u32| TwinId::new(&format!("t-{number}")).unwrap();
     let slot = |twin: &TwinId| HomeSlot::of_hash(twin_hash(twin));
@@ -25,9 +26,9 @@ fn pairs_of_ids() -> [[TwinId; IDS]; 2] {
 
 fn random_step(model: &Model, rng: &mut SeededRng) -> Step {
     let mut below = |bound: usize| rng.below(bound as u64) as usize;
-    // One id gets most commands, so that they meet.
+    // One id gets most commands, so that they conflict.
     let (cell, site, id) = (below(CELLS), below(SITES), usize::from(below(4) == 0));
-    // Later requests overtake earlier ones, some of which stay for long.
+    // Favour later requests, so that they overtake earlier ones, and some stay pending for long.
     let request = below(model.requests.len()).max(below(model.requests.len()));
     let lag = [0, below(3), below(10), below(model.entries.len())][below(4)];
     match below(100) {
@@ -104,7 +105,7 @@ fn the_seeds_notice_a_precaution_that_is_left_out() {
     }
 }
 
-/// Asserts that the steps break an invariant without a precaution, and none with it.
+/// Asserts that the steps violate an invariant without the safeguard, and none with it.
 fn assert_needs(omission: Omission, expected: Violation, steps: &[&[Step]]) {
     for (omission, expected) in [(Some(omission), Some(expected)), (None, None)] {
         let [ids, _] = pairs_of_ids();
@@ -116,20 +117,20 @@ fn assert_needs(omission: Omission, expected: Violation, steps: &[&[Step]]) {
     }
 }
 
-/// Brings the oldest request for a claim to its end.
+/// Delivers all messages of the oldest claim request.
 const ANSWER: [Step; 5] = [Step::Deliver(0); 5];
 
 #[test]
 fn an_id_does_not_pass_on_while_its_holder_moves() {
     let steps: [&[Step]; 8] = [
-        // The cell's copy of the registry never hears of this claim.
+        // The cell's replica of the registry never receives this claim.
         &[Step::Create { cell: 1, site: 1, id: 0 }],
         &ANSWER,
         &[Step::Delete { id: 0 }, Step::BeginMove { site: 1, to: 2 }],
-        // Sealed, and the home slots are copied.
+        // The move seals the site, and copies the home slots.
         &[Step::Advance { site: 1 }; 2],
         &[Step::Create { cell: 0, site: 0, id: 0 }, Step::Deliver(0), Step::Deliver(0), Step::Deliver(0)],
-        // Committed, and opened.
+        // The move is committed, and the new cell opens the site.
         &[Step::Advance { site: 1 }; 2],
         &[Step::Create { cell: 2, site: 1, id: 0 }],
         &ANSWER,
@@ -156,7 +157,7 @@ fn a_leader_with_an_old_copy_makes_no_twin_by_the_claim_of_an_earlier_site() {
 fn a_command_that_waited_for_its_claim_under_an_earlier_lead_makes_no_twin() {
     let steps: [&[Step]; 5] = [
         &[Step::Create { cell: 1, site: 1, id: 0 }],
-        // Granted, and the answer is late.
+        // The claim is granted, but the response is delayed.
         &[Step::Deliver(0); 3],
         &[Step::NewLeader { cell: 1, lag: 0 }, Step::BeginDeletion { site: 1 }],
         &[Step::Advance { site: 1 }; 3],

@@ -1,12 +1,13 @@
-//! Moves of one site between three cells, with messages that are lost, late and doubled, and cells that lose their leaders.
+//! Moves of one site between three cells, with lost, delayed and duplicated messages, and cells that lose their
+//! leaders.
 
 use super::*;
 
-/// A cell's rows of the site, and whether its leader answers for it.
+/// One cell's state for the site.
 #[derive(Clone, Copy, Debug, Default)]
 struct Cell {
     mark: Option<MarkRow>,
-    /// Epoch of its row of the site.
+    /// The epoch of the cell's site row, if it has one.
     site: Option<u64>,
     has_copy: bool,
 }
@@ -17,7 +18,7 @@ impl Cell {
     }
 }
 
-/// Request of the registry's leader to a cell.
+/// A request from the registry's leader to a cell.
 #[derive(Clone, Copy, Debug)]
 enum Ask {
     Seal,
@@ -33,7 +34,7 @@ struct World {
     row: Option<MoveRow>,
     last: u64,
     placed: (usize, u64),
-    /// Asked, and not answered yet: the cell, the number of the move, and what.
+    /// Requests that may be delivered late or again: the cell, the move's number, and the request.
     asked: Vec<(usize, u64, Ask)>,
     random: u64,
     moved: usize,
@@ -48,7 +49,8 @@ impl World {
         (self.random >> 11) as usize % bound
     }
 
-    /// The cell carries out a request, maybe long after it was sent. `true`: done now or before.
+    /// Has a cell carry out a request, possibly long after it was sent. Returns `true` if the request has taken effect,
+    /// now or earlier.
     fn answer(&mut self, at: usize, number: u64, ask: Ask) -> bool {
         let cell = &mut self.cells[at];
         let marked = match ask {
