@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn a_zone_is_within_those_that_it_begins_with_in_whole_parts() {
+    fn zone_is_within_its_whole_segment_prefixes() {
         assert!(["", "eu", "eu/de", "eu/de/berlin"].iter().all(|outer| is_within("eu/de/berlin", outer)));
         assert!(["eu/denmark", "eu", "us/eu/de", ""].iter().all(|zone| !is_within(zone, "eu/de")));
     }

@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lead_leaves_a_disk_that_stays_full_and_comes_back_to_one_that_keeps_its_room() {
+    fn disk_counts_as_full_or_as_having_room_only_after_a_delay() {
         let second = Duration::from_secs;
         let mut disk = DiskState::default();
         disk.look(false, second(0));

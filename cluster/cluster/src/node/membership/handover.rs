@@ -298,14 +298,14 @@ mod tests {
     }
 
     #[test]
-    fn a_spare_node_gets_the_vote_of_one_that_is_away_or_else_lacks_most_and_as_many_vote_as_before() {
+    fn learner_takes_the_vote_of_an_offline_voter_or_else_of_the_most_lagging() {
         assert_eq!(voters_with(&metrics(&[10, 20, 30], 20), 40), [10, 30, 40].into());
         assert_eq!(voters_with(&metrics(&[10, 20, 30], 0), 40), [10, 20, 40].into());
         assert_eq!(voters_with(&metrics(&[10], 0), 40), [40].into());
     }
 
     #[test]
-    fn the_lead_goes_to_a_disk_that_takes_writes_now_and_last_to_one_that_was_full_lately() {
+    fn successor_must_take_writes_and_a_recently_full_disk_ranks_last() {
         let well = DiskCondition { has_room: true, log_round_us: None, has_room_now: Some(true), hangs: false };
         let was_full = DiskCondition { has_room: false, ..well };
         let full = DiskCondition { has_room_now: Some(false), ..was_full };

@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_join_token_survives_its_file() {
+    fn join_token_round_trips_through_text_and_invalid_text_is_refused() {
         let token = JoinToken { secret: [7; 32], ca: "-----BEGIN CERTIFICATE-----".into() };
         assert!(JoinToken::from_text(&format!("{}\n", token.to_text())).is_ok_and(|read| read == token));
         for text in ["", "twj.", "twj.?", "twm.admin.x", &"twj.".repeat(10_000)] {

@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_of_two_releases_understand_what_the_other_says_of_itself() {
+    fn join_request_decodes_across_releases_in_both_directions() {
         let text = String::from;
         let earlier = Earlier {
             secret: Some([7; 32]),

@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_that_is_gone_gets_no_vote_for_what_it_had() {
+    fn offline_learner_is_not_current_even_with_a_complete_log() {
         let has = |index| Some(LogId::new_term_index(1, index));
         let mut metrics = RaftMetrics::new_initial(10);
         metrics.last_log_index = Some(7);
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn with_two_nodes_one_votes() {
+    fn two_node_cluster_has_one_voter() {
         let nodes = [node(1, None), node(2, None)];
         assert_eq!(next_step(&nodes, &raft(&[1], &[2], &[1, 2])), None);
         assert_eq!(next_step(&nodes, &raft(&[1, 2, 3], &[], &[1, 2])), Some(voters(&[1])), "the third was removed");
@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_replaced_gives_its_vote_to_the_new_one_in_one_change_and_then_it_goes() {
+    fn replaced_node_loses_its_vote_in_one_change_and_is_then_removed() {
         let nodes = [node(1, None), node(2, None), node(3, None), node(4, Some(3))];
         assert_eq!(next_step(&nodes, &raft(&[1, 2, 3], &[4], &[1, 2])), None);
         assert_eq!(next_step(&nodes, &raft(&[1, 2, 3], &[4], &[1, 2, 4])), Some(voters(&[1, 2, 4])));
@@ -341,13 +341,13 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_whose_place_is_to_be_taken_leaves_the_lead_first() {
+    fn leader_that_is_being_replaced_transfers_leadership_first() {
         let nodes = [node(1, None), node(2, None), node(3, None), node(4, Some(1))];
         assert_eq!(next_step(&nodes, &raft(&[1, 2, 3], &[4], &[1, 2, 3, 4])), Some(MembershipStep::LeaveLead));
     }
 
     #[test]
-    fn the_number_of_voters_falls_only_where_fewer_than_three_nodes_are_left() {
+    fn voter_count_falls_only_if_fewer_than_three_nodes_remain() {
         // The third was removed, and the fourth has not caught up.
         let nodes = [node(1, None), node(2, None), node(4, None)];
         assert_eq!(next_step(&nodes, &raft(&[1, 2, 3], &[4], &[1, 2])), None);
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn a_spare_node_gets_the_vote_of_one_that_is_lost_and_not_of_one_that_is_away() {
+    fn spare_node_replaces_a_lost_voter_but_not_a_briefly_offline_one() {
         let nodes = [node(1, None), node(2, None), node(3, None), node(4, None)];
         let away = raft(&[1, 2, 3], &[4], &[1, 2, 4]);
         assert_eq!(next_step(&nodes, &away), None);
@@ -372,7 +372,7 @@ mod tests {
     proptest! {
         /// Nodes go offline and return at any time. The keeper runs only while a majority of voters is online.
         #[test]
-        fn votes_move_one_by_one_to_nodes_that_are_there_from_nodes_that_are_not(
+        fn votes_move_one_at_a_time_from_lost_nodes_to_online_nodes(
             count in 3_u64..7,
             events in vec((2_u64..7, 0_u64..400), 1..60),
         ) {
@@ -424,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_that_was_drained_keeps_its_vote_for_as_long_as_a_drain_lasts() {
+    fn drained_offline_voter_keeps_its_vote_until_the_drain_expires() {
         let (mut absences, away, drained) = (VoterAbsences::default(), [20, 30].into(), [30].into());
         assert!(absences.look(&away, &drained, Duration::ZERO).is_empty());
         assert_eq!(absences.look(&away, &drained, VOTE_MOVES_AFTER), [20].into());
@@ -432,13 +432,13 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_begun_while_a_change_is_under_way() {
+    fn no_step_is_taken_during_a_membership_change() {
         let nodes = [node(1, None), node(2, None)];
         assert_eq!(next_step(&nodes, &RaftMembers { changes: true, ..raft(&[1], &[], &[1]) }), None);
     }
 
     #[test]
-    fn a_change_that_a_lost_leader_began_is_finished() {
+    fn new_leader_finishes_an_interrupted_membership_change() {
         let nodes = [node(1, None), node(2, None), node(3, None)];
         let change = RaftMembers { unfinished: Some([10, 20, 30].into()), ..raft(&[1, 2, 3], &[], &[1, 2]) };
         assert_eq!(next_step(&nodes, &change), Some(voters(&[1, 2, 3])));

@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_that_follows_closely_keeps_up_and_one_that_stands_still_does_not() {
+    fn slightly_lagging_replica_keeps_up_but_a_stalled_one_does_not() {
         let second = Duration::from_secs;
         let mut lag = ReplicaLag { whole_at: None, awaited: (100, second(0)) };
         for now in 1..20 {
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn few_entries_that_are_lacked_for_long_are_a_lag_as_well() {
+    fn caught_up_bounds_both_missing_entries_and_their_age() {
         assert!(has_caught_up(0, Some(Duration::ZERO)) && has_caught_up(CAUGHT_UP_ENTRIES, Some(CAUGHT_UP_WITHIN)));
         assert!(!has_caught_up(CAUGHT_UP_ENTRIES + 1, Some(Duration::ZERO)));
         assert!(!has_caught_up(1, Some(2 * CAUGHT_UP_WITHIN)) && !has_caught_up(0, None));

@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_later_lineage_ends_a_node_and_an_older_one_only_what_was_recovered_from_it() {
+    fn later_lineage_stops_any_node_and_an_older_leader_stops_only_a_recovered_node() {
         let judged = |is_recovered, lineage, leads| judge(5, is_recovered, "n2:9443", PeerPresence { lineage, leads });
         for is_recovered in [false, true] {
             assert!(matches!(
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recovered_node_starts_beside_one_old_node_and_not_beside_two_that_elect() {
+    fn recovered_node_starts_with_one_old_node_running_but_not_with_two() {
         let verdict = |is_recovered, lineages: &[u64]| {
             let mut heard = LineageAnswers::default();
             for (peer, lineage) in ["n1:9443", "n2:9443", "n3:9443"].into_iter().zip(lineages) {

@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lead_leaves_a_disk_that_stays_slow_for_a_quick_one() {
+    fn leadership_moves_from_a_persistently_slow_disk_to_a_fast_one() {
         let (mut leader, mut other) = (Node::default(), Node::default());
         leader.pass(60, 20, QUICK).pass(10, 8, SLOW);
         other.pass(70, 20, QUICK);
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn it_stays_where_all_are_slow_where_nobody_waits_and_where_nothing_is_known() {
+    fn leadership_stays_if_all_disks_are_slow_the_disk_is_fast_enough_or_samples_are_missing() {
         let (mut slow, mut other) = (Node::default(), Node::default());
         slow.pass(60, 8, SLOW);
         assert!(!slow.gives_lead_to(&other), "it has written nothing");
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn pauses_of_the_machine_are_not_usual_and_rounds_of_seconds_are() {
+    fn occasional_pauses_are_ignored_but_consistently_long_writes_count_as_slow() {
         let (mut leader, mut other) = (Node::default(), Node::default());
         other.pass(60, 20, QUICK);
         leader.pass(30, 20, QUICK);
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn two_disks_that_are_slow_in_turn_do_not_pass_the_lead_to_and_fro() {
+    fn leadership_does_not_flap_between_alternately_slow_disks() {
         let (mut first, mut second) = (Node::default(), Node::default());
         first.pass(60, 8, SLOW);
         second.pass(60, 20, QUICK);

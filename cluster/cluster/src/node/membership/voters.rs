@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn while_the_voters_change_each_set_must_survive_a_loss() {
+    fn joint_consensus_needs_a_majority_in_each_voter_set() {
         let survived = |voters: &VoterSets, away: ReplicaId| voters.losses_survived(|voter| *voter != away);
         let both: &[&[u64]] = &[&[1], &[1, 2, 3]];
         let (old, new) = both.split_at(1);

@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_drain_ends_after_an_hour_or_when_it_is_told_to() {
+    fn drain_expires_after_an_hour_or_ends_on_request() {
         let (drain, hour) = (DrainDeadline::default(), Duration::from_secs(3600));
         assert!(!drain.is_on(Duration::ZERO));
         drain.begin(hour);

@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_new_term_counts_once_and_for_five_minutes() {
+    fn each_election_counts_once_and_expires_after_five_minutes() {
         let second = Duration::from_secs;
         let mut elections = RecentElections::default();
         elections.note_leader(7, second(0));

@@ -286,7 +286,7 @@ mod tests {
     use crate::registry::directory::aws_certificates::ThingRow;
 
     #[test]
-    fn a_lineage_follows_only_a_lower_one() {
+    fn new_lineage_must_be_higher_and_within_the_limit() {
         assert!(
             LineageRecovery::new(1, 2, Features::default()).is_ok()
                 && LineageRecovery::new(3, 9, Features::default()).is_ok()
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn a_devices_certificate_is_its_in_the_new_lineage_too() {
+    fn certificates_still_match_the_twins_incarnation_in_the_new_lineage() {
         let mut recovery = LineageRecovery::new(1, 2, Features::default()).expect("it follows");
         let lamp = twin_core::ids::TwinId::new("lamp-7").expect("a name");
         let home = HomeRow { site: SiteId::default_site(), incarnation: Incarnation::new(7) };
@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn a_site_that_went_while_it_was_read_is_one_whose_deletion_is_under_way() {
+    fn site_deleted_during_a_backup_is_restored_as_being_deleted() {
         let mut recovery = LineageRecovery::new(1, 2, Features::default()).expect("it follows");
         let sites = ["gone", "gone-late", "stays"].map(|name| SiteId::new(name).expect("a name"));
         let twin = twin_core::ids::TwinId::new("t").expect("a name");

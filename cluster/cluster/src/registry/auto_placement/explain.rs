@@ -221,7 +221,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_survey_lacks_a_cell_that_is_new_but_not_one_that_the_site_cannot_reach() {
+    fn survey_is_incomplete_for_a_new_cell_but_not_for_an_unreachable_one() {
         let (cells, measured) = ([CellId::new(1), CellId::new(2)], Some(Duration::from_millis(3)));
         let first = CellRoundTrips { cell: cells[0], to_leader: measured, to_voter: measured };
         let second = |to_leader, to_voter| CellRoundTrips { cell: cells[1], to_leader, to_voter };

@@ -96,7 +96,7 @@ fn leaders(cluster: &ClusterModel) -> Vec<u64> {
 
 proptest! {
     #[test]
-    fn any_placement_becomes_even(nodes in 5_usize..10, cells in vec(subsequence(vec![1_u64, 2, 3, 4, 5], 3), 1..16)) {
+    fn any_placement_converges_to_even_replica_and_leader_counts(nodes in 5_usize..10, cells in vec(subsequence(vec![1_u64, 2, 3, 4, 5], 3), 1..16)) {
         let cells: Vec<[u64; 3]> = cells.into_iter().map(|voters| voters.try_into().unwrap()).collect();
         let mut cluster = cluster(&vec![""; nodes], &cells);
         settle(&mut cluster).unwrap();
@@ -108,7 +108,7 @@ proptest! {
 }
 
 #[test]
-fn the_first_cell_counts_and_stays_on_a_preferred_node() {
+fn first_cells_leader_is_balanced_unless_it_is_on_the_preferred_node() {
     for (preferred, expected) in [(None, [3, 1, 2]), (Some(1), [1, 3, 2])] {
         let mut cluster =
             ClusterModel { preferred, moves_replicas: false, ..cluster(&[""; 3], &[[1, 2, 3], [2, 1, 3]]) };
@@ -129,7 +129,7 @@ fn leaders_return_to_their_zone_even_if_that_is_uneven() {
 }
 
 #[test]
-fn a_lost_node_is_replaced_only_where_that_is_allowed_and_safe() {
+fn lost_node_is_replaced_only_if_allowed_and_safe() {
     let repaired = |edit: fn(&mut ClusterModel)| {
         let mut cluster = cluster(&["eu/a", "eu/b", "eu/c", "eu/a", "us"], &[[2, 1, 3]]);
         cluster.nodes[2].fitness = Fitness::Lost;
@@ -178,13 +178,13 @@ fn a_lost_node_may_be_deleted_once_it_is_replaced() {
 }
 
 #[test]
-fn the_active_node_gets_its_cell_last() {
+fn active_node_is_the_last_choice_to_lead_a_new_cell() {
     let mut cluster = ClusterModel { balances: true, ..cluster(&[""; 3], &[]) };
     assert_eq!(settle(&mut cluster).unwrap_err(), "adding cell auto-1 on n2, for the number of nodes");
 }
 
 #[test]
-fn cells_are_added_for_nodes_and_twins_with_consent() {
+fn cells_are_added_for_nodes_and_twins_only_with_balancing_on() {
     let mut cluster = cluster(&[""; 3], &[[2, 1, 3], [3, 1, 2]]);
     assert_eq!(settle(&mut cluster), Ok(0));
     cluster.balances = true;
@@ -207,7 +207,7 @@ fn with_sites(counts: [u64; 4], near: Option<&[u32]>) -> ClusterModel {
 }
 
 #[test]
-fn sites_move_from_a_quarter_to_a_tenth_off_the_mean_and_stay_near_and_in_their_region() {
+fn levelling_starts_at_25_and_stops_at_10_percent_imbalance_and_respects_latency_and_zones() {
     let levelled = |mut cluster| {
         settle(&mut cluster).unwrap();
         [1, 2, 3, 4].map(|cell| load(&mut cluster, cell).twins)

@@ -136,7 +136,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_gate_closes_when_nobody_is_inside_and_keeps_everybody_out() {
+    async fn closing_a_gate_waits_for_requests_inside_and_refuses_new_ones() {
         let gates = Arc::<SiteGates>::default();
         let site = SiteId::new("s").unwrap();
         let (one, two) = (gates.enter(&site).unwrap(), gates.enter(&site).unwrap());
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_gives_up_waiting_leaves_the_gate_open() {
+    async fn cancelled_close_reopens_the_gate() {
         let gates = Arc::<SiteGates>::default();
         let site = SiteId::new("s").unwrap();
         let inside = gates.enter(&site).unwrap();

@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn deletions_go_on_also_of_the_last_of_20_000_sites() {
+    async fn deletion_of_the_last_of_20_000_sites_resumes_after_a_restart() {
         let data = tempfile::tempdir().unwrap();
         let cluster = start(data.path()).await;
         make(&cluster, 0..20_000).await;
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn the_number_of_sites_has_a_bound_that_counts_what_was_made_and_deleted() {
+    async fn site_limit_tracks_creations_and_deletions() {
         let data = tempfile::tempdir().unwrap();
         let cluster = start(data.path()).await;
         // With `default`, there is room for one more.

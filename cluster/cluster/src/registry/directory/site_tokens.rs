@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_of_sites_and_others_each_have_a_bound_of_their_own() {
+    fn site_tokens_and_other_tokens_have_separate_limits() {
         let full = TokenCounts { unlimited: TOKENS_MAX, of_sites: SITE_TOKENS_MAX - 1 };
         assert_eq!(full.with_one_more(false).unwrap_err(), TokenError::TooMany);
         let full = TokenCounts { unlimited: 1, ..full.with_one_more(true).unwrap() };

@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_is_read_again_once_anything_was_applied() {
+    fn any_applied_entry_invalidates_a_cached_row() {
         let (kept, applied) = (TokenCache::default(), Cell::new(Some(at(1))));
         let name = TokenName::new("ci").unwrap();
         let scope = |now: Option<TokenRow>| kept.row(&name, || applied.get(), || Ok(now)).unwrap().map(|row| row.scope);
@@ -100,7 +100,7 @@ mod tests {
 
     /// A row that was read belongs to the log position before the read, not to the one after it.
     #[test]
-    fn a_row_that_was_read_while_something_was_applied_is_read_again() {
+    fn entry_applied_during_a_read_invalidates_the_row() {
         let (kept, applied) = (TokenCache::default(), Cell::new(Some(at(1))));
         let name = TokenName::new("ci").unwrap();
         let overtaken = || {
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn of_what_was_read_before_an_entry_nothing_is_told_after_it_also_where_another_row_was_read_since() {
+    fn caching_a_newer_row_does_not_revalidate_older_rows() {
         let (kept, applied) = (TokenCache::default(), Cell::new(Some(at(1))));
         let (one, two) = (TokenName::new("one").unwrap(), TokenName::new("two").unwrap());
         let scope = |name: &TokenName, now: Option<TokenRow>| {
@@ -126,7 +126,7 @@ mod tests {
 
     /// Simulates two threads, of which the one that began first finishes last.
     #[test]
-    fn a_reading_that_was_overtaken_is_not_put_among_newer_ones() {
+    fn overtaken_read_is_not_cached_with_newer_rows() {
         let (kept, applied) = (TokenCache::default(), Cell::new(Some(at(1))));
         let (one, two) = (TokenName::new("one").unwrap(), TokenName::new("two").unwrap());
         let overtaken = || {

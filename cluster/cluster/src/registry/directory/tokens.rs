@@ -482,7 +482,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_names_itself_and_what_does_not_is_the_first_one() {
+    fn token_name_is_parsed_from_the_text_and_defaults_to_the_first_token() {
         let name = |text: &str| claimed(text).map(|name| name.as_str().to_owned());
         assert_eq!(name("twm.ci.secret"), Some("ci".into()));
         assert_eq!(name("twm.ci.of.store-1.secret"), Some("ci.of.store-1".into()));
@@ -492,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn every_secret_is_another_and_its_text_has_no_dot() {
+    fn secrets_are_distinct_and_encode_without_dots() {
         let one = secret(&ring::rand::SystemRandom::new()).unwrap();
         let text = URL_SAFE_NO_PAD.encode(one);
         assert_eq!(text.len(), 43);
@@ -502,7 +502,7 @@ mod tests {
 
     /// Decodes a row written by a release without policies.
     #[test]
-    fn a_row_without_a_policy_is_a_token() {
+    fn row_without_the_policy_field_decodes_as_a_plain_token() {
         let earlier = encode(&(WallTime::new(1), TokenScope::Steer, [7_u8; 32], None::<WallTime>));
         let row: TokenRow = decode("token", &earlier).unwrap();
         assert_eq!((row.scope, row.hash, row.policy), (TokenScope::Steer, [7; 32], None));

@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_forgotten_box_waits_without_an_invitation_and_keeps_its_name() {
+    fn returning_box_may_wait_without_an_invitation_and_must_keep_its_gateway_name() {
         let (own, other) = (gateway("bs-1"), gateway("bs-2"));
         let returning = |former| Applicant { key: OLD, is_invited: false, former: Some(former), is_replaced: false };
         assert_eq!(judge(None, &returning(&own)), Verdict::Wait(WaitReason::NotAccepted));

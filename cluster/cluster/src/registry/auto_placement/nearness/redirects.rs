@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn only_redirects_that_go_on_for_a_while_show_a_blocked_leader() {
+    fn only_sustained_redirects_mark_the_leader_as_unreachable() {
         let is_blocked = |redirects: &[(ReplicaId, u64)], at| streak(redirects).is_blocked(Duration::from_secs(at));
         assert!(is_blocked(&[(1, 50), (1, 55), (2, 60)], 60));
         assert!(!is_blocked(&[(1, 50), (1, 51), (2, 52)], 70), "a failover");
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn a_further_cell_whose_leader_is_reached_comes_before_the_first() {
+    fn reachable_further_cell_is_preferred_to_the_first_cell() {
         let leaders = [(FIRST_CELL, 1), (CellId::new(2), 2), (CellId::new(3), 3)];
         assert_eq!(streak(&[(1, 0), (3, 0)]).reachable_cell(&leaders), Some(CellId::new(3)));
         assert_eq!(streak(&[(1, 0), (4, 0)]).reachable_cell(&leaders), Some(FIRST_CELL));

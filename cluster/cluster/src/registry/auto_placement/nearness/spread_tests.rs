@@ -119,21 +119,21 @@ fn spread(seed: u64, standing: PlacementHistory, made_in: impl Fn(u32) -> CellId
 }
 
 #[test]
-fn a_chain_of_500_stores_that_is_older_than_its_cells_is_spread_in_an_hour() {
+fn all_500_sites_of_the_first_cell_reach_their_nearest_cells_within_an_hour() {
     for seed in 1..=3 {
         spread(seed, PlacementHistory::Settled, |_| FIRST_CELL);
     }
 }
 
 #[test]
-fn a_chain_of_500_new_stores_is_spread_in_an_hour() {
+fn all_500_new_sites_reach_their_nearest_cells_within_an_hour() {
     for seed in 1..=3 {
         spread(seed, PlacementHistory::New, |at| cell_at(1 + at % (CELLS - 1)));
     }
 }
 
 #[test]
-fn a_look_asks_for_the_move_that_has_waited_longest_and_for_all_sites_that_stay() {
+fn round_requests_the_longest_waiting_move_and_all_sites_that_stay() {
     let wanted = [(5, "goes later"), (9, "stays"), (2, "goes"), (1, "stays too")];
     let wanted = wanted.map(|(tried_at, site)| (Duration::from_secs(tried_at), site)).to_vec();
     assert_eq!(requests_of_look(wanted, |site| site.starts_with("stays")), ["goes", "stays", "stays too"]);

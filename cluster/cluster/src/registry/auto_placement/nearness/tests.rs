@@ -56,7 +56,7 @@ impl Site {
 }
 
 #[test]
-fn a_new_site_goes_to_the_nearest_further_cell_within_seconds_and_a_pinned_one_never() {
+fn new_site_moves_to_the_nearest_further_cell_in_seconds_and_a_pinned_site_never_moves() {
     let mut site = Site::new(2, PlacementHistory::New);
     site.take_for(Duration::from_secs(6), &survey(&[2, 40, 30, 20]));
     assert_eq!(site.cell, CellId::new(4), "the first cell is no target");
@@ -69,7 +69,7 @@ fn a_new_site_goes_to_the_nearest_further_cell_within_seconds_and_a_pinned_one_n
 }
 
 #[test]
-fn a_settled_site_needs_ten_milliseconds_and_thirty_percent_for_a_quarter_of_an_hour() {
+fn settled_site_moves_only_for_a_gain_of_10_ms_and_30_percent_over_15_minutes() {
     for (here, there, moves) in [(20, 11, false), (20, 10, true), (100, 71, false), (100, 70, true)] {
         let mut site = Site::new(2, PlacementHistory::Settled);
         site.take_for(NEARER_FOR, &survey(&[500, here, there]));
@@ -80,7 +80,7 @@ fn a_settled_site_needs_ten_milliseconds_and_thirty_percent_for_a_quarter_of_an_
 }
 
 #[test]
-fn nothing_moves_while_a_cell_has_no_leader_and_the_quarter_begins_anew_afterwards() {
+fn leaderless_cell_blocks_moves_and_restarts_the_waiting_period() {
     let (whole, mut troubled) = (survey(&[50, 90, 5, 50]), survey(&[50, 90, 5, 50]));
     troubled[3].to_voter = None;
     for standing in [PlacementHistory::New, PlacementHistory::Settled] {
@@ -96,7 +96,7 @@ fn nothing_moves_while_a_cell_has_no_leader_and_the_quarter_begins_anew_afterwar
 }
 
 #[test]
-fn a_store_that_was_silent_for_long_is_measured_anew() {
+fn surveys_start_over_after_a_long_gap() {
     let mut site = Site::new(2, PlacementHistory::Settled);
     site.take(&survey(&[50, 90, 5]));
     site.now += NEARER_FOR;
@@ -108,7 +108,7 @@ fn a_store_that_was_silent_for_long_is_measured_anew() {
 proptest! {
     /// Each link is up to 20% plus 4 ms slower than its minimum. In four of five surveys, one link is also congested.
     #[test]
-    fn noisy_lines_move_a_site_that_is_at_its_nearest_cell_nowhere(
+    fn jitter_does_not_move_a_site_from_its_nearest_cell(
         lines in vec(5_u64..80, 4),
         noise in vec((vec(0_u64..100, 4), 0_usize..4), 200),
     ) {
@@ -123,7 +123,7 @@ proptest! {
     }
 
     #[test]
-    fn however_lines_change_a_site_rests_for_an_hour_and_ends_near_its_best_cell(
+    fn site_moves_at_most_hourly_and_ends_within_the_margin_of_its_best_cell(
         spells in vec((vec(2_u64..200, 4), 1_u32..30), 1..20),
         is_new: bool,
     ) {

@@ -91,7 +91,7 @@ fn an_id_has_one_twin_at_a_time_and_its_versions_rise() {
 }
 
 #[test]
-fn the_seeds_notice_a_precaution_that_is_left_out() {
+fn model_detects_each_omitted_safeguard() {
     for (omission, expected) in [
         (Omission::Voiding, Violation::TwoTwins),
         (Omission::SlotsOfMove, Violation::VersionWentBack),
@@ -121,7 +121,7 @@ fn assert_needs(omission: Omission, expected: Violation, steps: &[&[Step]]) {
 const ANSWER: [Step; 5] = [Step::Deliver(0); 5];
 
 #[test]
-fn an_id_does_not_pass_on_while_its_holder_moves() {
+fn id_is_not_granted_to_another_site_while_its_holder_moves() {
     let steps: [&[Step]; 8] = [
         // The cell's replica of the registry never receives this claim.
         &[Step::Create { cell: 1, site: 1, id: 0 }],
@@ -139,7 +139,7 @@ fn an_id_does_not_pass_on_while_its_holder_moves() {
 }
 
 #[test]
-fn a_leader_with_an_old_copy_makes_no_twin_by_the_claim_of_an_earlier_site() {
+fn leader_with_a_stale_registry_creates_no_twin_under_an_earlier_sites_claim() {
     let steps: [&[Step]; 8] = [
         &[Step::Create { cell: 1, site: 1, id: 0 }],
         &ANSWER,
@@ -154,7 +154,7 @@ fn a_leader_with_an_old_copy_makes_no_twin_by_the_claim_of_an_earlier_site() {
 }
 
 #[test]
-fn a_command_that_waited_for_its_claim_under_an_earlier_lead_makes_no_twin() {
+fn claim_requested_under_an_earlier_leadership_creates_no_twin() {
     let steps: [&[Step]; 5] = [
         &[Step::Create { cell: 1, site: 1, id: 0 }],
         // The claim is granted, but the response is delayed.
@@ -167,7 +167,7 @@ fn a_command_that_waited_for_its_claim_under_an_earlier_lead_makes_no_twin() {
 }
 
 #[test]
-fn a_cell_that_asks_for_a_site_of_another_cell_is_told_to_retry() {
+fn claim_request_for_another_cells_site_gets_a_retryable_refusal() {
     let site = SiteId::new("berlin").unwrap();
     let row = SiteRow { cell: cell_id(1), ..SiteRow::new(EnrolmentPolicy::Registered, 0) };
     assert_eq!(check_may_ask(cell_id(1), &site, Some(&row)), Ok(()));

@@ -150,7 +150,7 @@ impl World {
 }
 
 #[test]
-fn a_site_has_one_owner_whatever_is_lost_late_or_doubled() {
+fn site_has_one_owner_despite_lost_late_and_duplicate_messages() {
     let (mut moved, mut cancelled) = (0, 0);
     for seed in 1..=300_u64 {
         let mut cells = [Cell::default(); 3];

@@ -36,7 +36,7 @@ fn put_by_token(site: &SiteId) -> TwinCommand {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reservation_holds_and_keeps_a_lock_out_before_either_is_applied() {
+async fn reservation_and_lockout_take_effect_before_their_entries_are_applied() {
     let (_data, cluster, [own, other], lamp) = two_sites().await;
     let locked_out = DeviceCredentials { proof: AuthenticationMethod::Certificate([7; 32]), is_disabled: true };
     cluster.call(&lamp, put(&own), 0).await.unwrap();
@@ -66,7 +66,7 @@ async fn a_deregistered_device_loses_its_keys_and_keeps_its_id() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn credentials_that_an_earlier_release_left_are_for_the_back_office_to_assign() {
+async fn only_an_unrestricted_caller_can_assign_credentials_left_by_an_earlier_release() {
     let (_data, cluster, [own, other], lamp) = two_sites().await;
     let row_without_site = ([7_u8; 32], 1_u64, Vec::<Vec<u8>>::new(), Vec::<Vec<u8>>::new(), false);
     let row = RowChange::put(Family::Cluster, cluster_family::device_certificate(&lamp), encode(&row_without_site));
