@@ -13,7 +13,7 @@ use super::peer_requests::MemberRequest;
 use crate::FIRST_CELL;
 use crate::cell::CellHandle;
 use crate::limits::{CELLS_LOOK_INTERVAL, VOTERS_MAX};
-use crate::node::membership::lineages::may_stand;
+use crate::node::membership::lineages::check_lineage;
 use crate::node::routing::NodeRole;
 use crate::registry::cell_recovery::CellRecoveries;
 use crate::registry::directory::CellRow;
@@ -56,11 +56,11 @@ impl NodeHandle {
             if !is_ready {
                 // A node that joined after the first further cell was created has not raised its format yet. A node
                 // whose cluster was recovered without it must start no cell: it is about to be stopped.
-                let may_stand = match &self.peers {
-                    Some(peers) => may_stand(peers, registry).await.is_ok(),
+                let is_lineage_valid = match &self.peers {
+                    Some(peers) => check_lineage(peers, registry).await.is_ok(),
                     None => true,
                 };
-                is_ready = may_stand && self.raise_format_for_cells().await.is_ok();
+                is_ready = is_lineage_valid && self.raise_format_for_cells().await.is_ok();
                 if !is_ready {
                     continue;
                 }
@@ -89,7 +89,7 @@ impl NodeHandle {
     #[boxed_future]
     pub(crate) async fn reconcile_cell(&self, row: CellRow, turn: usize, recoveries: &mut CellRecoveries) {
         if let Ok(raft) = self.led_cell(row.cell).and_then(|cell| cell.raft())
-            && let Err(refusal) = self.membership.keep_voters_of_cell(row.cell, &raft).await
+            && let Err(refusal) = self.membership.reconcile_cell_voters(row.cell, &raft).await
         {
             tracing::debug!(cell = row.name, %refusal, "failed to update the voting nodes of a cell (Raft group)");
         }

@@ -30,4 +30,4 @@ pub(crate) use handle::SharedNodeState;
 pub use options::{ClusterOptions, StartError};
 pub(crate) use peer_requests::{ClaimResults, MemberRequest, encode_response};
 pub use round_trips::RoundTrip;
-pub(crate) use start::{leading_bytes, once_there_is_room, random_bytes};
+pub(crate) use start::{leading_bytes, random_bytes, retry_while_disk_is_full};

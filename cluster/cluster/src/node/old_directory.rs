@@ -17,7 +17,7 @@ use twin_storage::families::cluster as cluster_family;
 use twin_storage::{Family, GroupReader, RowChange, Storage};
 
 use super::options::StartError;
-use super::start::once_there_is_room;
+use super::start::retry_while_disk_is_full;
 use crate::OLD_DIRECTORY;
 use crate::refusals::unreadable;
 use crate::registry::directory::Directory;
@@ -27,7 +27,7 @@ const PAGE_ROWS: usize = 512;
 
 /// Copies the rows of the old group, if this storage has one whose rows were not copied yet.
 #[boxed_future]
-pub(crate) async fn take_over(
+pub(crate) async fn migrate(
     storage: &Storage,
     directory: &Directory,
     clock: Arc<dyn Clock>,
@@ -54,7 +54,7 @@ pub(crate) async fn take_over(
     // The sender lives as long as `old`.
     let _ = old.readiness().wait_for(|ready| *ready).await;
     let _ = directory.readiness().wait_for(|ready| *ready).await;
-    let copied = once_there_is_room(&storage.budgets(), || copy(&reader, directory)).await;
+    let copied = retry_while_disk_is_full(&storage.budgets(), || copy(&reader, directory)).await;
     group.shutdown().await;
     copied.map_err(StartError::Founding)
 }
@@ -89,7 +89,7 @@ async fn copy(old: &GroupReader, directory: &Directory) -> Result<(), Refusal> {
     let cluster = old.get(Family::Cluster, &key).map_err(|error| unreadable("cluster metadata", error))?;
     if let Some(cluster) = cluster {
         directory.commit(vec![RowChange::put(Family::Cluster, key, cluster)]).await?;
-        directory.learn_lineage();
+        directory.cache_lineage();
     }
     tracing::info!(rows, "migrated cluster metadata from an earlier release's storage layout");
     Ok(())

@@ -29,7 +29,7 @@ use crate::cell::store::Cell;
 use crate::cell::{CellHandle, IdsBeingGranted, OpenedCell, ReplicaOptions};
 use crate::limits::{GRAIN_TRIM_INTERVAL, SCANS_MAX};
 use crate::node::membership::joining::JoinHandler;
-use crate::node::membership::lineages::may_stand;
+use crate::node::membership::lineages::check_lineage;
 use crate::node::membership::{LocalNodeInfo, Membership, NODE_NAME_DEFAULT};
 use crate::node::routing::{LeaderRoute, NodeRole};
 use crate::node::zones::{Zone, is_within};
@@ -66,7 +66,7 @@ impl NodeHandle {
         // Cancels the spawned tasks if the start fails.
         let unwind = stop.clone().drop_guard();
         let asked = match &peers {
-            Some(peers) => meet_peers(peers, &registry, &tasks, &stop).await?,
+            Some(peers) => start_peer_links(peers, &registry, &tasks, &stop).await?,
             None => false,
         };
 
@@ -152,20 +152,23 @@ impl NodeHandle {
         let replica = ReplicaOptions { number: node.membership.own.replica, founders, peers: peers.clone() };
         let roster = node.membership.roster();
         let replicated = stored.start(replica, (budgets, &node.options), roster.clone()).await?;
-        let cell = CellHandle::new(replicated.on(node.clone(), self.first.route.beside(peers.clone())), self.clone());
+        let cell = CellHandle::new(
+            replicated.on(node.clone(), self.first.route.for_another_cell(peers.clone())),
+            self.clone(),
+        );
         let raft = cell.raft_at_start()?;
         match peers {
             Some(peers) => {
-                let stand = node.membership.clone().stand_in_further_cell(peers, raft.clone(), voters);
-                cell.spawn_until_stopped(stand);
+                let voting = node.membership.clone().enable_voting_in_further_cell(peers, raft.clone(), voters);
+                cell.spawn_until_stopped(voting);
             }
             None => raft.runtime_config().elect(true),
         }
         cell.serve(roster)?;
         node.further_cells.lock().insert(id, cell.clone());
         cell.spawn_until_stopped(cell.clone().publish_leadership());
-        cell.spawn_until_stopped(node.membership.clone().tell_who_leads_cell(id, cell.route.clone()));
-        cell.spawn_until_stopped(node.membership.clone().keep_drain(raft.clone(), cell.route.clone()));
+        cell.spawn_until_stopped(node.membership.clone().log_cell_leader_changes(id, cell.route.clone()));
+        cell.spawn_until_stopped(node.membership.clone().enforce_drain(raft.clone(), cell.route.clone()));
         cell.start_leader_tasks(raft);
         Ok(cell)
     }
@@ -180,7 +183,7 @@ impl NodeHandle {
         let SharedNodeState { options, clock, budgets, .. } = &**self;
         let storage = self.storage.lock().take();
         if let Some(storage) = &storage {
-            old_directory::take_over(storage, directory, clock.clone(), commits.clone()).await?;
+            old_directory::migrate(storage, directory, clock.clone(), commits.clone()).await?;
             drop_old_directory(storage)?;
         }
         *self.storage.lock() = storage;
@@ -189,14 +192,14 @@ impl NodeHandle {
         if let Some(peers) = self.peers.as_ref().filter(|_| !asked)
             && directory.node_table().members().is_ok_and(|members| members.len() == 2)
         {
-            may_stand(peers, directory).await?;
+            check_lineage(peers, directory).await?;
         }
         let name = options.node_name.as_deref().unwrap_or(NODE_NAME_DEFAULT);
         let found = || directory.found(name, || new_cluster(&*options.random));
-        once_there_is_room(budgets, found).await.map_err(StartError::Founding)?;
+        retry_while_disk_is_full(budgets, found).await.map_err(StartError::Founding)?;
         let me = self.membership.own_member();
         let life = leading_bytes(&random_bytes(&*options.random));
-        once_there_is_room(budgets, || {
+        retry_while_disk_is_full(budgets, || {
             directory.node_table().settle(&me, &self.membership.own.features, life, clock.wall())
         })
         .await
@@ -232,9 +235,9 @@ impl NodeHandle {
             peers.on_question(Arc::new(move |question| Box::pin(answer_peer(asked.clone(), question))));
             let first = self.first_cell();
             tasks.spawn(membership.clone().keep(raft.clone(), move || first.is_ready()));
-            tasks.spawn(membership.clone().keep_drain(raft.clone(), self.first.route.clone()));
-            tasks.spawn(membership.clone().tell_condition());
-            tasks.spawn(membership.clone().tell_people());
+            tasks.spawn(membership.clone().enforce_drain(raft.clone(), self.first.route.clone()));
+            tasks.spawn(membership.clone().report_disk_condition());
+            tasks.spawn(membership.clone().log_cluster_changes());
             if let Some(stats) = self.storage.lock().as_ref().map(Storage::stats) {
                 let budgets = budgets.clone();
                 let runtime = tokio::runtime::Handle::current();
@@ -251,7 +254,7 @@ impl NodeHandle {
                 tasks.spawn(async move { peers.on_threads(watch).await });
             }
         }
-        tasks.spawn(membership.clone().stand(raft.clone()));
+        tasks.spawn(membership.clone().enable_voting(raft.clone()));
         tasks.spawn(self.clone().announce_zone());
         tasks.spawn(self.clone().reconcile_cells());
         self.first_cell().spawn_until_stopped(self.first_cell().while_leading(drive_moves));
@@ -286,7 +289,7 @@ fn bind_peers(
 
 /// Starts serving other nodes. If this node could lead without them, first checks their lineages. Returns whether it
 /// checked.
-async fn meet_peers(
+async fn start_peer_links(
     peers: &PeerLinks,
     registry: &Directory,
     tasks: &TaskTracker,
@@ -298,7 +301,7 @@ async fn meet_peers(
     // become leader immediately.
     let must_ask = registry.is_new_lineage() || registry.node_table().members().is_ok_and(|members| members.len() == 2);
     if must_ask {
-        may_stand(peers, registry).await?;
+        check_lineage(peers, registry).await?;
     }
     Ok(must_ask)
 }
@@ -309,7 +312,7 @@ fn drop_old_directory(storage: &Storage) -> Result<(), StartError> {
 
 /// Runs an essential startup step, and retries it while the disk is full: only an operator can free space, so failing
 /// the start would not help. `work` must be idempotent.
-pub(crate) async fn once_there_is_room<W>(budgets: &StorageBudgets, work: impl Fn() -> W) -> Result<(), Refusal>
+pub(crate) async fn retry_while_disk_is_full<W>(budgets: &StorageBudgets, work: impl Fn() -> W) -> Result<(), Refusal>
 where
     W: Future<Output = Result<(), Refusal>>,
 {
@@ -394,7 +397,7 @@ impl CellHandle {
         let stop = &self.stop;
         tasks.spawn(trim_grains(self.store.clone(), stop.clone()));
         self.spawn_until_stopped(self.sites().end_old_keys());
-        tasks.spawn(self.route.keep_role(self.raft_at_start()?, roster, self.hosts.serves(), stop.clone()));
+        tasks.spawn(self.route.track_role(self.raft_at_start()?, roster, self.hosts.serves(), stop.clone()));
         Ok(())
     }
 
@@ -409,6 +412,6 @@ impl CellHandle {
             self.spawn_until_stopped(self.clone().while_leading(move |cell, lead| run(cell.feature_context(), lead)));
         }
         self.spawn_until_stopped(self.auto_placement().clone().run());
-        tasks.spawn(self.route.clone().keep_copy_age(raft, stop.clone()));
+        tasks.spawn(self.route.clone().track_staleness(raft, stop.clone()));
     }
 }

@@ -7,7 +7,7 @@ use twin_core::used_keys::KeyedChange;
 
 use super::handle::RegistryHandle;
 use crate::FIRST_CELL;
-use crate::node::once_there_is_room;
+use crate::node::retry_while_disk_is_full;
 use crate::registry::directory::tokens::{
     AuthenticatedAdmin, NewToken, TokenError, TokenRejection, TokenRequest, TokenView,
 };
@@ -22,7 +22,7 @@ impl RegistryHandle {
     /// Authenticates a token on the leader, for a final response: a token is reported as unknown only after leadership
     /// is confirmed. Concurrent callers share one quorum round.
     pub async fn admit_proven(&self, text: &str) -> Result<AuthenticatedAdmin, TokenRejection> {
-        self.node.registry.token_store().proven_unknown(|| self.admit(text)).await
+        self.node.registry.token_store().confirm_if_unknown(|| self.admit(text)).await
     }
 
     /// Authenticates an Azure policy, and returns it with the site of the devices that it registers. `is_signed` checks
@@ -45,7 +45,7 @@ impl RegistryHandle {
                 found => found,
             };
         }
-        directory.token_store().proven_unknown(find).await
+        directory.token_store().confirm_if_unknown(find).await
     }
 
     /// Whether the admin's token is still valid. Long-running responses check this, so that they end with the token.
@@ -103,7 +103,7 @@ impl RegistryHandle {
     /// Imports the token from a data directory's file as [`FIRST_TOKEN`](crate::tokens::FIRST_TOKEN), unless it was
     /// imported before. Waits while the disk is full.
     pub async fn hand_over_token(&self, text: &str) -> Result<(), Refusal> {
-        once_there_is_room(&self.node.budgets, || {
+        retry_while_disk_is_full(&self.node.budgets, || {
             self.node.registry.token_store().hand_over(text, self.node.clock.wall())
         })
         .await
@@ -111,7 +111,7 @@ impl RegistryHandle {
 
     /// Whether the cluster has or ever had a token. If not, a first token must be created.
     pub fn has_tokens(&self) -> Result<bool, Refusal> {
-        self.node.registry.token_store().was_handed_over()
+        self.node.registry.token_store().has_had_tokens()
     }
 
     /// The author that histories name for the admin token, policy or person of this name. A person's name is never valid for a token.

@@ -23,7 +23,7 @@ pub(super) enum JoinDecision {
     /// The node was already a member.
     Member,
     /// The node is not a member, and has no invitation.
-    Stranger {
+    NotMember {
         /// The cluster's incarnation.
         life: ClusterIncarnation,
         /// The reason, which is sent to the node.
@@ -83,7 +83,7 @@ impl NodeTable<'_> {
             let why = format!(
                 "{name} is not a cluster member: remove its data directory and invite it again (`twinctl node invite`)"
             );
-            return Ok((JoinDecision::Stranger { life: cluster.life, why }, Vec::new()));
+            return Ok((JoinDecision::NotMember { life: cluster.life, why }, Vec::new()));
         };
         let hash = hash(&secret);
         let found = cluster.invitations.iter_mut().find(|invitation| bool::from(invitation.hash.ct_eq(&hash)));
@@ -149,7 +149,7 @@ impl NodeTable<'_> {
         let mut cluster = self.directory.cluster()?;
         let Some((old, row)) = nodes.iter().find(|(_, row)| row.key == key) else {
             let why = "the node is not a cluster member: remove its data directory and invite it again (`twinctl node invite`)";
-            return Ok((JoinDecision::Stranger { life: cluster.life, why: why.into() }, Vec::new()));
+            return Ok((JoinDecision::NotMember { life: cluster.life, why: why.into() }, Vec::new()));
         };
         if nodes.iter().any(|(_, row)| row.replica == renewed.replica) {
             return Err(Refusal::Invalid {

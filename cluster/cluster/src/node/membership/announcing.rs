@@ -32,12 +32,12 @@ impl Membership {
         tokio::select! {
             biased;
             Some(why) = self.copied() => drop(self.given_up.send_replace(Some(why))),
-            () = self.keep_announced() => {}
+            () = self.announce_periodically() => {}
         }
     }
 
     #[boxed_future]
-    async fn keep_announced(&self) {
+    async fn announce_periodically(&self) {
         let mut turn = 0;
         let mut unanswered = 0;
         loop {
@@ -121,7 +121,7 @@ impl Membership {
         };
         let (mut answer, key) = ask(&to, &options.tls, &request, unanswered).await?;
         if let Some(key) = key {
-            self.roster.hear_of_move(key, &to);
+            self.roster.note_peer_address(key, &to);
         }
         if let JoinAnswer::Elsewhere { peer } = answer {
             (answer, _) = ask(&peer, &options.tls, &request, unanswered).await?;
@@ -140,7 +140,7 @@ impl Membership {
                         "the requested node name is taken by another node; keeping the current name"
                     );
                 }
-                self.roster.hear(joined);
+                self.roster.update_from_leader(joined);
                 Ok(AnnouncementAnswer::Well)
             }
             _ => Ok(AnnouncementAnswer::Well),

@@ -20,30 +20,31 @@ pub(super) struct CommitProbe {
     asked: Option<JoinHandle<Result<(), Refusal>>>,
     /// Time without a confirmation. Each poll adds a bounded amount, so that a pause of the whole process does not
     /// count as a stall.
-    unproven_for: Duration,
+    unconfirmed_for: Duration,
     looked_at: Duration,
 }
 
 impl CommitProbe {
     pub(super) fn new(runtime: Handle, pause: Duration, now: Duration) -> Self {
-        Self { runtime, pause, asked: None, unproven_for: Duration::ZERO, looked_at: now }
+        Self { runtime, pause, asked: None, unconfirmed_for: Duration::ZERO, looked_at: now }
     }
 
     /// Returns how long commits have been stalled. Call periodically. `leads` is whether Raft considers this node the
     /// leader.
     pub(super) async fn look(&mut self, leads: bool, directory: &Arc<Directory>, now: Duration) -> Duration {
         let passed = now.saturating_sub(std::mem::replace(&mut self.looked_at, now));
-        self.unproven_for = if leads { self.unproven_for + passed.min(2 * DISK_LOOK_INTERVAL) } else { Duration::ZERO };
+        self.unconfirmed_for =
+            if leads { self.unconfirmed_for + passed.min(2 * DISK_LOOK_INTERVAL) } else { Duration::ZERO };
         if self.asked.as_ref().is_some_and(JoinHandle::is_finished)
             && let Some(asked) = self.asked.take()
             && matches!(asked.await, Ok(Ok(())))
         {
-            self.unproven_for = Duration::ZERO;
+            self.unconfirmed_for = Duration::ZERO;
         }
-        if leads && self.asked.is_none() && self.unproven_for >= self.pause {
+        if leads && self.asked.is_none() && self.unconfirmed_for >= self.pause {
             let directory = Arc::clone(directory);
             self.asked = Some(self.runtime.spawn(async move { directory.confirm().await }));
         }
-        self.unproven_for.saturating_sub(self.pause)
+        self.unconfirmed_for.saturating_sub(self.pause)
     }
 }

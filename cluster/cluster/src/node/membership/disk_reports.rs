@@ -13,7 +13,7 @@ use crate::limits::CONDITION_INTERVAL;
 
 impl Membership {
     /// Sends this node's disk condition to the other nodes periodically, until the node stops.
-    pub(crate) async fn tell_condition(self: Arc<Self>) {
+    pub(crate) async fn report_disk_condition(self: Arc<Self>) {
         let Some(peers) = self.own.peers.clone() else { return };
         let mut turns = interval(CONDITION_INTERVAL);
         turns.set_missed_tick_behavior(MissedTickBehavior::Delay);

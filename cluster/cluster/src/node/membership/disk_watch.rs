@@ -37,11 +37,11 @@ use crate::registry::directory::Directory;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 enum StepDownReason {
     #[error("the disk is full")]
-    NoRoom,
+    DiskFull,
     #[error("a disk write has been stalled for {} s", .0.as_secs())]
     Hangs(Duration),
     #[error("nothing has been committed for {} s", .0.as_secs())]
-    StandsStill(Duration),
+    CommitsStalled(Duration),
     #[error("the disk is slow: a log write typically takes {} ms", .0.as_millis())]
     Slow(Duration),
 }
@@ -49,8 +49,8 @@ enum StepDownReason {
 impl StepDownReason {
     fn wanted(self) -> SuccessorRequirement {
         match self {
-            Self::NoRoom | Self::Hangs(_) | Self::StandsStill(_) => SuccessorRequirement::TakesWrites,
-            Self::Slow(usual) => SuccessorRequirement::IsQuicker(usual),
+            Self::DiskFull | Self::Hangs(_) | Self::CommitsStalled(_) => SuccessorRequirement::TakesWrites,
+            Self::Slow(usual) => SuccessorRequirement::IsFaster(usual),
         }
     }
 }
@@ -152,16 +152,17 @@ impl Membership {
             let stands_still_for = commits.look(leads, &self.directory, now).await;
             *self.standstill.lock() = Some(stands_still_for).filter(|time| *time >= STANDSTILL_AFTER);
             // Disk problems affect all cells, but a commit stall applies only to its own cell.
-            let no_writes = disk.is_full(now).then_some(StepDownReason::NoRoom).or(hangs.map(StepDownReason::Hangs));
+            let no_writes = disk.is_full(now).then_some(StepDownReason::DiskFull).or(hangs.map(StepDownReason::Hangs));
             let slow = rounds.usual().filter(|usual| *usual >= SLOW_ROUND_MIN).map(StepDownReason::Slow);
             let trouble_after = move |standstill: Duration| {
-                let stands_still = (standstill >= STANDSTILL_AFTER).then_some(StepDownReason::StandsStill(standstill));
+                let stands_still =
+                    (standstill >= STANDSTILL_AFTER).then_some(StepDownReason::CommitsStalled(standstill));
                 no_writes.or(stands_still).or(slow)
             };
             let mut to_leave = Vec::new();
             if leads
                 && let Some(trouble) = trouble_after(stands_still_for)
-                && self.may_leave_lead(&raft, trouble, now, &mut left_at)
+                && self.should_transfer_leadership(&raft, trouble, now, &mut left_at)
             {
                 to_leave.push((raft.clone(), trouble));
             }
@@ -180,20 +181,20 @@ impl Membership {
                 }
                 if leads
                     && let Some(trouble) = trouble_after(stands_still_for)
-                    && self.may_leave_lead(&raft, trouble, now, &mut watch.left_at)
+                    && self.should_transfer_leadership(&raft, trouble, now, &mut watch.left_at)
                 {
                     to_leave.push((raft, trouble));
                 }
             }
             *self.stalled_cells.lock() = stalled_cells;
             if !to_leave.is_empty() {
-                self.leave_leads(&to_leave).await;
+                self.transfer_leaderships(&to_leave).await;
             }
         }
     }
 
     /// Rate-limits the warning that this node leads but cannot commit. Returns `true` if the warning is due.
-    fn standstill_is_news(&self, now: Duration) -> bool {
+    fn is_stall_warning_due(&self, now: Duration) -> bool {
         let mut logged_at = self.standstill_logged_at.lock();
         let is_news = logged_at.is_none_or(|at| now.saturating_sub(at) >= STANDSTILL_LOG_INTERVAL);
         if is_news {
@@ -204,7 +205,7 @@ impl Membership {
 
     /// Whether to transfer a cell's leadership now: the last attempt is old enough, and a healthier node exists.
     /// `left_at` is the time of the last attempt, and is updated if the result is `true`.
-    fn may_leave_lead(
+    fn should_transfer_leadership(
         &self,
         raft: &Raft,
         trouble: StepDownReason,
@@ -217,8 +218,8 @@ impl Membership {
         if let Err(refusal) = check_voters_settled(raft).and_then(|()| self.successor(raft, trouble.wanted())) {
             // No warning for a slow disk, which is normal among equally slow ones, or for a full disk, which is logged
             // elsewhere.
-            if matches!(trouble, StepDownReason::Hangs(_) | StepDownReason::StandsStill(_))
-                && self.standstill_is_news(now)
+            if matches!(trouble, StepDownReason::Hangs(_) | StepDownReason::CommitsStalled(_))
+                && self.is_stall_warning_due(now)
             {
                 tracing::warn!(%refusal, why = %trouble, "this node cannot commit writes, and failed to transfer leadership");
             }
@@ -229,7 +230,7 @@ impl Membership {
     }
 
     /// Transfers leadership of these cells to healthier nodes.
-    async fn leave_leads(&self, leads: &[(Raft, StepDownReason)]) {
+    async fn transfer_leaderships(&self, leads: &[(Raft, StepDownReason)]) {
         let wanted: Vec<_> = leads.iter().map(|(raft, trouble)| (raft, trouble.wanted())).collect();
         for (given, (_, trouble)) in self.hand_over_all(&wanted).await.into_iter().zip(leads) {
             match given {

@@ -36,26 +36,26 @@ impl Membership {
         if left.is_err() {
             self.route.set_drained(false);
         }
-        self.tell_of_drain(raft).await;
+        self.report_drain_to_leader(raft).await;
         Ok(left?)
     }
 
     /// Ends the drain of this node, if it has one.
     pub(crate) async fn resume(&self, raft: &Raft) {
         self.route.set_drained(false);
-        self.tell_of_drain(raft).await;
+        self.report_drain_to_leader(raft).await;
     }
 
     /// Sends this node's drain state to the leader, which displays it and prefers other nodes as successors. If this
     /// fails because the leader was only just elected, the next periodic request delivers the state within a second.
-    async fn tell_of_drain(&self, raft: &Raft) {
+    async fn report_drain_to_leader(&self, raft: &Raft) {
         let told = async { while self.route.catch_up(raft).await.is_err() && self.pause(DRAIN_TELL_PAUSE).await {} };
         let _heard = timeout(DRAIN_LOOK_INTERVAL, told).await;
     }
 
     /// Keeps this node from leading a cell while it is drained and another node can lead. Runs until the node stops.
     #[boxed_future]
-    pub(crate) async fn keep_drain(self: Arc<Self>, raft: Raft, route: Arc<LeaderRoute>) {
+    pub(crate) async fn enforce_drain(self: Arc<Self>, raft: Raft, route: Arc<LeaderRoute>) {
         let mut looks = interval(DRAIN_LOOK_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut is_held_back = false;

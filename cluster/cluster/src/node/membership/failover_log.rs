@@ -30,7 +30,7 @@ struct LoggedPeerStates {
 
 impl LoggedPeerStates {
     /// Logs the active node if it has changed. `silence` returns how long a replica has been silent.
-    fn tell_who_leads(&mut self, active: ClusterMember, silence: impl Fn(ReplicaId) -> Option<Duration>) {
+    fn log_leader_change(&mut self, active: ClusterMember, silence: impl Fn(ReplicaId) -> Option<Duration>) {
         let Some(before) = self.active.replace(active.clone()) else { return };
         if before.replica == active.replica {
             return;
@@ -39,7 +39,7 @@ impl LoggedPeerStates {
         tracing::warn!(active = active.name, before = before.name, silent_for_ms, "active node changed");
     }
 
-    fn tell_who_is_silent(&mut self, other: &ClusterMember, silence: Duration) {
+    fn log_silence_change(&mut self, other: &ClusterMember, silence: Duration) {
         if silence < SILENT_AFTER {
             if self.silent.remove(&other.replica) {
                 tracing::info!(node = other.name, "peer node is responding again");
@@ -50,7 +50,7 @@ impl LoggedPeerStates {
         }
     }
 
-    fn tell_of_foreign_nodes(&mut self, displaced: &[ClusterMember], callers: &BTreeSet<IpAddr>) {
+    fn log_foreign_nodes(&mut self, displaced: &[ClusterMember], callers: &BTreeSet<IpAddr>) {
         for member in displaced.iter().filter(|member| !self.displaced.contains(&member.replica)) {
             tracing::warn!(
                 node = member.name,
@@ -82,7 +82,7 @@ impl Membership {
     }
 
     /// Logs each leader change of a further cell. The caller must cancel this task when the local replica stops.
-    pub(crate) async fn tell_who_leads_cell(self: Arc<Self>, cell: CellId, route: Arc<LeaderRoute>) {
+    pub(crate) async fn log_cell_leader_changes(self: Arc<Self>, cell: CellId, route: Arc<LeaderRoute>) {
         let Some(peers) = self.own.peers.clone() else { return };
         let mut said = None::<ClusterMember>;
         let mut roles = route.roles();
@@ -108,7 +108,7 @@ impl Membership {
     }
 
     /// Logs changes of the active node, silent peers and address conflicts, until the node stops.
-    pub(crate) async fn tell_people(self: Arc<Self>) {
+    pub(crate) async fn log_cluster_changes(self: Arc<Self>) {
         let Some(peers) = self.own.peers.clone() else { return };
         let mut said = LoggedPeerStates::default();
         let mut roles = self.route.roles();
@@ -120,14 +120,14 @@ impl Membership {
                 _ = looks.tick() => {}
                 changed = roles.changed() => if changed.is_err() { return },
             }
-            said.tell_of_foreign_nodes(&self.displaced(), &self.called_by_foreign_nodes());
+            said.log_foreign_nodes(&self.displaced(), &self.called_by_foreign_nodes());
             let silences = peers.silences();
             if let Some(active) = self.leader_by(self.route.role()) {
-                said.tell_who_leads(active, |replica| silences.get(&replica).copied());
+                said.log_leader_change(active, |replica| silences.get(&replica).copied());
             }
             for other in self.others() {
                 if let Some(silence) = silences.get(&other.replica) {
-                    said.tell_who_is_silent(&other, *silence);
+                    said.log_silence_change(&other, *silence);
                 }
             }
         }

@@ -23,7 +23,7 @@ use twin_storage::consensus::{Raft, RaftMetrics, ReplicaId};
 
 use super::overview::answers;
 use super::participant::Membership;
-use super::slow_disk::is_slow_beside;
+use super::slow_disk::is_slow_compared_to;
 use super::voters::VoterSets;
 use crate::limits::{CAUGHT_UP_ENTRIES, HANDOVER_STEP_TIMEOUT};
 
@@ -39,7 +39,7 @@ pub(crate) enum SuccessorRequirement {
     TakesWrites,
     /// Like `TakesWrites`, but the node's disk must not have been full recently, and its log writes must be much faster
     /// than this latency.
-    IsQuicker(Duration),
+    IsFaster(Duration),
     /// This replica and no other.
     Is(ReplicaId),
     /// This replica, if it has a vote already.
@@ -153,7 +153,7 @@ impl Membership {
                 SuccessorRequirement::TakesWrites => {
                     "no other node can take over: all are lagging, drained or unable to write to disk".into()
                 }
-                SuccessorRequirement::IsQuicker(_) => {
+                SuccessorRequirement::IsFaster(_) => {
                     "no other node can take over: all are lagging, drained or not much faster at writing to disk".into()
                 }
                 SuccessorRequirement::Is(replica) if !answers(&raft.metrics().borrow_watched(), replica) => {
@@ -215,7 +215,7 @@ fn voters_with(metrics: &RaftMetrics, replica: ReplicaId) -> BTreeSet<ReplicaId>
 fn is_slow(conditions: &BTreeMap<ReplicaId, DiskCondition>, replica: ReplicaId) -> bool {
     let own = conditions.get(&replica).and_then(DiskCondition::log_round);
     let quickest = conditions.values().filter_map(DiskCondition::log_round).min();
-    own.zip(quickest).is_some_and(|(own, quickest)| is_slow_beside(own, quickest))
+    own.zip(quickest).is_some_and(|(own, quickest)| is_slow_compared_to(own, quickest))
 }
 
 /// A node that can take over.
@@ -251,11 +251,11 @@ fn successor(
                 SuccessorRequirement::Voter => true,
                 SuccessorRequirement::NotDrained => !drained.contains(replica),
                 SuccessorRequirement::TakesWrites => !drained.contains(replica) && takes_writes(replica) == Some(true),
-                SuccessorRequirement::IsQuicker(than) => {
+                SuccessorRequirement::IsFaster(than) => {
                     !drained.contains(replica)
                         && has_room(replica) == Some(true)
                         && takes_writes(replica) == Some(true)
-                        && log_round(replica).is_some_and(|its| is_slow_beside(than, its))
+                        && log_round(replica).is_some_and(|its| is_slow_compared_to(than, its))
                 }
                 SuccessorRequirement::Is(wanted) | SuccessorRequirement::IsVoter(wanted) => wanted == *replica,
             }

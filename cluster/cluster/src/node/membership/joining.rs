@@ -168,7 +168,7 @@ impl JoinHandler {
     }
 
     /// The reason that a new node cannot store the cluster's data, if any: missing encryption, or an old state format.
-    fn misfit(&self, membership: &Membership, request: &JoinRequest) -> Option<String> {
+    fn incompatibility(&self, membership: &Membership, request: &JoinRequest) -> Option<String> {
         if self.seals && !request.seals {
             return Some(
                 "the cluster encrypts its secrets: start the node with a state key (--state-key-file FILE)".into(),
@@ -197,7 +197,7 @@ impl JoinHandler {
         request: JoinRequest,
     ) -> JoinAnswer {
         // Note the peer's new address even without a leader, which would otherwise replicate it to all nodes.
-        membership.roster.hear_of_move(key, &request.peer);
+        membership.roster.note_peer_address(key, &request.peer);
         match membership.route.role() {
             NodeRole::Active => {}
             NodeRole::Standby { active: Some(active) } => return JoinAnswer::Elsewhere { peer: active.peer },
@@ -213,7 +213,7 @@ impl JoinHandler {
         };
         // Only a new node is checked for compatibility. An existing member stays one, whatever its options.
         if request.secret.is_some()
-            && let Some(why) = self.misfit(membership, &request)
+            && let Some(why) = self.incompatibility(membership, &request)
         {
             return refused(why);
         }
@@ -221,7 +221,7 @@ impl JoinHandler {
         let its_key = request.renewed.map_or(key, |renewed| renewed.key);
         let check_lost = |row: &NodeRow| membership.check_lost(&self.raft, &row.name, row.replica);
         match membership.directory.node_table().admit_node(key, request, membership.clock.wall(), check_lost).await {
-            Ok(JoinDecision::Stranger { life, why }) => match refused(why) {
+            Ok(JoinDecision::NotMember { life, why }) => match refused(why) {
                 JoinAnswer::Refused { why } if knows_removal => JoinAnswer::Removed { life, why },
                 answer => answer,
             },
@@ -293,7 +293,7 @@ pub(super) async fn ask(
     request: &JoinRequest,
     unanswered: u32,
 ) -> Result<(JoinAnswer, Option<[u8; 32]>), JoinError> {
-    let patience = PEER_CONNECT_TIMEOUT.saturating_mul(unanswered.saturating_add(1)).min(JOIN_ANSWER_TIMEOUT_MAX);
+    let time_limit = PEER_CONNECT_TIMEOUT.saturating_mul(unanswered.saturating_add(1)).min(JOIN_ANSWER_TIMEOUT_MAX);
     let unreachable = |cause| JoinError::Unreachable { peer: peer.to_owned(), cause };
     let asked = async {
         let found = tokio::net::lookup_host(peer).await.map_err(unreachable)?.next();
@@ -305,13 +305,13 @@ pub(super) async fn ask(
             error if error.is_of_standby() => JoinError::NotForNodes { peer: peer.to_owned() },
             error => unreachable(io::Error::other(error)),
         })?;
-        let answer = say(&connection, request).await.map_err(unreachable)?;
+        let answer = send_request(&connection, request).await.map_err(unreachable)?;
         Ok((answer, peer_key(&connection)))
     };
-    timeout(patience, asked).await.unwrap_or_else(|late| Err(unreachable(late.into())))
+    timeout(time_limit, asked).await.unwrap_or_else(|late| Err(unreachable(late.into())))
 }
 
-async fn say(connection: &Connection, request: &JoinRequest) -> io::Result<JoinAnswer> {
+async fn send_request(connection: &Connection, request: &JoinRequest) -> io::Result<JoinAnswer> {
     let (mut send, mut recv) = connection.open_bi().await?;
     wire::write(&mut send, &PeerStreamHeader::to_stranger(request.replica, PeerRequest::Join)).await?;
     wire::write_named(&mut send, request).await?;

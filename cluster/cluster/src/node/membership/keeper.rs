@@ -81,11 +81,11 @@ enum MembershipStep {
     /// Delete this node's row: its replacement has caught up, and has taken over its vote, if any.
     Replaced(NodeId),
     /// Transfer leadership first: this leader is being replaced, but returned before its replacement was ready.
-    LeaveLead,
+    TransferLeadership,
 }
 
 impl MembershipStep {
-    fn in_words(&self, nodes: &[(NodeId, NodeRow)]) -> String {
+    fn describe(&self, nodes: &[(NodeId, NodeRow)]) -> String {
         let names = |replicas: &BTreeSet<ReplicaId>| {
             let name = |replica: &ReplicaId| nodes.iter().find(|(_, row)| row.replica == *replica);
             let names: Vec<&str> =
@@ -100,7 +100,7 @@ impl MembershipStep {
                 let name = nodes.iter().find(|(id, _)| id == node).map_or("a node", |(_, row)| &row.name);
                 format!("removing replaced node {name}")
             }
-            Self::LeaveLead => "transferring leadership before this node is replaced".to_owned(),
+            Self::TransferLeadership => "transferring leadership before this node is replaced".to_owned(),
         }
     }
 }
@@ -124,7 +124,7 @@ fn next_step(nodes: &[(NodeId, NodeRow)], raft: &RaftMembers) -> Option<Membersh
     };
     if let Some((old, row, (_, new))) = nodes.iter().find_map(|(id, row)| Some((*id, row, replacement(*id)?))) {
         if row.replica == raft.me {
-            return Some(MembershipStep::LeaveLead);
+            return Some(MembershipStep::TransferLeadership);
         }
         if !raft.voters.contains(&row.replica) {
             return Some(MembershipStep::Replaced(old));
@@ -213,7 +213,7 @@ impl Membership {
             let now = self.clock.monotonic();
             let members = members(&raft.metrics().borrow_watched(), &mut absences, &drained, now);
             let Some(step) = next_step(&nodes, &members) else { continue };
-            tracing::info!("changing cluster membership: {}", step.in_words(&nodes));
+            tracing::info!("changing cluster membership: {}", step.describe(&nodes));
             if let Err(error) = self.take_step(&raft, &nodes, step).await {
                 tracing::warn!("failed to change cluster membership; retrying");
                 tracing::debug!(%error, "membership change failed");
@@ -239,7 +239,7 @@ impl Membership {
             }
             MembershipStep::Forget(gone) => ChangeMembers::RemoveNodes(gone),
             MembershipStep::Replaced(node) => return self.directory.node_table().erase_node(node).await,
-            MembershipStep::LeaveLead => {
+            MembershipStep::TransferLeadership => {
                 self.route.set_drained(true);
                 return Ok(());
             }
@@ -343,7 +343,7 @@ mod tests {
     #[test]
     fn leader_that_is_being_replaced_transfers_leadership_first() {
         let nodes = [node(1, None), node(2, None), node(3, None), node(4, Some(1))];
-        assert_eq!(next_step(&nodes, &raft(&[1, 2, 3], &[4], &[1, 2, 3, 4])), Some(MembershipStep::LeaveLead));
+        assert_eq!(next_step(&nodes, &raft(&[1, 2, 3], &[4], &[1, 2, 3, 4])), Some(MembershipStep::TransferLeadership));
     }
 
     #[test]

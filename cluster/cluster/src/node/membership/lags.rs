@@ -23,21 +23,21 @@ pub(crate) struct ReplicaLags(Mutex<HashMap<(CellId, ReplicaId), ReplicaLag>>);
 /// The lag of one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ReplicaLag {
-    whole_at: Option<Duration>,
+    caught_up_at: Option<Duration>,
     /// The entry that the replica is expected to reach next, and the time at which it was the last committed one.
     awaited: (u64, Duration),
 }
 
 impl ReplicaLag {
-    /// Updates `whole_at` from the replica's matched index.
+    /// Updates `caught_up_at` from the replica's matched index.
     ///
     /// **Invariant:** a busy replica that is always slightly behind still counts as keeping up.
     fn look(&mut self, matched: u64, committed: u64, now: Duration) {
         let (index, then) = self.awaited;
         if matched >= committed {
-            self.whole_at = Some(now);
+            self.caught_up_at = Some(now);
         } else if matched >= index {
-            self.whole_at = Some(then);
+            self.caught_up_at = Some(then);
         } else {
             return;
         }
@@ -54,15 +54,15 @@ impl ReplicaLags {
         let mut lags = self.0.lock();
         for (replica, matched) in metrics.replication.iter().flatten() {
             let matched = matched.as_ref().map_or(0, |log_id| log_id.index);
-            let unknown = ReplicaLag { whole_at: None, awaited: (committed, now) };
+            let unknown = ReplicaLag { caught_up_at: None, awaited: (committed, now) };
             lags.entry((cell, *replica)).or_insert(unknown).look(matched, committed, now);
         }
     }
 
     /// The replica's lag: it has every entry that was committed this long ago. `None` if unknown.
     pub(super) fn of(&self, cell: CellId, replica: ReplicaId, now: Duration) -> Option<Duration> {
-        let whole_at = self.0.lock().get(&(cell, replica))?.whole_at?;
-        Some(now.saturating_sub(whole_at))
+        let caught_up_at = self.0.lock().get(&(cell, replica))?.caught_up_at?;
+        Some(now.saturating_sub(caught_up_at))
     }
 }
 
@@ -73,19 +73,19 @@ mod tests {
     #[test]
     fn slightly_lagging_replica_keeps_up_but_a_stalled_one_does_not() {
         let second = Duration::from_secs;
-        let mut lag = ReplicaLag { whole_at: None, awaited: (100, second(0)) };
+        let mut lag = ReplicaLag { caught_up_at: None, awaited: (100, second(0)) };
         for now in 1..20 {
             let committed = 100 + now * 500;
             lag.look(committed - 3, committed, second(now));
-            assert!(lag.whole_at >= Some(second(now - 1)), "{now}: {lag:?}");
+            assert!(lag.caught_up_at >= Some(second(now - 1)), "{now}: {lag:?}");
         }
-        let before = lag.whole_at;
+        let before = lag.caught_up_at;
         for now in 20..40 {
             lag.look(9_000, 9_700, second(now));
         }
-        assert_eq!(lag.whole_at, before);
+        assert_eq!(lag.caught_up_at, before);
         lag.look(9_700, 9_700, second(40));
-        assert_eq!(lag.whole_at, Some(second(40)));
+        assert_eq!(lag.caught_up_at, Some(second(40)));
     }
 
     #[test]

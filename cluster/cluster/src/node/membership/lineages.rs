@@ -83,7 +83,7 @@ struct LineageAnswers {
 
 impl LineageAnswers {
     /// Records one node's response, and returns the verdict if no other response can change it.
-    fn hear(
+    fn record(
         &mut self,
         own: u64,
         is_recovered: bool,
@@ -115,7 +115,7 @@ impl LineageAnswers {
 
 /// Checks this node's lineage against all nodes in the registry, which are those of the old cluster if it was just
 /// recovered. Returns `true` if the result is final, and `false` if a node that did not respond must be asked again.
-pub(crate) async fn may_stand(peers: &PeerLinks, directory: &Directory) -> Result<bool, LineageMismatch> {
+pub(crate) async fn check_lineage(peers: &PeerLinks, directory: &Directory) -> Result<bool, LineageMismatch> {
     // A node that has no rows yet has no vote either.
     let Ok(cell) = directory.cell() else { return Ok(true) };
     let is_recovered = directory.is_new_lineage();
@@ -129,7 +129,7 @@ pub(crate) async fn may_stand(peers: &PeerLinks, directory: &Directory) -> Resul
     let mut all_said = true;
     let mut heard = LineageAnswers::default();
     while let Some((answer, peer)) = answers.next().await {
-        match answer.map(|other| heard.hear(cell.lineage, is_recovered, &peer, other)) {
+        match answer.map(|other| heard.record(cell.lineage, is_recovered, &peer, other)) {
             Ok(Some(verdict)) => return verdict.map(|()| true),
             Ok(None) => {}
             Err(error) => {
@@ -145,7 +145,7 @@ impl Membership {
     /// Lets this node acknowledge entries and vote once no peer reports that its disk was rolled back, and stand for
     /// election once the lineage check has passed too. Unresponsive peers are asked until they respond, since they may
     /// have continued without this node.
-    pub(crate) async fn stand(self: Arc<Self>, raft: Raft) {
+    pub(crate) async fn enable_voting(self: Arc<Self>, raft: Raft) {
         let mut asks = tokio::time::interval(LINEAGE_ASK_INTERVAL);
         let mut stands = false;
         loop {
@@ -155,14 +155,14 @@ impl Membership {
             }
             let judged = async {
                 match &self.own.peers {
-                    Some(peers) => may_stand(peers, &self.directory).await,
+                    Some(peers) => check_lineage(peers, &self.directory).await,
                     None => Ok(true),
                 }
             };
             // Acknowledge and vote as soon as the rollback check passes, without waiting for the lineage check: the
             // others may need this node for a majority.
             let acknowledged = async {
-                let acknowledged = self.check_not_set_back(&raft).await;
+                let acknowledged = self.check_not_rolled_back(&raft).await;
                 if let (Ok(_), Some(peers)) = (&acknowledged, &self.own.peers) {
                     peers.of_group(FIRST_CELL).serve_raft(raft.clone());
                 }
@@ -179,7 +179,7 @@ impl Membership {
             let acknowledged = match acknowledged {
                 Ok(all_said) => all_said,
                 Err(set_back) => {
-                    self.stop_as_set_back(set_back).await;
+                    self.stop_as_rolled_back(set_back).await;
                     return;
                 }
             };
@@ -218,7 +218,7 @@ mod tests {
         let verdict = |is_recovered, lineages: &[u64]| {
             let mut heard = LineageAnswers::default();
             for (peer, lineage) in ["n1:9443", "n2:9443", "n3:9443"].into_iter().zip(lineages) {
-                assert_eq!(heard.hear(5, is_recovered, peer, PeerPresence { lineage: *lineage, leads: false }), None);
+                assert_eq!(heard.record(5, is_recovered, peer, PeerPresence { lineage: *lineage, leads: false }), None);
             }
             heard.verdict()
         };

@@ -22,18 +22,18 @@ use crate::FIRST_CELL;
 use crate::limits::LINEAGE_ASK_INTERVAL;
 
 /// How long a just-acknowledged entry may take to appear in this node's Raft metrics.
-const LOG_SHOWN_WITHIN: Duration = Duration::from_secs(1);
+const LOG_METRICS_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Membership {
     /// Asks the other nodes what this node has acknowledged in the first cell, and fails if its log lacks any of that.
     /// Returns `true` if all have responded.
-    pub(super) async fn check_not_set_back(&self, raft: &Raft) -> Result<bool, NodeStopReason> {
+    pub(super) async fn check_not_rolled_back(&self, raft: &Raft) -> Result<bool, NodeStopReason> {
         let Some(peers) = &self.own.peers else { return Ok(true) };
-        self.check_not_set_back_in(&peers.of_group(FIRST_CELL), raft, self.others()).await
+        self.check_not_rolled_back_in(&peers.of_group(FIRST_CELL), raft, self.others()).await
     }
 
     /// Asks `others`, which replicate the cell of `group`, what this node has acknowledged there. Returns `true` if all have answered.
-    async fn check_not_set_back_in(
+    async fn check_not_rolled_back_in(
         &self,
         group: &GroupPeers,
         raft: &Raft,
@@ -43,7 +43,7 @@ impl Membership {
         let answers = join_all(asked).await;
         let upto = answers.iter().flatten().flatten().copied().max().unwrap_or_default();
         // Check the log after the responses arrive: it has every entry acknowledged by then, unless the disk lost some.
-        let wait = raft.wait(Some(LOG_SHOWN_WITHIN));
+        let wait = raft.wait(Some(LOG_METRICS_TIMEOUT));
         let has_all = wait.log_index_at_least(Some(upto), "the log has all acknowledged entries");
         if upto > group.fence().map_or(0, |fence| fence.index) && has_all.await.is_err() {
             let peers = self.others().into_iter().map(|other| other.peer).filter(|peer| !peer.is_empty()).collect();
@@ -55,7 +55,12 @@ impl Membership {
     /// Lets this node acknowledge entries, vote and stand for election in a further cell, once no peer reports that its
     /// disk was rolled back. The cell's unresponsive voters are asked until they respond.
     #[boxed_future]
-    pub(crate) async fn stand_in_further_cell(self: Arc<Self>, group: GroupPeers, raft: Raft, voters: Vec<ReplicaId>) {
+    pub(crate) async fn enable_voting_in_further_cell(
+        self: Arc<Self>,
+        group: GroupPeers,
+        raft: Raft,
+        voters: Vec<ReplicaId>,
+    ) {
         let mut asks = tokio::time::interval(LINEAGE_ASK_INTERVAL);
         let mut stands = false;
         loop {
@@ -64,10 +69,10 @@ impl Membership {
                 _ = asks.tick() => {}
             }
             let others = self.others().into_iter().filter(|other| voters.contains(&other.replica)).collect();
-            let all_said = match self.check_not_set_back_in(&group, &raft, others).await {
+            let all_said = match self.check_not_rolled_back_in(&group, &raft, others).await {
                 Ok(all_said) => all_said,
                 Err(set_back) => {
-                    self.stop_as_set_back(set_back).await;
+                    self.stop_as_rolled_back(set_back).await;
                     return;
                 }
             };

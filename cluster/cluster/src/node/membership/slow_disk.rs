@@ -19,7 +19,7 @@ const LONG_ROUND_PART: usize = 3;
 
 /// Whether a disk with the typical write latency `own` is too slow to lead, compared with another node's latency
 /// `other`.
-pub(super) fn is_slow_beside(own: Duration, other: Duration) -> bool {
+pub(super) fn is_slow_compared_to(own: Duration, other: Duration) -> bool {
     own >= SLOW_ROUND_MIN && own >= other * SLOWER_TIMES
 }
 
@@ -101,8 +101,8 @@ mod tests {
             self
         }
 
-        fn gives_lead_to(&self, other: &Self) -> bool {
-            self.times.usual().zip(other.times.slowest()).is_some_and(|(own, other)| is_slow_beside(own, other))
+        fn hands_over_to(&self, other: &Self) -> bool {
+            self.times.usual().zip(other.times.slowest()).is_some_and(|(own, other)| is_slow_compared_to(own, other))
         }
     }
 
@@ -111,24 +111,24 @@ mod tests {
         let (mut leader, mut other) = (Node::default(), Node::default());
         leader.pass(60, 20, QUICK).pass(10, 8, SLOW);
         other.pass(70, 20, QUICK);
-        assert!(!leader.gives_lead_to(&other), "it may be for a moment");
+        assert!(!leader.hands_over_to(&other), "it may be for a moment");
         leader.pass(10, 8, SLOW);
-        assert!(leader.gives_lead_to(&other) && !other.gives_lead_to(&leader));
+        assert!(leader.hands_over_to(&other) && !other.hands_over_to(&leader));
     }
 
     #[test]
     fn leadership_stays_if_all_disks_are_slow_the_disk_is_fast_enough_or_samples_are_missing() {
         let (mut slow, mut other) = (Node::default(), Node::default());
         slow.pass(60, 8, SLOW);
-        assert!(!slow.gives_lead_to(&other), "it has written nothing");
+        assert!(!slow.hands_over_to(&other), "it has written nothing");
         other.pass(60, 8, SLOW / 5);
-        assert!(!slow.gives_lead_to(&other), "they share a disk that is busy");
+        assert!(!slow.hands_over_to(&other), "they share a disk that is busy");
         let (mut disk, mut flash) = (Node::default(), Node::default());
         disk.pass(60, 20, 30 * QUICK);
         flash.pass(60, 20, QUICK);
-        assert!(!disk.gives_lead_to(&flash), "a hard disk is quick enough");
+        assert!(!disk.hands_over_to(&flash), "a hard disk is quick enough");
         slow.pass(60, 0, SLOW);
-        assert!(!slow.gives_lead_to(&flash), "nothing is written");
+        assert!(!slow.hands_over_to(&flash), "nothing is written");
     }
 
     #[test]
@@ -138,12 +138,12 @@ mod tests {
         leader.pass(30, 20, QUICK);
         for _ in 0..10 {
             leader.pass(3, 0, QUICK).pass(1, 1, Duration::from_secs(4)).pass(8, 20, QUICK);
-            assert!(!leader.gives_lead_to(&other));
+            assert!(!leader.hands_over_to(&other));
         }
         for _ in 0..8 {
             leader.pass(3, 0, QUICK).pass(1, 1, Duration::from_secs(4));
         }
-        assert!(leader.gives_lead_to(&other));
+        assert!(leader.hands_over_to(&other));
     }
 
     #[test]
@@ -151,10 +151,10 @@ mod tests {
         let (mut first, mut second) = (Node::default(), Node::default());
         first.pass(60, 8, SLOW);
         second.pass(60, 20, QUICK);
-        assert!(first.gives_lead_to(&second));
+        assert!(first.hands_over_to(&second));
         // As soon as the second node leads, its disk becomes slow, and the first node's becomes fast.
         let mut kept = 0;
-        while !second.gives_lead_to(&first) {
+        while !second.hands_over_to(&first) {
             first.pass(1, 20, QUICK);
             second.pass(1, 8, SLOW);
             kept += 1;

@@ -46,7 +46,7 @@ impl Membership {
     }
 
     /// Stops a node whose disk lacks acknowledged entries. A copy of a running node lacks them too, and must not rejoin in its place.
-    pub(super) async fn stop_as_set_back(&self, set_back: NodeStopReason) {
+    pub(super) async fn stop_as_rolled_back(&self, set_back: NodeStopReason) {
         self.given_up.send_replace(Some(self.copied().await.unwrap_or(set_back)));
     }
 

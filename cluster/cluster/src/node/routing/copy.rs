@@ -26,7 +26,7 @@ use crate::limits::{COPY_LOOK_INTERVAL, LEADER_SILENT_MAX};
 #[derive(Debug, Default)]
 pub(super) struct ReplicaStaleness {
     /// The replica has every entry that was committed before this time.
-    whole_at: Mutex<Option<Duration>>,
+    caught_up_at: Mutex<Option<Duration>>,
     /// When this node sent the last ReadIndex request that a leader answered.
     answered_at: Mutex<Option<Duration>>,
 }
@@ -39,7 +39,7 @@ impl LeaderRoute {
             // A standalone node is the only writer.
             return Some(Duration::ZERO);
         }
-        self.since(&self.copy_age.whole_at)
+        self.since(&self.replica_staleness.caught_up_at)
     }
 
     /// Whether a leader with a majority has responded recently. Raft alone keeps naming a dead or unreachable leader
@@ -50,7 +50,7 @@ impl LeaderRoute {
 
     /// Did a leader with a majority answer a request that this node sent within `span`?
     pub(crate) fn heard_leader_within(&self, span: Duration) -> bool {
-        self.since(&self.copy_age.answered_at).is_some_and(|since| since < span)
+        self.since(&self.replica_staleness.answered_at).is_some_and(|since| since < span)
     }
 
     fn since(&self, at: &Mutex<Option<Duration>>) -> Option<Duration> {
@@ -59,7 +59,7 @@ impl LeaderRoute {
     }
 
     /// Keeps the staleness up to date until `stop` is cancelled.
-    pub(crate) async fn keep_copy_age(self: Arc<Self>, raft: Raft, stop: CancellationToken) {
+    pub(crate) async fn track_staleness(self: Arc<Self>, raft: Raft, stop: CancellationToken) {
         if self.peers.is_none() {
             return;
         }
@@ -79,7 +79,7 @@ impl LeaderRoute {
             };
             match index {
                 Ok(Ok(index)) => {
-                    *self.copy_age.answered_at.lock() = Some(asked_at);
+                    *self.replica_staleness.answered_at.lock() = Some(asked_at);
                     lacking.get_or_insert((asked_at, index));
                 }
                 Ok(Err(error)) => tracing::debug!(%error, "failed to check replication lag with the leader"),
@@ -92,7 +92,7 @@ impl LeaderRoute {
                 whole = timeout(COPY_LOOK_INTERVAL, applied(&raft, index)) => whole,
             };
             if matches!(whole, Ok(Ok(()))) {
-                *self.copy_age.whole_at.lock() = Some(asked_at);
+                *self.replica_staleness.caught_up_at.lock() = Some(asked_at);
                 lacking = None;
             }
         }

@@ -23,7 +23,7 @@ pub(crate) struct LeaderRoute {
     elections: Arc<Mutex<RecentElections>>,
     pub(super) peers: Option<GroupPeers>,
     pub(super) clock: Arc<dyn Clock>,
-    pub(super) copy_age: ReplicaStaleness,
+    pub(super) replica_staleness: ReplicaStaleness,
     /// Shared by all cells of the node, because a drain applies to the whole node.
     pub(super) drain: Arc<DrainDeadline>,
 }
@@ -35,17 +35,24 @@ impl LeaderRoute {
     }
 
     /// Creates the route of another cell on this node, sharing this route's clock and drain state.
-    pub(crate) fn beside(&self, peers: Option<GroupPeers>) -> Arc<Self> {
+    pub(crate) fn for_another_cell(&self, peers: Option<GroupPeers>) -> Arc<Self> {
         Self::with_drain(peers, self.clock.clone(), self.drain.clone())
     }
 
     fn with_drain(peers: Option<GroupPeers>, clock: Arc<dyn Clock>, drain: Arc<DrainDeadline>) -> Arc<Self> {
         let role = watch::Sender::new(NodeRole::Standby { active: None });
-        Arc::new(Self { role, elections: Arc::default(), peers, clock, copy_age: ReplicaStaleness::default(), drain })
+        Arc::new(Self {
+            role,
+            elections: Arc::default(),
+            peers,
+            clock,
+            replica_staleness: ReplicaStaleness::default(),
+            drain,
+        })
     }
 
     /// Keeps the role up to date until stopped. `serves` is true while this node leads and has its quorum.
-    pub(crate) fn keep_role(
+    pub(crate) fn track_role(
         &self,
         raft: Raft,
         nodes: Arc<dyn MemberLookup>,

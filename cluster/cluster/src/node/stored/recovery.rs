@@ -125,7 +125,7 @@ pub struct LineageRecovery {
     /// For each home slot, whether its floor was among the rows.
     floors: Vec<bool>,
     /// Sites that own any of the rows seen so far.
-    hanging: BTreeSet<SiteId>,
+    sites_with_rows: BTreeSet<SiteId>,
     /// Sites whose own site row was seen.
     sites: BTreeSet<SiteId>,
     /// The highest epoch of any deleted site, raised to the new lineage.
@@ -142,7 +142,7 @@ impl LineageRecovery {
     pub fn new(from: u64, to: u64, features: Features) -> Result<Self, RecoveryError> {
         let refused = RecoveryError::Lineage { from, to };
         let raise = to.checked_sub(from).and_then(CounterRaise::past).ok_or(refused)?;
-        let hanging = BTreeSet::new();
+        let sites_with_rows = BTreeSet::new();
         let sites = BTreeSet::new();
         let floors = vec![false; usize::from(HOME_SLOTS)];
         Ok(Self {
@@ -151,7 +151,7 @@ impl LineageRecovery {
             raise,
             features,
             floors,
-            hanging,
+            sites_with_rows,
             sites,
             site_epoch_floor: 0,
             keeps_nodes: false,
@@ -182,7 +182,7 @@ impl LineageRecovery {
     pub fn row(&mut self, family: Family, key: &[u8], value: Bytes) -> Result<Bytes, RecoveryError> {
         let row_type = RowType::of(family, key)?;
         if matches!(row_type.owner, RowOwner::SiteIndex | RowOwner::Site(SiteLocator::Key)) {
-            self.hanging.insert(row_type.site_of(key)?);
+            self.sites_with_rows.insert(row_type.site_of(key)?);
         }
         if !self.features.handles(row_type) {
             return Err(RecoveryError::UnsupportedRows(row_type.name));
@@ -265,7 +265,9 @@ impl LineageRecovery {
         let row =
             SiteRow { deleting: true, epoch: self.site_epoch_floor, ..SiteRow::new(EnrolmentPolicy::default(), 0) };
         let row = encode(&row);
-        self.hanging.difference(&self.sites).map(move |vanished| (Family::Site, site::key(vanished), row.clone()))
+        self.sites_with_rows
+            .difference(&self.sites)
+            .map(move |vanished| (Family::Site, site::key(vanished), row.clone()))
     }
 
     /// Returns a raised floor for each home slot that had no row.

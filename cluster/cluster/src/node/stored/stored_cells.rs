@@ -215,7 +215,7 @@ fn sites(
         }
         // No cell has opened this site. If it was leaving the first cell, that cell still has all of its rows except
         // the site row.
-        let coming = copies.get(&stub.cell).map(|copy| copy.coming_site(&id)).transpose()?.flatten();
+        let coming = copies.get(&stub.cell).map(|copy| copy.incoming_site_row(&id)).transpose()?.flatten();
         let epoch = stub.epoch;
         sites.insert(id, (FIRST_CELL, SiteRow { epoch, ..coming.unwrap_or(stub) }));
     }

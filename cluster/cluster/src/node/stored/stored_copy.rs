@@ -76,7 +76,7 @@ impl OfflineCellCopy {
     }
 
     /// The row of a site that was being moved to this cell, taken from the first copied part.
-    pub(crate) fn coming_site(&self, site: &SiteId) -> Result<Option<SiteRow>, RecoveryError> {
+    pub(crate) fn incoming_site_row(&self, site: &SiteId) -> Result<Option<SiteRow>, RecoveryError> {
         let part: Option<MovedPartRows> =
             self.get(Family::Cluster, &cluster::site_part(site, u64::MAX - 1), "part of a site")?;
         let row = part.into_iter().flat_map(|part| part.rows).find(|row| row.family == Family::Site);

@@ -93,7 +93,7 @@ impl AutoPlacement {
             None if *site == SiteId::default_site() => {
                 (PlacementReason::Pinned, format!("site {site} cannot be moved to another cell"))
             }
-            None => self.describe_rule(site, self.site_standing(row.as_ref()), surveys, is_connected)?,
+            None => self.describe_rule(site, self.placement_history(row.as_ref()), surveys, is_connected)?,
         };
         let latest = surveys.and_then(|surveys| surveys.latest.clone());
         drop(sites);
@@ -190,7 +190,7 @@ impl AutoPlacement {
                 (PlacementReason::Held, format!("round-trip time measurement restarted because {held}"))
             }
             (PlacementDecision::Unmeasured, None) => {
-                (PlacementReason::Unmeasured, unmeasured_in_words(surveys).to_owned())
+                (PlacementReason::Unmeasured, unmeasured_explanation(surveys).to_owned())
             }
         })
     }
@@ -201,7 +201,7 @@ fn lacks_a_cell(distances: &[CellRoundTrips], cells: &[CellId]) -> bool {
     !cells.iter().all(|cell| distances.iter().any(|distance| distance.cell == *cell && distance.to_voter.is_some()))
 }
 
-fn unmeasured_in_words(surveys: Option<&SiteSurveys>) -> &'static str {
+fn unmeasured_explanation(surveys: Option<&SiteSurveys>) -> &'static str {
     match surveys {
         None => "no gateway of the site is connected, so round-trip times cannot be measured",
         Some(surveys) if surveys.unanswered > 0 => {

@@ -83,7 +83,7 @@ impl AutoPlacement {
     }
 
     /// Classifies a site of this cell by its latest move row.
-    pub(super) fn site_standing(&self, row: Option<&MoveRow>) -> PlacementHistory {
+    pub(super) fn placement_history(&self, row: Option<&MoveRow>) -> PlacementHistory {
         match row.map(|row| (row.by, row.number)) {
             // The site predates the further cells, or was restored. It is in use, so the slower rule for settled sites
             // applies.

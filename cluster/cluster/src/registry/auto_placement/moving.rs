@@ -12,7 +12,7 @@ use super::surveys::SiteSurveys;
 use crate::FIRST_CELL;
 use crate::node::MemberRequest;
 use crate::node::membership::overview::NodeState;
-use crate::registry::auto_placement::nearness::requests_of_look;
+use crate::registry::auto_placement::nearness::requests_of_round;
 use crate::registry::directory::moves::MoveRow;
 
 /// A move that the placement rule has chosen. If `from` equals `to`, the request marks a new site as settled in its
@@ -44,7 +44,7 @@ impl AutoPlacement {
     pub(super) async fn request_moves(&self) {
         let now = self.cell.node.clock.monotonic();
         let wanted = |(site, surveys): (&SiteId, &SiteSurveys)| {
-            let standing = self.site_standing(surveys.row.as_ref());
+            let standing = self.placement_history(surveys.row.as_ref());
             let to =
                 surveys.trend.wanted_cell(self.cell.id, standing, now).filter(|_| *site != SiteId::default_site())?;
             let reason = self.describe_gain(surveys, to).unwrap_or_default();
@@ -54,9 +54,9 @@ impl AutoPlacement {
             ))
         };
         let all: Vec<_> = self.cell.nearness.sites.lock().iter().filter_map(wanted).collect();
-        for wanted in requests_of_look(all, |wanted| wanted.to == wanted.from) {
+        for wanted in requests_of_round(all, |wanted| wanted.to == wanted.from) {
             let site = wanted.site.clone();
-            let granted = self.ask_for_nearer_move(wanted).await;
+            let granted = self.request_auto_move(wanted).await;
             let mut sites = self.cell.nearness.sites.lock();
             let Some(surveys) = sites.get_mut(&site) else { continue };
             surveys.tried_at = now;
@@ -87,7 +87,7 @@ impl AutoPlacement {
     }
 
     #[boxed_future]
-    pub(super) async fn ask_for_nearer_move(&self, wanted: AutoMoveRequest) -> Result<AutoMoveAnswer, Refusal> {
+    pub(super) async fn request_auto_move(&self, wanted: AutoMoveRequest) -> Result<AutoMoveAnswer, Refusal> {
         match self.cell.node().cell(FIRST_CELL).filter(|first| first.role().is_active()) {
             Some(first) => first.auto_placement().grant_nearer_move(wanted).await,
             None => self.cell.node().ask_leader(FIRST_CELL, &MemberRequest::MoveNearer(wanted)).await,
@@ -104,7 +104,7 @@ impl AutoPlacement {
         if from != to && self.cell.node.moves.holds.is_held() {
             return Ok(AutoMoveAnswer::Later("a backup or another read of all cells is in progress".to_owned()));
         }
-        if !self.cell.directory.ask_nearer_move(&site, seen.as_ref(), (from, to), reason).await? {
+        if !self.cell.directory.begin_auto_move(&site, seen.as_ref(), (from, to), reason).await? {
             return Ok(AutoMoveAnswer::Later(
                 "another site is moving, and a cell handles one move at a time".to_owned(),
             ));

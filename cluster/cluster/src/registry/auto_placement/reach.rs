@@ -56,7 +56,7 @@ impl AutoPlacement {
 
     /// Collects each cell's leader information; `None` for a cell whose leader does not respond.
     #[boxed_future]
-    pub(super) async fn reach_of_cells(&self) -> Vec<(CellId, Option<CellLeaderInfo>)> {
+    pub(super) async fn leader_info_of_cells(&self) -> Vec<(CellId, Option<CellLeaderInfo>)> {
         let ask = async |cell: CellId| {
             let question = MemberRequest::Reach(cell);
             let reach = match self.reach_of(cell) {

@@ -44,7 +44,7 @@ impl AutoPlacement {
     /// Asks the registry to move one new site that cannot reach this node to a cell whose leader it reaches.
     pub(super) async fn move_blocked_site(&self) {
         let Some(wanted) = self.wanted_for_blocked_site() else { return };
-        let answer = self.ask_for_nearer_move(wanted).await;
+        let answer = self.request_auto_move(wanted).await;
         tracing::debug!(
             ?answer,
             "moving a site to another cell (Raft group), because its gateways cannot reach the current cell's leader"
@@ -70,7 +70,8 @@ impl AutoPlacement {
         let mqtt = self.cell.node.options.mqtt_gateway.as_ref().map(|(name, _)| name);
         blocked.into_iter().find_map(|(site, streak)| {
             let seen = self.cell.directory.latest_move(&site).ok()?;
-            let is_new = self.site_standing(seen.as_ref()) == PlacementHistory::New && site != SiteId::default_site();
+            let is_new =
+                self.placement_history(seen.as_ref()) == PlacementHistory::New && site != SiteId::default_site();
             let is_connected = connected.get(&site).is_some_and(|names| names.iter().any(|name| Some(name) != mqtt));
             let to = streak.reachable_cell(&leaders).filter(|_| is_new && !is_connected)?;
             let reason = format!("the site's gateways could not reach {}", self.cell.node().this_node().quic);

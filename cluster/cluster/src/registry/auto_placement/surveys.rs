@@ -109,7 +109,7 @@ impl AutoPlacement {
         let mut due = Vec::new();
         for (site, gateways) in self.cell.sessions.with_own_links() {
             let Ok(row) = self.cell.directory.latest_move(&site) else { continue };
-            let standing = self.site_standing(row.as_ref());
+            let standing = self.placement_history(row.as_ref());
             let mut sites = self.cell.nearness.sites.lock();
             let surveys = sites.entry(site.clone()).or_insert_with(|| SiteSurveys::new(row.clone(), now));
             surveys.follow(row, now);
@@ -122,7 +122,7 @@ impl AutoPlacement {
         if due.is_empty() {
             return;
         }
-        let cells: SurveyedCells = self.reach_of_cells().await.into();
+        let cells: SurveyedCells = self.leader_info_of_cells().await.into();
         let nodes = cells.iter().filter_map(|(_, reach)| reach.as_ref()?.address.clone()).collect();
         let survey = Survey { number: u64::try_from(now.as_millis()).unwrap_or_default(), nodes };
         for (site, gateways) in due {
@@ -165,7 +165,7 @@ impl AutoPlacement {
         };
         let distances: Vec<CellRoundTrips> = cells.iter().map(distance).collect();
         let clock = &self.cell.node.clock;
-        let standing = self.site_standing(surveys.row.as_ref());
+        let standing = self.placement_history(surveys.row.as_ref());
         surveys.trend.add(self.cell.id, &distances, standing, clock.monotonic());
         (surveys.latest, surveys.unanswered) =
             (Some(AnsweredSurvey { gateway, at: clock.wall(), cells, distances }), 0);

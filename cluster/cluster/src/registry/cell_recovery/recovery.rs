@@ -136,7 +136,7 @@ impl CellRecovery {
     async fn complete(&self, row: &CellRow) -> Result<bool, Refusal> {
         let registry = &self.node.registry;
         if row.follows.is_some() {
-            return registry.have_sites_follow(row.cell).await.map(|()| true);
+            return registry.reassign_recovered_sites(row.cell).await.map(|()| true);
         }
         if row.voters.len() >= VOTERS_MAX {
             return Ok(false);

@@ -74,7 +74,7 @@ impl CellRecovery {
         let replica = ReplicaOptions { number, founders: Some(BTreeSet::from([number])), peers: None };
         let replicated = stored.start(replica, (node.budgets.clone(), &node.options), node.membership.roster()).await;
         Ok(CellHandle::new(
-            replicated.map_err(failed)?.on(node.first.node.clone(), self.node.first.route.beside(None)),
+            replicated.map_err(failed)?.on(node.first.node.clone(), self.node.first.route.for_another_cell(None)),
             self.node.clone(),
         ))
     }
@@ -124,12 +124,16 @@ impl CellRecovery {
             if has_site(&copy, site, stub).map_err(failed)?.is_some() {
                 continue;
             }
-            let Some(rows) = self.node.first_cell().site_moves().rows_of_given_site(site, old).await? else { continue };
+            let Some(rows) = self.node.first_cell().site_moves().fetch_rows_of_committed_move(site, old).await? else {
+                continue;
+            };
             copy.change(rows);
             let key = site_family::key(site);
             // Prefer the copied site row: if the old cell is the first cell, its row is only a stub by now.
-            let own =
-                copy.coming_site(site).map_err(failed)?.or(copy.get(Family::Site, &key, "site").map_err(failed)?);
+            let own = copy
+                .incoming_site_row(site)
+                .map_err(failed)?
+                .or(copy.get(Family::Site, &key, "site").map_err(failed)?);
             let row = SiteRow { cell: old, epoch: stub.epoch, ..own.unwrap_or_else(|| stub.clone()) };
             copy.change(vec![RowChange::put(Family::Site, key, encode(&row))]);
         }

@@ -152,7 +152,7 @@ impl Controller {
                 let seen = node.registry.latest_move(&site)?;
                 if node
                     .registry
-                    .ask_nearer_move(&site, seen.as_ref(), (from, to), "to balance the load".to_owned())
+                    .begin_auto_move(&site, seen.as_ref(), (from, to), "to balance the load".to_owned())
                     .await?
                 {
                     self.sent.insert((from, site), node.controller.now());

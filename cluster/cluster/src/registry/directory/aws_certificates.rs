@@ -175,7 +175,7 @@ impl AwsClients<'_> {
         touch: ThingAccess<'_>,
     ) -> Result<(), Refusal> {
         let writing = self.directory.writing().await?;
-        match newest(&writing, self.touching(site, sha256, touch)).await? {
+        match newest(&writing, self.row_after_grant(site, sha256, touch)).await? {
             Some(row) => {
                 let key = cluster_family::aws_certificate(sha256);
                 writing.commit(vec![RowChange::put(Family::Cluster, key, encode(&row))]).await
@@ -185,7 +185,7 @@ impl AwsClients<'_> {
     }
 
     /// Computes a certificate's row after the grant; `None` if the row is unchanged.
-    fn touching(
+    fn row_after_grant(
         self,
         site: &SiteId,
         sha256: &[u8; 32],

@@ -86,7 +86,7 @@ impl Directory {
     }
 
     /// Reassigns the sites of a recovered cell's old group to the cell. Resumes an interrupted earlier call.
-    pub(crate) async fn have_sites_follow(&self, cell: CellId) -> Result<(), Refusal> {
+    pub(crate) async fn reassign_recovered_sites(&self, cell: CellId) -> Result<(), Refusal> {
         let writing = self.writing().await?;
         let Some((old, row)) = self.cell_row(cell)?.and_then(|row| Some((row.follows?, row))) else { return Ok(()) };
         let put = |(site, stub): (_, SiteRow)| {

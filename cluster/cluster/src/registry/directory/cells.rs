@@ -176,7 +176,7 @@ impl Directory {
             }
             None => {
                 newest(&writing, self.check_takes_sites(cell)).await?;
-                self.has_room_for_a_site(writing.lead())?;
+                self.check_site_limit(writing.lead())?;
                 let floor = self.cluster()?.site_epoch_floor;
                 let claims_from = self.next_claim(writing.lead());
                 let row = SiteRow { cell, claims_from, ..SiteRow::new(EnrolmentPolicy::default(), floor) };

@@ -56,7 +56,7 @@ impl TokenStore<'_> {
         // Generate a separate secret, because part of `key` is public in the name.
         let text = token_text(&name, &secret(random)?);
         let writing = self.directory.writing().await?;
-        let (ended, parent) = newest(&writing, self.before_console_token(&name, admin, now)).await?;
+        let (ended, parent) = newest(&writing, self.prepare_console_token(&name, admin, now)).await?;
         let ends = WallTime::new(now.get().saturating_add(CONSOLE_TOKEN_LIFE.as_millis() as i64));
         let row = TokenRow {
             created_at: now,
@@ -81,7 +81,7 @@ impl TokenStore<'_> {
     }
 
     /// Checks that a console token may be created. Returns the console tokens to delete, and the admin token's row.
-    fn before_console_token(
+    fn prepare_console_token(
         self,
         name: &TokenName,
         admin: &AuthenticatedAdmin,

@@ -60,7 +60,7 @@ pub(crate) struct Directory {
     writing: tokio::sync::Mutex<()>,
     pub(super) site_count: SiteCount,
     pub(super) session_bytes: SessionBytes,
-    pub(crate) tokens_read: TokenCache,
+    pub(crate) token_cache: TokenCache,
     pub(super) token_counts: CachedTokenCounts,
 }
 
@@ -92,7 +92,7 @@ impl Directory {
             writing: tokio::sync::Mutex::new(()),
             site_count: SiteCount::default(),
             session_bytes: SessionBytes::default(),
-            tokens_read: TokenCache::default(),
+            token_cache: TokenCache::default(),
             token_counts: CachedTokenCounts::default(),
         })
     }
@@ -135,7 +135,7 @@ impl Directory {
             RowChange::put(Family::Site, site_family::key(&SiteId::default_site()), encode(&site)),
         ])
         .await?;
-        self.learn_lineage();
+        self.cache_lineage();
         Ok(())
     }
 
@@ -162,13 +162,13 @@ impl Directory {
     /// The lineage, which rises with each restore or recovery.
     pub(crate) fn lineage(&self) -> u64 {
         if self.lineage.load(Ordering::Relaxed) == 0 {
-            self.learn_lineage();
+            self.cache_lineage();
         }
         self.lineage.load(Ordering::Relaxed)
     }
 
     /// Caches the lineage, if the first cell's row exists.
-    pub(crate) fn learn_lineage(&self) {
+    pub(crate) fn cache_lineage(&self) {
         if let Ok(cell) = self.cell() {
             self.lineage.store(cell.lineage, Ordering::Relaxed);
         }
@@ -245,7 +245,7 @@ impl Directory {
             return Ok((None, SiteChangeOutcome { created: used.created, replayed: true }));
         }
         if created {
-            self.has_room_for_a_site(lead)?;
+            self.check_site_limit(lead)?;
         }
         let mut row = match known.clone() {
             Some(row) => row,
@@ -407,7 +407,7 @@ pub(crate) fn unreadable(error: impl std::fmt::Display) -> Refusal {
 
 impl LeadershipHooks for Directory {
     fn begin(&self, lead: LeaderHandle) {
-        self.learn_lineage();
+        self.cache_lineage();
         self.look_for_cells();
         *self.begun.write() = self.clock.monotonic();
         *self.lead.write() = Some(lead);

@@ -186,7 +186,7 @@ impl MarkRow {
 
     /// New cell: begins to copy the site's rows for this move. `has_site` is whether the cell already has a site with
     /// this id.
-    pub(crate) fn come(before: Option<Self>, number: u64, has_site: bool) -> MoveMarkUpdate {
+    pub(crate) fn begin_copying(before: Option<Self>, number: u64, has_site: bool) -> MoveMarkUpdate {
         match before {
             _ if has_site => Err(StaleMoveRequest),
             Some(MarkRow { number: last, .. }) if last > number => Err(StaleMoveRequest),
@@ -222,7 +222,7 @@ impl MarkRow {
     }
 
     /// New cell: records that the move is cancelled. A late request to copy is then refused as stale.
-    pub(crate) fn stay_away(before: Option<Self>, number: u64) -> MoveMarkUpdate {
+    pub(crate) fn abort_incoming(before: Option<Self>, number: u64) -> MoveMarkUpdate {
         match before {
             Some(MarkRow { number: last, .. }) if last > number => Err(StaleMoveRequest),
             Some(MarkRow { number: last, mark, .. })

@@ -20,7 +20,7 @@ impl Directory {
     ///
     /// **Invariant:** an automatic move never overrides an operator. An operator's decision changes the row, which is
     /// compared under the write lock.
-    pub(crate) async fn ask_nearer_move(
+    pub(crate) async fn begin_auto_move(
         &self,
         site: &SiteId,
         seen: Option<&MoveRow>,
@@ -28,7 +28,7 @@ impl Directory {
         reason: String,
     ) -> Result<bool, Refusal> {
         let writing = self.writing().await?;
-        let (placed, latest) = newest(&writing, self.known_move(site)).await?;
+        let (placed, latest) = newest(&writing, self.site_and_latest_move(site)).await?;
         let is_free = |row: &MoveRow| row.by != PlacedBy::Pinned && !row.is_under_way();
         let is_as_seen = placed.cell == from && !placed.deleting && latest.as_ref() == seen && seen.is_none_or(is_free);
         if !is_as_seen || from != to && !self.are_ready_for_move([from, to])? {

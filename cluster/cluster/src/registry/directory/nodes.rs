@@ -122,8 +122,8 @@ impl NodeTable<'_> {
         let lineage = self.directory.cell()?.lineage;
         let nodes = self.nodes()?;
         let mut changes = Vec::new();
-        let is_new_life = cluster.life_lineage != lineage;
-        if is_new_life {
+        let needs_new_incarnation = cluster.life_lineage != lineage;
+        if needs_new_incarnation {
             (cluster.life, cluster.life_lineage) = (new_life, lineage);
             cluster.invitations.clear();
             if let Some(restore) = cluster.backups.restores.last_mut().filter(|restore| restore.lineage == lineage) {
@@ -133,8 +133,8 @@ impl NodeTable<'_> {
         }
         let own = nodes
             .iter()
-            .find(|(_, row)| !is_new_life && row.replica == me.replica)
-            .or(nodes.first().filter(|_| is_new_life));
+            .find(|(_, row)| !needs_new_incarnation && row.replica == me.replica)
+            .or(nodes.first().filter(|_| needs_new_incarnation));
         let Some((id, own)) = own else {
             // An operator has removed this node, which is about to find out.
             return Ok(());
@@ -142,7 +142,7 @@ impl NodeTable<'_> {
         let id = *id;
         // The REST and gateway addresses are empty until the node listens, so keep the stored ones.
         let or_before = |now: &String, before: &String| if now.is_empty() { before.clone() } else { now.clone() };
-        let name = if is_new_life { me.name.clone() } else { own.name_when_given(&me.name, &nodes) };
+        let name = if needs_new_incarnation { me.name.clone() } else { own.name_when_given(&me.name, &nodes) };
         if name != me.name {
             tracing::warn!(
                 given = me.name,
@@ -159,7 +159,7 @@ impl NodeTable<'_> {
             http: or_before(&me.http, &own.http),
             quic: or_before(&me.quic, &own.quic),
             // A replacement may lead before the node that it replaces is removed.
-            replaces: own.replaces.filter(|_| !is_new_life),
+            replaces: own.replaces.filter(|_| !needs_new_incarnation),
             state_format: FORMAT_READ,
             zone: own.zone.clone(),
             features: features.to_vec(),
@@ -167,7 +167,7 @@ impl NodeTable<'_> {
         if *own != row {
             changes.push(RowChange::put(Family::Node, node_family::key(id), encode(&row)));
         }
-        if is_new_life {
+        if needs_new_incarnation {
             debug_assert_eq!(me.replica, FOUNDING_REPLICA, "a restored node begins as the founder did");
             let others = nodes.iter().filter(|(other, _)| *other != id);
             changes.extend(others.map(|(other, _)| RowChange::delete(Family::Node, node_family::key(*other))));

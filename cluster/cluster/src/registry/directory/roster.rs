@@ -49,7 +49,7 @@ impl MemberRoster {
     }
 
     /// Stores the member list that the active node has sent.
-    pub(crate) fn hear(&self, told: JoinedCluster) {
+    pub(crate) fn update_from_leader(&self, told: JoinedCluster) {
         // Ignore another incarnation: a restored backup of this cluster may be running at a member's address.
         if told.life == self.life() {
             *self.told.write() = Some(told);
@@ -74,7 +74,7 @@ impl MemberRoster {
 
     /// Records a new peer address for the member with this key. The caller must have authenticated the key. Ignores
     /// keys of non-members.
-    pub(crate) fn hear_of_move(&self, key: [u8; 32], to: &str) {
+    pub(crate) fn note_peer_address(&self, key: [u8; 32], to: &str) {
         let Some(member) = self.members_of_record().into_iter().find(|member| member.key == key) else { return };
         let mut moved = self.moved.write();
         if member.peer == to || to.is_empty() {

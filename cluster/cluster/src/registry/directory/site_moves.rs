@@ -219,7 +219,7 @@ impl Directory {
             return Err(Refusal::Invalid { message });
         }
         let writing = self.writing().await?;
-        let known = self.known_move(site);
+        let known = self.site_and_latest_move(site);
         let (placed, latest) = newest(&writing, known).await?;
         if placed.deleting {
             return Err(Refusal::SiteDeleting { site: site.clone() });
@@ -269,7 +269,7 @@ impl Directory {
         Ok(())
     }
 
-    pub(super) fn known_move(&self, site: &SiteId) -> Result<(SiteRow, Option<MoveRow>), Refusal> {
+    pub(super) fn site_and_latest_move(&self, site: &SiteId) -> Result<(SiteRow, Option<MoveRow>), Refusal> {
         let placed = self.placed(site)?.ok_or_else(|| Refusal::SiteNotFound { site: site.clone() })?;
         Ok((placed, self.latest_move(site)?))
     }
@@ -307,7 +307,7 @@ impl Directory {
         sealed_epoch: u64,
     ) -> Result<(), Refusal> {
         let writing = self.writing_under(lead).await?;
-        let (placed, latest) = newest(&writing, self.known_move(site)).await?;
+        let (placed, latest) = newest(&writing, self.site_and_latest_move(site)).await?;
         let committed = before.committed(sealed_epoch, placed.epoch, self.wall());
         let Some(row) = committed.filter(|_| latest.as_ref() == Some(before)) else {
             return writing.confirm().await;

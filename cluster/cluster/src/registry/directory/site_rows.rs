@@ -102,7 +102,7 @@ impl Directory {
     }
 
     /// Fails if the limit of sites is reached.
-    pub(super) fn has_room_for_a_site(&self, lead: &LeaderHandle) -> Result<(), Refusal> {
+    pub(super) fn check_site_limit(&self, lead: &LeaderHandle) -> Result<(), Refusal> {
         if self.number_of_sites(lead)? >= SITES_MAX {
             return Err(Refusal::Invalid { message: format!("a cluster can have at most {SITES_MAX} sites") });
         }

@@ -241,7 +241,7 @@ fn claimed(text: &str) -> Option<TokenName> {
 impl TokenStore<'_> {
     pub(crate) fn token(self, name: &TokenName) -> Result<Option<TokenRow>, Refusal> {
         let read = || self.directory.get(Family::Token, &token_family::key(name), "token");
-        self.directory.tokens_read.row(name, || self.directory.reader().applied(), read)
+        self.directory.token_cache.row(name, || self.directory.reader().applied(), read)
     }
 
     /// The tokens whose names begin with `prefix`, by name.
@@ -303,7 +303,7 @@ impl TokenStore<'_> {
     ///
     /// **Invariant:** a credential is reported as unknown only after leadership is confirmed. A partitioned leader
     /// lacks the credentials that were created since.
-    pub(crate) async fn proven_unknown<T>(
+    pub(crate) async fn confirm_if_unknown<T>(
         self,
         find: impl Fn() -> Result<T, TokenRejection>,
     ) -> Result<T, TokenRejection> {
@@ -355,7 +355,7 @@ impl TokenStore<'_> {
             .into());
         }
         let writing = self.directory.writing().await?;
-        let (spent, counts) = newest(&writing, self.room_for(writing.lead(), &name, site.as_ref(), once)).await?;
+        let (spent, counts) = newest(&writing, self.prepare_token(writing.lead(), &name, site.as_ref(), once)).await?;
         let key = secret(random)?;
         let (text, hash, policy) = if let Some(site) = policy_site {
             (STANDARD.encode(key), hash(key), Some(PolicyRow { key, site }))
@@ -375,14 +375,14 @@ impl TokenStore<'_> {
 
     /// Checks that a token can be created. Returns the row change that records its idempotency key, if any, and the
     /// token counts including the new token.
-    fn room_for(
+    fn prepare_token(
         self,
         lead: &LeaderHandle,
         name: &TokenName,
         site: Option<&SiteId>,
         once: Option<KeyedChange>,
     ) -> Result<(Option<RowChange>, TokenCounts), TokenError> {
-        let spent = once.map(|once| self.spend(name, once)).transpose()?;
+        let spent = once.map(|once| self.record_idempotency_key(name, once)).transpose()?;
         if self.token(name)?.is_some() {
             return Err(TokenError::Exists { name: name.clone() });
         }
@@ -394,7 +394,7 @@ impl TokenStore<'_> {
 
     /// Returns the row change that records a new token's idempotency key. Fails if the key has already created a token,
     /// even one that was since revoked.
-    fn spend(self, name: &TokenName, once: KeyedChange) -> Result<RowChange, Refusal> {
+    fn record_idempotency_key(self, name: &TokenName, once: KeyedChange) -> Result<RowChange, Refusal> {
         let mut cluster = self.directory.cluster()?;
         let time = self.directory.time()?;
         if cluster.token_keys.find(&once, time, TOKEN_KEYS_MAX, &"token creation requests")?.is_some() {
@@ -463,7 +463,7 @@ impl TokenStore<'_> {
             .await
     }
 
-    pub(crate) fn was_handed_over(self) -> Result<bool, Refusal> {
+    pub(crate) fn has_had_tokens(self) -> Result<bool, Refusal> {
         Ok(self.directory.cluster()?.handed_over.is_some() || !self.tokens("")?.is_empty())
     }
 }

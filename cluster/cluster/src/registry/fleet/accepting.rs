@@ -51,7 +51,7 @@ impl Fleet {
 
     /// Runs a change to completion even if the caller is cancelled, so that no lock is released while a commit is in
     /// flight.
-    async fn to_the_end<T: Send + 'static>(
+    async fn run_to_completion<T: Send + 'static>(
         &self,
         change: impl Future<Output = Result<T, FeatureError>> + Send + 'static,
     ) -> Result<T, FeatureError> {
@@ -66,7 +66,7 @@ impl Fleet {
         revokes_others: bool,
     ) -> Result<NewInvitation, FeatureError> {
         let this: Self = self.context.feature();
-        self.to_the_end(async move {
+        self.run_to_completion(async move {
             this.context.require(ClusterFeature::BOX_ENROLMENT).await?;
             Ok(this.add_invitation(count, life, revokes_others).await?)
         })
@@ -141,7 +141,7 @@ impl Fleet {
             )
         })?;
         let this: Self = self.context.feature();
-        self.to_the_end(async move { this.carry_out(&wanted).await }).await
+        self.run_to_completion(async move { this.carry_out(&wanted).await }).await
     }
 
     async fn carry_out(&self, wanted: &Acceptance) -> Result<bool, FeatureError> {

@@ -33,7 +33,7 @@ impl SiteMoves {
         let lead = directory.lead()?;
         lead.confirmed().await?;
         let has_site = directory.placed(site)?.is_some_and(|row| row.cell == self.cell.id);
-        if let Some(mark) = MarkRow::come(directory.mark(site)?, number, has_site).map_err(outdated(site))? {
+        if let Some(mark) = MarkRow::begin_copying(directory.mark(site)?, number, has_site).map_err(outdated(site))? {
             self.drop_parts(&lead, site).await?;
             lead.commit_rows(vec![Directory::mark_change(site, &mark)]).await?;
         }
@@ -71,7 +71,7 @@ impl SiteMoves {
 
     /// Fetches all rows of a site whose new cell was lost after the move's commit, but before it opened the site.
     /// Returns `None` if the old cell no longer has them.
-    pub(crate) async fn rows_of_given_site(
+    pub(crate) async fn fetch_rows_of_committed_move(
         &self,
         site: &SiteId,
         cell: CellId,
@@ -189,7 +189,7 @@ impl SiteMoves {
         let directory = &self.cell.directory;
         let lead = directory.lead()?;
         lead.confirmed().await?;
-        self.knows_of_move(site, number).await?;
+        self.check_move_is_committed(site, number).await?;
         if let Some(mark) = MarkRow::begin_opening(directory.mark(site)?, number).map_err(outdated(site))? {
             lead.commit_rows(vec![Directory::mark_change(site, &mark)]).await?;
         }
@@ -254,7 +254,7 @@ impl SiteMoves {
         let directory = &self.cell.directory;
         let lead = directory.lead()?;
         lead.confirmed().await?;
-        if let Some(mark) = MarkRow::stay_away(directory.mark(site)?, number).map_err(outdated(site))? {
+        if let Some(mark) = MarkRow::abort_incoming(directory.mark(site)?, number).map_err(outdated(site))? {
             if directory.placed(site)?.is_none_or(|row| row.cell != self.cell.id) {
                 self.delete_blocks(&lead, site, (Bytes::new(), None), |_| false).await?;
             }

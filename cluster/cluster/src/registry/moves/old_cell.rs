@@ -110,7 +110,7 @@ impl SiteMoves {
     /// Redirects the gateways of a sealed site to the cell that serves it now.
     pub(super) async fn redirect_gateways(&self, site: &SiteId, number: u64, to: CellId) -> Result<(), Refusal> {
         self.cell.directory.lead()?;
-        self.knows_of_move(site, number).await?;
+        self.check_move_is_committed(site, number).await?;
         // A late task does nothing: the site has left by then, or has moved back.
         if self
             .cell
@@ -141,7 +141,7 @@ impl SiteMoves {
         let directory = &self.cell.directory;
         let lead = directory.lead()?;
         lead.confirmed().await?;
-        self.knows_of_move(site, number).await?;
+        self.check_move_is_committed(site, number).await?;
         let Some(gone) = MarkRow::leave(directory.mark(site)?, number, to.0).map_err(outdated(site))? else {
             return Ok(());
         };

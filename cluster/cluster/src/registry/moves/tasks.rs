@@ -82,10 +82,10 @@ record! {
 /// finds its work done, and a task that began deleting a departed site's rows cannot delete those of the site after it
 /// has moved back.
 #[derive(Debug)]
-pub(crate) struct SiteMoveLocks([tokio::sync::Mutex<()>; MOVING_LOCKS]);
+pub(crate) struct SiteMoveLocks([tokio::sync::Mutex<()>; SITE_MOVE_LOCKS]);
 
 /// The number of locks, which sites share by hash.
-const MOVING_LOCKS: usize = 32;
+const SITE_MOVE_LOCKS: usize = 32;
 
 impl Default for SiteMoveLocks {
     fn default() -> Self {
@@ -98,7 +98,7 @@ impl SiteMoveLocks {
         use std::hash::{Hash, Hasher};
         let mut hasher = std::hash::DefaultHasher::new();
         site.hash(&mut hasher);
-        self.0[hasher.finish() as usize % MOVING_LOCKS].lock().await
+        self.0[hasher.finish() as usize % SITE_MOVE_LOCKS].lock().await
     }
 }
 
@@ -185,7 +185,7 @@ impl SiteMoves {
     /// Returns a retryable refusal until the local registry shows the move as committed. From then on, this node never
     /// reports the site's twins as missing.
     #[boxed_future]
-    pub(super) async fn knows_of_move(&self, site: &SiteId, number: u64) -> Result<(), Refusal> {
+    pub(super) async fn check_move_is_committed(&self, site: &SiteId, number: u64) -> Result<(), Refusal> {
         let knows = || {
             let known = self.cell.directory.latest_move(site)?;
             Ok::<_, Refusal>(known.is_some_and(|row| row.number > number || row.number == number && row.epoch > 0))

@@ -36,7 +36,7 @@ pub(crate) fn voters_and_current(raft: &Raft) -> (BTreeSet<ReplicaId>, BTreeSet<
 impl Membership {
     /// Takes one step to reconcile the voters of a further cell that this node leads with the cell's row. Old voters
     /// keep their votes until a new one has caught up.
-    pub(crate) async fn keep_voters_of_cell(&self, id: CellId, raft: &Raft) -> Result<(), Refusal> {
+    pub(crate) async fn reconcile_cell_voters(&self, id: CellId, raft: &Raft) -> Result<(), Refusal> {
         let changing = self.changing_voters.lock().await;
         let Some(cell) = self.directory.cell_row(id)? else { return Ok(()) };
         self.lags.look(cell.cell, raft, self.clock.monotonic());
@@ -73,7 +73,7 @@ impl Membership {
         let Some(step) = next_step(&nodes, &members).filter(is_due) else { return Ok(()) };
         tracing::info!(
             "changing the member nodes of a cell (Raft group): {}",
-            step.in_words(&self.directory.node_table().nodes()?)
+            step.describe(&self.directory.node_table().nodes()?)
         );
         let change = async {
             match step {

@@ -17,4 +17,4 @@ mod turns;
 
 pub(crate) use redirects::RedirectStreak;
 pub(crate) use rule::{CellRoundTrips, PlacementDecision, PlacementHistory, SurveyTrend};
-pub(crate) use turns::{is_survey_due, requests_of_look};
+pub(crate) use turns::{is_survey_due, requests_of_round};

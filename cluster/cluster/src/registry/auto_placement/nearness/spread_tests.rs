@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use twin_core::numbers::{CellId, WallTime};
 
-use super::{CellRoundTrips, PlacementHistory, SurveyTrend, is_survey_due, requests_of_look};
+use super::{CellRoundTrips, PlacementHistory, SurveyTrend, is_survey_due, requests_of_round};
 use crate::FIRST_CELL;
 use crate::limits::NEARNESS_LOOK_INTERVAL;
 use crate::registry::directory::moves::MoveRow;
@@ -103,7 +103,7 @@ fn spread(seed: u64, standing: PlacementHistory, made_in: impl Fn(u32) -> CellId
         }
         // The leaders' rounds are not synchronized.
         wanted.rotate_left(random.below(CELLS) as usize);
-        for (at, from, to) in wanted.into_iter().flat_map(|all| requests_of_look(all, |(_, from, to)| from == to)) {
+        for (at, from, to) in wanted.into_iter().flat_map(|all| requests_of_round(all, |(_, from, to)| from == to)) {
             let store = &mut stores[at];
             assert_eq!(to, store.nearest, "seed {seed}: a store goes straight to its nearest cell, and stays");
             store.tried_at = now;
@@ -136,5 +136,5 @@ fn all_500_new_sites_reach_their_nearest_cells_within_an_hour() {
 fn round_requests_the_longest_waiting_move_and_all_sites_that_stay() {
     let wanted = [(5, "goes later"), (9, "stays"), (2, "goes"), (1, "stays too")];
     let wanted = wanted.map(|(tried_at, site)| (Duration::from_secs(tried_at), site)).to_vec();
-    assert_eq!(requests_of_look(wanted, |site| site.starts_with("stays")), ["goes", "stays", "stays too"]);
+    assert_eq!(requests_of_round(wanted, |site| site.starts_with("stays")), ["goes", "stays", "stays too"]);
 }

@@ -56,7 +56,7 @@ impl World {
         let marked = match ask {
             Ask::Seal if cell.site.is_none() => Err(StaleMoveRequest),
             Ask::Seal => MarkRow::seal(cell.mark, number),
-            Ask::Copy => MarkRow::come(cell.mark, number, cell.site.is_some()),
+            Ask::Copy => MarkRow::begin_copying(cell.mark, number, cell.site.is_some()),
             Ask::Open { .. } if !cell.has_copy && cell.site.is_none() => Err(StaleMoveRequest),
             Ask::Open { .. } => match MarkRow::begin_opening(cell.mark, number) {
                 Ok(Some(row)) => {
@@ -69,7 +69,7 @@ impl World {
             },
             Ask::Leave { epoch } => MarkRow::leave(cell.mark, number, epoch),
             Ask::Reopen => MarkRow::reopen(cell.mark, number),
-            Ask::StayAway => MarkRow::stay_away(cell.mark, number),
+            Ask::StayAway => MarkRow::abort_incoming(cell.mark, number),
         };
         let Ok(marked) = marked else { return false };
         if let Some(row) = marked {
