@@ -71,7 +71,7 @@ pub mod peers {
 
 /// The group that held the directory up to state format 3.
 pub const OLD_DIRECTORY: CellId = CellId::new(0);
-/// The cell that a new cluster begins with; it also holds the directory and the home slots.
+/// The cell that every cluster starts with. It also holds the registry.
 pub const FIRST_CELL: CellId = CellId::new(1);
 
 pub use cell::session_backend::{AdmissionTerms, UnknownDevice};

@@ -1,369 +1,430 @@
-//! Every bound of the cluster, with its reason.
+//! The limits, timeouts and intervals of this crate, each with the reason for its value.
 
 use std::time::Duration;
 
 use twin_core::limits::ALARM_RESERVE_PART;
 
-/// Twins that are read from the disk in one go.
+/// Most twins that are read from disk in one batch.
 pub const LOAD_TWINS_MAX: usize = 128;
-/// Activators, each of which has its share of the twins and one go under way: with more, goes would wait for one disk and few cores,
-/// and each would be small.
+/// Number of activators per cell. Each serves a share of the twins and runs one load at a time. With more, the loads
+/// would be small and would compete for one disk and few cores.
 pub const ACTIVATORS: usize = 4;
-/// Most cells: earlier releases read no more rows.
+/// Most cells in a cluster. Earlier releases read no more cell rows than this.
 pub const CELLS_MAX: usize = NODES_MAX;
 /// Longest name of a cell.
 pub const CELL_NAME_BYTES_MAX: usize = 64;
 /// Longest name of a zone: four or five parts, such as `eu/de/berlin/hall-2`.
 pub const ZONE_BYTES_MAX: usize = 128;
-/// Interval between the controller's rounds, each of which asks every cell's leader and takes at most one step.
+/// Interval between the controller's rounds. Each round polls every cell's leader and takes at most one step.
 pub const CONTROLLER_INTERVAL: Duration = Duration::from_secs(1);
-/// Time that a restarted node or a new leader is left alone. A rolling restart reaches its next node sooner.
+/// Time for which the controller leaves a restarted node or a new leader alone. A rolling restart reaches its next node
+/// sooner.
 pub const SETTLE_TIME: Duration = Duration::from_secs(60);
-/// The same after a failure, so that a node which keeps failing gets no leaders.
+/// Like [`SETTLE_TIME`], but after a failure, so that a node which keeps failing is given no leaderships.
 pub const SETTLE_AFTER_FAILURE: Duration = Duration::from_secs(600);
-/// Longest delay of a stop by its announcement: a round trip between continents.
+/// Longest time that a stopping node spends announcing its stop: one intercontinental round trip.
 pub const STOP_NOTICE_TIMEOUT: Duration = Duration::from_millis(300);
-/// A replica's move is withdrawn after this time. Five million twins are copied in about ten minutes.
+/// A replica move is cancelled after this time. Five million twins are copied in about ten minutes.
 pub const REPLICA_MOVE_TIMEOUT: Duration = Duration::from_secs(3 * 3600);
-/// A balanced cluster has a further cell for this many twins.
+/// Automatic balancing provides one further cell per this many twins.
 pub const CELL_TWINS: u64 = 5_000_000;
-/// A balanced cluster has a further cell for this many gateways, so that a node can lead two cells after a failure.
+/// Automatic balancing provides one further cell per this many gateways. The value lets a node lead two cells after a
+/// failure.
 pub const CELL_GATEWAYS: u64 = 5000;
-/// Sites begin to move when a cell's twins differ from the mean by one part in this many.
+/// Rebalancing of sites starts when a cell's twin count differs from the mean by the mean divided by this number.
 pub const LEVELLING_BEGINS_PART: u64 = 4;
-/// Sites stop moving within this part. The distance between the two keeps ordinary growth from moving any.
+/// Rebalancing of sites stops once the difference is within the mean divided by this number. This hysteresis keeps
+/// ordinary growth from moving sites.
 pub const LEVELLING_ENDS_PART: u64 = 10;
 /// Age at which a site's twins are counted again.
 pub const SITE_SIZE_LIFE: Duration = Duration::from_secs(300);
-/// A report counts no further site after this many twins, which take a fraction of its timeout.
+/// A cell's report to the controller counts no more sites once it has read this many twins, which takes a fraction of
+/// the report's timeout.
 pub const SITE_SIZE_ROWS_MAX: u64 = 200_000;
-/// Sites that a cell offers for a move in one report: twice those of a full cell.
+/// Most sites that a cell offers for a move in one report to the controller: twice the sites of a full cell.
 pub const MOVABLE_SITES_MAX: usize = 1000;
-/// Retry time of a caller whose cell is being recovered, and of a recovery that has failed: a small cell is copied in less.
+/// Retry delay while the caller's cell is being recovered, and after a failed recovery. A small cell is copied in less
+/// time.
 pub const RETRY_RECOVERY_MS: u64 = 1000;
-/// Sites that are named where a cell cannot be removed: enough to begin with.
+/// Most sites named in the error when a cell cannot be removed: enough for the operator to start with.
 pub const CELL_SITES_SHOWN_MAX: usize = 3;
-/// Retry time of a caller that was told of a cell by an old copy of the registry: copies lag by less.
+/// Retry delay for a request that a stale registry replica routed to the wrong cell. Replicas usually lag by less.
 pub const RETRY_CELL_MS: u64 = 200;
-/// Retry time of a caller whose site is between two cells: a small site is there for less.
+/// Retry delay while the caller's site is moving between cells. A small site moves in less time.
 pub const RETRY_MOVE_MS: u64 = 50;
-/// A move that has kept its site closed for so long is reported with its likely cause, and with [`RETRY_SLOW_MOVE_MS`].
+/// Once a move has kept its site closed for this long, refusals name the likely cause and use [`RETRY_SLOW_MOVE_MS`].
 pub const MOVE_SLOW_AFTER: Duration = Duration::from_secs(5);
-/// Retry time during such a move: about as long as an election and the move's next step take once the nodes are back.
+/// Retry delay during a slow site move: about the time for an election and the move's next step once the nodes are
+/// back.
 pub const RETRY_SLOW_MOVE_MS: u64 = 2000;
-/// A cell whose leader has been silent for so long counts as down. Two rounds of checks over its three voters, and longer than an election.
+/// A cell counts as down once its leader has been silent for this long. That allows two rounds of checks over its three
+/// voters, and is longer than an election.
 pub const CELL_DOWN_AFTER: Duration = Duration::from_secs(3);
-/// Interval at which a request that waits for a cell checks whether the cell is down: short beside [`CELL_DOWN_AFTER`].
+/// Interval at which a request that waits for a cell checks whether the cell is down. Short compared with
+/// [`CELL_DOWN_AFTER`].
 pub const CELL_DOWN_LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// Longest usual gap between two answers of a leader to a replica. A cell's silence is counted from then on.
+/// Longest normal gap between two responses of a leader to a replica. A cell's silence is measured from the end of this
+/// gap.
 pub const LEADER_ANSWER_GAP_MAX: Duration = Duration::from_secs(2);
-/// Longest time that a gateway's hello waits for its cell to elect a leader, which takes some 1.5 s.
+/// Longest time that a gateway's hello waits for its cell to elect a leader, which takes about 1.5 s.
 pub const GATEWAY_ELECTION_WAIT: Duration = Duration::from_secs(2);
-/// Interval at which such a hello looks who leads.
+/// Interval at which a gateway's hello that waits for an election checks for a new leader.
 pub const GATEWAY_ELECTION_LOOK_INTERVAL: Duration = Duration::from_millis(25);
-/// Longest reason for a site's place.
+/// Longest reason that can be given for a site's move.
 pub const REASON_BYTES_MAX: usize = 256;
-/// Rows of a part of a site's copy, and of an entry that deletes them: some hundred twins. The site waits for one entry after the other, and so
-/// gets larger ones than others do.
+/// Rows in one part of a moving site's copy, and in one log entry that deletes them: a few hundred twins. Larger than
+/// other entries, because the site waits while they are committed one after another.
 pub const MOVE_PART_ROWS: usize = 4096;
-/// Bytes of a part, but for its last twin. With that it fits into an entry.
+/// Size limit of one part of a moving site's copy, not counting its last twin. Even with that twin, the part fits into
+/// a log entry.
 pub const MOVE_PART_BYTES: usize = 512 * 1024;
-/// Rows that are looked at for a part, where most are of other sites: a fraction of a second.
+/// Most rows scanned for one part of a site's copy when most rows belong to other sites. The scan takes a fraction of a
+/// second.
 pub const MOVE_PART_ROWS_SEEN_MAX: usize = 32_768;
-/// Series blocks of a site that may change while all are copied: two for each of 50,000 series.
+/// Most series blocks of a moving site that may change while its blocks are being copied: two for each of 50,000
+/// series.
 pub const MOVE_WATCHED_BLOCKS_MAX: usize = 100_000;
-/// How long a cell copies parts before it says how far it is.
+/// How long a cell copies parts of a moving site before it reports its progress.
 pub const MOVE_COPY_TURN: Duration = Duration::from_secs(1);
-/// How old the number of sites in each cell may be by which a new site gets its cell: counting reads all of them.
+/// How long the number of sites per cell is cached for placing new sites. Counting them reads every site.
 pub const PLACING_COUNT_LIFE: Duration = Duration::from_secs(5);
-/// A move that makes no progress for this long is cancelled, while it can be.
+/// A site move that makes no progress for this long is cancelled, if it can still be cancelled.
 pub const MOVE_PATIENCE: Duration = Duration::from_secs(10);
-/// Life of a hold on moves without a renewal, which limits the delay that a dead holder causes.
+/// Time after which a hold on site moves expires unless it is renewed. Limits the delay that a dead holder causes.
 pub const SITE_HOLD_LIFE: Duration = Duration::from_secs(30);
-/// How long the old cell keeps a site's rows for nodes of the new one that do not have them: some are away for days.
+/// How long the old cell keeps a moved site's rows while some replicas of the new cell lack them. The wait is bounded
+/// because a node may be offline for days.
 pub const MOVE_SPREAD_PATIENCE: Duration = Duration::from_secs(5);
-/// Longest wait of a step of a move for its node's copy of the registry, which usually lags by a round trip.
+/// Longest time that a step of a site move waits for the local registry replica to catch up. It usually lags by a round
+/// trip.
 pub const MOVE_CATCH_UP_PATIENCE: Duration = Duration::from_secs(2);
-/// Pause before a step of a move is tried again.
+/// Delay before a step of a site move is retried.
 pub const MOVE_RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Interval between checks of a grain that is to be evicted: a turn takes microseconds, a commit some milliseconds.
 pub const GRAIN_LOOK_INTERVAL: Duration = Duration::from_millis(1);
-/// Interval at which a node checks for cells that it is to replicate, and asks who leads the others.
+/// Interval at which a node checks for cells that it should replicate, and asks for the leaders of the other cells.
 pub const CELLS_LOOK_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a question to another node may take: a commit's deadline and the way there and back.
+/// Timeout of a request to another node: the commit deadline plus a round trip.
 pub const QUESTION_TIMEOUT: Duration = Duration::from_secs(12);
-/// How long the list of nodes waits for a cell's leader to say how the cell is. It has that in memory, and whoever asks may do so because a node is lost.
+/// How long the node list waits for a cell's leader to report the cell's health. Short, because the leader answers from
+/// memory, and the list is often requested precisely when a node is down.
 pub const CELL_HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time for which a cell waits until its node's copy of the registry has a claim that was just granted. The cell's other claims wait too.
+/// Longest time that a cell waits for a newly granted claim to reach the local registry replica. The cell's other
+/// claims wait meanwhile.
 pub const GRANTED_CLAIM_WAIT_MAX: Duration = Duration::from_secs(2);
-/// Interval at which a node checks whether its copy of the registry has caught up to the time when a device connected.
+/// Interval at which a node checks whether its registry replica has caught up to the time when a device connected.
 pub const REGISTRY_LOOK_INTERVAL: Duration = Duration::from_millis(50);
 /// Interval at which a node that forwards a device's connection checks whether the target still leads the device's cell. It only has to
 /// close the connection if that node vanished silently; otherwise the connection ends by itself.
 pub const DEVICE_LEADER_LOOK_INTERVAL: Duration = Duration::from_millis(250);
-/// Ids for which one question claims: an entry of a usual size.
+/// Most twin ids claimed in one request, which makes a log entry of the usual size.
 pub const CLAIMS_AT_ONCE_MAX: usize = 256;
-/// Commands of a further cell that wait for claims: each is a request, or a device that is attached for the first time.
+/// Number of queued commands at which a cell refuses further commands that need a claim. Each is a request, or the
+/// first attach of a device.
 pub const CLAIMS_WAITING_MAX: usize = 10_000;
-/// Voters of a cluster with that many nodes or more. Three survive the loss of one; more would cost each write a longer wait.
+/// Number of voters in a cluster with at least this many nodes. Three survive the loss of one; more would slow down
+/// every write.
 pub const VOTERS_MAX: usize = 3;
-/// Most nodes of a cluster: each has a copy of everything.
+/// Most nodes in a cluster. Each has a full replica of the first cell.
 pub const NODES_MAX: usize = 16;
-/// A node that answered no heartbeat for this long is away.
+/// A node that has answered no heartbeat for this long counts as offline.
 pub const AWAY_AFTER: Duration = Duration::from_secs(2);
-/// A node that has said nothing for this long is said to be silent in the others' logs: each says something once a second.
+/// A node from which nothing has been received for this long is logged as silent by the others. Every node sends a
+/// message once a second.
 pub const SILENT_AFTER: Duration = Duration::from_secs(3);
-/// How long the others may take to say that they are there, to a node that has no leader to ask: longer than a dead link needs to be found out,
-/// and a node that leads nobody to know that.
+/// Timeout of the presence request that a node sends to its peers when it cannot ask a leader. Longer than it takes to
+/// detect a dead link, and for a leader to notice that it has no followers.
 pub const PRESENCE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Interval at which unresponsive nodes are asked whether their cluster went on without this one.
+/// Interval at which a node asks unresponsive peers whether their cluster has moved on to a new lineage without it.
 pub const LINEAGE_ASK_INTERVAL: Duration = Duration::from_secs(5);
-/// A voter that has been away for this long gives its vote to a spare node that has caught up: longer than the restart of a machine takes.
+/// A voter that has been offline for this long is replaced by a learner that has caught up. Longer than a machine takes
+/// to reboot.
 pub const VOTE_MOVES_AFTER: Duration = Duration::from_secs(300);
 /// Interval at which the leader compares Raft's membership with the directory's nodes.
 pub const KEEPER_INTERVAL: Duration = Duration::from_millis(500);
-/// A copy that lacks at most so many entries has caught up: about a second's worth under full load.
+/// A replica that lags by at most this many entries counts as caught up: about a second's worth under full load.
 pub const CAUGHT_UP_ENTRIES: u64 = 1000;
-/// A voter that lacks anything older than this has not caught up, however little it is: ten looks of the leader, so that a pause of the
-/// machine is none of the copy.
+/// A voter that lacks an entry older than this has not caught up, however few entries it lacks. Spans ten checks by the
+/// leader, so that a brief pause of the machine is not mistaken for replication lag.
 pub const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(5);
-/// How long each step of handing over the lead may take. A usual one takes milliseconds; a node that stops has 30 s for all that it does.
+/// Timeout of each step of a leadership transfer. A step usually takes milliseconds, and a stopping node has 30 s for
+/// its whole shutdown.
 pub const HANDOVER_STEP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longest drain of a node that is not restarted: maintenance takes minutes, and a forgotten one must not cost a node for good.
+/// A drain expires after this time unless the node restarts. Maintenance takes minutes, and a forgotten drain must not
+/// take a node out of service permanently.
 pub const DRAIN_LIFE: Duration = Duration::from_secs(3600);
-/// How soon a node that gave its lead away tells the next one again that it is drained.
+/// Retry delay of a node that has transferred its leadership and is telling the new leader that it is drained.
 pub const DRAIN_TELL_PAUSE: Duration = Duration::from_millis(20);
 /// Interval at which a drained node checks whether others can lead.
 pub const DRAIN_LOOK_INTERVAL: Duration = Duration::from_millis(500);
-/// A drained node that no leader answered for this long stands for election itself: twice what the others usually need for one.
+/// A drained node that no leader has answered for this long stands for election itself: twice the time that the others
+/// usually need for an election.
 pub const LEADERLESS_AFTER: Duration = Duration::from_secs(4);
 /// Interval at which a node checks the state of its disk.
 pub const DISK_LOOK_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval at which a node reports its disk's condition to the others.
 pub const CONDITION_INTERVAL: Duration = Duration::from_secs(1);
-/// An active node whose disk has had no room for this long gives the lead away: another node then leads within two seconds, and some files
-/// that were just deleted free their room only now.
+/// A leader whose disk has been full for this long transfers its leadership. Another node then leads within two
+/// seconds, and the delay gives recently deleted files time to free their space.
 pub const FULL_DISK_AFTER: Duration = Duration::from_secs(1);
-/// A disk that was full within this time gets the lead after all others: it may be full again soon.
+/// A node whose disk was full within this time is the last choice as leader, since the disk may soon be full again.
 pub const ROOM_AGAIN_AFTER: Duration = Duration::from_secs(60);
-/// A round of the log that takes so long may never end: the disk hangs. The slowest disks that work take a tenth of that.
+/// A disk counts as hung once one round of log writes has taken this long. The slowest working disks take a tenth of
+/// this.
 pub const ROUND_HANGS_AFTER: Duration = Duration::from_secs(10);
-/// A leader that has committed nothing for this long, though it was asked to, gives the lead away: as long as a write waits for its outcome.
+/// A leader that has committed nothing for this long despite pending proposals transfers its leadership. Equal to the
+/// time that a write waits for its outcome.
 pub const STANDSTILL_AFTER: Duration = twin_consensus::limits::COMMIT_DEADLINE;
-/// Pause between two proofs that a further cell commits. Each is a round among its voters, and an idle cell is to cost next to nothing.
+/// Delay between two probes of whether a further cell can commit. Each costs a round among its voters, and an idle cell
+/// should cost almost nothing.
 pub const FURTHER_CELL_PROBE_PAUSE: Duration = Duration::from_secs(2);
-/// Interval at which a node that leads and takes no writes says so in its log.
+/// Interval at which a leader that cannot commit writes logs that fact.
 pub const STANDSTILL_LOG_INTERVAL: Duration = Duration::from_secs(60);
-/// A node gives the lead away for trouble of its own at most once in this time: where all are in trouble, gateways would only connect anew.
+/// A node transfers its leadership because of a local fault at most once in this time. If all nodes are faulty, further
+/// transfers would only force gateways to reconnect.
 pub const LEAD_LEFT_INTERVAL: Duration = Duration::from_secs(10);
 /// How long an election counts as recent: long enough to show a series, and short enough to show soon that a remedy worked.
 pub const ELECTIONS_COUNTED_FOR: Duration = Duration::from_secs(5 * 60);
-/// A disk is slow if the log's usual round takes so long on it: a hundred times what flash needs, and several times what a busy hard disk does.
+/// A disk can count as slow only if the median round of log writes takes this long: a hundred times as long as on
+/// flash, and several times as long as on a busy hard disk.
 pub const SLOW_ROUND_MIN: Duration = Duration::from_millis(50);
-/// A disk is slow only if its round also takes this many times what another node's does. Nodes that share a machine or a storage are slow
-/// together, and the lead stays.
+/// A disk counts as slow only if its round of log writes also takes this many times as long as another node's. Nodes
+/// that share a machine or storage are slow together, and then the leadership stays.
 pub const SLOWER_TIMES: u32 = 10;
-/// Interval at which the duration of the log's rounds is sampled.
+/// Interval at which the duration of the rounds of log writes is sampled.
 pub const ROUNDS_LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// The usual round is that of this stretch: the lead leaves a disk that was slow for half of it, as gateways connect anew whenever it moves.
+/// Window over which the median round of log writes is taken. The leadership moves only after the disk was slow for
+/// half of it, because every move makes gateways reconnect.
 pub const ROUNDS_WINDOW: Duration = Duration::from_secs(30);
-/// Nothing is usual before there were rounds at so many looks of the stretch.
+/// Fewest samples in [`ROUNDS_WINDOW`] from which a median is computed.
 pub const ROUNDS_LOOKS_MIN: usize = 15;
-/// A disk that was slow is not quick before it has been so for this long: two slow ones do not pass the lead to and fro.
+/// A slow disk counts as fast again only after it has been fast for this long, so that two slow nodes do not pass the
+/// leadership back and forth.
 pub const QUICK_AGAIN_AFTER: Duration = Duration::from_secs(60);
-/// Longest wait for an answer to a node that asks for its place in the cluster, which grows with each that does not come.
+/// Upper bound of the timeout of a join request, which grows with each unanswered attempt.
 pub const JOIN_ANSWER_TIMEOUT_MAX: Duration = Duration::from_secs(20);
-/// How long an invitation of a node holds: an operator starts the node at once.
+/// Lifetime of a node's invitation. An operator usually starts the node right away.
 pub const INVITATION_LIFE: Duration = Duration::from_secs(3600);
-/// Most invitations that have not ended.
+/// Most unexpired invitations for nodes.
 pub const INVITATIONS_MAX: usize = 16;
-/// Interval at which a node verifies that its copy has all that is committed, which costs a question to the active node and its round to a
-/// quorum.
+/// Interval at which a node verifies that its replica has all committed entries. Each check costs a request to the
+/// leader, and the leader's round trip to a quorum.
 pub const COPY_LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// A standby that no leader answered for this long would have no request answered either. Two answers are 2 s apart at most, in which the
-/// copy also catches up.
+/// A standby that no leader has answered for this long assumes that forwarded requests would fail too. The leader's
+/// responses are at most 2 s apart, including the replica's time to catch up.
 pub const LEADER_SILENT_MAX: Duration = Duration::from_secs(4);
-/// Retry time of a caller when a budget is used up.
+/// Retry delay when a budget is exhausted.
 pub const RETRY_BUSY_MS: u64 = 50;
 /// Attempts of a transaction to lock its grains, [`GRAIN_LOOK_INTERVAL`] apart: about a second, while a turn takes microseconds.
 pub const TRANSACTION_TRIES_MAX: u32 = 500;
-/// Times that a transaction loads its twins. They are evicted again only if their site is moving or the table of grains is full.
+/// Most times that a transaction loads its twins. They are evicted again only if their site is moving or the grain
+/// table is full.
 pub const TRANSACTION_LOADS_MAX: u32 = 3;
-/// Shards of the grain table: one lock each. Far more than cores, so that two threads rarely meet.
+/// Shards of the grain table, each with its own lock. Far more than there are cores, so that threads rarely contend.
 pub const GRAIN_SHARDS: usize = 64;
-/// Grains that are tried, from a random one on, to find one that can be evicted.
+/// Most grains examined, from a random starting point, to find one that can be evicted.
 pub const EVICTION_CANDIDATES: usize = 16;
-/// Most grains that are evicted for a twin that is loaded: it may be several times their size.
+/// Most grains evicted for one twin that is being loaded, which may be several times their size.
 pub const EVICTIONS_PER_LOAD_MAX: usize = 4;
-/// Where memory is short, one grain stays for this many packed twins, so that the busiest twins still take their turns in place.
+/// Under memory pressure, one grain is kept per this many packed twins, so that the busiest twins still run their turns
+/// inline.
 pub const PACKED_TWINS_PER_GRAIN: usize = 128;
 /// Packed twins that a trim evicts at once. No entry is applied meanwhile, which takes about a millisecond.
 pub const PACKED_EVICTIONS_MAX: usize = 1024;
 /// Interval at which each cell evicts its share of the grains that exceed the budget.
 pub const GRAIN_TRIM_INTERVAL: Duration = Duration::from_secs(1);
-/// A trim frees one part in this many of the budget, which any cell may fill.
+/// A trim frees this fraction (1/n) of the grain budget as headroom, which any cell may fill.
 pub const GRAIN_MARGIN_PART: u64 = 64;
-/// More grains than this are freed on another thread when a leadership ends: these take some ten milliseconds.
+/// When a leadership ends with more grains than this, they are freed on another thread. Freeing this many takes about
+/// ten milliseconds.
 pub const GRAINS_FREED_INLINE_MAX: usize = 10_000;
-/// Events that a slow observer may be behind before it misses some, which it learns.
+/// Most events by which a slow observer may lag. Beyond that it misses events, and is told so.
 pub const OBSERVER_BACKLOG_MAX: usize = 8192;
-/// Events that are kept for observers that were cut off: a minute at a thousand a second.
+/// Most events in the ring from which disconnected observers resume: a minute at a thousand a second.
 pub const EVENT_RING_EVENTS_MAX: usize = 65_536;
-/// Total bytes of the events kept for observers that were cut off; a usual one has 300 to 500 bytes. None are kept while nobody observes.
+/// Most bytes in the ring from which disconnected observers resume. A typical event has 300 to 500 bytes. The ring is
+/// empty while there are no observers.
 pub const EVENT_RING_BYTES_MAX: usize = 32 * 1024 * 1024;
-/// Time for which events are kept after the last observer left. So long reports cost what they do under observation; browsers
-/// come back after 3 s, twinctl sooner.
+/// Time for which the event ring is maintained after the last observer left. Until then, reports cost as much as with
+/// an observer. Browsers reconnect after 3 s, twinctl sooner.
 pub const RESUMABLE_FOR: Duration = Duration::from_secs(30);
-/// Sites and twins whose reports observers want by name: twice the observers of a node. Past that all reports make events.
+/// Most sites and twins whose reports observers can subscribe to individually: twice the number of observers of a node.
+/// Beyond that, all reports emit events.
 pub const WANTED_REPORTS_NAMED_MAX: usize = 4096;
-/// Events between two looks for wishes for reports that have ended.
+/// Number of events between two sweeps for expired report subscriptions.
 pub const WANTED_REPORTS_SWEEP_EVENTS: u64 = 1024;
-/// Events of devices that are kept for observers who come back: a day of ten small ones a minute from each of 50 stores, and minutes
-/// of a storm. Small beside the twins, as each node has a copy, and a node that joins is sent one.
+/// Most bytes of device events stored for reconnecting observers: a day of ten small events a minute from each of 50
+/// stores, or minutes of an event storm. Small compared with the twins, because every replica stores them and a joining
+/// node is sent them.
 pub const KEPT_EVENTS_BYTES_MAX: u64 = 64 * 1024 * 1024;
-/// Alarms have a bound of their own, so that events push none out: one part in so many of that, some 20,000 of usual size.
+/// Stored alarms have their own limit, so that events cannot displace them: this fraction (1/n) of the limit for
+/// events, or about 20,000 typical alarms.
 pub const KEPT_ALARMS_PART: u64 = ALARM_RESERVE_PART;
-/// When there are more, one part in so many is freed beyond what is too much, so that each deletion is of many.
+/// When the stored events exceed their limit, this fraction (1/n) of the limit is freed in addition to the excess, so
+/// that deletions are batched.
 pub const KEPT_EVENTS_FREED_PART: u64 = 64;
-/// How much is kept is written down each time that so many bytes were added: a new leader reads no more than that to know it.
+/// The total size of the stored events is committed each time that this many bytes have been added. A new leader reads
+/// at most this much to recompute the total.
 pub const KEPT_EVENTS_COUNTED_BYTES: u64 = 1024 * 1024;
-/// Most events that one entry deletes: a quarter of what an entry may hold.
+/// Most stored events that one log entry deletes: a quarter of what an entry may hold.
 pub const KEPT_EVENTS_DELETED_MAX: usize = 8192;
 /// Bytes of events that are read at a time to count or delete them.
 pub const KEPT_EVENTS_READ_BYTES: usize = 1024 * 1024;
-/// Kept events that an observer is sent are read in pages of about so many bytes: a chunk or two of its stream.
+/// Approximate size of a page of stored events that is replayed to an observer: one or two chunks of its stream.
 pub const REPLAY_PAGE_BYTES: usize = 64 * 1024;
-/// Most kept events on a page that an observer is sent.
+/// Most stored events in a page that is replayed to an observer.
 pub const REPLAY_PAGE_EVENTS: usize = 256;
-/// Pages that are read at a time, for all observers: after a restart all of them come back at once, and gateways as well.
+/// Most replay pages read concurrently, across all observers of a cell. After a restart, all observers and all gateways
+/// reconnect at once.
 pub const REPLAYS_READ_MAX: usize = 2;
-/// Things that a certificate of an AWS client stands for one by one. Such a row is read with each request.
+/// Most things that an AWS client's certificate can list individually. The certificate's row is read for every request.
 pub const CERTIFICATE_THINGS_MAX: usize = 256;
-/// Certificates of a site that go in one entry, with the site.
+/// Certificate or AWS session rows that are scanned at a time, and so the most that one log entry deletes.
 pub const CERTIFICATES_PER_ENTRY: usize = 1000;
-/// Bytes of all sessions that are kept for AWS's clients: ten times those of as many clients as may be connected, with usual subscriptions.
+/// Most bytes of all persistent sessions of AWS clients: ten times what the maximum number of connected clients needs
+/// with typical subscriptions.
 pub const AWS_SESSIONS_BYTES_MAX: u64 = 32 * 1024 * 1024;
-/// Watchers of single twins at a time, of which each client of AWS's shadows has one for each thing that it listens to. Some 200 bytes each.
+/// Most concurrent watchers of single twins, at about 200 bytes each. An AWS shadow client has one watcher per thing
+/// that it subscribes to.
 pub const WATCHERS_MAX: usize = 100_000;
 /// Most followers that may wait for single twins at a time. Each is a request, and a quarter of the connections stays free.
 pub const FOLLOWERS_MAX: usize = 1024;
 /// Most twins on a page of a listing.
 pub const PAGE_TWINS_MAX: usize = 1000;
-/// A page of the list of twins ends when its documents take so many bytes. A usual one takes 4 KB, but the largest over a megabyte.
+/// A page of the twin list ends once its documents reach this size. A typical document has 4 KB, but the largest have
+/// over a megabyte.
 pub const LIST_PAGE_BYTES: usize = 8 * 1024 * 1024;
-/// Twins that such a page loads at a time, before it can count them.
+/// Twins that a page of the twin list loads at a time, before their sizes are known.
 pub const LIST_LOADED_TWINS: usize = 32;
-/// Questions that go through all twins at a time. Each takes a core for as long as it lasts, and others wait.
+/// Most concurrent scans of all twins. Each occupies a core while it runs; further scans wait.
 pub const SCANS_MAX: usize = 2;
-/// Retry time of a caller that got no permit to scan all twins.
+/// Retry delay of a caller that got no permit to scan all twins.
 pub const RETRY_SCAN_MS: u64 = 1000;
 /// Pause before a driver that panicked is restarted, or pending jobs are read again: a fault that repeats must not take a core.
 pub const DRIVER_RESTART_PAUSE: Duration = Duration::from_millis(twin_consensus::limits::RETRY_UNAVAILABLE_MS);
 /// Interval at which a feature that waits for another node checks whether that node still leads the cell.
 pub const FEATURE_LEADER_LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a question waits for its turn.
+/// How long a query waits for a permit to run.
 pub const QUESTION_WAIT: Duration = Duration::from_secs(10);
-/// Twins whose rows a question reads at a time: some 100 KiB, and as many look-ups in memory under the lock that writers need, which take
-/// tens of microseconds.
+/// Twins whose rows a query reads at a time: about 100 KiB. Each twin also needs an in-memory lookup under the writers'
+/// lock, which takes tens of microseconds per page.
 pub const QUESTION_PAGE_TWINS: usize = 256;
-/// A page of sites ends with the site that brings its gateways to so many: some 3 MB as JSON.
+/// A page of sites ends with the site that brings its number of gateways to this limit: about 3 MB as JSON.
 pub const PAGE_GATEWAYS_MAX: usize = 4096;
-/// A device that lacks a desired value for this long is late: radio labels that sleep have it within minutes.
+/// A device that has not applied a desired value after this time counts as late. Even sleeping radio labels apply one
+/// within minutes.
 pub const LATE_AFTER: Duration = Duration::from_secs(15 * 60);
-/// Time for which an alarm that nobody ended is counted among those of its site: the next day somebody has seen it.
+/// Time for which an alarm that was never cleared is included in its site's counts. Within a day, somebody will have
+/// seen it.
 pub const ALARM_SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
-/// Counting all twins pauses so many times as long as it reads: it takes a tenth of a core at most.
+/// The count of all twins sleeps this many times as long as it reads, so it uses at most a tenth of a core.
 pub const COUNT_PAUSE_TIMES: u32 = 9;
 /// Invitations for boxes that are valid at once: one for each image in use.
 pub const INVITATIONS_OF_BOXES_MAX: usize = 64;
-/// Waiting boxes that are listed, with a valid invitation and again without: a whole chain's, in about 2 MB.
+/// Most waiting boxes listed with a valid invitation, and as many without one: enough for a whole chain, in about 2 MB.
 pub const WAITING_BOXES_MAX: usize = 4096;
-/// Time for which a box stays listed after its last request: several of the agent's pauses.
+/// Time for which a waiting box stays listed after its last request: several of the agent's retry intervals.
 pub const WAITING_BOX_KEPT: Duration = Duration::from_secs(60);
-/// Bytes of the device ids that a replacement box is told of, so that they fit into one frame and the time of a handshake.
+/// Most bytes of device ids sent to a replacement box, so that they fit into one frame and into the time for a
+/// handshake.
 pub const INHERITED_IDS_BYTES_MAX: usize = 256 * 1024;
-/// Time that a box has to answer one call of a tunnel: longer than it waits for its target.
+/// Timeout of one tunnel call to a box. Longer than the box waits for the tunnel's target.
 pub const TUNNEL_CALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Method calls of a node that wait for an answer.
+/// Most method calls of a cell that may wait for an answer.
 pub const METHOD_CALLS_MAX: usize = 10_000;
 /// Most sites of a cluster (10,000 are planned for).
 pub const SITES_MAX: usize = 100_000;
 /// Most gateways of a site.
 pub const SITE_GATEWAYS_MAX: usize = 1000;
-/// Idempotency keys that a site remembers, and a gateway: as many as a twin, for the same reason.
+/// Idempotency keys that a site remembers. As for a twin, enough for the requests whose outcome its clients may be
+/// unsure of at one time.
 pub const SITE_KEYS_MAX: usize = 8;
-/// The gateways of a site hear of a new neighbour after this time, of all that came meanwhile at once.
+/// Delay before a site's gateways are notified of a new neighbour, so that all who connect meanwhile are announced
+/// together.
 pub const NEIGHBOURS_TOLD_AFTER: Duration = Duration::from_millis(200);
-/// See [`SITE_KEYS_MAX`].
+/// Idempotency keys that a gateway remembers; see [`SITE_KEYS_MAX`].
 pub const GATEWAY_KEYS_MAX: usize = 8;
-/// Idempotency keys of tokens that a cluster remembers: about 100 bytes each, in a row that is written when a token is made.
+/// Idempotency keys of token requests that a cluster remembers: about 100 bytes each, in a row that is written when a
+/// token is created.
 pub const TOKEN_KEYS_MAX: usize = 64;
-/// Most admin tokens of a cluster: people, programs and their successors.
+/// Most admin tokens in a cluster: enough for people, programs, and the tokens that replace theirs.
 pub const TOKENS_MAX: usize = 256;
-/// Life of a sign-in to the console: a working day.
+/// Lifetime of a console sign-in: a working day.
 pub const CONSOLE_TOKEN_LIFE: Duration = Duration::from_secs(12 * 3600);
-/// Consoles that one admin token may be signed in to: some people who share it, with some devices each. The oldest ends where there are more.
+/// Most console sign-ins per admin token: a few people who share it, with a few devices each. Beyond that, the oldest
+/// sign-in ends.
 pub const CONSOLE_TOKENS_MAX: usize = 8;
-/// Ids on a site's list: all that a chain has bought, where any may be put up in any store. Each change of a list counts them.
+/// Most ids on a site's device list: all devices that a chain has bought, since any may be installed in any store. Each
+/// change of a list counts its ids.
 pub const SITE_DEVICES_MAX: usize = 1_000_000;
-/// How long an entry of a change of a list waits for room in the budgets, once the change is begun: many checkpoints.
+/// How long a log entry waits for budget once a change of a site's device list has begun: the time of many checkpoints.
 pub const SITE_DEVICES_PATIENCE: Duration = Duration::from_secs(60);
-/// Most tokens that are limited to a site, beside [`TOKENS_MAX`]: one for each store of a large chain.
+/// Most site tokens, in addition to [`TOKENS_MAX`]: one for each store of a large chain.
 pub const SITE_TOKENS_MAX: usize = 10_000;
 /// Ids that one entry adds to a site's list, or removes from it.
 pub const SITE_DEVICES_PER_ENTRY: usize = twin_consensus::limits::ENTRY_ROWS_MAX;
 /// Interval between checks of whether a gateway's old key has expired.
 pub const KEY_END_INTERVAL: Duration = Duration::from_secs(1);
-/// Retry time of a caller while a site's gate is closed: about a commit.
+/// Retry delay while a site's gate is closed: about the time of one commit.
 pub const RETRY_GATE_MS: u64 = 50;
-/// Twins of a site that is deleted which are under way at a time: a chunk of a batch.
+/// Most twins deleted concurrently while their site is being deleted: the size of one chunk of a batch.
 pub const REMOVAL_TWINS_AT_ONCE_MAX: usize = 64;
-/// Twins that are counted to say what hangs on a site.
+/// Most twins counted for the error that says a site is not empty.
 pub const SITE_HANGING_SHOWN_MAX: usize = 1000;
-/// Wills of devices that are read at a time.
+/// Number of MQTT wills that are read at a time.
 pub const WILLS_PAGE: usize = 256;
 
-/// Interval at which the leader of a cell looks for sites to survey or to move. A cell moves one site a look at most: 500 take 17 minutes.
+/// Interval at which a cell's leader checks for sites to survey or to move. A cell moves at most one site per check, so
+/// 500 sites take 17 minutes.
 pub const NEARNESS_LOOK_INTERVAL: Duration = Duration::from_secs(2);
-/// Interval between the surveys of a site that has found its place. One costs its line 4 KB for each cell.
+/// Interval between the surveys of a site whose placement is settled. A survey costs the site's WAN link 4 KB per cell.
 pub const SURVEY_INTERVAL: Duration = Duration::from_secs(180);
-/// Longest wait for a gateway's answer to a survey, in which it may wait in vain for every node.
+/// Timeout of a survey. It allows for the gateway timing out on every node that it measures.
 pub const SURVEY_TIMEOUT: Duration = Duration::from_secs(15);
-/// Attempts, that far apart, at a site's first survey, which may be lost with its session. Gateways of earlier releases never answer.
+/// Attempts at a site's first survey, [`SURVEY_TIMEOUT`] apart, since a survey may be lost with its session. Gateways
+/// of earlier releases never answer.
 pub const FIRST_SURVEY_ATTEMPTS: u32 = 4;
-/// Looks of which the shortest round trip to another voter counts: a busy machine makes some longer.
+/// Number of recent samples of the round-trip time to another voter. The minimum is used, since a busy machine inflates
+/// some samples.
 pub const VOTER_LOOKS: usize = 15;
-/// Surveys in a row that must find the same cell nearer before a new site goes there. Twice as many settle it in any case.
+/// Consecutive surveys that must find the same cell nearer before a new site moves there. After twice as many surveys,
+/// the placement is settled in any case.
 pub const NEW_SITE_SURVEYS: u32 = 3;
 /// Margin by which another cell must be nearer to a new site, as a time and in percent. Less is noise.
 pub const NEW_SITE_MARGIN: (Duration, u32) = (Duration::from_millis(5), 10);
-/// Margin by which another cell must be nearer to any other site, as a time and in percent: a move stops its writes for a moment.
+/// Margin by which another cell must be nearer to an established site, as a time and in percent. Larger than for a new
+/// site, since a move briefly stops the site's writes.
 pub const NEARER_MARGIN: (Duration, u32) = (Duration::from_millis(10), 30);
-/// Time for which every survey must find that margin. Longer than a lead stays away from its zone after a restart.
+/// Time for which every survey must find [`NEARER_MARGIN`] before the site moves. Longer than a leadership stays
+/// outside its zone after a restart.
 pub const NEARER_FOR: Duration = Duration::from_secs(15 * 60);
-/// Redirects of a gateway without a session in between, and the time that they must span, before its cell's leader counts as unreachable for it.
-/// Longer than a failover, or a lost handshake.
+/// Number of redirects without a session in between, and the time that they must span, before a gateway is considered
+/// unable to reach its cell's leader. Longer than a failover or a lost handshake.
 pub const UNREACHABLE_AFTER: (u32, Duration) = (3, Duration::from_secs(10));
-/// Redirects are forgotten after this long without another: a gateway pauses for 30 s at most, and an attempt takes less than that.
+/// A gateway's redirects are forgotten after this long without another. A gateway backs off for at most 30 s, and an
+/// attempt takes less than that.
 pub const REDIRECT_LIFE: Duration = Duration::from_secs(90);
-/// Time after a move in which a site does not move by itself.
+/// Time after a move during which a site is not moved automatically.
 pub const REST_AFTER_MOVE: Duration = Duration::from_secs(3600);
 /// Deleted twins that a session remembers for its gateway: 32 KiB of ids at most. Beyond that, a box checks all of its twins.
 pub const SESSION_DELETIONS_MAX: usize = 256;
 
-/// Shared causes of offline devices, such as buses and brokers, that a site's counts keep apart.
+/// Most shared causes of offline devices, such as buses and brokers, that are counted separately for a site.
 pub const OFFLINE_CAUSES_MAX: usize = 8;
 /// Most damaged twins that are counted for a site. Their ids are kept, since several checks may find the same twin.
 pub const DAMAGED_TWINS_MAX: usize = 1000;
-/// Most keys of deleted rows that a backup of several cells reads again at its end: those of about 150,000 twins, in 100 MB.
+/// Most keys of deleted rows that a backup of several cells rereads at its end: those of about 150,000 twins, in 100
+/// MB.
 pub const BACKUP_CONTESTED_ROWS_MAX: usize = 1_000_000;
 
-/// Longest check of whether a template admits a device. Other attaches of the same request wait for it, and the gateway retries.
+/// Timeout of the check whether a template admits a device. Other attaches of the same request wait for the check, and
+/// the gateway retries after a timeout.
 pub(crate) const ADMISSION_TIMEOUT: Duration = Duration::from_secs(3);
-/// A site's admitted twins are counted again after this time without an admission, when all earlier ones are committed.
+/// A site's matching twins are recounted after this time without an admission. By then, all earlier admissions are
+/// committed.
 pub(crate) const ADMISSION_COUNT_KEPT: Duration = Duration::from_secs(10);
-/// Unknown devices that are listed for one site: more than a person accepts one by one.
+/// Most unknown devices listed for one site: more than a person would accept one by one.
 pub(crate) const UNKNOWN_DEVICES_MAX: usize = 64;
 /// An unknown device is listed this long after its last attempt. Gateways retry every five seconds.
 pub(crate) const UNKNOWN_DEVICE_KEPT: Duration = Duration::from_secs(60);
@@ -371,10 +432,11 @@ pub(crate) const UNKNOWN_DEVICE_KEPT: Duration = Duration::from_secs(60);
 /// Accepted boxes in one page of their list, which is read without a blocking thread.
 pub(crate) const ACCEPTED_BOXES_PAGE: usize = 1_000;
 
-/// Directly connected devices of one site that a count lists as lost: above the connections that a node takes by default.
+/// Most directly connected devices per site that a twin count lists as lost. Above a node's default connection limit.
 pub(crate) const LOST_DEVICES_MAX: usize = 20_000;
 
-/// Restores that reports can name: more than a cluster has while it keeps a reading.
+/// Most past restores that the cluster records, so that reports can mention them. More than a cluster undergoes while
+/// it retains a reading.
 pub const RESTORES_KEPT: usize = 64;
 
 /// Longest delay of a background job whose wake-up was lost. Each scan reads the rows of all jobs of a kind.

@@ -1,4 +1,4 @@
-//! How rows are encoded that the cluster keeps besides the twins': MessagePack records behind one byte of format version.
+//! The encoding of all rows other than those of twins: one byte of format version, followed by a MessagePack record.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -6,7 +6,7 @@ use serde::de::DeserializeOwned;
 pub use crate::refusals::unreadable;
 pub use crate::registry::directory::next_row_number;
 
-/// Format version of every row here. A new one is needed only when a record can't just grow at its end.
+/// Format version of these rows. A new version is needed only for a change other than appending fields to a record.
 const FORMAT: u8 = 1;
 
 /// A row that this release cannot read.

@@ -10,16 +10,16 @@ use twin_core::refusal::Refusal;
 
 use crate::limits::{CLAIMS_AT_ONCE_MAX, CLAIMS_WAITING_MAX, RETRY_BUSY_MS};
 
-/// A command on its way into the cell.
+/// A command with its admission size and reply handle, not yet passed to its grain.
 pub(crate) struct SubmittedCommand {
     pub(crate) command: TwinCommand,
     pub(crate) bytes: usize,
     pub(crate) reply: ReplyHandle,
-    /// An alarm waits for the claim.
+    /// Whether an alarm waits for this command, which may then use the alarms' budget.
     pub(crate) urgent: bool,
 }
 
-/// Commands of a further cell that wait for claims, those of a twin in their order.
+/// Commands that wait for a claim on their twin's id, in submission order for each twin.
 #[derive(Default)]
 pub(crate) struct ClaimQueue(Mutex<ClaimQueueState>);
 
@@ -27,13 +27,13 @@ pub(crate) struct ClaimQueue(Mutex<ClaimQueueState>);
 struct ClaimQueueState {
     given: HashMap<TwinId, VecDeque<SubmittedCommand>>,
     count: usize,
-    /// The claims that were not asked for yet.
+    /// The claims that have not been requested yet.
     wanted: Vec<(TwinId, SiteId)>,
     is_asking: bool,
 }
 
 impl ClaimQueue {
-    /// Has a command wait if others of its twin do; gives it back if not.
+    /// Queues the command if other commands of its twin are queued. Otherwise returns it.
     pub(crate) fn behind_others(&self, twin: &TwinId, given: SubmittedCommand) -> Option<SubmittedCommand> {
         let mut state = self.0.lock();
         if state.count == 0 {
@@ -45,7 +45,8 @@ impl ClaimQueue {
         None
     }
 
-    /// Makes a command wait for the claim of this site. `true`: nobody asks for claims at the moment.
+    /// Queues a command until `site` has claimed the twin's id, or refuses it as busy if the queue is full. Returns
+    /// `true` if the caller must start the task that requests claims.
     pub(crate) fn wait(&self, twin: &TwinId, site: SiteId, given: SubmittedCommand) -> bool {
         let mut state = self.0.lock();
         if state.count >= CLAIMS_WAITING_MAX {
@@ -63,13 +64,13 @@ impl ClaimQueue {
         !std::mem::replace(&mut state.is_asking, true)
     }
 
-    /// Is the command that wants the twin's claim from a caller who is limited to one site?
+    /// Whether the twin's first queued command comes from a caller who is limited to one site.
     pub(crate) fn is_for_one_site(&self, twin: &TwinId) -> bool {
         let state = self.0.lock();
         state.given.get(twin).and_then(VecDeque::front).is_some_and(|given| given.command.creates_for_site().is_some())
     }
 
-    /// Next ids to ask for; `None`: there are none, and the asker ends.
+    /// Takes the next ids to claim. On `None` there are none, and the task that requests claims must end.
     pub(crate) fn next_wanted(&self) -> Option<Vec<(TwinId, SiteId)>> {
         let mut state = self.0.lock();
         let count = state.wanted.len().min(CLAIMS_AT_ONCE_MAX);
@@ -77,7 +78,8 @@ impl ClaimQueue {
         (count > 0).then(|| state.wanted.drain(..count).collect())
     }
 
-    /// The next command of a twin whose claim is settled; `None`: there are no more, and later ones do not wait.
+    /// Takes the next command of a twin whose claim was granted or refused. After `None`, the twin's new commands are
+    /// no longer queued.
     pub(crate) fn take(&self, twin: &TwinId) -> Option<SubmittedCommand> {
         let mut state = self.0.lock();
         let given = state.given.get_mut(twin)?.pop_front();

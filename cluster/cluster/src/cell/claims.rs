@@ -1,18 +1,20 @@
-//! Claims: the right of a site in a further cell to have a twin of an id. Ids are unique in the whole cluster.
+//! Claims, which keep twin ids unique across cells. A claim gives one site the right to create a twin with a given id.
 //!
-//! The first cell makes twins of all ids that no other has claimed. Before a further cell makes one, it claims the id for the twin's site from the
-//! leader of the first cell: once for an id, whatever becomes of its twins. Reports, changes and deletes need no word to other cells. A claim
-//! passes on to a site that wants the id when its holder has no such twin. The decisions are in [`claim_rules`].
+//! The first cell may create a twin with any unclaimed id. Before a further cell creates a twin, it claims the id for
+//! the twin's site from the first cell's leader. This happens once per id, even if the twin is later deleted and
+//! recreated. Reports, updates and deletions involve no other cell. A claim is transferred to another site that wants
+//! the id if its holder has no such twin. The rules are in [`claim_rules`].
 //!
-//! **Invariant:** of an id that is being claimed, the first cell begins no twin between the look whether there is one and the commit of the claim.
-//! The look is a command for the id's grain, behind all that were given before; what comes after finds the id among those being granted,
-//! or the claim. All three are under one lead.
+//! **Invariant:** while an id is being claimed, the first cell does not create its twin between the existence check and
+//! the commit of the claim. The check is a command for the id's grain, so it runs after all earlier commands. Later
+//! commands find either the id among those being granted, or the claim. All of this happens under one leadership.
 //!
-//! **Invariant:** of an id that passes on, the cell that had it makes no twin by its old claim, though its copy of the registry may still have that.
-//! Claims are numbered, and home slots keep up to which number they are void. A site that moves takes that along, and none of its ids passes on
-//! meanwhile.
+//! **Invariant:** once a claim is transferred, the previous holder's cell creates no twin under the old claim, even if
+//! its registry replica still shows that claim. Claims are numbered, and each home slot stores the number up to which
+//! claims are void. A moving site takes those numbers along, and none of its claims is transferred during the move.
 //!
-//! **Invariant:** versions never go back. A claim carries the floor that the id has in the first cell, and the twin begins above it.
+//! **Invariant:** versions never go back. A claim carries the id's version floor in the first cell, and the new twin
+//! starts above it.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -42,7 +44,7 @@ use crate::registry::directory::{ClaimRow, claim_rules, in_another_cell};
 /// Ids that are being granted to further cells, on the leader of the first one.
 pub(crate) type IdsBeingGranted = RwLock<HashSet<TwinId>>;
 
-/// The site in which a command may make its twin; `None`: it makes none.
+/// The site in which a command may create its twin; `None` if it cannot create one.
 fn makes_in(command: &TwinCommand) -> Option<SiteId> {
     match command.bare() {
         TwinCommand::Put { site, .. } | TwinCommand::PutBriefly { site, .. } => {
@@ -68,7 +70,7 @@ fn may_make(command: &TwinCommand) -> bool {
     }
 }
 
-/// A PUT that names no site is for the one that has the id.
+/// Fills in the site that has claimed the id, if the command is a PUT that names no site.
 fn name_site(command: &mut TwinCommand, claimed_by: &SiteId) {
     match command.bare_mut() {
         TwinCommand::Put { site, .. } | TwinCommand::PutBriefly { site, .. } => {
@@ -80,16 +82,17 @@ fn name_site(command: &mut TwinCommand, claimed_by: &SiteId) {
 }
 
 impl CellHandle {
-    /// Refuses a command for a twin that belongs to another cell. One that makes it in a site of this cell may take the id over.
+    /// Refuses a command for a twin that belongs to another cell. A command that may create the twin in a named site
+    /// passes, since it may take over the id.
     pub(crate) fn check_claim(&self, twin: &TwinId, command: &mut TwinCommand) -> Result<(), Refusal> {
         let registry = &self.node.registry;
-        // A caller who is limited to a site of this cell has no twin in another one, and does not learn of any.
+        // A caller who is limited to a site of this cell has no twins in other cells, and must not learn of any.
         if !registry.has_further_cells() || matches!(command, TwinCommand::InSite { .. }) {
             return Ok(());
         }
         let Some(claim) = registry.claim(twin)? else { return Ok(()) };
         match registry.placed(&claim.site)? {
-            // The site was deleted, and the id is free. Only the first cell knows whether it still is.
+            // The claiming site was deleted, which freed the id. Only the first cell knows whether it is still free.
             None if self.id == FIRST_CELL => Ok(()),
             Some(row) if row.cell == self.id => {
                 name_site(command, &claim.site);
@@ -100,17 +103,19 @@ impl CellHandle {
         }
     }
 
-    /// May the first cell carry out a command that may make a twin without a word with the cell of the site that has claimed the id?
+    /// Whether the first cell may run a command that can create the twin without first asking the cell of the site that
+    /// has claimed the id.
     fn may_create_without_claim(&self, twin: &TwinId, command: &TwinCommand) -> Result<bool, Refusal> {
         let registry = &self.node.registry;
         let Some(claim) = registry.claim(twin)? else { return Ok(true) };
-        // What other cells know of the id is not in this one's home slots.
+        // The first cell's home slots lack the versions that the id reached in other cells.
         self.store.raise_floor(twin, claim.floor);
         let holder = registry.placed(&claim.site)?;
         Ok(claim_rules::first_may_make(&claim, makes_in(command).as_ref(), holder.as_ref()))
     }
 
-    /// Gives a command to its twin, once the cell may make that, if it is to.
+    /// Passes a command to its twin's grain. A command that may create the twin first waits for a claim, if it needs
+    /// one.
     pub(crate) fn dispatch(&self, twin: &TwinId, given: SubmittedCommand) {
         if self.id != FIRST_CELL {
             return self.dispatch_in_further_cell(twin, given);
@@ -125,7 +130,8 @@ impl CellHandle {
         if !may_make(&given.command) {
             return self.submit_to_grain(twin, given);
         }
-        // Held until the grain has the command. Answers may come meanwhile, and lead to others.
+        // Held until the grain has the command. The lock is taken recursively, because a reply may run inline and
+        // submit another command.
         let granting = self.node.granting.read_recursive();
         let refusal = if granting.contains(twin) {
             is_being_granted(twin)
@@ -145,11 +151,12 @@ impl CellHandle {
         given.reply.send(Err(refusal));
     }
 
-    /// Gives a batch at once where none of it concerns claims.
+    /// Passes a batch to the grains in one call if no claims are involved, and otherwise dispatches its commands one by
+    /// one.
     pub(crate) fn dispatch_all(&self, batch: Vec<SubmittedMessage>) {
         if self.id == FIRST_CELL {
             let makes = batch.iter().any(|submission| may_make(&submission.command));
-            // As in `give`: looked at while nothing new is granted.
+            // As in `dispatch`, the lock keeps new grants from starting until the grains have the commands.
             let granting = makes.then(|| self.node.granting.read_recursive());
             if granting.as_ref().is_none_or(|granting| granting.is_empty()) && !self.node.registry.has_further_cells() {
                 return self.store.submit_all(batch);
@@ -168,7 +175,7 @@ impl CellHandle {
         }
     }
 
-    /// Submits a command in a further cell, behind the twin's others that wait for its claim.
+    /// Submits a command in a further cell. It is queued behind any commands of the same twin that wait for a claim.
     fn dispatch_in_further_cell(&self, twin: &TwinId, given: SubmittedCommand) {
         let Some(given) = self.waiting_for_claims.behind_others(twin, given) else { return };
         let Some(site) = makes_in(&given.command) else { return self.submit_to_grain(twin, given) };
@@ -190,7 +197,7 @@ impl CellHandle {
         }
     }
 
-    /// Gives a command that may make a twin by a claim of its site. Gives it back where the claim is void.
+    /// Submits a command that may create a twin under its site's claim. Returns the command if the claim is void.
     fn submit_under_claim(&self, twin: &TwinId, claim: &ClaimRow, given: SubmittedCommand) -> Option<SubmittedCommand> {
         let mut given = Some(given);
         self.store.by_claim(twin, claim.number, || {
@@ -210,15 +217,16 @@ impl CellHandle {
         }
     }
 
-    /// Names this node's lead of the cell; `None`: it does not lead.
+    /// The epoch of this node's leadership of the cell; `None` if it does not lead.
     fn lead_epoch(&self) -> Option<LeaderEpoch> {
         self.store.lead().ok().map(|lead| lead.epoch)
     }
 
-    /// Asks for claims until no command waits for one. `lead`: that under which the first command began to wait.
+    /// Requests claims until no command waits for one. `lead` is the leadership under which the first command was
+    /// queued.
     ///
-    /// **Invariant:** a command makes a twin only under the lead under which it entered its site's gate. Another leader may have moved or
-    /// deleted the site since.
+    /// **Invariant:** a command creates a twin only under the leadership under which it entered its site's gate.
+    /// Another leader may have moved or deleted the site since.
     #[boxed_future]
     async fn request_pending_claims(&self, lead: Option<LeaderEpoch>) {
         let waiting = &self.waiting_for_claims;
@@ -243,7 +251,8 @@ impl CellHandle {
                 Some(first) => first.grant_claims(self.id, wanted.clone()).await,
                 None => self.node().ask_leader(FIRST_CELL, &question).await,
             };
-            // A grain makes no twin while this node's copy of the registry gives the id to another cell.
+            // Wait for the claims to reach the local registry replica: a grain creates no twin while that replica
+            // assigns the id to another cell.
             let deadline = Instant::now() + GRANTED_CLAIM_WAIT_MAX;
             for ((twin, _), claim) in wanted.iter().zip(answered.iter().flatten()) {
                 let Ok(claim) = claim else { continue };
@@ -267,7 +276,8 @@ impl CellHandle {
         }
     }
 
-    /// Gives a command for which a claim was granted, unless that has passed on since, or is not for the command's site.
+    /// Submits a command whose claim was granted. Refuses it as busy if the claim has since been transferred, or is for
+    /// another site.
     fn submit_granted(&self, twin: &TwinId, claim: &ClaimRow, given: SubmittedCommand) {
         self.store.raise_floor(twin, claim.floor);
         let is_for_it = makes_in(&given.command).as_ref() == Some(&claim.site);
@@ -288,10 +298,11 @@ impl CellHandle {
         }
     }
 
-    /// Lets sites of a cell have twins of these ids; runs on the leader of the first cell. Refused one by one where another site has
-    /// one.
+    /// Grants claims on these ids to sites of `cell`. Runs on the first cell's leader. Each id is refused individually
+    /// if another site has a twin with it.
     ///
-    /// An id that another site has claimed passes on if there is no twin of it. The holder's cell says so, and makes none by that claim any more.
+    /// Another site's claim is transferred if that site has no such twin. The holder's cell confirms this, and from
+    /// then on creates no twin under the old claim.
     #[boxed_future]
     pub(crate) async fn grant_claims(
         &self,
@@ -301,12 +312,13 @@ impl CellHandle {
         let registry = &self.node.registry;
         let lead = registry.lead()?;
         let _no_backup_fixes_its_point = self.transfer_locks.claims.read().await;
-        // From here on commands that may make a twin look for claims.
+        // From here on, commands that may create a twin check for claims.
         registry.look_for_cells();
         let granted = IdGrantGuard::begin(&self.node.granting, &wanted);
         let mut claimed: Vec<Result<ClaimRow, Refusal>> = Vec::with_capacity(wanted.len());
         let mut held: BTreeMap<CellId, Vec<(usize, Option<u64>)>> = BTreeMap::new();
-        // Ids that sites of further cells hold, each with that site and its settled epoch.
+        // Ids claimed by sites of further cells: the index in `wanted`, the holding site, and that site's settled
+        // epoch.
         let mut passing: Vec<(usize, SiteId, Option<u64>)> = Vec::new();
         for (at, (twin, site)) in wanted.iter().enumerate() {
             let before = registry.claim(twin)?;
@@ -350,7 +362,7 @@ impl CellHandle {
         let _no_move_or_recovery_begins =
             if passing.is_empty() { None } else { Some(registry.writing_under(&lead).await?) };
         if !passing.is_empty() {
-            // A cell that is recovered may have a twin again of an id that it has freed.
+            // A cell that is being recovered may get back a twin whose id it has just freed.
             further.iter().try_for_each(|holder| registry.check_takes_sites(*holder).map_err(|_| owner_changed()))?;
         }
         for (at, holder, asked_at) in passing {
@@ -371,9 +383,11 @@ impl CellHandle {
         Ok(claimed)
     }
 
-    /// Says of which ids this cell has no twin, and makes none by their claims up to these numbers. Gives what later numbers start above.
+    /// Voids this cell's claims on these ids up to the given numbers, and checks that it has no twins with them.
+    /// Returns the version floor of each free id.
     ///
-    /// **Invariant:** the looks are commands for the grains, behind all that were given by a claim that is void now.
+    /// **Invariant:** the checks are commands for the grains, so they run after every command that was submitted under
+    /// a claim that is now void.
     #[boxed_future]
     pub(crate) async fn free_ids(&self, ids: Vec<(TwinId, Option<u64>)>) -> Result<FreedIdFloors, Refusal> {
         let lead = self.store.lead()?;
@@ -403,9 +417,10 @@ impl CellHandle {
         Ok(freed)
     }
 
-    /// Floor for later numbers of an id that this cell has no twin of.
+    /// Checks that an id without a twin in this cell may be freed, and returns its version floor.
     ///
-    /// **Invariant:** who was locked out stays out. How a device signs in, and whether it may, outlives its twin and stays in the cell.
+    /// **Invariant:** a disabled device stays disabled. A device's credentials and disabled state outlive its twin and
+    /// stay in this cell, so an id that has either is not freed.
     fn may_free(&self, twin: &TwinId) -> Result<Floor, Refusal> {
         if self.directory.device_credentials(twin)? != DeviceCredentials::default() {
             let message = format!(
@@ -419,21 +434,21 @@ impl CellHandle {
     }
 }
 
-/// For each id, the floor that later numbers start above, or the reason why the id is not free.
+/// For each id, its version floor, or the reason why the id is not free.
 pub(crate) type FreedIdFloors = Vec<Result<Floor, Refusal>>;
 
 pub(crate) fn is_being_granted(twin: &TwinId) -> Refusal {
     Refusal::Busy { what: format!("another site is registering twin id {twin}"), retry_after_ms: RETRY_BUSY_MS }
 }
 
-/// Ids that are being granted, until this is dropped.
+/// Marks ids as being granted until it is dropped.
 struct IdGrantGuard<'a> {
     granting: &'a IdsBeingGranted,
     ids: HashSet<TwinId>,
 }
 
 impl<'a> IdGrantGuard<'a> {
-    /// Begins to grant the ids that nobody else grants now.
+    /// Marks those of the wanted ids that no other request is granting.
     fn begin(granting: &'a IdsBeingGranted, wanted: &[(TwinId, SiteId)]) -> Self {
         let mut all = granting.write();
         let ids = wanted.iter().map(|(twin, _)| twin.clone()).filter(|twin| all.insert(twin.clone())).collect();
@@ -454,7 +469,7 @@ struct IndexedAnswerSender(mpsc::UnboundedSender<(u32, Result<CommandAnswer, Ref
 
 impl AnswerReceiver for IndexedAnswerSender {
     fn answer(&self, number: u32, answer: Result<CommandAnswer, Refusal>) {
-        // The asker waits for all of them.
+        // The send fails only if the caller was cancelled.
         let _ = self.0.send((number, answer));
     }
 }

@@ -1,4 +1,4 @@
-//! Counters of a node's cluster part.
+//! The counters of one cell on this node.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub(crate) struct ClusterCounters {
     /// Grains started.
     pub(crate) activations: AtomicU64,
-    /// Grains that were unloaded.
+    /// Grains evicted.
     pub(crate) passivations: AtomicU64,
-    /// Commands given to grains.
+    /// Commands submitted to grains.
     pub(crate) commands: AtomicU64,
-    /// Commands refused for want of budget.
+    /// Commands refused because a budget was exhausted.
     pub(crate) commands_busy: AtomicU64,
-    /// Calls with alarms that were refused for want of budget: even the share that is kept for them was used up.
+    /// Submissions with alarms that were refused because even the alarms' reserved budget was exhausted.
     pub(crate) alarms_busy: AtomicU64,
     /// Method calls made.
     pub(crate) method_calls: AtomicU64,

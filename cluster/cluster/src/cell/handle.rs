@@ -1,4 +1,4 @@
-//! The handle to a cell on this node, and the cell's state.
+//! [`CellHandle`], the handle to this node's replica of a cell, and [`CellState`], the data behind it.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -30,13 +30,17 @@ use crate::registry::auto_placement::DistanceMeasurements;
 use crate::registry::directory::{Directory, SiteGates};
 use crate::registry::moves::SiteMoveLocks;
 
-/// The state of a cell on this node.
+/// All components of this node's replica of one cell: its Raft group, directory, twin store, gateway sessions and
+/// locks.
+///
+/// There is one per replica, shared by all clones of the [`CellHandle`], which dereferences to it and has the cell's
+/// operations. The type `Cell` is only the twin store, in the field `store`.
 pub struct CellState {
     pub(crate) id: CellId,
     pub(crate) node: Arc<SharedNodeState>,
-    /// Directory of the cell's sites; of the first cell also the registry.
+    /// The directory of the cell's sites. In the first cell it is also the registry.
     pub(crate) directory: Arc<Directory>,
-    /// The twins.
+    /// The twin store.
     pub(crate) store: Arc<Cell>,
     pub(crate) gateways: CellGateways,
     pub(crate) sessions: Arc<GatewaySessions>,
@@ -46,17 +50,17 @@ pub struct CellState {
     pub(crate) gates: Arc<SiteGates>,
     pub(crate) removals: RunningDeletions,
     pub(crate) features: FeatureStates,
-    /// Commands that wait for a claim; empty in the first cell.
+    /// Commands that wait for a claim on their twin's id.
     pub(crate) waiting_for_claims: ClaimQueue,
-    /// Read-modify-write of sites' lists of devices is done by one at a time.
+    /// Serializes the read-modify-write changes of sites' device lists.
     pub(crate) listing_devices: tokio::sync::Mutex<()>,
-    /// Keeps the attaches of idle devices to one core.
+    /// Limits the confirmation of idle devices' attaches to one core.
     pub(crate) confirming_attaches: tokio::sync::Mutex<()>,
     pub(crate) transfer_locks: TransferLocks,
     pub(crate) moving_sites: SiteMoveLocks,
-    /// Follows the series blocks of sites that are leaving.
+    /// Tracks changes to the series blocks of sites that are moving out.
     pub(crate) block_watches: crate::registry::moves::BlockWatches,
-    /// Rises when a site brings wills from another cell.
+    /// Incremented when a site that moves in brings MQTT wills along.
     pub(crate) arrivals_of_wills: std::sync::atomic::AtomicU64,
     pub(crate) nearness: DistanceMeasurements,
     pub(crate) site_sizes: crate::registry::controller::SiteSizes,
@@ -67,11 +71,15 @@ pub struct CellState {
     pub(crate) group: Mutex<Option<RaftGroup>>,
     pub(crate) route: Arc<LeaderRoute>,
     pub(crate) hosts: Arc<GroupHosts>,
-    /// Ends the cell's tasks: when the node stops, or the cell is removed.
+    /// Cancelled when the node stops or the cell is removed, which ends the cell's tasks.
     pub(crate) stop: CancellationToken,
 }
 
-/// The handle to this node's replica of one cell. Cheap to clone.
+/// The handle to this node's replica of one cell, through which callers reach its twins, sites, gateways and events.
+/// Cheap to clone.
+///
+/// It pairs the replica's shared data, a `CellState`, with access to the node and the registry. It exists on leaders
+/// and followers alike. The internal type `Cell` is only the twin store within that data.
 #[derive(Clone)]
 pub struct CellHandle {
     state: Arc<CellState>,
@@ -121,12 +129,13 @@ impl CellHandle {
         }
     }
 
-    /// The replica, while the node runs.
+    /// The Raft instance. Refused once the replica has stopped.
     pub(crate) fn raft(&self) -> Result<Raft, Refusal> {
         self.group.lock().as_ref().map(RaftGroup::raft).ok_or_else(owner_changed)
     }
 
-    /// Position of this owner among all owners of a site's twins, which answers and downlinks carry.
+    /// This leadership's position in the order of all owners of the site's twins. Responses and downlink messages carry
+    /// it.
     pub(crate) fn owner_order(&self, site: &SiteId) -> Result<OwnerOrder, Refusal> {
         let row = self.directory.site(site)?.ok_or_else(|| Refusal::SiteNotFound { site: site.clone() })?;
         Ok(OwnerOrder { site_epoch: row.epoch, lineage: self.registry().lineage(), term: self.store.term() })
@@ -138,7 +147,7 @@ impl CellHandle {
         }
     }
 
-    /// Stops the replica and the tasks of this part of a further cell.
+    /// Stops this node's replica of a further cell, and its tasks.
     pub(crate) async fn stop_replica(&self) {
         let group = self.group.lock().take();
         if let Some(group) = group {
@@ -147,12 +156,12 @@ impl CellHandle {
         self.stop.cancel();
     }
 
-    /// The cell that this handle is of.
+    /// The cell's id.
     pub fn id(&self) -> CellId {
         self.id
     }
 
-    /// `false`: the node is stopping.
+    /// Sleeps for `pause`. Returns `false` early if the replica is stopping.
     pub(crate) async fn pause(&self, pause: Duration) -> bool {
         tokio::select! {
             () = self.stop.cancelled() => false,

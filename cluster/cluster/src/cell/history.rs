@@ -12,16 +12,17 @@ use crate::refusals::unreadable;
 use crate::run_blocking;
 
 impl CellHandle {
-    /// The latest changes of a twin's `tags` and `desired`, oldest first. A linearizable reading that activates no grain. With a `limit`, twins of
-    /// other sites do not exist.
+    /// The latest changes of a twin's `tags` and `desired`, oldest first. The read is linearizable and activates no
+    /// grain. With a `limit`, twins of other sites are treated as missing.
     ///
     /// # Errors
-    /// [`Refusal::NotFound`]; one with a retry time where another node leads or the twin's site is between two cells.
+    /// [`Refusal::NotFound`], or a retryable refusal if another node leads or the twin's site is moving between cells.
     pub async fn history(&self, twin: &TwinId, limit: Option<&SiteId>) -> Result<Vec<HistoryEntry>, Refusal> {
         self.store.confirm_committed().await?;
         // A caller who is limited to a site learns nothing of other cells' ids.
         let closed = |site: Option<&SiteId>| self.directory.closed_to(twin, site.or(limit)).map_or(Ok(()), Err);
-        // Asked before the reading as well: a site that is still arriving may be open by the time its twin was not found.
+        // Also check before the read: a site that is still moving in may lack the twin during the read, and be open
+        // afterwards.
         let closed_before = closed(None);
         let found = self.stored_history(twin, limit).await?;
         closed(found.as_ref().map(|(site, _)| site))?;
@@ -31,7 +32,7 @@ impl CellHandle {
         entries(twin, found)
     }
 
-    /// Reads a history like [`CellHandle::history`], but from the rows that are applied on this node, whichever leads.
+    /// Like [`CellHandle::history`], but reads the local replica, which may be stale. Works on any node.
     pub async fn history_of_copy(&self, twin: &TwinId, limit: Option<&SiteId>) -> Result<Vec<HistoryEntry>, Refusal> {
         entries(twin, self.stored_history(twin, limit).await?)
     }
@@ -53,7 +54,7 @@ fn entries(twin: &TwinId, found: FoundHistory) -> Result<Vec<HistoryEntry>, Refu
     history.entries().map_err(|error| unreadable(twin, error))
 }
 
-/// Reads twins' histories, all of one snapshot. Blocks.
+/// Reads the histories of several twins from one snapshot. Blocks.
 pub(crate) fn read_histories<'a>(
     reader: &GroupReader,
     twins: impl Iterator<Item = &'a TwinId> + Clone,

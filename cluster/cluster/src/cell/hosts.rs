@@ -1,4 +1,4 @@
-//! The hosts that compute on the group's state while this node leads: the directory and the cell, under one lead.
+//! Starts and stops a cell's leader-only components as this node gains and loses the leadership.
 
 use std::sync::{Arc, OnceLock};
 
@@ -12,22 +12,23 @@ use crate::cell::gateways::{GatewaySessions, MethodCalls};
 use crate::cell::store::Cell;
 use crate::registry::directory::Directory;
 
-/// The directory and the cell share a group, and so a leader: a site's gate, its row and its twins are never led from two nodes.
+/// The components that run on a cell's leader. The directory and the twin store share one Raft group, so a site's gate,
+/// its row and its twins always have the same leader.
 pub(crate) struct GroupHosts {
     pub(crate) directory: Arc<Directory>,
     pub(crate) cell: Arc<Cell>,
     pub(crate) sessions: Arc<GatewaySessions>,
     pub(crate) methods: Arc<MethodCalls>,
     pub(crate) observers: Arc<EventBroadcaster>,
-    /// This node is the active one: it leads, and has not lost its quorum. A chain that breaks and begins anew changes nothing about that.
+    /// Whether this node leads and has not lost its quorum. Stays `true` when the commit chain breaks and restarts.
     serves: watch::Sender<bool>,
-    /// Term of the epoch before; 0: none yet.
+    /// The term of the most recent leadership epoch on this node; 0 if there was none.
     last_term: Mutex<u64>,
     /// Looks up the gateway address of the node that leads instead of this one.
     next: OnceLock<NextLeaderAddress>,
 }
 
-/// Gives the `host:port` at which gateways reach the node that leads instead of this one; `None`: it is not known.
+/// Returns the `host:port` at which gateways reach the new leader; `None` if it is unknown.
 type NextLeaderAddress = Box<dyn Fn() -> Option<String> + Send + Sync>;
 
 impl GroupHosts {
@@ -64,7 +65,8 @@ impl GroupHosts {
         let _ = self.next.set(Box::new(next));
     }
 
-    /// Ends what began under a lead that is over: gateways connect again, observers read anew, and calls have unknown outcomes.
+    /// Ends everything left from a previous leadership: gateways must reconnect, observers are reset, and open method
+    /// calls get an unknown outcome.
     fn end_what_began(&self) {
         self.observers.begin_anew();
         self.sessions.hand_on(self.next.get().and_then(|next| next()).as_deref());
@@ -73,19 +75,21 @@ impl GroupHosts {
 }
 
 impl LeadershipHooks for GroupHosts {
-    /// **Invariant:** nothing that began here under an earlier term goes on under a later one: another leader may have committed in
-    /// between. Sessions are opened anew, so that what they send carries the present term, and observers have to read anew.
+    /// **Invariant:** nothing that began here in an earlier term continues in a later one, since another leader may
+    /// have committed in between. Sessions are reopened, so that their messages carry the current term, and observers
+    /// must reread the state.
     fn begin(&self, lead: LeaderHandle) {
         let before = std::mem::replace(&mut *self.last_term.lock(), lead.term);
         if before != 0 && before != lead.term {
             self.end_what_began();
         }
         if let Err(refusal) = self.directory.learn_sealed() {
-            // A site that moves could be changed in two cells: the cell stays closed.
+            // Without the list of sealed sites, a moving site could be changed in two cells. So the cell does not start
+            // serving.
             tracing::error!(%refusal, "failed to load the data of a cell (Raft group) on this node");
             return;
         }
-        // The cell first: who finds the directory ready finds the cell ready as well.
+        // Start the twin store first, so that it is ready whenever the directory is.
         self.cell.begin(lead.clone());
         self.directory.begin(lead);
         self.serves.send_replace(true);
@@ -98,7 +102,8 @@ impl LeadershipHooks for GroupHosts {
 
     fn lost(&self) {
         if *self.serves.borrow() {
-            // First the sessions: the server ends those that are left once this node does not serve, and cannot say where to go.
+            // End the sessions first. Once `serves` is false, the server closes the remaining ones without the new
+            // leader's address.
             self.end_what_began();
             self.serves.send_replace(false);
         }

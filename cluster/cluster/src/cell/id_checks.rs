@@ -27,7 +27,7 @@ use crate::registry::directory::Directory;
 /// A request to a cell's leader about twin ids, each with the site that wants it.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) enum IdCheck {
-    /// Is the id reserved for another site? To the cell that holds the id.
+    /// Is the id reserved for another site? Sent to the cell that holds the id.
     Reserved,
     /// Is the id on another site's list?
     Listed,
@@ -56,7 +56,7 @@ pub(crate) async fn answer_id_check(
 fn is_reserved(directory: &Directory, twin: &TwinId, site: &SiteId) -> Result<bool, Refusal> {
     match directory.home(twin)? {
         Some(home) if home.site == *site => Ok(false),
-        // Refused here and not by the claim: the twin could be deleted between the two.
+        // Refuse here instead of leaving it to the claim, since the twin could be deleted in between.
         Some(home) => Err(Refusal::OtherSite { site: home.site }),
         None => {
             let is_reserved = directory.is_reserved_against(twin, site, None)?;
@@ -66,7 +66,7 @@ fn is_reserved(directory: &Directory, twin: &TwinId, site: &SiteId) -> Result<bo
     }
 }
 
-/// Asks a cell's leader. One of an earlier release answers [`Refusal::Invalid`].
+/// Sends a check to a cell's leader. A leader of an earlier release answers [`Refusal::Invalid`].
 #[boxed_future]
 async fn ask(
     local: &CellHandle,
@@ -83,7 +83,8 @@ async fn ask(
     if results.len() == count { Ok(results) } else { Err(owner_changed()) }
 }
 
-/// Refuses a command of a site's token that would create a twin whose id a list or a template gives to another site, unless it is on its own list.
+/// Refuses to let `site` create a twin whose id belongs to another site by a device list or a template, unless the id
+/// is also on its own list.
 pub(crate) async fn check_lists(local: &CellHandle, twin: &TwinId, site: &SiteId) -> Result<(), Refusal> {
     if local.directory.home(twin)?.is_some() || local.sites().is_listed(site, twin)? {
         return Ok(());
@@ -124,7 +125,7 @@ async fn is_listed_in(local: &CellHandle, cell: CellId, twin: &TwinId, site: &Si
     })
 }
 
-/// Why an id is not claimed.
+/// The reason why an id cannot be claimed.
 pub(super) enum Unclaimable {
     Reserved,
     Refused(Refusal),
@@ -142,7 +143,7 @@ impl Unclaimable {
     }
 }
 
-/// Removes from `wanted` the ids that a caller limited to one site may not claim, and gives them.
+/// Removes from `wanted` the ids that a caller limited to one site may not claim, and returns them with the reasons.
 pub(super) async fn take_unclaimable(
     local: &CellHandle,
     wanted: &mut Vec<(TwinId, SiteId)>,

@@ -1,4 +1,4 @@
-//! Listing twins by site, page by page, from committed rows: it activates no grain.
+//! Lists twins by site in pages, from committed rows and without activating grains.
 
 use twin_core::document::TwinDocument;
 use twin_core::ids::{SiteId, TwinId};
@@ -14,11 +14,11 @@ use crate::limits::{LIST_LOADED_TWINS, LIST_PAGE_BYTES, PAGE_TWINS_MAX};
 /// Selects the twins to list.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TwinQuery {
-    /// Selects the twins of this site; `None`: of all sites.
+    /// Only twins of this site; `None` for all sites.
     pub site: Option<SiteId>,
-    /// Cursor of the page before.
+    /// The cursor returned with the previous page.
     pub after: Option<String>,
-    /// Most twins of the page.
+    /// Most twins in the page.
     pub limit: usize,
 }
 
@@ -31,8 +31,8 @@ pub struct TwinPage {
     pub next: Option<String>,
 }
 
-/// A page of twins. The state is what was committed when the page was begun or later; twins made or deleted while pages are
-/// turned may or may not be seen.
+/// Reads a page of twins. It shows the state committed when the read began, or a later one. Twins that are created or
+/// deleted during pagination may or may not appear.
 pub(crate) fn page(cell: &Cell, query: &TwinQuery, group: Option<&SiteGroup>) -> Result<TwinPage, Refusal> {
     let limit = query.limit.clamp(1, PAGE_TWINS_MAX);
     let after = query.after.as_deref().map(|cursor| parse_cursor(cursor, query.site.as_ref())).transpose()?;
@@ -56,7 +56,7 @@ pub(crate) fn page(cell: &Cell, query: &TwinQuery, group: Option<&SiteGroup>) ->
             if let Some(last) = twins.last().filter(|_| bytes >= LIST_PAGE_BYTES) {
                 return Ok(TwinPage { next: Some(format!("{}/{}", last.site, last.id)), twins });
             }
-            // A damaged twin was logged, and is a problem of its site.
+            // A damaged twin is skipped. The load has logged it, and it shows up among its site's problems.
             let Ok(twin) = twin else { continue };
             let document = match twin.document() {
                 Ok(document) => document,

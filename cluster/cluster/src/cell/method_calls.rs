@@ -1,4 +1,4 @@
-//! A method call from its opening to its end.
+//! Direct method calls: opens a call in the twin, sends it to the gateway, and commits its outcome.
 
 use std::time::Duration;
 
@@ -27,7 +27,8 @@ pub struct MethodCall {
     pub payload: Payload,
     /// How long the device has to answer.
     pub timeout: Duration,
-    /// Cancelled once the call is on its way to the device, from when on a caller needs nothing to make it again.
+    /// Cancelled once the call has been sent to the gateway. From then on, the caller need not keep anything for a
+    /// retry.
     pub sent: CancellationToken,
     /// The only site whose devices the caller may reach; `None`: all.
     pub site_limit: Option<SiteId>,
@@ -46,7 +47,8 @@ impl MethodCall {
 }
 
 impl CellHandle {
-    /// Calls a method of a device, at most once. The call's number is committed before it is sent; nothing sends it again.
+    /// Calls a method of a device, at most once. The call's number is committed before it is sent, and the call is
+    /// never retried.
     pub async fn call_method(&self, twin: &TwinId, call: MethodCall) -> Result<MethodAnswer, Refusal> {
         ClusterCounters::count(&self.counters.method_calls);
         match self.call(twin, self.confine(call.command(), call.site_limit.as_ref())?, call.payload.len()).await? {
@@ -55,7 +57,8 @@ impl CellHandle {
         }
     }
 
-    /// Calls a method of a box whose name no caller can give, as it begins with a control character. `order` is released once the call is sent.
+    /// Calls a reserved method of a box. Its name begins with a control character, so API callers cannot invoke it.
+    /// `order` is released once the call is sent.
     pub(crate) async fn call_reserved_method(
         &self,
         twin: &TwinId,
@@ -89,11 +92,12 @@ impl CellHandle {
         sending.await.0
     }
 
-    /// Calls a method with an idempotency key: however often it is requested, there is one call. A repeat waits for a call that is under way, and
-    /// otherwise learns how it ended, as far as that is known; it is never sent again. A call that reached no device is not remembered.
+    /// Calls a method with an idempotency key, so that repeated requests cause only one call. A repeat waits for the
+    /// call if it is in flight, and otherwise gets its stored outcome, if that is known. The call is never resent. A
+    /// call that reached no device is not remembered.
     ///
-    /// The call goes on when its caller goes, since the repeat will ask for its answer; and with a key the answer is committed
-    /// before it is given, so that every repeat hears the same.
+    /// The call continues if its caller is cancelled, since a repeat will ask for the answer. The answer is committed
+    /// before it is returned, so every repeat gets the same one.
     #[boxed_future]
     pub async fn call_method_once(
         &self,
@@ -102,7 +106,8 @@ impl CellHandle {
         once: KeyedChange,
     ) -> Result<IdempotentCallAnswer, Refusal> {
         if call.site_limit.is_some() {
-            // Joining a call that is under way asks no twin, which alone checks the site.
+            // Joining an in-flight call bypasses the twin, which enforces the site limit. So check the limit with a
+            // read first.
             self.call(twin, self.confine(TwinCommand::ReadAlarms, call.site_limit.as_ref())?, 0).await?;
         }
         let (mut outcome, joined) = match self.methods.join(twin, &once)? {
@@ -132,7 +137,8 @@ impl CellHandle {
             CommandAnswer::CallOpened { call: number, gateway } => {
                 let (answer, mut closing) = tokio::select! {
                     ended = self.send(twin, call, number, gateway) => ended,
-                    // Nobody hears of its end any more, and the record stays without one, which says so.
+                    // The node is stopping, so the outcome will never arrive. The call's record stays without one,
+                    // which means "unknown".
                     () = self.node.stop.cancelled() => return Err(Refusal::OutcomeUnknown),
                 };
                 closing.closed().await;
@@ -143,13 +149,15 @@ impl CellHandle {
             CommandAnswer::CallKnown { call, answer: Some(answer) } => {
                 Ok(IdempotentCallAnswer { call, replayed: true, answer })
             }
-            // It is not under way here: the node that knew its end has stopped or no longer leads.
+            // The call has no stored answer and is not in flight here: the node that made it has stopped or no longer
+            // leads.
             CommandAnswer::CallKnown { answer: None, .. } => Err(Refusal::OutcomeUnknown),
             other => Err(unexpected(&other)),
         }
     }
 
-    /// Sends an open call and waits for its end. What is given besides closes it, now or when it is dropped.
+    /// Sends an open call and waits for its outcome. The returned guard closes the call, explicitly or when it is
+    /// dropped.
     async fn send(
         &self,
         twin: &TwinId,
@@ -157,7 +165,7 @@ impl CellHandle {
         number: CallNo,
         gateway: GatewayId,
     ) -> (Result<MethodAnswer, Refusal>, OpenCallGuard) {
-        // From here the call is open in the twin: it is closed whatever happens, even if this future is dropped.
+        // The call is open in the twin. The guard closes it in every case, even if this future is dropped.
         let mut closing = OpenCallGuard {
             cell: self.clone(),
             twin: twin.clone(),
@@ -218,12 +226,12 @@ fn unexpected(answer: &CommandAnswer) -> Refusal {
     Refusal::Invalid { message: format!("internal error: the twin returned {answer:?} for a method call") }
 }
 
-/// Closes an open call when the caller is done with it or gone.
+/// Closes an open method call in its twin when the caller finishes or is cancelled.
 struct OpenCallGuard {
     cell: CellHandle,
     twin: TwinId,
     call: CallNo,
-    /// `None`: it is closed.
+    /// The outcome to record; `None` once the call is closed.
     end: Option<MethodCallOutcome>,
 }
 
@@ -235,7 +243,7 @@ impl OpenCallGuard {
         let bytes = if let MethodCallOutcome::Answered { payload, .. } = &end { payload.len() } else { 0 };
         let close = TwinCommand::CloseCall { call: self.call, end };
         if let Err(refusal) = self.cell.call(&self.twin, close, bytes).await {
-            // What the device did it did: its answer is given all the same, and a repeat will hear that it is unknown.
+            // The device has already acted, so the caller still gets the answer. A repeat will get an unknown outcome.
             tracing::warn!(twin = %self.twin, call = %self.call, %refusal, "failed to commit method call outcome");
         }
     }
@@ -245,7 +253,7 @@ impl Drop for OpenCallGuard {
     fn drop(&mut self) {
         let Some(end) = self.end.take() else { return };
         self.cell.methods.forget(&self.twin, self.call);
-        // Nobody waits for it: an open call that is not closed now is stale, and goes when the twin is loaded next.
+        // The result is ignored. If this fails, the call is closed as stale the next time that the twin is loaded.
         self.cell.store.submit(
             &self.twin,
             TwinCommand::CloseCall { call: self.call, end },

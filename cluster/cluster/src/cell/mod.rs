@@ -1,8 +1,18 @@
-//! This node's replica of one cell: its role, and commands, reads and events of its twins. [`CellHandle`] is the handle to it.
+//! This node's replica of one cell: its role, and the commands, reads and events of its twins.
 //!
-//! - [`store`] admits and commits the turns of twins, and [`grains`] loads and evicts them;
+//! Three types have similar names:
+//!
+//! - [`CellHandle`] is the cloneable handle that callers use, and has the cell's operations as its methods;
+//! - [`CellState`] is the data behind that handle: every component of the replica, such as its Raft group, directory
+//!   and gateway sessions;
+//! - [`store::Cell`] is only one of those components, the twin store: admission control, grains, version floors and
+//!   stored events.
+//!
+//! The main submodules:
+//!
+//! - [`store`] admits and commits the turns of twins, and [`grains`] loads and evicts twins;
 //! - [`events`] notifies observers;
-//! - [`sites`] and [`gateways`] are the cell's stores and their boxes;
+//! - [`sites`] and [`gateways`] manage the cell's sites and their gateways;
 //! - [`session_backend`] and [`mqtt_devices`] serve the sessions of gateways and MQTT devices.
 
 mod claim_queue;

@@ -14,7 +14,7 @@ use crate::cell::events::{EventId, EventSubscription, ReportSelection, StreamRes
 use crate::cell::gateways::GatewaysSummary;
 
 impl CellHandle {
-    /// Is the device attached through a gateway that is connected and serves it?
+    /// Whether the device is attached through a gateway that is connected and serves it.
     pub fn is_connected(&self, document: &TwinDocument) -> bool {
         document.gateway.as_ref().is_some_and(|gateway| self.is_connected_through(gateway, &document.id))
     }
@@ -24,12 +24,14 @@ impl CellHandle {
         self.sessions.serves(gateway, twin)
     }
 
-    /// Watches all committed events: from now on, or from the event with an id on. The first observer waits for a commit.
+    /// Subscribes to all committed events, from now on or after the given event id. The first observer waits for a
+    /// commit, which turns on event storage.
     pub async fn observe(&self, after: Option<Result<EventId, StreamResetReason>>) -> EventSubscription {
         self.observe_with(&ReportSelection::All, after).await
     }
 
-    /// Watches as [`Self::observe`] does, but is sure to hear only these twins' reports. Reports that nobody wants cost nothing.
+    /// Like [`Self::observe`], but guarantees report events only for the selected twins. Reports that no observer
+    /// selects emit no events.
     pub async fn observe_with(
         &self,
         reports: &ReportSelection,
@@ -38,21 +40,23 @@ impl CellHandle {
         self.store.observe(after, self.store.life_of_events(), reports).await
     }
 
-    /// The first so many events after one, for an observer that reads what it missed bit by bit.
+    /// Returns up to `count` events after `id` from the ring, for an observer that catches up in pages.
     ///
     /// # Errors
-    /// The ring does not have them.
+    /// The ring does not have the events after `id`.
     pub fn events_after(&self, id: EventId, count: usize) -> Result<Vec<Arc<EventWithId>>, StreamResetReason> {
         self.observers.first_after(id, count)
     }
 
-    /// Events and alarms of devices that were committed after one, for an observer that has missed them; `None`: it is not known which it has.
-    /// With an observation that was begun before, there is no gap between the two.
+    /// Replays the stored device events and alarms that follow `after`. With `None`, the observer's position is
+    /// unknown, and the replay starts at the oldest. If the observer subscribed first, there is no gap between the
+    /// replay and its live stream.
     pub fn replay(&self, after: Option<EventNo>, wants: EventPredicate) -> EventReplay {
         self.store.replay(after, wants)
     }
 
-    /// A number that is higher for a site than for every deleted site that had its id; 0 if there is no such site.
+    /// The site's incarnation, which is higher than that of every deleted site with the same id; 0 if there is no such
+    /// site.
     pub fn site_incarnation(&self, site: &SiteId) -> Result<u64, Refusal> {
         self.directory.site_incarnation(site)
     }
@@ -62,7 +66,7 @@ impl CellHandle {
         self.observers.followers().count()
     }
 
-    /// Waits for something to happen to a twin. `None`: as many do so as may.
+    /// Starts following a twin's changes. `None` if the limit on followers is reached.
     pub fn follow(&self, twin: &TwinId) -> Option<TwinFollower> {
         self.observers.followers().follow(twin)
     }

@@ -1,4 +1,4 @@
-//! A cell's part on this node comes to life: its grains, sessions and events, and its replica.
+//! Opens and starts this node's replica of a cell: its grains, sessions, events and Raft group.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ pub(crate) struct ReplicaOptions {
     pub(crate) number: ReplicaId,
     /// See [`GroupOptions::founders`].
     pub(crate) founders: Option<BTreeSet<ReplicaId>>,
-    /// The way to the others, if there may be any.
+    /// The network to the other replicas; `None` if the node cannot have peers.
     pub(crate) peers: Option<GroupPeers>,
 }
 
@@ -110,7 +110,7 @@ impl OpenedCell {
         &self.hosts.directory
     }
 
-    /// Starts the replica. `roster` says where gateways reach the node that leads instead of this one.
+    /// Starts the replica. `roster` provides the gateway address of the new leader when this node loses the leadership.
     #[boxed_future]
     pub(crate) async fn start(
         self,
@@ -144,7 +144,7 @@ impl OpenedCell {
 }
 
 impl RunningCell {
-    /// The cell, as requests and sessions find it.
+    /// Assembles the [`CellState`] that requests and sessions use.
     pub(crate) fn on(self, node: Arc<SharedNodeState>, route: Arc<LeaderRoute>) -> Arc<CellState> {
         let Self { id, hosts, counters, commits, group } = self;
         let cell = hosts.cell.clone();

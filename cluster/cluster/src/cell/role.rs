@@ -17,18 +17,19 @@ use crate::node::membership::overview::ClusterView;
 use crate::node::routing::NodeRole;
 
 impl CellHandle {
-    /// The nodes, as this one sees them: the active one knows all, others know themselves.
+    /// This node's view of the cluster's nodes. The leader knows the state of all nodes; any other node knows only its
+    /// own.
     pub fn overview(&self) -> Result<ClusterView, Refusal> {
         self.overview_as(self.is_ready())
     }
 
-    /// Returns the `overview` for callers that act on it: refused unless this node is proven to be the active one.
+    /// Like `overview`, for callers that act on the result. Refused unless this node's leadership is confirmed.
     pub async fn proven_overview(&self) -> Result<ClusterView, Refusal> {
         self.committed_before().await?;
         self.overview_as(true)
     }
 
-    /// The nodes by this one's own copy, also while none leads: with those that answer it now.
+    /// The cluster's nodes according to the local replica, and which of them respond right now. Works without a leader.
     pub async fn overview_of_copy(&self) -> Result<ClusterView, Refusal> {
         if self.is_ready() {
             return self.overview();
@@ -45,19 +46,20 @@ impl CellHandle {
         self.route.role()
     }
 
-    /// Would a request be answered now, here or by the active node? A standby asks that one, and may wait for as long as its own requests would.
+    /// Whether a request would be answered now, here or by the leader. A standby asks the leader, and may wait as long
+    /// as a forwarded request would.
     pub async fn answers(&self) -> bool {
         let Ok(raft) = self.raft() else { return false };
         self.is_ready() || !self.role().is_active() && self.route.reaches_leader(&raft).await
     }
 
-    /// Would a request have been answered lately, here or by the active node?
+    /// Whether this node is ready as the leader, or has recently heard from one. Sends no request.
     pub fn would_answer(&self) -> bool {
         let has_active = || self.with_role(|role| matches!(role, NodeRole::Standby { active: Some(_) }));
         self.is_ready() || has_active() && self.route.hears_leader()
     }
 
-    /// Looks at the role, for those who ask often.
+    /// Calls `look` with the current role. Avoids cloning the role on hot paths.
     pub fn with_role<T>(&self, look: impl FnOnce(&NodeRole) -> T) -> T {
         self.route.with_role(look)
     }
@@ -67,8 +69,8 @@ impl CellHandle {
         self.route.roles()
     }
 
-    /// Opens a connection to the REST of another node, on behalf of a client at this address. `is_download`: for a backup or an export, of
-    /// which more is under way at a time.
+    /// Opens a connection to another node's REST API on behalf of `client`. Set `is_download` for a backup or an
+    /// export, which uses a separate link that allows more data in flight.
     pub async fn open_rest(
         &self,
         to: &ClusterMember,
@@ -78,8 +80,8 @@ impl CellHandle {
         self.route.open_rest(to, client, is_download).await
     }
 
-    /// Opens a connection to what serves devices on the active node, on behalf of one that reached this standby. The future resolves when
-    /// another node is active, or none.
+    /// Opens a connection to the leader's MQTT server on behalf of a device that connected to this standby. The
+    /// returned future resolves when that node no longer leads.
     pub async fn open_device(
         &self,
         client: DeviceConnectionInfo,
@@ -87,17 +89,18 @@ impl CellHandle {
         self.route.open_device(client).await
     }
 
-    /// Index of the last log entry that is gone: a copy that lacks it gets a snapshot.
+    /// Index of the last purged log entry. A replica that lacks this entry is sent a snapshot.
     pub fn log_begins_at(&self) -> Option<u64> {
         self.raft().ok()?.metrics().borrow_watched().purged.map(|log_id| log_id.index)
     }
 
-    /// Gives the lead to another voter that has caught up, and resolves when it has it. Refused where there is none.
+    /// Transfers the leadership to another voter that has caught up, and resolves once that voter leads. Refused if
+    /// there is none.
     pub async fn hand_over(&self) -> Result<(), Refusal> {
         self.node.membership.hand_over_to(&self.raft()?, SuccessorRequirement::Voter).await
     }
 
-    /// Can nobody else lead?
+    /// Whether this node is the only voter.
     pub async fn is_alone(&self) -> bool {
         match self.raft() {
             Ok(raft) => is_sole_voter(&raft).await,
@@ -105,7 +108,7 @@ impl CellHandle {
         }
     }
 
-    /// Does this node vote?
+    /// Whether this node is a voter.
     pub fn votes(&self) -> bool {
         self.raft().is_ok_and(|raft| raft.voter_ids().any(|voter| voter == self.node.membership.own.replica))
     }
@@ -117,12 +120,12 @@ impl CellHandle {
         }
     }
 
-    /// Resolves once a write would commit.
+    /// Resolves once this node leads the cell and accepts writes.
     pub async fn ready(&self) {
         self.until_leading().await;
     }
 
-    /// Resolves once a write would commit, here or on another node: also when this one loses the lead that it waits for.
+    /// Resolves once this node accepts writes as the leader, or as soon as it is not the active node.
     pub async fn ready_or_standby(&self) {
         let mut roles = self.roles();
         tokio::select! {
@@ -132,13 +135,13 @@ impl CellHandle {
         }
     }
 
-    /// Would a write commit now?
+    /// Whether this node leads the cell and accepts writes.
     pub fn is_ready(&self) -> bool {
         *self.directory.readiness().borrow() && *self.store.readiness().borrow()
     }
 
-    /// Lets a leader of a higher term, which does not exist, take the cell over for a moment: whatever is in flight is refused or
-    /// unknown, the grains are thrown away, and this node must be elected again. For tests of just that.
+    /// For tests: simulates a leader with a higher term that briefly takes over the cell. Commands in flight are
+    /// refused or get an unknown outcome, the grains are discarded, and this node must be elected again.
     #[doc(hidden)]
     pub async fn usurp(&self) {
         let raft = self.group.lock().as_ref().map(RaftGroup::raft);
@@ -147,7 +150,8 @@ impl CellHandle {
         }
     }
 
-    /// How old the copy may be at most; `None`: this node has not heard of a leader since it started.
+    /// An upper bound on the local replica's staleness; `None` if this node has not heard from a leader since it
+    /// started.
     pub fn staleness(&self) -> Option<Duration> {
         self.route.staleness()
     }

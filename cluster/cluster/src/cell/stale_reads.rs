@@ -1,4 +1,5 @@
-//! Reads of this node's own copy, whichever node leads: possible without a majority, and as old as [`CellHandle::staleness`] says.
+//! Stale reads from the local replica. They need neither a leader nor a quorum, and [`CellHandle::staleness`] bounds
+//! their age.
 
 use twin_core::command::{CommandAnswer, TwinCommand};
 use twin_core::ids::TwinId;
@@ -38,10 +39,10 @@ impl CellHandle {
         loaded.step(command, context).answer
     }
 
-    /// Twins by site and id, page by page, as they are applied here.
+    /// Lists a page of twins from the local replica, ordered by site and id.
     ///
     /// # Errors
-    /// As [`CellHandle::list_twins`].
+    /// As for [`CellHandle::list_twins`].
     pub async fn list_copy(&self, query: TwinQuery, group: Option<SiteGroup>) -> Result<TwinPage, Refusal> {
         query.site.iter().try_for_each(|site| self.directory.check_readable(site))?;
         let cell = self.store.clone();

@@ -1,10 +1,10 @@
-//! Counters and levels of a node's part of the cluster.
+//! The counters and gauges of this node's replica of a cell.
 
 use std::sync::atomic::Ordering;
 
 use super::handle::CellHandle;
 
-/// Counters and levels for `/metrics`.
+/// Counters and gauges for `/metrics`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClusterStats {
     /// Grains in memory now.
@@ -13,13 +13,13 @@ pub struct ClusterStats {
     pub packed_twins: u64,
     /// Grains started.
     pub activations: u64,
-    /// Grains that were unloaded.
+    /// Grains evicted.
     pub passivations: u64,
-    /// Commands given to grains.
+    /// Commands submitted to grains.
     pub commands: u64,
-    /// Commands refused for want of budget.
+    /// Commands refused because a budget was exhausted.
     pub commands_busy: u64,
-    /// Commands with alarms that were refused for want of budget.
+    /// Submissions with alarms that were refused because the alarms' budget was exhausted.
     pub alarms_busy: u64,
     /// Entries committed.
     pub entries: u64,
@@ -37,14 +37,14 @@ pub struct ClusterStats {
     pub sessions: u64,
     /// Method calls made.
     pub method_calls: u64,
-    /// Bytes of events that are kept for observers, as the leader knows them.
+    /// Bytes of events stored for observers; 0 unless this node leads.
     pub kept_event_bytes: u64,
     /// Leaders that this node saw elected in the last five minutes, planned handovers included.
     pub recent_elections: u64,
 }
 
 impl CellHandle {
-    /// Counters and levels.
+    /// The current counters and gauges.
     pub fn stats(&self) -> ClusterStats {
         let counters = &self.counters;
         let commits = &self.commits;

@@ -1,10 +1,11 @@
-//! Lets a backup pause whatever is on its way between sites, so that it finds each thing in exactly one place.
+//! Lets a backup pause transfers between sites, so that it finds each device and message in exactly one place.
 //!
-//! A **transfer** takes several commits, often in two cells: the move or replacement of a device, and the delivery of a message to another
-//! site. The leader that drives a transfer holds a permit from its first read to its last commit.
+//! A **transfer** takes several commits, often in two cells: the move or replacement of a device, or the delivery of a
+//! message to another site. The leader that drives a transfer holds a permit from its first read to its last commit.
 //!
-//! Transfers pause only while the backup fixes its point: a pause for the whole download would stop messages for minutes. While a release without
-//! this pause leads a cell, a backup may miss or double the devices and messages that pass between cells.
+//! Transfers pause only while the backup takes its snapshots: a pause for the whole download would stop messages for
+//! minutes. While a release without this pause leads a cell, a backup may miss or duplicate the devices and messages
+//! that pass between cells.
 
 use std::sync::Arc;
 
@@ -12,11 +13,12 @@ use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 
 use super::handle::CellHandle;
 
-/// The locks of a cell on this node.
+/// The locks by which a backup pauses a cell's transfers and claims.
 #[derive(Default)]
 pub(crate) struct TransferLocks {
     transfers: Arc<RwLock<()>>,
-    /// Read while the first cell grants claims. A lock of its own, since the transfers that a hold waits for need claims.
+    /// Read-locked while the first cell grants claims. A separate lock, because the transfers that a backup waits for
+    /// may need claims.
     pub(super) claims: Arc<RwLock<()>>,
 }
 

@@ -1,4 +1,4 @@
-//! Counts the twins of each site, and those that lack a desired value or have a fault.
+//! Counts the twins of each site, and those with unapplied desired values or faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,41 +24,42 @@ use crate::limits::{
 };
 use crate::refusals::unreadable;
 
-/// The twins of a site in a few numbers.
+/// Summary counts of a site's twins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SiteCounts {
     /// Number of twins.
     pub twins: u64,
-    /// Twins that lack a desired value which their device did not refuse.
+    /// Twins with a desired value that their device has neither applied nor rejected.
     pub unapplied: u64,
-    /// Twins that have lacked one for longer than [`LATE_AFTER`].
+    /// Twins with a desired value that has been unapplied for longer than [`LATE_AFTER`].
     pub late: u64,
-    /// The twin that has lacked a value for longest, and when that was set; `None`: no twin is late.
+    /// The late twin with the oldest unapplied value, and when that value was set; `None` if no twin is late.
     pub latest: Option<(WallTime, TwinId)>,
-    /// Twins whose device refuses a desired value.
+    /// Twins whose device has rejected a desired value.
     pub rejected: u64,
-    /// A twin whose device refuses a value.
+    /// One of the twins whose device has rejected a value.
     pub rejected_by: Option<TwinId>,
-    /// The number of twins that a restore holds, and the first of them.
+    /// The number of twins that are held after a restore, and the first of them.
     pub held: Option<(u64, TwinId)>,
-    /// Twins with an alarm of the last [`ALARM_SHOWN_FOR`] that has not ended.
+    /// Twins with an open alarm that was raised within the last [`ALARM_SHOWN_FOR`].
     pub alarms: u64,
     /// The newest of these alarms.
     pub latest_alarm: Option<SiteAlarm>,
     /// Twins whose device last connected over MQTT.
     pub mqtt: u64,
-    /// Those of them whose device has left on purpose, and is not overdue.
+    /// MQTT twins whose device disconnected on purpose and is not overdue.
     pub mqtt_left: u64,
     /// Twins whose device is connected over MQTT now.
     pub mqtt_connected: u64,
-    /// The first of them that have lost their connection, whether or not their twins say so yet.
+    /// MQTT devices that have lost their connection, whether or not their twins record that yet. The list is capped at
+    /// `LOST_DEVICES_MAX`.
     pub mqtt_lost: Vec<(TwinId, AttachmentNo, StoredAvailability)>,
     /// The twins whose devices report under another id now.
     pub renamed: Option<FaultCount>,
-    /// The devices that are declared offline, by their shared cause. The empty cause has those with a fault of their own, and those
-    /// beyond [`OFFLINE_CAUSES_MAX`].
+    /// The devices that are declared offline, by their shared cause. The empty cause covers devices with an individual
+    /// fault, and causes beyond [`OFFLINE_CAUSES_MAX`].
     pub offline: BTreeMap<String, FaultCount>,
-    /// The devices that are not declared offline, have been heard, and have lost their connection or their gateway's.
+    /// Devices that have been heard from and are not declared offline, but are disconnected, or their gateway is.
     pub disconnected: u64,
     /// The devices that are not declared offline, and have unknown values.
     pub sensor_faults: Option<FaultCount>,
@@ -97,7 +98,7 @@ pub struct SiteAlarm {
     pub name: String,
     /// The alarm's severity.
     pub severity: Severity,
-    /// When the twin took it.
+    /// When the twin recorded the alarm.
     pub at: WallTime,
 }
 
@@ -150,15 +151,15 @@ fn before(now: WallTime, span: Duration) -> WallTime {
 
 type CountsBySite = BTreeMap<SiteId, SiteCounts>;
 
-/// Adds a page of rows behind a key to the counts. Gives the key to go on behind, if there are more rows.
+/// Adds the page of rows after a key to the counts. Returns the key to continue after, if there are more rows.
 type CountPage = fn(&CellHandle, &mut CountsBySite, Option<&[u8]>, WallTime) -> Result<Option<Bytes>, Refusal>;
 
 impl CellHandle {
-    /// Counts the twins of each site that has any, as they are applied here. Takes little of the node at a time, and so a while where there
-    /// are many: it pauses for [`COUNT_PAUSE_TIMES`] times as long as it reads.
+    /// Counts the twins of each non-empty site in the local replica. The count is throttled, and so is slow with many
+    /// twins: it sleeps [`COUNT_PAUSE_TIMES`] times as long as it reads.
     ///
     /// # Errors
-    /// [`Refusal::Unavailable`] where rows cannot be read.
+    /// [`Refusal::Unavailable`] if rows cannot be read.
     pub async fn count_twins(&self) -> Result<BTreeMap<SiteId, SiteCounts>, Refusal> {
         let counts = self.count_pages(count_twins, BTreeMap::new()).await?;
         let counts = self.count_pages(find_twins_without_home, counts).await?;
@@ -186,7 +187,7 @@ impl CellHandle {
     }
 }
 
-/// Counts a page of twins in file order, as a question does: no twin is loaded.
+/// Counts a page of twins in file order. Like a query, it reads the rows without loading the twins.
 fn count_twins(
     cell: &CellHandle,
     counts: &mut CountsBySite,
@@ -297,7 +298,7 @@ fn add_damaged(counts: &mut CountsBySite, site: Option<SiteId>, key: &[u8]) {
     }
 }
 
-/// Counts the open alarms of a page of those twins that ever raised one.
+/// Counts the open alarms in a page of the twins that have ever raised an alarm.
 fn count_alarms(
     cell: &CellHandle,
     counts: &mut CountsBySite,
@@ -309,7 +310,7 @@ fn count_alarms(
     let scan = scan.map_err(|error| unreadable("alarms", error))?;
     let ids = scan.rows.iter().map(|(key, _)| twin_alarms::decode(key)).collect::<Result<Vec<TwinId>, _>>();
     for twin in load_many(reader, &ids.map_err(|error| unreadable("a twin's id", error))?)? {
-        // A damaged twin was counted before.
+        // An earlier pass has counted the damaged twins.
         let Ok(twin) = twin else { continue };
         let open = twin.alarms().and_then(|alarms| alarms.latest_open(before(now, ALARM_SHOWN_FOR)));
         // A twin that was deleted since the scan has no site.

@@ -1,8 +1,8 @@
-//! The hash of a twin id: which home slot, shard and activator it has.
+//! The hash of a twin id, which selects its home slot, grain shard and activator.
 
 use twin_core::ids::TwinId;
 
-/// FNV-1a, 64 bits: stable across releases and machines, as rows on disk are keyed by what comes of it.
+/// 64-bit FNV-1a. It must stay the same across releases and machines, since keys of stored rows derive from it.
 pub fn twin_hash(twin: &TwinId) -> u64 {
     twin.as_str()
         .bytes()

@@ -19,8 +19,8 @@ use super::listing::{TwinPage, TwinQuery};
 use crate::run_blocking;
 
 impl CellHandle {
-    /// Carries out a command on a twin. The answer is committed, or a linearizable read. `bytes` is what the command weighs
-    /// for admission: its encoded size.
+    /// Runs a command on a twin. The answer reflects a committed write or a linearizable read. `bytes` is the command's
+    /// encoded size, for admission control.
     pub async fn call(&self, twin: &TwinId, command: TwinCommand, bytes: usize) -> Result<CommandAnswer, Refusal> {
         if let TwinCommand::InSite { site, command } = &command
             && command.names_site() == Some(site)
@@ -29,18 +29,17 @@ impl CellHandle {
         }
         let (sender, receiver) = tokio::sync::oneshot::channel();
         let reply = ReplyHandle::once(move |answer| {
-            // The caller may have gone; the command is carried out all the same.
+            // The caller may have been cancelled. The command runs regardless.
             let _ = sender.send(answer);
         });
         self.submit(twin, command, bytes, reply);
         receiver.await.unwrap_or_else(|_| Err(owner_changed()))
     }
 
-    /// Submits a command like [`CellHandle::call`], for callers with many commands under way: `reply` is called once with the
-    /// answer, maybe before this returns, on whichever thread has it. Commands for one twin are carried out in the order of the
-    /// calls.
+    /// Like [`CellHandle::call`], for callers with many commands in flight. `reply` is called exactly once, on any
+    /// thread, possibly before this returns. Commands for one twin run in submission order.
     ///
-    /// [`Refusal::Busy`] comes before this returns, and then nothing was done.
+    /// [`Refusal::Busy`] is delivered before this returns, and means that nothing was done.
     pub fn submit(&self, twin: &TwinId, mut command: TwinCommand, bytes: usize, reply: ReplyHandle) {
         if let Err(refusal) = self.check_box_twin(twin, &command).and_then(|()| self.check_claim(twin, &mut command)) {
             return reply.send(Err(refusal));
@@ -50,8 +49,8 @@ impl CellHandle {
         }
     }
 
-    /// Changes `tags` and `desired` of existing twins of one site atomically; see [`twin_core::grain::transact`]. With a `limit`, twins of
-    /// other sites do not exist.
+    /// Changes `tags` and `desired` of existing twins of one site atomically; see [`twin_core::grain::transact`]. With
+    /// a `limit`, twins of other sites are treated as missing.
     pub async fn transact(
         &self,
         commands: BTreeMap<TwinId, TwinCommand>,
@@ -72,8 +71,8 @@ impl CellHandle {
         self.store.transact(confined, &read, bytes).await
     }
 
-    /// Limits a command to the twins of a site, if one is given: for it, twins of other sites do not exist. The twin checks the limit in the
-    /// command's own turn.
+    /// Limits a command to `site`, if one is given, so that twins of other sites are treated as missing. The twin
+    /// checks the limit in the command's own turn.
     ///
     /// # Errors
     /// The site is not in this cell now, so the cell cannot tell which twins the site has.
@@ -83,7 +82,7 @@ impl CellHandle {
         Ok(TwinCommand::InSite { site: site.clone(), command: Box::new(command) })
     }
 
-    /// Gives many commands to their twins at once, in their order, at less cost: as [`CellHandle::submit`] for each.
+    /// Submits a batch of commands in order. Equivalent to [`CellHandle::submit`] for each, but cheaper.
     pub fn submit_all(&self, mut batch: Vec<SubmittedMessage>) {
         if self.registry().has_further_cells() {
             for SubmittedMessage { twin, command, bytes, reply } in batch {
@@ -102,14 +101,15 @@ impl CellHandle {
         self.dispatch_all(batch);
     }
 
-    /// A command that puts a twin into a site stays inside the site's gate until it is answered. `None`: it may not go in, and its
-    /// answer was sent.
+    /// Keeps a command that puts a twin into a site inside that site's gate until it is answered. Returns `None` if the
+    /// command may not enter; its refusal is then sent through `reply`.
     fn enter_site_gate(&self, command: &TwinCommand, reply: ReplyHandle) -> Option<ReplyHandle> {
         let Some(site) = command.names_site() else { return Some(reply) };
         let entered = self.gates.enter(site).and_then(|inside| Ok((inside, self.directory.lead()?)));
         match entered.map(|(inside, lead)| (inside, lead, self.directory.open_site(site))) {
             Ok((inside, _, Ok(_))) => return Some(inside.until_answered(reply)),
-            // As with [`Directory::proven`](crate::registry::directory::Directory::proven).
+            // Confirm the leadership before refusing, as
+            // [`Directory::proven`](crate::registry::directory::Directory::proven) does.
             Ok((_, lead, Err(refusal))) => {
                 lead.prove(CommitCallback::call(move |led| reply.send(Err(led.err().unwrap_or(refusal)))));
             }
@@ -118,23 +118,24 @@ impl CellHandle {
         None
     }
 
-    /// Resolves once all changes of twins that were given before the call are committed: how long that takes is what another change
-    /// would wait for.
+    /// Resolves once all twin changes submitted before the call are committed. The time that this takes is the latency
+    /// that a new change would see.
     pub async fn committed(&self) -> Result<(), Refusal> {
         self.store.confirm().await
     }
 
-    /// Resolves once everything can be read here that was committed before the call. Refused where another node leads.
+    /// A read barrier: resolves once everything committed before the call can be read here. Refused if another node
+    /// leads.
     pub async fn committed_before(&self) -> Result<(), Refusal> {
         self.store.confirm_committed().await
     }
 
-    /// Twins by site and id, page by page.
+    /// Lists a page of twins, ordered by site and id.
     pub async fn list_twins(&self, query: TwinQuery) -> Result<TwinPage, Refusal> {
         self.list_twins_of(query, None).await
     }
 
-    /// Like [`Self::list_twins`]. With a `group`, twins of other sites do not exist.
+    /// Like [`Self::list_twins`]. With a `group`, only twins of its sites are listed.
     pub async fn list_twins_of(&self, query: TwinQuery, group: Option<SiteGroup>) -> Result<TwinPage, Refusal> {
         self.store.confirm_committed().await?;
         self.check_site(query.site.as_ref())?;
@@ -142,10 +143,10 @@ impl CellHandle {
         run_blocking(move || listing::page(&cell, &query, group.as_ref())).await
     }
 
-    /// Refuses to list twins of a site that is not here, or is leaving.
+    /// Refuses if the site is not in this cell, or is sealed for a move.
     pub(crate) fn check_site(&self, site: Option<&SiteId>) -> Result<(), Refusal> {
         let Some(site) = site else { return Ok(()) };
-        // Only the leader learns when a site is sealed no more.
+        // Only the leader learns when a site is unsealed.
         if self.role().is_active() {
             self.directory.sealed.check(site)?;
         }

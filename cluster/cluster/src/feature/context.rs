@@ -79,7 +79,7 @@ impl FeatureContext {
         &*self.cell.node.clock
     }
 
-    /// The node's clock, for a client that keeps it.
+    /// The node's clock, for a caller that needs to own it.
     pub fn shared_clock(&self) -> Arc<dyn Clock> {
         self.cell.node.clock.clone()
     }
@@ -97,12 +97,12 @@ impl FeatureContext {
         self.cell.role().is_active()
     }
 
-    /// The present leadership, through which rows are committed. Refused if this node does not lead the cell.
+    /// The current leadership, through which rows are committed. Refused if this node does not lead the cell.
     pub fn lead(&self) -> Result<LeaderHandle, Refusal> {
         self.cell.directory.lead()
     }
 
-    /// A feature's hook in the present leadership. Refused if this node does not lead the cell.
+    /// A feature's hook in the current leadership. Refused if this node does not lead the cell.
     pub fn hook<H: CellHook>(&self) -> Result<Arc<H>, Refusal> {
         let hooks = self.cell.store.hooks();
         let hook = hooks.iter().find_map(|hook| (Arc::clone(hook) as Arc<dyn Any + Send + Sync>).downcast().ok());
@@ -114,12 +114,13 @@ impl FeatureContext {
         self.cell.node.options.features.settings()
     }
 
-    /// In-memory state of this cell on this node, for code that is no [`Feature`]. There is one of each type.
+    /// In-memory state of this cell on this node, for code that does not implement [`Feature`]. There is one instance
+    /// per type.
     pub fn cache<S: Any + Default + Send + Sync>(&self) -> Arc<S> {
         self.cell.features.under(TypeId::of::<S>())
     }
 
-    /// The memory that the node's grains share. Caches that grow with the number of twins count in it.
+    /// The memory budget that the node's grains share. Caches that grow with the number of twins are charged to it.
     pub fn grain_memory(&self) -> &Arc<GrainMemory> {
         &self.cell.node.options.grain_memory
     }
@@ -192,7 +193,7 @@ impl FeatureContext {
         load_many(self.reader(), twins)
     }
 
-    /// Carries out a command on a twin. With a `limit`, twins of other sites do not exist.
+    /// Runs a command on a twin. With a `limit`, twins of other sites are treated as missing.
     pub async fn call(
         &self,
         twin: &TwinId,
@@ -223,7 +224,8 @@ impl FeatureContext {
 
 /// Sites, and their moves between cells.
 impl FeatureContext {
-    /// Returns whether a gateway has a session, and since when that has been so by the node's monotonic clock, if this node knows.
+    /// Returns whether a gateway is connected, and the monotonic time at which it last connected or disconnected, if
+    /// this node knows.
     pub fn gateway_connection(&self, gateway: &GatewayId) -> (bool, Option<std::time::Duration>) {
         self.cell.sessions.connection(gateway)
     }
@@ -266,21 +268,22 @@ impl FeatureContext {
         self.cell.directory.sealed.check(site)?;
         let row = self.cell.directory.site(site)?;
         if row.is_none() && self.id() != FIRST_CELL && self.cell_of_site(site)? != Some(self.id()) {
-            // This node's copy of the registry does not have the site yet.
+            // The local registry replica does not place the site here, and may be stale. So the site cannot be reported
+            // as deleted.
             return Err(in_another_cell(format_args!("site {site}")));
         }
         Ok(row.map(|row| row.epoch))
     }
 
-    /// Do this cell's own rows place the site here, even if it is about to leave?
+    /// Whether this cell's own rows place the site here, even if it is about to move out.
     pub fn is_site_placed_here(&self, site: &SiteId) -> Result<bool, Refusal> {
         Ok(self.cell.directory.placed(site)?.is_some_and(|row| row.cell == self.id()))
     }
 }
 
-/// Placement, by this node's copy of the registry.
+/// Placement, according to the local registry replica.
 impl FeatureContext {
-    /// Resolves once this node's copy of the registry has everything that was committed before the call.
+    /// Resolves once the local registry replica has everything that was committed before the call.
     pub async fn confirm_registry(&self) -> Result<(), Refusal> {
         let first = self.cell.node().first_cell();
         if first.role().is_active() {
@@ -315,7 +318,7 @@ impl FeatureContext {
         self.cell.registry().cell_ids()
     }
 
-    /// The cells that have sites of a group; without one, all cells.
+    /// The cells that have any of the group's sites, or all cells if no group is given.
     pub fn cells_of(&self, group: Option<&SiteGroup>) -> Result<Vec<CellId>, Refusal> {
         let Some(group) = group else { return self.cell_ids() };
         let cells = group.iter().filter_map(|site| self.cell_of_site(site).transpose());

@@ -56,13 +56,14 @@ pub trait Feature: Sized + Send + 'static {
     /// Runs on every node, in the first cell, whether the node leads or not. The future is dropped when the node stops.
     async fn run_on_node(self) {}
 
-    /// Creates the feature's hook for a new leadership. Hooks run in the order in which their features were added.
-    /// An error keeps the cell closed.
+    /// Creates the feature's hook for a new leadership. Hooks run in the order in which their features were added. An
+    /// error keeps the cell from serving.
     fn hook(_context: &HookContext, _lead: &LeaderHandle) -> Result<Option<Arc<dyn CellHook>>, Refusal> {
         Ok(None)
     }
 
-    /// Answers a request, on the node that leads the cell or that [`Nodes::ask_node`](super::Nodes::ask_node) names. Runs to its end even if the caller has gone.
+    /// Answers a request, on the node that leads the cell or that [`Nodes::ask_node`](super::Nodes::ask_node) names.
+    /// Runs to completion even if the caller is cancelled.
     async fn answer(self, request: Self::Request) -> Result<Self::Response, Refusal>;
 
     /// Answers a gateway's request under [`Self::REQUEST_NAME`], on the node that has its session. The gateway is authenticated, but `body`
@@ -141,7 +142,7 @@ impl Features {
         self
     }
 
-    /// Has no feature been added?
+    /// Whether no feature has been added.
     pub fn is_empty(&self) -> bool {
         self.hooks.is_empty()
     }
@@ -176,7 +177,7 @@ impl Features {
             .chain([ClusterFeature::CELL_WITHIN, ClusterFeature::REPLICA_MOVES])
     }
 
-    /// Do the core and these features together handle all rows of a type?
+    /// Whether the core or one of these features handles this type of row.
     pub fn handles(&self, row_type: &RowType) -> bool {
         row_type.feature.is_none_or(|feature| feature == ClusterFeature::CELLS) || self.owner_of(row_type).is_some()
     }

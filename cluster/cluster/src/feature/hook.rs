@@ -27,25 +27,26 @@ pub trait CellHook: TurnHook + Any {
     fn commit(&self, effects: Vec<HookEffects>, commit: &mut dyn FnMut(Vec<RowChange>) -> CommitTicket)
     -> CommitTicket;
 
-    /// Tells whether the hook would let a back office's write lead from one state of a twin to the other.
+    /// Checks whether the hook allows a back-office write that changes a twin from `before` to `after`.
     fn check_write(&self, before: &Twin, after: &Twin) -> Result<(), Refusal>;
 
-    /// The terms on which a device without a twin gets one, although its site's enrolment is `registered`.
+    /// The terms on which a device without a twin is admitted although its site's enrolment is `registered`; `None` if
+    /// the hook does not admit it.
     fn admission(&self, _twin: &TwinId, _site: &SiteId) -> Option<AdmissionTerms> {
         None
     }
 
-    /// The other sites to which the hook gives an id, if they exist.
+    /// The other sites to which the hook would assign this id. The caller checks whether they exist.
     fn rival_sites(&self, _twin: &TwinId, _site: &SiteId) -> Vec<SiteId> {
         Vec::new()
     }
 
-    /// Takes the hook's settings from this node's copy of the registry, without waiting for its next poll.
+    /// Reloads the hook's settings from the local registry replica, without waiting for its next poll.
     fn follow_registry(&self) -> Result<(), Refusal> {
         Ok(())
     }
 
-    /// Called before the rows of a site from another cell are installed, when this node's copy of the registry knows of the move.
+    /// Called before the rows of a site that moves in are installed, once the local registry replica has the move.
     fn site_arriving(&self, _site: &SiteId) -> Result<(), Refusal> {
         Ok(())
     }
@@ -56,8 +57,8 @@ pub trait CellHook: TurnHook + Any {
     /// Called after the rows of a deleted site are gone.
     fn site_erased(&self, _site: &SiteId) {}
 
-    /// Returns once the hook has handed over the rows that it was writing. Called after a site was closed, and before its rows are
-    /// copied or deleted.
+    /// Returns once the hook has passed all rows that it was writing to the committer. Called after a site was closed,
+    /// and before its rows are copied or deleted.
     fn settle(&self) {}
 }
 
@@ -66,7 +67,7 @@ pub trait CellHook: TurnHook + Any {
 pub struct HookContext {
     /// The cell's rows.
     pub reader: GroupReader,
-    /// This node's copy of the registry.
+    /// The local registry replica.
     pub registry: GroupReader,
     /// The node's clock.
     pub clock: Arc<dyn Clock>,
@@ -75,13 +76,14 @@ pub struct HookContext {
     /// The node's features, with their settings.
     pub features: Features,
     pub(crate) sessions: Arc<GatewaySessions>,
-    /// The gateway that the node itself is for MQTT devices.
+    /// The name of the gateway as which the node serves MQTT devices.
     pub(crate) mqtt_gateway: Option<GatewayName>,
 }
 
 impl HookContext {
-    /// Returns whether a gateway has a session, and since when that has been so by the node's monotonic clock. `None` for the node's own
-    /// MQTT gateway, and for a gateway that this node has not seen: nothing has changed since it began to lead.
+    /// Returns whether a gateway is connected, and the monotonic time at which it last connected or disconnected. The
+    /// time is `None` for the node's own MQTT gateway, and for a gateway that this node has not seen: their state has
+    /// not changed since it began to lead.
     pub fn gateway_connection(&self, gateway: &GatewayId) -> (bool, Option<Duration>) {
         if self.mqtt_gateway.as_ref() == Some(&gateway.name) { (true, None) } else { self.sessions.connection(gateway) }
     }
@@ -91,7 +93,7 @@ impl HookContext {
         self.sessions.serves(gateway, twin)
     }
 
-    /// Returns whether a site gets alarms about health without any rule. `true` if its row cannot be read.
+    /// Returns whether a site gets health alarms even without a rule. `true` if its row cannot be read.
     pub fn has_system_alarms(&self, site: &SiteId) -> bool {
         let row = self.reader.get(Family::Site, &site::key(site)).ok().flatten();
         row.and_then(|row| decode::<SiteRow>("site", &row).ok()).is_none_or(|row| row.has_system_alarms)
@@ -124,7 +126,7 @@ impl CellHooks {
         self.all.iter()
     }
 
-    /// Has each hook convert its effects to rows, and passes the rows of all hooks to `commit`.
+    /// Lets each hook convert its effects to rows, and passes the rows of all hooks to `commit`.
     pub(crate) fn commit(
         &self,
         mut effects: Vec<(&'static str, HookEffects)>,

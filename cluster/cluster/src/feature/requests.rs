@@ -18,10 +18,11 @@ use crate::node::routing::NodeRole;
 use crate::node::{NodeHandle, encode_response};
 
 impl FeatureContext {
-    /// Has the leader of a cell answer a request, whichever node that is.
+    /// Sends a request to the leader of a cell, which may be this node.
     ///
     /// # Errors
-    /// The feature's own refusal, or [`Refusal::Unavailable`] if the cell has no leader or changes it. With several cells it names the cell.
+    /// The feature's own refusal, or [`Refusal::Unavailable`] if the cell has no leader or its leader changes. With
+    /// several cells, the message names the cell.
     pub async fn ask<F: Feature>(&self, cell: CellId, request: F::Request) -> Result<F::Response, Refusal> {
         let response = match self.cell.node().cell(cell).filter(CellHandle::is_ready) {
             Some(local) => answer_to_the_end::<F>(local.feature_context(), request).await,
@@ -35,7 +36,7 @@ impl FeatureContext {
         })
     }
 
-    /// Waits for the other node only as long as it leads the cell.
+    /// Sends a request to the cell's leader on another node. Gives up as soon as that node no longer leads the cell.
     async fn ask_other_node<F: Feature>(&self, cell: CellId, request: F::Request) -> Result<F::Response, Refusal> {
         let leader = || match self.cell.node().role_in(cell) {
             NodeRole::Standby { active } => active.map(|active| active.replica),
@@ -53,7 +54,7 @@ impl FeatureContext {
     }
 }
 
-/// Answers another node's request if it is for one of this node's features; `None`: it is not.
+/// Answers another node's request; `None` if it is not for one of this node's features.
 pub(crate) async fn answer_feature_request(node: &NodeHandle, bytes: &[u8]) -> Option<Vec<u8>> {
     let (name, cell, request) = open_envelope(bytes)?;
     let hooks = node.options.features.iter().find(|hooks| hooks.request_name == name)?;
@@ -70,7 +71,10 @@ pub(super) async fn answer_encoded<F: Feature>(cell: FeatureContext, request: Ve
     })
 }
 
-/// **Invariant:** a request runs to its end even if its caller goes. Otherwise the next one could read rows whose writes are in flight.
+/// Answers a request in its own task.
+///
+/// **Invariant:** a request runs to completion even if its caller is cancelled. Otherwise the next request could read
+/// rows whose writes are still in flight.
 pub(super) async fn answer_to_the_end<F: Feature>(
     cell: FeatureContext,
     request: F::Request,

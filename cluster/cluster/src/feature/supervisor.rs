@@ -18,7 +18,8 @@ use twin_core::refusal::Refusal;
 
 use crate::limits::{DRIVER_RESCAN_INTERVAL, DRIVER_RESTART_PAUSE};
 
-/// Carries out jobs whose progress is stored in rows, such as site moves. A driver keeps nothing in memory that a restart would need.
+/// Runs jobs whose progress is stored in rows, such as site moves. A driver keeps nothing in memory that a restart
+/// would need.
 #[async_trait]
 pub trait Driver: Clone + Send + Sync + 'static {
     /// Identifies a job. No job has two actors at a time.
@@ -34,7 +35,8 @@ pub trait Driver: Clone + Send + Sync + 'static {
     async fn drive(&self, job: &Self::Job);
 }
 
-/// Supervises a driver's jobs until the future is dropped, which kills their actors. `tasks` waits for those.
+/// Supervises a driver's jobs until the future is dropped, which kills their actors. `tasks` tracks the actors, so that
+/// a shutdown waits for them.
 pub(crate) async fn supervise<D: Driver>(driver: D, wake: &Notify, tasks: &TaskTracker) {
     loop {
         let state = SupervisorState { driver: driver.clone(), running: HashMap::new(), token: tasks.token() };
@@ -43,7 +45,8 @@ pub(crate) async fn supervise<D: Driver>(driver: D, wake: &Notify, tasks: &TaskT
             while supervisor.send_message(SupervisorMessage::StartPending).is_ok() {
                 tokio::select! {
                     () = wake.notified() => {}
-                    // A request that was cancelled, or answered during a full disk, commits its job without a wake-up.
+                    // Rescan periodically: a request that was cancelled, or answered during a full disk, commits its
+                    // job without a wake-up.
                     () = sleep_until(Instant::now() + DRIVER_RESCAN_INTERVAL) => {}
                     _ = &mut ended => break,
                 }
@@ -57,7 +60,7 @@ pub(crate) async fn supervise<D: Driver>(driver: D, wake: &Notify, tasks: &TaskT
     }
 }
 
-/// Kills an actor, and with it all that it supervises.
+/// Kills an actor and its children when it is dropped.
 struct KillOnDrop(ActorCell);
 
 impl Drop for KillOnDrop {

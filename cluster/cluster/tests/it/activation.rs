@@ -1,4 +1,4 @@
-//! Twins that are brought to life, and commands that wait for their turn.
+//! Activation of twins, and commands that are queued for their grain.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,7 +22,8 @@ impl AnswerReceiver for AnswerChannel {
     }
 }
 
-/// Most entries that a thousand twins may take which are made in one batch: each alone would take one. Measured 8 to 24.
+/// Most log entries for creating a thousand twins in one batch. Without batching, each would take one. Measured: 8 to
+/// 24.
 const ENTRIES_MAX: u64 = 100;
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
@@ -58,7 +59,7 @@ async fn what_waits_is_carried_out_in_its_order_and_then_turns_are_in_place_agai
     world.attach("s", &gateway, 0).await.unwrap();
     let world = world.restart().await;
 
-    // An answer that does not return holds the seat, with the activator behind it.
+    // A reply callback that blocks keeps the grain locked, and stalls its activator.
     let (is_held, held) = std::sync::mpsc::channel();
     let (release, released) = std::sync::mpsc::channel::<()>();
     let hold = ReplyHandle::once(move |_| {
@@ -80,7 +81,7 @@ async fn what_waits_is_carried_out_in_its_order_and_then_turns_are_in_place_agai
         assert_eq!(answers.recv().await, Some((number, Ok(CommandAnswer::Done))));
     }
 
-    // In place a reading is answered before it returns.
+    // A read that runs inline is answered before `submit` returns.
     let deadline = std::time::Instant::now() + Duration::from_secs(60);
     loop {
         let answered = Arc::new(AtomicBool::new(false));
@@ -99,7 +100,7 @@ async fn what_waits_is_carried_out_in_its_order_and_then_turns_are_in_place_agai
     }
 }
 
-/// Overwrites what is stored of a twin with something that is no row.
+/// Overwrites a twin's head row with bytes that cannot be decoded.
 fn damage(state_file: &std::path::Path, id: &str) {
     let file = ChecksummedFile::at(state_file).unwrap();
     let database = Database::builder().create_with_backend(file).unwrap();
@@ -134,7 +135,7 @@ async fn all_that_waits_for_a_twin_that_cannot_be_read_is_refused_and_others_go_
         bytes: 10,
         reply: ReplyHandle::shared(told.clone(), at),
     };
-    // Twice: what could not be loaded is forgotten, and tried again.
+    // Run twice: a grain that failed to load is removed, and the next command retries the load.
     for _ in 0..2 {
         world.cluster.submit_all((0..2 * READINGS).map(submission).collect());
         for _ in 0..2 * READINGS {

@@ -1,4 +1,4 @@
-//! Sessions of AWS's clients, without the clients.
+//! The storage of AWS clients' persistent sessions, tested without real clients.
 
 use twin_cluster::limits::AWS_SESSIONS_BYTES_MAX;
 use twin_cluster::{AwsSession, ThingAccess};
@@ -32,7 +32,7 @@ async fn a_session_is_kept_until_it_ends_or_its_certificate_goes() {
     for (id, session) in [("app", &kept), ("app-2", &kept), ("gone", &session(WallTime::new(1), "a"))] {
         assert!(world.cluster.mqtt_devices().keep_aws_session(&CERTIFICATE, id, session).await.unwrap());
     }
-    // Nobody has registered this one.
+    // This certificate is not registered, so the sweep removes its session.
     assert!(world.cluster.mqtt_devices().keep_aws_session(&[8; 32], "app", &kept).await.unwrap());
     let world = world.restart().await;
     let site = SiteId::default_site();

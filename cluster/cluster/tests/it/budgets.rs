@@ -21,7 +21,7 @@ async fn no_more_commands_come_in_at_once_than_their_rows_have_room() {
     let budgets = storage.budgets();
     let cluster =
         NodeHandle::start(storage, ClusterOptions::default(), Arc::new(SystemClock::new())).await.unwrap().first_cell();
-    // Nothing is applied between them: this thread runs all of it.
+    // Nothing is applied between the submissions, since the runtime has only this thread.
     let answers: Vec<_> = (0..COMMANDS)
         .map(|number| {
             let (sender, receiver) = tokio::sync::oneshot::channel();
@@ -40,7 +40,7 @@ async fn no_more_commands_come_in_at_once_than_their_rows_have_room() {
         most_dirty = most_dirty.max(budgets.dirty_bytes());
     }
     assert!(done > 0 && busy > 0, "{done} done, {busy} refused");
-    // The rows of a new twin weigh up to twice what it is counted as until they are there.
+    // A new twin's rows take up to twice the bytes that admission charged for its command.
     assert!(most_dirty <= 2 * DIRTY_BYTES_MAX, "{most_dirty}");
     cluster.node().shutdown().await;
 }

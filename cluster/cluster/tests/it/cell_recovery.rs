@@ -32,7 +32,7 @@ fn again(why: impl std::fmt::Debug) -> Refusal {
     Refusal::Unavailable { message: format!("{why:?}"), retry_after_ms: 1 }
 }
 
-/// A fourth node, which has no vote in the first cell.
+/// Starts a fourth node, which is a learner in the first cell.
 async fn fourth(three: &Three) -> (Member, JoinedCluster) {
     let (directory, socket) = (tempfile::tempdir().unwrap(), free());
     let wire = three.wires.to(socket).unwrap();
@@ -48,14 +48,14 @@ async fn fourth(three: &Three) -> (Member, JoinedCluster) {
     (Member::start(directory, "n4", options).await, joined)
 }
 
-/// The parts of `berlin` on these nodes, once so many of them vote in it.
+/// Waits until `voters` of these nodes vote in the cell `berlin`, and returns their replicas.
 async fn berlin(nodes: &[CellHandle], voters: usize) -> Vec<CellHandle> {
     let part = |node: &CellHandle| node.node().further_cell(node.registry().cell_named("berlin").ok()??);
     let parts = || nodes.iter().filter_map(part).filter(CellHandle::votes).collect::<Vec<_>>();
     until("the cell has its voters", || Some(parts()).filter(|parts| parts.len() == voters)).await
 }
 
-/// Asks for the recovery of `berlin` until there is an answer.
+/// Requests the recovery of `berlin` from node `from`, retrying until the answer is definite.
 async fn recover(first: &[CellHandle], from: &str) -> Result<(), CellChangeError> {
     led(first, async |leads| match leads.registry().recover_cell("berlin", from).await {
         Err(CellChangeError::Refused(refusal)) => Err(refusal),
@@ -64,27 +64,27 @@ async fn recover(first: &[CellHandle], from: &str) -> Result<(), CellChangeError
     .await
 }
 
-/// Waits until a node's own copy has a twin with this value.
+/// Waits until a replica has the twin with this value.
 async fn has(part: &CellHandle, id: &str, number: i64) {
     let read = async || part.read_copy(&twin(id), TwinCommand::Read).await.ok().and_then(|answer| value(Ok(answer)));
     wait_for(&format!("the replica has {id}"), read, |value| *value == Some(number.into())).await;
 }
 
-/// Has a site given to the cell of `to`, and holds its move before the old cell forgets it.
+/// Moves a site to the cell of `to`, and pauses the move before the old cell deletes its rows.
 async fn give(first: &[CellHandle], site: &SiteId, to: &CellHandle) {
     for node in first {
         node.registry().hold_moves(Some(MoveBreakpoint::Opened));
     }
     let begun = Instant::now();
     while !first.iter().any(|node| node.registry().holds_move()) {
-        // Again where a machine that does much else had it cancelled.
+        // Retry, since a heavily loaded machine may cancel the move.
         let asked = first[0].registry().move_site(site, to.id(), String::new()).await;
         assert!(begun.elapsed() < PATIENCE, "{asked:?}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
-/// A disk without a cell names it, and another disk makes up for it.
+/// Checks that opening a disk that lacks a cell fails and names the cell, and that a second disk can supply it.
 async fn check_disks(lacking: &tempfile::TempDir, having: &tempfile::TempDir) {
     let open = |directory: &tempfile::TempDir| Storage::open(StorageOptions::in_directory(directory.path())).unwrap();
     let (own, empty) = (open(lacking), tempfile::tempdir().unwrap());
@@ -133,11 +133,12 @@ async fn a_cell_goes_on_from_a_copy_that_lacks_its_last_writes_and_its_old_group
     };
     led(&first, async |leads| leads.feature::<Changes>().start(&tomorrow, planned.clone(), "t").await.map_err(refusal))
         .await;
-    // A starved node may not answer in time, and then the copy is missed.
+    // A starved node may not answer in time, and then its replica is not found.
     let refused = recover(&first, "n3").await;
     assert!(matches!(refused, Err(CellChangeError::NotLost(_) | CellChangeError::NoCopy(_))), "{refused:?}");
 
-    // n1 misses a change, a new twin, a deletion after which the id passes on, and a site that comes.
+    // While partitioned, n1 misses an update, a new twin, a deletion whose id another site then takes, and a site that
+    // moves in.
     has(&old[0], "label", 1).await;
     wires.cut(nodes[0].socket, PartitionKind::BothWays);
     let (ahead, present) = (&old[1..], &first[1..]);
@@ -167,7 +168,8 @@ async fn a_cell_goes_on_from_a_copy_that_lacks_its_last_writes_and_its_old_group
     let refused = recover(&first, "n3").await;
     assert!(matches!(refused, Err(CellChangeError::NoCopy(_))), "{refused:?}");
     let (begun, is_old) = (Instant::now(), || first[0].registry().cell_named("berlin").unwrap() == Some(number));
-    // Refused until n1 answers in time, and after an answer that was lost.
+    // Retry until n1 answers in time. A retry after a lost response is refused too, so also stop once the cell is
+    // replaced.
     while let Err(refusal) = recover(&first, "n1").await
         && is_old()
     {

@@ -1,4 +1,4 @@
-//! Sites of further cells are deleted, and such cells removed.
+//! Deletion of sites in further cells, and removal of those cells.
 
 use twin_cluster::{CellChangeError, CellHandle, FIRST_CELL};
 use twin_cluster_harness::cells::{add_cell, ask, make, make_site, put};
@@ -16,11 +16,11 @@ fn first_of(three: &Three) -> Vec<CellHandle> {
     three.nodes.iter().map(|node| node.cluster.clone()).collect()
 }
 
-/// Deletes a site with all that it has, and waits until no node knows of it.
+/// Deletes a site with all its contents, and waits until it is gone from every node's registry.
 async fn delete_site(cells: &[CellHandle], site: &SiteId) {
     led(cells, async |leads| match leads.sites().remove_site(site, true).await {
         Ok(removal) => removal.done().await,
-        // The leader before this one finished it.
+        // The previous leader finished the deletion.
         Err(Refusal::SiteNotFound { .. }) => Ok(()),
         Err(refusal) => Err(refusal),
     })
@@ -52,14 +52,14 @@ async fn a_site_of_a_further_cell_is_deleted_and_its_ids_go_on_above_their_versi
     assert!(again > version, "{again} follows {version}");
     assert_eq!(first[0].mqtt_devices().device_credentials(&twin("stolen")), Ok(locked_out));
 
-    // A later site of that id is another one.
+    // A later site with the same id is a different site.
     make_site(&berlin, &site).await;
     assert!(led(&berlin, async |leads| leads.sites().site(&site).await).await.epoch > epoch);
     assert_eq!(make(&berlin, "label", &site).await, Err(Refusal::OtherSite { site: default }));
     let refused = make(&berlin, "stolen", &site).await;
     assert!(matches!(&refused, Err(Refusal::Invalid { message }) if message.contains("is disabled")), "{refused:?}");
 
-    // One that was placed in the cell and never made there.
+    // A site that the registry placed in the cell, but that was never created there, can be deleted too.
     let begun = SiteId::new("begun").unwrap();
     led(&first, async |leads| leads.registry().place_site(&begun, berlin[0].id()).await).await;
     until("all know of it", || first.iter().all(|node| node.registry().cell_of_site(&begun).unwrap().is_some())).await;
@@ -68,7 +68,7 @@ async fn a_site_of_a_further_cell_is_deleted_and_its_ids_go_on_above_their_versi
     three.stop().await;
 }
 
-/// Asks whichever node leads the first cell to remove another one.
+/// Asks the first cell's leader to remove the cell `name`.
 async fn remove(first: &[CellHandle], name: &str) -> Result<(), CellChangeError> {
     led(first, async |leads| match leads.registry().remove_cell(name).await {
         Err(CellChangeError::Refused(refusal)) => Err(refusal),
@@ -95,7 +95,7 @@ async fn an_empty_cell_is_removed_also_from_a_node_that_was_away_and_its_number_
     let away = (three.active(|_| true).await + 2) % 3;
     three.wires.cut(three.nodes[away].socket, PartitionKind::BothWays);
     let present: Vec<CellHandle> = (1..3).map(|after| first[(away + after) % 3].clone()).collect();
-    // Not found: the answer of the first time was lost.
+    // `NotFound` means that the first attempt succeeded, but its response was lost.
     assert!(matches!(remove(&present, "berlin").await, Ok(()) | Err(CellChangeError::NotFound { .. })));
     let has_none =
         |node: &CellHandle| node.node().stored_groups() == [FIRST_CELL] && !node.node().has_replica_of(number);

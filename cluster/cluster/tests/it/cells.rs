@@ -1,4 +1,4 @@
-//! Several cells on the same nodes: their groups share the links between these, and nothing else.
+//! Several cells on the same nodes. Their Raft groups share only the links between the nodes.
 
 use twin_cluster::{CellHandle, EnrolmentPolicy};
 use twin_cluster_harness::cells::{add_cell, ask, leader, make, make_site, parts, put};
@@ -29,7 +29,7 @@ async fn two_cells_are_led_from_two_nodes_and_each_goes_on_without_the_others_le
             answer => value(answer),
         };
 
-    // Whoever leads the one is cut off; the other one has a majority without it.
+    // Partition the first cell's leader. Both cells still have a majority without that node.
     let cut = leader(&first, |_| true).await;
     three.wires.cut(three.nodes[cut].socket, PartitionKind::BothWays);
     put(&second, |at| at != cut, theirs, 3).await;
@@ -60,7 +60,7 @@ async fn a_second_cell_has_sites_of_its_own_and_no_id_has_twins_in_two_cells() {
     let refused = first[leader(&first, |_| true).await].sites().put_site(&site, EnrolmentPolicy::Open).await;
     assert!(matches!(refused, Err(Refusal::Unavailable { .. })), "{refused:?}");
 
-    // What one cell has, or had last, the other one does not get.
+    // An id that has a twin in one cell cannot be created in the other.
     make(&berlin, "theirs", &site).await.unwrap();
     assert_eq!(make(&first, "theirs", &default).await, Err(Refusal::OtherSite { site: site.clone() }));
     let read = first[leader(&first, |_| true).await].call(&twin("theirs"), TwinCommand::Read, 10).await;
@@ -68,7 +68,7 @@ async fn a_second_cell_has_sites_of_its_own_and_no_id_has_twins_in_two_cells() {
     make(&first, "ours", &default).await.unwrap();
     assert_eq!(make(&berlin, "ours", &site).await, Err(Refusal::OtherSite { site: default.clone() }));
 
-    // An id that is free again goes on above all numbers that it had.
+    // A freed id continues above all its earlier versions.
     make(&first, "passes", &default).await.unwrap();
     let before = document(ask(&first, "passes", || TwinCommand::Read).await).desired_version;
     let deleted = ask(&first, "passes", || TwinCommand::Delete { precondition: Precondition::None }).await;
@@ -76,7 +76,7 @@ async fn a_second_cell_has_sites_of_its_own_and_no_id_has_twins_in_two_cells() {
     let after = document(make(&berlin, "passes", &site).await).desired_version;
     assert!(after > before, "{after} follows {before}");
 
-    // Both at once, many times.
+    // Race both cells for the same id, many times.
     let both = (0..100).map(|number| {
         let (first, berlin, site, default) = (first.clone(), berlin.clone(), site.clone(), default.clone());
         tokio::spawn(async move {
@@ -92,12 +92,12 @@ async fn a_second_cell_has_sites_of_its_own_and_no_id_has_twins_in_two_cells() {
         }
     }
 
-    // The same where one node leads both.
+    // The same holds when one node leads both cells.
     three.prefer(near).await;
     make(&berlin, "late", &site).await.unwrap();
     assert_eq!(make(&berlin, "ours", &site).await, Err(Refusal::OtherSite { site: default.clone() }));
 
-    // All of it is there after a restart, and led from whichever node.
+    // The claims survive restarts, whichever node leads afterwards.
     drop((first, berlin));
     three.restart(near).await;
     three.restart(leads).await;

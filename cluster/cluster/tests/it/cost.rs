@@ -1,5 +1,5 @@
-//! Counts, rather than times, what a report costs between the session and the committer: a turn in place allocates little, and a message to
-//! an actor would show.
+//! Counts the allocations of a report between the session and the committer, instead of timing it. An inline turn
+//! allocates little, so a message to an actor would show.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use twin_transports::server::SubmittedMessage;
 const TWINS: usize = 256;
 /// Most allocations of one update: the row, its shared handle, its key. Measured 3.2.
 const ALLOCATIONS_MAX: f64 = 3.7;
-/// With fewer on this thread, the turns were taken elsewhere.
+/// Fewer allocations than this on the test's thread mean that the turns did not run inline.
 const ALLOCATIONS_MIN: f64 = 2.5;
 
 struct AnswerChannel(mpsc::UnboundedSender<Result<CommandAnswer, Refusal>>);
@@ -57,13 +57,13 @@ async fn a_report_to_an_active_twin_costs_a_few_allocations() {
             reply: ReplyHandle::shared(told.clone(), at as u32),
         };
         let batch: Vec<SubmittedMessage> = (0..TWINS).map(submission).collect();
-        // Turns in place are this thread's, so that counting what this thread allocates counts all of them.
+        // Inline turns run on this thread, so its allocation count covers all of them.
         let cost = allocation_counter::measure(|| world.cluster.submit_all(batch));
         drop(told);
         for _ in 0..TWINS {
             assert_eq!(answers.recv().await, Some(Ok(CommandAnswer::Done)));
         }
-        // The first round makes the properties. A twin that was busy for a moment counts less here, not more.
+        // Skip the first round, which creates the properties. A briefly busy twin can only lower the count.
         if round > 1 {
             per_update = per_update.max(cost.count_total as f64 / TWINS as f64);
         }

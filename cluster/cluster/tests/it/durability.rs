@@ -10,7 +10,7 @@ use twin_storage::StorageOptions;
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn what_was_acknowledged_is_there_after_a_crash() {
     let directory = tempfile::tempdir().unwrap();
-    // None while the files are copied one after the other: together they would be of no one moment.
+    // No checkpoint may run while the files are copied one by one, or the copies would be inconsistent.
     let storage = StorageOptions {
         checkpoint_interval: Duration::from_secs(3600),
         ..StorageOptions::in_directory(directory.path())
@@ -25,7 +25,7 @@ async fn what_was_acknowledged_is_there_after_a_crash() {
             assert_eq!(world.report(&id, &gateway, n, n).await, Ok(CommandAnswer::Done));
         }
     }
-    // A copy of the files as they are now, without any goodbye: what a power cut leaves (as far as synced).
+    // Copy the files without shutting down. As far as they are synced, that is what a power cut leaves.
     let crashed = tempfile::tempdir().unwrap();
     for file in std::fs::read_dir(world.directory.path()).unwrap() {
         let file = file.unwrap();

@@ -1,4 +1,4 @@
-//! The faulty disk as a node's, and as a gateway's.
+//! Adapters that let a node or a gateway use a faulty disk.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,7 @@ use twin_gateway::{OUTBOX_FILE, OutboxDisk};
 use twin_storage::redb::StorageBackend;
 use twin_storage::{DataFileKind, Disk};
 
-/// Of a node.
+/// A faulty disk for a node.
 #[derive(Clone, Debug)]
 pub(crate) struct NodeDisk(pub(crate) FaultyDisk);
 
@@ -30,7 +30,7 @@ impl Disk for NodeDisk {
     }
 }
 
-/// Of a gateway.
+/// A faulty disk for a gateway's outbox.
 #[derive(Clone, Debug)]
 pub(crate) struct GatewayDisk(pub(crate) FaultyDisk);
 

@@ -20,7 +20,8 @@ use twin_storage::{
 use twin_testkit::{until, wait_for};
 use twin_wires::TestNetwork;
 
-/// Answers which cell was asked and whether its node leads, and panics the first time that a cell seals a site.
+/// A feature that answers with the cell that was asked and whether its node leads. It panics the first time that a cell
+/// seals a site.
 struct Probe {
     cell: FeatureContext,
     seals: Arc<AtomicU32>,

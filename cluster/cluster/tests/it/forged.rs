@@ -1,4 +1,4 @@
-//! Packets that come to the port for other nodes with an address that is not their sender's.
+//! Packets with a forged source address on the peer port.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ async fn a_refusal_is_held_against_an_address_that_answers_and_against_no_forged
     let storage = Storage::open(StorageOptions::in_directory(directory.path())).unwrap();
     let cluster = NodeHandle::start(storage, options, Arc::new(SystemClock::new())).await.unwrap().first_cell();
 
-    // The first packet of a gateway, which speaks another protocol than nodes do.
+    // Capture the first packet of a gateway's handshake. The peer port refuses it, since nodes use another protocol.
     let ca = std::fs::read_to_string(directory.path().join("ca.pem")).unwrap();
     let (gateway, tls) = (client_endpoint(socket).unwrap(), quic_client_config(&ca).unwrap());
     let nobody = UdpSocket::bind("127.0.0.1:0").await.unwrap();

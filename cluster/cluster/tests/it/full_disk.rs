@@ -1,4 +1,4 @@
-//! A disk without room is no reason to break the chain.
+//! A full disk stalls the commit chain, but does not break it.
 
 use std::future::Future;
 use std::io;
@@ -22,7 +22,7 @@ use twin_storage::{DataFileKind, DirectoryDisk, Disk, Storage, StorageOptions};
 #[derive(Debug)]
 struct Room {
     full: AtomicBool,
-    /// Writes after which it is full.
+    /// The number of writes until the disk is full.
     writes_left: AtomicU64,
 }
 
@@ -46,7 +46,7 @@ impl Room {
     }
 }
 
-/// A disk of which others take all room for a while.
+/// A disk that other programs fill up temporarily.
 #[derive(Debug)]
 struct SharedDisk {
     inner: DirectoryDisk,
@@ -118,7 +118,7 @@ async fn world() -> (World, Arc<Room>) {
     (World { directory, cluster }, full)
 }
 
-/// Longest wait for an answer. That it came for want of room, and not because a commit took too long, it says itself.
+/// Longest wait for an answer. It can be generous, since the refusal's message tells a full disk from a commit timeout.
 const BOUND: Duration = Duration::from_secs(60);
 
 async fn bounded<T>(what: &str, work: impl Future<Output = T>) -> T {
@@ -140,14 +140,14 @@ async fn what_waits_for_room_is_answered_as_not_known_and_takes_effect_once_when
     assert!(matches!(answer, Err(Refusal::Unavailable { retry_after_ms: 1000.., .. })), "{answer:?}");
     assert!(answer.unwrap_err().to_string().contains("disk is full"));
 
-    // Of the twin that the write was of, too: as it was committed.
+    // Reads still work. The twin with the stalled write returns its committed state.
     let read = bounded("a read of its twin", world.read("d")).await.unwrap();
     assert_eq!(reported(&read), Some(&6.into()));
     bounded("a read of another twin", world.read("other")).await.unwrap();
     bounded("the sites", world.cluster.sites().sites(None, 10)).await.unwrap();
     bounded("a listing", world.cluster.list_twins(TwinQuery { site: None, after: None, limit: 10 })).await.unwrap();
 
-    // Refused with a time to ask again, rather than let to wait with no end.
+    // Further writes are refused with a retry delay, instead of waiting indefinitely.
     let again = bounded("the write, sent again", world.report("d", &gateway, 2, 7)).await;
     assert!(again.as_ref().is_err_and(|refusal| refusal.retry_after().is_some()), "{again:?}");
     let shop = SiteId::new("shop").unwrap();
@@ -171,7 +171,7 @@ async fn what_waits_for_room_is_answered_as_not_known_and_takes_effect_once_when
     world.cluster.node().shutdown().await;
 }
 
-/// A site is read, changed and written. What waits for room is not yet in what is read.
+/// Changing a site is a read-modify-write, and must not be based on rows that lack a stalled write.
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn nothing_is_computed_on_rows_that_lack_what_waits_for_room() {
     let (world, full) = world().await;
@@ -208,8 +208,8 @@ async fn a_node_whose_log_waits_for_room_stops_when_it_is_told_to_and_keeps_what
     world.cluster.node().shutdown().await;
 }
 
-/// A start writes a vote, a barrier and more, and each may be the first that finds no room. The replica's own queue is full of ticks after
-/// 104 s, if its clock goes on: then it waits for itself for ever.
+/// A start writes a vote, a barrier and more, and the disk may fill up at any of them. If the replica's timer kept
+/// ticking meanwhile, its own queue would be full of ticks after 104 s, and it would deadlock.
 #[twin_sim_kernel::test]
 async fn a_start_that_waited_for_room_for_minutes_goes_on_wherever_it_was() {
     let directory = tempfile::tempdir().unwrap();
@@ -234,7 +234,7 @@ async fn a_start_that_waited_for_room_for_minutes_goes_on_wherever_it_was() {
         };
         bounded("the start", waits).await;
         if !starting.is_finished() {
-            // Of the first write minutes, and of the others more than a barrier is waited for.
+            // Stall the first write for minutes, and each later one for longer than a barrier's timeout.
             tokio::time::sleep(if waited == 0 { Duration::from_secs(300) } else { 2 * COMMIT_DEADLINE }).await;
         }
         // The log also waits for writes that a start does not need, such as the committed id. A start that gave up fails below.

@@ -16,7 +16,7 @@ async fn prices(world: &World) -> Vec<Value> {
     history.into_iter().map(|entry| entry.desired.unwrap().patch.as_object().unwrap()["price"].clone()).collect()
 }
 
-/// Gives all commands to the twin before any is waited for.
+/// Submits all commands to the twin before awaiting any of them.
 async fn at_once(world: &World, commands: impl IntoIterator<Item = TwinCommand>) {
     for answer in join_all(commands.into_iter().map(|command| world.submit("label", command))).await {
         answer.unwrap();

@@ -1,4 +1,4 @@
-//! Changes with an idempotency key through the whole of grain, committer and storage.
+//! Changes with an idempotency key, end to end through grain, committer and storage.
 
 use twin_cluster::ClusterOptions;
 use twin_cluster_harness::world::{World, twin};
@@ -32,7 +32,7 @@ async fn send(world: &World, key: &str, n: i64) -> Result<IdempotentAnswer, Refu
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_key_survives_passivation_a_broken_chain_and_a_restart() {
-    // One grain a shard: the others push this one out.
+    // A zero budget leaves one grain per shard, so the other twins evict this one.
     let world = World::with(ClusterOptions {
         grain_memory: twin_core::grain::GrainMemory::new(0),
         ..ClusterOptions::default()
@@ -68,7 +68,7 @@ async fn a_key_survives_passivation_a_broken_chain_and_a_restart() {
     assert_eq!(world.read("label").await.unwrap().desired_version.get(), 3);
 }
 
-/// The repeats overtake the answer of the first, and each other.
+/// The repeats race with the first request's answer, and with each other.
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_change_sent_many_times_at_once_takes_effect_once() {
     let world = World::new().await;

@@ -1,4 +1,4 @@
-//! Twins that are made, deleted and made again.
+//! Twins that are created, deleted and recreated.
 
 use twin_cluster::{EnrolmentPolicy, FIRST_CELL, TwinQuery};
 use twin_cluster_harness::world::{World, put, twin};

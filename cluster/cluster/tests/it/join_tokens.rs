@@ -15,7 +15,7 @@ use twin_storage::{DirectoryDisk, FORMAT_VERSION};
 use twin_testkit::until;
 use twin_wires::TestNetwork;
 
-/// The system's clocks, of which the one on the wall can be put forward.
+/// The system clocks, with a wall clock that can be advanced.
 #[derive(Default)]
 struct PutForward {
     clocks: SystemClock,
@@ -49,7 +49,7 @@ async fn a_join_token_ends_after_an_hour_and_lets_in_nobody_who_cannot_read_what
     for _ in 0..2 {
         assert!(second().await.is_ok());
     }
-    // A member of the release before would not go on with a change of many twins.
+    // A member of the previous release could not resume a change of many twins, so the change is refused.
     let change =
         first.cluster.feature::<Changes>().start(&id("prices"), plan("tags.a = 1", r#"{"price": 2}"#), "t").await;
     assert_eq!(change, Err(ChangeError::NodesTooOld("n2".to_owned())));

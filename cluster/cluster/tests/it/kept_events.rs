@@ -1,4 +1,4 @@
-//! Events of devices that are kept for observers who come back.
+//! Device events that are stored for reconnecting observers.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,19 +15,19 @@ use twin_core::numbers::{Boot, Seq, WallTime};
 use twin_core::refusal::Refusal;
 use twin_testkit::until;
 
-/// Longest wait for anything.
+/// Timeout of every wait.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// A part of what a node keeps, so that few bytes fill it.
+/// A fraction of the default limit on stored events, so that the tests reach it quickly.
 const BYTES_MAX: u64 = KEPT_EVENTS_BYTES_MAX / 8;
-/// More than a page of a replay, and less than what is freed at a time.
+/// Larger than a replay page, and smaller than the amount that one deletion frees.
 const EVENT_BYTES: usize = 75_000;
 
 fn options() -> ClusterOptions {
     ClusterOptions { kept_events_bytes_max: BYTES_MAX, ..ClusterOptions::default() }
 }
 
-/// Tells an event, whose number is its name, until it is acknowledged, as gateways do.
+/// Sends an event named after its number, and retries like a gateway until it is acknowledged.
 async fn tell(world: &World, number: u64, payload_bytes: usize) {
     let payload = "x".repeat(payload_bytes);
     let begun = Instant::now();
@@ -49,7 +49,7 @@ async fn tell(world: &World, number: u64, payload_bytes: usize) {
     }
 }
 
-/// Raises an alarm with this number, which is its name.
+/// Raises an alarm named after its number.
 async fn alarm(world: &World, twin: &str, number: u64) {
     let (sender, seq) = (sender("g"), Seq::new(number));
     let (name, payload) = (number.to_string(), "open".into());
@@ -59,7 +59,7 @@ async fn alarm(world: &World, twin: &str, number: u64) {
     assert_eq!(world.submit(twin, alarm).await, Ok(CommandAnswer::Done));
 }
 
-/// The last kept event before what an observer hears.
+/// The number of the last stored event at or before `id`.
 fn place(id: EventId) -> EventNo {
     id.kept.unwrap().no
 }
@@ -68,7 +68,7 @@ fn replay(world: &World, twin: &'static str, after: EventNo) -> EventReplay {
     world.cluster.replay(Some(after), Arc::new(move |of, _| of.as_str() == twin))
 }
 
-/// The numbers of the next events of a twin, whether some are missing, and whether there may be more.
+/// Reads the next page. Returns its events' numbers, whether events are missing, and whether more may follow.
 async fn next(replay: &mut EventReplay) -> (Vec<u64>, bool, bool) {
     let page = replay.next_page().await.unwrap();
     let numbers = page.events.into_iter().map(|event| match event.kind {
@@ -79,7 +79,7 @@ async fn next(replay: &mut EventReplay) -> (Vec<u64>, bool, bool) {
     (numbers.collect(), page.lacks_some, page.more)
 }
 
-/// The numbers of all that is kept of a twin behind an event, and whether some are missing.
+/// Replays all stored events of a twin after `after`. Returns their numbers, and whether events are missing.
 async fn replayed(world: &World, twin: &'static str, after: EventNo) -> (Vec<u64>, bool) {
     let (mut replay, mut numbers, mut lacks_some) = (replay(world, twin, after), Vec::new(), 0);
     loop {
@@ -121,7 +121,7 @@ async fn the_oldest_events_go_where_there_are_too_many_and_who_missed_them_is_to
     let freed = BYTES_MAX / KEPT_EVENTS_FREED_PART;
     assert!(weight + 2 * freed > BYTES_MAX, "no more than has to go: {kept:?}");
 
-    // The next leader knows how much there is, and where it begins.
+    // The next leader knows the size of the stored events, and where they begin.
     let before = bytes(&world);
     let world = world.restart_with(options()).await;
     until("what is kept is known", || bytes(&world) == before).await;
@@ -147,11 +147,11 @@ async fn events_are_kept_from_the_first_observer_on_until_one_that_comes_back_wo
     let last = observation.begun_at;
     tell(&world, 2, 10).await;
     drop(observation);
-    // The next leader knows that there was one.
+    // The next leader knows that there was an observer, and keeps storing events.
     let world = world.restart_with(options()).await;
     tell(&world, 3, 10).await;
     assert_eq!(replayed(&world, "label", place(last)).await, (vec![2, 3], false));
-    // What was there when the oldest had to go first, and as much again.
+    // Send twice the limit: once to trigger the first deletion, and once more to displace everything stored by then.
     let end = 20 + 2 * BYTES_MAX / EVENT_BYTES as u64;
     for number in 4..=end {
         tell(&world, number, EVENT_BYTES).await;
@@ -181,7 +181,8 @@ async fn an_observer_behind_one_event_gets_those_after_it_over_any_number_of_lea
     let back = world.cluster.observe(Some(Ok(first.id))).await;
     assert!(back.reset.is_some() && back.missed.is_empty());
     assert_eq!(replayed(&world, "label", back.heard.unwrap()).await, (vec![2, 3, 4, 5], false));
-    // An id of before events were kept, one of another cluster, and one of a disk that was set back say nothing of what is kept here.
+    // No position among the stored events follows from an id of an earlier release, of another cluster, or from before
+    // a disk rollback.
     let kept = first.id.kept.unwrap();
     let of_another = StoredEventCursor { life: !kept.life, ..kept };
     let to_come = StoredEventCursor { no: EventNo { term: kept.no.term + 100, ..kept.no }, ..kept };

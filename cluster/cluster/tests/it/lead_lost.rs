@@ -1,4 +1,4 @@
-//! Tests of work in flight when a node loses the lead.
+//! Work in flight when a node loses its leadership.
 
 use std::time::{Duration, Instant};
 
@@ -25,7 +25,7 @@ fn put_in(site: &SiteId) -> TwinCommand {
     TwinCommand::Put { site: Some(site.clone()), tags, desired, precondition: Precondition::None }
 }
 
-/// Makes a site, and twins in it, through the active node among those for which `may` holds.
+/// Creates a site with twins, through the leader among the nodes for which `may` holds.
 async fn make_site(three: &Three, may: impl Fn(usize) -> bool + Copy, site: &SiteId, twins: usize) {
     let active = &async || &three.nodes[three.active(may).await].cluster;
     surely(async || active().await.sites().put_site(site, EnrolmentPolicy::Open).await).await;
@@ -40,12 +40,12 @@ async fn a_deletion_that_another_leader_finished_takes_nothing_that_was_made_sin
     let (store, begun) = (site("store-1"), Instant::now());
     let old = loop {
         make_site(&three, |_| true, &store, 300).await;
-        // Slow enough that it is mostly cut off in the middle.
+        // Slow the network, so that the partition usually interrupts the deletion.
         three.wires.set_weather(NetworkImpairment { delay: Duration::from_millis(30), lost_every: None });
         let deleting = surely(async || {
             let old = three.active(|_| true).await;
             match three.nodes[old].cluster.sites().remove_site(&store, true).await {
-                // The answer of the first time was lost, and the deletion is over.
+                // The first attempt's response was lost, and the deletion has finished.
                 Err(Refusal::SiteNotFound { .. }) if begun.elapsed() < PATIENCE => Ok(None),
                 removal => removal.map(|removal| Some((old, removal))),
             }
@@ -78,7 +78,7 @@ async fn a_deletion_that_another_leader_finished_takes_nothing_that_was_made_sin
             let _ = three.nodes[now].cluster.registry().prefer_node(&format!("n{}", old + 1)).await;
         }
     }
-    // Everything that it would do again is begun before the last of these: it tries five times a second.
+    // A leftover deletion task would retry five times a second, so it would have run by the last of these writes.
     for number in 0..20 {
         let id = twin(&format!("later-{number}"));
         surely(async || three.nodes[three.active(|_| true).await].cluster.call(&id, put_in(&store), 10).await).await;
@@ -99,7 +99,8 @@ async fn a_site_whose_deletion_meets_the_end_of_the_lead_is_answered_for_at_once
     three.stop().await;
 }
 
-/// `false`: the deletion was quicker than the end.
+/// Partitions the leader while it deletes a site, and checks that the caller is answered. Returns `false` if the
+/// deletion got in first.
 async fn is_answered_at_the_end_of_the_lead(three: &Three) -> bool {
     let old = three.active(|_| true).await;
     let cluster = three.nodes[old].cluster.clone();
@@ -108,7 +109,8 @@ async fn is_answered_at_the_end_of_the_lead(three: &Three) -> bool {
         three.nodes[three.active(|_| true).await].cluster.sites().put_site(&store, EnrolmentPolicy::Open).await
     })
     .await;
-    // Slow enough that it is mostly cut off between the proof that it leads and the mark.
+    // Slow the network, so that the partition usually falls between confirming the leadership and committing the
+    // deletion mark.
     three.wires.set_weather(NetworkImpairment { delay: Duration::from_millis(100), lost_every: None });
     let removal = tokio::spawn({
         let (cluster, store) = (cluster.clone(), store.clone());
@@ -117,7 +119,7 @@ async fn is_answered_at_the_end_of_the_lead(three: &Three) -> bool {
     let begun = Instant::now();
     for number in 0.. {
         let (answer, answered) = std::sync::mpsc::channel();
-        // Said at once where the site's gate is closed.
+        // A closed gate refuses the command immediately, which shows that the deletion has begun.
         let reply = ReplyHandle::once(move |put| drop(answer.send(put)));
         cluster.submit(&twin(&format!("late-{number}")), put_in(&store), 10, reply);
         if removal.is_finished() || matches!(answered.try_recv(), Ok(Err(Refusal::Busy { .. }))) {
@@ -152,7 +154,7 @@ async fn a_leader_that_is_cut_off_refuses_nothing_by_what_it_last_knew() {
     make_site(&three, |_| true, &store, 1).await;
     surely(async || {
         match three.nodes[three.active(|_| true).await].cluster.sites().add_gateway(&store, &known, None).await {
-            // The answer of the first time was lost.
+            // The first attempt succeeded, but its response was lost.
             Ok(_) | Err(Refusal::GatewayExists { .. }) => Ok(()),
             Err(refusal) => Err(refusal),
         }
@@ -171,12 +173,12 @@ async fn a_leader_that_is_cut_off_refuses_nothing_by_what_it_last_knew() {
         let no_token = TokenName::new("gone").unwrap();
         let of_tokens = |error| match error {
             TokenError::Refused(refusal) => refusal,
-            // As good as any other that is no "unavailable".
+            // The test only tells `Unavailable` from other refusals, so any other will do.
             other => Refusal::Invalid { message: other.to_string() },
         };
         let of_strangers = |not| match not {
             TokenRejection::Unavailable(refusal) => refusal,
-            // To a client it is a refusal for good.
+            // A client takes any other rejection as permanent.
             other => Refusal::Invalid { message: format!("{other:?}") },
         };
         let here = TwinQuery { site: Some(nowhere.clone()), after: None, limit: 1 };
@@ -210,7 +212,7 @@ async fn a_leader_that_is_cut_off_refuses_nothing_by_what_it_last_knew() {
                 invited.map(drop).map_err(Refusal::from)
             }),
             Box::pin(async {
-                // To a gateway `None` is a refusal for good.
+                // A gateway takes `None` as a permanent refusal.
                 let credential = cluster.gateway_backend().credential(&gateway).await?;
                 let not_found = || Refusal::GatewayNotFound { site: store.clone(), name: unknown.clone() };
                 credential.map(drop).ok_or_else(not_found)
@@ -219,7 +221,7 @@ async fn a_leader_that_is_cut_off_refuses_nothing_by_what_it_last_knew() {
         futures_util::future::join_all(asked).await.into_iter().filter_map(Result::err).collect::<Vec<_>>()
     };
     let is_unavailable = |refusal: &Refusal| matches!(refusal, Refusal::Unavailable { .. });
-    // The first time the token is made.
+    // The first pass creates the token, so that later passes are refused as duplicates.
     let old = loop {
         let leads = three.active(|_| true).await;
         if !asked(leads).await.iter().any(is_unavailable) {
@@ -229,7 +231,7 @@ async fn a_leader_that_is_cut_off_refuses_nothing_by_what_it_last_knew() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     };
     three.wires.cut(three.nodes[old].socket, PartitionKind::BothWays);
-    // It believes that it leads until a lease is over: that is when it would answer from the past.
+    // The old leader believes that it leads until its lease expires. In that window it could answer from stale state.
     let refused = asked(old).await;
     assert_eq!(refused.len(), 21, "{refused:?}");
     for (at, refusal) in refused.iter().enumerate() {

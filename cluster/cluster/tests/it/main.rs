@@ -1,4 +1,5 @@
-//! The cluster on real storage. Sessions are played by the tests, but in `slow_disk`, where they are real.
+//! Integration tests of the cluster on real storage. The tests play the part of gateway sessions, except `slow_disk`,
+//! which uses real ones.
 #![allow(clippy::disallowed_methods, reason = "tests may use the clock")]
 
 mod activation;

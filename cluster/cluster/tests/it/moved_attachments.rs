@@ -1,4 +1,4 @@
-//! Gateways attach ids that are deleted, made again in other sites, and moved between cells.
+//! Gateways attach ids that are deleted, recreated in other sites, and moved between cells.
 
 use twin_cluster_harness::cells::{add_cell, leader};
 use twin_cluster_harness::moves::{Cells, new_site};
@@ -10,16 +10,17 @@ use twin_core::refusal::Refusal;
 
 use super::moves::Random;
 
-/// The history of an id, over all its lives.
+/// The history of an id across all its incarnations.
 #[derive(Clone, Copy, Default)]
 struct IdHistory {
-    /// Position of the site that has a twin of it.
+    /// The index of the site that currently has a twin with this id.
     owner: Option<usize>,
     attachment: u64,
     desired_version: u64,
 }
 
-/// Begins a stay at the site's gateway, which has seen no attachment: only the cells can make the numbers rise.
+/// An attach by the site's gateway that has seen no earlier attachment, so that only the cells can keep the numbers
+/// rising.
 fn attach(site: &SiteId, stay: Stay) -> TwinCommand {
     let gateway = GatewayId { site: site.clone(), name: GatewayName::new("g1").unwrap() };
     let sender = MessageSender { gateway, outbox: OutboxId([1; 16]), stay };

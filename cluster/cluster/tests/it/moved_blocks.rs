@@ -16,7 +16,7 @@ fn blocks(cell: &CellHandle, site: &SiteId) -> Vec<(Bytes, Bytes)> {
     cell.feature_context().reader().scan(BLOCKS.family, &BLOCKS.site_prefix(None, site), None, usize::MAX).unwrap().rows
 }
 
-/// Writes large blocks, so that few make several pages. `None` deletes one.
+/// Writes large blocks, so that a few fill several pages. `None` deletes a block.
 async fn write(cells: &[CellHandle], site: &SiteId, changes: &[(u8, Option<u8>)]) {
     for (number, fill) in changes {
         let key = [&BLOCKS.site_prefix(None, site)[..], &[*number]].concat().into();

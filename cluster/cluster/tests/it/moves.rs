@@ -1,4 +1,4 @@
-//! Sites move between cells, while nodes that have a part in it stop or lose their leads.
+//! Site moves between cells, while the nodes involved stop or lose their leaderships.
 
 use std::time::{Duration, Instant};
 
@@ -15,7 +15,7 @@ use twin_core::value::Value;
 use twin_testkit::until;
 use twin_transports::server::SessionBackend as _;
 
-/// Twins that make several parts of a copy.
+/// Enough twins for a site's copy to have several parts.
 const TWINS: usize = 1000;
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
@@ -40,7 +40,7 @@ async fn a_site_moves_with_all_that_it_has_and_back_again() {
     assert!(matches!(deleted, Ok(_) | Err(Refusal::NotFound { .. })), "{deleted:?}");
     let gateway = GatewayName::new("g1").unwrap();
     led(&cells.first, async |leads| match leads.sites().add_gateway(&site, &gateway, None).await {
-        // The answer of the first time was lost.
+        // The first attempt succeeded, but its response was lost.
         Ok(_) | Err(Refusal::GatewayExists { .. }) => Ok(()),
         Err(refusal) => Err(refusal),
     })
@@ -72,7 +72,7 @@ async fn a_site_moves_with_all_that_it_has_and_back_again() {
         assert_eq!(history.iter().map(|entry| entry.version).collect::<Vec<_>>(), [of_seven.version]);
         let answer = cells.ask(&site, "gone", || TwinCommand::Read).await;
         assert!(matches!(answer, Err(Refusal::NotFound { .. })), "{answer:?}");
-        // The other cell has nothing of it, and says so to nobody.
+        // The other cell does not have the site, and answers with a retryable refusal instead of "not found".
         let other = &other[leader(other, |_| true).await];
         let answer = other.call(&twin("label-7"), TwinCommand::Read, 10).await;
         assert!(answer.as_ref().is_err_and(|refusal| refusal.retry_after().is_some()), "{answer:?}");
@@ -81,7 +81,8 @@ async fn a_site_moves_with_all_that_it_has_and_back_again() {
         assert!(other.sites().site(&site).await.is_err_and(|refusal| refusal.retry_after().is_some()));
     }
 
-    // Nothing but the marks of the site's departure and return, unless the lead has moved.
+    // The observer gets only the markers of the site's departure and return. Its stream ends early if the leadership
+    // has moved.
     while let Ok(Ok(heard)) = tokio::time::timeout(Duration::from_millis(100), observation.events.recv()).await {
         assert!(
             matches!(heard.event, ObserverEvent::Departure { is_deleted: false, .. } | ObserverEvent::Arrival(_)),
@@ -126,7 +127,8 @@ async fn a_move_goes_on_at_whichever_step_the_leaders_of_the_registry_and_of_bot
         let held = || cells.first.iter().position(|node| node.registry().holds_move());
         let at = tokio::select! {
             at = until("the move is held", held) => at,
-            // Cancelled before the point, or taken past it by the next leader, on a machine that does much else.
+            // On a heavily loaded machine, the move may be cancelled before the breakpoint, or taken past it by the
+            // next leader.
             _ = cells.settled(&site, "berlin") => continue,
         };
         left = later;
@@ -140,7 +142,7 @@ async fn a_move_goes_on_at_whichever_step_the_leaders_of_the_registry_and_of_bot
             let new = &cells.berlin[leader(&cells.berlin, |_| true).await];
             let refused = new.call(&twin("unclaimed"), TwinCommand::Read, 10).await;
             assert!(refused.as_ref().is_err_and(|refusal| refusal.retry_after().is_some()), "{refused:?}");
-            // Not `Busy`, after which a gateway stays away longer each time.
+            // The refusal must not be `Busy`, which makes a gateway back off further each time.
             let gateway = GatewayId { site: site.clone(), name: GatewayName::new("g1").unwrap() };
             let hello = cells.first[at].gateway_backend().credential(&gateway).await.map(|_| ());
             // A later leader of the registry may have taken the move further.
@@ -148,14 +150,15 @@ async fn a_move_goes_on_at_whichever_step_the_leaders_of_the_registry_and_of_bot
         }
         drop(cells);
 
-        // The one that drives it, and leads the registry and the old cell, stops; the new cell changes its leader, too.
+        // Restart the node that drives the move and leads the registry and the old cell. Change the new cell's leader
+        // too.
         three.restart(at).await;
         let cells = Cells::of(&three).await;
         cells.berlin[leader(&cells.berlin, |_| true).await].usurp().await;
         cells.first.iter().for_each(|node| node.registry().hold_moves(None));
         let place = cells.settled(&site, "berlin").await;
         if place.cell == "first" {
-            // Nothing was done for ten seconds, on a machine that does much else.
+            // On a heavily loaded machine, the move may have been cancelled after ten seconds without progress.
             assert!(place.reason.is_some_and(|reason| reason.starts_with("stayed: ")), "{point:?}");
             cells.move_to(&site, "berlin").await;
         }
@@ -180,7 +183,7 @@ async fn a_move_can_be_taken_back_while_the_site_is_copied_and_it_goes_on_where_
     new_site(&cells.first, &site).await;
     make(&cells.first, "label", &site).await.unwrap();
 
-    // An operator thinks again.
+    // The operator cancels the move by moving the site back.
     cells.first.iter().for_each(|node| node.registry().hold_moves(Some(MoveBreakpoint::Sealed)));
     cells.begin(&site, "berlin", "").await;
     until("the move is held", || cells.first.iter().any(|node| node.registry().holds_move())).await;
@@ -203,7 +206,7 @@ async fn a_move_can_be_taken_back_while_the_site_is_copied_and_it_goes_on_where_
     three.stop().await;
 }
 
-/// Numbers that follow from a seed.
+/// A seeded xorshift random number generator.
 pub(super) struct Random(pub(super) u64);
 
 impl Random {
@@ -215,7 +218,7 @@ impl Random {
     }
 }
 
-/// Makes a twin in a site, or changes the one that is there. Gives its version, or the site that has it.
+/// Creates or updates a twin in a site. Returns its desired version, or the other site that has the id.
 async fn claim(cells: &Cells, site: &SiteId, id: &str, value: i64) -> Result<u64, SiteId> {
     let desired = twin_core::json::parse(format!("{{\"v\":{value}}}").as_bytes(), "desired").unwrap();
     let put = || TwinCommand::Put {
@@ -231,7 +234,8 @@ async fn claim(cells: &Cells, site: &SiteId, id: &str, value: i64) -> Result<u64
     }
 }
 
-/// Makes an id again and again in sites that want it at once, and deletes it: 25 times, and on until `may_end` holds.
+/// Repeatedly races two sites to create the same id, and sometimes deletes the twin. Runs at least 25 steps, and then
+/// until `may_end` holds.
 async fn quarrel(cells: &Cells, id: &str, sites: &[SiteId], mut random: Random, may_end: impl Fn() -> bool) {
     let (mut owner, mut highest): (Option<SiteId>, u64) = (None, 0);
     for step in (0..i64::MAX).take_while(|step| *step < 25 || !may_end()) {
@@ -281,7 +285,7 @@ async fn an_id_has_one_owner_and_its_versions_rise_while_sites_move_and_want_it_
     }
     let ends = std::sync::atomic::AtomicBool::new(false);
     let (moved, begun) = (std::cell::Cell::new(0_usize), Instant::now());
-    // However slow the moves are beside the quarrels.
+    // Keep racing until enough moves have completed, however slow they are.
     let may_end = || moved.get() > 3 || begun.elapsed() > PATIENCE;
     let quarrels = async {
         let quarrels = (1..=6).map(|seed| {

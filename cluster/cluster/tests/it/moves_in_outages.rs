@@ -37,14 +37,15 @@ fn hold_moves(cells: &Cells, point: Option<MoveBreakpoint>) {
     }
 }
 
-/// Begins a move and holds it at a point. Returns the node that drives it.
+/// Starts a move and pauses it at a breakpoint. Returns the node that drives it.
 async fn held_move(cells: &Cells, site: &SiteId, (from, to): (&str, &str), point: MoveBreakpoint) -> usize {
     let begun = Instant::now();
     loop {
         hold_moves(cells, Some(point));
         cells.begin(site, to, "a test").await;
         let held = || cells.first.iter().position(|node| node.registry().holds_move());
-        // On a machine that does much else it may be cancelled before the point, or taken past it by the next leader.
+        // On a heavily loaded machine, the move may be cancelled before the breakpoint, or taken past it by the next
+        // leader.
         let place = tokio::select! {
             at = until("the move is held", held) => return at,
             place = cells.settled(site, to) => place,
@@ -57,7 +58,7 @@ async fn held_move(cells: &Cells, site: &SiteId, (from, to): (&str, &str), point
     }
 }
 
-/// Stops all nodes but one, lets that one go on with its move alone for a while, and starts the others again.
+/// Stops all nodes but `survivor`, lets that node try to continue the move alone for a while, and restarts the others.
 async fn leave_alone(three: &mut Three, survivor: usize, site: &SiteId) {
     let mut stopped = Vec::new();
     for at in (0..3).rev().filter(|at| *at != survivor) {

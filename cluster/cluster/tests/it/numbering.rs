@@ -1,4 +1,4 @@
-//! Stays and numbers through the whole of grain, committer and storage.
+//! Stays and message numbers, end to end through grain, committer and storage.
 
 use std::sync::Arc;
 
@@ -81,8 +81,8 @@ impl AnswerReceiver for AnswerChannel {
     }
 }
 
-/// Batches of one session, each with a report for every twin (so that grains are free at times, taken at others, and still
-/// being loaded at first), while others read the same twins from several tasks.
+/// One session submits batches with reports for every twin, while several tasks read the same twins. So a batch finds
+/// grains idle, locked, and at first still loading.
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn batches_and_readings_at_once_keep_the_order_of_each_twin() {
     const TWINS: u64 = 40;
@@ -114,7 +114,7 @@ async fn batches_and_readings_at_once_keep_the_order_of_each_twin() {
     let (told, mut answers) = mpsc::unbounded_channel();
     let told: Arc<dyn AnswerReceiver> = Arc::new(AnswerChannel(told));
     for number in 1..=BATCHES {
-        // Each twin twice in a batch: the second time its seat is held by the batch itself.
+        // Each twin appears twice in a batch, so the second time the batch itself holds its grain's lock.
         let batch = (0..2 * TWINS).map(|at| SubmittedMessage {
             twin: twin(&format!("s{}", at % TWINS)),
             command: report(&gateway, 2 * number - 1 + at / TWINS, 2 * number + at / TWINS),

@@ -1,4 +1,4 @@
-//! Leadership lost and taken again, and grains that come and go.
+//! Leadership that is lost and regained, and grains that are evicted and reloaded.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ async fn a_lead_that_is_lost_and_taken_again_loses_nothing_acknowledged_and_doub
     while number <= 600 {
         assert!(tokio::time::Instant::now() < deadline, "stuck at {number} after {refused} refusals");
         windows += 1;
-        // A window of reports in flight, as a gateway has them; a usurper in the middle of every third.
+        // Keep a window of reports in flight, as a gateway does, and depose the leader during every third window.
         let window: Vec<u64> = (number..(number + 20).min(601)).collect();
         let answers = window.iter().map(|n| world.report("s", &gateway, *n, *n));
         let reports = futures_util::future::join_all(answers);
@@ -112,7 +112,7 @@ async fn grains_yield_to_packed_twins_which_follow_reports_and_end_with_the_lead
     }
     assert!(world.cluster.stats().packed_twins > 1140, "{:?}", world.cluster.stats());
 
-    // As the columns of a query do.
+    // Charge the shared budget, as the query engine's columns do.
     let mut charge = twin_core::grain::MemoryCharge::new(&memory);
     charge.set(550 << 10);
     twin_testkit::until("the budget holds", || memory.bytes() + budgets.packed_bytes() <= memory.shared_bytes_max())

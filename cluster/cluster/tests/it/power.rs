@@ -1,8 +1,8 @@
-//! Power cuts under a whole node: what it answered is there when it starts again, versions never went back, and what is sent again takes
-//! effect once.
+//! Power cuts of a whole node. After a restart, every acknowledged write is present, no version has gone back, and a
+//! retried report takes effect once.
 //!
-//! See [`PowerCuts`] for how to choose at which calls to the disk it goes. Threads and timers decide what a call is, so a run is not repeated to
-//! the call.
+//! See [`PowerCuts`] for how to choose the disk calls at which the power is cut. Threads and timers affect the sequence
+//! of calls, so a run is not exactly reproducible.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,26 +22,26 @@ use twin_storage::{Storage, StorageOptions};
 
 use crate::faulty_disk::NodeDisk;
 
-/// Of a script's calls so many are one that meets a cut, unless all do.
+/// By default, the power is cut at every seventh disk call of the script.
 const STRIDE: u64 = 7;
-/// A script has at least so many calls.
+/// The script must make at least this many disk calls.
 const CALLS_MIN: u64 = 60;
 const ROUNDS: u64 = 4;
-/// Reports of a round, which are under way together.
+/// Reports per round, which are in flight together.
 const REPORTS: u64 = 5;
-/// Longest wait for an answer where there is power.
+/// Longest wait for an answer while the disk has power.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Interval between checks of whether the disk still has power. Without power a command may never be answered; an answer later than this
 /// counts as lost.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A node, and the disk whose power may go.
+/// A node, and its disk, whose power can be cut.
 struct Node {
     cluster: CellHandle,
     disk: FaultyDisk,
 }
 
-/// Waits for an answer, while the disk has power. `None`: it has none, and none came.
+/// Waits for an answer while the disk has power. `None` if the power was cut and no answer came.
 async fn with_power<T>(disk: &FaultyDisk, answer: impl Future<Output = T>) -> Option<T> {
     let mut answer = std::pin::pin!(answer);
     let deadline = tokio::time::Instant::now() + PATIENCE;
@@ -59,7 +59,7 @@ async fn with_power<T>(disk: &FaultyDisk, answer: impl Future<Output = T>) -> Op
 
 async fn start(disk: &FaultyDisk) -> Option<Node> {
     let mut options = StorageOptions::on_disk(Arc::new(NodeDisk(disk.clone())));
-    // Many of them in a script.
+    // Frequent checkpoints, so that many run during the script.
     options.checkpoint_interval = Duration::from_millis(5);
     let storage = Storage::open(options).ok()?;
     let start = NodeHandle::start(storage, ClusterOptions::default(), Arc::new(SystemClock::new()));
@@ -70,9 +70,10 @@ async fn start(disk: &FaultyDisk) -> Option<Node> {
 /// The node's answers about a twin.
 #[derive(Debug, Default)]
 struct AnsweredTwinState {
-    /// Incarnation, and versions of tags, desired and reported: the highest that were answered.
+    /// The highest incarnation, and versions of tags, desired and reported, that the node has returned.
     versions: [u64; 4],
-    /// The last answer: is it there? `None` while a change is under way, or was never answered.
+    /// Whether the twin exists, according to the last answer. `None` while a change is in flight, or if it was never
+    /// answered.
     exists: Option<bool>,
 }
 
@@ -85,7 +86,7 @@ fn versions(document: &TwinDocument) -> [u64; 4] {
     ]
 }
 
-/// The number of the last report that took effect; 0: none did.
+/// The number of the last report that took effect; 0 if none did.
 fn value_of(document: &TwinDocument) -> u64 {
     match reported(document) {
         None => 0,
@@ -108,16 +109,16 @@ impl AnsweredTwinState {
 #[derive(Debug, Default)]
 struct Witness {
     steady: AnsweredTwinState,
-    /// Deleted and made again in each round.
+    /// The twin that is recreated and deleted in each round.
     mortal: AnsweredTwinState,
-    /// Reports of the steady twin: numbers sent, and the highest with all before it acknowledged.
+    /// The highest report number sent to the steady twin. `acked` is the highest up to which all are acknowledged.
     sent: u64,
     acked: u64,
 }
 
 async fn call(node: &Node, id: &str, command: TwinCommand) -> Option<Result<CommandAnswer, Refusal>> {
     let answer = with_power(&node.disk, node.cluster.call(&twin(id), command, 100)).await;
-    // The storage failed, or nobody leads any more.
+    // `Unavailable` means that the storage failed or the node no longer leads. Treat it as no answer.
     answer.filter(|answer| !matches!(answer, Err(Refusal::Unavailable { .. })))
 }
 
@@ -130,7 +131,7 @@ impl Witness {
         Some(())
     }
 
-    /// Sends all reports that were not acknowledged, and some more.
+    /// Resends all unacknowledged reports, and `more` new ones.
     async fn report(&mut self, node: &Node, more: u64) -> Option<()> {
         self.sent += more;
         let gateway = sender("g");
@@ -152,7 +153,7 @@ impl Witness {
         Some(())
     }
 
-    /// `None`: the power went.
+    /// Runs the workload. Returns `None` if the power was cut.
     async fn script(&mut self, node: &Node, when: &str) -> Option<()> {
         for round in 0..ROUNDS {
             self.made(node, "steady", when).await?;
@@ -198,14 +199,15 @@ impl Witness {
     }
 }
 
-/// Says whether the script came so far.
+/// Runs the script with a power cut at disk call `call_number`, restarts the node and verifies it. Returns whether the
+/// script reached that call.
 async fn cut(call_number: u64, fate: PowerCutEffect, seed: u64) -> bool {
     let when = format!("seed {seed}, {fate:?} at call {call_number}");
     let (disk, mut witness) = (FaultyDisk::new(), Witness::default());
     disk.cut_at(call_number, fate, seed ^ call_number);
     if let Some(node) = start(&disk).await {
         let _whole = witness.script(&node, &when).await;
-        // What has no power does not stop by itself.
+        // A node without power does not stop by itself.
         with_power(&disk, node.cluster.node().shutdown()).await;
     }
     let came_so_far = disk.is_off();
@@ -213,7 +215,7 @@ async fn cut(call_number: u64, fate: PowerCutEffect, seed: u64) -> bool {
     let node = start(&disk).await.unwrap_or_else(|| panic!("{when}: the node does not start"));
     witness.verify(&node, &when).await;
 
-    // It goes on: what was not acknowledged is sent again, and each report has one effect.
+    // The node works again: unacknowledged reports are retried, and each takes effect once.
     witness.made(&node, "steady", &when).await.expect("answered");
     let attach = TwinCommand::Attach {
         sender: sender("g"),
@@ -239,7 +241,7 @@ fn a_node_that_loses_power_keeps_what_it_answered_and_no_version_goes_back() {
     loop {
         let mut came_so_far = true;
         for fate in cuts.fates(number) {
-            // Of its own: with it ends what still runs without power.
+            // Use a new runtime for each cut, so that shutting it down ends the tasks that are stuck on the dead disk.
             let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
             came_so_far &= runtime.block_on(cut(number, fate, cuts.seed));
             runtime.shutdown_timeout(LOOK_INTERVAL);

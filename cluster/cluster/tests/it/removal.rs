@@ -1,4 +1,4 @@
-//! Sites and gateways that go, and what is known of them afterwards.
+//! Deletion of sites and gateways, and what is remembered of them afterwards.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use twin_transports::frames::device::Call;
 use twin_transports::link::LinkRoute;
 use twin_transports::server::{Downlink, SessionBackend as _, VerifiedHello};
 
-/// Why a session ended.
+/// A downlink that records the code with which its session was closed.
 #[derive(Default)]
 struct Link(Mutex<Option<&'static str>>);
 
@@ -71,7 +71,7 @@ async fn a_gateway_that_is_made_again_cannot_bring_a_disk_from_the_drawer() {
     let world = World::new().await;
     let gateway = GatewayId { site: SiteId::default_site(), name: GatewayName::new("g").unwrap() };
     let open = async |world: &World, hello: VerifiedHello| {
-        // As if it was proven with the key that holds now.
+        // Pretend that the hello was verified with the current key.
         let credential = world.cluster.gateway_backend().credential(&hello.gateway).await.unwrap();
         let hello = VerifiedHello { key: credential.map_or(hello.key, |credential| credential.key), ..hello };
         let link = Arc::new(Link::default());
@@ -109,7 +109,7 @@ async fn a_site_that_is_marked_goes_after_a_restart_without_being_asked_for() {
     for number in 0..300 {
         before = Some(document(world.cluster.call(&twin(&format!("l-{number}")), put_in(&store), 10).await));
     }
-    // Begun, and not waited for.
+    // Start the deletion without waiting for it.
     world.cluster.sites().remove_site(&store, true).await.unwrap();
     let refused = world.cluster.call(&twin("new"), put_in(&store), 10).await;
     assert!(matches!(refused, Err(Refusal::SiteDeleting { .. } | Refusal::SiteNotFound { .. })), "{refused:?}");
@@ -153,13 +153,13 @@ async fn the_twins_of_a_removed_gateway_go_after_a_restart_without_being_asked_f
         world.cluster.gateway_backend().submit_urgent(&twin(&format!("l-{number}")), command, 100, reply);
         assert!(matches!(answered.await.unwrap(), Ok(CommandAnswer::Attached { .. })));
     }
-    // Begun, and not waited for: the node stops long before it is done.
+    // Start the deletion without waiting for it. The node stops long before it finishes.
     world.cluster.sites().remove_gateway_with_twins(&store, &gone.gateway.name).await.unwrap();
 
     let world = world.restart().await;
     wait_for("the gateway's twins are deleted", async || twins_of(&world.cluster, &store).await, |left| *left <= 30)
         .await;
-    // Asked again it is done, and a gateway of that name keeps what it serves.
+    // A repeated request completes, and leaves the other gateway's twins alone.
     let again = world.cluster.sites().remove_gateway_with_twins(&store, &gone.gateway.name).await.unwrap();
     again.done().await.unwrap();
     assert_eq!(twins_of(&world.cluster, &store).await, 30, "those of the other gateway");
@@ -175,7 +175,7 @@ async fn of_a_twin_that_comes_and_its_site_that_goes_at_once_only_one_succeeds()
         let id = twin(&format!("l-{round}"));
         let put = world.cluster.call(&id, put_in(&store), 10);
         let remove = async {
-            // Sometimes a little later.
+            // Vary the timing of the race.
             for _ in 0..round % 7 {
                 tokio::task::yield_now().await;
             }
@@ -233,9 +233,9 @@ async fn an_attach_makes_no_twin_in_a_site_that_goes() {
     assert!(matches!(world.read("a").await, Err(Refusal::NotFound { .. })));
 }
 
-/// A twin that is put into a site may be anywhere between the look at the site's row and its commit when the site goes. Held there,
-/// by an answer that its grain cannot get rid of, it shows whether the deletion waits for it: without that the site would be gone by
-/// the time that the twin is committed into it.
+/// When a site is deleted, a PUT into it may be anywhere between the check of the site's row and its commit. The test
+/// stalls the PUT there, with a reply callback that blocks its grain, and checks that the deletion waits. Otherwise the
+/// twin would be committed into a site that no longer exists.
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_site_does_not_go_while_a_twin_is_on_its_way_into_it() {
     let world = World::new().await;
@@ -250,16 +250,16 @@ async fn a_site_does_not_go_while_a_twin_is_on_its_way_into_it() {
     });
     world.cluster.submit(&late, TwinCommand::Read, 0, hold);
     tokio::task::spawn_blocking(move || held.recv_timeout(Duration::from_secs(60))).await.unwrap().unwrap();
-    // One more before it, so that it has to wait.
+    // Queue another command first, so that the PUT has to wait.
     world.cluster.submit(&late, TwinCommand::Read, 0, ReplyHandle::once(|_| ()));
     let (answer, answered) = tokio::sync::oneshot::channel();
     world.cluster.submit(&late, put_in(&store), 10, ReplyHandle::once(move |put| drop(answer.send(put))));
 
     let (cluster, going) = (world.cluster.clone(), store.clone());
     let mut removal = tokio::spawn(async move { cluster.sites().remove_site(&going, true).await?.done().await });
-    // From when it is asked for nobody else comes in.
+    // Once the deletion is requested, the gate admits no further twins.
     let begun = tokio::time::Instant::now();
-    // Twins of other activators: that of the one that is held stands still.
+    // Probe with twins of other activators, since the stalled twin's activator is blocked.
     let activator = |twin: &TwinId| twin_cluster::twin_hash(twin) as usize / GRAIN_SHARDS % ACTIVATORS;
     let others =
         (0..).map(|number| twin(&format!("other-{number}"))).filter(|other| activator(other) != activator(&late));

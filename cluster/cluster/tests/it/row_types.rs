@@ -32,12 +32,13 @@ fn rows(cell: &CellHandle, row_type: &RowType) -> Vec<(Bytes, Bytes)> {
     cell.feature_context().reader().scan(row_type.family, row_type.prefix, None, usize::MAX).unwrap().rows
 }
 
-/// The names of the owned types of which a cell has rows.
+/// The names of the owned row types for which a cell has rows.
 fn present(cell: &CellHandle) -> Vec<&'static str> {
     owned_types().filter(|row_type| !rows(cell, row_type).is_empty()).map(|row_type| row_type.name).collect()
 }
 
-/// Gives the site and its twin a row of every owned type: by real operations, and else a sample made from the declaration.
+/// Gives the site and its twin a row of every owned type: by real operations, or else as a sample built from the type's
+/// declaration.
 async fn fill(cell: &CellHandle) -> Result<(), Refusal> {
     let (site, twin) = (SiteId::new(SITE).unwrap(), twin(TWIN));
     // A node that has just joined announces its features a moment later.
@@ -69,7 +70,7 @@ async fn fill(cell: &CellHandle) -> Result<(), Refusal> {
             RowOwner::Site(SiteLocator::Value) => [row_type.prefix, &[7; 32]].concat().into(),
             _ => row_type.twin_key(&twin),
         };
-        // A move decodes a will, and the site in a value.
+        // A move decodes wills, and rows that have their site in the value, so those must be valid.
         RowChange::put(
             row_type.family,
             key,

@@ -1,4 +1,4 @@
-//! Several nodes that act as one.
+//! Clusters of several nodes: replication, failover and membership.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,7 +22,8 @@ async fn followers_that_restart_cost_no_election_and_get_what_they_missed_from_t
     let mut three = Three::start().await;
     let term = |three: &Three, leads: usize| three.nodes[leads].cluster.overview().unwrap().nodes[leads].groups[0].term;
     let mut were_quiet = 0;
-    // A starved machine has elections of its own; where restarts cost one, each does.
+    // A starved machine causes spurious elections, so allow several rounds. If restarts caused elections, every round
+    // would have one.
     for round in 0..10 {
         let leads = three.active(|_| true).await;
         let before = term(&three, leads);
@@ -48,7 +49,7 @@ async fn a_node_that_is_given_no_name_or_that_of_another_keeps_its_own() {
         three.restart_as(1, given).await;
         three.prefer(1).await;
         let nodes = || three.nodes[1].cluster.overview().map_or_else(|_| Vec::new(), |view| view.nodes);
-        // It says where it is reached and what it is called in one go.
+        // A node announces its address and its name together, so the new address shows that the name was processed.
         let http = format!("http://{given}");
         until("it has said who it is", || nodes().get(1).is_some_and(|node| node.http.as_deref() == Some(&http))).await;
         let names: Vec<String> = nodes().into_iter().map(|node| node.name).collect();
@@ -97,7 +98,7 @@ async fn a_copy_lacks_nothing_that_is_older_than_it_says() {
     let aside = (leads + 1) % 3;
     let standby = &three.nodes[aside];
     let copied = async || value(standby.cluster.read_copy(&twin("t"), TwinCommand::Read).await);
-    // Looked at in this order: a pause between the two makes the copy older.
+    // Read the elapsed time first: a pause between the two reads then only makes the replica look older.
     let covers = |written: Instant| {
         let since = written.elapsed();
         standby.cluster.staleness().is_some_and(|age| age < since)
@@ -124,7 +125,7 @@ async fn a_copy_lacks_nothing_that_is_older_than_it_says() {
 async fn a_leader_that_is_cut_off_answers_nothing_from_the_past_and_its_observers_read_anew() {
     let three = Three::start().await;
     let begun = Instant::now();
-    // Again where the lead moves by itself meanwhile.
+    // Retry if the leadership happens to move meanwhile.
     let (old, mut observation) = loop {
         let old = three.put(|_| true, "t", 1).await;
         let mut observation = three.nodes[old].cluster.observe(None).await;
@@ -135,7 +136,7 @@ async fn a_leader_that_is_cut_off_answers_nothing_from_the_past_and_its_observer
     };
     let last = observation.begun_at;
     three.wires.cut(three.nodes[old].socket, PartitionKind::BothWays);
-    // It believes that it leads until a lease is over: that is when it would answer from the past.
+    // The old leader believes that it leads until its lease expires. In that window it could answer from stale state.
     assert!(three.nodes[old].read("t").await.is_err(), "no quorum says that this is the newest");
     three.put(|at| at != old, "t", 3).await;
     for _ in 0..20 {
@@ -159,7 +160,8 @@ async fn a_leader_that_is_cut_off_answers_nothing_from_the_past_and_its_observer
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn two_of_three_go_on_without_the_active_one_and_it_comes_back() {
     let mut three = Three::start().await;
-    // A starved machine may fail a handover, or elect the same node again; without handovers the lead stays each time.
+    // A starved machine may fail a handover or re-elect the same node, so allow several rounds. Without handovers, the
+    // leader would stay the same in every round.
     for round in 1.. {
         let old = three.put(|_| true, "t", 1).await;
         assert!(
@@ -197,7 +199,7 @@ async fn a_node_that_joins_late_gets_what_the_log_no_longer_has() {
     let joined = vec![None, Some(told_second), Some(told_third)];
     let three = Three { nodes: vec![first, second, third], joined, wires };
     three.whole().await;
-    // Again where the handover is refused, or the first node is elected once more.
+    // Retry if the handover is refused, or the first node is re-elected.
     let read = surely(async || {
         if three.nodes[0].cluster.role() == NodeRole::Active {
             three.nodes[0].cluster.hand_over().await?;
@@ -245,7 +247,8 @@ async fn a_node_that_was_alone_until_now_can_be_joined_at_once() {
     let storage = Storage::open(StorageOptions::in_directory(directory.path())).unwrap();
     let alone =
         NodeHandle::start(storage, ClusterOptions::default(), Arc::new(SystemClock::new())).await.unwrap().first_cell();
-    // What its log no longer has goes to the next node as it was until now: with a founder that others did not need to reach.
+    // Wait until the log is purged. The next node then gets a snapshot from the time when the founder was alone and had
+    // no peer address.
     let begun = Instant::now();
     while alone.log_begins_at().is_none() {
         let command = TwinCommand::Put {
@@ -277,7 +280,7 @@ async fn a_node_that_is_away_stops_no_writes_however_much_it_misses() {
     let leads = three.active(|_| true).await;
     let away = (leads + 1) % 3;
     three.wires.cut(three.nodes[away].socket, PartitionKind::BothWays);
-    // Twice what the log may hold.
+    // Write twice as much as the log can hold.
     for (id, text) in more_than(2 * LOG_BYTES, "t") {
         three.put(|at| at != away, &id, &text).await;
     }
@@ -287,7 +290,7 @@ async fn a_node_that_is_away_stops_no_writes_however_much_it_misses() {
     let leads = three.active(|_| true).await;
     let other = (0..3).find(|at| ![away, leads].contains(at)).unwrap();
     three.wires.cut(three.nodes[other].socket, PartitionKind::BothWays);
-    // Only the one that was away can confirm this.
+    // This write needs the acknowledgement of the node that was offline.
     three.put(|at| at != other, "t", 8).await;
     three.wires.heal();
     three.stop().await;
@@ -352,7 +355,7 @@ async fn a_replaced_node_is_removed_although_its_replacement_leads_first() {
     let disk = Arc::new(DirectoryDisk::new(directory.path()));
     let (new, _) = first.join_with(&token, Arc::new(SystemClock::new()), disk, directory, "n4", &three.wires).await;
     while new.cluster.role() != NodeRole::Active {
-        // Refused until the node votes.
+        // Refused until the new node is a voter.
         drop(first.cluster.registry().prefer_node("n4").await);
         tokio::time::sleep(Duration::from_millis(1)).await;
     }

@@ -1,5 +1,5 @@
-//! Many gateways at a node whose disk is slow, through real sessions: what there is no room for waits in their outboxes, up to their
-//! caps, and all of it goes when the disk is fast again.
+//! Many gateways with real sessions, on a node with a slow disk. Reports that the node has no capacity for wait in the
+//! outboxes, up to their limits, and all are delivered once the disk is fast again.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -21,13 +21,13 @@ use twin_transports::tls::{NodeCertificates, SERVER_NAME};
 
 use crate::faulty_disk::{GatewayDisk, NodeDisk};
 
-/// Far below what the gateways have between them.
+/// The node's admission budget: far below the total size of the gateways' outboxes.
 const BUDGET_BYTES: usize = 512 * 1024;
 const GATEWAYS: usize = 16;
 const DEVICES: u64 = 8;
-/// Reports of one call.
+/// Reports per call of `report_all`.
 const AT_ONCE: u64 = 64;
-/// Of each write and sync: a commit takes some of them.
+/// The delay of each write and sync. A commit needs several.
 const SLOW: Duration = Duration::from_millis(15);
 const DEADLINE: Duration = Duration::from_secs(120);
 
@@ -70,7 +70,7 @@ impl Store {
                 file: None,
             };
             let mut options = Options::new(&node, credentials, folder.path().join(format!("g{number}")));
-            // Nobody else's disk is slow.
+            // Give each gateway a fast simulated disk, so that only the node's is slow.
             options.disk = Some(Arc::new(GatewayDisk(FaultyDisk::new())));
             options.outbox_bytes_max = OUTBOX_BYTES_MIN;
             options.coalesce = false;
@@ -93,7 +93,8 @@ impl Store {
     }
 }
 
-/// Reports to each of its devices in turn until `stop`; how many reports were taken, and how many were refused for the cap.
+/// Sends reports for the gateway's devices in turn until `stop` is set, and returns how many were accepted. Increments
+/// `full` the first time that the outbox is full.
 async fn flood(number: usize, gateway: Gateway, stop: Arc<AtomicBool>, full: Arc<AtomicU64>) -> u64 {
     let (mut taken, mut was_full) = (0, false);
     while !stop.load(Ordering::Relaxed) {
@@ -138,7 +139,7 @@ async fn a_slow_disk_fills_outboxes_to_their_caps_and_nothing_else_and_all_goes_
         look();
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
-    // Full is no end: what is acked makes room, and so it goes on.
+    // Full outboxes do not stop progress: each acknowledgement makes room for more reports.
     let acked = store.acked();
     while store.acked() < acked + GATEWAYS as u64 * DEVICES {
         assert!(begun.elapsed() < DEADLINE, "nothing goes any more");
@@ -163,10 +164,10 @@ async fn a_slow_disk_fills_outboxes_to_their_caps_and_nothing_else_and_all_goes_
     println!(
         "{reports} reports, slow for {slow_for:?}; at most {peak_bytes} bytes admitted of {BUDGET_BYTES}, {fullest_bytes} in an outbox of {OUTBOX_BYTES_MIN}; {refused} of {commands} commands refused"
     );
-    // What is being refused counts for a moment, too.
+    // A batch that is being refused is briefly counted too.
     assert!(peak_bytes <= 2 * BUDGET_BYTES as u64, "{peak_bytes}");
     assert!(fullest_bytes <= OUTBOX_BYTES_MIN, "{fullest_bytes}");
-    // Credit keeps back what would be refused: sent again and again, it would be work for nothing.
+    // Credit holds back reports that would be refused, since retrying them would be wasted work.
     assert!(refused * 100 <= reports, "{refused} of {reports} refused");
 
     for (number, taken) in taken.into_iter().enumerate() {
@@ -176,7 +177,8 @@ async fn a_slow_disk_fills_outboxes_to_their_caps_and_nothing_else_and_all_goes_
         for device in 0..DEVICES.min(taken) {
             let answer = store.cluster.call(&label(number, device), TwinCommand::Read, 0).await.unwrap();
             let CommandAnswer::Document { document, .. } = answer else { panic!("{answer:?}") };
-            // Its last report, and each of them once: the first version is 1, and the attach's report made the second.
+            // The twin has its last report, and each report took effect once. The version starts at 1, and the setup's
+            // report made it 2.
             let reports = taken / DEVICES + u64::from(taken % DEVICES > device);
             let last = (reports - 1) * DEVICES + device + 1;
             assert_eq!(document.reported.as_object().unwrap().get("n"), Some(&last.cast_signed().into()));

@@ -11,23 +11,23 @@ use twin_wires::TestNetwork;
 
 use super::faulty_disk::NodeDisk;
 
-/// Of each write and sync: far more than those of a machine that does much else.
+/// The delay of each write and sync: far longer than they take even on a heavily loaded machine.
 const SLOW: Duration = Duration::from_millis(250);
 
-/// Of two nodes one votes, and each write waits for its disk.
+/// In a cluster of two nodes only one votes, so every write waits for that node's disk.
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn an_active_node_whose_disk_is_slow_gives_the_lead_to_one_whose_disk_is_quick() {
     let (disk, wires) = (FaultyDisk::new(), TestNetwork::new().unwrap());
     let (clock, its_disk) = (Arc::new(SystemClock::new()), Arc::new(NodeDisk(disk.clone())));
     let first = Member::found_by(clock.clone(), its_disk, tempfile::tempdir().unwrap(), &wires).await;
-    // Not this machine's: that may be as slow while others use it.
+    // Use a simulated disk, since the machine's real disk may be just as slow under load.
     let quick = Arc::new(NodeDisk(FaultyDisk::new()));
     let (second, _) = first.join_by(clock, quick, tempfile::tempdir().unwrap(), "n2", &wires).await;
     disk.be_slow(SLOW);
     let begun = Instant::now();
     for number in 0.. {
         let is_second = second.cluster.role() == NodeRole::Active;
-        // Refused while the lead moves.
+        // Writes are refused while the leadership moves.
         let written = if is_second { second.put("t", number).await } else { first.put("t", number).await };
         if is_second && written.is_ok() {
             break;

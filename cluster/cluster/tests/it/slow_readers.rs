@@ -1,4 +1,4 @@
-//! Clients that do not read what a standby gets for them.
+//! Clients that do not read the responses that a standby forwards to them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,11 +10,11 @@ use twin_cluster_harness::nodes::{Member, PATIENCE};
 use twin_testkit::until;
 use twin_wires::TestNetwork;
 
-/// More than all that is under way between two nodes at a time was ever bounded by.
+/// Larger than any limit on the data in flight between two nodes.
 const ANSWER_BYTES: usize = 48 * 1024 * 1024;
 const SLOW: usize = 8;
 
-/// A second node, and the active one as it knows it.
+/// Starts a standby. Returns it, and the leader as the standby knows it.
 async fn standby_of(first: &Member, wires: &TestNetwork) -> (Member, membership::ClusterMember) {
     let (second, _) = first.join("n2", wires).await;
     let active = || match second.cluster.role() {
@@ -33,7 +33,7 @@ async fn answers_that_nobody_reads_keep_nobody_else_from_one() {
     first.cluster.node().on_forwarded(Arc::new(|(mut stream, _)| {
         tokio::spawn(async move {
             let chunk = vec![7; 64 * 1024];
-            // Ends with its client.
+            // The write fails once the client has disconnected.
             for _ in 0..ANSWER_BYTES / chunk.len() {
                 if stream.write_all(&chunk).await.is_err() {
                     return;
@@ -61,7 +61,7 @@ async fn answers_that_nobody_reads_keep_nobody_else_from_one() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_download_has_as_much_under_way_as_fills_a_long_way() {
-    /// 30 MB/s where a round trip takes 100 ms.
+    /// Enough for 30 MB/s at a round-trip time of 100 ms.
     const UNDER_WAY_BYTES: usize = 3_000_000;
     let wires = TestNetwork::new().unwrap();
     let first = Member::found(&wires).await;
@@ -71,7 +71,7 @@ async fn a_download_has_as_much_under_way_as_fills_a_long_way() {
         let sent = Arc::clone(&sending);
         tokio::spawn(async move {
             let chunk = vec![7; 64 * 1024];
-            // Ends with its client.
+            // The write fails once the client has disconnected.
             while stream.write_all(&chunk).await.is_ok() {
                 sent.fetch_add(chunk.len(), Ordering::Relaxed);
             }

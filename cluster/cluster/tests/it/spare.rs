@@ -1,4 +1,4 @@
-//! A fourth node comes while one of three is away.
+//! A fourth node joins while one of three voters is offline.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,7 +14,7 @@ use twin_storage::DirectoryDisk;
 use twin_testkit::until;
 use twin_wires::{PartitionKind, TestNetwork};
 
-/// The system's clocks, which can be put forward.
+/// The system clocks, with a monotonic clock that can be advanced.
 #[derive(Default)]
 struct PutForward {
     clocks: SystemClock,
@@ -31,7 +31,7 @@ impl Clock for PutForward {
     }
 }
 
-/// As the active one sees them.
+/// The leader's view of the nodes.
 fn seen(nodes: &[Member]) -> Option<ClusterView> {
     nodes.iter().find(|node| node.cluster.role() == NodeRole::Active)?.cluster.overview().ok()
 }
@@ -41,7 +41,7 @@ fn voters(view: &ClusterView) -> Vec<&str> {
     view.nodes.iter().filter(|node| node.voter).map(|node| &*node.name).collect()
 }
 
-/// A node that joined, and has caught up.
+/// Joins a new node, and waits until it has caught up.
 async fn joined(nodes: &[Member], clock: &Arc<PutForward>, name: &str, wires: &TestNetwork) -> Member {
     let directory = tempfile::tempdir().unwrap();
     let disk = Arc::new(DirectoryDisk::new(directory.path()));
@@ -77,7 +77,7 @@ async fn a_spare_node_takes_the_vote_of_one_that_stays_away() {
     nodes.push(joined(&nodes, &clock, "n4", &wires).await);
     let view = until("one is active", || seen(&nodes)).await;
     assert!(voters(&view).contains(&&*lost_name), "it may come back");
-    // Long enough for the active one in any case, whenever it looks.
+    // Keep advancing the clock, so that the timeout passes no matter when the leader started measuring it.
     until("the spare one votes in its place", || {
         clock.by_s.fetch_add(1, Ordering::Relaxed);
         let has_moved = |view: ClusterView| {
@@ -97,7 +97,7 @@ async fn a_spare_node_takes_the_vote_of_one_that_stays_away() {
     })
     .await;
 
-    // An operator wants it back all the same.
+    // An operator makes the returned node the preferred leader, which makes it a voter again.
     prefer(&nodes, lost).await;
     until("it votes, and so many as before", || {
         seen(&nodes).is_some_and(|view| voters(&view).len() == 3 && voters(&view).contains(&&*lost_name))

@@ -1,4 +1,4 @@
-//! An active node that commits nothing, though its disk is well and the others hear it.
+//! A leader that commits nothing, although its disk is healthy and its heartbeats arrive.
 
 use std::sync::Arc;
 use std::sync::mpsc::channel;
@@ -62,7 +62,7 @@ async fn the_leads_of_all_cells_leave_a_node_whose_committing_threads_stand_stil
     three.whole().await;
 
     let (release, stuck) = channel::<()>();
-    // Not awaited: it blocks the only thread, as no future should.
+    // This task deliberately blocks the runtime's only thread.
     drop(own.spawn(async move { stuck.recv() }));
     three.put(|at| at != 0, "t", 1).await;
     put(&berlin, |at| at != 0, ("shelf", &site), 2).await;

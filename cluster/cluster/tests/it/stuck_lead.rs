@@ -1,4 +1,4 @@
-//! An active node whose disk takes no writes.
+//! A leader whose disk hangs or is full.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -34,7 +34,7 @@ async fn the_lead_leaves_a_disk_that_hangs_and_nobody_relies_on_that_node() {
     let (three, disks) = three_on_disks().await;
     let old = three.active(|_| true).await;
     disks[old].hold();
-    // The other two are a majority, so it is committed, and its own write never ends.
+    // The other two nodes are a majority, so this commits, although the leader's own disk write hangs.
     three.put(|_| true, "t", 1).await;
     three.put(|at| at != old, "t", 2).await;
     until("its disk is said to hang, and the others are needed", || {
@@ -66,7 +66,7 @@ async fn the_lead_leaves_disks_that_fill_one_after_the_other() {
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_node_gives_the_lead_away_once_in_ten_seconds_at_most() {
     let (three, disks) = three_on_disks().await;
-    // A busy machine has elections of its own, which may take the lead sooner: then the next node is tried.
+    // On a busy machine, a spurious election may move the leadership sooner. In that case, try the next node.
     let mut lasted = Vec::new();
     for (at, disk) in disks.iter().enumerate() {
         three.prefer(at).await;
@@ -97,7 +97,8 @@ async fn the_lead_of_a_further_cell_leaves_a_disk_that_hangs_or_is_full() {
     put(&berlin, |_| true, ("t", &site), 0).await;
     let old = leader(&berlin, |_| true).await;
     disks[old].hold();
-    // Only a write shows that a disk hangs. This one is committed, as the others are a majority, and the leader's own never ends.
+    // Only a write reveals a hung disk. This one commits, since the other nodes are a majority, although the leader's
+    // own disk write hangs.
     put(&berlin, |_| true, ("t", &site), 1).await;
     put(&berlin, |at| at != old, ("t", &site), 2).await;
     disks[old].go_on();

@@ -25,7 +25,7 @@ async fn on_disk(disk: &FaultyDisk) -> World {
     World::on(StorageOptions::on_disk(Arc::new(NodeDisk(disk.clone()))), tempfile::tempdir().unwrap(), options).await
 }
 
-/// As a session submits it, and as it submits what alarms wait for.
+/// Submits a command as a session would. With `urgent`, it is submitted as a command that an alarm waits for.
 fn begin(
     world: &World,
     id: &str,
@@ -80,13 +80,13 @@ async fn a_full_node_attaches_the_device_that_an_alarm_waits_for_and_takes_the_a
     }
     world.attach("hog", &gateway, 0).await.unwrap();
 
-    // Nothing is committed soon, so what is under way fills the budget.
+    // Slow down commits, so that the command in flight keeps the budget full.
     disk.be_slow(Duration::from_millis(300));
     let hog = begin(&world, "hog", report(&gateway, 1, 7), 2 * BUDGET_BYTES, false);
     let refused = begin(&world, "label", attach(&gateway), 100, false).await.unwrap();
     assert!(matches!(refused, Err(Refusal::Busy { .. })), "{refused:?}");
     let attached = begin(&world, "freezer", attach(&gateway), 100, true);
-    // Their share has an end: as many attaches as fit into it, and no more.
+    // The alarms' reserve is bounded too: it admits only as many attaches as fit.
     let many: Vec<_> = (0..100).map(|_| begin(&world, "label", attach(&gateway), 100, true)).collect();
     assert!(world.cluster.stats().admitted_bytes <= (2 * BUDGET_BYTES + BUDGET_BYTES / 8) as u64);
     disk.be_slow(Duration::ZERO);
@@ -122,7 +122,7 @@ async fn the_last_part_of_the_memory_for_commands_is_for_reports_and_not_for_eve
             provenance: <_>::default(),
         }
     };
-    // Nothing is committed soon, so four fifths stay used.
+    // Slow down commits, so that four fifths of the budget stay in use.
     disk.be_slow(Duration::from_millis(300));
     let hog = begin(&world, "hog", report(&gateway, 1, 7), BUDGET_BYTES / 5 * 4, false);
     let refused = begin(&world, "label", event(1), 100, false).await.unwrap();

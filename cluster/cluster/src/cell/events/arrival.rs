@@ -1,4 +1,5 @@
-//! A mark among a cell's events where a site comes from another cell. It lets a node that merges the events of all cells keep the site's in order.
+//! The marker in a cell's event stream for a site that has moved in. It lets a node that merges the streams of all
+//! cells keep the site's events in order.
 
 use bytes::Bytes;
 use twin_core::event::EventNo;
@@ -9,23 +10,23 @@ use twin_core::record;
 use super::event_ring::EventId;
 use crate::rows::{decode, encode};
 
-/// A site has moved to this cell. All events of the site in this cell come after the mark.
+/// Marks that a site has moved to this cell. All events of the site in this cell follow the marker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SiteArrival {
-    /// Number of the mark among the kept events.
+    /// The marker's number among the stored events.
     pub no: EventNo,
     /// The site.
     pub site: SiteId,
-    /// The cell that had the site.
+    /// The cell that the site came from.
     pub from: CellId,
-    /// Id in the events of that cell, up to which it told of the site.
+    /// The position in the old cell's event stream at which the site's events end.
     pub after: EventId,
 }
 
 record! {
-    /// A [`SiteArrival`] among the rows of kept events.
+    /// The row of a [`SiteArrival`], stored among the rows of events.
     struct ArrivalRow {
-        /// Always `None`, which tells it from the row of an event.
+        /// Always `None`, which distinguishes this row from an event's row.
         twin: Option<TwinId>,
         site: SiteId,
         from: CellId,
@@ -39,7 +40,7 @@ impl SiteArrival {
         encode(&ArrivalRow { twin: None, site: self.site.clone(), from: self.from, after: self.after.to_string() })
     }
 
-    /// Reads the row of a kept event; `None`: it is no arrival.
+    /// Decodes a row of the stored events; `None` if it is not an arrival.
     pub(super) fn read(no: EventNo, row: &[u8]) -> Option<Self> {
         let ArrivalRow { twin: None, site, from, after } = decode("arrival", row).ok()? else { return None };
         Some(Self { no, site, from, after: after.parse().ok()? })

@@ -1,7 +1,8 @@
-//! The last committed events under their numbers, so that an observer that was cut off hears what it missed.
+//! A ring of the latest committed events, from which a reconnecting observer gets the events that it missed.
 //!
-//! **Invariant:** what the ring gives as everything after an id is everything after it, or it is a [`StreamResetReason`]: never a silent gap. So a ring
-//! that was not kept for a while, because nobody watched, leaves out a number: no id from before it is followed by one from after.
+//! **Invariant:** the ring returns either all events after an id or a [`StreamResetReason`], never a silent gap. After
+//! a period without observers, in which no events were recorded, the ring skips a number. So an id from before that
+//! period cannot be resumed.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -18,28 +19,29 @@ use twin_transports::link::LinkRoute;
 use super::arrival::SiteArrival;
 use crate::limits::{EVENT_RING_BYTES_MAX, EVENT_RING_EVENTS_MAX};
 
-/// Identifies an event within one start of a node: `5f3a...-1207-90c4...-3-88` as text.
+/// Identifies an event within one run of a node. As text: `5f3a...-1207-90c4...-3-88`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EventId {
-    /// Random, made at each start of the node.
+    /// Identifies the ring. Random at each start of the node, and changed whenever the ring restarts.
     pub start: u64,
-    /// Rises by one with each event, and is left out where events were.
+    /// The event's sequence number in the ring. A number is skipped where events went unrecorded.
     pub number: u64,
-    /// The last kept event up to there. `None`: an earlier release gave the id.
+    /// The last stored event up to this one. `None` if an earlier release issued the id.
     pub kept: Option<StoredEventCursor>,
 }
 
-/// An observer that heard all kept events up to one, from whichever node.
+/// An observer's position among the stored events: it has all of them up to `no`. Valid on every node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StoredEventCursor {
-    /// The life of the cluster: the first half of its random name.
+    /// Identifies the cluster and the cell. Derived from the first half of the cluster's random id.
     pub life: u64,
-    /// The event.
+    /// The number of the last stored event that the observer has.
     pub no: EventNo,
 }
 
 impl EventId {
-    /// Stands before the first event of a cell, for an observer of all cells that began before the cell was made.
+    /// The position before a cell's first event, for an observer of all cells that subscribed before the cell was
+    /// created.
     pub const BEGINNING: Self = Self { start: 0, number: 0, kept: None };
 }
 
@@ -71,7 +73,7 @@ impl FromStr for EventId {
     }
 }
 
-/// 16 hexadecimal digits.
+/// Parses exactly 16 hexadecimal digits.
 fn random(text: Option<&str>) -> Result<u64, StreamResetReason> {
     let text = text.filter(|text| text.len() == 16 && text.bytes().all(|digit| digit.is_ascii_hexdigit()));
     text.and_then(|text| u64::from_str_radix(text, 16).ok()).ok_or(StreamResetReason::Unknown)
@@ -82,22 +84,22 @@ fn count(text: Option<&str>) -> Result<u64, StreamResetReason> {
     text.and_then(|text| text.parse().ok()).ok_or(StreamResetReason::Unknown)
 }
 
-/// Why an observer must read anew what it follows.
+/// The reason why an observer cannot resume, and must reread the state that it follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StreamResetReason {
-    /// The id is not one of this node's.
+    /// The id is malformed, or was not issued by this node.
     #[error("the event id was not issued by this node")]
     Unknown,
-    /// The id is of another start of the node.
+    /// The id is from another run or leadership of the node.
     #[error("the node has restarted since the event id was issued")]
     Restarted,
-    /// The events after the id are no longer kept.
+    /// The ring no longer has the events after the id.
     #[error("the events after this event id are no longer retained")]
     TooOld,
 }
 
 impl StreamResetReason {
-    /// Stable name, for programs.
+    /// A stable, machine-readable name.
     pub const fn code(self) -> &'static str {
         match self {
             Self::Unknown => "unknown",
@@ -107,14 +109,14 @@ impl StreamResetReason {
     }
 }
 
-/// A gateway came, went, or takes another way.
+/// A gateway connected, disconnected, or changed its route.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GatewayChange {
     /// The gateway whose session changed.
     pub gateway: GatewayId,
-    /// When, by this node's clock.
+    /// The time of the change, by this node's clock.
     pub at: WallTime,
-    /// The route of the gateway's session; `None`: it has none any more.
+    /// The route of the gateway's session; `None` if the session has ended.
     pub way: Option<LinkRoute>,
 }
 
@@ -134,12 +136,13 @@ pub enum ObserverEvent {
         /// Whether the site was deleted rather than moved.
         is_deleted: bool,
     },
-    /// From here on more reports make events than before. Tells ids from before apart from later ones, and is sent to no client.
+    /// Marks the point from which more twins' reports emit events, to separate earlier ids from later ones. Sent to no
+    /// client.
     MoreReports,
 }
 
 impl ObserverEvent {
-    /// Number among the kept events; `None`: no row keeps it.
+    /// The event's number among the stored events; `None` if it is not stored.
     pub fn kept_no(&self) -> Option<EventNo> {
         match self {
             Self::Twin(event) => event.no,
@@ -158,23 +161,23 @@ pub struct EventWithId {
     pub event: ObserverEvent,
 }
 
-/// A ring of the latest events. Plain data: locks and time are its owner's.
+/// A ring of the latest events. It has no lock or clock; its owner provides both.
 #[derive(Debug)]
 pub(crate) struct EventRing {
     start: u64,
-    /// The last of the events that rows keep, whether it is in the ring or not.
+    /// The last stored event, whether or not it is in the ring.
     kept_up_to: StoredEventCursor,
-    /// The kept events, each with its weight.
+    /// The events in the ring, each with its approximate size in bytes.
     kept: VecDeque<(Arc<EventWithId>, usize)>,
     bytes: usize,
-    /// The last number that was given or left out.
+    /// The last number that was assigned or skipped.
     last: u64,
     events_max: usize,
     bytes_max: usize,
 }
 
 impl EventRing {
-    /// Empty, under this start's number.
+    /// Creates an empty ring whose event ids carry `start`.
     pub(crate) fn new(start: u64) -> Self {
         Self::bounded(start, EVENT_RING_EVENTS_MAX, EVENT_RING_BYTES_MAX)
     }
@@ -192,23 +195,23 @@ impl EventRing {
         self.begin();
     }
 
-    /// The cluster's life, which ids name.
+    /// Sets the cluster identifier that new event ids carry.
     pub(crate) fn live(&mut self, life: u64) {
         self.kept_up_to.life = life;
     }
 
-    /// Notes that all kept events up to this number precede those to come.
+    /// Records that all stored events up to `no` precede the ring's future events.
     pub(crate) fn pass(&mut self, no: EventNo) {
         self.kept_up_to.no = no;
     }
 
-    /// Events were not kept up to now: what comes does not follow what was.
+    /// Starts recording after a gap. Skips a number, so that earlier ids cannot be resumed.
     pub(crate) fn begin(&mut self) {
         self.forget();
         self.last += 1;
     }
 
-    /// Drops the kept events, which no observer will ask for.
+    /// Drops all events and frees their memory.
     pub(crate) fn forget(&mut self) {
         self.kept = VecDeque::new();
         self.bytes = 0;
@@ -241,7 +244,7 @@ impl EventRing {
         self.first_after(id, usize::MAX)
     }
 
-    /// The first so many of those that came after an event.
+    /// Returns up to `count` events after `id`.
     pub(crate) fn first_after(&self, id: EventId, count: usize) -> Result<Vec<Arc<EventWithId>>, StreamResetReason> {
         if id.start != self.start {
             return Err(StreamResetReason::Restarted);
@@ -348,7 +351,7 @@ mod tests {
     }
 
     proptest! {
-        /// Against a list of all that ever happened, with the breaks in it.
+        /// Compares the ring with a model: the list of all events since the last gap.
         #[test]
         fn what_follows_an_id_is_everything_or_a_reset(acts in prop::collection::vec(0u8..20, 0..200), asked in 0u64..250) {
             let mut ring = EventRing::bounded(7, 40, 20_000);
@@ -358,13 +361,13 @@ mod tests {
                 if act == 0 {
                     let before = ring.newest();
                     ring.begin();
-                    // What happened meanwhile is nowhere.
+                    // An id from before the gap cannot be resumed.
                     prop_assert_eq!(numbers(ring.after(before)), Err(StreamResetReason::TooOld));
                     prop_assert_eq!(numbers(ring.after(ring.newest())), Ok(Vec::new()));
                     since_break.clear();
                     last_break = ring.newest().number;
                 } else {
-                    // Some are so large that they push others out.
+                    // Some events are large enough to evict others.
                     let observed = ring.push(event(if act == 1 { 4_000 } else { 10 }));
                     since_break.push(observed.id.number);
                 }

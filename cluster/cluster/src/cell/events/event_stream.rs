@@ -1,7 +1,7 @@
 //! An observer's stream of live events.
 //!
-//! **Invariant:** an observer that is slow keeps no event in memory. The [ring](super::event_ring) alone does, within its bounds, and what it
-//! has given up the observer has missed.
+//! **Invariant:** a slow observer keeps no events in memory. Only the bounded [ring](super::event_ring) owns events,
+//! and an observer misses those that the ring evicts before it reads them.
 
 use std::sync::{Arc, Weak};
 
@@ -17,7 +17,7 @@ pub struct EventStream {
     events: Receiver<Weak<EventWithId>>,
     /// The first event after a run of missed ones.
     next: Option<Arc<EventWithId>>,
-    /// Keeps the reports coming that the observer wants.
+    /// Keeps the observer's report subscription alive.
     _hold: ReportSubscriptionGuard,
 }
 
@@ -26,10 +26,10 @@ impl EventStream {
         Self { events, next: None, _hold: hold }
     }
 
-    /// The next event. Loses nothing if it is dropped.
+    /// Receives the next event. Cancel safe.
     ///
     /// # Errors
-    /// How many events were missed, or that there will be no more.
+    /// The number of events that were missed, or that the stream has ended.
     pub async fn recv(&mut self) -> Result<Arc<EventWithId>, RecvError> {
         if let Some(next) = self.next.take() {
             return Ok(next);
@@ -41,7 +41,7 @@ impl EventStream {
     /// Returns the next event without waiting.
     ///
     /// # Errors
-    /// As of [`Self::recv`], or that there is none just now.
+    /// As for [`Self::recv`], or no event is available.
     pub fn try_recv(&mut self) -> Result<Arc<EventWithId>, TryRecvError> {
         if let Some(next) = self.next.take() {
             return Ok(next);

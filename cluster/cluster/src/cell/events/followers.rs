@@ -1,4 +1,4 @@
-//! Followers wait for something to happen to one twin: they are woken, and read the twin themselves.
+//! Followers wait for a change of one twin. They are only woken, and then read the twin themselves.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub(crate) struct TwinFollowers {
 }
 
 impl TwinFollowers {
-    /// Begins to follow a twin. `None`: as many as may do so already.
+    /// Starts following a twin. `None` if there are already [`FOLLOWERS_MAX`] followers.
     pub(crate) fn follow(self: &Arc<Self>, twin: &TwinId) -> Option<TwinFollower> {
         let mut twins = self.twins.lock();
         if self.count.load(Ordering::Relaxed) >= FOLLOWERS_MAX {
@@ -30,7 +30,7 @@ impl TwinFollowers {
         Some(TwinFollower { followers: Arc::clone(self), twin: twin.clone(), woken })
     }
 
-    /// Has this twin a follower?
+    /// Whether the twin has a follower.
     pub(crate) fn follow_any(&self, twin: &TwinId) -> bool {
         self.count() > 0 && self.twins.lock().contains_key(twin)
     }
@@ -44,14 +44,14 @@ impl TwinFollowers {
         }
     }
 
-    /// Wakes all followers: each looks for itself.
+    /// Wakes all followers, so that each rereads its twin.
     pub(crate) fn wake_all(&self) {
         for sender in self.twins.lock().values() {
             sender.send_replace(());
         }
     }
 
-    /// Followers of all twins.
+    /// The number of followers of all twins.
     pub(crate) fn count(&self) -> usize {
         self.count.load(Ordering::Relaxed)
     }
@@ -66,8 +66,8 @@ pub struct TwinFollower {
 }
 
 impl TwinFollower {
-    /// Resolves once something happened to the twin since this was last asked, or since it was followed. However much happened,
-    /// this resolves once.
+    /// Resolves once the twin has changed since the previous call, or since following began. Several changes cause one
+    /// wake-up.
     pub async fn stirred(&mut self) {
         // The sender stays as long as there is a follower.
         let _ = self.woken.changed().await;
@@ -77,7 +77,7 @@ impl TwinFollower {
 impl Drop for TwinFollower {
     fn drop(&mut self) {
         let mut twins = self.followers.twins.lock();
-        // This one still counts.
+        // The count still includes this follower's own receiver.
         if twins.get(&self.twin).is_some_and(|sender| sender.receiver_count() <= 1) {
             twins.remove(&self.twin);
         }

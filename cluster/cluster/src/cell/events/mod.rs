@@ -1,5 +1,8 @@
-//! Delivers committed events: to observers of everything, with a ring from which they resume and stored rows of device events, and to
-//! followers and watchers of single twins. Security events reach the node.
+//! Delivers committed events to observers, which subscribe to the whole cell, and to followers and watchers of single
+//! twins.
+//!
+//! A reconnecting observer resumes from an in-memory ring, or from the stored rows of device events. Security events go
+//! to a callback of the node.
 
 pub mod arrival;
 pub mod event_ring;

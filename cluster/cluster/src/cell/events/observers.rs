@@ -1,13 +1,15 @@
-//! Observers receive every committed event, in the commit order of its cell, and hear of gateways that connect and disconnect.
+//! Observers receive a cell's committed events in commit order, and the connects and disconnects of its gateways.
 //!
-//! Nothing of this costs anything while nobody watches: reports then make no events. So events are numbered and kept only
-//! from the first observer on, and until [`RESUMABLE_FOR`] after the last one left, in which it may come back. Events and alarms of devices
-//! are [kept in rows](super::replay) besides, and for longer. Reports make events only for the twins that [are wanted](super::ReportSelection).
+//! Without observers this costs nothing, since reports then emit no events. The ring records events only from the first
+//! observer on, until [`RESUMABLE_FOR`] after the last one left, which gives it time to reconnect. Device events and
+//! alarms are also [stored in rows](super::replay), for longer. Reports emit events only for the twins that observers
+//! [select](super::ReportSelection).
 //!
-//! **Invariant:** an observer that has an id has every kept event up to the one that the id names, or it began after that one. What it lacks
-//! is behind it in the rows.
+//! **Invariant:** an observer with an event id has received every stored event up to the one that the id names, or
+//! subscribed after that one. So any stored event that it missed comes later in the rows.
 //!
-//! Report events stay packed until an observer's filter passes them, since unpacking all of them would halve the update rate.
+//! Report events stay packed until an observer's filter passes them, since unpacking all of them would halve the update
+//! rate.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -33,12 +35,12 @@ use super::wanted_reports::{ReportSelection, WantedReports};
 use super::watchers::TwinWatchers;
 use crate::limits::{OBSERVER_BACKLOG_MAX, RESUMABLE_FOR, WANTED_REPORTS_SWEEP_EVENTS};
 
-/// The gateways with sessions on this node, as far as committed events concern them.
+/// The gateway sessions on this node, as seen by the code that delivers committed events.
 pub(crate) trait ConnectedGateways: Send + Sync {
-    /// `desired` of a twin that this gateway serves became this version by these operations.
+    /// Notifies a gateway that `ops` changed `desired` of one of its twins to `version`.
     fn desired_became(&self, gateway: &GatewayId, twin: &TwinId, version: Version, ops: &[Op]);
 
-    /// A twin that this gateway served is another's.
+    /// Notifies a gateway that another gateway has attached one of its twins.
     fn roamed(&self, gateway: &GatewayId, twin: &TwinId, held: LatestAttachment);
 
     /// A twin that this gateway served was deleted.
@@ -49,54 +51,58 @@ pub(crate) trait ConnectedGateways: Send + Sync {
         let _ = site;
     }
 
-    /// Has this gateway had no session for [`TAKEOVER_AFTER`](twin_core::limits::TAKEOVER_AFTER), or one in which it does not serve this
-    /// device? What was before `since` counts for nothing: this node did not see it.
+    /// Whether the gateway has had no session for [`TAKEOVER_AFTER`](twin_core::limits::TAKEOVER_AFTER), or has a
+    /// session that does not serve this device. Time before `since`, the start of this node's leadership, is not
+    /// counted.
     fn is_away(&self, gateway: &GatewayId, twin: &TwinId, since: Duration) -> bool;
 
-    /// May `holder` still have reports from an outage, which `taker` has to wait for? This node has led `since` then.
+    /// Whether `taker` must wait because `holder` may still have reports queued from an outage. `since` is the start of
+    /// this node's leadership.
     fn awaits_backlog(&self, holder: &GatewayId, taker: &GatewayId, since: Duration) -> bool;
 }
 
-/// Spreads committed events.
+/// Delivers committed events to gateways, followers, watchers and observers.
 pub(crate) struct EventBroadcaster {
     kept: Mutex<BroadcasterState>,
     followers: Arc<TwinFollowers>,
     watchers: Arc<TwinWatchers>,
     sessions: Arc<dyn ConnectedGateways>,
     clock: Arc<dyn Clock>,
-    /// Changes under the lock of `kept` alone.
+    /// Modified only under the lock of `kept`.
     reports: WantedReports,
-    /// Whether there is an observer, or there was one a moment ago. Asked for every event, hence not the channel's own count, which is
-    /// behind a lock.
+    /// Whether there is an observer, or recently was one. Read for every event, so it is an atomic instead of the
+    /// channel's receiver count, which needs a lock.
     watched: AtomicBool,
 }
 
 struct BroadcasterState {
     events: broadcast::Sender<Weak<EventWithId>>,
     ring: EventRing,
-    /// The time since which no event found an observer.
+    /// The time of the first event that found no observer since the last one left.
     alone_since: Option<Duration>,
-    /// The position that [`EventId::BEGINNING`] stands for, where this node led the cell when it was new.
+    /// The position that [`EventId::BEGINNING`] stands for, if this node led the cell when it was new.
     beginning: Option<EventId>,
 }
 
 /// An observer's subscription: the events that it missed, and the live stream.
 #[derive(Debug)]
 pub struct EventSubscription {
-    /// The reason why the observer must read anew what it follows: `missed` lacks events that it missed.
+    /// Set if `missed` is incomplete, so that the observer must reread the state that it follows.
     pub reset: Option<StreamResetReason>,
-    /// The last kept event that a resuming observer has. `None` if its id does not say, or names one that this cluster does not have.
+    /// The last stored event that a resuming observer has. `None` if its id names none, or names one that this cluster
+    /// does not have.
     pub heard: Option<EventNo>,
     /// The newest event when the subscription began: with `missed` the observer has everything up to there.
     pub begun_at: EventId,
     /// The events that the observer missed, oldest first.
     pub missed: VecDeque<Arc<EventWithId>>,
-    /// Everything from then on. An observer that falls behind by more than the backlog learns how many events it missed.
+    /// The live events after `begun_at`. An observer that falls behind by more than the backlog learns how many events
+    /// it missed.
     pub events: EventStream,
 }
 
 impl EventBroadcaster {
-    /// Creates the registry without any observers. `start` is a random number that differs at each start.
+    /// Creates a broadcaster without observers. `start` is a random number that differs at each start of the node.
     pub(crate) fn new(sessions: Arc<dyn ConnectedGateways>, clock: Arc<dyn Clock>, start: u64) -> Self {
         Self {
             kept: Mutex::new(BroadcasterState {
@@ -114,18 +120,20 @@ impl EventBroadcaster {
         }
     }
 
-    /// Does an observer, a follower or a watcher hear of what this twin reports? A report that comes after an observer began and then read the twin
-    /// reaches it: both had the twin's lock after the flag was set.
+    /// Whether an observer, follower or watcher wants this twin's reports.
+    ///
+    /// An observer that subscribes and then reads the twin misses no later report: the read and the report both take
+    /// the twin's lock after the subscription's flag was set.
     pub(crate) fn hear_of(&self, twin: &TwinId, site: Option<&SiteId>) -> bool {
         self.reports.include(twin, site) || self.followers.follow_any(twin) || self.watchers.watch_any(twin)
     }
 
-    /// Is there an observer, or was there one a moment ago?
+    /// Whether there is an observer, or recently was one.
     pub(crate) fn are_there(&self) -> bool {
         self.watched.load(Ordering::Relaxed)
     }
 
-    /// The last kept event that was committed, as far as observers heard.
+    /// The number of the last stored event that was committed and delivered.
     pub(crate) fn kept_up_to(&self) -> EventNo {
         self.kept.lock().ring.newest().kept.unwrap_or_default().no
     }
@@ -150,17 +158,19 @@ impl EventBroadcaster {
         self.sessions.is_away(gateway, twin, since)
     }
 
-    /// A new observer, or one that was cut off after the event with this id. `life`: the cluster's, as ids name it.
+    /// Subscribes an observer, which resumes after the event id `after` if one is given. `life` is the cluster
+    /// identifier in event ids.
     pub(crate) fn observe(
         &self,
         after: Option<Result<EventId, StreamResetReason>>,
         life: u64,
         reports: &ReportSelection,
     ) -> EventSubscription {
-        // Under the lock, so that each event is either missed or heard.
+        // Hold the lock throughout, so that each event is either in `missed` or in the live stream.
         let mut kept = self.kept.lock();
         let newest = kept.ring.newest().kept.unwrap_or_default().no;
-        // An event that was not committed is of a disk that was set back since: what followed it there says nothing of what follows here.
+        // A cursor beyond the newest committed event means that the disk was rolled back since. Such a cursor says
+        // nothing about the events here.
         let is_of_here = |heard: &StoredEventCursor| heard.life == life && heard.no <= newest;
         let (after, heard) = match after {
             Some(Ok(EventId::BEGINNING)) => {
@@ -195,7 +205,8 @@ impl EventBroadcaster {
         EventSubscription { reset, heard: heard.map(|kept| kept.no), begun_at: kept.ring.newest(), missed, events }
     }
 
-    /// Keeps the events of a new cell in the ring, as if an observer had left before the first one.
+    /// Records a new cell's events in the ring from the start, as if an observer had disconnected before the first
+    /// event.
     pub(crate) fn observe_from_beginning(&self, life: u64) {
         let begun_at = self.observe(None, life, &ReportSelection::All).begun_at;
         self.kept.lock().beginning = Some(begun_at);
@@ -211,14 +222,16 @@ impl EventBroadcaster {
         self.kept.lock().ring.newest()
     }
 
-    /// Restarts the events. Another node may have led meanwhile, and what it committed is not known here: open observations end, and an
-    /// observer that resumes one has to read anew.
+    /// Restarts the event stream, since another node may have led and committed events meanwhile. Open subscriptions
+    /// end, and an observer that resumes gets a reset.
     pub(crate) fn begin_anew(&self) {
         self.restart(None);
     }
 
-    /// Begins this node's lead; all kept events up to this number were committed before. Of changes that were in flight when a chain
-    /// broke nobody heard, even where they were committed, so observations end here as well.
+    /// Starts a leadership epoch. All stored events up to `before` were committed earlier.
+    ///
+    /// Open subscriptions end here too: changes that were in flight when the commit chain broke emitted no events, even
+    /// if they were committed.
     pub(crate) fn begin(&self, before: EventNo) {
         self.restart(Some(before));
     }
@@ -265,7 +278,7 @@ impl EventBroadcaster {
         }
     }
 
-    /// Sends observers the committed mark of a site's arrival.
+    /// Sends observers the committed marker of a site's arrival.
     pub(crate) fn site_arrived(&self, arrival: SiteArrival) {
         self.spread(ObserverEvent::Arrival(arrival));
     }
@@ -277,7 +290,7 @@ impl EventBroadcaster {
 
     fn spread(&self, event: ObserverEvent) {
         let mut kept = self.kept.lock();
-        // It changes under the lock alone.
+        // Check `watched` again, since it changes only under this lock.
         if !self.watched.load(Ordering::Relaxed) {
             if let Some(no) = event.kept_no() {
                 kept.ring.pass(no);
@@ -380,13 +393,13 @@ mod tests {
         observers.notify(event());
         assert!(observers.hear_of(&twin(), None));
         assert_eq!(observers.observe(Some(Ok(last)), 1, &ReportSelection::All).missed.len(), 2);
-        // That one left at once, so it begins anew.
+        // That observer left at once, so the timeout starts again.
         observers.notify(event());
         clock.advance(RESUMABLE_FOR);
         observers.notify(event());
         assert!(!observers.hear_of(&twin(), None), "nobody came back");
         observers.notify(event());
-        // The newest that was numbered: one more event followed, which no observer got.
+        // The id of the last recorded event. One more event followed, which was not recorded.
         let newest = EventId { number: last.number + 4, ..last };
         for id in [last, newest] {
             let late = observers.observe(Some(Ok(id)), 1, &ReportSelection::All);
@@ -432,7 +445,7 @@ mod tests {
             observers.observe(None, 1, &ReportSelection::None);
         }
         assert!(!observers.hear_of(&twin(), Some(&site)));
-        // No event was numbered since, and another observer of the site is first.
+        // No event was recorded since, and another observer subscribes to the site first.
         let other = observers.observe(None, 1, &of_site);
         assert_eq!(observers.observe(Some(Ok(last)), 1, &of_site).reset, Some(StreamResetReason::TooOld));
         assert_eq!(observers.observe(Some(Ok(last)), 1, &ReportSelection::None).reset, None);

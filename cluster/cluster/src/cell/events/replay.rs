@@ -1,8 +1,9 @@
-//! Events and alarms that are kept in rows, for observers who come back when the [ring](super::event_ring) has no longer what they missed:
-//! to another node, or after a restart.
+//! Device events and alarms stored in rows, and their replay. They serve observers that cannot resume from the
+//! [ring](super::event_ring), as after a restart or a change of leader.
 //!
-//! A leader of a release without site incarnations drops them from a site's row and its kept events. The site's streams then replay the events of a
-//! deleted site with its id, or skip the events that this leader kept, with `"eventsFollow": false`.
+//! A leader of a release without site incarnations drops them from a site's row and its stored events. The site's
+//! streams then replay the events of a deleted site with the same id, or skip the events that this leader stored, with
+//! `"eventsFollow": false`.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -31,20 +32,21 @@ use crate::refusals::unreadable;
 use crate::rows::{decode, encode};
 
 record! {
-    /// A kept event or alarm.
+    /// The row of a stored event or alarm.
     #[derive(Clone, Debug, PartialEq)]
     struct KeptEventRow {
         twin: TwinId,
         site: SiteId,
         incarnation: Incarnation,
         at: WallTime,
-        /// The event's name, and its payload as JSON: the payload's limit applies to that text, and the row must fit into an entry. Earlier
-        /// releases read it as a value, and do not go on at a text that has none: there it is that text as a string.
+        /// The event's name, and its payload as JSON text: the payload's limit applies to that text, and the row must
+        /// fit into an entry. Earlier releases parse the text into a `Value`, and stop the replay if that fails. So
+        /// such text is stored quoted, as a JSON string.
         event: Option<(String, String)>,
         alarm: Option<Box<RecordedAlarm>>,
-        /// The payload is the JSON that stands in the string.
+        /// Whether the payload is a JSON string that contains the real payload's text.
         is_quoted: bool = false,
-        /// Tells the events of a deleted site from those of a later site with its id.
+        /// Distinguishes the events of a deleted site from those of a later site with the same id.
         site_incarnation: u64 = 0,
     }
 }
@@ -58,27 +60,27 @@ record! {
 }
 
 record! {
-    /// The bookkeeping of kept events, stored in the row beside them.
+    /// The row with the bookkeeping of the stored events.
     #[derive(Clone, Copy, Debug, Default, PartialEq)]
     pub(crate) struct KeptEventsBookkeeping {
-        /// The last that was deleted.
+        /// With `gone_n`, the number up to which events may have been deleted.
         pub(crate) gone_term: u64,
         pub(crate) gone_n: u64,
         pub(crate) events: KeptKindRow = KeptKindRow::default(),
         pub(crate) alarms: KeptKindRow = KeptKindRow::default(),
-        /// The last that is counted in their bytes.
+        /// With `counted_n`, the number of the last event that the byte counts include.
         pub(crate) counted_term: u64 = 0,
         pub(crate) counted_n: u64 = 0,
     }
 }
 
 record! {
-    /// The bookkeeping of the kept events of one kind.
+    /// The bookkeeping of the stored events of one kind.
     #[derive(Clone, Copy, Debug, Default, PartialEq)]
     pub(crate) struct KeptKindRow {
-        /// Whether there is an observer, or there was one: what happens is kept.
+        /// Whether new events of this kind are stored, because there is or was an observer.
         pub(crate) is_kept: bool,
-        /// Bytes of the kept rows.
+        /// Bytes of the stored rows.
         pub(crate) bytes: u64,
     }
 }
@@ -107,7 +109,7 @@ pub(crate) fn kind_of(event: &TwinEvent) -> Option<EventKind> {
     }
 }
 
-/// The row of an event; `None`: it is not kept.
+/// Encodes an event's row; `None` if events of its kind are never stored.
 pub(crate) fn kept_row(event: &TwinEvent, site_incarnation: u64) -> Option<Bytes> {
     let (event_row, alarm, is_quoted) = match &event.kind {
         TwinEventKind::Event { name, payload } => {
@@ -144,7 +146,8 @@ fn read_event(no: EventNo, row: &[u8]) -> Result<(TwinEvent, u64), Refusal> {
     Ok((TwinEvent { twin, site, incarnation, at, kind, no: Some(no) }, site_incarnation))
 }
 
-/// Rows of one kind behind a number, oldest first, and whether there are more.
+/// Returns the rows of one kind after `after`, oldest first, and whether there are more. `bounds` limits their count
+/// and bytes.
 pub(crate) fn scan(
     reader: &GroupReader,
     kind: EventKind,
@@ -161,10 +164,11 @@ pub(crate) fn scan(
     Ok((numbered.collect::<Result<_, _>>()?, scan.more))
 }
 
-/// Does an observer want what happened to this twin of this site?
+/// An observer's filter: whether it wants the events of this twin and site.
 pub type EventPredicate = Arc<dyn Fn(&TwinId, &SiteId) -> bool + Send + Sync>;
 
-/// Reads kept events for observers: on the node's own threads, and for a few of them at a time, so that gateways and others have the rest.
+/// Reads stored events for observers, on the node's own runtime. Only a few reads run at a time, which leaves capacity
+/// for gateways and other requests.
 #[derive(Clone)]
 pub(crate) struct EventReplayer {
     pub(crate) reader: GroupReader,
@@ -173,14 +177,14 @@ pub(crate) struct EventReplayer {
     pub(crate) places: Arc<Semaphore>,
 }
 
-/// Kept events behind one of them, page by page. Holds nothing between the pages.
+/// A paged replay of the stored events after a given one. Holds no lock or snapshot between pages.
 pub struct EventReplay {
     replays: EventReplayer,
     after: EventNo,
     wants: EventPredicate,
     /// Events of earlier incarnations of these sites are withheld.
     site_incarnations: SiteIncarnations,
-    /// The observer may lack some, and has not heard of that yet.
+    /// Whether the observer may have missed events, because its starting position is unknown.
     lacks_some: bool,
     is_lack_told: bool,
 }
@@ -188,21 +192,23 @@ pub struct EventReplay {
 /// The current incarnations of the sites that an observer is limited to.
 pub type SiteIncarnations = Arc<HashMap<SiteId, u64>>;
 
-/// A page of kept events.
+/// A page of stored events.
 #[derive(Debug, Default)]
 pub struct ReplayPage {
     /// The events, in the order of their commits.
     pub events: Vec<TwinEvent>,
-    /// The mark behind the events, at which the page ends.
+    /// The arrival marker that follows the events and ends the page, if any.
     pub arrival: Option<SiteArrival>,
-    /// Others are gone that would have been here, before these, or on a later page. At most one page of a replay says so.
+    /// Whether some events are missing from the replay, before, in or after this page. Set on at most one page of a
+    /// replay.
     pub lacks_some: bool,
-    /// Whether more events may follow. Otherwise that was all that was committed when the page was asked for.
+    /// Whether more events may follow. If not, the replay has reached everything that was committed when the page was
+    /// requested.
     pub more: bool,
 }
 
 impl EventReplay {
-    /// `None`: it is not known which events the observer has.
+    /// Starts a replay after `after`, which is `None` if the observer's position is unknown.
     pub(crate) fn new(replays: EventReplayer, after: Option<EventNo>, wants: EventPredicate) -> Self {
         let lacks_some = after.is_none();
         Self {
@@ -220,22 +226,23 @@ impl EventReplay {
         Self { site_incarnations, ..self }
     }
 
-    /// The number up to which the pages so far contain every kept event.
+    /// The event number up to which the replay has read.
     pub fn up_to(&self) -> EventNo {
         self.after
     }
 
-    /// The next page. Loses nothing if it is dropped.
+    /// Reads the next page. Cancel safe.
     pub async fn next_page(&mut self) -> Result<ReplayPage, Refusal> {
         let EventReplayer { reader, observers, runtime, places } = self.replays.clone();
-        // It is never closed.
+        // The semaphore is never closed.
         let place = places.acquire_owned().await;
         let after = self.after;
         let wants = Arc::clone(&self.wants);
         let site_incarnations = Arc::clone(&self.site_incarnations);
         let read = runtime.spawn_blocking(move || {
             let _place = place;
-            // What comes behind it the observer hears as it happens. Both kinds are read behind this look, so that neither lacks any up to it.
+            // The observer gets events after `kept_up_to` from its live stream. That number is read before the rows, so
+            // both kinds of rows are complete up to it.
             read_page(&reader, after, observers.kept_up_to(), &wants, &site_incarnations)
         });
         let (mut page, up_to) = read.await.unwrap_or_else(|_| Err(owner_changed()))?;
@@ -265,11 +272,11 @@ fn read_page(
     }
     rows.retain(|(no, _)| *no <= up_to);
     rows.sort_unstable_by_key(|(no, _)| *no);
-    // Looked at behind the page: what was deleted before the page was read is known here.
+    // Read after the rows, so that it reflects every deletion that could have affected the page.
     let lacks_some = KeptEventsBookkeeping::read(reader)?.gone() > after;
     let mut page = ReplayPage { events: Vec::new(), arrival: None, lacks_some, more: up_to < newest };
     for (no, row) in rows {
-        // Payloads are parsed of what is wanted only.
+        // Parse the payload only if the observer wants the event.
         let is_wanted = decode::<KeptEventOf>("kept event", &row).map(|of| wants(&of.twin, &of.site));
         if matches!(is_wanted, Ok(false)) {
             continue;
@@ -281,7 +288,8 @@ fn read_page(
             Ok((event, incarnation)) if site_incarnations.get(&event.site).is_none_or(|own| incarnation >= *own) => {
                 page.events.push(event);
             }
-            // A deleted site's event, or a row that would be as unreadable the next time. The later ones are still wanted.
+            // Skip an event of a deleted site, or an unreadable row, which a retry would not fix. The later events are
+            // still wanted.
             _ => page.lacks_some = true,
         }
     }
@@ -317,7 +325,7 @@ mod tests {
         let alarm = Box::new(RecordedAlarm { number: AlarmNo::new(4), gateway, taken_at: WallTime::new(5), alarm });
         let event = |payload| TwinEventKind::Event { name: "button".into(), payload: Payload::Text(payload) };
         let text = |text: &str| JsonText::parse(text.as_bytes(), "test").unwrap();
-        // Of the last two an earlier release reads a string.
+        // The last two are not valid as a `Value`, so they are stored quoted for earlier releases.
         let texts = [r#"{"b":1.10,"a":"x"}"#, r#"{"a":"\n","a":2}"#, "12345678901234567890"];
         let events = texts.map(|of| event(text(of)));
         for kind in events.into_iter().chain([event((&payload).into()), TwinEventKind::Alarm { alarm }]) {

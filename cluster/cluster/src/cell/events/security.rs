@@ -7,7 +7,7 @@ use twin_core::ids::{ChangeId, GatewayId, TwinId};
 /// A security event, such as refused credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SecurityEvent {
-    /// A hello's proof did not hold, or there is no such gateway.
+    /// A gateway's hello failed authentication, or named an unknown gateway.
     CredentialRefused {
         /// The gateway that the client claimed to be.
         gateway: GatewayId,
@@ -16,7 +16,7 @@ pub enum SecurityEvent {
         /// Describes the credentials presented, and what was wrong with them.
         how: String,
     },
-    /// A client that connected as gateways do does not trust the node's certificate, and went.
+    /// A client on the gateway port did not trust the node's certificate, and disconnected.
     CertificateDistrusted {
         /// The client's address.
         peer: String,
@@ -32,7 +32,7 @@ pub enum SecurityEvent {
         /// The reason for the refusal.
         how: String,
     },
-    /// Two gateways came with one credential.
+    /// Two gateways connected with the same credentials.
     CredentialConflict {
         /// The gateway whose credentials are used twice.
         gateway: GatewayId,
@@ -43,7 +43,8 @@ pub enum SecurityEvent {
         /// Whether the newer connection was refused; otherwise the older session was closed.
         denied: bool,
     },
-    /// A device was to be attached that nobody registered and that its site's enrolment does not let in, or that another site has.
+    /// An attach was refused: the device is unregistered and its site's enrolment does not admit it, or it belongs to
+    /// another site.
     DeviceRefused {
         /// The gateway that asked to attach the device.
         gateway: GatewayId,
@@ -52,20 +53,21 @@ pub enum SecurityEvent {
         /// The reason for the refusal.
         how: String,
     },
-    /// Messages came from a gateway that did not attach their devices, or whose site does not have them: as replayed ones would.
+    /// A gateway sent messages for devices that it has not attached, or that are not in its site. Replayed messages
+    /// would look like this.
     MessagesRefused {
         /// The gateway that sent the messages.
         gateway: GatewayId,
-        /// How many, in one batch.
+        /// The number of refused messages in the batch.
         count: u64,
         /// The reason why the first of them was refused.
         how: String,
     },
     /// A device's MQTT message was refused.
     DeviceMessageRefused {
-        /// The node, as the gateway of its site's devices.
+        /// The gateway as which the node serves the site's MQTT devices.
         gateway: GatewayId,
-        /// The device, or the client that is none.
+        /// The device id, or the name of a client that is not a device.
         device: String,
         /// The reason for the refusal.
         how: String,
@@ -78,7 +80,7 @@ pub enum SecurityEvent {
         twin: TwinId,
         /// The author, as the box names it.
         by: String,
-        /// The outcome and the values, for people.
+        /// The outcome and the values, in human-readable form.
         how: String,
     },
     /// A change of many twins began or ended.
@@ -87,7 +89,7 @@ pub enum SecurityEvent {
         change: ChangeId,
         /// Admin token that asked for the change.
         by: String,
-        /// Outcome, for people.
+        /// The outcome, in human-readable form.
         how: String,
     },
     /// A node became a member of the cluster.
@@ -97,16 +99,16 @@ pub enum SecurityEvent {
         /// The address that the node connected from.
         peer: String,
     },
-    /// A node asked to become a member, and may not.
+    /// A node's request to join the cluster was refused.
     NodeRefused {
-        /// The name that the node gave; empty: it was refused before it could.
+        /// The name that the node gave; empty if it was refused before giving one.
         name: String,
         /// The address that the node connected from.
         peer: String,
-        /// Why.
+        /// The reason for the refusal.
         how: String,
     },
 }
 
-/// Callback for each security event, on whichever thread saw it: it must not wait.
+/// Called for each security event, on the thread that detected it. Must not block.
 pub type OnSecurityEvent = Arc<dyn Fn(SecurityEvent) + Send + Sync>;

@@ -1,7 +1,8 @@
-//! The twins whose reports observers want. Reports are most of a node's work, so those that nobody wants make no events.
+//! Observers' subscriptions to reports. Reports are most of a node's work, so those without a subscriber emit no
+//! events.
 //!
-//! **Invariant:** the ring has each report of a wanted twin from the number on that [`WantedReports::add`] gives. A wish lasts while an observer
-//! holds it, and for [`RESUMABLE_FOR`] after the last one left.
+//! **Invariant:** the ring records every report of a subscribed twin after the number that [`WantedReports::add`]
+//! returns. A subscription lasts while an observer holds it, and for [`RESUMABLE_FOR`] after the last one left.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -26,16 +27,16 @@ pub enum ReportSelection {
     All,
 }
 
-/// An observer's hold on a wish for reports.
+/// Keeps a report subscription alive while an observer holds it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ReportSubscriptionGuard(Arc<()>);
 
 #[derive(Debug)]
 struct ReportSubscription {
     hold: ReportSubscriptionGuard,
-    /// Number in the ring behind which no report is missing.
+    /// The ring number after which no subscribed report is missing.
     since: u64,
-    /// The time at which it was first seen that no observer holds this interest.
+    /// When a sweep first found that no observer holds this subscription.
     left_at: Option<Duration>,
 }
 
@@ -56,17 +57,17 @@ struct ReportSubscriptions {
     twins: HashMap<TwinId, ReportSubscription>,
 }
 
-/// The wishes of a cell's observers.
+/// The report subscriptions of a cell's observers.
 #[derive(Debug, Default)]
 pub(super) struct WantedReports {
     wishes: RwLock<ReportSubscriptions>,
-    /// Copies of what `wishes` says, which spare most reports the lock.
+    /// With `has_named`, a summary of the subscriptions that lets most reports skip their lock.
     has_all: AtomicBool,
     has_named: AtomicBool,
 }
 
 impl WantedReports {
-    /// Are this twin's reports wanted? `site` is `None` for a twin that does not exist yet.
+    /// Whether this twin's reports have a subscriber. `site` is `None` for a twin that does not exist yet.
     pub(super) fn include(&self, twin: &TwinId, site: Option<&SiteId>) -> bool {
         if self.has_all.load(Ordering::Relaxed) {
             return true;
@@ -77,8 +78,8 @@ impl WantedReports {
         }
     }
 
-    /// Adds an observer's wish, and returns its hold and the number behind which the ring lacks none of these reports. `begin` gives that
-    /// number where nobody wanted them so far.
+    /// Adds a subscription. Returns its guard, and the ring number after which none of these reports is missing.
+    /// `begin` supplies that number if the reports had no subscriber so far.
     pub(super) fn add(&self, wanted: &ReportSelection, begin: impl FnOnce() -> u64) -> (ReportSubscriptionGuard, u64) {
         let mut guard = self.wishes.write();
         let wishes = &mut *guard;
@@ -103,7 +104,7 @@ impl WantedReports {
         added
     }
 
-    /// Drops the wishes that nobody has held for [`RESUMABLE_FOR`].
+    /// Drops the subscriptions that no observer has held for [`RESUMABLE_FOR`].
     pub(super) fn sweep(&self, now: Duration) {
         let mut wishes = self.wishes.write();
         wishes.all.take_if(|wish| !wish.lasts(now));
@@ -112,7 +113,7 @@ impl WantedReports {
         self.publish(&wishes);
     }
 
-    /// Drops all wishes: the ring is not kept any more, or its numbers begin anew.
+    /// Drops all subscriptions, when the ring stops recording or restarts.
     pub(super) fn clear(&self) {
         let mut wishes = self.wishes.write();
         *wishes = ReportSubscriptions::default();

@@ -1,4 +1,4 @@
-//! Clients that watch single twins: each notes which of them changed, and reads them itself.
+//! Watchers of single twins. A watcher is told only which twin changed, and reads the twin itself.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ struct WatcherTable {
 }
 
 impl TwinWatchers {
-    /// Begins to watch a twin. `None`: as many do so as may.
+    /// Starts watching a twin. `None` if there are already [`WATCHERS_MAX`] watchers.
     pub(crate) fn watch(self: &Arc<Self>, twin: &TwinId, watcher: Arc<dyn TwinWatcher>) -> Option<TwinWatchGuard> {
         let mut table = self.table.lock();
         if self.count.load(Ordering::Relaxed) >= WATCHERS_MAX {
@@ -49,7 +49,7 @@ impl TwinWatchers {
     /// Notifies the twin's watchers of a committed change.
     pub(crate) fn tell(&self, twin: &TwinId) {
         if self.count.load(Ordering::Relaxed) > 0 {
-            // Under the lock: a watcher only takes a note.
+            // Calling watchers under the lock is safe, since they only record the change.
             self.table.lock().twins.get(twin).into_iter().flatten().for_each(|(_, watcher)| watcher.changed(twin));
         }
     }

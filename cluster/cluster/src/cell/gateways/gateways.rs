@@ -1,4 +1,4 @@
-//! Gateways of a cell's sites: credentials, and the boot that each committed with its last hello.
+//! The rows of a cell's gateways: their credentials, and the outbox and boot committed with each one's last hello.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,21 +24,23 @@ use crate::refusals::newest;
 use crate::registry::directory::ConflictPolicy;
 use crate::rows::{decode, encode};
 
-/// Outboxes of a gateway that are remembered as used before.
+/// Most replaced outboxes that are remembered per gateway.
 const RETIRED_OUTBOXES_MAX: usize = 16;
-/// Locks for read-modify-write of gateway rows, by hash. A reconnect holds one for a round trip between the nodes.
+/// Number of striped locks for read-modify-write of gateway rows. A reconnect holds one for a round trip between the
+/// nodes.
 const LOCKS: usize = 512;
 
 /// The gateways of a cell.
 pub(crate) struct CellGateways {
     pub(super) cell: Arc<Cell>,
-    /// New gateways come one at a time, as one may take the place of another's row. Taken before those below.
+    /// Serializes the creation of gateways, since a new one may evict a removed gateway's row. Lock it before any lock
+    /// in `writing`.
     adding: tokio::sync::Mutex<()>,
     writing: Vec<tokio::sync::Mutex<()>>,
 }
 
 impl CellGateways {
-    /// Creates the gateways' registry of a cell.
+    /// Creates the accessor for the gateway rows of `cell`.
     pub(crate) fn new(cell: Arc<Cell>) -> Self {
         Self {
             cell,
@@ -47,21 +49,23 @@ impl CellGateways {
         }
     }
 
-    /// The right to write the gateway's row, until this is dropped: meanwhile it is neither made, nor does it open a session.
+    /// Locks a gateway's row for writing. While the guard is held, the gateway can neither be created nor open a
+    /// session.
     pub(super) async fn lock(&self, gateway: &GatewayId) -> Result<WriteGuard<'_>, Refusal> {
         let lock = self.lock_of(gateway).lock().await;
         self.cell.serves(&gateway.site)?;
         WriteGuard::new(self.cell.lead()?, lock)
     }
 
-    /// Locks a gateway's row for changes based on rows read under `lead`: nothing is committed once that lead has ended.
+    /// Locks a gateway's row for a change based on rows read under `lead`. The guard commits nothing once that
+    /// leadership has ended.
     pub(crate) async fn lock_under(&self, lead: &LeaderHandle, gateway: &GatewayId) -> Result<WriteGuard<'_>, Refusal> {
         let lock = self.lock_of(gateway).lock().await;
         self.cell.serves(&gateway.site)?;
         WriteGuard::new(lead.clone(), lock)
     }
 
-    /// Resolves once nobody writes a row who began before the call.
+    /// Resolves once all writes of gateway rows that began before the call have finished.
     pub(crate) async fn settled(&self) {
         for lock in &self.writing {
             drop(lock.lock().await);
@@ -87,7 +91,7 @@ impl CellGateways {
         row.map(|row| decode("gateway", &row)).transpose().map_err(unreadable)
     }
 
-    /// The row of a gateway that is to be changed.
+    /// The row of a gateway that is about to be changed. Refused if the gateway does not exist.
     pub(super) async fn known(&self, writing: &WriteGuard<'_>, gateway: &GatewayId) -> Result<GatewayRow, Refusal> {
         let row = self.get(gateway).and_then(|row| row.ok_or_else(|| not_found(gateway)));
         newest(writing, row).await
@@ -100,7 +104,7 @@ impl CellGateways {
         Ok(rows)
     }
 
-    /// The rows of a site, also those of gateways that were removed.
+    /// The gateway rows of a site, including those of removed gateways.
     pub(crate) fn rows_of_site(&self, site: &SiteId) -> Result<Vec<(GatewayName, GatewayRow)>, Refusal> {
         let prefix = gateway_family::prefix(site);
         let scan = self.cell.reader().scan(Family::Gateway, &prefix, None, SITE_GATEWAYS_MAX).map_err(unreadable)?;
@@ -113,11 +117,11 @@ impl CellGateways {
             .collect()
     }
 
-    /// Makes credentials: the seed of an Ed25519 key pair, of which only the public key is kept; or takes a certificate's key, of which
-    /// nobody here ever has more than its hash. Gives the seed, if one was made.
+    /// Creates a gateway and its credentials. For a secret, it generates the seed of an Ed25519 key pair, stores only
+    /// the public key, and returns the seed. For a certificate, it stores the hash of the public key.
     ///
-    /// What is known of the outboxes of a gateway that had the name before goes on to be known: an operator who puts the new credentials on
-    /// a disk from the drawer must not have its old numbers taken for new ones.
+    /// The outboxes of a removed gateway with the same name stay on record. If an operator puts the new credentials on
+    /// an old disk, its old message numbers must not be mistaken for new ones.
     #[boxed_future]
     pub(crate) async fn add(
         &self,
@@ -134,7 +138,7 @@ impl CellGateways {
         let mut changes: Vec<RowChange> = evicted.into_iter().collect();
         let (secret, key) = new_key(key, random)?;
         let mut row = match before {
-            // A deletion of the twins of the one before ends with this: they are its own.
+            // This also stops any deletion of the removed gateway's twins, which now belong to the new gateway.
             Some(before) => GatewayRow {
                 created_at: now,
                 product_key,
@@ -167,11 +171,13 @@ impl CellGateways {
         Ok(secret)
     }
 
-    /// Finds what a new gateway starts from: its predecessor's row, the idempotency keys used by then, and the row that is dropped to make room.
+    /// Prepares a new gateway. Returns the row of a removed gateway with that name, the updated idempotency keys, and
+    /// the deletion of another removed gateway's row if the site is at its limit.
     fn room_for(&self, gateway: &GatewayId, once: Option<KeyedChange>) -> Result<RoomForGateway, Refusal> {
         let before = self.row(gateway)?;
         let rows = self.rows_of_site(&gateway.site)?;
-        // The request is to the site, not to one gateway: with another name it is another request, as it is with tokens.
+        // The idempotency key's scope is the site, so reusing it for another gateway name is an error, as it is for
+        // tokens.
         if let Some(once) = &once
             && let Some((other, _)) = rows.iter().find(|(name, row)| *name != gateway.name && row.keys.holds(&once.key))
         {
@@ -190,7 +196,7 @@ impl CellGateways {
         if removed.peek().is_none() {
             return Err(Refusal::Invalid { message: format!("a site can have at most {SITE_GATEWAYS_MAX} gateways") });
         }
-        // Of one whose twins are being deleted the row says so.
+        // Keep the row of a gateway whose twins are being deleted, since it records that deletion.
         let Some((name, _)) = removed.find(|(_, row)| !row.loses_twins) else {
             let what =
                 "the site is at its gateway limit until the twins of removed gateways have been deleted".to_owned();
@@ -200,8 +206,8 @@ impl CellGateways {
         Ok((before, keys, Some(RowChange::delete(Family::Gateway, evicted))))
     }
 
-    /// Makes or takes a new key. The one before works for `overlap` from now, and one before that no longer. Gives the new secret, if
-    /// one was made, and the row.
+    /// Rotates a gateway's key. The current key stays valid for `overlap`, and any older key ends at once. Returns the
+    /// new secret, if one was generated, and the row.
     pub(crate) async fn rotate(
         &self,
         gateway: &GatewayId,
@@ -218,16 +224,18 @@ impl CellGateways {
         let before = row.key();
         row.set_key(key);
         let until = now.plus(overlap);
-        // A certificate that was renewed for its key is the same key: nothing of it ends.
+        // A certificate that was renewed with the same public key leaves no old key to expire.
         row.ending = (!overlap.is_zero() && before != key).then(|| ReplacedGatewayKey::new(before, until));
         put(&writing, gateway, &row).await?;
         Ok((secret, row))
     }
 
-    /// Puts the key of a change that makes credentials among those that are used, to be committed with them.
+    /// Records the idempotency key of a request for credentials in `keys`, which the caller commits with the
+    /// credentials.
     ///
-    /// **Invariant:** a key makes credentials of a gateway once, also where the gateway was removed since: the secret of the first time
-    /// is stored nowhere and cannot be shown again, and second ones would put an end to the first, which may be in use.
+    /// **Invariant:** an idempotency key creates a gateway's credentials only once, even if the gateway was removed
+    /// since. The first secret is not stored and cannot be returned again, and a second one would invalidate the first,
+    /// which may be in use.
     fn spend(
         &self,
         gateway: &GatewayId,
@@ -253,7 +261,7 @@ impl CellGateways {
         Ok(())
     }
 
-    /// Ends the key before the current one, if it still works. Gives the row.
+    /// Revokes the gateway's previous key, if it has one. Returns the row.
     pub(crate) async fn end_old_key(&self, gateway: &GatewayId) -> Result<GatewayRow, Refusal> {
         let writing = self.lock(gateway).await?;
         let mut row = self.known(&writing, gateway).await?;
@@ -265,7 +273,7 @@ impl CellGateways {
         Ok(row)
     }
 
-    /// Gives a gateway another title. Gives the row.
+    /// Sets a gateway's title. Returns the row.
     pub(crate) async fn set_title(&self, gateway: &GatewayId, title: String) -> Result<GatewayRow, Refusal> {
         let writing = self.lock(gateway).await?;
         let row = GatewayRow { title, ..self.known(&writing, gateway).await? };
@@ -273,15 +281,15 @@ impl CellGateways {
         Ok(row)
     }
 
-    /// Commits outbox and boot of a hello.
+    /// Checks a hello, and commits its outbox and boot.
     ///
-    /// A boot number that was committed before belongs to one run of the gateway, which is known by its nonce. Any other run
-    /// with that number, or a lower one, comes from a disk that was rolled back: it would number new reports with numbers that
-    /// the twins have seen, and they would be taken for duplicates. So it must start a new outbox.
+    /// A committed boot number belongs to one run of the gateway, identified by its nonce. Another run with that number
+    /// or a lower one comes from a rolled-back disk. It would reuse message numbers, and the twins would drop its new
+    /// reports as duplicates. So it must start a new outbox.
     ///
-    /// `in_use` says from where a session with another outbox is open, and is asked before anything is committed: where the policy lets
-    /// no second one in, a stranger's hello must not retire the outbox of the gateway that is there. The guard is kept until the
-    /// session stands in the table, so that of two strangers the second sees the first.
+    /// `in_use` returns the origin of an open session with another outbox. It is called before anything is committed:
+    /// if the policy refuses a second gateway, that gateway's hello must not retire the connected gateway's outbox.
+    /// Keep the result until the session is in the table, so that the second of two competing gateways sees the first.
     pub(crate) async fn hello(
         &self,
         hello: &VerifiedHello,
@@ -293,7 +301,7 @@ impl CellGateways {
         let row = self.known(&writing, &hello.gateway).await.map_err(plain)?;
         let verdict = judge(&row, hello);
         let standing = match verdict {
-            // Its own outbox, in its own order: the same gateway, whose older link may be dead.
+            // The same outbox with the same or a later boot is the same gateway, whose older link may be dead.
             HelloKind::Reconnect | HelloKind::NewBoot => None,
             HelloKind::NewOutbox | HelloKind::Stale { .. } => in_use(),
         };
@@ -341,7 +349,7 @@ pub(super) async fn put(writing: &WriteGuard<'_>, gateway: &GatewayId, row: &Gat
     writing.commit(vec![RowChange::put(Family::Gateway, gateway_family::key(gateway), encode(row))]).await
 }
 
-/// A hello that is committed. To be kept until its session is in the table.
+/// A committed hello. It holds the gateway's lock, so keep it until the session is in the table.
 pub(crate) struct CommittedHello<'a> {
     /// The origin of an open session of another outbox, which is about to be closed.
     pub standing: Option<String>,
@@ -350,7 +358,7 @@ pub(crate) struct CommittedHello<'a> {
     _writing: WriteGuard<'a>,
 }
 
-/// The row before it, the used keys, and the row that goes.
+/// The row of a removed gateway with the same name, the used idempotency keys, and the deletion of an evicted row.
 type RoomForGateway = (Option<GatewayRow>, UsedIdempotencyKeys, Option<RowChange>);
 
 pub(super) fn not_found(gateway: &GatewayId) -> Refusal {
@@ -360,13 +368,13 @@ pub(super) fn not_found(gateway: &GatewayId) -> Refusal {
 /// The kind of credentials that a gateway is to authenticate with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CredentialKind {
-    /// A secret that is made.
+    /// A secret that the node generates.
     Secret,
-    /// A certificate of its owner's, by the SHA-256 of its public key.
+    /// The operator's own certificate, identified by the SHA-256 of its public key.
     Certificate([u8; 32]),
 }
 
-/// The seed of a key pair, if one is made, and the key to keep.
+/// Returns the seed of a new key pair, if one is generated, and the key to store.
 fn new_key(new: CredentialKind, random: &dyn SecureRandom) -> Result<(Option<[u8; 32]>, GatewayKey), Refusal> {
     if let CredentialKind::Certificate(sha256) = new {
         return Ok((None, GatewayKey::Certificate(sha256)));

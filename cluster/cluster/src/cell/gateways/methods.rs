@@ -1,4 +1,5 @@
-//! Direct method calls that wait for their device: at most once, and never without an end.
+//! The table of direct method calls that wait for their device. Each call is sent at most once, and always gets an
+//! outcome.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -29,7 +30,7 @@ pub struct MethodAnswer {
 pub struct IdempotentCallAnswer {
     /// The call's number.
     pub call: CallNo,
-    /// The call was made before.
+    /// Whether this is the answer to an earlier request with the same key.
     pub replayed: bool,
     /// The device's answer.
     pub answer: CallAnswer,
@@ -43,7 +44,7 @@ struct PendingCall {
 /// How a call with an idempotency key ended.
 pub(crate) type IdempotentCallResult = Result<IdempotentCallAnswer, Refusal>;
 
-/// A call with a key that is under way.
+/// An in-flight call with an idempotency key.
 struct InFlightIdempotentCall {
     fingerprint: RequestFingerprint,
     outcome: watch::Receiver<Option<IdempotentCallResult>>,
@@ -51,15 +52,15 @@ struct InFlightIdempotentCall {
 
 type IdempotentCallTable = Arc<Mutex<HashMap<(TwinId, IdempotencyKey), InFlightIdempotentCall>>>;
 
-/// Calls sent down and not yet answered.
+/// The method calls that were sent to gateways and are not yet answered.
 #[derive(Default)]
 pub(crate) struct MethodCalls {
     waiting: Mutex<HashMap<(TwinId, CallNo), PendingCall>>,
-    /// Calls with an idempotency key, from before they are opened until their end is committed.
+    /// Calls with an idempotency key, from before they are opened until their outcome is committed.
     keyed: IdempotentCallTable,
 }
 
-/// The part that a caller with a key has in its call.
+/// Whether a caller with an idempotency key makes the call or joins one in flight.
 pub(crate) enum CallerRole {
     /// The caller is the first, and must make the call.
     First(IdempotentCallGuard),
@@ -67,7 +68,7 @@ pub(crate) enum CallerRole {
     UnderWay(watch::Receiver<Option<IdempotentCallResult>>),
 }
 
-/// The place of a call with a key, which others find until it is dropped.
+/// Keeps a call with an idempotency key in the table, where repeats find it, until the guard is dropped.
 pub(crate) struct IdempotentCallGuard {
     keyed: IdempotentCallTable,
     at: (TwinId, IdempotencyKey),
@@ -75,7 +76,7 @@ pub(crate) struct IdempotentCallGuard {
 }
 
 impl IdempotentCallGuard {
-    /// Gives the outcome, once there is one.
+    /// Subscribes to the call's outcome.
     pub(crate) fn outcome(&self) -> watch::Receiver<Option<IdempotentCallResult>> {
         self.sender.subscribe()
     }
@@ -109,7 +110,7 @@ impl MethodCalls {
         Ok(receiver)
     }
 
-    /// Finds the call with this key, or takes its place.
+    /// Joins the in-flight call with this idempotency key, or registers a new one.
     pub(crate) fn join(&self, twin: &TwinId, once: &KeyedChange) -> Result<CallerRole, Refusal> {
         let at = (twin.clone(), once.key.clone());
         let mut keyed = self.keyed.lock();
@@ -135,22 +136,22 @@ impl MethodCalls {
         if waiting.get(&key).is_some_and(|waiting| waiting.gateway == *gateway)
             && let Some(waiting) = waiting.remove(&key)
         {
-            // The caller may have given up in this moment.
+            // The caller may just have timed out.
             let _ = waiting.answer.send(outcome);
         }
     }
 
-    /// The caller no longer waits.
+    /// Removes a call whose caller no longer waits.
     pub(crate) fn forget(&self, twin: &TwinId, call: CallNo) {
         self.waiting.lock().remove(&(twin.clone(), call));
     }
 
-    /// Drops all calls when this node no longer leads, or leads anew: the outcome of every call under way is unknown.
+    /// Drops all calls when this node's leadership ends or a new term begins. Their outcomes are unknown.
     pub(crate) fn all_lost(&self) {
         self.waiting.lock().clear();
     }
 
-    /// The gateway's link is gone: whether its devices acted is unknown, and nothing is sent again.
+    /// Drops the calls of a gateway whose link was lost. Their outcomes are unknown, and they are not retried.
     pub(crate) fn link_lost(&self, gateway: &GatewayId) {
         self.waiting.lock().retain(|_, waiting| waiting.gateway != *gateway);
     }

@@ -13,7 +13,8 @@ use twin_core::limits::TAKEOVER_AFTER;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OutageRecovery {
     opened: Duration,
-    /// When the gateway's previous session ended, or zero; `None`: its outbox is new, and it connected at once.
+    /// When the gateway's previous session ended, or zero if unknown. `None` if its outbox is new and connected without
+    /// delay.
     offline_since: Option<Duration>,
     /// The time and the backlog of the last heartbeat.
     heartbeat: Option<(Duration, u64)>,
@@ -34,13 +35,15 @@ impl OutageRecovery {
         Self { opened, offline_since, heartbeat: None, is_draining: offline_since.is_some() }
     }
 
-    /// A backlog that no longer shrinks consists of current traffic, or of messages that cannot be delivered.
+    /// Records a heartbeat. Draining ends once the backlog is empty or stops shrinking: the rest is current traffic, or
+    /// undeliverable messages.
     pub(super) fn heartbeat(&mut self, now: Duration, backlog: u64) {
         self.is_draining &= backlog > 0 && self.heartbeat.is_none_or(|(_, before)| backlog < before);
         self.heartbeat = Some((now, backlog));
     }
 
-    /// Must this session wait before it takes a device from `holder`? The node has led `since` then.
+    /// Whether this session must wait before it takes over a device from `holder`. `since` is the start of this node's
+    /// leadership.
     pub(super) fn waits_for(&self, holder: Holder, since: Duration, now: Duration) -> bool {
         // A session that looks open may be one that the outage has cut.
         let heard_at = match holder {

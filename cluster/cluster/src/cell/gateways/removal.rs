@@ -1,4 +1,4 @@
-//! Gateways that are removed, and those of them whose twins go as well.
+//! Removes gateways, and marks those whose twins are to be deleted too.
 
 use bytes::Bytes;
 use twin_consensus::LeaderHandle;
@@ -32,7 +32,7 @@ impl CellGateways {
         put(&writing, gateway, &GatewayRow { loses_twins: true, ..without_credentials(row) }).await
     }
 
-    /// The twins of a removed gateway are deleted. Done twice it changes nothing.
+    /// Clears a removed gateway's mark once its twins are deleted. Idempotent.
     pub(crate) async fn twins_are_gone(&self, lead: &LeaderHandle, gateway: &GatewayId) -> Result<(), Refusal> {
         let writing = self.lock_under(lead, gateway).await?;
         match self.row(gateway)? {
@@ -41,13 +41,14 @@ impl CellGateways {
         }
     }
 
-    /// Removes all that is known of a gateway, together with its site: the twins that had its numbers go, too.
+    /// Deletes a gateway's row entirely, along with its site. Its outbox history is no longer needed, since the site's
+    /// twins are deleted too.
     pub(crate) async fn erase(&self, lead: &LeaderHandle, gateway: &GatewayId) -> Result<(), Refusal> {
         let writing = self.lock_under(lead, gateway).await?;
         writing.commit(vec![RowChange::delete(Family::Gateway, gateway_family::key(gateway))]).await
     }
 
-    /// Was the gateway removed, and are its twins being deleted?
+    /// Whether the gateway was removed and its twins are being deleted.
     pub(crate) fn loses_twins(&self, gateway: &GatewayId) -> Result<bool, Refusal> {
         Ok(self.row(gateway)?.is_some_and(|row| row.loses_twins))
     }

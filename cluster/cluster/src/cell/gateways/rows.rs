@@ -10,54 +10,53 @@ use twin_transports::auth::GatewayKey;
 use twin_transports::server::GatewayCredential;
 
 record! {
-    /// A gateway, in its site's cell: what its store's box needs to let it in when the WAN is gone.
+    /// A gateway's row, stored in its site's cell: everything needed to authenticate the gateway and check its hello.
     #[derive(Clone, Debug, PartialEq)]
     pub struct GatewayRow {
-        /// Time at which the gateway's credentials were made.
+        /// When the gateway was created.
         pub created_at: WallTime,
         /// Product key of the credentials.
         pub product_key: String,
-        /// Ed25519 public key, or the SHA-256 of a certificate's. What is secret of either is stored nowhere.
+        /// The Ed25519 public key, or the SHA-256 of a certificate's public key. No private key is stored.
         pub public_key: [u8; 32],
         /// Outbox of the last hello.
         pub outbox: Option<OutboxId>,
         /// Boot of the last hello.
         pub boot: Boot,
-        /// Nonce of that boot: a reconnect has the same.
+        /// The nonce of that boot, which stays the same across reconnects.
         pub boot_nonce: [u8; 16],
-        /// Outboxes used before, newest last: a disk from the drawer is not taken for a new one.
+        /// Replaced outboxes, newest last, so that an old disk is not mistaken for a new one.
         pub retired: Vec<OutboxId> = Vec::new(),
         /// The previous key, while it still works.
         pub ending: Option<ReplacedGatewayKey> = None,
-        /// The gateway's credentials were removed. The row stays while there is room, for a gateway that gets the same name: its outboxes
-        /// may be the same as well.
+        /// Whether the gateway was removed. The row stays until the site needs the space, because a new gateway with
+        /// the same name may present the same outboxes.
         pub removed: bool = false,
         /// The key is that of a certificate.
         pub by_certificate: bool = false,
-        /// Idempotency keys that made credentials for the gateway.
+        /// The idempotency keys of requests that created credentials for the gateway.
         pub keys: UsedIdempotencyKeys = UsedIdempotencyKeys::default(),
         /// The gateway was removed, and the twins that it served last are being deleted.
         pub loses_twins: bool = false,
-        /// Title for people; empty: they call it by its name.
+        /// The display title; if empty, the name is shown.
         pub title: String = String::new(),
     }
 }
 
 record! {
-    /// A key of a gateway that was replaced, and works a while longer.
+    /// A gateway's previous key, which stays valid for a while after a rotation.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct ReplacedGatewayKey {
         /// The public key, as in [`GatewayRow`].
         pub public_key: [u8; 32],
-        /// Time from which the key is refused. (As with admin tokens: the wall clock decides about credentials, and about
-        /// nothing else.)
+        /// The time from which the key is refused. By the wall clock, as for the expiry of admin tokens.
         pub until: WallTime,
         /// The key is that of a certificate.
         pub by_certificate: bool = false,
     }
 }
 
-/// **Invariant:** a key of one kind is never compared with one of the other.
+/// Tags the stored bytes with their kind. **Invariant:** a secret's key is never compared with a certificate's.
 fn key(bytes: [u8; 32], by_certificate: bool) -> GatewayKey {
     if by_certificate { GatewayKey::Certificate(bytes) } else { GatewayKey::Secret(bytes) }
 }
@@ -70,7 +69,7 @@ fn parts(key: GatewayKey) -> ([u8; 32], bool) {
 }
 
 impl ReplacedGatewayKey {
-    /// The key that works until then.
+    /// Creates a replaced key that stays valid until `until`.
     pub(crate) fn new(key: GatewayKey, until: WallTime) -> Self {
         let (public_key, by_certificate) = parts(key);
         Self { public_key, until, by_certificate }
@@ -98,14 +97,14 @@ impl GatewayRow {
         self.ending.filter(|ending| now < ending.until)
     }
 
-    /// Credential that a hello must prove.
+    /// The credential against which a hello is verified.
     pub(crate) fn credential(self, now: WallTime) -> GatewayCredential {
         let key = self.key();
         let ending_key = self.ending_now(now).map(|ending| ending.key());
         GatewayCredential { product_key: self.product_key, key, ending_key, now }
     }
 
-    /// May a session be open that was opened with this key?
+    /// Whether `key` is valid at `now`, as the current key or the unexpired previous one.
     pub(crate) fn takes(&self, key: &GatewayKey, now: WallTime) -> bool {
         self.key() == *key || self.ending_now(now).is_some_and(|ending| ending.key() == *key)
     }

@@ -1,4 +1,4 @@
-//! Open gateway sessions of this node, and what their gateways last said of themselves.
+//! The open gateway sessions of a cell on this node, and the last status that each gateway reported.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, OnceLock};
@@ -45,30 +45,31 @@ pub(crate) struct GatewaySession {
 /// The last known state of a gateway, kept after its session ends.
 #[derive(Clone, Default)]
 pub(crate) struct LastGatewayState {
-    /// When.
+    /// When the gateway was last seen.
     pub at: WallTime,
     /// The end of the gateway's last session, by the node's monotonic clock.
     ended: Duration,
     /// The gateway's last heartbeat.
     pub status: Option<GatewayStatus>,
-    /// The gateway left, as it has reported to a later life of the cluster, and has not stayed since.
+    /// Whether the gateway disconnected because it has reported to a newer lineage of the cluster. Cleared by its next
+    /// heartbeat.
     pub left_as_stale: bool,
 }
 
 #[derive(Default)]
 struct SessionTable {
     open: HashMap<GatewayId, GatewaySession>,
-    /// An entry for each gateway with credentials, so bounded by their number and removed with them.
+    /// The last known state of each gateway. An entry is removed with the gateway's credentials, which bounds the map.
     heard: HashMap<GatewayId, LastGatewayState>,
-    /// Gateways whose session was opened with a key that is not the current one. Of those with a session only.
+    /// Connected gateways whose session may have been opened with a key that has since been replaced.
     on_old_keys: HashSet<GatewayId>,
     last_number: u64,
-    /// Rises whenever all sessions end as another node serves.
+    /// Incremented whenever a change of leadership ends all sessions.
     generation: u64,
 }
 
 impl SessionTable {
-    /// Takes a gateway's session out.
+    /// Removes a gateway's session, and records when it ended.
     fn end(&mut self, gateway: &GatewayId, now: Duration) -> Option<GatewaySession> {
         self.on_old_keys.remove(gateway);
         let session = self.open.remove(gateway)?;
@@ -77,13 +78,14 @@ impl SessionTable {
     }
 }
 
-/// Hears of gateways that come, go or take another way, in this order. Called under the table's lock.
+/// Called when a gateway connects, disconnects or changes its route. It runs under the table's lock, so the calls are
+/// in order.
 type OnGatewayChange = Box<dyn Fn(GatewayChange) + Send + Sync>;
 
 /// The table of sessions.
 pub(crate) struct GatewaySessions {
     table: RwLock<SessionTable>,
-    /// The number of twins created in each site for which a gateway has asked.
+    /// The number of twins created in each site since a gateway first asked for that number.
     creations: Mutex<HashMap<SiteId, u64>>,
     on_change: OnceLock<OnGatewayChange>,
     clock: Arc<dyn Clock>,
@@ -114,13 +116,15 @@ impl GatewaySessions {
         table.last_number
     }
 
-    /// The table's generation. Read it before the lead is proven under which a session is opened.
+    /// The table's generation. When opening a session, read it before confirming the leadership.
     pub(crate) fn generation(&self) -> u64 {
         self.table.read().generation
     }
 
-    /// Puts a session in place. An older one of the same gateway is closed as replaced. One that began in an earlier generation ends at once.
-    /// `follows_outage`: the gateway's outbox has had a session before, or has had to wait for its first.
+    /// Adds a session, and closes any older session of the same gateway as replaced. A session that began in an earlier
+    /// generation is ended at once.
+    ///
+    /// `follows_outage` is set if the gateway's outbox has had a session before, or had to wait for its first.
     pub(crate) fn open(
         &self,
         (number, generation): (u64, u64),
@@ -140,7 +144,7 @@ impl GatewaySessions {
             }
             table.heard.entry(gateway.clone()).or_default().at = now;
             if table.open.get(&gateway).is_some_and(|session| session.number > number) {
-                // A newer session was quicker.
+                // A newer session was added first, so close this one.
                 Some((downlink, true))
             } else {
                 table.on_old_keys.remove(&gateway);
@@ -172,7 +176,7 @@ impl GatewaySessions {
         }
     }
 
-    /// Ends all sessions, as another node serves gateways from now on: at `next`, where that is known.
+    /// Ends all sessions after a change of leadership, and redirects the gateways to `next` if it is known.
     pub(crate) fn hand_on(&self, next: Option<&str>) {
         let open = {
             let mut table = self.table.write();
@@ -185,7 +189,8 @@ impl GatewaySessions {
         }
     }
 
-    /// Ends the sessions of a site that another cell has now, which is served at `next`, where that is known. Says whose.
+    /// Ends the sessions of a site that has moved to another cell, and redirects them to `next` if it is known. Returns
+    /// their gateways.
     pub(crate) fn hand_on_site(&self, site: &SiteId, next: Option<&str>) -> Vec<GatewayId> {
         let ended: Vec<(GatewayId, GatewaySession)> = {
             let mut table = self.table.write();
@@ -204,7 +209,7 @@ impl GatewaySessions {
         ended.into_iter().map(hand_on).collect()
     }
 
-    /// Removes a session, but never a newer one of the same gateway. Says whether it was the current one.
+    /// Removes a session, but never a newer one of the same gateway. Returns whether it was the current one.
     pub(crate) fn close(&self, gateway: &GatewayId, number: u64, now: WallTime) -> bool {
         let mut table = self.table.write();
         let current = table.open.get(gateway).is_some_and(|session| session.number == number);
@@ -216,7 +221,8 @@ impl GatewaySessions {
         current
     }
 
-    /// Describes from where a gateway has a session with another outbox than this one, and through which gateway.
+    /// If the gateway has a session with an outbox other than `outbox`, describes its origin: the address, and any
+    /// proxy gateway.
     pub(crate) fn other_outbox(&self, gateway: &GatewayId, outbox: OutboxId) -> Option<String> {
         let table = self.table.read();
         table.open.get(gateway).filter(|session| session.hello.outbox != outbox).map(|session| {
@@ -241,14 +247,15 @@ impl GatewaySessions {
         }
     }
 
-    /// The gateway stops: others are not to go through it any more.
+    /// Clears a stopping gateway's LAN address, so that others no longer connect through it.
     pub(crate) fn leaves_lan(&self, gateway: &GatewayId) {
         if let Some(session) = self.table.write().open.get_mut(gateway) {
             session.hello.lan = None;
         }
     }
 
-    /// Asks a gateway whether it still holds the uplink. Gives its usual round trip in microseconds; `None`: it has no link of its own.
+    /// Asks a gateway whether it still holds the uplink. Returns its usual round-trip time in microseconds; `None` if
+    /// it has no direct link.
     pub(crate) fn ask_holder(&self, gateway: &GatewayId, asked: HolderAsked) -> Option<u32> {
         let table = self.table.read();
         let session = table.open.get(gateway).filter(|session| !matches!(session.hello.way, LinkRoute::Via(_)))?;
@@ -257,7 +264,7 @@ impl GatewaySessions {
         Some(status.and_then(|status| status.health.round_trip_us).unwrap_or(0))
     }
 
-    /// Gateways that have a link of their own to this node, by site.
+    /// The gateways that are connected directly instead of through a proxy, by site.
     pub(crate) fn with_own_links(&self) -> HashMap<SiteId, Vec<GatewayName>> {
         let mut by_site: HashMap<SiteId, Vec<GatewayName>> = HashMap::new();
         for (gateway, session) in &self.table.read().open {
@@ -268,12 +275,13 @@ impl GatewaySessions {
         by_site
     }
 
-    /// Asks a gateway how far some nodes are. `false`: it was not asked.
+    /// Asks a gateway to measure its round-trip times to some nodes. Returns `false` if the request was not sent.
     pub(crate) fn survey(&self, gateway: &GatewayId, survey: Survey) -> bool {
         self.table.read().open.get(gateway).is_some_and(|session| session.downlink.survey(survey))
     }
 
-    /// Counts these gateways as if their sessions had just ended: their site came from another cell, and they are on their way here.
+    /// Treats these gateways as just disconnected. Their site has moved in from another cell, and they are about to
+    /// connect here.
     pub(crate) fn expect(&self, gateways: impl IntoIterator<Item = GatewayId>) {
         let mut table = self.table.write();
         for gateway in gateways {
@@ -281,29 +289,30 @@ impl GatewaySessions {
         }
     }
 
-    /// Returns whether a gateway has a session, and since when by the monotonic clock; `None`: this node has never seen it.
+    /// Returns whether a gateway is connected, and the monotonic time at which it last connected or disconnected. The
+    /// time is `None` if this node has never seen it.
     pub(crate) fn connection(&self, gateway: &GatewayId) -> (bool, Option<Duration>) {
         self.look(gateway, |session, heard| {
             (session.is_some(), session.map(|session| session.opened).or(heard.map(|heard| heard.ended)))
         })
     }
 
-    /// Has the gateway had no session for [`TAKEOVER_AFTER`]? What was before `since` counts for nothing.
+    /// Whether the gateway has had no session for [`TAKEOVER_AFTER`]. Time before `since` is not counted.
     fn is_gone(&self, gateway: &GatewayId, since: Duration) -> bool {
         let table = self.table.read();
         let ended = table.heard.get(gateway).map_or(since, |heard| heard.ended.max(since));
         !table.open.contains_key(gateway) && self.clock.monotonic().saturating_sub(ended) >= TAKEOVER_AFTER
     }
 
-    /// Has the gateway had no link of its own for so long that nobody waits for it as a holder? One that goes through another has none. The
-    /// node has led `since` then.
+    /// Whether the gateway can no longer hold the uplink: it is connected through a proxy, or has been offline for
+    /// [`TAKEOVER_AFTER`]. `since` is the start of this node's leadership.
     pub(crate) fn has_lost_link(&self, gateway: &GatewayId, since: Duration) -> bool {
         let is_carried =
             self.look(gateway, |session, _| session.map(|session| matches!(session.hello.way, LinkRoute::Via(_))));
         is_carried.unwrap_or_else(|| self.is_gone(gateway, since))
     }
 
-    /// Ends a gateway's session if the key that it was opened with no longer works. Says whether it did.
+    /// Ends a gateway's session unless `takes` accepts the key that opened it. Returns whether the session was ended.
     pub(crate) fn end_unless(&self, gateway: &GatewayId, takes: impl FnOnce(&GatewayKey) -> bool) -> bool {
         let ended = {
             let mut table = self.table.write();
@@ -323,10 +332,10 @@ impl GatewaySessions {
         ended.is_some()
     }
 
-    /// Ends the sessions whose certificates have ended by now. Says whose.
+    /// Ends the sessions whose certificates have expired. Returns their gateways.
     pub(crate) fn end_expired(&self, now: WallTime) -> Vec<GatewayId> {
         let has_ended = |session: &GatewaySession| session.hello.ends_at.is_some_and(|ends_at| ends_at <= now);
-        // Once a second, while others read too; there is almost never one.
+        // This runs once a second and rarely finds anything, so check under the read lock first.
         if !self.table.read().open.values().any(has_ended) {
             return Vec::new();
         }
@@ -350,7 +359,7 @@ impl GatewaySessions {
         ended.into_iter().map(close).collect()
     }
 
-    /// The gateway's session, if it has one, is on a key that will end.
+    /// Marks the gateway's session, if it has one, as using a key that will expire.
     pub(crate) fn watch_key(&self, gateway: &GatewayId) {
         let mut table = self.table.write();
         if table.open.contains_key(gateway) {
@@ -358,7 +367,7 @@ impl GatewaySessions {
         }
     }
 
-    /// Gateways whose sessions may be on keys that end.
+    /// The gateways whose sessions may use a key that will expire.
     pub(crate) fn on_old_keys(&self) -> Vec<GatewayId> {
         self.table.read().on_old_keys.iter().cloned().collect()
     }
@@ -399,24 +408,25 @@ impl GatewaySessions {
         }
     }
 
-    /// A gateway left, as it has reported to a later life of the cluster. `true`: that was not known.
+    /// Records that a gateway disconnected because it has reported to a newer lineage of the cluster. Returns `true` if
+    /// that is new.
     pub(crate) fn left_as_stale(&self, gateway: &GatewayId) -> bool {
         let mut table = self.table.write();
-        // None of one whose credentials are gone.
+        // A removed gateway has no entry, and does not get one.
         table.heard.get_mut(gateway).is_some_and(|heard| !std::mem::replace(&mut heard.left_as_stale, true))
     }
 
-    /// Payloads of method calls that the devices of this gateway take; `None`: it is not connected.
+    /// The limits on method call payloads for this gateway's devices; `None` if it is not connected.
     pub(crate) fn call_payloads(&self, gateway: &GatewayId) -> Option<CallPayloadLimits> {
         self.table.read().open.get(gateway).map(|session| session.downlink.call_payloads())
     }
 
-    /// Sends a method call down; `false` if the gateway is not connected or its queue of calls is full.
+    /// Sends a method call to a gateway. Returns `false` if the gateway is not connected or its queue of calls is full.
     pub(crate) fn call(&self, gateway: &GatewayId, call: Call) -> bool {
         self.table.read().open.get(gateway).is_some_and(|session| session.downlink.call(call))
     }
 
-    /// Has the gateway a session in which it serves this device, to which it is attached?
+    /// Whether the gateway has a session in which this device is attached.
     pub(crate) fn serves(&self, gateway: &GatewayId, twin: &TwinId) -> bool {
         self.table.read().open.get(gateway).is_some_and(|session| session.downlink.has_attached(twin))
     }
@@ -426,12 +436,12 @@ impl GatewaySessions {
         self.table.read().open.get(gateway).and_then(|session| session.deleted.lock().replace(Vec::new()))
     }
 
-    /// The number of twins created in a site since the first such call.
+    /// The number of twins created in a site since this method was first called for it.
     pub(crate) fn creations(&self, site: &SiteId) -> u64 {
         *self.creations.lock().entry(site.clone()).or_default()
     }
 
-    /// Reads a gateway's session and what was last heard of it.
+    /// Calls `read` with a gateway's session and its last known state.
     pub(crate) fn look<T>(
         &self,
         gateway: &GatewayId,
@@ -452,7 +462,7 @@ impl GatewaySessions {
         summary
     }
 
-    /// Open sessions.
+    /// The number of open sessions.
     pub(crate) fn count(&self) -> usize {
         self.table.read().open.len()
     }

@@ -1,4 +1,4 @@
-//! The gateways of a node in a few numbers, however many there are.
+//! A fixed-size summary of the status of all connected gateways.
 
 use serde::{Deserialize, Serialize};
 use twin_transports::frames::health::Health;
@@ -14,7 +14,7 @@ pub struct GatewayStatus {
     pub backlog_bytes: u64,
     /// Cap of the gateway's outbox, in bytes.
     pub backlog_bytes_max: u64,
-    /// Messages that were refused for good.
+    /// Messages that the node refused permanently.
     pub dead_letters: u64,
     /// Devices attached.
     pub devices: u64,
@@ -22,21 +22,21 @@ pub struct GatewayStatus {
     pub health: Health,
 }
 
-/// Signals that are counted: how many gateways are at or below each.
+/// The upper bounds of the histogram buckets for gateways' signal strength.
 pub const RSSI_STEPS_DBM: [i16; 5] = [-60, -70, -80, -90, -100];
 
-/// Gateways with sessions, and what they last said of themselves.
+/// A summary of the connected gateways, from their last heartbeats.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct GatewaysSummary {
-    /// How many.
+    /// The number of connected gateways.
     pub connected: u64,
-    /// Connected gateways that proved themselves by a certificate.
+    /// Connected gateways that authenticated with a certificate.
     pub by_certificate: u64,
     /// Messages in the outboxes of connected gateways.
     pub backlog_messages: u64,
     /// Bytes in the outboxes of connected gateways.
     pub backlog_bytes: u64,
-    /// Age of the oldest message in any of them.
+    /// Age of the oldest message in any outbox.
     pub oldest_message_ms: u64,
     /// Number of gateways that run on battery.
     pub on_battery: u64,
@@ -44,9 +44,9 @@ pub struct GatewaysSummary {
     pub battery_percent_min: Option<u8>,
     /// Number of gateways whose uplink's signal is at or below each of [`RSSI_STEPS_DBM`].
     pub rssi_at_most: [u64; RSSI_STEPS_DBM.len()],
-    /// Longest round trip.
+    /// The longest round-trip time of any gateway, in microseconds.
     pub round_trip_us_max: u64,
-    /// Highest load of the last minute, in hundredths of the gateway's own CPUs.
+    /// The highest one-minute load average of any gateway, as a percentage of its CPUs.
     pub load_percent_max: u64,
 }
 
@@ -74,7 +74,7 @@ impl GatewaysSummary {
         self.by_certificate += u64::from(by_certificate);
         let Some(status) = status else { return };
         let health = status.health;
-        // What a gateway claims is up to it.
+        // Gateways can report any number, so the sums saturate.
         self.backlog_messages = self.backlog_messages.saturating_add(status.backlog_messages);
         self.backlog_bytes = self.backlog_bytes.saturating_add(status.backlog_bytes);
         self.oldest_message_ms = self.oldest_message_ms.max(health.oldest_message_ms.unwrap_or(0));

@@ -1,4 +1,5 @@
-//! The in-memory state of the sites' uplinks: claims under way, questions to holders, and how often holders changed.
+//! The in-memory state of sites' shared uplinks: claims in progress, pending requests to holders, and how often holders
+//! changed.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -15,20 +16,20 @@ pub(crate) struct UplinkArbiter(Mutex<UplinkArbiterState>);
 
 #[derive(Default)]
 struct UplinkArbiterState {
-    /// Sites with a claim under way. Each has one at a time, so that its holder is asked one question.
+    /// Sites with a claim in progress. A site has one at a time, so that its holder has at most one pending request.
     claiming: HashSet<SiteId>,
     asked: HashMap<GatewayId, oneshot::Sender<HolderAnswer>>,
     /// The changes of holder, for each site whose uplink one gateway holds.
     changes: HashMap<SiteId, HolderChanges>,
-    /// Sites whose gateways will soon be told the uplink's state.
+    /// Sites for which a broadcast of the uplink's state is scheduled.
     telling: HashSet<SiteId>,
-    /// Gateways that are stopping, from which the uplink is being taken back.
+    /// Stopping gateways whose release of the uplink is in progress.
     releasing: HashSet<GatewayId>,
-    /// Pinned gateways whose last claim was refused, as fewer of their neighbours reach them than the holder.
+    /// Pinned gateways whose last claim was refused because fewer neighbours reach them than reach the holder.
     reached_by_fewer: HashMap<SiteId, GatewayName>,
 }
 
-/// The only release of a gateway that is under way, until dropped.
+/// Marks a gateway's release of the uplink as in progress until it is dropped.
 pub(crate) struct UplinkReleaseGuard<'a>(&'a UplinkArbiter, GatewayId);
 
 impl Drop for UplinkReleaseGuard<'_> {
@@ -37,7 +38,7 @@ impl Drop for UplinkReleaseGuard<'_> {
     }
 }
 
-/// The right to claim, until dropped.
+/// Marks a claim to a site's uplink as in progress until it is dropped.
 pub(crate) struct UplinkClaimGuard<'a>(&'a UplinkArbiter, SiteId);
 
 impl Drop for UplinkClaimGuard<'_> {
@@ -47,13 +48,13 @@ impl Drop for UplinkClaimGuard<'_> {
 }
 
 impl UplinkArbiter {
-    /// `None`: another claim is under way.
+    /// Begins a claim to a site's uplink. `None` if another claim is in progress.
     pub(crate) fn claim(&self, site: &SiteId) -> Option<UplinkClaimGuard<'_>> {
         let is_first = self.0.lock().claiming.insert(site.clone());
         is_first.then(|| UplinkClaimGuard(self, site.clone()))
     }
 
-    /// `None`: the uplink is being taken back from this gateway already.
+    /// Begins a gateway's release of the uplink. `None` if one is already in progress.
     pub(crate) fn release(&self, gateway: &GatewayId) -> Option<UplinkReleaseGuard<'_>> {
         let is_first = self.0.lock().releasing.insert(gateway.clone());
         is_first.then(|| UplinkReleaseGuard(self, gateway.clone()))
@@ -74,14 +75,14 @@ impl UplinkArbiter {
         self.0.lock().reached_by_fewer.get(site) == Some(pinned)
     }
 
-    /// The holder is asked; its answer comes here.
+    /// Registers a request to the holder, and returns the receiver for its answer.
     pub(crate) fn asked(&self, holder: &GatewayId) -> oneshot::Receiver<HolderAnswer> {
         let (answer, answered) = oneshot::channel();
         self.0.lock().asked.insert(holder.clone(), answer);
         answered
     }
 
-    /// Ends the question to the holder, with its answer or after its timeout.
+    /// Ends the pending request to the holder: with its answer, or with `None` after a timeout.
     pub(crate) fn answered(&self, holder: &GatewayId, answer: Option<HolderAnswer>) {
         let waiting = self.0.lock().asked.remove(holder);
         if let (Some(waiting), Some(answer)) = (waiting, answer) {
@@ -89,7 +90,8 @@ impl UplinkArbiter {
         }
     }
 
-    /// May the holder of this site's uplink change again, to the pinned gateway or to another?
+    /// Whether the rate limit allows another change of this site's holder. `is_pinned` is set if the new holder would
+    /// be the pinned gateway.
     pub(crate) fn may_change(&self, site: &SiteId, is_pinned: bool, now: Duration) -> bool {
         self.0.lock().changes.get(site).is_none_or(|changes| changes.may_change(is_pinned, now))
     }
@@ -99,24 +101,24 @@ impl UplinkArbiter {
         self.0.lock().changes.entry(site.clone()).or_default().changed(is_pinned, now);
     }
 
-    /// The operator has pinned another gateway.
+    /// Records that the operator has pinned another gateway.
     pub(crate) fn pinned(&self, site: &SiteId) {
         let mut state = self.0.lock();
         state.changes.entry(site.clone()).or_default().pinned();
         state.reached_by_fewer.remove(site);
     }
 
-    /// `false`: the gateways of this site are about to hear it anyway.
+    /// Marks a broadcast to the site's gateways as scheduled. Returns `false` if one already is.
     pub(crate) fn begin_telling(&self, site: &SiteId) -> bool {
         self.0.lock().telling.insert(site.clone())
     }
 
-    /// Clears the site's pending notice, as its gateways are being told now.
+    /// Clears the mark of a scheduled broadcast, just before it is sent.
     pub(crate) fn end_telling(&self, site: &SiteId) {
         self.0.lock().telling.remove(site);
     }
 
-    /// The site is gone.
+    /// Drops the state of a site that has left the cell.
     pub(crate) fn forget(&self, site: &SiteId) {
         let mut state = self.0.lock();
         state.changes.remove(site);

@@ -1,10 +1,11 @@
-//! The queue of grains that wait for an activator. The queue outlives its activator: one that fails is started anew
-//! ([`super::supervisor`]), and goes on with what is in the queue.
+//! The queue of grains that wait for an activator. The queue outlives its activator: a failed activator is restarted
+//! ([`super::supervisor`]), and continues with the same queue.
 //!
 //! **Invariants**
-//! - What is in the queue is taken by an activator, or refused: where there is no activator, the supervisor starts one.
-//! - While something is in the queue, its activator has a wake-up, or gets one when it starts. Never more than one is under way, however
-//!   many grains wait.
+//! - Every queued grain is either taken by an activator or has its commands refused. The supervisor starts an activator
+//!   if there is none.
+//! - While the queue is not empty, its activator has a wake-up pending, or gets one when it starts. At most one wake-up
+//!   is pending, however many grains wait.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,15 +22,15 @@ pub(super) struct ActivationQueue<O: GrainOwner>(Mutex<ActivationQueueState<O>>)
 
 struct ActivationQueueState<O> {
     activator: Option<ActorRef<WakeUp>>,
-    /// A wake-up is under way.
+    /// Whether a wake-up is pending.
     is_woken: bool,
-    /// Grains for which commands wait, in the batches in which they came.
+    /// Grains with queued commands, in the batches in which they were submitted.
     pending: VecDeque<(Arc<O>, Vec<PendingGrain>)>,
-    /// Grains whose twins must be loaded, in the order in which they came.
+    /// Grains whose twins must be loaded, in arrival order.
     cold: VecDeque<(Arc<O>, PendingGrain)>,
     /// Whether a load is under way. Only one runs at a time: more would compete for one disk and few cores, and each would be small.
     is_loading: bool,
-    /// There is no activator, and there will be none.
+    /// Whether the queue is closed, because its activator could not be restarted.
     is_closed: bool,
 }
 
@@ -47,7 +48,7 @@ impl<O: GrainOwner> Default for ActivationQueue<O> {
 }
 
 impl<O: GrainOwner> ActivationQueue<O> {
-    /// Adds grains for which commands wait, and which no worker has.
+    /// Adds grains that have queued commands and are not assigned to a worker.
     pub(super) fn push(self: &Arc<Self>, owner: Arc<O>, grains: Vec<PendingGrain>) {
         let mut state = self.0.lock();
         if state.is_closed {
@@ -74,7 +75,7 @@ impl<O: GrainOwner> ActivationQueue<O> {
         self.0.lock().cold.extend(grains.into_iter().map(|grain| (Arc::clone(owner), grain)));
     }
 
-    /// Takes what is to be loaded next, all of one owner, unless a load is under way.
+    /// Takes the next batch to load, all with the same owner. `None` if there is none, or a load is running.
     pub(super) fn next_load(self: &Arc<Self>) -> Option<GrainLoadJob<O>> {
         let mut state = self.0.lock();
         if state.is_loading {
@@ -102,12 +103,12 @@ impl<O: GrainOwner> ActivationQueue<O> {
         state.wake();
     }
 
-    /// Does the queue belong to this activator?
+    /// Whether the queue belongs to this activator.
     pub(super) fn is_of(&self, activator: ractor::ActorId) -> bool {
         self.0.lock().activator.as_ref().is_some_and(|current| current.get_id() == activator)
     }
 
-    /// Closes the queue for good: refuses what waits, and all that comes.
+    /// Closes the queue permanently, and refuses all queued and future commands.
     pub(super) fn close(self: &Arc<Self>) {
         let (pending, cold) = {
             let mut state = self.0.lock();
@@ -133,7 +134,7 @@ pub(super) struct GrainLoadJob<O: GrainOwner> {
     pub(super) under_way: GrainLoadGuard<O>,
 }
 
-/// The next load may begin when this is dropped, also by a panic.
+/// Lets the next load start when it is dropped, even by a panic.
 pub(super) struct GrainLoadGuard<O: GrainOwner>(Arc<ActivationQueue<O>>);
 
 impl<O: GrainOwner> Drop for GrainLoadGuard<O> {
@@ -152,7 +153,7 @@ impl<O> ActivationQueueState<O> {
             && let Some(activator) = &self.activator
         {
             self.is_woken = true;
-            // An activator that is gone does not get it; the next one gets its own.
+            // The send fails if the activator has died. Its replacement gets a wake-up of its own.
             drop(activator.send_message(WakeUp));
         }
     }

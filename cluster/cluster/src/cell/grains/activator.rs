@@ -1,14 +1,14 @@
-//! The actors behind the grains: each loads twins, and carries out commands that could not be carried out in place.
+//! Activators: the actors that load twins and run the commands that could not run inline.
 //!
-//! A command whose twin is not loaded, or whose grain is locked, waits with its grain ([`super::grains`]), and the grain's activator gets a
-//! wake-up. Twins are loaded many at a time: each alone would be a task on a thread for blocking work, and what waits while others are
-//! read is read with the next load, as one snapshot. Where the twins are read, the commands that wait for them are carried out as well, as
-//! turns of one batch: so a thousand cold twins cost a few messages, tasks and commits, not a thousand.
+//! A command whose twin is not loaded, or whose grain is locked, is queued with its grain ([`super::grains`]), and the
+//! grain's activator is woken. Twins are loaded in batches, since each load needs a blocking task. Twins that are
+//! requested during one load are read by the next, from one snapshot. The loading thread also runs their queued
+//! commands, as one batch of turns. So a thousand cold twins cost a few messages, tasks and commits, not a thousand.
 //!
 //! **Invariants**
-//! - A grain for which commands wait is with exactly one activator, always the same one, from the first of them until none waits any more.
-//!   So it is loaded once, and the commands are carried out in their order.
-//! - Every caller is answered: what a worker leaves behind, whatever became of it, is refused.
+//! - A grain with queued commands is assigned to exactly one activator, always the same one, until its queue is empty.
+//!   So it is loaded once, and its commands run in order.
+//! - Every caller is answered: when a worker is dropped, for whatever reason, its remaining commands are refused.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use super::activation_queue::{ActivationQueue, GrainLoadJob};
 use super::loader::load_packed;
 use super::owner::GrainOwner;
 
-/// A grain for which commands wait.
+/// A grain with queued commands.
 pub(super) struct PendingGrain {
     pub(super) twin: TwinId,
     pub(super) grain: Grain,
@@ -64,9 +64,9 @@ impl<O: GrainOwner> Actor for GrainActivator<O> {
             worker.run();
         }
         if let Some(GrainLoadJob { worker, under_way }) = queue.next_load() {
-            // A cold read may wait for the disk: not on a thread that runs tasks.
+            // A cold read may block on the disk, so keep it off the async runtime's threads.
             tokio::task::spawn_blocking(move || {
-                // Dropped last, also by a panic.
+                // Dropped after the load, even if the load panics.
                 let _under_way = under_way;
                 worker.load();
             });
@@ -75,7 +75,8 @@ impl<O: GrainOwner> Actor for GrainActivator<O> {
     }
 }
 
-/// Carries out what waits for some grains, which no other worker has. What is left when it is dropped is refused.
+/// Runs the queued commands of some grains, which are assigned to no other worker. Dropping it refuses the remaining
+/// commands.
 pub(super) struct ActivationWorker<O: GrainOwner> {
     owner: Arc<O>,
     grains: Vec<PendingGrain>,
@@ -87,7 +88,7 @@ impl<O: GrainOwner> ActivationWorker<O> {
         Self { owner, grains, queue }
     }
 
-    /// Carries out what waits for grains that are in memory; the others are to be loaded.
+    /// Runs the queued commands of the grains that are loaded, and queues the other grains for loading.
     fn run(mut self) {
         let (warm, cold) = std::mem::take(&mut self.grains).into_iter().partition(|pending| pending.grain.is_loaded());
         self.grains = warm;
@@ -97,7 +98,7 @@ impl<O: GrainOwner> ActivationWorker<O> {
         }
     }
 
-    /// Reads the twins, and carries out what waits for them. Blocks.
+    /// Loads the twins and runs their queued commands. Blocks.
     fn load(mut self) {
         let twins: Vec<TwinId> = self.grains.iter().map(|pending| pending.twin.clone()).collect();
         let spare_bytes = self.owner.grains().make_room(&self.owner, &twins);
@@ -122,7 +123,8 @@ impl<O: GrainOwner> ActivationWorker<O> {
         }
     }
 
-    /// Carries out what waits for the grains. Their twins are those that were just `loaded`, or all are in memory already.
+    /// Runs the grains' queued commands. `loaded` has the newly loaded twin of each grain, or is empty if all grains
+    /// are already loaded.
     fn carry_out(&mut self, loaded: Vec<Twin>) {
         let owner = Arc::clone(&self.owner);
         let table = owner.grains();
@@ -138,7 +140,7 @@ impl<O: GrainOwner> ActivationWorker<O> {
         }
         turns.give();
         drop(turns);
-        // Other grains have their turn before the commands that came meanwhile.
+        // Requeue the grains that received commands meanwhile, so that other grains get their turn first.
         let again: Vec<PendingGrain> =
             std::mem::take(&mut self.grains).into_iter().filter(|pending| table.still_waits(pending)).collect();
         if !again.is_empty() {

@@ -1,10 +1,12 @@
-//! The table of active grains: which twins are active, and what waits for them.
+//! The table of active grains and their queued commands.
 //!
 //! **Invariants**
-//! - A grain leaves the table only when no command is being carried out on it or waits for it and its last commit is applied, so that the
-//!   next activation reads all of it; or it could not be loaded; or the whole table is thrown away with its leadership.
-//! - No command overtakes another: a grain's lock (its seat) is taken in place only while no command waits, under the lock of the table's
-//!   shard. Of commands that waited a worker may still be carrying out the last (`ActiveGrain::waiting`).
+//! - A grain leaves the table only when it has no running or queued command and its last commit is applied, so that the
+//!   next activation reads its full state. The exceptions are a failed load, and the end of the leadership, which
+//!   discards the whole table.
+//! - No command overtakes another. A submitter locks a grain inline only while no commands are queued for it, and only
+//!   under the lock of its shard. A grain counts as having queued commands until a worker has finished the last of them
+//!   (`ActiveGrain::waiting`).
 
 mod eviction;
 
@@ -42,18 +44,18 @@ use crate::limits::{ACTIVATORS, GRAIN_SHARDS, GRAINS_FREED_INLINE_MAX};
 pub(crate) struct BatchContext {
     /// The permit, held until the commands are answered.
     pub admission: CommitPermit,
-    /// The span that they are part of, if they are traced.
+    /// The commands' span, if they are traced.
     pub span: Span,
 }
 
 struct ActiveGrain {
     grain: Grain,
-    /// Commands that wait, in their order. `Some`: the grain is with its activator, which may still be carrying out the last of them.
-    /// Boxed, as of most grains there are none.
+    /// The queued commands, in order. `Some`, even if empty, means that the grain is assigned to its activator, which
+    /// may still be running the last command. Boxed, since most grains have none.
     waiting: Option<Box<QueuedCommands>>,
 }
 
-/// Commands in the order in which they came.
+/// Commands in submission order.
 #[derive(Default)]
 struct QueuedCommands {
     asks: VecDeque<QueuedCommand<CommitPermit>>,
@@ -62,20 +64,20 @@ struct QueuedCommands {
 /// The result of trying to lock a grain.
 enum TryLockOutcome {
     Taken(GrainGuard),
-    /// Another batch has it, or this one does.
+    /// The grain is locked, by this batch or another.
     Held,
-    /// The twin is not active, or commands wait already.
+    /// The twin is not active, commands are already queued for it, or the leadership has ended.
     Behind,
 }
 
-/// Grains for which the first command waits, by their activators.
+/// Grains that have just had their first command queued, grouped by activator.
 type PendingGrains = [Vec<PendingGrain>; ACTIVATORS];
 
-/// A part of the table.
+/// One shard of the grain table.
 #[derive(Default)]
 struct GrainShard {
     grains: IndexMap<TwinId, ActiveGrain, RandomState>,
-    /// Counts the searches for a grain to evict. Its hash is where the next one begins.
+    /// Counts the searches for a grain to evict. Its hash gives each search a pseudo-random start.
     draws: u64,
 }
 
@@ -93,7 +95,7 @@ pub(crate) struct GrainTable<O: GrainOwner> {
 }
 
 impl<O: GrainOwner> GrainTable<O> {
-    /// An empty table whose grains count in `memory`, and its activators on the runtime.
+    /// Creates an empty table whose grains are charged to `memory`, and spawns its activators on `runtime`.
     pub(crate) fn new(
         memory: Arc<GrainMemory>,
         clock: Arc<dyn Clock>,
@@ -125,7 +127,7 @@ impl<O: GrainOwner> GrainTable<O> {
         self.active.load(Ordering::Relaxed)
     }
 
-    /// Is the twin in memory, or being loaded?
+    /// Whether the twin has a grain, loaded or still loading.
     pub(crate) fn has(&self, twin: &TwinId) -> bool {
         self.shard(twin).lock().grains.contains_key(twin)
     }
@@ -139,10 +141,11 @@ impl<O: GrainOwner> GrainTable<O> {
         self.queues[twin_hash(twin) as usize / GRAIN_SHARDS % ACTIVATORS].clone()
     }
 
-    /// Gives commands to their twins' grains, which are activated if they are not. Where a grain is free the command is carried
-    /// out in place, otherwise it waits for its activator; commands for one twin are carried out in the order of the calls.
-    /// `is_current` says whether `owner` still is the owner; it is asked under the shard's lock, so that no grain of an old
-    /// owner can enter the table after it was thrown away.
+    /// Submits commands to their twins' grains, and activates the grains if necessary. A command runs inline if its
+    /// grain is idle, and is otherwise queued for the activator. Commands for one twin run in submission order.
+    ///
+    /// `is_current` returns whether `owner` still owns the table. It is called under the shard's lock, so that no grain
+    /// of an old owner can enter the table after the table was cleared.
     pub(crate) fn submit(
         &self,
         owner: &Arc<O>,
@@ -158,11 +161,11 @@ impl<O: GrainOwner> GrainTable<O> {
             count += 1;
             let hash = twin_hash(&twin) as usize;
             let shard = &self.shards[hash % GRAIN_SHARDS];
-            // The grain is locked under the shard's lock: this is what orders the commands of one twin, and what keeps the grain in the
+            // Lock the grain under the shard's lock. This orders the commands of one twin, and keeps the grain in the
             // table.
             let mut tried = shard.lock().try_sit(&twin, &is_current);
             if matches!(tried, TryLockOutcome::Held) && !(seated.is_empty() && turns.is_empty()) {
-                // It may be this batch that has the grain.
+                // This batch may hold the grain's lock itself. Finish its turns so far, and try again.
                 turns.take_seated(&mut seated, &admission, &span);
                 turns.give();
                 tried = shard.lock().try_sit(&twin, &is_current);
@@ -182,7 +185,7 @@ impl<O: GrainOwner> GrainTable<O> {
             }
             let ask = QueuedCommand { command, reply, admission: admission.clone(), span: span.clone() };
             let mut shard = shard.lock();
-            // Answers leave outside the lock.
+            // A refusal is sent only after the shard's lock is released.
             match self.activated(&mut shard, owner, &is_current, &twin) {
                 Ok(active) => pending[hash / GRAIN_SHARDS % ACTIVATORS].extend(active.wait(twin, ask)),
                 Err(refusal) => {
@@ -199,12 +202,14 @@ impl<O: GrainOwner> GrainTable<O> {
 
     /// Activates a packed twin without an activator, and locks its grain.
     fn activate_in_place(&self, owner: &O, is_current: impl Fn() -> bool, twin: &TwinId) -> Option<GrainGuard> {
-        // **Invariant:** the twin is read under the shard's lock, so no other grain of it can come and go meanwhile.
+        // **Invariant:** the twin is read under the shard's lock, so no other grain for it can be activated and evicted
+        // meanwhile.
         let mut shard = self.shard(twin).lock();
         if shard.grains.contains_key(twin) {
             return None;
         }
-        // Closing stale calls is a commit, which must not happen under that lock.
+        // Closing stale method calls needs a commit, which must not happen under the shard's lock. Leave such a twin to
+        // an activator.
         let loaded = unpack(owner.reader(), twin).filter(|loaded| loaded.stale_calls().is_empty())?;
         let active = self.activated(&mut shard, owner, is_current, twin).ok()?;
         Some(active.grain.settle_in(owner, loaded, self.clock.wall()))
@@ -238,7 +243,7 @@ impl<O: GrainOwner> GrainTable<O> {
         Ok(seats)
     }
 
-    /// Gives grains for which commands wait to their activators.
+    /// Hands grains with queued commands to their activators.
     fn activate(&self, owner: &Arc<O>, pending: PendingGrains) {
         for (queue, grains) in self.queues.iter().zip(pending) {
             if !grains.is_empty() {
@@ -266,8 +271,8 @@ impl<O: GrainOwner> GrainTable<O> {
 
     /// Puts a new grain for the twin into the table.
     fn put_new(&self, shard: &mut GrainShard, owner: &O, twin: &TwinId) -> Result<(), Refusal> {
-        // A grain whose step panicked is broken but still listed: it is replaced, once all that it did before is applied and
-        // the next one will read it, and nobody waits for it any more.
+        // A grain whose step panicked is broken but still in the table. Replace it only once it has no queued commands
+        // and all its commits are applied, so that the new grain reads them.
         if let Some(broken) = shard.grains.get(twin) {
             if !is_quiet(broken, owner) {
                 return Err(owner_changed());
@@ -282,7 +287,8 @@ impl<O: GrainOwner> GrainTable<O> {
         Ok(())
     }
 
-    /// Takes the commands that wait for a grain. None, if the grain is not in the table any more: then they were answered.
+    /// Takes a grain's queued commands. Empty if the grain has left the table, in which case they were already
+    /// answered.
     pub(super) fn take_waiting(
         &self,
         PendingGrain { twin, grain }: &PendingGrain,
@@ -295,7 +301,7 @@ impl<O: GrainOwner> GrainTable<O> {
             .unwrap_or_default()
     }
 
-    /// Do commands wait for a grain again? If not, it is no longer with its activator.
+    /// Whether more commands were queued for the grain. If not, the grain is released from its activator.
     pub(super) fn still_waits(&self, PendingGrain { twin, grain }: &PendingGrain) -> bool {
         let mut shard = self.shard(twin).lock();
         let Some(active) = shard.grains.get_mut(twin).filter(|active| active.grain.is(grain)) else { return false };
@@ -306,10 +312,11 @@ impl<O: GrainOwner> GrainTable<O> {
         waits
     }
 
-    /// Gives a grain up: what waits for it is refused, and it goes if it was not loaded. One that was stays, as what it did may not be
-    /// applied yet.
+    /// Refuses a grain's queued commands, and removes the grain if it was never loaded. A loaded grain stays, since its
+    /// commits may not be applied yet.
     pub(super) fn fail(&self, PendingGrain { twin, grain }: &PendingGrain, refusal: &Refusal) {
-        // Not under the shard's lock: the batch that has the grain may wait for that.
+        // Check this before taking the shard's lock: a batch that holds the grain's lock may be waiting for the
+        // shard's.
         let is_loaded = grain.is_loaded();
         let mut shard = self.shard(twin).lock();
         let Some(active) = shard.grains.get_mut(twin).filter(|active| active.grain.is(grain)) else { return };
@@ -324,7 +331,7 @@ impl<O: GrainOwner> GrainTable<O> {
         }
     }
 
-    /// Has the twin's grain leave the table. `false`: it is in use, or something of it is not applied.
+    /// Evicts the twin's grain, if it has one. Returns `false` if the grain is in use or has unapplied commits.
     pub(crate) fn passivate(&self, owner: &O, twin: &TwinId) -> bool {
         let mut shard = self.shard(twin).lock();
         let Some(active) = shard.grains.get(twin) else { return true };
@@ -342,7 +349,7 @@ impl<O: GrainOwner> GrainTable<O> {
         ClusterCounters::count(&self.counters.passivations);
     }
 
-    /// Throws every grain away, with whatever waits for it, and the packed twins.
+    /// Discards all grains, their queued commands, and the packed twins.
     pub(crate) fn throw_away(&self, reader: &GroupReader) {
         let mut gone = Vec::with_capacity(GRAIN_SHARDS);
         for shard in &self.shards {
@@ -375,7 +382,7 @@ impl GrainShard {
 }
 
 impl ActiveGrain {
-    /// The command waits. If it is the first, the grain must be given to its activator.
+    /// Queues a command. If it is the first, returns the grain, which the caller must hand to its activator.
     fn wait(&mut self, twin: TwinId, ask: QueuedCommand<CommitPermit>) -> Option<PendingGrain> {
         let is_first = self.waiting.is_none();
         self.waiting.get_or_insert_default().asks.push_back(ask);
@@ -383,15 +390,16 @@ impl ActiveGrain {
     }
 }
 
-/// The span that the command is part of, if that is traced: a sampled batch or request, which carries a trace context. The
-/// session's own span is always there, and following every message of it would cost more than the message.
+/// The current span if it belongs to a sampled batch or request, which carries a trace context; otherwise a disabled
+/// span. The session's own span is always present, and tracing each of its messages would cost more than handling the
+/// message.
 pub(crate) fn sampled_span() -> Span {
     let current = Span::current();
     let sampled = current.metadata().is_some_and(|metadata| metadata.fields().field("traceparent").is_some());
     if sampled { current } else { Span::none() }
 }
 
-/// Is the grain idle, with no command waiting or under way and all its commits applied?
+/// Whether the grain is idle: it has no queued or running command, and all its commits are applied.
 fn is_quiet(active: &ActiveGrain, owner: &impl GrainOwner) -> bool {
     active.waiting.is_none() && active.grain.is_applied(|ticket| owner.is_applied(ticket))
 }

@@ -1,4 +1,4 @@
-//! Cold reads: twins as they are committed, read from their rows, many at a time.
+//! Loads twins from their committed rows, in batches.
 
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::TwinId;
@@ -9,7 +9,7 @@ use twin_storage::{GroupReader, StoredTwin};
 use crate::refusals::unreadable;
 use crate::run_blocking;
 
-/// Reads twins' committed rows, all of one snapshot. Blocks.
+/// Loads twins from one snapshot of the committed rows. Blocks.
 pub(crate) fn load_many(reader: &GroupReader, twins: &[TwinId]) -> Result<Vec<Result<Twin, Refusal>>, Refusal> {
     let stored = reader.read_twins(twins).map_err(|error| unreadable("twins", error))?;
     Ok(twins.iter().zip(stored).map(|(twin, stored)| decode(twin, stored)).collect())
@@ -22,7 +22,7 @@ pub(super) fn load_packed(
     spare_bytes: u64,
 ) -> Result<Vec<Result<Twin, Refusal>>, Refusal> {
     let stored = reader.load_twins(twins, spare_bytes).map_err(|error| {
-        // None was decoded, so none may pass for checked.
+        // No twin was decoded, so none may stay packed as if its rows had been validated.
         for twin in twins {
             reader.forget_packed(twin);
         }
@@ -32,7 +32,7 @@ pub(super) fn load_packed(
     Ok(twins.iter().zip(stored).map(load).collect())
 }
 
-/// Loads a twin that is packed and readable.
+/// Loads a twin from its packed rows; `None` if it is not packed or cannot be decoded.
 pub(super) fn unpack(reader: &GroupReader, twin: &TwinId) -> Option<Twin> {
     decode(twin, reader.load_packed_twin(twin)?).inspect_err(|_| reader.forget_packed(twin)).ok()
 }
@@ -46,7 +46,7 @@ fn decode(id: &TwinId, StoredTwin { rows, agenda, is_reloaded, .. }: StoredTwin)
 pub(crate) async fn load(reader: &GroupReader, twin: &TwinId) -> Result<Twin, Refusal> {
     let reader = reader.clone();
     let twins = [twin.clone()];
-    // A cold read may wait for the disk: not on a thread that runs tasks.
+    // A cold read may block on the disk, so keep it off the async runtime's threads.
     let mut read = run_blocking(move || load_many(&reader, &twins)).await?;
     read.pop().unwrap_or_else(|| Err(owner_changed()))
 }

@@ -1,7 +1,7 @@
-//! Active twins: how they are loaded, how commands reach them, and which go when there is no room.
+//! Active twins: how they are loaded, how commands reach them, and how they are evicted when memory is short.
 //!
-//! A command is carried out in place where its grain is free or its twin is packed.
-//! Otherwise it waits, and one of the activators carries it out.
+//! A command runs inline, on the submitter's thread, if its grain is idle or its twin is packed. Otherwise it is
+//! queued, and an activator runs it.
 
 mod activation_queue;
 mod activator;

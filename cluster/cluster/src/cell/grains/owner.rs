@@ -6,7 +6,7 @@ use twin_storage::GroupReader;
 
 use super::grains::GrainTable;
 
-/// The owner of a table of grains: in one leadership, the cell.
+/// The owner of a grain table: a cell, for the duration of one leadership.
 pub(crate) trait GrainOwner: OwningCell<Admission = CommitPermit> + Sized {
     /// The table.
     fn grains(&self) -> &GrainTable<Self>;

@@ -1,4 +1,4 @@
-//! Sees to it that each activation queue has an activator: where one fails, another goes on with its queue.
+//! Supervises the activators: a failed activator is replaced by a new one, which takes over its queue.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -100,7 +100,7 @@ mod tests {
         TwinCommand::Put { site: None, tags, desired, precondition: Precondition::None }
     }
 
-    /// New twins of one queue, under names that begin so.
+    /// Returns one activation queue, and `count` twin ids with the prefix `name` that hash to it.
     fn of_one_queue<O: GrainOwner>(
         grains: &GrainTable<O>,
         name: &str,
@@ -144,7 +144,7 @@ mod tests {
             .first_cell();
         cluster.ready().await;
 
-        // An answer that does not return holds up the load under way, and with it all that is to be loaded.
+        // A reply callback that blocks stalls the running load, and so all later loads of this queue.
         let (is_held, held) = tokio::sync::oneshot::channel();
         let (release, released) = std::sync::mpsc::channel::<()>();
         let hold = ReplyHandle::once(move |_| {
@@ -161,7 +161,7 @@ mod tests {
         all_done(answers, WAITING).await;
         assert!(!queue.is_of(killed.get_id()), "it has another one");
 
-        // Killed at any moment.
+        // Kill the activator at arbitrary points between submissions.
         for round in 0..50 {
             let (queue, twins) = of_one_queue(cluster.store.grains(), &format!("round-{round}"), 20);
             let before = submit(&cluster, &twins[..10]);

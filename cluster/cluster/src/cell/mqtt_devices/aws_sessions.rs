@@ -1,4 +1,4 @@
-//! Sessions of AWS's clients that outlive their connections. They are in the cell of the certificate's site.
+//! The persistent sessions of AWS clients. Each is stored in the cell of its certificate's site.
 
 use twin_consensus::refusals::owner_changed;
 use twin_core::ids::SiteId;
@@ -9,8 +9,8 @@ use crate::cell::CellHandle;
 use crate::registry::directory::aws_sessions::AwsSession;
 
 impl MqttDevices {
-    /// The session of a client, by its certificate's site, the SHA-256 of the certificate's public key and the client id, as committed before the call;
-    /// `None`: there is none, or it has ended.
+    /// Reads a client's session linearizably, by its certificate's site, the SHA-256 of the certificate's public key,
+    /// and the client id. `None` if there is none, or it has expired.
     pub async fn aws_session(
         &self,
         site: &SiteId,
@@ -23,7 +23,8 @@ impl MqttDevices {
         Ok(part.directory.aws_clients().aws_session(sha256, client_id)?.filter(|session| session.site == *site))
     }
 
-    /// Keeps a client's session in the place of what it had. `false`: there is no room for it, and nothing was changed.
+    /// Stores a client's session, replacing any previous one. Returns `false`, and changes nothing, if the sessions'
+    /// size limit would be exceeded.
     pub async fn keep_aws_session(
         &self,
         sha256: &[u8; 32],
@@ -42,7 +43,7 @@ impl MqttDevices {
         part.directory.aws_clients().forget_aws_session(sha256, client_id).await
     }
 
-    /// Removes the sessions that have ended, in the cells that this node leads.
+    /// Removes the expired sessions in the cells that this node leads.
     pub async fn sweep_aws_sessions(&self) -> Result<(), Refusal> {
         let mut parts: Vec<CellHandle> = self.cell.node.further_cells.lock().values().cloned().collect();
         parts.push(self.cell.node().first_cell());

@@ -1,5 +1,5 @@
-//! All cells, as devices that speak MQTT see them. A node has one listener for the devices of every cell: each device is served where the cell is led
-//! that has its site.
+//! Routes MQTT devices to their cells. A node has one listener for the devices of all cells, and each device is served
+//! by the leader of its site's cell.
 
 use std::hash::{Hash as _, Hasher as _};
 use std::io;
@@ -34,7 +34,7 @@ use crate::node::routing::NodeRole;
 #[derive(Clone)]
 pub struct DeviceCells {
     own: CellHandle,
-    /// Everything is for the cell of the handle.
+    /// Whether all calls go to `own`, without routing by twin or site.
     is_of_one: bool,
 }
 
@@ -44,7 +44,7 @@ impl DeviceCells {
         Self { own: node.first_cell(), is_of_one: false }
     }
 
-    /// This node's part of the cell that has a twin; `None`: that of the handle.
+    /// This node's replica of the twin's cell. `None` means that the caller should use `own`.
     fn of_twin(&self, twin: &TwinId) -> Option<CellHandle> {
         if self.is_of_one || !self.own.registry().has_further_cells() {
             return None;
@@ -60,13 +60,13 @@ impl DeviceCells {
         self.own.node().cell(self.own.registry().cell_of_site(site).ok()??)
     }
 
-    /// The backend of a cell; `None`: of the handle's own.
+    /// The gateway backend of `cell`, or of `own` if that is `None`.
     fn backend(&self, cell: Option<CellHandle>) -> GatewayBackend {
         GatewayBackend { cell: cell.unwrap_or_else(|| self.own.clone()) }
     }
 
-    /// Credentials that let a device in, as committed and applied here. Refused while its site is between two cells, where a row that
-    /// locks it out may be missing.
+    /// A device's credentials, from the local replica. Refused while its site is moving between cells, since the row
+    /// that disables the device may be missing then.
     pub fn credentials(&self, device: &TwinId) -> Result<DeviceCredentials, Refusal> {
         let part = self.of_twin(device);
         let part = part.as_ref().unwrap_or(&self.own);
@@ -83,7 +83,7 @@ impl DeviceCells {
         part.as_ref().unwrap_or(&self.own).mqtt_devices().site_of_aws_client(sha256)
     }
 
-    /// May that client read and change this thing?
+    /// Whether the AWS client with this certificate may read and change the thing.
     pub fn may_touch(&self, sha256: &[u8; 32], thing: &TwinId) -> Result<bool, Refusal> {
         let site = self.own.registry().registered_site_of_certificate(sha256)?;
         let part = site.and_then(|site| self.of_site(&site));
@@ -92,25 +92,26 @@ impl DeviceCells {
 
     /// The only thing that a client's certificate names; `None` if it names none or several, or covers its whole site.
     ///
-    /// A thing of the certificate that is `named` counts even among several.
+    /// If `named` is one of the certificate's things, it is returned even if there are several.
     pub fn only_thing(&self, sha256: &[u8; 32], named: Option<&TwinId>) -> Result<Option<TwinId>, Refusal> {
         let site = self.own.registry().registered_site_of_certificate(sha256)?;
         let part = site.and_then(|site| self.of_site(&site));
         part.as_ref().unwrap_or(&self.own).directory.aws_clients().only_thing(sha256, named)
     }
 
-    /// The will that is kept of a device, as committed and applied here.
+    /// A device's stored will, from the local replica.
     pub fn will(&self, device: &TwinId) -> Result<Option<Will>, Refusal> {
         self.of_twin(device).as_ref().unwrap_or(&self.own).mqtt_devices().will(device)
     }
 
-    /// This node's parts of the cells that it leads.
+    /// The cells that this node leads.
     fn led_here(&self) -> Vec<CellHandle> {
         let parts = self.own.node().replicas().into_iter().map(|(_, part)| part);
         parts.filter(|part| part.led_term().is_some()).collect()
     }
 
-    /// A number that changes whenever this node begins to lead a cell, or ends, or gets wills from another; `None`: it leads none.
+    /// A number that changes whenever this node gains or loses the leadership of a cell, or a site that moves in brings
+    /// wills. `None` if it leads no cell.
     pub fn lead(&self) -> Option<u64> {
         let lead = |part: &CellHandle| (part.id(), part.led_term(), part.arrivals_of_wills.load(Ordering::Relaxed));
         let led: Vec<_> = self.led_here().iter().map(lead).collect();
@@ -119,8 +120,8 @@ impl DeviceCells {
         (!led.is_empty()).then(|| hasher.finish())
     }
 
-    /// Wills that devices of the cells led here left while another node led them, or this one under an earlier lead. Each comes with the
-    /// present lead of its cell.
+    /// The wills that were stored under earlier leaderships of the cells that this node leads. Each comes with the
+    /// current owner clock of its cell.
     pub async fn wills_left(&self) -> Result<Vec<(TwinId, Will, OwnerClock)>, Refusal> {
         let mut left = Vec::new();
         for part in self.led_here() {
@@ -149,22 +150,23 @@ impl DeviceCells {
         site.and_then(|site| self.own.registry().cell_of_site(&site).ok()?).unwrap_or(FIRST_CELL)
     }
 
-    /// Resolves once everything can be read here of a cell that was committed before the call, and of the registry. Refused where another node may lead
-    /// the cell by now.
+    /// A read barrier: resolves once everything committed before the call, in `cell` and in the registry, can be read
+    /// here. Refused if another node may lead the cell.
     pub async fn committed_before(&self, cell: CellId) -> Result<(), Refusal> {
         let part = self.own.node().cell(cell).ok_or_else(twin_consensus::refusals::owner_changed)?;
         part.committed_before().await?;
         self.own.registry().wait_until_current().await
     }
 
-    /// Refuses for a moment where the site of a client of AWS's device shadows is not in this cell, or is on its way.
+    /// Returns a retryable refusal if an AWS client's site is not in `cell`, or is moving.
     pub fn check_client_is_in(&self, cell: CellId, sha256: &[u8; 32]) -> Result<(), Refusal> {
         let Some(site) = self.own.registry().registered_site_of_certificate(sha256)? else { return Ok(()) };
         let part = self.own.node().cell(cell).ok_or_else(twin_consensus::refusals::owner_changed)?;
         part.mqtt_devices().enter_site(&site).map(drop)
     }
 
-    /// Opens a connection to what serves devices on the node that leads a cell, on behalf of one. The future resolves when another node leads it, or none.
+    /// Opens a connection to the MQTT server of the cell's leader, on behalf of a device. The returned future resolves
+    /// when that node no longer leads the cell.
     pub async fn open_device(
         &self,
         cell: CellId,
@@ -181,7 +183,7 @@ impl DeviceCells {
         let stream = peers.open_device(leader.replica, client).await?;
         let node = self.own.node().clone();
         let changed = async move {
-            // This node may have no part in the cell, and then hears of a new leader by asking.
+            // Poll, since this node may have no replica of the cell, and then learns of a new leader only by asking.
             while self::leader(&node, cell).is_some_and(|now| now.node == leader.node) {
                 sleep_until(Instant::now() + DEVICE_LEADER_LOOK_INTERVAL).await;
             }
@@ -190,7 +192,7 @@ impl DeviceCells {
     }
 }
 
-/// The other node that leads a cell, if one is known to.
+/// The cell's leader, if it is known and is another node.
 fn leader(node: &NodeHandle, cell: CellId) -> Option<ClusterMember> {
     match node.role_in(cell) {
         NodeRole::Standby { active } => active,

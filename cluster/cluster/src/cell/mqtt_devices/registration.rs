@@ -1,7 +1,8 @@
-//! Registering devices that speak MQTT to the node itself.
+//! Registers devices that connect directly to a node over MQTT.
 //!
-//! Such a device is a twin like any other, and the node is its gateway: each site that has some has a gateway `mqtt`. Its secret is
-//! thrown away as soon as it is made, so nobody has a session in its name but the node.
+//! Such a device has an ordinary twin, and the node acts as its gateway: each site with MQTT devices has a gateway
+//! named `mqtt`. That gateway's secret is discarded as soon as it is generated, so only the node can open a session in
+//! its name.
 
 use twin_consensus::boxed_future;
 use twin_core::command::{CommandAnswer, Precondition, TwinCommand};
@@ -16,7 +17,7 @@ use crate::node::MemberRequest;
 use crate::registry::directory::GateEntryGuard;
 use crate::registry::directory::aws_certificates::ThingAccess;
 
-/// A device that is registered.
+/// The result of registering an MQTT device.
 #[derive(Clone, Copy)]
 pub struct MqttDevice {
     /// The key from which the device's key is derived.
@@ -44,7 +45,7 @@ impl MqttDevices {
         self.cell.directory.device_credentials(device)
     }
 
-    /// Lets a registered device in with these credentials, and with nothing that it had before.
+    /// Replaces a registered device's credentials. The previous ones stop working.
     pub async fn set_device_credentials(&self, device: &TwinId, credentials: DeviceCredentials) -> Result<(), Refusal> {
         self.cell.call(device, TwinCommand::Register(Box::new(credentials)), 0).await.map(drop)
     }
@@ -54,8 +55,8 @@ impl MqttDevices {
         Ok(self.cell.directory.home(device)?.map(|home| home.site))
     }
 
-    /// [`crate::RegistryHandle::device_master_key`] where this node is the gateway of the site's MQTT devices, of that name and product key; `None`: no device
-    /// of the site has a key.
+    /// Returns [`crate::RegistryHandle::device_master_key`] if the site has the node's MQTT gateway, with this name and
+    /// product key. Otherwise `None`: no device of the site has a derived key.
     pub fn master_key_of_site(
         &self,
         site: &SiteId,
@@ -67,8 +68,8 @@ impl MqttDevices {
         if row.is_some() { self.cell.registry().device_master_key() } else { Ok(None) }
     }
 
-    /// Makes this node the gateway of a site for its MQTT devices, if it is not, and gives the master key: every device of the site has a key
-    /// from then on.
+    /// Creates the site's MQTT gateway if it is missing, and returns the master key. From then on, every device of the
+    /// site has a derived key.
     #[boxed_future]
     pub async fn serve_mqtt_devices(
         &self,
@@ -80,26 +81,28 @@ impl MqttDevices {
         self.cell.registry().ensure_device_master_key().await
     }
 
-    /// The site of a client of AWS's device shadows, by the SHA-256 of its certificate's public key, as committed and applied here; `None`: it
-    /// is not registered, or all of its things are gone or locked out.
+    /// The site of an AWS shadow client, by the SHA-256 of its certificate's public key, from the local replica. `None`
+    /// if the certificate is not registered, or all of its things are deleted or disabled.
     pub fn site_of_aws_client(&self, sha256: &[u8; 32]) -> Result<Option<SiteId>, Refusal> {
         self.cell.directory.aws_clients().site_of_aws_client(sha256)
     }
 
-    /// May that client read and change this thing, as committed and applied here?
+    /// Whether the AWS client with this certificate may read and change the thing, according to the local replica.
     pub fn may_touch(&self, sha256: &[u8; 32], thing: &TwinId) -> Result<bool, Refusal> {
         self.cell.directory.aws_clients().may_touch(sha256, thing)
     }
 
-    /// Refuses what [`Self::let_touch`] would refuse of a client's certificate, before the thing is registered.
+    /// Checks whether [`Self::let_touch`] would refuse this certificate, so that the caller can fail before it
+    /// registers the thing.
     pub async fn check_touch(&self, site: &SiteId, sha256: &[u8; 32], thing: &TwinId) -> Result<(), Refusal> {
         let directory = &self.cell.directory;
         directory.proven(|| directory.aws_clients().check_touch(site, sha256, thing)).await
     }
 
-    /// Lets a client touch a thing that is registered, or all of a site. Done twice it changes nothing.
+    /// Grants an AWS client access to one registered thing, or to all things of a site. Idempotent.
     pub async fn let_touch(&self, site: &SiteId, sha256: &[u8; 32], touch: ThingAccess<'_>) -> Result<(), Refusal> {
-        // Any node finds the client's cell by the registry, and a certificate has one site in the whole cluster.
+        // Record the certificate in the registry first. Nodes find the client's cell there, and a certificate belongs
+        // to one site in the whole cluster.
         if self.cell.id != FIRST_CELL {
             let node = &self.cell.node;
             let question = MemberRequest::PlaceCertificate(site.clone(), *sha256);
@@ -113,13 +116,13 @@ impl MqttDevices {
         self.cell.directory.aws_clients().let_touch(site, sha256, touch).await
     }
 
-    /// Lets a client in no longer. `false`: it touched nothing of this site.
+    /// Revokes an AWS client's certificate. Returns `false` if it had no access to anything in this site.
     pub async fn revoke_aws_certificate(&self, site: &SiteId, sha256: &[u8; 32]) -> Result<bool, Refusal> {
         let inside = self.enter_site(site)?;
         let revoked = self.cell.directory.aws_clients().revoke_aws_certificate(site, sha256).await?;
         drop(inside);
         if self.cell.id != FIRST_CELL {
-            // Done again where an answer was lost.
+            // Do this even if the cell had nothing to revoke, so that a retry completes an interrupted revocation.
             let question = MemberRequest::ForgetCertificate(site.clone(), *sha256);
             let forgotten = if self.cell.node().role_in(FIRST_CELL).is_active() {
                 self.cell.node.registry.aws_clients().revoke_aws_certificate(site, sha256).await?
@@ -131,8 +134,8 @@ impl MqttDevices {
         Ok(revoked)
     }
 
-    /// Registers a device of a site, and gives the master key. One that is registered already stays as it is, with the credentials that it
-    /// has. `name` and `product_key` are those of the gateway that the node is for the site's devices.
+    /// Registers a device in a site, and returns the master key. A device that is already registered stays unchanged,
+    /// including its credentials. `name` and `product_key` identify the node's MQTT gateway for the site.
     pub async fn add_mqtt_device(
         &self,
         site: &SiteId,
@@ -166,7 +169,8 @@ impl MqttDevices {
         }
     }
 
-    /// Keeps a site from moving away for as long as the result is held. Refused for a moment where the site is in another cell, or on its way.
+    /// Keeps a site from moving while the guard is held. Returns a retryable refusal if the site is in another cell, or
+    /// is moving.
     pub(crate) fn enter_site(&self, site: &SiteId) -> Result<GateEntryGuard, Refusal> {
         let inside = self.cell.gates.enter(site)?;
         self.cell.directory.site(site).map(|_| inside)

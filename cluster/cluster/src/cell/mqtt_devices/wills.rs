@@ -1,4 +1,4 @@
-//! Wills of devices, for what serves these.
+//! Reads the wills of MQTT devices for the MQTT server.
 
 use twin_core::ids::TwinId;
 use twin_core::refusal::Refusal;
@@ -9,12 +9,12 @@ use crate::cell::store::WillPage;
 use crate::run_blocking;
 
 impl MqttDevices {
-    /// The will that is kept of a device, as committed and applied here.
+    /// A device's stored will, from the local replica.
     pub fn will(&self, device: &TwinId) -> Result<Option<Will>, Refusal> {
         Ok(self.cell.store.will(device)?.map(|row| row.will))
     }
 
-    /// Wills that devices left while another node served them, or this one under an earlier lead. Page by page; refused where another node leads.
+    /// Returns a page of the wills that were stored under earlier leaderships. Refused if another node leads.
     pub async fn wills_left(&self, after: Option<TwinId>) -> Result<WillPage, Refusal> {
         self.cell.store.confirm_committed().await?;
         let cell = self.cell.store.clone();

@@ -1,4 +1,4 @@
-//! The cluster as gateway sessions see it.
+//! Implements [`SessionBackend`] for a cell: the interface through which gateway sessions reach the cluster.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -50,7 +50,8 @@ impl CellHandle {
 }
 
 impl GatewayBackend {
-    /// A site that is gone enrols nobody. A passing failure is an error, since it decides nothing.
+    /// A site's enrolment policy. A missing site gets the default, which enrols nobody. A transient failure is returned
+    /// as an error, since it is no decision.
     fn enrolment(&self, site: &SiteId) -> Result<EnrolmentPolicy, Refusal> {
         match self.cell.directory.open_site(site) {
             Err(refusal) if refusal.retry_after().is_some() => Err(refusal),
@@ -58,7 +59,7 @@ impl GatewayBackend {
         }
     }
 
-    /// May the first attach of a device, or the first update of its shadow, register it?
+    /// Whether a device's first attach, or the first update of its shadow, may register it.
     fn enrols(&self, site: &SiteId, twin: &TwinId) -> Result<bool, Refusal> {
         match self.enrolment(site)? {
             EnrolmentPolicy::Open => Ok(true),
@@ -67,7 +68,8 @@ impl GatewayBackend {
         }
     }
 
-    /// **Both sides hear of it:** the newer one by its refusal or by a notice, the older one by a notice or by how its session ends.
+    /// Logs and reports that two gateways use the same credentials. Both gateways learn of it: the newer by a refusal
+    /// or a notice, and the older by a notice or by the reason for closing its session.
     fn conflict(&self, hello: &VerifiedHello, standing: String, denied: bool) {
         let gateway = &hello.gateway;
         tracing::warn!(%gateway, peer = hello.peer, standing, denied, "two gateways are using the same credentials");
@@ -88,7 +90,8 @@ impl GatewayBackend {
         self.cell.notify(SecurityEvent::CredentialConflict { gateway, peer, standing, denied });
     }
 
-    /// Wraps the reply to an attach. One that finds no twin, and is not yet admitted, goes to [`Self::admit`].
+    /// Wraps the reply to an attach, to report refused devices. If the attach finds no twin and `attach` is given,
+    /// [`Self::admit`] decides on the device.
     fn on_refused_attach(
         &self,
         twin: TwinId,
@@ -164,7 +167,7 @@ impl GatewayBackend {
                 Ok(inside) => inside,
                 Err(refusal) => return reply.send(Err(refusal)),
             };
-            // As the site is now, not as it was when the session was opened.
+            // Use the site's current enrolment, which may have changed since the session opened.
             let enrols = self.enrols(&sender.gateway.site, twin);
             *may_create = match enrols.and_then(|enrols| Ok(enrols || self.cell.box_of(twin)?.is_some())) {
                 Ok(enrols) => is_admitted || enrols,
@@ -182,7 +185,7 @@ impl GatewayBackend {
             match self.cell.gates.enter(site).and_then(|inside| Ok(self.enrols(site, twin)?.then_some(inside))) {
                 Ok(Some(inside)) => reply = inside.until_answered(reply),
                 Err(refusal) if refusal.retry_after().is_some() => return reply.send(Err(refusal)),
-                // A twin that there is may be changed all the same.
+                // The command may not create the twin, but may still update an existing one.
                 _ => *may_create = false,
             }
         }
@@ -194,14 +197,15 @@ impl GatewayBackend {
 const CREDENTIAL_CONFLICT: &str = "credential-conflict";
 
 impl GatewayBackend {
-    /// Credential that a gateway of this cell must prove.
+    /// Reads the row with the credentials of one of this cell's gateways, after confirming the leadership.
     pub(crate) async fn credential_row(&self, gateway: &GatewayId) -> Result<Option<GatewayRow>, Refusal> {
-        // A leader that is cut off does not know of new ones.
+        // A partitioned leader would not know of new credentials.
         self.cell.store.lead()?.proven().await?;
         if self.cell.registry().has_further_cells() {
-            // Where the site is on its way, the cell may not have its gateways yet, or no more: that refuses no credential.
+            // While the site is moving, this cell may lack its gateway rows. That must be a retryable error, not a
+            // refused credential.
             self.cell.directory.site(&gateway.site).map_err(|refusal| match refusal {
-                // Gateways take a busy node for overloaded, and let their pauses grow to half a minute.
+                // Gateways take `Busy` to mean overload, and would back off for up to half a minute.
                 Refusal::Busy { retry_after_ms, .. } => Refusal::Unavailable {
                     message: format!("site {} is moving to this cell (Raft group)", gateway.site),
                     retry_after_ms,
@@ -212,8 +216,8 @@ impl GatewayBackend {
         self.cell.gateways.get(gateway)
     }
 
-    /// Credential that a gateway must prove, from whichever node leads its cell. During an election the gateway waits here for the next leader:
-    /// a question to the one that is gone would last until the link to it ends.
+    /// Reads a gateway's row from whichever node leads its cell. During an election, this waits for the new leader: a
+    /// request to the dead leader would hang until the link to it closes.
     async fn credential_in_any_cell(&self, gateway: &GatewayId) -> Result<Option<GatewayRow>, Refusal> {
         let until = Instant::now() + GATEWAY_ELECTION_WAIT;
         loop {
@@ -243,15 +247,16 @@ impl GatewayBackend {
         }
     }
 
-    /// The position of this owner of the site's twins.
+    /// This leadership's position in the order of all owners of the site's twins, after confirming the leadership.
     pub(crate) async fn proven_owner(&self, site: &SiteId) -> Result<OwnerOrder, Refusal> {
         self.cell.directory.proven(|| self.cell.owner_order(site)).await
     }
 
-    /// Ends the session of a gateway whose site another node serves as soon as it is open, with the address of that node. `None`: it is served
-    /// here.
+    /// If another node serves the gateway's site, grants a session that ends at once with a redirect to that node.
+    /// `None` if the site is served here.
     ///
-    /// The gateway has proven who it is: where a site is served is no stranger's business. And a session that is welcomed tells it of all nodes.
+    /// The redirect follows authentication, since an unauthenticated client must not learn where a site is served. The
+    /// session's welcome also tells the gateway the addresses of all nodes.
     async fn redirect(&self, gateway: &GatewayId, downlink: &dyn Downlink) -> Result<Option<SessionGrant>, Refusal> {
         let site = &gateway.site;
         let cell = if self.cell.registry().has_further_cells() {
@@ -344,7 +349,8 @@ impl SessionBackend for GatewayBackend {
         let generation = self.cell.sessions.generation();
         let owner = self.cell.directory.proven(|| self.cell.owner_order(&gateway.site)).await?;
         let policy = self.cell.directory.site(&gateway.site)?.map(|row| row.conflict).unwrap_or_default();
-        // The handshake has read the key before the lead was confirmed. An ended key must not displace its successor's session.
+        // The handshake read the key before the leadership was confirmed, so check it again. A revoked key must not
+        // displace the new key's session.
         if self.cell.gateways.get(&gateway)?.is_some_and(|row| !row.takes(&hello.key, self.cell.node.clock.wall())) {
             return Err(Refusal::GatewayNotFound { site: gateway.site, name: gateway.name });
         }
@@ -368,7 +374,7 @@ impl SessionBackend for GatewayBackend {
         let number = self.cell.sessions.next_number();
         let key = hello.key;
         let takes_part = hello.lan.is_some();
-        // Calls that went down an older session will not be answered on this one.
+        // Method calls sent on an older session will not be answered on this one.
         self.cell.methods.link_lost(&gateway);
         self.cell.sessions.open(
             (number, generation),
@@ -378,8 +384,8 @@ impl SessionBackend for GatewayBackend {
             self.cell.node.clock.wall(),
         );
         drop(welcomed);
-        // The credentials may have been removed or their key may have ended while the hello was committed: that request looked
-        // for a session before this one was open, so it is this side that must look again.
+        // The credentials may have been removed or revoked while the hello was being committed. That request would have
+        // found no session to close, so check again now that the session is in the table.
         let row = self.cell.gateways.get(&gateway)?;
         if row.as_ref().is_some_and(|row| row.key() != key) {
             self.cell.sessions.watch_key(&gateway);

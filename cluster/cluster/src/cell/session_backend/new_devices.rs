@@ -37,7 +37,7 @@ pub struct UnknownDevice {
     pub twin: TwinId,
     /// The gateway.
     pub gateway: GatewayName,
-    /// Why the device was not admitted.
+    /// The reason why the device was not admitted.
     pub reason: &'static str,
     seen_at: Duration,
 }
@@ -57,7 +57,7 @@ type SharedCount = Arc<tokio::sync::Mutex<AdmissionCount>>;
 struct AdmissionCount {
     /// The twins that existed when they were counted.
     counted: usize,
-    /// The devices admitted since. A retried attach takes no second place.
+    /// The devices admitted since the count. A set, so that a retried attach counts once.
     admitted: HashSet<TwinId>,
     /// The twins are counted again after this time.
     current_until: Duration,
@@ -73,7 +73,8 @@ pub(super) fn undecided(twin: &TwinId) -> Refusal {
 }
 
 impl CellHandle {
-    /// Takes one of a site's admissions for a device, or says why not. An error decides nothing.
+    /// Admits a device and counts it against the limit in `terms`, or returns the reason for not admitting it. An outer
+    /// error means that no decision was reached.
     pub(crate) async fn admit_device(
         &self,
         twin: &TwinId,
@@ -93,7 +94,8 @@ impl CellHandle {
         if self.node.clock.monotonic() >= count.current_until {
             let this = self.clone();
             let site = site.clone();
-            // The lock moves along, so that a count outlives the timeout of the attach that began it.
+            // The lock moves into the blocking task, so that the count completes and is kept even if the attach that
+            // started it times out.
             count = run_blocking(move || {
                 let counted = this.count_matching(&site, &terms.pattern)?;
                 let current_until = this.node.clock.monotonic() + ADMISSION_COUNT_KEPT;
@@ -122,7 +124,7 @@ impl CellHandle {
         Arc::clone(counts.entry(key).or_default())
     }
 
-    /// Blocks.
+    /// Counts the site's twins whose ids match the pattern. Blocks.
     fn count_matching(&self, site: &SiteId, pattern: &IdPattern) -> Result<usize, Refusal> {
         let prefix = site_twin::prefix_of_ids(site, &pattern.in_site(site.as_str()).0);
         let mut count = 0;

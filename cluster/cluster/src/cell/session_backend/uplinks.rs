@@ -22,7 +22,7 @@ use crate::cell::sites::GatewayView;
 use crate::limits::NEIGHBOURS_TOLD_AFTER;
 use crate::registry::directory::SiteRow;
 
-/// Why nobody holds an uplink whose holder has stopped, and then why the next one does.
+/// The reason recorded when the uplink's holder stops, and again when the next gateway takes the uplink over.
 const HOLDER_LEFT: &str = "holder-left";
 
 /// How the gateways of a site reach the nodes.
@@ -38,9 +38,9 @@ pub struct UplinkView {
     pub epoch: u64,
     /// Time of the uplink's last change; `None`: never.
     pub since: Option<WallTime>,
-    /// Why.
+    /// The reason for the last change.
     pub why: Option<String>,
-    /// Links that the site has to this node.
+    /// The number of the site's gateways that are connected directly to this node.
     pub connections: usize,
     /// The reason why the pinned gateway does not hold the uplink.
     pub pinned_lacks: Option<UnmetUplinkRequirement>,
@@ -49,16 +49,17 @@ pub struct UplinkView {
 /// A requirement for holding a site's uplink that a gateway does not meet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnmetUplinkRequirement {
-    /// A session.
+    /// The gateway has no session.
     Session,
-    /// An address in the LAN, where others reach it.
+    /// The gateway has no LAN address at which others can reach it.
     LanAddress,
-    /// At least as many neighbours that reach the gateway as reach the holder.
+    /// Fewer neighbours reach the gateway than reach the holder.
     Neighbours,
 }
 
 impl UplinkView {
-    /// `is_reached_by_fewer`: was a claim refused to the pinned gateway, as fewer neighbours reach it than the holder?
+    /// Builds the view. `is_reached_by_fewer` returns whether the pinned gateway's claim was refused because fewer
+    /// neighbours reach it than reach the holder.
     pub(crate) fn new(
         row: &SiteRow,
         gateways: &[GatewayView],
@@ -90,8 +91,9 @@ impl UplinkView {
 }
 
 impl GatewayBackend {
-    /// How the uplink is, with the gateways in the order in which they claim it: the pinned one, the holder, the others by chance. Of a large
-    /// site the first are named. Gives all that take part, too.
+    /// Returns the uplink's state, and all gateways that take part in sharing it. The state lists at most
+    /// [`NEIGHBOURS_MAX`] gateways, in the order in which they should claim the uplink: the pinned one, the holder,
+    /// then the others in random order.
     fn uplink(&self, site: &SiteId) -> Result<(Uplink, Vec<GatewayName>), Refusal> {
         let row = self.cell.directory.open_site(site)?;
         let mut uplink = row.uplink.to_frame();
@@ -136,7 +138,8 @@ impl GatewayBackend {
         }
     }
 
-    /// A gateway that takes part has a new session: it hears at once how the uplink is, the others soon.
+    /// Sends the uplink's state at once to a participating gateway that has just connected, and schedules a broadcast
+    /// to the others.
     pub(crate) fn neighbour_connected(&self, gateway: &GatewayId) {
         if let Ok((uplink, _)) = self.uplink(&gateway.site) {
             self.cell.sessions.tell_uplink(gateway, uplink);
@@ -156,12 +159,13 @@ impl GatewayBackend {
         });
     }
 
-    /// Answers a claim, whatever comes of it.
+    /// Decides a claim to the uplink in the background. The new state is broadcast if the claim is granted; if it is
+    /// denied, only the claimant is sent the state.
     pub(crate) fn handle_claim(&self, gateway: &GatewayId, claim: Claim) {
         let this = self.clone();
         let gateway = gateway.clone();
         self.cell.node.tasks.spawn(async move {
-            // Who comes meanwhile hears what became of this one, and claims again if need be.
+            // Drop this claim if another one is in progress. The gateway claims again if necessary.
             let Some(_claiming) = this.cell.uplinks.claim(&gateway.site) else { return };
             match this.grant(&gateway, claim).await {
                 Ok(true) => this.broadcast_uplink(&gateway.site),
@@ -177,7 +181,7 @@ impl GatewayBackend {
         });
     }
 
-    /// Grants a claim, or does not.
+    /// Decides a claim, and commits the new holder if it is granted. Returns whether it was granted.
     async fn grant(&self, gateway: &GatewayId, claim: Claim) -> Result<bool, Refusal> {
         let site = &gateway.site;
         let row = self.cell.directory.open_site(site)?;
@@ -218,7 +222,8 @@ impl GatewayBackend {
         let passed = self.cell.directory.pass_uplink(site, claim.epoch, holder, shown).await?;
         if passed {
             tracing::info!(%gateway, epoch = claim.epoch + 1, why = shown, "gateway is now the proxy that connects its site to the cluster");
-            // Nobody holds it only where the operator wanted that, or the holder has stopped.
+            // Taking a free uplink does not count towards the rate limit. It is free only by the operator's choice, or
+            // because its holder stopped.
             if why != GrantReason::Free {
                 self.cell.uplinks.changed(site, is_pinned, time.now);
             }
@@ -226,7 +231,8 @@ impl GatewayBackend {
         Ok(passed)
     }
 
-    /// Does the holder still answer? It has some round trips more where they are long.
+    /// Asks the holder whether it still holds the uplink. The timeout is extended by two of its round-trip times, to
+    /// allow for slow links.
     async fn ask_holder(&self, holder: &GatewayId, epoch: u64) -> Option<HolderAnswer> {
         let answered = self.cell.uplinks.asked(holder);
         let answer = match self.cell.sessions.ask_holder(holder, HolderAsked { epoch }) {
@@ -240,13 +246,14 @@ impl GatewayBackend {
         answer.filter(|answer| answer.epoch == epoch)
     }
 
-    /// A gateway stops, and says so if it holds the uplink: the next one need not ask for it.
+    /// Handles the notice of a stopping gateway. If it holds the uplink, the uplink is freed, so that the next claim
+    /// need not wait for this holder.
     pub(crate) fn handle_release(&self, gateway: &GatewayId, release: Release) {
         let this = self.clone();
         let gateway = gateway.clone();
         self.cell.sessions.leaves_lan(&gateway);
         self.cell.node.tasks.spawn(async move {
-            // The answer to the first one is that to all that come meanwhile.
+            // Ignore a repeated release while one is in progress, since the first one's answer covers both.
             let Some(_releasing) = this.cell.uplinks.release(&gateway) else { return };
             let freed = this.free(&gateway, Some(release.epoch), HOLDER_LEFT).await;
             match freed.and_then(|()| this.uplink(&gateway.site)) {
@@ -258,7 +265,7 @@ impl GatewayBackend {
         });
     }
 
-    /// A gateway is gone for good: nobody waits for it as a holder.
+    /// Frees the uplink if this removed gateway holds it, so that no claim waits for its answer.
     pub(crate) async fn free_uplink(&self, gateway: &GatewayId) -> Result<(), Refusal> {
         self.free(gateway, None, "holder-removed").await
     }

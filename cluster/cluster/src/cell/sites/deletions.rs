@@ -1,10 +1,11 @@
-//! Deletions that take their time: of a site with all that hangs on it, and of the twins of a gateway that was removed.
+//! Background deletions: of a site with everything in it, and of the twins of a removed gateway.
 //!
-//! What is to go is marked in a committed row. One task deletes it, under one lead, and takes the mark away last.
+//! The target is marked in a committed row. One task deletes it, under one leadership, and clears the mark last.
 //!
-//! **Invariant:** what is marked is on its way out until the mark is gone, whichever node is killed in between: every step finds what is
-//! left, does it, and may be done twice, and each new leader goes on with what it finds marked. What is read under a lead is deleted under
-//! that lead or not at all: another leader may have finished the deletion, and what was deleted may have been made again.
+//! **Invariant:** a marked deletion continues until its mark is cleared, whichever node is killed in between. Every
+//! step is idempotent and works on whatever is left, and each new leader resumes the marked deletions. Rows that were
+//! read under a leadership are deleted under that leadership or not at all: another leader may have finished the
+//! deletion, and the target may have been recreated since.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -25,51 +26,51 @@ use crate::run_blocking;
 /// The subject of a pending removal.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum RemovalTarget {
-    /// A site, and all that hangs on it.
+    /// A site and everything in it.
     Site(SiteId),
     /// The twins that a removed gateway was the last to serve.
     TwinsOf(GatewayId),
 }
 
-/// The deletions that this node carries out.
+/// The deletions that are running on this node.
 #[derive(Debug, Default)]
 pub(crate) struct RunningDeletions {
     under_way: Mutex<HashMap<RemovalTarget, RemovalTask>>,
-    /// Gateways' twins are deleted for one gateway at a time: each deletion reads all twins of a site.
+    /// Serializes the deletions of gateways' twins, since each reads all twins of a site.
     pub(crate) gateway_turn: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug)]
 struct RemovalTask {
-    /// The lead under which the task deletes.
+    /// The leadership under which the task runs.
     epoch: LeaderEpoch,
     is_done: watch::Receiver<bool>,
 }
 
-/// Takes the task of this lead out of the table, and none of a later one.
+/// Removes the task of leadership `epoch` from the table, but never a later leadership's task.
 fn forget(under_way: &mut HashMap<RemovalTarget, RemovalTask>, marked: &RemovalTarget, epoch: LeaderEpoch) {
     if under_way.get(marked).is_some_and(|task| task.epoch == epoch) {
         under_way.remove(marked);
     }
 }
 
-/// A deletion, which goes on also where no caller waits for it.
+/// A handle to a background deletion, which continues even if no caller waits for it.
 #[derive(Clone, Debug)]
 pub struct DeletionHandle {
-    /// `None`: it was done at once.
+    /// `None` if the deletion completed immediately.
     is_done: Option<watch::Receiver<bool>>,
 }
 
 impl DeletionHandle {
-    /// Creates a removal that is done already.
+    /// Creates a handle to a deletion that is already complete.
     pub(crate) fn of_nothing() -> Self {
         Self { is_done: None }
     }
 
-    /// Waits until the removal is complete.
+    /// Waits until the deletion is complete.
     ///
     /// # Errors
-    /// This node no longer leads, or stops: the next leader goes on with the deletion.
+    /// This node no longer leads, or is stopping. The next leader resumes the deletion.
     pub async fn done(self) -> Result<(), Refusal> {
         let Some(mut is_done) = self.is_done else { return Ok(()) };
         is_done.wait_for(|done| *done).await.map(drop).map_err(|_| owner_changed())
@@ -77,10 +78,10 @@ impl DeletionHandle {
 }
 
 impl Sites {
-    /// The task that deletes what is marked; started if there is none.
+    /// Returns a handle to the task that deletes a marked target, and starts the task if there is none.
     pub(crate) fn delete_marked(&self, lead: &LeaderHandle, marked: RemovalTarget) -> DeletionHandle {
         let mut under_way = self.cell.removals.under_way.lock();
-        // One of an earlier lead ends by itself.
+        // A task of an earlier leadership ends by itself, so it is replaced.
         if let Some(task) = under_way.get(&marked).filter(|task| task.epoch >= lead.epoch) {
             return DeletionHandle { is_done: Some(task.is_done.clone()) };
         }
@@ -99,13 +100,13 @@ impl Sites {
                     return;
                 }
             }
-            // What is left stays marked.
+            // The deletion was interrupted. The target stays marked for the next leader.
             forget(&mut this.cell.removals.under_way.lock(), &marked, lead.epoch);
         });
         DeletionHandle { is_done: Some(is_done) }
     }
 
-    /// Resolves when nothing is left and the task is no longer in the table.
+    /// Deletes the target, retrying until its mark is gone, and then removes the task from the table.
     #[boxed_future]
     async fn delete_all(&self, lead: &LeaderHandle, marked: &RemovalTarget) {
         let mut refused_before = false;
@@ -116,7 +117,8 @@ impl Sites {
             };
             let refusal = {
                 let mut under_way = self.cell.removals.under_way.lock();
-                // Under the lock: another request may have made it again, and marked it, and found this task still in the table.
+                // Check the mark under the lock. Another request may have recreated the target, marked it again, and
+                // joined this task while it was still in the table.
                 match deleted.and_then(|()| self.is_marked(marked)) {
                     Ok(false) => return forget(&mut under_way, marked, lead.epoch),
                     Ok(true) => owner_changed(),
@@ -144,7 +146,7 @@ impl Sites {
             if *leads.borrow_and_update() {
                 self.resume_removals().await;
             }
-            // Each change wakes this task, also where a lead that ended was followed by another one at once.
+            // Every change wakes this task, even if one leadership immediately follows another.
             tokio::select! {
                 () = self.cell.stop.cancelled() => return,
                 changed = leads.changed() => if changed.is_err() { return },
@@ -152,7 +154,7 @@ impl Sites {
         }
     }
 
-    /// Goes on with all that is marked.
+    /// Resumes all marked deletions.
     async fn resume_removals(&self) {
         while let Ok(lead) = self.cell.directory.lead() {
             match self.all_marked().await {
@@ -183,8 +185,9 @@ impl Sites {
         run_blocking(read).await
     }
 
-    /// Settles a mark of which it is unknown whether it was committed. Keeps the site's gate closed, if one is given, until that is known,
-    /// and then goes on with what is marked. The caller does not wait for it: that may take until this node leads again.
+    /// Handles a deletion mark whose commit has an unknown outcome. Keeps the site's gate closed, if a guard is given,
+    /// until the outcome is known, and then resumes the marked deletions. Runs in the background, since that may take
+    /// until this node leads again.
     pub(crate) fn settle_mark(&self, closed: Option<ClosedGateGuard>) {
         let this = self.clone();
         self.cell.node.tasks.spawn(async move {

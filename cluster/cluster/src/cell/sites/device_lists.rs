@@ -1,6 +1,7 @@
-//! The ids that a site's devices may have, where its enrolment is a list: given out beforehand, so that a gateway cannot make up more.
+//! The device lists of sites whose enrolment is `list`. The ids are registered in advance, so that a gateway cannot
+//! invent more.
 //!
-//! They are rows of the site's cell. A device on the list is registered by its first attach, as where enrolment is open.
+//! The lists are rows of the site's cell. A listed device is registered by its first attach, as with open enrolment.
 
 use std::time::Duration;
 
@@ -31,7 +32,7 @@ pub struct DevicesChanged {
 
 /// The effective part of a change of a list.
 struct DeviceListDiff {
-    /// Number of ids on the list before it.
+    /// The number of ids on the list before the change.
     total: usize,
     /// Ids to add that are not on the list.
     new: Vec<TwinId>,
@@ -46,13 +47,14 @@ impl Sites {
         Ok(row.map_err(|error| unreadable("a site's list", error))?.is_some())
     }
 
-    /// Adds ids to a site's list and removes others. Both do nothing to an id that is as asked already, so that a change whose outcome
-    /// is unknown may be made again. Removing an id leaves a twin that is registered as it is.
+    /// Adds ids to a site's list and removes others. Idempotent, so a change with an unknown outcome can be retried.
+    /// Removing an id does not affect an existing twin.
     ///
-    /// The change is checked whole before its first entry, and goes on if the caller leaves.
+    /// The whole change is validated before its first entry is committed, and it continues if the caller is cancelled.
     ///
     /// # Errors
-    /// [`Refusal::OutcomeUnknown`]: the lead was lost or the disk ran full, and a part may be carried out. Any other refusal changed nothing.
+    /// [`Refusal::OutcomeUnknown`] if the leadership was lost or the disk became full; the change may then be partly
+    /// applied. Any other refusal changed nothing.
     #[boxed_future]
     pub async fn change_devices(
         &self,
@@ -74,7 +76,7 @@ impl Sites {
         add: Vec<TwinId>,
         remove: Vec<TwinId>,
     ) -> Result<DevicesChanged, Refusal> {
-        // Nothing new comes into a site that is being deleted.
+        // The gate keeps ids from being added to a site that is being deleted.
         let _inside = self.cell.gates.enter(&site)?;
         self.open_site(&site).await?;
         let writing = WriteGuard::new(self.cell.store.lead()?, self.cell.listing_devices.lock().await)?;
@@ -109,7 +111,7 @@ impl Sites {
         Ok(DevicesChanged { added: additions, removed: removals, total: total + additions - removals })
     }
 
-    /// Walks the site's list once, beside the sorted ids of a change. Blocks.
+    /// Computes the effective part of a change in one scan of the site's list. Blocks.
     fn compare_with_list(
         &self,
         site: &SiteId,
@@ -147,7 +149,8 @@ impl Sites {
         }
     }
 
-    /// Commits rows, and waits where the budgets are used up: a long list fills them faster than checkpoints empty them.
+    /// Commits rows, and retries while the budgets are exhausted: a long list fills them faster than checkpoints free
+    /// them.
     pub(super) async fn commit_with_retry(&self, lead: &LeaderHandle, rows: Vec<RowChange>) -> Result<(), Refusal> {
         let give_up_at = Instant::now() + SITE_DEVICES_PATIENCE;
         loop {
@@ -159,7 +162,7 @@ impl Sites {
         }
     }
 
-    /// A page of a site's list, and where the next one begins.
+    /// Returns a page of a site's device list, and the cursor of the next page.
     pub async fn devices(
         &self,
         site: &SiteId,

@@ -1,4 +1,4 @@
-//! Replacing a gateway's key while the old one works a while longer, so that a store need not be cut off for it.
+//! Rotates gateways' keys. The old key stays valid for a while, so that the site is not disconnected.
 
 use std::time::Duration;
 
@@ -14,9 +14,12 @@ use crate::cell::gateways::{CredentialKind, GatewayRow};
 use crate::limits::KEY_END_INTERVAL;
 
 impl Sites {
-    /// Makes new credentials for a gateway, or takes a certificate's key; the old ones work for `overlap` from now, and older ones no
-    /// longer: their sessions end at once. A secret is in the answer and nowhere else; with an idempotency key that made credentials
-    /// before, it is [`Refusal::KeySpent`]. Also: until when the old ones work.
+    /// Rotates a gateway's credentials to a new secret or certificate. Returns them, and the time until which the
+    /// previous ones are valid.
+    ///
+    /// The previous credentials stay valid for `overlap`. Any older ones are revoked, and their sessions end at once. A
+    /// secret appears only in the result, so reusing an idempotency key that already created credentials fails with
+    /// [`Refusal::KeySpent`].
     #[boxed_future]
     pub async fn rotate_gateway(
         &self,
@@ -41,7 +44,8 @@ impl Sites {
         Ok((new, row.ending.map(|ending| ending.until)))
     }
 
-    /// Ends a gateway's old credentials, if they still work, and the session that was opened with them.
+    /// Revokes a gateway's previous credentials, if they are still valid, and ends any session that was opened with
+    /// them.
     pub async fn end_old_key(&self, site: &SiteId, name: &GatewayName) -> Result<(), Refusal> {
         let this = self.clone();
         let gateway = self.gateway_of(site, name).await?;

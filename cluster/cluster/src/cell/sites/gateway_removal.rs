@@ -1,11 +1,11 @@
-//! Deleting a gateway with its twins: those that no other gateway served since.
+//! Removes a gateway together with the twins that it was the last to serve.
 //!
-//! The credentials go first, so that the gateway registers nothing anew, and in the same entry its row is marked: see [`super::deletions`].
-//! Then the twins of its site are read page by page, and those that are its are deleted by their grains, which look once more: a device that
-//! has moved on keeps its twin.
+//! The credentials are removed first, so that the gateway can register no new devices, and the same entry marks its
+//! row: see [`super::deletions`]. Then the site's twins are read in pages, and the gateway's twins are deleted by their
+//! grains. Each grain checks the gateway again, so a device that has roamed keeps its twin.
 //!
-//! **Invariant:** a gateway that gets the same name is another one, and its devices keep their twins: none is made, and none opens a
-//! session, while a page is deleted, and with one that is there the deletion ends.
+//! **Invariant:** a new gateway with the same name is a different gateway, and its devices keep their twins. It can
+//! neither be created nor open a session while a page is being deleted, and the deletion stops once it exists.
 //!
 //! Under a leader of a release without this cascade the deletion stops, and must be requested again.
 
@@ -23,12 +23,12 @@ use crate::cell::grains::load_many;
 use crate::limits::REMOVAL_TWINS_AT_ONCE_MAX;
 use crate::refusals::unreadable;
 
-/// The gateway's twins among some of its site, and the place behind those.
+/// The gateway's twins in one page of its site's twins, and the cursor of the next page.
 type GatewayTwinPage = (Vec<TwinId>, Option<Bytes>);
 
 impl Sites {
-    /// Removes a gateway as [`Self::remove_gateway`] does, and begins to delete the twins that it was the last to serve. Asked again, also of
-    /// a gateway that was removed before, it joins in.
+    /// Removes a gateway as [`Self::remove_gateway`] does, and starts deleting the twins that it was the last to serve.
+    /// Also accepts a gateway that was already removed. A repeated request joins the running deletion.
     pub async fn remove_gateway_with_twins(
         &self,
         site: &SiteId,
@@ -51,10 +51,10 @@ impl Sites {
         .await
     }
 
-    /// Deletes what is left of a gateway's twins, where its row is marked, and takes the mark away.
+    /// Deletes a marked gateway's remaining twins, and clears the mark.
     pub(crate) async fn delete_twins_of(&self, lead: &LeaderHandle, gateway: &GatewayId) -> Result<(), Refusal> {
         let _turn = self.cell.removals.gateway_turn.lock().await;
-        // What was under way when the session ended is applied, or never will be.
+        // After this barrier, the commands that were in flight when the session ended are applied, or never will be.
         lead.confirmed().await?;
         let precondition = Precondition::LastServedBy(gateway.clone());
         let mut after = None;

@@ -1,10 +1,11 @@
 //! The last step in deleting a site of a further cell, which has a row in that cell and one in the registry.
 //!
-//! The cell deletes all that hangs on the site, as the first one does. Then it releases the site: the first cell takes over what outlives twins, and
-//! the registry deletes its row. The cell's own row, marked as being deleted, goes last, so each new leader of the cell finishes the deletion.
+//! The cell deletes everything in the site, just as the first cell would. Then it releases the site: the first cell
+//! takes over the state that outlives twins, and the registry deletes its row. The cell's own row, marked as being
+//! deleted, is deleted last, so that any new leader of the cell finishes the deletion.
 //!
-//! **Invariant:** ids of a deleted site belong to the first cell, which has their floors and credentials before the registry's row goes. So versions do
-//! not go back, and a device that was locked out stays out.
+//! **Invariant:** the ids of a deleted site belong to the first cell, which has their version floors and credentials
+//! before the registry's row is deleted. So versions do not go back, and a disabled device stays disabled.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -25,12 +26,12 @@ use crate::registry::directory::certificates::{CredentialRows, DeviceCertificate
 use crate::rows::encode;
 use crate::run_blocking;
 
-/// A message of a further cell that releases a site.
+/// A further cell's request to the first cell to take over a deleted site's remaining state.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct SiteRelease {
     site: SiteId,
     cell: CellId,
-    /// Epoch of the site, which tells it from a later one of its id.
+    /// The site's epoch, which distinguishes it from a later site with the same id.
     epoch: u64,
     legacy: SiteLeftovers,
 }
@@ -40,12 +41,12 @@ pub(crate) struct SiteRelease {
 enum SiteLeftovers {
     /// Credentials of some of the site's devices.
     Credentials(CredentialRows),
-    /// The cell's home slots, by number. Sent last: the site is gone with them.
+    /// The cell's home slots, by number. Sent last, since the registry deletes the site when it receives them.
     Slots(Vec<(u16, HomeSlotRow)>),
 }
 
 impl Sites {
-    /// Deletes both rows of a further cell's site on which nothing hangs any more. Done twice it changes nothing.
+    /// Releases an emptied site of a further cell, and deletes its rows in the registry and in the cell. Idempotent.
     pub(crate) async fn release_site(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
         let directory = &self.cell.directory;
         let Some(row) = directory.placed(site)? else { return Ok(()) };
@@ -72,7 +73,8 @@ impl Sites {
         directory.erase_released_site(lead, site).await
     }
 
-    /// A page of the credentials of devices whose ids the site has claimed and that have no twin, and the key behind which the next page begins.
+    /// Returns a page of the credentials of devices whose ids the site has claimed but that have no twin, and the
+    /// cursor of the next page.
     pub(crate) async fn credentials_without_twins(
         &self,
         site: &SiteId,
@@ -106,7 +108,8 @@ impl Sites {
         }
     }
 
-    /// Takes over what a further cell releases, as the leader of the first cell. A message that comes after the site has gone changes nothing.
+    /// Takes over the state that a further cell releases. Runs on the first cell's leader. A request that arrives after
+    /// the site was deleted changes nothing.
     pub(crate) async fn take_release(
         &self,
         SiteRelease { site, cell, epoch, legacy }: SiteRelease,

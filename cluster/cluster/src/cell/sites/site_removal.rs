@@ -1,12 +1,17 @@
-//! Deleting a site, and all that hangs on it.
+//! Deletes a site and everything in it.
 //!
-//! An empty site goes in one entry, under its closed [gate](crate::registry::directory::SiteGates). A site with twins or gateways goes in steps: its row
-//! is marked as being deleted, which no command takes back and which keeps everything new out; then its gateways lose their credentials and
-//! sessions, then its twins are deleted, each by its grain as if it were the only one, so that its home slot's floor rises with it, then
-//! all other rows that it owns; and the row goes last. A site of a further cell always goes in steps, as it is [released](super::site_release) first.
-//! So does every site once features write rows for sites.
+//! An empty site is deleted in one entry, while its [gate](crate::registry::directory::SiteGates) is closed. A site
+//! with twins or gateways is deleted in steps:
 //!
-//! See [`super::deletions`] for who does that.
+//! 1. Its row is marked as being deleted. The mark is irreversible, and keeps anything new out of the site.
+//! 2. Its gateways lose their credentials and sessions.
+//! 3. Its twins are deleted, each by its grain like any other deletion, which raises the floor of its home slot.
+//! 4. All other rows that it owns are deleted, and finally its own row.
+//!
+//! A site of a further cell is always deleted in steps, since it must be [released](super::site_release) first. So is
+//! every site once features write rows for sites.
+//!
+//! [`super::deletions`] runs the steps.
 
 use std::sync::Arc;
 
@@ -31,14 +36,14 @@ use crate::refusals::unreadable;
 use crate::registry::directory::SiteChange;
 
 impl Sites {
-    /// Begins to delete a site. Without `cascade` a site on which something hangs is refused; with it, all of that goes as well.
-    /// Asked again while it is being deleted, it joins in.
+    /// Starts deleting a site. With `cascade`, its gateways and twins are deleted too; without it, a site that has any
+    /// is refused. A repeated request joins the running deletion.
     #[boxed_future]
     pub async fn remove_site(&self, site: &SiteId, cascade: bool) -> Result<DeletionHandle, Refusal> {
         if *site == SiteId::default_site() {
             return Err(Refusal::SiteNeeded { site: site.clone() });
         }
-        // A task: a caller that goes away must not open the gate while the outcome of an entry is unknown.
+        // Run in a task, so that a cancelled caller cannot reopen the gate while an entry's outcome is unknown.
         let this = self.clone();
         let site = site.clone();
         let begun = self.cell.node.tasks.spawn(async move { this.begin_removal(&site, cascade).await });
@@ -55,14 +60,15 @@ impl Sites {
             && directory.site(site)?.is_none()
             && self.cell.registry().cell_of_site(site)? == Some(self.cell.id)
         {
-            // The request that placed the site here ended before the cell made it.
+            // The registry places the site here, but that request ended before the cell created the site's row. Create
+            // the row, so that the site can be deleted normally.
             directory.put_site(site, SiteChange::default(), None).await?;
         }
         let known = || directory.site(site)?.ok_or_else(|| Refusal::SiteNotFound { site: site.clone() });
         if !known()?.deleting {
             let closed = self.cell.gates.close(site).await;
             let begun = async {
-                // Another one may have been quicker.
+                // A concurrent request may have marked the site while this one waited for the gate.
                 if known()?.deleting {
                     return Ok(true);
                 }
@@ -79,7 +85,7 @@ impl Sites {
                 // Refuse a moving site before anything of it is erased.
                 directory.sealed.check(site)?;
                 directory.check_stays(site)?;
-                // Of those that were removed.
+                // The site has no gateways left, so these are the rows of removed gateways.
                 for (name, _) in self.cell.gateways.rows_of_site(site)? {
                     self.cell.gateways.erase(&lead, &GatewayId { site: site.clone(), name }).await?;
                 }
@@ -89,7 +95,8 @@ impl Sites {
             };
             let begun = begun.await;
             if matches!(begun, Err(Refusal::Unavailable { .. })) {
-                // Whether the entry was committed is unknown until the next term's barrier: until then nobody may go in.
+                // Whether the entry was committed is unknown until the next term's barrier. The gate must stay closed
+                // until then.
                 self.settle_mark(Some(closed));
             }
             if !begun? {
@@ -107,13 +114,13 @@ impl Sites {
         self.cell.store.hooks().iter().any(|hook| hook.is_active()) || site_owned_types().any(is_in_use)
     }
 
-    /// Deletes what is left of a site that is marked, and the site.
+    /// Deletes a marked site's remaining contents, and then the site.
     #[boxed_future]
     pub(crate) async fn delete_site(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
-        // What was under way in a term before is applied, or never will be.
+        // After this barrier, everything that was in flight in an earlier term is applied, or never will be.
         lead.confirmed().await?;
         if !self.cell.directory.placed(site)?.is_some_and(|row| row.deleting) {
-            // The leader before this one was done with it.
+            // The previous leader finished the deletion.
             return Ok(());
         }
         for (name, _) in self.cell.gateways.rows_of_site(site)? {
@@ -128,7 +135,8 @@ impl Sites {
             }
             let count = twins.len();
             if self.delete_twins(lead, twins, &Precondition::None).await? == 0 {
-                // All of them deleted by others is possible, but not again and again.
+                // No progress: other requests may have deleted the whole page. Fail, so that the caller backs off
+                // instead of spinning here.
                 return Err(Refusal::Unavailable {
                     message: format!(
                         "the site's deletion was interrupted, because another request deleted {count} of its twins at the same time"
@@ -148,7 +156,7 @@ impl Sites {
         self.cell.directory.erase_site(lead, site).await
     }
 
-    /// Keeps the leader's in-memory state of a site from passing to a later site with its id.
+    /// Drops the leader's in-memory state of a site, so that a later site with the same id does not inherit it.
     fn forget_in_memory(&self, site: &SiteId) {
         self.cell.uplinks.forget(site);
         self.cell.nearness.forget(site);
@@ -188,8 +196,8 @@ impl Sites {
         listed.await.unwrap_or_else(|_| Err(owner_changed()))
     }
 
-    /// Deletes those twins of which the condition is true, all at once, and waits: no more than these are under way, so that other traffic
-    /// keeps its latency. Says how many.
+    /// Deletes those of `twins` that meet the precondition, as one batch, and returns how many were deleted. Waiting
+    /// for each batch bounds the deletions in flight, which protects the latency of other traffic.
     pub(crate) async fn delete_twins(
         &self,
         lead: &LeaderHandle,
@@ -211,7 +219,7 @@ impl Sites {
         while let Some(answer) = answers.recv().await {
             match answer {
                 Ok(_) => deleted += 1,
-                // Another request deleted it, or it is not to be deleted.
+                // Another request deleted the twin, or it does not meet the precondition.
                 Err(Refusal::NotFound { .. } | Refusal::PreconditionFailed { .. }) => {}
                 Err(refusal) => refused = Some(refusal),
             }
@@ -241,7 +249,7 @@ struct AnswerSender(mpsc::UnboundedSender<Result<CommandAnswer, Refusal>>);
 
 impl AnswerReceiver for AnswerSender {
     fn answer(&self, _: u32, answer: Result<CommandAnswer, Refusal>) {
-        // The asker waits for all of them.
+        // The send fails only if the caller was cancelled.
         let _ = self.0.send(answer);
     }
 }

@@ -21,7 +21,7 @@ use crate::run_blocking;
 pub struct SiteView {
     /// The site's id.
     pub id: SiteId,
-    /// Title for people; empty: they call it by its id.
+    /// The display title; if empty, the id is shown.
     pub title: String,
     /// The rule for which devices may have a twin in the site.
     pub enrolment: EnrolmentPolicy,
@@ -35,11 +35,11 @@ pub struct SiteView {
     pub incarnation: u64,
     /// The policy for two gateways with the same credentials.
     pub conflict: ConflictPolicy,
-    /// Offline gateways and devices, and faults of boxes, open alarms without any rule.
+    /// Whether offline gateways, offline devices and faults of boxes raise alarms even without a rule.
     pub has_system_alarms: bool,
     /// The site is being deleted, with all that belongs to it.
     pub deleting: bool,
-    /// The way in which the site's gateways reach the nodes.
+    /// How the site's gateways connect to the nodes.
     pub uplink: UplinkView,
     /// The site's gateways, ordered by name.
     pub gateways: Vec<GatewayView>,
@@ -52,9 +52,10 @@ pub struct PlacementView {
     pub cell: String,
     /// The node that leads that cell, if one does.
     pub node: Option<String>,
-    /// Time at which the site came to the cell; `None`: it was made there.
+    /// When the site moved to the cell; `None` if it was created there.
     pub since: Option<WallTime>,
-    /// Name of the cell to which it is on its way, or that it is leaving no more.
+    /// While a move is in progress, the name of the cell in which the site will end up: the target, or the source if
+    /// the move is being cancelled.
     pub moving: Option<String>,
     /// The reason why the site is in its cell, or why its latest move was cancelled.
     pub reason: Option<String>,
@@ -65,9 +66,9 @@ pub struct PlacementView {
 /// A page of sites, ordered by id.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SitePage {
-    /// The sites: fewer than asked for where they have many gateways.
+    /// The sites. Fewer than requested if they have many gateways.
     pub sites: Vec<SiteView>,
-    /// The next page begins behind this site; `None`: this was the last.
+    /// The next page begins after this site; `None` on the last page.
     pub next: Option<SiteId>,
 }
 
@@ -77,9 +78,9 @@ pub struct SitePage {
 pub struct GatewayView {
     /// The gateway's name.
     pub name: GatewayName,
-    /// Title for people; empty: they call it by its name.
+    /// The display title; if empty, the name is shown.
     pub title: String,
-    /// Time at which the gateway's credentials were made.
+    /// When the gateway was created.
     pub created_at: WallTime,
     /// Whether the gateway has a session now.
     pub connected: bool,
@@ -89,7 +90,7 @@ pub struct GatewayView {
     pub peer: Option<String>,
     /// The route of the gateway's session.
     pub way: Option<LinkRoute>,
-    /// The node knows where others of its LAN reach it.
+    /// Whether the gateway has announced a LAN address at which its neighbours can reach it.
     pub is_on_lan: bool,
     /// The software that the gateway runs.
     pub agent: Option<String>,
@@ -101,13 +102,13 @@ pub struct GatewayView {
     pub last_seen: Option<WallTime>,
     /// The gateway's last heartbeat.
     pub status: Option<GatewayStatus>,
-    /// The gateway stays away, as it has reported to a later life of this cluster.
+    /// Whether the gateway refuses to report here, because it has reported to a newer lineage of this cluster.
     pub left_as_stale: bool,
     /// The address of the cell's leader, if the gateway reaches other nodes and keeps failing to reach that one.
     pub unreachable_address: Option<String>,
-    /// SHA-256 of its certificate's public key, in hexadecimal; `None`: it proves itself by a secret.
+    /// The SHA-256 of the certificate's public key, in hexadecimal; `None` if the gateway authenticates with a secret.
     pub certificate_sha256: Option<String>,
-    /// When the certificate ends that it showed for its session, if it did and that has an end.
+    /// The expiry of the certificate that the gateway presented for its session, if it presented one that expires.
     pub certificate_ends_at: Option<WallTime>,
 }
 
@@ -138,7 +139,7 @@ impl CellHandle {
 }
 
 impl Sites {
-    /// Creates a site or changes it; says whether it is new.
+    /// Creates or changes a site. Returns whether it was created.
     pub async fn put_site(&self, site: &SiteId, change: impl Into<SiteChange>) -> Result<bool, Refusal> {
         Ok(self.put_site_once(site, change, None).await?.created)
     }
@@ -170,27 +171,27 @@ impl Sites {
         Ok(made)
     }
 
-    /// A site.
+    /// Reads a site linearizably.
     pub async fn site(&self, site: &SiteId) -> Result<SiteView, Refusal> {
         self.cell.directory.confirm_committed().await?;
         self.cell.store.confirm_committed().await?;
         self.site_of_copy(site)
     }
 
-    /// Returns at most `limit` sites behind `after`.
+    /// Returns at most `limit` sites after `after`.
     pub async fn sites(&self, after: Option<SiteId>, limit: usize) -> Result<SitePage, Refusal> {
         self.cell.directory.confirm_committed().await?;
         self.cell.store.confirm_committed().await?;
         self.sites_of_copy(after, limit).await
     }
 
-    /// A site, as it is applied here.
+    /// Reads a site from the local replica, which may be stale.
     pub fn site_of_copy(&self, site: &SiteId) -> Result<SiteView, Refusal> {
         let row = self.cell.directory.site(site)?.ok_or_else(|| Refusal::SiteNotFound { site: site.clone() })?;
         self.site_view(site, &row)
     }
 
-    /// Returns a page of this cell's sites, as applied here. Each page may be newer than the one before, and none is older.
+    /// Returns a page of this cell's sites from the local replica. Each page is at least as new as the previous one.
     pub async fn sites_of_copy(&self, after: Option<SiteId>, limit: usize) -> Result<SitePage, Refusal> {
         let this = self.clone();
         let read = move || this.site_page(after.as_ref(), limit);
@@ -204,7 +205,7 @@ impl Sites {
         let mut looked_at = 0;
         for (site, row) in &page.rows {
             looked_at += 1;
-            // The registry also has rows that only say in which other cell a site is.
+            // Skip the sites of other cells, for which the registry has placement rows.
             if row.cell != self.cell.id
                 || self.cell.registry().has_further_cells() && self.cell.directory.site(site).is_err()
             {
@@ -273,7 +274,8 @@ impl Sites {
         let gateway = GatewayId { site: site.clone(), name };
         let unreachable_address = self.cell.auto_placement().unreachable_address(&gateway);
         self.cell.sessions.look(&gateway, |session, heard| {
-            // A former leader may remember a gateway that was deleted meanwhile, and whose name this one has taken.
+            // A former leader may remember a deleted gateway with the same name. Ignore state from before this gateway
+            // was created.
             let heard = heard.filter(|heard| session.is_some() || heard.at >= row.created_at);
             GatewayView {
                 name: gateway.name.clone(),
@@ -297,9 +299,9 @@ impl Sites {
         })
     }
 
-    /// Makes credentials for a gateway. The secret is in the answer and nowhere else.
+    /// Creates a gateway with a new secret. The secret is returned, and not stored.
     ///
-    /// With an idempotency key that made credentials of this gateway before, nothing is made: [`Refusal::KeySpent`].
+    /// Reusing an idempotency key that already created credentials for this gateway fails with [`Refusal::KeySpent`].
     pub async fn add_gateway(
         &self,
         site: &SiteId,
@@ -309,7 +311,7 @@ impl Sites {
         self.add_gateway_with(site, name, CredentialKind::Secret, String::new(), once).await
     }
 
-    /// Adds a gateway with a secret or a certificate, and a title for people, which may be empty.
+    /// Creates a gateway with a secret or a certificate, and a display title, which may be empty.
     pub async fn add_gateway_with(
         &self,
         site: &SiteId,
@@ -318,7 +320,7 @@ impl Sites {
         title: String,
         once: Option<KeyedChange>,
     ) -> Result<NewGateway, Refusal> {
-        // Closing the gate waits for this commit as for all others, also where its caller has gone.
+        // Closing the gate waits for this commit like for any other, even if the caller is cancelled.
         let inside = self.cell.gates.enter(site)?;
         self.open_site(site).await?;
         let product_key = self.cell.node.registry.cluster()?.product_key;
@@ -330,7 +332,7 @@ impl Sites {
         Ok(NewGateway { site: site.clone(), name: name.clone(), product_key, secret })
     }
 
-    /// Gives a gateway a title for people; empty: none.
+    /// Sets a gateway's display title. An empty title removes it.
     ///
     /// # Errors
     /// [`Refusal::SiteNotFound`], [`Refusal::GatewayNotFound`].
@@ -359,7 +361,7 @@ impl Sites {
         .await
     }
 
-    /// Carries out all of a change, also where its caller goes away: what follows a commit is not left out.
+    /// Runs a change in its own task, so that the steps after its commit happen even if the caller is cancelled.
     pub(crate) async fn run_to_completion<T: Send + 'static>(
         &self,
         change: impl Future<Output = Result<T, Refusal>> + Send + 'static,
@@ -367,12 +369,12 @@ impl Sites {
         self.cell.node.tasks.spawn(change).await.unwrap_or_else(|_| Err(owner_changed()))
     }
 
-    /// A site in which something new may begin.
+    /// The row of a site that accepts new twins and gateways. Refused if the site is missing, moving or being deleted.
     pub(crate) async fn open_site(&self, site: &SiteId) -> Result<SiteRow, Refusal> {
         self.cell.directory.proven(|| self.cell.directory.open_site(site)).await
     }
 
-    /// The id that a gateway of this name has. Refused where there is no such site.
+    /// The id of the site's gateway with this name. Refused if the site does not exist.
     pub(crate) async fn gateway_of(&self, site: &SiteId, name: &GatewayName) -> Result<GatewayId, Refusal> {
         let not_found = || Refusal::SiteNotFound { site: site.clone() };
         self.cell.directory.proven(|| self.cell.directory.site(site)?.ok_or_else(not_found)).await?;

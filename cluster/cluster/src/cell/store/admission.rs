@@ -1,14 +1,16 @@
-//! Admission by bytes, before any queue: what is admitted is bounded, so the queues behind it need no bound of their own.
+//! Admission control by bytes, ahead of all queues. The admitted bytes are bounded, so the queues need no bounds of
+//! their own.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use twin_core::limits::ALARM_RESERVE_PART;
 
-/// A budget of bytes shared by all commands of a node, and one beside it for alarms alone.
+/// A byte budget shared by all commands of a cell, and a separate reserve for alarms.
 ///
-/// **Invariant:** nothing but alarms, and attaches that the gateway says an alarm waits for, is ever counted against the alarms' share, so
-/// that a node full of all else takes them. Who says so untruly takes from that share and from nothing else, as who raises alarms does.
+/// **Invariant:** the reserve is charged only for alarms, and for attaches that the gateway says an alarm is waiting
+/// for. So an overloaded node still accepts alarms. A gateway that falsely marks attaches as urgent can exhaust only
+/// the reserve, which it could also do by raising alarms.
 #[derive(Debug)]
 pub(crate) struct AdmissionControl {
     common: ByteBudget,
@@ -32,19 +34,19 @@ impl ByteBudget {
 }
 
 impl AdmissionControl {
-    /// A budget of `limit_bytes`, and one part in [`ALARM_RESERVE_PART`] of it more for alarms.
+    /// Creates a budget of `limit_bytes`, plus a reserve for alarms of `limit_bytes` divided by [`ALARM_RESERVE_PART`].
     pub(crate) fn new(limit_bytes: usize) -> Arc<Self> {
         let alarms = ByteBudget::new(limit_bytes / ALARM_RESERVE_PART as usize);
         Arc::new(Self { common: ByteBudget::new(limit_bytes), alarms })
     }
 
-    /// Admits `bytes`, or `None` if they don't fit. A single command larger than everything is admitted when nothing else
-    /// is, so that no command can starve.
+    /// Admits `bytes`, or returns `None` if they do not fit. A command larger than the whole budget is admitted when
+    /// the budget is unused, so that no command can starve.
     pub(crate) fn admit(self: &Arc<Self>, bytes: usize) -> Option<AdmissionPermit> {
         self.admit_as(bytes, false)
     }
 
-    /// Admits bytes like [`Self::admit`], for alarms and what they wait for.
+    /// Like [`Self::admit`], but charges the alarms' reserve.
     pub(crate) fn admit_alarms(self: &Arc<Self>, bytes: usize) -> Option<AdmissionPermit> {
         self.admit_as(bytes, true)
     }
@@ -52,7 +54,7 @@ impl AdmissionControl {
     fn admit_as(self: &Arc<Self>, bytes: usize, alarms: bool) -> Option<AdmissionPermit> {
         let budget = self.budget(alarms);
         let before = budget.admitted_bytes.fetch_add(bytes, Ordering::Relaxed);
-        // The permit is made first: dropping it gives the bytes back.
+        // Create the permit before the check: if the check fails, dropping the permit returns the bytes.
         let permit = AdmissionPermit { admission: self.clone(), bytes, alarms };
         (before == 0 || before + bytes <= budget.limit_bytes).then_some(permit)
     }
@@ -61,7 +63,7 @@ impl AdmissionControl {
         if alarms { &self.alarms } else { &self.common }
     }
 
-    /// The budget without the alarms' share, and how full it is, in thousandths.
+    /// The size of the common budget in bytes, and how full it is in thousandths. Excludes the alarms' reserve.
     pub(crate) fn load(&self) -> (u64, u64) {
         let limit_bytes = self.common.limit_bytes as u64;
         (limit_bytes, self.common.admitted_bytes() as u64 * 1000 / limit_bytes.max(1))
@@ -73,7 +75,7 @@ impl AdmissionControl {
     }
 }
 
-/// Bytes that were admitted; given back when dropped.
+/// Admitted bytes, which return to their budget when the permit is dropped.
 #[derive(Debug)]
 pub(crate) struct AdmissionPermit {
     admission: Arc<AdmissionControl>,
@@ -106,7 +108,7 @@ mod tests {
     #[test]
     fn a_full_budget_still_takes_alarms() {
         let admission = AdmissionControl::new(160);
-        // Larger than everything, hence alone: not even that takes what is kept for alarms.
+        // An oversized command is admitted alone, and even it leaves the alarms' reserve untouched.
         let _all = admission.admit(1000).unwrap();
         assert!(admission.admit(1).is_none());
         let alarm = admission.admit_alarms(6).unwrap();

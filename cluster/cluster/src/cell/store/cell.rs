@@ -1,4 +1,4 @@
-//! A cell: the group that stores the twins of some sites, and the grains on its leader.
+//! [`Cell`], the twin store of one cell: admits commands, and passes them to the grains while this node leads.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -39,15 +39,20 @@ use crate::refusals::unreadable;
 use crate::registry::directory::{CellRow, Directory};
 use crate::rows::{decode, encode};
 
-/// A cell on this node.
+/// The twin store of one cell on this node: admission control, the grain table, version floors and stored events.
+///
+/// Despite its name, this is not the whole cell. It is the field `store` of `CellState`, which also has the Raft group,
+/// the directory and the gateway sessions, and which callers reach through `CellHandle`. It outlives leaderships; the
+/// state of one leadership is a [`CellLeadership`].
 pub(crate) struct Cell {
     me: Weak<Self>,
     pub(super) reader: GroupReader,
-    /// Number of the running epoch; 0: none. What is checked under the locks of the grains' table.
+    /// The number of the current leadership epoch; 0 if this node does not lead. An atomic, since it is checked under
+    /// the grain table's locks.
     epoch: AtomicU64,
     term: AtomicU64,
     leadership: RwLock<Option<Arc<CellLeadership>>>,
-    /// Says which sites the cell serves.
+    /// The directory of the sites that the cell serves.
     pub(super) directory: OnceLock<Arc<Directory>>,
     hook_context: OnceLock<HookContext>,
     pub(super) grains: GrainTable<CellLeadership>,
@@ -63,7 +68,8 @@ pub(crate) struct Cell {
 }
 
 impl Cell {
-    /// A cell without a leader yet. Observers who come back find so many bytes of events.
+    /// Creates a twin store that does not lead yet. It stores up to `kept_events_bytes_max` of events for reconnecting
+    /// observers.
     pub(crate) fn new(
         reader: GroupReader,
         runtime: &Handle,
@@ -105,38 +111,38 @@ impl Cell {
         &self.grains
     }
 
-    /// Number above which twins of this id's slot start.
+    /// The version floor of this id's home slot. A new twin's versions start above it.
     pub(crate) fn floor(&self, twin: &TwinId) -> Floor {
         self.floors.of(twin)
     }
 
-    /// Has a twin of this id, and others of its slot, start above this floor as well, while this process runs.
+    /// Raises the version floor of this id's home slot, in memory only.
     pub(crate) fn raise_floor(&self, twin: &TwinId, at_least: Floor) {
         self.floors.raise(twin, at_least, |_, _| ());
     }
 
-    /// Directory of the cell's sites. Set once, before the cell has a leader.
+    /// Sets the directory of the cell's sites. Called once, before the cell has a leader.
     pub(crate) fn asks(&self, directory: Arc<Directory>) {
         let _ = self.directory.set(directory);
     }
 
-    /// Sets what each leadership creates its hooks from. Called once, before the cell has a leader.
+    /// Sets the context from which each leadership creates its hooks. Called once, before the cell has a leader.
     pub(crate) fn set_hook_context(&self, context: HookContext) {
         let _ = self.hook_context.set(context);
     }
 
-    /// The hooks of the present leadership; none if this node does not lead.
+    /// The hooks of the current leadership; empty if this node does not lead.
     pub(crate) fn hooks(&self) -> CellHooks {
         self.leadership.read().as_ref().map(|leadership| leadership.hooks.clone()).unwrap_or_default()
     }
 
-    /// Refuses while the site is between two cells.
+    /// Refuses if the site is sealed for a move between cells.
     pub(crate) fn serves(&self, site: &SiteId) -> Result<(), Refusal> {
         self.directory.get().map_or(Ok(()), |directory| directory.sealed.check(site))
     }
 
-    /// Resolves once all that was begun on these twins is applied and none of them is in memory: what is asked of them from then on is carried
-    /// out on their rows as they are now.
+    /// Evicts the grains of these twins, waiting until each is idle and its commits are applied. Later commands then
+    /// load the twins from their current rows.
     pub(crate) async fn passivate(&self, lead: &LeaderHandle, twins: &[TwinId]) -> Result<(), Refusal> {
         for twin in twins {
             while !self.is_passive(lead, twin)? {
@@ -157,7 +163,7 @@ impl Cell {
         self.floors.all()
     }
 
-    /// Raises home slots to at least these.
+    /// Raises home slots to at least these values, and commits them.
     pub(crate) async fn raise_slots(
         &self,
         lead: &LeaderHandle,
@@ -174,12 +180,14 @@ impl Cell {
         receiver.await.unwrap_or_else(|_| Err(owner_changed()))
     }
 
-    /// Gives a command that may make a twin to its grain, unless its claim is void. `None`: it is.
+    /// Runs `give`, which submits a command that may create the twin, unless claim `number` is void. Returns `None` if
+    /// it is void.
     pub(crate) fn by_claim<T>(&self, twin: &TwinId, number: u64, give: impl FnOnce() -> T) -> Option<T> {
         self.floors.by_claim(twin, number, give)
     }
 
-    /// Lets no twin of these ids be made by a claim up to these numbers, also under later leads. Others of the same slots are asked about anew.
+    /// Voids the claims on these ids up to the given numbers, and commits that for later leaders. This also voids older
+    /// claims on other ids in the same home slots, which are then requested again.
     pub(crate) async fn void_claims(&self, lead: &LeaderHandle, void: &[(TwinId, u64)]) -> Result<(), Refusal> {
         let raised = self.floors.void_claims(void);
         self.raise_slots(lead, &raised).await
@@ -190,18 +198,18 @@ impl Cell {
         self.admission.admitted_bytes()
     }
 
-    /// How full the fullest of the budgets is by which [`Self::submit_all`] admits.
+    /// The fill level of the fullest budget that [`Self::submit_all`] checks.
     pub(crate) fn load(&self) -> NodeLoad {
         let (budget_bytes, admitted_permille) = self.admission.load();
         NodeLoad { budget_bytes, fill_permille: admitted_permille.max(self.budgets.fill_permille()) }
     }
 
-    /// Bytes of events that are kept for observers. Known to the leader.
+    /// Bytes of events stored for observers; 0 unless this node leads.
     pub(crate) fn kept_event_bytes(&self) -> u64 {
         self.kept_events.bytes()
     }
 
-    /// Begins an observation. All events and alarms of devices that are committed from then on are kept for the observer.
+    /// Subscribes an observer. All device events and alarms that are committed from then on are stored for it.
     pub(crate) async fn observe(
         &self,
         after: Option<Result<EventId, StreamResetReason>>,
@@ -211,14 +219,15 @@ impl Cell {
         loop {
             let epoch = self.kept_events.keep().await;
             let observation = self.observers.observe(after, life, reports);
-            // The beginning of a later epoch ends the observation. One that began meanwhile may keep nothing yet.
+            // Retry if a new epoch began meanwhile, since it may not be storing events yet. An epoch that begins after
+            // this check ends the subscription.
             if self.kept_events.epoch() == epoch {
                 return observation;
             }
         }
     }
 
-    /// Kept events behind one, or all of them.
+    /// Replays the stored events after `after`, or all of them.
     pub(crate) fn replay(&self, after: Option<EventNo>, wants: EventPredicate) -> EventReplay {
         EventReplay::new(self.replays.clone(), after, wants)
     }
@@ -228,23 +237,23 @@ impl Cell {
         &self.reader
     }
 
-    /// Term of the running epoch, or of the last.
+    /// The Raft term of the current leadership epoch, or of the last one.
     pub(crate) fn term(&self) -> u64 {
         self.term.load(Ordering::Relaxed)
     }
 
-    /// True while commands can be carried out.
+    /// Subscribes to whether this node leads and can run commands.
     pub(crate) fn readiness(&self) -> tokio::sync::watch::Receiver<bool> {
         self.ready.subscribe()
     }
 
-    /// Gives a command to a twin, if the budgets allow.
+    /// Submits a command to a twin, or refuses it if a budget is exhausted.
     pub(crate) fn submit(&self, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle) {
         let claim = BudgetClass::of(&command);
         self.submit_as(claim, twin, command, bytes, reply);
     }
 
-    /// Submits, like [`Self::submit`], a command that alarms wait for: it may use the share that is kept for them.
+    /// Like [`Self::submit`], for a command that an alarm waits for. It is charged to the alarms' reserve.
     pub(crate) fn submit_urgent(&self, twin: &TwinId, command: TwinCommand, bytes: usize, reply: ReplyHandle) {
         self.submit_as(BudgetClass::Alarms, twin, command, bytes, reply);
     }
@@ -261,13 +270,14 @@ impl Cell {
         }
     }
 
-    /// Gives a batch of commands to their twins, in order; they are admitted together, or refused each by itself.
+    /// Submits a batch of commands in order. The batch is admitted as a whole; if it is not, every command gets the
+    /// refusal.
     pub(crate) fn submit_all(&self, batch: Vec<SubmittedMessage>) {
         self.submit_all_to(self.leadership.read().clone(), batch);
     }
 
-    /// Submits, like [`Self::submit_all`], commands that rest on rows that were read under this lead: refused where it
-    /// is over.
+    /// Like [`Self::submit_all`], for commands based on rows that were read under `lead`. Refused if that leadership
+    /// has ended.
     pub(crate) fn submit_all_under(&self, lead: &LeaderHandle, batch: Vec<SubmittedMessage>) {
         let now = self.leadership.read().clone();
         self.submit_all_to(now.filter(|now| now.lead.epoch == lead.epoch), batch);
@@ -291,7 +301,7 @@ impl Cell {
         }
     }
 
-    /// Admits writes that are carried out together, under the present leadership.
+    /// Admits the writes of one transaction, and returns the current leadership with the permit.
     pub(super) fn admit_writes(
         &self,
         commands: usize,
@@ -315,7 +325,8 @@ impl Cell {
     }
 
     fn try_admit(&self, bytes: usize, claim: BudgetClass) -> Result<AdmissionPermit, Refusal> {
-        // What changes rows also needs room in the dirty state, in the log and on the disk; and so do those that are under way.
+        // Writes also need room in the dirty state, in the log and on the disk. The check includes the commands already
+        // in flight.
         match claim {
             BudgetClass::Read => Ok(()),
             BudgetClass::Alarms => self.budgets.admit_alarms(bytes as u64),
@@ -349,7 +360,7 @@ impl Cell {
     pub(crate) async fn trim_grains(&self) {
         let leadership = self.leadership.read().clone();
         if leadership.is_none() && self.reader.packed_count() > 0 {
-            // A load may have outlasted the leadership.
+            // A load that finished after the leadership ended may have left packed twins behind.
             drop(self.reader.take_packed());
         }
         if let Some(leadership) = leadership.filter(|leadership| self.grains.needs_trim(leadership)) {
@@ -371,7 +382,7 @@ impl Cell {
         self.leadership.read().as_ref().map(|leadership| leadership.time()).ok_or_else(owner_changed)
     }
 
-    /// Resolves when everything given before the call is applied; refused while that waits for room on the disk.
+    /// Resolves once everything submitted before the call is applied. Refused while the log waits for disk space.
     pub(crate) async fn confirm(&self) -> Result<(), Refusal> {
         self.lead()?.confirmed().await
     }
@@ -383,7 +394,7 @@ impl Cell {
 }
 
 impl Cell {
-    /// The group's life, as applied here; 1 before its first row.
+    /// The cell's lineage according to the local replica; 1 if the cell has no row yet.
     pub(super) fn lineage(&self) -> Result<u64, Refusal> {
         let row = self.reader.get(Family::Cell, &cell_family::key(self.reader.cell()));
         let row = row.map_err(|error| unreadable("the cell", error))?;
@@ -411,17 +422,18 @@ impl Cell {
     }
 }
 
-/// The budget that commands need room in. For a batch of several kinds, the last counts.
+/// Selects the budgets that a command is checked against. A mixed batch gets the greatest class in it, by the order of
+/// the variants.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum BudgetClass {
-    /// Only memory while they are under way.
+    /// Needs only memory, while the command is in flight.
     Read,
-    /// Needs the same as [`Self::Rows`]; a share of everything is kept for them, and for the attaches that they wait
-    /// for.
+    /// Alarms, and the attaches that they wait for. Like [`Self::Rows`], but a share of each budget is reserved for
+    /// them.
     Alarms,
-    /// Memory, dirty state, log and disk.
+    /// Writes, which need memory, dirty state, log space and disk space.
     Rows,
-    /// Needs the same as [`Self::Rows`]; a share is kept from them.
+    /// Device events. Like [`Self::Rows`], but refused earlier under load, which leaves headroom for other writes.
     Events,
 }
 
@@ -442,7 +454,7 @@ impl BudgetClass {
     }
 }
 
-/// A command's weight besides its payload: its queue slot, closures, row overhead.
+/// The bytes charged for a command in addition to its payload: its queue slot, closures and row overhead.
 const COMMAND_OVERHEAD_BYTES: usize = 512;
 
 impl LeadershipHooks for Cell {
@@ -452,14 +464,16 @@ impl LeadershipHooks for Cell {
             match self.committed_floors().and_then(|floors| Ok((floors, self.lineage()?, hooks()?))) {
                 Ok(read) => read,
                 Err(refusal) => {
-                    // Without the floors a twin that is made again could get old numbers: the cell stays closed.
+                    // Without the floors, a recreated twin could reuse old versions. So the cell does not start
+                    // serving.
                     tracing::error!(%refusal, "failed to load the data of a cell (Raft group) on this node");
                     return;
                 }
             };
         self.floors.load(floors);
         let Some(cell) = self.me.upgrade() else { return };
-        // In this order: an observation that began under the epoch before ends behind the beginning of this one.
+        // The order matters: a subscription that saw the previous epoch in `kept_events` must be ended by
+        // `observers.begin`.
         let before = self.kept_events.begin(&lead, &self.reader);
         self.observers.begin(before);
         self.observe_if_new(&lead);
@@ -477,7 +491,7 @@ impl LeadershipHooks for Cell {
 
     fn end(&self, _: LeaderEpoch) {
         self.ready.send_replace(false);
-        // First no grain of the old epoch can be added any more, then all go.
+        // Clear the epoch first, so that no grain of the old epoch can be added after the table is emptied.
         self.epoch.store(0, Ordering::Release);
         *self.leadership.write() = None;
         self.kept_events.end();

@@ -1,6 +1,8 @@
-//! Reads while the chain is stalled: of a twin whose change waits for room on the disk, what was committed before it is read.
+//! Serves reads while the commit chain is stalled by a full disk. A twin whose change is waiting for space is read from
+//! its committed rows.
 //!
-//! That is linearizable: the change was acknowledged to nobody, and this node still leads when the rows have been read.
+//! This is linearizable: the change has not been acknowledged, and the leadership is confirmed after the rows were
+//! read.
 
 use std::sync::Arc;
 
@@ -15,7 +17,7 @@ use twin_core::twin::StepContext;
 use super::leadership::CellLeadership;
 use crate::cell::grains::{GrainOwner as _, load};
 
-/// A reply that, where the grain cannot answer a read, gives the answer of the committed rows instead.
+/// Wraps the reply to a read, so that it falls back to the committed rows if the grain answers `Unavailable`.
 pub(crate) fn or_committed(
     leadership: &Arc<CellLeadership>,
     twin: &TwinId,

@@ -1,8 +1,10 @@
-//! Appends the entries that steps hand in to the rows of twins' histories.
+//! Appends the history entries that turns emit to the twins' history rows.
 //!
-//! Grains run ahead of the log and hold no history. So the row that an entry is appended to is the latest one in flight, or else the applied one.
+//! Grains run ahead of the log and hold no history. So an entry is appended to the latest row in flight, or else to the
+//! applied row.
 //!
-//! **Invariant:** a twin's grain is held from [`HistoryWriteCache::append`] to [`HistoryWriteCache::committed_as`], so that no two appends start from one row.
+//! **Invariant:** a twin's grain is locked from [`HistoryWriteCache::append`] to [`HistoryWriteCache::committed_as`],
+//! so that no two appends start from the same row.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -14,20 +16,21 @@ use twin_core::history::History;
 use twin_storage::families::{Family, cluster as cluster_family};
 use twin_storage::{GroupReader, RowChange};
 
-/// The rows of histories that one leadership has given to the committer and that may not be applied yet.
+/// The history rows that one leadership has submitted to the committer and that may not be applied yet.
 #[derive(Default)]
 pub(super) struct HistoryWriteCache(Mutex<InFlightHistoryRows>);
 
 #[derive(Default)]
 struct InFlightHistoryRows {
-    /// The latest row under each key, and its commit.
+    /// The latest row of each key, with its commit ticket.
     rows: HashMap<Bytes, (CommitTicket, Option<Bytes>)>,
-    /// Keys in about the order of their commits.
+    /// The keys, roughly in commit order.
     order: VecDeque<(CommitTicket, Bytes)>,
 }
 
 impl HistoryWriteCache {
-    /// Takes the new entries out of changes, and gives the rows that hold them. Reads and locks nothing for changes without one.
+    /// Takes the new history entries out of `changes`, and returns the updated history rows. A change without entries
+    /// costs no read and no lock.
     pub(super) fn append(
         &self,
         reader: &GroupReader,
@@ -41,7 +44,8 @@ impl HistoryWriteCache {
             let key = cluster_family::history(&change.twin);
             let stored = if new.is_first { Ok(None) } else { self.latest(reader, lead, &key) };
             let history = stored.and_then(|row| Ok(History::of_life(new.incarnation, row.as_deref())?));
-            // The twin has changed already. Where the disk is at fault the storage has failed, and nothing is committed any more.
+            // The twin has already changed, so the turn cannot be refused. If the disk caused the error, the storage
+            // has failed and commits nothing more.
             let history = history.unwrap_or_else(|error| {
                 tracing::error!(twin = %change.twin, %error, "failed to read twin history; starting a new history");
                 History::default()
@@ -60,7 +64,8 @@ impl HistoryWriteCache {
         lead: &LeaderHandle,
         key: &Bytes,
     ) -> Result<Option<Bytes>, Box<dyn std::error::Error>> {
-        // An applied one may be out of date: its site may have been in another cell since.
+        // Ignore a cached row once it is applied. It may be stale, since its site may have moved to another cell and
+        // back.
         let in_flight = self.0.lock().rows.get(key).filter(|(ticket, _)| !lead.is_applied(*ticket)).cloned();
         match in_flight {
             Some((_, row)) => Ok(row),

@@ -1,12 +1,15 @@
-//! Events and alarms that are kept for observers who come back: the leader numbers them, and deletes the oldest past a bound.
+//! Retention of the device events and alarms that are stored for reconnecting observers. The leader numbers them, and
+//! deletes the oldest beyond a size limit.
 //!
-//! They are kept only where an observer is or was: the first one has this written down in a row, so that other leaders know. That ends for a kind
-//! once all of it that was there without any observer has been deleted for want of room.
+//! Events are stored only if there is or was an observer. The first observer sets a flag in a row, so that later
+//! leaders know. Storage of one kind stops again when there is no observer and the size limit has displaced everything
+//! that was stored when that was first noticed.
 //!
-//! **Invariant:** an event that is committed behind the beginning of an observation has a row, or some up to a later number are said to be gone.
+//! **Invariant:** an event committed after a subscription began either has a row, or is covered by the number up to
+//! which events are recorded as deleted.
 //!
-//! With rows, observers need no queue or registration: the last event id is an observer's position. A leader of a release without kept events stores
-//! none, and a later `eventsFollow` does not show that gap.
+//! With rows, observers need no queue or registration: the last event id is an observer's position. A leader of a
+//! release without stored events stores none, and a later `eventsFollow` does not show that gap.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -31,39 +34,39 @@ use crate::limits::{
 use crate::rows::encode;
 use crate::run_blocking;
 
-/// The numbers and the bytes of kept events.
+/// Numbers the stored events, and tracks and limits their size.
 pub(super) struct EventRetention {
-    /// Most bytes of kept events; alarms have one part in [`KEPT_ALARMS_PART`] of it for themselves.
+    /// Most bytes of stored events. Alarms have a separate limit: this divided by [`KEPT_ALARMS_PART`].
     bytes_max: u64,
     numbers: RwLock<EventCounters>,
     /// Bytes of rows whose deletion is under way.
     deleting_bytes: AtomicU64,
-    /// Notified when there are too many bytes, or fewer than before, or the epoch is over.
+    /// Wakes the retention task when a limit is exceeded, a deletion finishes, or the epoch ends.
     look: Notify,
 }
 
 /// The state from which events are numbered.
 #[derive(Default)]
 pub(super) struct EventCounters {
-    /// `None`: this node does not lead.
+    /// The current leadership; `None` if this node does not lead.
     lead: Option<LeaderHandle>,
-    /// The last that was given. It never falls while the process runs, so that none comes twice in a term.
+    /// The last number assigned. It never decreases while the process runs, so no number is used twice in a term.
     last: u64,
     /// The number up to which events may have been deleted.
     gone: EventNo,
     events: EventKindState,
     alarms: EventKindState,
-    /// Added since the row was written that says how many there are.
+    /// Bytes added since the bookkeeping row was last written.
     uncounted_bytes: u64,
-    /// The commit that says that events are kept.
+    /// The commit that turned on event storage.
     mark: CommitTicket,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct EventKindState {
-    /// The kind's row, without what is being deleted.
+    /// The kind's bookkeeping, excluding the rows that are being deleted.
     row: KeptKindRow,
-    /// The newest when the oldest had to go and there was no observer.
+    /// The newest event number at the first deletion that found no observer. `None` while there is an observer.
     alone_since: Option<EventNo>,
 }
 
@@ -86,7 +89,8 @@ impl EventCounters {
         self.lead.as_ref().is_some_and(|now| now.epoch == lead.epoch)
     }
 
-    /// The row that a commit takes along which is given to the committer before the numbers are given back.
+    /// Builds the bookkeeping row. The caller must pass it to the committer before releasing the lock on these
+    /// counters.
     fn row(&mut self, lead: &LeaderHandle) -> RowChange {
         self.uncounted_bytes = 0;
         let row = KeptEventsBookkeeping {
@@ -101,16 +105,18 @@ impl EventCounters {
     }
 }
 
-/// The right to number events. **Invariant:** it is held until they are with the committer, so that their numbers rise in the order of their
-/// commits: an observer that has one has all before it.
+/// The lock for numbering events.
+///
+/// **Invariant:** it is held until the events have been passed to the committer, so that their numbers follow the
+/// commit order. An observer that has one event then has all earlier ones.
 pub(super) struct EventNumberingGuard<'a> {
     numbers: RwLockWriteGuard<'a, EventCounters>,
     kept: &'a EventRetention,
 }
 
 impl EventNumberingGuard<'_> {
-    /// Numbers an event, and adds its row to those of its commit. `None`: none of its kind are kept, or the epoch is over, and nothing of it is
-    /// committed any more.
+    /// Numbers an event, and adds its row to `rows`. Returns `None` if its kind is not being stored, or if the epoch
+    /// has ended, in which case the commit fails anyway.
     pub(super) fn keep(
         &mut self,
         lead: &LeaderHandle,
@@ -152,7 +158,7 @@ enum RetentionAction {
 }
 
 impl EventRetention {
-    /// Creates an empty retention of at most `bytes_max` bytes of events.
+    /// Creates the retention state, with a limit of `bytes_max` bytes of events.
     pub(super) fn new(bytes_max: u64) -> Self {
         Self { bytes_max, numbers: RwLock::default(), deleting_bytes: AtomicU64::default(), look: Notify::new() }
     }
@@ -164,7 +170,8 @@ impl EventRetention {
         }
     }
 
-    /// `Some`: no event of these kinds is kept, and none will be as long as this is held. Nobody waits for it but a first observer.
+    /// Returns a guard if none of these events needs to be stored. The guard keeps storage from being turned on. It is
+    /// a shared lock, so such commits do not wait for each other.
     pub(super) fn keep_none_of(&self, events: &[TwinEvent]) -> Option<RwLockReadGuard<'_, EventCounters>> {
         let numbers = self.numbers.read();
         let is_kept = events.iter().filter_map(kind_of).any(|kind| numbers.keeps(kind));
@@ -176,7 +183,7 @@ impl EventRetention {
         EventNumberingGuard { numbers: self.numbers.write(), kept: self }
     }
 
-    /// Bytes that are kept, as far as this node leads.
+    /// Bytes of stored events; 0 unless this node leads.
     pub(super) fn bytes(&self) -> u64 {
         let numbers = self.numbers.read();
         if numbers.lead.is_none() {
@@ -185,9 +192,10 @@ impl EventRetention {
         numbers.events.row.bytes + numbers.alarms.row.bytes + self.deleting_bytes.load(Ordering::Relaxed)
     }
 
-    /// An epoch begins. All events that were committed before have a lower number than this.
+    /// Starts an epoch. Returns a number higher than that of every event committed before.
     pub(super) fn begin(&self, lead: &LeaderHandle, reader: &GroupReader) -> EventNo {
-        // Where it cannot be read, which the log says, nothing is kept until there is an observer, and those of before hear of a gap.
+        // If the row is unreadable, which is logged, nothing is stored until the next observer subscribes, and earlier
+        // observers are told of a gap.
         let (row, uncounted_bytes) =
             KeptEventsBookkeeping::read(reader).and_then(|row| counted(reader, row)).unwrap_or_default();
         let mut numbers = self.numbers.write();
@@ -202,19 +210,19 @@ impl EventRetention {
         EventNo { term: lead.term, n: last }
     }
 
-    /// The epoch is over.
+    /// Ends the epoch, and with it the retention task.
     pub(super) fn end(&self) {
         self.numbers.write().lead = None;
         self.look.notify_one();
     }
 
-    /// The present epoch; the default is none.
+    /// The current epoch, or the default value if this node does not lead.
     pub(super) fn epoch(&self) -> LeaderEpoch {
         self.numbers.read().lead.as_ref().map(|lead| lead.epoch).unwrap_or_default()
     }
 
-    /// Begins to keep events for an observer: all that the epoch commits after this returns. An epoch that is over is followed by one that
-    /// has to be asked again.
+    /// Turns on event storage for an observer, and returns the epoch for which it did so. All events that this epoch
+    /// commits afterwards are stored. If the epoch has changed since, the caller must call this again.
     pub(super) async fn keep(&self) -> LeaderEpoch {
         let (lead, mark) = {
             let mut numbers = self.numbers.write();
@@ -222,7 +230,7 @@ impl EventRetention {
             (numbers.events.alone_since, numbers.alarms.alone_since) = (None, None);
             if EventKind::ALL.into_iter().any(|kind| !numbers.keeps(kind)) {
                 (numbers.events.row.is_kept, numbers.alarms.row.is_kept) = (true, true);
-                // Who has an id of before may lack some.
+                // Events were not stored until now, so an observer with an earlier id may have missed some.
                 numbers.gone = EventNo { term: lead.term, n: numbers.last };
                 let row = numbers.row(&lead);
                 numbers.mark = lead.commit(vec![row], Vec::new(), CommitCallback::call(|_| ()));
@@ -230,13 +238,14 @@ impl EventRetention {
             (lead, numbers.mark)
         };
         if !lead.is_applied(mark) {
-            // Refused where the log waits for room on the disk: then what is acknowledged later stands behind the mark.
+            // The wait is refused if the disk is full. That is safe, since anything acknowledged later follows the flag
+            // in the log.
             let _ = lead.confirmed().await;
         }
         lead.epoch
     }
 
-    /// Keeps all events of a cell that has had none yet, so that none are said to be gone.
+    /// Turns on event storage in a cell that has had no events yet, without recording a gap.
     pub(super) fn keep_from_beginning(&self, lead: &LeaderHandle) {
         let mut numbers = self.numbers.write();
         (numbers.events.row.is_kept, numbers.alarms.row.is_kept) = (true, true);
@@ -244,14 +253,15 @@ impl EventRetention {
         numbers.mark = lead.commit(vec![row], Vec::new(), CommitCallback::call(|_| ()));
     }
 
-    /// Deletes the oldest events whenever there are too many bytes. Returns when the epoch is over, or rows cannot be read.
+    /// The retention task: deletes the oldest events whenever a size limit is exceeded. Returns when the epoch ends, or
+    /// rows cannot be read.
     pub(super) async fn keep_bounded(
         self: Arc<Self>,
         reader: GroupReader,
         lead: LeaderHandle,
         observers: Arc<EventBroadcaster>,
     ) {
-        // Up to where they are deleted, or on their way.
+        // For each kind, the number up to which deletions have been submitted.
         let mut events = EventNo::default();
         let mut alarms = EventNo::default();
         let mut has_waited = false;
@@ -261,10 +271,11 @@ impl EventRetention {
                 continue;
             };
             let deleted = if kind == EventKind::Event { &mut events } else { &mut alarms };
-            // Said where it was read.
+            // The read has logged its error.
             let Ok(oldest) = OldestEvents::read(&reader, kind, *deleted, enough).await else { return };
             if oldest.events.is_empty() {
-                // They are on their way into rows.
+                // The counted events are still in flight. Wait for their commit and retry once; after that, wait for a
+                // notification.
                 if has_waited || lead.confirmed().await.is_err() {
                     self.look.notified().await;
                 }
@@ -277,7 +288,7 @@ impl EventRetention {
         }
     }
 
-    /// `None`: the epoch is over.
+    /// Decides what to delete next; `None` once the epoch has ended.
     fn next(&self, lead: &LeaderHandle) -> Option<RetentionAction> {
         let mut numbers = self.numbers.write();
         if !numbers.is_led_by(lead) {
@@ -290,7 +301,7 @@ impl EventRetention {
                 let freed = bytes_max / KEPT_EVENTS_FREED_PART;
                 return Some(RetentionAction::Delete(kind, bytes - bytes_max + freed));
             }
-            // Nobody waits for the end of this, so one entry goes after the other.
+            // Remove the leftovers of a kind that is no longer stored. That is not urgent, so use one entry at a time.
             if !is_kept && bytes > 0 && self.deleting_bytes.load(Ordering::Relaxed) == 0 {
                 return Some(RetentionAction::Delete(kind, bytes));
             }
@@ -298,8 +309,8 @@ impl EventRetention {
         Some(RetentionAction::Wait)
     }
 
-    /// Deletes events in one entry. It asks for no room: it makes some. Nor is it waited for: in a storm it stands behind many others, and the
-    /// next ones have to follow at once.
+    /// Deletes events in one entry. It bypasses the budgets, since it frees space. It does not wait for the commit: in
+    /// an event storm the entry queues behind many others, and the next deletions must follow at once.
     fn delete(self: &Arc<Self>, lead: &LeaderHandle, kind: EventKind, oldest: OldestEvents, is_observed: bool) {
         let OldestEvents { events, bytes, up_to } = oldest;
         let mut rows: Vec<_> =
@@ -315,7 +326,7 @@ impl EventRetention {
         of_kind.row.bytes = of_kind.row.bytes.saturating_sub(bytes);
         of_kind.alone_since = (!is_observed).then(|| of_kind.alone_since.unwrap_or(newest));
         if of_kind.alone_since.is_some_and(|since| up_to > since) {
-            // An observer that comes back lacks some anyway. The others go as well.
+            // A returning observer would miss events anyway. So stop storing this kind, and delete the rest.
             of_kind.row.is_kept = false;
         }
         rows.push(numbers.row(lead));
@@ -323,7 +334,7 @@ impl EventRetention {
     }
 }
 
-/// Events that are being deleted, until that is committed or will never be.
+/// Counts bytes as being deleted until the deletion commits or fails.
 struct EventDeletionGuard {
     kept: Arc<EventRetention>,
     bytes: u64,
@@ -337,14 +348,16 @@ impl EventDeletionGuard {
 }
 
 impl Drop for EventDeletionGuard {
-    /// Takes no lock: a committer that has stopped drops this at once, under the one of the numbers.
+    /// Must take no lock: a stopped committer drops the guard immediately, while `delete` still holds the lock of
+    /// `numbers`.
     fn drop(&mut self) {
         self.kept.deleting_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
         self.kept.look.notify_one();
     }
 }
 
-/// Adds what was committed behind the row's last count, which is little, and says how much it was.
+/// Adds the events committed since the row was last written, which are few, to its byte counts. Also returns the bytes
+/// added.
 fn counted(reader: &GroupReader, mut row: KeptEventsBookkeeping) -> Result<(KeptEventsBookkeeping, u64), Refusal> {
     let mut uncounted_bytes = 0;
     let counted = EventNo { term: row.counted_term, n: row.counted_n };
@@ -363,7 +376,7 @@ fn counted(reader: &GroupReader, mut row: KeptEventsBookkeeping) -> Result<(Kept
     Ok((row, uncounted_bytes))
 }
 
-/// The oldest of the kept events of a kind.
+/// The oldest stored events of one kind.
 #[derive(Debug, Default)]
 struct OldestEvents {
     events: Vec<EventNo>,
@@ -373,7 +386,7 @@ struct OldestEvents {
 }
 
 impl OldestEvents {
-    /// Reads the events after `after`, until they weigh `enough` or are as many as one entry deletes.
+    /// Reads the events after `after`, until they total `enough` bytes or are as many as one entry may delete.
     async fn read(reader: &GroupReader, kind: EventKind, after: EventNo, enough: u64) -> Result<Self, Refusal> {
         let reader = reader.clone();
         run_blocking(move || Self::read_now(&reader, kind, after, enough)).await

@@ -36,14 +36,14 @@ use crate::feature::CellHooks;
 use crate::registry::directory::certificates::DeviceCertificateRow;
 use crate::rows::encode;
 
-/// A cell while this node leads it with an unbroken chain: what its grains know as their owner. A grain of an earlier leadership holds that
-/// one, and nothing that it gives to it is ever committed.
+/// The owner of a cell's grains for one leadership epoch, which lasts while this node leads with an unbroken commit
+/// chain. A grain from an earlier epoch refers to that epoch's owner, so nothing that it submits is ever committed.
 pub(crate) struct CellLeadership {
     pub(super) cell: Arc<Cell>,
     pub(super) lead: LeaderHandle,
-    /// The node's monotonic clock, as rows name it.
+    /// Identifies this leader's monotonic clock in rows that store times.
     pub(super) clock: OwnerClock,
-    /// The time when the lead began, by this clock: all that earlier owners committed was there before.
+    /// The monotonic time at which the leadership began. Everything that earlier owners committed is older.
     pub(super) begun: Duration,
     /// Rows of twins' histories that are not applied yet.
     pub(super) histories: HistoryWriteCache,
@@ -65,7 +65,7 @@ impl CellLeadership {
         &self.cell.runtime
     }
 
-    /// The row of a device's will as the next leaders find it.
+    /// The row change for a device's will. It carries the term, so that later leaders recognize the will as left over.
     fn will_change(&self, twin: &TwinId, will: StoredWillUpdate) -> RowChange {
         let key = cluster_family::will(twin);
         match will {
@@ -94,7 +94,8 @@ impl OwningCell for CellLeadership {
         self.cell.floors.of(twin)
     }
 
-    /// The barrier that opened the term stands behind all earlier ones.
+    /// `begun` is later than all commits of earlier terms, since the barrier that opened this term follows them in the
+    /// log.
     fn time(&self) -> OwnerTime {
         OwnerTime { owner: self.clock, begun: self.begun, now: self.cell.grains.clock().monotonic() }
     }
@@ -164,8 +165,8 @@ impl OwningCell for CellLeadership {
         if rests_on_in_flight && self.lead.is_stalled() {
             return done.tell(Err(disk_full()));
         }
-        // What the grain knows is committed unless something of its own is still in flight. Whether this epoch still runs is looked
-        // at after the state was read: had the chain broken before, this state would have to be forgotten.
+        // The grain's state is committed unless it has commits in flight, so only then wait for those. Either way the
+        // epoch is checked after the state was read: if the chain had broken before, that state would be invalid.
         if rests_on_in_flight {
             self.lead.confirm(done);
         } else {
@@ -219,7 +220,7 @@ impl CellLeadership {
         self.lead.commit(rows, events, done)
     }
 
-    /// The kind and the row under which an event is kept; `None`: such events are not kept.
+    /// The kind and the row with which an event is stored; `None` if such events are never stored.
     fn row_of_event(&self, event: &TwinEvent) -> Option<(EventKind, Bytes)> {
         let kind = kind_of(event)?;
         // If the site's row is unreadable, the event counts as the oldest incarnation's, so no later site sees it.
@@ -252,7 +253,7 @@ fn row_change(kind: RowKind, twin: &TwinId, value: Option<Bytes>) -> RowChange {
     RowChange { family, key, value }
 }
 
-/// The index of a site's twins follows their creation and deletion, in the same entry.
+/// Updates the index of a site's twins in the same entry that creates or deletes a twin.
 fn index_change(event: &TwinEvent) -> Option<RowChange> {
     let key = || site_twin::key(&event.site, &event.twin);
     match event.kind {
@@ -291,7 +292,7 @@ mod tests {
         let cluster = NodeHandle::start(storage, ClusterOptions::default(), clock).await.unwrap().first_cell();
         let before = cluster.store.time().unwrap().owner;
         assert_eq!(before.lineage, 1);
-        // As a recovery leaves it.
+        // Write the cell's row with a higher lineage, as a recovery would.
         let row = CellRow::first(5);
         let row = RowChange::put(Family::Cell, cell_family::key(FIRST_CELL), encode(&row));
         cluster.directory.commit(vec![row]).await.unwrap();

@@ -1,6 +1,7 @@
-//! A cell's support for observers of all cells: its ids are its own, it keeps events from its beginning, and it marks where sites arrive.
+//! Support for observers of all cells: event ids that differ between cells, event storage from a cell's creation, and
+//! markers for sites that move in.
 //!
-//! A new cell keeps events from its start if the first cell keeps any, so that disconnected observers miss nothing.
+//! A new cell stores events from its start if the first cell stores any, so that disconnected observers miss nothing.
 
 use std::sync::Arc;
 
@@ -20,8 +21,8 @@ use crate::cell::events::event_ring::{EventId, StoredEventCursor};
 use crate::cell::events::replay::KeptEventsBookkeeping;
 
 impl Cell {
-    /// The life that ids of events name: half of the cluster's random name, changed by the number and lineage of a further cell. So no cell takes
-    /// another's id for one of its own.
+    /// The identifier in this cell's event ids: half of the cluster's random id, mixed with the number and lineage of a
+    /// further cell. So no cell mistakes another cell's event id for its own.
     pub(crate) fn life_of_events(&self) -> u64 {
         let cluster = self.directory.get().and_then(|directory| directory.registry().cluster().ok());
         let life = cluster.map(|cluster| cluster.life).unwrap_or_default();
@@ -39,9 +40,10 @@ impl Cell {
         EventId { kept: Some(kept), ..newest }
     }
 
-    /// Has a new cell keep its events from the first one on, if the first cell keeps any. To be called before the cell serves.
+    /// Turns on event storage in a new cell if the first cell stores events. Call it before the cell serves.
     ///
-    /// **Invariant:** an observer of all cells that began before this cell was made misses none of its events, however late it learns of it.
+    /// **Invariant:** an observer of all cells that subscribed before this cell was created misses none of its events,
+    /// however late it discovers the cell.
     pub(super) fn observe_if_new(&self, lead: &LeaderHandle) {
         let Some(directory) = self.directory.get().filter(|_| self.reader.cell() != FIRST_CELL) else { return };
         let is_observed = |row: KeptEventsBookkeeping| row.events.is_kept || row.alarms.is_kept;
@@ -54,7 +56,8 @@ impl Cell {
         }
     }
 
-    /// Commits the mark that a site comes from a cell whose events ended at an id. Does nothing where no events are kept.
+    /// Commits the marker for a site that moves in from cell `from`, where its events ended at `after`. Does nothing if
+    /// events are not being stored.
     pub(crate) async fn mark_arrival(
         &self,
         lead: &LeaderHandle,
@@ -68,7 +71,7 @@ impl Cell {
             let mut rows = Vec::new();
             let Some(no) = numbering.keep(lead, EventKind::Event, arrival.row(), &mut rows) else { return Ok(()) };
             let observers = Arc::clone(&self.observers);
-            // Called in the order of the commits, as events are spread.
+            // The callback runs in commit order, like the delivery of other events.
             let done = CommitCallback::call(move |outcome| {
                 if outcome.is_ok() {
                     observers.site_arrived(SiteArrival { no, ..arrival });

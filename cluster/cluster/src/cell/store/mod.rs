@@ -1,4 +1,5 @@
-//! The cell on this node: the group that stores the twins of some sites, what it admits, and the floors under their versions.
+//! A cell's twin store, [`Cell`]: admission control, the commits of turns, version floors, histories, stored events and
+//! wills.
 
 mod admission;
 mod cell;

@@ -1,4 +1,5 @@
-//! Home slots, and the floors that they keep.
+//! Home slots: the buckets into which twin ids hash. Each stores a version floor, and the number below which claims are
+//! void.
 
 use parking_lot::{Mutex, RwLock};
 use twin_core::ids::TwinId;
@@ -14,12 +15,12 @@ pub(super) fn home_slot(twin: &TwinId) -> HomeSlot {
 }
 
 record! {
-    /// A home slot.
+    /// The row of a home slot.
     #[derive(Clone, Copy, Debug, Default, PartialEq)]
     pub struct HomeSlotRow {
-        /// Everything of an id created now starts above it.
+        /// All counters of a newly created twin in this slot start above this floor.
         pub floor: Floor,
-        /// Claims with lower numbers make no twin any more: another site may have the id.
+        /// Claims with lower numbers are void and create no twin, since another site may have the id by now.
         pub claims_from: u64 = 0,
     }
 }
@@ -36,7 +37,7 @@ impl HomeSlotRow {
 #[derive(Debug)]
 pub(crate) struct VersionFloors {
     slots: Mutex<Vec<HomeSlotRow>>,
-    /// Written when claims become void, and read while a twin is made by a claim.
+    /// Write-locked to void claims, and read-locked while a command is submitted under a claim.
     claims: RwLock<()>,
 }
 
@@ -56,7 +57,8 @@ impl VersionFloors {
         self.slots.lock()[usize::from(home_slot(twin).get())]
     }
 
-    /// Takes over what is committed, at the start of an epoch. What was raised here before stays: a floor may be too high, and never too low.
+    /// Merges in the committed slots at the start of an epoch. Higher values in memory stay: a floor may safely be too
+    /// high, but never too low.
     pub(crate) fn load(&self, committed: impl IntoIterator<Item = (HomeSlot, HomeSlotRow)>) {
         let mut slots = self.slots.lock();
         for (slot, row) in committed {
@@ -83,8 +85,8 @@ impl VersionFloors {
         commit(raised)
     }
 
-    /// Raises the slot's floor and gives the new row to `commit` before another delete can raise it: two deletes in one slot
-    /// must reach the log in the order in which they raised it, as the later after-image covers both.
+    /// Raises the slot's floor, and passes the new row to `commit` while still holding the lock. Two deletions in one
+    /// slot must reach the log in the order in which they raised it, since only the later row covers both.
     pub(crate) fn raise<T>(&self, twin: &TwinId, floor: Floor, commit: impl FnOnce(HomeSlot, HomeSlotRow) -> T) -> T {
         let slot = home_slot(twin);
         let mut slots = self.slots.lock();
@@ -92,14 +94,16 @@ impl VersionFloors {
         commit(slot, row)
     }
 
-    /// Gives a command that may make a twin to its grain, unless its claim is void. `None`: it is.
+    /// Runs `give`, which submits a command that may create the twin, unless claim `number` is void. Returns `None` if
+    /// it is void.
     pub(crate) fn by_claim<T>(&self, twin: &TwinId, number: u64, give: impl FnOnce() -> T) -> Option<T> {
-        // The grain may answer at once, and that lead to another one.
+        // Lock recursively, because the grain may reply inline, and the reply may submit another command.
         let _claims = self.claims.read_recursive();
         (number >= self.row(twin).claims_from).then(give)
     }
 
-    /// Lets no twin of these slots be made by a claim up to these numbers. From the end of this on none is on its way to its grain.
+    /// Voids the claims in these ids' slots up to the given numbers, and returns the rows to commit. On return, every
+    /// command under such a claim has already reached its grain.
     pub(crate) fn void_claims(&self, void: &[(TwinId, u64)]) -> Vec<(HomeSlot, HomeSlotRow)> {
         let _claims = self.claims.write();
         let rows = void

@@ -22,7 +22,7 @@ use crate::cell::grains::BatchContext;
 use crate::limits::{GRAIN_LOOK_INTERVAL, RETRY_BUSY_MS, TRANSACTION_LOADS_MAX, TRANSACTION_TRIES_MAX};
 
 impl Cell {
-    /// Carries out commands on distinct twins, atomically. `read` is a command that loads a twin and changes nothing.
+    /// Runs commands on distinct twins atomically. `read` is a command that loads a twin and changes nothing.
     pub(crate) async fn transact(
         &self,
         commands: Vec<(TwinId, TwinCommand)>,
@@ -40,7 +40,7 @@ impl Cell {
                 Ok(seats) => {
                     transact(&*leadership, seats, commands, leadership.now(), move |result| {
                         drop(admission);
-                        // The caller may have gone; the transaction is carried out all the same.
+                        // The caller may have been cancelled. The transaction runs regardless.
                         drop(sender.send(result));
                     });
                     break;
@@ -65,7 +65,7 @@ impl Cell {
         receiver.await.unwrap_or_else(|_| Err(owner_changed().into()))
     }
 
-    /// Activates twins. Returns a temporary refusal that one of them gave, which may be why it is not loaded.
+    /// Activates twins. Returns the first retryable refusal, if any, which may explain why a twin was not loaded.
     async fn load_twins(
         &self,
         leadership: &Arc<CellLeadership>,

@@ -1,4 +1,4 @@
-//! Wills of devices, as the cell keeps them.
+//! The stored wills of MQTT devices.
 
 use bytes::Bytes;
 use twin_core::ids::TwinId;
@@ -14,10 +14,10 @@ use crate::refusals::unreadable;
 use crate::rows::{decode, encode};
 
 record! {
-    /// The will of a device, and when it was left.
+    /// A device's will, and the term in which it was stored.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub(crate) struct WillRow {
-        /// Term of the leader that kept it: while that one leads, it serves the device itself.
+        /// The term of the leader that stored the will. During that term, this leader serves the device itself.
         pub(crate) term: u64,
         pub(crate) will: Will,
     }
@@ -32,21 +32,22 @@ pub struct WillPage {
     pub next: Option<TwinId>,
 }
 
-/// The row of a will as another cell is to keep it: from before all of that cell's terms.
+/// Converts a will's row for a move to another cell. Its term becomes 0, so that any leader there treats it as left
+/// over.
 pub(crate) fn left_by_other_cell(row: &Bytes) -> Result<Bytes, Refusal> {
     let row: WillRow = decode("will", row).map_err(|error| unreadable("an MQTT will message", error))?;
     Ok(encode(&WillRow { term: 0, ..row }))
 }
 
 impl Cell {
-    /// The will that is kept of a device.
+    /// A device's stored will.
     pub(crate) fn will(&self, device: &TwinId) -> Result<Option<WillRow>, Refusal> {
         let row = self.reader().get(Family::Cluster, &cluster_family::will(device));
         let row = row.map_err(|error| unreadable(device, error))?;
         row.map(|row| decode("will", &row)).transpose().map_err(|error| unreadable(device, error))
     }
 
-    /// Wills of devices behind this one that leaders before the present one kept.
+    /// Returns a page of the wills that were stored in earlier terms, for the devices after `after`.
     pub(crate) fn wills_left(&self, after: Option<&TwinId>) -> Result<WillPage, Refusal> {
         let failed = |error: &dyn std::fmt::Display| {
             tracing::error!(%error, "failed to read MQTT will messages");
@@ -55,7 +56,7 @@ impl Cell {
                 retry_after_ms: 10_000,
             }
         };
-        // Behind the row that counts events.
+        // The first page starts after the key of the stored events' bookkeeping row, which sorts before all wills.
         let after = after.map_or_else(cluster_family::events_gone, cluster_family::will);
         let scan = self.reader().scan(Family::Cluster, &cluster_family::wills(), Some(&after), WILLS_PAGE);
         let scan = scan.map_err(|error| failed(&error))?;

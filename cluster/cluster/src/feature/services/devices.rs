@@ -1,4 +1,4 @@
-//! A cell's devices: their sessions, credentials and numbers.
+//! A cell's devices: their sessions, credentials and counts.
 
 use twin_core::credentials::DeviceCredentials;
 use twin_core::ids::{GatewayId, SiteId, TwinId};
@@ -21,7 +21,8 @@ impl Devices<'_> {
         self.0.cell.call_method(twin, call).await
     }
 
-    /// Takes one of a site's admissions for a new twin, or says why not. An error decides nothing.
+    /// Admits a new twin and counts it against the limit in `terms`, or returns the reason for not admitting it. An
+    /// outer error means that no decision was reached.
     pub async fn admit(
         self,
         twin: &TwinId,
@@ -34,12 +35,13 @@ impl Devices<'_> {
         self.0.cell.admit_device(twin, site, terms).await
     }
 
-    /// Takes the ids of the twins that were deleted while the gateway's present session served them. `None`: they were too many to keep.
+    /// Takes the ids of the twins that were deleted while the gateway's current session served them. `None` if there
+    /// were too many to record, or there is no session.
     pub fn take_deleted_twins(self, gateway: &GatewayId) -> Option<Vec<TwinId>> {
         self.0.cell.sessions.take_deleted(gateway)
     }
 
-    /// Counts the twins that were created in a site since the first such call on this node.
+    /// The number of twins created in a site since this method was first called for it on this node.
     pub fn twins_created(self, site: &SiteId) -> u64 {
         self.0.cell.sessions.creations(site)
     }

@@ -1,4 +1,4 @@
-//! Writes that are tried on copies of twins.
+//! Dry runs of writes, on in-memory copies of twins.
 
 use twin_core::command::TwinCommand;
 use twin_core::history::HistoryEntry;
@@ -16,8 +16,8 @@ use crate::feature::FeatureContext;
 pub struct DryRun<'a>(pub &'a FeatureContext);
 
 impl DryRun<'_> {
-    /// Tries writes on copies of committed twins, and changes nothing. Gives each twin's history entry, `None` if the write would change nothing,
-    /// or the refusal. Blocks.
+    /// Tries writes on copies of committed twins, and changes nothing. For each twin, returns the history entry, `None`
+    /// if the write would have no effect, or the refusal. Blocks.
     pub fn write(
         self,
         twins: &[TwinId],

@@ -27,7 +27,7 @@ impl Nodes<'_> {
         self.0.cell.node().this_node()
     }
 
-    /// The other nodes, with the most recently heard one first.
+    /// The other nodes, ordered by how recently this node heard from them.
     pub fn other_nodes(self) -> Vec<ClusterMember> {
         let silences = self.0.cell.node.peers.as_ref().map(PeerLinks::silences).unwrap_or_default();
         let mut nodes = self.0.cell.node().other_nodes();
@@ -40,7 +40,8 @@ impl Nodes<'_> {
         self.0.cell.node().other_wall_clocks().await
     }
 
-    /// Do these nodes include a majority of the cell's voters? During a change of voters, they need one of each set.
+    /// Whether these nodes include a majority of the cell's voters. During a membership change, they need a majority of
+    /// both the old and the new voters.
     pub fn is_majority(self, nodes: &BTreeSet<ReplicaId>) -> Result<bool, Refusal> {
         Ok(is_majority(&self.0.cell.raft()?, nodes))
     }
@@ -56,7 +57,8 @@ impl Nodes<'_> {
         caught_up.ok().and_then(Result::ok).ok_or_else(owner_changed)
     }
 
-    /// Has a node, which may be this one, answer a request in the first cell. Large responses do not delay Raft's messages.
+    /// Sends a request to the feature in the first cell on `node`, which may be this node. Large responses do not delay
+    /// Raft's messages.
     pub async fn ask_node<F: Feature>(self, node: ReplicaId, request: F::Request) -> Result<F::Response, Refusal> {
         let Some(peers) = self.0.cell.node.peers.as_ref().filter(|peers| peers.replica() != node) else {
             return answer_to_the_end::<F>(self.0.first_cell(), request).await;

@@ -13,7 +13,7 @@ use crate::registry::directory::{ClusterRow, Directory};
 pub struct OpenChangeRange<'a>(pub &'a FeatureContext);
 
 impl OpenChangeRange<'_> {
-    /// The open changes of many twins, by this node's copy of the registry.
+    /// The open changes of many twins, according to the local registry replica.
     pub fn get(self) -> Result<OpenChanges, Refusal> {
         Ok(self.0.cell.directory.registry().cluster()?.open_changes)
     }

@@ -10,7 +10,7 @@ use crate::feature::FeatureContext;
 pub struct Placement<'a>(pub &'a FeatureContext);
 
 impl Placement<'_> {
-    /// Refuses a stale read of a site of which this replica has no rows.
+    /// Refuses a stale read of a site for which this replica has no rows.
     pub fn check_site_is_readable(self, site: &SiteId) -> Result<(), Refusal> {
         self.0.cell.directory.check_readable(site)
     }
@@ -29,7 +29,7 @@ impl Placement<'_> {
         self.0.cell.registry().read_all_cells(read, is_partial).await
     }
 
-    /// Is it certain that an id without a twin in this cell has none in any other cell either?
+    /// For an id without a twin in this cell: whether it is certain that no other cell has one either.
     pub fn is_absent_everywhere(self, twin: &TwinId) -> bool {
         self.0.cell.directory.closed_to(twin, None).is_none()
     }

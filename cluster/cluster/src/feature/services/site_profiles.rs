@@ -1,4 +1,4 @@
-//! The tags and time zones of sites, by a copy of the registry.
+//! The tags and time zones of sites, read from a registry replica.
 
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
@@ -9,7 +9,7 @@ use twin_storage::families::{Family, RowType, site};
 use crate::registry::directory::unreadable;
 use crate::rows::decode;
 
-/// The sites of all cells, in the registry that this reader reads. Reads block.
+/// The profiles of all cells' sites, read through a reader of the registry. Reads block.
 #[derive(Clone, Copy)]
 pub struct SiteProfiles<'a>(pub &'a GroupReader);
 

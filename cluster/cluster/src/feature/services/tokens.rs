@@ -1,4 +1,4 @@
-//! Tokens, by this node's copy of the registry.
+//! Tokens, read from the local registry replica.
 
 use twin_core::history::Author;
 use twin_core::ids::TokenName;
@@ -17,12 +17,12 @@ impl Tokens<'_> {
         self.0.cell.registry().author(name)
     }
 
-    /// The tokens of scope `edit` of all sites, by this node's copy of the registry. Scans all tokens, and blocks.
+    /// The tokens with scope `edit` of all sites, from the local registry replica. Scans all tokens, and blocks.
     pub fn edit_tokens(self) -> Result<Vec<EditTokenRow>, Refusal> {
         self.0.cell.node.registry.token_store().edit_tokens()
     }
 
-    /// The token of scope `edit` that has this name, by this node's copy of the registry.
+    /// The token with scope `edit` that has this name, from the local registry replica.
     pub fn edit_token(self, name: &TokenName) -> Result<Option<EditTokenRow>, Refusal> {
         self.0.cell.node.registry.token_store().edit_token(name)
     }

@@ -1,8 +1,9 @@
-//! Keeps grains, packed twins and dirty rows within the memory that they share.
+//! Keeps grains, packed twins and dirty rows within their shared memory budget.
 //!
-//! Dirty rows take what they need. Grains go next, down to a small share, since a packed twin is half the size and saves most of a load. Only
-//! then do packed twins go. Both are chosen at random: an order of use would cost every command some cache lines, and would miss every time when
-//! a fleet slightly larger than the budget reports in a cycle.
+//! Dirty rows are never evicted. Grains are evicted first, down to a small share, since a packed twin is half the size
+//! and saves most of a load. Only then are packed twins evicted. Victims are chosen at random: an LRU order would cost
+//! every command some cache lines, and would miss every time when a fleet slightly larger than the budget reports in a
+//! cycle.
 
 use std::hash::BuildHasher as _;
 
@@ -23,7 +24,8 @@ struct Excess {
 }
 
 impl<O: GrainOwner> GrainTable<O> {
-    /// Makes room for twins that are being loaded. Returns the free bytes that may be read ahead, which leave grains half of their budget.
+    /// Evicts grains and packed twins to make room for twins that are being loaded. Returns the free bytes available
+    /// for read-ahead, after reserving half of the grains' budget.
     pub(in crate::cell::grains) fn make_room(&self, owner: &O, twins: &[TwinId]) -> u64 {
         let grains_min = owner.reader().packed_count() / PACKED_TWINS_PER_GRAIN;
         let mut packed = 0;
@@ -45,13 +47,13 @@ impl<O: GrainOwner> GrainTable<O> {
         self.memory.shared_bytes_max().saturating_sub(grains + row_bytes(owner))
     }
 
-    /// Has [`Self::trim`] anything to do?
+    /// Whether [`Self::trim`] has anything to evict.
     pub(crate) fn needs_trim(&self, owner: &O) -> bool {
         self.excess(owner, self.margin_bytes()) != Excess::default()
     }
 
-    /// Evicts this cell's share of what exceeds the budgets, and of a margin. So twins that have grown and the dirty rows of other cells stay
-    /// within the budgets, and a busy cell gets memory from an idle one. Blocks.
+    /// Evicts this cell's share of the memory above the budgets, plus a margin. This compensates for twins that have
+    /// grown and for other cells' dirty rows, and moves memory from an idle cell to a busy one. Blocks.
     pub(crate) fn trim(&self, owner: &O) {
         let reader = owner.reader();
         let share = |count: usize, bytes: u64, of: u64| (count as u64 * bytes.min(of)).div_ceil(of.max(1)) as usize;
@@ -83,7 +85,8 @@ impl<O: GrainOwner> GrainTable<O> {
         }
     }
 
-    /// Evicts a random quiet grain of the shard, if it finds one. The last one stays, so that a transaction can load its twins under any budget.
+    /// Evicts a random idle grain of the shard, if it finds one. The shard's last grain stays, so that a transaction
+    /// can load its twins under any budget.
     fn evict(&self, shard: &Mutex<GrainShard>, owner: &O) -> bool {
         let mut shard = shard.lock();
         let GrainShard { grains, draws } = &mut *shard;
@@ -111,8 +114,9 @@ fn row_bytes(owner: &impl GrainOwner) -> u64 {
     budgets.packed_bytes() + budgets.dirty_bytes()
 }
 
-/// Are grains in the way of rows? Once rows fill half of the node's memory, grains get only half of the rest: they must go early, since
-/// the allocator reuses a page for another size only once it is empty.
+/// Whether grains should be evicted to make room for rows. Once rows fill half of the node's memory, grains get only
+/// half of the rest. They must be evicted early, since the allocator reuses a page for another size only once it is
+/// empty.
 fn is_crowded(budget: &GrainMemory, grain_bytes: u64, row_bytes: u64) -> bool {
     let weight = if row_bytes > budget.bytes_max() { 2 } else { 1 };
     row_bytes + weight * grain_bytes > budget.shared_bytes_max()
