@@ -14,7 +14,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_hash_is_fnv_1a_as_its_authors_test_it() {
+    fn hash_matches_the_fnv_1a_test_vectors() {
         assert_eq!(twin_hash(&TwinId::new("a").unwrap()), 0xaf63_dc4c_8601_ec8c);
         assert_eq!(twin_hash(&TwinId::new("foobar").unwrap()), 0x8594_4171_f739_67e8);
     }

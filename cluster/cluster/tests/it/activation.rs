@@ -27,7 +27,7 @@ impl AnswerReceiver for AnswerChannel {
 const ENTRIES_MAX: u64 = 100;
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_thousand_cold_twins_are_made_together() {
+async fn a_thousand_new_twins_share_few_log_entries() {
     const TWINS: u32 = 1000;
     let world = World::new().await;
     let before = world.cluster.stats();
@@ -51,7 +51,7 @@ async fn a_thousand_cold_twins_are_made_together() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn what_waits_is_carried_out_in_its_order_and_then_turns_are_in_place_again() {
+async fn queued_commands_run_in_order_and_later_turns_run_inline_again() {
     const REPORTS: u32 = 300;
     let world = World::new().await;
     let gateway = sender("g");
@@ -115,7 +115,7 @@ fn damage(state_file: &std::path::Path, id: &str) {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn all_that_waits_for_a_twin_that_cannot_be_read_is_refused_and_others_go_on() {
+async fn commands_for_an_unreadable_twin_are_refused_without_affecting_others() {
     const READINGS: u32 = 50;
     let world = World::new().await;
     for id in ["damaged", "sound"] {

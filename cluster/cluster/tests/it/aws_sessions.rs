@@ -26,7 +26,7 @@ async fn with_certificate() -> World {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_session_is_kept_until_it_ends_or_its_certificate_goes() {
+async fn session_persists_until_it_expires_or_its_certificate_is_revoked() {
     let world = with_certificate().await;
     let kept = session(NEVER, "a");
     for (id, session) in [("app", &kept), ("app-2", &kept), ("gone", &session(WallTime::new(1), "a"))] {
@@ -47,7 +47,7 @@ async fn a_session_is_kept_until_it_ends_or_its_certificate_goes() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn sessions_have_a_bound_and_room_again_once_some_have_ended() {
+async fn session_storage_is_bounded_and_a_sweep_frees_expired_sessions() {
     let world = with_certificate().await;
     let large = session(WallTime::new(1), &"x".repeat(128 * 1024));
     let keep = async |id: u64| {

@@ -14,7 +14,7 @@ const DIRTY_BYTES_MAX: u64 = 64 * 1024;
 const COMMANDS: usize = 500;
 
 #[twin_sim_kernel::test]
-async fn no_more_commands_come_in_at_once_than_their_rows_have_room() {
+async fn commands_in_flight_count_against_the_dirty_budget() {
     let directory = tempfile::tempdir().unwrap();
     let options = StorageOptions { dirty_bytes_max: DIRTY_BYTES_MAX, ..StorageOptions::in_directory(directory.path()) };
     let storage = Storage::open(options).unwrap();

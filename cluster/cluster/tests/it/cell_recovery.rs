@@ -106,7 +106,7 @@ async fn check_disks(lacking: &tempfile::TempDir, having: &tempfile::TempDir) {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_cell_goes_on_from_a_copy_that_lacks_its_last_writes_and_its_old_group_never_runs_again() {
+async fn cell_recovers_from_a_lagging_replica_and_its_old_group_never_runs_again() {
     let three = Three::start().await;
     let (n4, joined) = fourth(&three).await;
     let Three { mut nodes, joined: told, wires } = three;

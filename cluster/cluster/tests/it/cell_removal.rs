@@ -30,7 +30,7 @@ async fn delete_site(cells: &[CellHandle], site: &SiteId) {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_site_of_a_further_cell_is_deleted_and_its_ids_go_on_above_their_versions_and_stay_locked_out() {
+async fn deleting_a_further_cells_site_preserves_version_floors_and_disabled_devices() {
     let three = Three::start().await;
     let first = first_of(&three);
     let berlin = add_cell(&three, "berlin", (three.active(|_| true).await + 1) % 3).await;
@@ -78,7 +78,7 @@ async fn remove(first: &[CellHandle], name: &str) -> Result<(), CellChangeError>
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn an_empty_cell_is_removed_also_from_a_node_that_was_away_and_its_number_is_not_used_again() {
+async fn empty_cell_is_removed_even_from_an_offline_node_and_its_number_is_not_reused() {
     let mut three = Three::start().await;
     let first = first_of(&three);
     let berlin = add_cell(&three, "berlin", (three.active(|_| true).await + 1) % 3).await;

@@ -12,7 +12,7 @@ use twin_testkit::wait_for;
 use twin_wires::PartitionKind;
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn two_cells_are_led_from_two_nodes_and_each_goes_on_without_the_others_leader() {
+async fn both_cells_accept_writes_while_the_first_cells_leader_is_partitioned() {
     let three = Three::start().await;
     let first: Vec<CellHandle> = three.nodes.iter().map(|node| node.cluster.clone()).collect();
     let leads = three.active(|_| true).await;

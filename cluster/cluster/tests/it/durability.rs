@@ -8,7 +8,7 @@ use twin_core::command::CommandAnswer;
 use twin_storage::StorageOptions;
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn what_was_acknowledged_is_there_after_a_crash() {
+async fn acknowledged_reports_survive_a_crash() {
     let directory = tempfile::tempdir().unwrap();
     // No checkpoint may run while the files are copied one by one, or the copies would be inconsistent.
     let storage = StorageOptions {

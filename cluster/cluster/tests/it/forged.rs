@@ -14,7 +14,7 @@ use twin_transports::endpoint::{client_endpoint, quic_client_config};
 use twin_transports::tls::SERVER_NAME;
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_refusal_is_held_against_an_address_that_answers_and_against_no_forged_one() {
+async fn refused_handshake_is_reported_for_a_validated_address_but_not_a_forged_one() {
     let (directory, socket) = (tempfile::tempdir().unwrap(), free());
     let refused = Arc::<Mutex<Vec<String>>>::default();
     let seen = Arc::clone(&refused);

@@ -126,7 +126,7 @@ async fn bounded<T>(what: &str, work: impl Future<Output = T>) -> T {
 }
 
 #[twin_sim_kernel::test]
-async fn what_waits_for_room_is_answered_as_not_known_and_takes_effect_once_when_there_is_some() {
+async fn write_on_a_full_disk_is_answered_unavailable_and_applies_once_when_space_returns() {
     let (world, full) = world().await;
     let gateway = sender("g");
     for twin in ["d", "other"] {
@@ -173,7 +173,7 @@ async fn what_waits_for_room_is_answered_as_not_known_and_takes_effect_once_when
 
 /// Changing a site is a read-modify-write, and must not be based on rows that lack a stalled write.
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn nothing_is_computed_on_rows_that_lack_what_waits_for_room() {
+async fn site_update_does_not_overwrite_a_write_stalled_by_a_full_disk() {
     let (world, full) = world().await;
     let shop = SiteId::new("shop").unwrap();
     full.store(true);
@@ -190,7 +190,7 @@ async fn nothing_is_computed_on_rows_that_lack_what_waits_for_room() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_node_whose_log_waits_for_room_stops_when_it_is_told_to_and_keeps_what_it_acknowledged() {
+async fn node_with_a_full_disk_shuts_down_and_keeps_acknowledged_writes() {
     let (world, full) = world().await;
     let gateway = sender("g");
     world.put("d").await;
@@ -211,7 +211,7 @@ async fn a_node_whose_log_waits_for_room_stops_when_it_is_told_to_and_keeps_what
 /// A start writes a vote, a barrier and more, and the disk may fill up at any of them. If the replica's timer kept
 /// ticking meanwhile, its own queue would be full of ticks after 104 s, and it would deadlock.
 #[twin_sim_kernel::test]
-async fn a_start_that_waited_for_room_for_minutes_goes_on_wherever_it_was() {
+async fn start_resumes_after_a_full_disk_at_any_of_its_writes() {
     let directory = tempfile::tempdir().unwrap();
     let room = Arc::<Room>::default();
     let open = || {

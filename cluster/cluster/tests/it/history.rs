@@ -24,7 +24,7 @@ async fn at_once(world: &World, commands: impl IntoIterator<Item = TwinCommand>)
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn changes_that_are_in_flight_together_are_all_in_the_history() {
+async fn concurrent_changes_all_appear_in_the_history() {
     let world = World::new().await;
     world.put("label").await;
     at_once(&world, (0..20).map(set)).await;

@@ -31,7 +31,7 @@ async fn send(world: &World, key: &str, n: i64) -> Result<IdempotentAnswer, Refu
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_key_survives_passivation_a_broken_chain_and_a_restart() {
+async fn idempotency_key_survives_eviction_a_leader_change_and_a_restart() {
     // A zero budget leaves one grain per shard, so the other twins evict this one.
     let world = World::with(ClusterOptions {
         grain_memory: twin_core::grain::GrainMemory::new(0),

@@ -10,7 +10,7 @@ use twin_storage::families::Family;
 use twin_storage::{Storage, StorageOptions};
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_twin_made_again_starts_above_everything_of_its_former_life() {
+async fn recreated_twin_starts_above_the_versions_of_its_previous_incarnation() {
     let world = World::new().await;
     let first = world.put("label").await;
     assert_eq!((first.desired_version.get(), first.incarnation.get()), (1, 1));
@@ -25,7 +25,7 @@ async fn a_twin_made_again_starts_above_everything_of_its_former_life() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn what_lets_a_device_in_outlives_its_twin() {
+async fn device_credentials_outlive_their_twin() {
     let world = World::new().await;
     let lamp = twin("lamp");
     let locked_out = DeviceCredentials { proof: AuthenticationMethod::Certificate([7; 32]), is_disabled: true };
@@ -40,7 +40,7 @@ async fn what_lets_a_device_in_outlives_its_twin() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn credentials_that_are_registered_while_their_device_is_deregistered_go_with_it() {
+async fn credentials_that_race_with_deregistration_are_deleted_with_the_device() {
     let world = World::new().await;
     let lamp = twin("lamp");
     for _ in 0..50 {
@@ -67,7 +67,7 @@ async fn credentials_that_are_registered_while_their_device_is_deregistered_go_w
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn listing_follows_the_twins_lives_page_by_page() {
+async fn paged_listing_has_created_twins_and_omits_deleted_ones() {
     let world = World::new().await;
     for number in 0..25 {
         world.put(&format!("label-{number:02}")).await;
@@ -90,7 +90,7 @@ async fn listing_follows_the_twins_lives_page_by_page() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_foreign_cursor_and_an_unknown_site_are_refused() {
+async fn an_invalid_cursor_and_an_unknown_site_are_refused() {
     let world = World::new().await;
     let query = TwinQuery { site: None, after: Some("nonsense".into()), limit: 10 };
     assert!(matches!(world.cluster.list_twins(query).await, Err(Refusal::Invalid { .. })));
@@ -105,7 +105,7 @@ async fn a_foreign_cursor_and_an_unknown_site_are_refused() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn sites_and_gateways_survive_a_restart_and_credentials_are_made_once() {
+async fn sites_and_gateways_survive_a_restart_and_a_duplicate_gateway_is_refused() {
     let world = World::new().await;
     let site = SiteId::new("store-1").unwrap();
     assert!(world.cluster.sites().put_site(&site, EnrolmentPolicy::Open).await.unwrap());

@@ -33,7 +33,7 @@ impl Clock for PutForward {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_join_token_ends_after_an_hour_and_lets_in_nobody_who_cannot_read_what_is_written() {
+async fn join_token_expires_after_an_hour_and_refuses_nodes_with_an_older_format() {
     let (wires, clock) = (TestNetwork::new().unwrap(), Arc::<PutForward>::default());
     let directory = tempfile::tempdir().unwrap();
     let disk = Arc::new(DirectoryDisk::new(directory.path()));

@@ -94,7 +94,7 @@ async fn replayed(world: &World, twin: &'static str, after: EventNo) -> (Vec<u64
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn the_oldest_events_go_where_there_are_too_many_and_who_missed_them_is_told() {
+async fn oldest_events_are_deleted_over_the_limit_and_replays_report_the_gap() {
     let most = BYTES_MAX / EVENT_BYTES as u64;
     let world = World::with(options()).await;
     world.put("label").await;
@@ -137,7 +137,7 @@ async fn the_oldest_events_go_where_there_are_too_many_and_who_missed_them_is_to
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn events_are_kept_from_the_first_observer_on_until_one_that_comes_back_would_lack_some() {
+async fn event_storage_starts_with_the_first_observer_and_stops_after_unobserved_overflow() {
     let world = World::with(options()).await;
     world.put("label").await;
     let bytes = |world: &World| world.cluster.stats().kept_event_bytes;
@@ -166,7 +166,7 @@ async fn events_are_kept_from_the_first_observer_on_until_one_that_comes_back_wo
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn an_observer_behind_one_event_gets_those_after_it_over_any_number_of_leads() {
+async fn replay_resumes_after_an_event_id_across_leader_changes() {
     let world = World::new().await;
     world.put("label").await;
     let mut observation = world.cluster.observe(None).await;

@@ -35,7 +35,7 @@ async fn make_site(three: &Three, may: impl Fn(usize) -> bool + Copy, site: &Sit
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_deletion_that_another_leader_finished_takes_nothing_that_was_made_since() {
+async fn old_leaders_interrupted_deletion_spares_the_recreated_site() {
     let three = Three::start().await;
     let (store, begun) = (site("store-1"), Instant::now());
     let old = loop {
@@ -91,7 +91,7 @@ async fn a_deletion_that_another_leader_finished_takes_nothing_that_was_made_sin
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_site_whose_deletion_meets_the_end_of_the_lead_is_answered_for_at_once() {
+async fn site_deletion_is_answered_promptly_when_the_leadership_is_lost() {
     let (three, begun) = (Three::start().await, Instant::now());
     while !is_answered_at_the_end_of_the_lead(&three).await {
         assert!(begun.elapsed() < PATIENCE, "it is never cut off in time");
@@ -138,7 +138,7 @@ async fn is_answered_at_the_end_of_the_lead(three: &Three) -> bool {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_leader_that_is_cut_off_refuses_nothing_by_what_it_last_knew() {
+async fn partitioned_leader_answers_unavailable_instead_of_stale_refusals() {
     let three = Three::start().await;
     let begun = Instant::now();
     let (store, nowhere) = (site("store-1"), site("nowhere"));

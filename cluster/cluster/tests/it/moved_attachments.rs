@@ -28,7 +28,7 @@ fn attach(site: &SiteId, stay: Stay) -> TwinCommand {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn attachments_of_an_id_rise_over_deletes_other_sites_moves_and_lost_leaders() {
+async fn attachment_numbers_rise_across_deletions_site_changes_moves_and_failovers() {
     let three = Three::start().await;
     let leads = three.active(|_| true).await;
     add_cell(&three, "berlin", (leads + 1) % 3).await;

@@ -19,7 +19,7 @@ use twin_transports::server::SessionBackend as _;
 const TWINS: usize = 1000;
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_site_moves_with_all_that_it_has_and_back_again() {
+async fn site_moves_between_cells_and_back_with_all_its_data() {
     let three = Three::start().await;
     let leads = three.active(|_| true).await;
     add_cell(&three, "berlin", (leads + 1) % 3).await;
@@ -97,7 +97,7 @@ async fn a_site_moves_with_all_that_it_has_and_back_again() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_move_goes_on_at_whichever_step_the_leaders_of_the_registry_and_of_both_cells_are_lost() {
+async fn move_resumes_after_losing_all_leaders_at_any_step() {
     let mut three = Three::start().await;
     let leads = three.active(|_| true).await;
     add_cell(&three, "berlin", (leads + 1) % 3).await;
@@ -174,7 +174,7 @@ async fn a_move_goes_on_at_whichever_step_the_leaders_of_the_registry_and_of_bot
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_move_can_be_taken_back_while_the_site_is_copied_and_it_goes_on_where_it_is() {
+async fn move_cancelled_after_the_seal_leaves_the_site_writable_in_its_old_cell() {
     let three = Three::start().await;
     let leads = three.active(|_| true).await;
     add_cell(&three, "berlin", (leads + 1) % 3).await;
@@ -274,7 +274,7 @@ async fn quarrel(cells: &Cells, id: &str, sites: &[SiteId], mut random: Random, 
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn an_id_has_one_owner_and_its_versions_rise_while_sites_move_and_want_it_from_each_other() {
+async fn id_has_one_owner_and_rising_versions_while_moving_sites_compete_for_it() {
     let three = Three::start().await;
     let leads = three.active(|_| true).await;
     add_cell(&three, "berlin", (leads + 1) % 3).await;
@@ -318,7 +318,7 @@ async fn an_id_has_one_owner_and_its_versions_rise_while_sites_move_and_want_it_
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn ids_of_a_site_that_was_deleted_are_free_for_others_and_for_a_later_site_of_its_name() {
+async fn ids_of_a_deleted_site_are_free_for_other_sites_and_for_its_successor() {
     let three = Three::start().await;
     let leads = three.active(|_| true).await;
     add_cell(&three, "berlin", (leads + 1) % 3).await;

@@ -120,7 +120,7 @@ async fn a_move_in_either_direction_loses_nothing_when_both_cells_lose_their_maj
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn the_next_leader_finishes_a_cancellation_and_the_abandoned_copy_never_shows() {
+async fn the_next_leader_finishes_a_cancellation_and_the_abandoned_copy_is_never_served() {
     let (mut three, site) = cluster_with_site().await;
     let cells = Cells::of(&three).await;
     let driver = held_move(&cells, &site, ("first", "berlin"), MoveBreakpoint::Copied).await;

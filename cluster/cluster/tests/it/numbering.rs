@@ -84,7 +84,7 @@ impl AnswerReceiver for AnswerChannel {
 /// One session submits batches with reports for every twin, while several tasks read the same twins. So a batch finds
 /// grains idle, locked, and at first still loading.
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn batches_and_readings_at_once_keep_the_order_of_each_twin() {
+async fn concurrent_batches_and_reads_preserve_each_twins_order() {
     const TWINS: u64 = 40;
     const BATCHES: u64 = 150;
     let world = World::new().await;

@@ -8,7 +8,7 @@ use twin_core::command::CommandAnswer;
 use twin_core::refusal::Refusal;
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_lead_that_is_lost_and_taken_again_loses_nothing_acknowledged_and_doubles_nothing() {
+async fn reports_apply_exactly_once_across_lost_and_regained_leadership() {
     let world = World::new().await;
     world.put("s").await;
     let gateway = sender("g");
@@ -53,7 +53,7 @@ async fn a_lead_that_is_lost_and_taken_again_loses_nothing_acknowledged_and_doub
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn grains_make_room_for_others_and_come_back_as_they_were() {
+async fn evicted_grains_reload_with_their_state() {
     let world = World::with(ClusterOptions {
         grain_memory: twin_core::grain::GrainMemory::new(0),
         ..ClusterOptions::default()
@@ -75,7 +75,7 @@ async fn grains_make_room_for_others_and_come_back_as_they_were() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn past_the_budget_commands_are_refused_with_a_time_to_come_back() {
+async fn commands_over_the_budget_are_refused_with_a_retry_delay() {
     let world = World::with(ClusterOptions { admitted_bytes_max: 2000, ..ClusterOptions::default() }).await;
     world.put("s").await;
     let gateway = sender("g");
@@ -87,7 +87,7 @@ async fn past_the_budget_commands_are_refused_with_a_time_to_come_back() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn grains_yield_to_packed_twins_which_follow_reports_and_end_with_the_leadership() {
+async fn packed_twins_outlast_grains_stay_current_and_are_dropped_with_the_leadership() {
     // Room for a third of the twins as grains.
     let memory = twin_core::grain::GrainMemory::new(600 << 10);
     let world = World::with(ClusterOptions { grain_memory: memory.clone(), ..ClusterOptions::default() }).await;

@@ -235,7 +235,7 @@ async fn cut(call_number: u64, fate: PowerCutEffect, seed: u64) -> bool {
 }
 
 #[test]
-fn a_node_that_loses_power_keeps_what_it_answered_and_no_version_goes_back() {
+fn power_cut_loses_no_acknowledged_write_and_no_version_goes_back() {
     let cuts = PowerCuts::from_environment(STRIDE);
     let mut number = cuts.first();
     loop {

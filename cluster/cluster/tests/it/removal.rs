@@ -67,7 +67,7 @@ async fn twins_of(cluster: &CellHandle, site: &SiteId) -> usize {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_gateway_that_is_made_again_cannot_bring_a_disk_from_the_drawer() {
+async fn recreated_gateway_cannot_connect_with_a_stale_outbox() {
     let world = World::new().await;
     let gateway = GatewayId { site: SiteId::default_site(), name: GatewayName::new("g").unwrap() };
     let open = async |world: &World, hello: VerifiedHello| {
@@ -100,7 +100,7 @@ async fn a_gateway_that_is_made_again_cannot_bring_a_disk_from_the_drawer() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_site_that_is_marked_goes_after_a_restart_without_being_asked_for() {
+async fn site_deletion_resumes_after_a_restart() {
     let world = World::new().await;
     let store = site("store-1");
     world.cluster.sites().put_site(&store, EnrolmentPolicy::Open).await.unwrap();
@@ -127,7 +127,7 @@ async fn a_site_that_is_marked_goes_after_a_restart_without_being_asked_for() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn the_twins_of_a_removed_gateway_go_after_a_restart_without_being_asked_for() {
+async fn deletion_of_a_removed_gateways_twins_resumes_after_a_restart() {
     let world = World::new().await;
     let store = site("store-1");
     world.cluster.sites().put_site(&store, EnrolmentPolicy::Open).await.unwrap();
@@ -166,7 +166,7 @@ async fn the_twins_of_a_removed_gateway_go_after_a_restart_without_being_asked_f
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn of_a_twin_that_comes_and_its_site_that_goes_at_once_only_one_succeeds() {
+async fn twin_creation_racing_with_site_deletion_has_one_winner() {
     let world = World::new().await;
     let store = site("store-1");
     let (mut came, mut went) = (0, 0);
@@ -196,7 +196,7 @@ async fn of_a_twin_that_comes_and_its_site_that_goes_at_once_only_one_succeeds()
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn an_attach_makes_no_twin_in_a_site_that_goes() {
+async fn attach_creates_no_twin_in_a_site_that_is_being_deleted() {
     let world = World::new().await;
     let store = site("store-1");
     world.cluster.sites().put_site(&store, EnrolmentPolicy::Open).await.unwrap();
@@ -237,7 +237,7 @@ async fn an_attach_makes_no_twin_in_a_site_that_goes() {
 /// stalls the PUT there, with a reply callback that blocks its grain, and checks that the deletion waits. Otherwise the
 /// twin would be committed into a site that no longer exists.
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_site_does_not_go_while_a_twin_is_on_its_way_into_it() {
+async fn site_deletion_waits_for_a_twin_creation_in_flight() {
     let world = World::new().await;
     let store = site("store-1");
     world.cluster.sites().put_site(&store, EnrolmentPolicy::Open).await.unwrap();

@@ -18,7 +18,7 @@ use twin_transports::server::SessionBackend as _;
 use twin_wires::{NetworkImpairment, PartitionKind, TestNetwork};
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn followers_that_restart_cost_no_election_and_get_what_they_missed_from_the_log() {
+async fn restarted_followers_cause_no_election_and_catch_up() {
     let mut three = Three::start().await;
     let term = |three: &Three, leads: usize| three.nodes[leads].cluster.overview().unwrap().nodes[leads].groups[0].term;
     let mut were_quiet = 0;
@@ -43,7 +43,7 @@ async fn followers_that_restart_cost_no_election_and_get_what_they_missed_from_t
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_node_that_is_given_no_name_or_that_of_another_keeps_its_own() {
+async fn node_keeps_its_name_when_given_an_empty_or_taken_one() {
     let mut three = Three::start().await;
     for given in ["", "n1"] {
         three.restart_as(1, given).await;
@@ -59,7 +59,7 @@ async fn a_node_that_is_given_no_name_or_that_of_another_keeps_its_own() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_standby_that_is_given_another_name_says_where_it_is_reached_and_takes_the_name_if_it_is_free() {
+async fn renamed_standby_announces_its_address_and_takes_the_name_only_if_free() {
     let mut three = Three::start().await;
     let active = three.active(|_| true).await;
     let standby = (active + 1) % 3;
@@ -80,7 +80,7 @@ async fn a_standby_that_is_given_another_name_says_where_it_is_reached_and_takes
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn gateways_are_told_of_all_nodes_where_there_are_several() {
+async fn gateways_get_all_node_addresses_only_with_several_nodes() {
     let wires = TestNetwork::new().unwrap();
     let first = Member::found(&wires).await;
     until("the first one serves", || first.cluster.is_ready()).await;
@@ -92,7 +92,7 @@ async fn gateways_are_told_of_all_nodes_where_there_are_several() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_copy_lacks_nothing_that_is_older_than_it_says() {
+async fn replica_has_every_write_older_than_its_reported_staleness() {
     let three = Three::start().await;
     let leads = three.active(|_| true).await;
     let aside = (leads + 1) % 3;
@@ -122,7 +122,7 @@ async fn a_copy_lacks_nothing_that_is_older_than_it_says() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_leader_that_is_cut_off_answers_nothing_from_the_past_and_its_observers_read_anew() {
+async fn partitioned_leader_serves_no_stale_reads_and_resets_its_observers() {
     let three = Three::start().await;
     let begun = Instant::now();
     // Retry if the leadership happens to move meanwhile.
@@ -158,7 +158,7 @@ async fn a_leader_that_is_cut_off_answers_nothing_from_the_past_and_its_observer
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn two_of_three_go_on_without_the_active_one_and_it_comes_back() {
+async fn restarted_leader_hands_over_and_rejoins_without_losing_writes() {
     let mut three = Three::start().await;
     // A starved machine may fail a handover or re-elect the same node, so allow several rounds. Without handovers, the
     // leader would stay the same in every round.
@@ -182,7 +182,7 @@ async fn two_of_three_go_on_without_the_active_one_and_it_comes_back() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_node_that_joins_late_gets_what_the_log_no_longer_has() {
+async fn late_joiner_gets_purged_entries_from_a_snapshot() {
     let wires = TestNetwork::new().unwrap();
     let first = Member::found(&wires).await;
     first.put_surely("early", 7).await;
@@ -215,7 +215,7 @@ async fn a_node_that_joins_late_gets_what_the_log_no_longer_has() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn what_changes_while_a_node_gets_its_copy_is_kept_for_it() {
+async fn log_is_retained_while_a_node_installs_a_snapshot() {
     let wires = TestNetwork::new().unwrap();
     let first = Member::found(&wires).await;
     for (id, text) in more_than(2 * LOG_BYTES, "early") {
@@ -241,7 +241,7 @@ async fn what_changes_while_a_node_gets_its_copy_is_kept_for_it() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_node_that_was_alone_until_now_can_be_joined_at_once() {
+async fn former_standalone_node_can_be_joined_immediately() {
     let wires = TestNetwork::new().unwrap();
     let directory = tempfile::tempdir().unwrap();
     let storage = Storage::open(StorageOptions::in_directory(directory.path())).unwrap();
@@ -275,7 +275,7 @@ async fn a_node_that_was_alone_until_now_can_be_joined_at_once() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_node_that_is_away_stops_no_writes_however_much_it_misses() {
+async fn offline_node_blocks_no_writes_however_far_it_lags() {
     let three = Three::start().await;
     let leads = three.active(|_| true).await;
     let away = (leads + 1) % 3;

@@ -117,7 +117,7 @@ async fn flood(number: usize, gateway: Gateway, stop: Arc<AtomicBool>, full: Arc
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_slow_disk_fills_outboxes_to_their_caps_and_nothing_else_and_all_goes_when_it_is_fast_again() {
+async fn slow_disk_backs_up_only_into_outboxes_which_drain_when_it_recovers() {
     let store = Store::open().await;
     let before = store.cluster.stats();
     store.disk.be_slow(SLOW);

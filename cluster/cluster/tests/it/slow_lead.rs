@@ -16,7 +16,7 @@ const SLOW: Duration = Duration::from_millis(250);
 
 /// In a cluster of two nodes only one votes, so every write waits for that node's disk.
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn an_active_node_whose_disk_is_slow_gives_the_lead_to_one_whose_disk_is_quick() {
+async fn leader_with_a_slow_disk_hands_over_to_a_node_with_a_fast_one() {
     let (disk, wires) = (FaultyDisk::new(), TestNetwork::new().unwrap());
     let (clock, its_disk) = (Arc::new(SystemClock::new()), Arc::new(NodeDisk(disk.clone())));
     let first = Member::found_by(clock.clone(), its_disk, tempfile::tempdir().unwrap(), &wires).await;

@@ -27,7 +27,7 @@ async fn standby_of(first: &Member, wires: &TestNetwork) -> (Member, membership:
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn answers_that_nobody_reads_keep_nobody_else_from_one() {
+async fn unread_forwarded_responses_do_not_block_other_clients() {
     let wires = TestNetwork::new().unwrap();
     let first = Member::found(&wires).await;
     first.cluster.node().on_forwarded(Arc::new(|(mut stream, _)| {
@@ -60,7 +60,7 @@ async fn answers_that_nobody_reads_keep_nobody_else_from_one() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_download_has_as_much_under_way_as_fills_a_long_way() {
+async fn download_window_is_large_enough_for_a_high_latency_link() {
     /// Enough for 30 MB/s at a round-trip time of 100 ms.
     const UNDER_WAY_BYTES: usize = 3_000_000;
     let wires = TestNetwork::new().unwrap();

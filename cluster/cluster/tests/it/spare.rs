@@ -60,7 +60,7 @@ async fn joined(nodes: &[Member], clock: &Arc<PutForward>, name: &str, wires: &T
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_spare_node_takes_the_vote_of_one_that_stays_away() {
+async fn learner_replaces_a_voter_that_stays_offline() {
     let (wires, clock) = (TestNetwork::new().unwrap(), Arc::<PutForward>::default());
     let directory = tempfile::tempdir().unwrap();
     let disk = Arc::new(DirectoryDisk::new(directory.path()));

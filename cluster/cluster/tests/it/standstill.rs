@@ -27,7 +27,7 @@ async fn three_with_own_runtime() -> (Three, Runtime) {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_further_cell_that_stands_still_and_has_no_successor_is_named() {
+async fn stalled_further_cell_without_a_successor_is_reported_by_name() {
     let (three, own) = three_with_own_runtime().await;
     drop(add_cell(&three, "berlin", 0).await);
     for node in &three.nodes[1..] {
@@ -53,7 +53,7 @@ async fn a_further_cell_that_stands_still_and_has_no_successor_is_named() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn the_leads_of_all_cells_leave_a_node_whose_committing_threads_stand_still() {
+async fn all_leaderships_leave_a_node_whose_commit_thread_is_blocked() {
     let (three, own) = three_with_own_runtime().await;
     let (berlin, site) = (add_cell(&three, "berlin", 0).await, SiteId::new("store-17").unwrap());
     make_site(&berlin, &site).await;
@@ -74,7 +74,7 @@ async fn the_leads_of_all_cells_leave_a_node_whose_committing_threads_stand_stil
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_stands_still_and_has_no_successor_says_for_how_long() {
+async fn stalled_node_without_a_successor_reports_the_stall() {
     let own = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let wires = Arc::new(TestNetwork::new().unwrap());
     let theirs = wires.clone();

@@ -30,7 +30,7 @@ async fn three_on_disks() -> (Three, Vec<FaultyDisk>) {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn the_lead_leaves_a_disk_that_hangs_and_nobody_relies_on_that_node() {
+async fn leader_with_a_hung_disk_steps_down_and_is_not_counted_as_needed() {
     let (three, disks) = three_on_disks().await;
     let old = three.active(|_| true).await;
     disks[old].hold();
@@ -51,7 +51,7 @@ async fn the_lead_leaves_a_disk_that_hangs_and_nobody_relies_on_that_node() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn the_lead_leaves_disks_that_fill_one_after_the_other() {
+async fn leadership_moves_on_each_time_the_leaders_disk_fills() {
     let (three, disks) = three_on_disks().await;
     for (round, at) in [0, 1, 2, 0].into_iter().enumerate() {
         three.prefer(at).await;
@@ -64,7 +64,7 @@ async fn the_lead_leaves_disks_that_fill_one_after_the_other() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_node_gives_the_lead_away_once_in_ten_seconds_at_most() {
+async fn faulty_node_steps_down_at_most_once_in_ten_seconds() {
     let (three, disks) = three_on_disks().await;
     // On a busy machine, a spurious election may move the leadership sooner. In that case, try the next node.
     let mut lasted = Vec::new();
@@ -88,7 +88,7 @@ async fn a_node_gives_the_lead_away_once_in_ten_seconds_at_most() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
-async fn the_lead_of_a_further_cell_leaves_a_disk_that_hangs_or_is_full() {
+async fn further_cells_leader_steps_down_on_a_hung_or_full_disk() {
     let (three, disks) = three_on_disks().await;
     let first = three.active(|_| true).await;
     let berlin = add_cell(&three, "berlin", (first + 1) % 3).await;

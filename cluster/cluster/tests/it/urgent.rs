@@ -71,7 +71,7 @@ fn alarm(sender: &MessageSender) -> TwinCommand {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_full_node_attaches_the_device_that_an_alarm_waits_for_and_takes_the_alarm() {
+async fn node_with_an_exhausted_budget_admits_urgent_attaches_and_alarms() {
     let disk = FaultyDisk::new();
     let world = on_disk(&disk).await;
     let gateway = sender("g");
@@ -103,7 +103,7 @@ async fn a_full_node_attaches_the_device_that_an_alarm_waits_for_and_takes_the_a
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn the_last_part_of_the_memory_for_commands_is_for_reports_and_not_for_events() {
+async fn nearly_full_budget_refuses_events_but_admits_reports() {
     let disk = FaultyDisk::new();
     let world = on_disk(&disk).await;
     let gateway = sender("g");

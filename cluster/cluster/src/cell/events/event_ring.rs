@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_goes_out_and_comes_back_as_text_and_other_text_is_unknown() {
+    fn event_id_round_trips_as_text_and_malformed_text_is_unknown() {
         let of = |number| {
             let no = EventNo { term: number, n: number };
             [None, Some(StoredEventCursor { life: number, no })].map(|kept| EventId { start: number, number, kept })
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_is_bounded_by_bytes_as_well_as_by_number() {
+    fn ring_is_bounded_by_bytes_and_by_count() {
         let mut ring = EventRing::bounded(7, 100, 100_000);
         ring.begin();
         for _ in 0..110 {
@@ -353,7 +353,7 @@ mod tests {
     proptest! {
         /// Compares the ring with a model: the list of all events since the last gap.
         #[test]
-        fn what_follows_an_id_is_everything_or_a_reset(acts in prop::collection::vec(0u8..20, 0..200), asked in 0u64..250) {
+        fn resuming_returns_all_later_events_or_a_reset(acts in prop::collection::vec(0u8..20, 0..200), asked in 0u64..250) {
             let mut ring = EventRing::bounded(7, 40, 20_000);
             ring.begin();
             let (mut since_break, mut last_break) = (Vec::new(), 1);

@@ -91,7 +91,7 @@ mod tests {
     use futures_util::FutureExt as _;
 
     #[test]
-    fn who_follows_is_woken_for_its_twin_and_leaves_nothing_behind() {
+    fn follower_is_woken_only_for_its_twin_and_unregisters_on_drop() {
         let followers = Arc::<TwinFollowers>::default();
         let (one, other) = (TwinId::new("one").unwrap(), TwinId::new("other").unwrap());
         let (mut first, mut second) = (followers.follow(&one).unwrap(), followers.follow(&one).unwrap());

@@ -347,7 +347,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_was_cut_off_hears_what_it_missed_and_then_what_comes() {
+    fn resumed_observer_gets_missed_events_and_then_live_ones() {
         let (observers, _) = observers();
         let mut first = observers.observe(None, 1, &ReportSelection::All);
         observers.notify(event());
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_observer_keeps_nothing_in_memory_and_learns_what_it_missed() {
+    fn slow_observer_retains_no_events_and_learns_how_many_it_missed() {
         let (observers, _) = observers();
         let mut slow = observers.observe(None, 1, &ReportSelection::All).events;
         let large = || {
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn a_while_after_the_last_left_nothing_is_kept_and_who_comes_back_then_is_told() {
+    fn ring_expires_without_observers_and_a_late_resume_gets_a_reset() {
         let (observers, clock) = observers();
         assert!(!observers.hear_of(&twin(), None));
         let first = observers.observe(None, 1, &ReportSelection::All);
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn an_id_names_the_kept_events_that_one_has_unless_it_is_of_another_life_or_of_the_future() {
+    fn stored_event_cursor_is_ignored_if_from_another_cluster_or_ahead_of_the_log() {
         let (observers, _) = observers();
         let newest = EventNo { term: 3, n: 7 };
         observers.begin(newest);
@@ -431,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn an_observer_that_comes_back_when_its_reports_made_no_events_for_a_while_is_told() {
+    fn resuming_after_the_report_subscription_expired_gets_a_reset() {
         let (observers, clock) = observers();
         let site = SiteId::default_site();
         let of_site = ReportSelection::Site(site.clone());
@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_makes_its_own_twin_heard_and_no_other() {
+    fn follower_enables_report_events_only_for_its_twin() {
         let (observers, _) = observers();
         let _follower = observers.followers().follow(&twin()).unwrap();
         assert!(observers.hear_of(&twin(), None));

@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn events_and_alarms_read_back_as_they_were_and_nothing_else_is_kept() {
+    fn events_and_alarms_round_trip_and_other_kinds_are_not_stored() {
         let payload = parse(br#"{"a":[1,2.0,-0.5,null,"x\ny"],"b":{}}"#, "test").unwrap();
         let gateway = GatewayId { site: SiteId::default_site(), name: GatewayName::new("bs-1").unwrap() };
         let alarm = Alarm {
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_event_fits_into_an_entry_whatever_it_holds() {
+    fn largest_event_fits_into_a_log_entry() {
         // Nine bytes each in MessagePack, and four in JSON.
         let payload = Value::Array(vec![0.5.into(); EVENT_BYTES_MAX / 4 - 1]);
         let row = kept_row(&outbound(TwinEventKind::Event { name: "e".into(), payload: payload.into() }), 0).unwrap();

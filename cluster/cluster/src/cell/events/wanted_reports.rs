@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_named_sites_and_twins_are_wanted() {
+    fn subscriptions_cover_only_the_selected_sites_and_twins() {
         let wanted = WantedReports::default();
         let includes = |id: &str, of: &str| wanted.include(&twin(id), Some(&site(of)));
         wanted.add(&ReportSelection::None, || unreachable!());
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wish_lasts_while_it_is_held_and_for_a_while_after() {
+    fn subscription_outlives_its_last_guard_by_the_resume_timeout() {
         let (wanted, of_site) = (WantedReports::default(), ReportSelection::Site(site("s")));
         let (all, _) = wanted.add(&ReportSelection::All, || 3);
         let (hold, since) = wanted.add(&of_site, || unreachable!());
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn past_the_bound_of_names_all_reports_are_wanted() {
+    fn too_many_individual_subscriptions_fall_back_to_all_reports() {
         let wanted = WantedReports::default();
         for number in 0..=WANTED_REPORTS_NAMED_MAX {
             assert!(!wanted.include(&twin("other"), Some(&site("s"))));

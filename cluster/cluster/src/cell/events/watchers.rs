@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn who_watches_is_told_of_its_twin_until_it_stops_and_leaves_nothing_behind() {
+    fn watcher_is_notified_only_for_its_twin_and_unregisters_on_drop() {
         let watchers = Arc::<TwinWatchers>::default();
         let (one, other) = (TwinId::new("one").unwrap(), TwinId::new("other").unwrap());
         let told = [Arc::<Told>::default(), Arc::<Told>::default()];

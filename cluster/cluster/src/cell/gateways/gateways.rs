@@ -468,7 +468,7 @@ mod tests {
     }
 
     #[test]
-    fn reconnects_and_new_boots_and_new_outboxes_are_let_in() {
+    fn reconnects_new_boots_and_new_outboxes_are_accepted() {
         assert_eq!(judge(&row(), &hello(1, 5, 5)), HelloKind::Reconnect);
         assert_eq!(judge(&row(), &hello(1, 6, 6)), HelloKind::NewBoot);
         assert_eq!(judge(&row(), &hello(2, 1, 1)), HelloKind::NewOutbox);

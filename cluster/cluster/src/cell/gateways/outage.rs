@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_gateway_back_waits_a_minute_for_one_that_shared_its_outage() {
+    fn first_gateway_to_reconnect_waits_a_minute_for_a_holder_in_the_same_outage() {
         let first_back = OutageRecovery::new(at(1080), Some(at(1000)));
         let waits = |holder, now| first_back.waits_for(holder, at(0), at(now));
         assert!(waits(Holder::OfflineSince(at(1001)), 1139));
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gateway_that_is_back_keeps_its_devices_while_its_backlog_shrinks() {
+    fn a_reconnected_gateway_keeps_its_devices_while_its_backlog_shrinks() {
         let other = OutageRecovery::new(at(0), None);
         for (backlogs, expected) in [([90, 0, 5], [true, false, false]), ([90, 40, 40], [true, true, false])] {
             let mut back = OutageRecovery::new(at(1000), Some(at(900)));

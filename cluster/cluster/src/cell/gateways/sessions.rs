@@ -525,7 +525,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn gateways_whose_site_has_just_come_are_waited_for() {
+    fn gateways_of_a_moved_site_get_time_to_reconnect() {
         let clock = Arc::new(ManualClock::default());
         let sessions = GatewaySessions::new(clock.clone());
         let gateway = GatewayId { site: SiteId::default_site(), name: GatewayName::new("gw-1").unwrap() };

@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn sums_are_sums_and_the_worst_is_the_worst_and_who_says_nothing_counts_as_connected_only() {
+    fn summary_has_totals_and_worst_values_and_counts_gateways_without_status() {
         let mut summary = GatewaysSummary::default();
         summary.add(true, None);
         summary.add(false, Some(status(Health::default())));

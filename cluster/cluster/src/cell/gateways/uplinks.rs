@@ -131,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_release_of_a_gateway_is_under_way_at_a_time() {
+    fn a_gateway_has_one_uplink_release_in_progress_at_a_time() {
         let uplinks = UplinkArbiter::default();
         let gateway = |name| GatewayId { site: SiteId::default_site(), name: GatewayName::new(name).unwrap() };
         let first = uplinks.release(&gateway("g1"));

@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-    async fn what_waits_for_an_activator_that_is_killed_is_carried_out_by_the_next() {
+    async fn queued_commands_survive_a_killed_activator() {
         const WAITING: usize = 300;
         let directory = tempfile::tempdir().unwrap();
         let storage = Storage::open(StorageOptions::in_directory(directory.path())).unwrap();

@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn past_the_budget_is_refused_and_changes_nothing() {
+    fn admission_over_the_budget_is_refused_and_charges_nothing() {
         let admission = AdmissionControl::new(100);
         let first = admission.admit(60).unwrap();
         assert!(admission.admit(41).is_none());
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_budget_still_takes_alarms() {
+    fn a_full_budget_still_admits_alarms() {
         let admission = AdmissionControl::new(160);
         // An oversized command is admitted alone, and even it leaves the alarms' reserve untouched.
         let _all = admission.admit(1000).unwrap();

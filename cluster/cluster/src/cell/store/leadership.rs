@@ -285,7 +285,7 @@ mod tests {
     use crate::{ClusterOptions, FIRST_CELL, NodeHandle};
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_recovered_group_counts_by_another_clock_though_its_terms_are_the_same() {
+    async fn owner_clock_carries_the_lineage_of_a_recovered_cell() {
         let data = tempfile::tempdir().unwrap();
         let storage = Storage::open(StorageOptions::in_directory(data.path())).unwrap();
         let clock = Arc::new(SystemClock::new());
