@@ -342,7 +342,7 @@ pub const SITE_GATEWAYS_MAX: usize = 1000;
 pub const SITE_KEYS_MAX: usize = 8;
 /// Delay before a site's gateways are notified of a new neighbour, so that all who connect meanwhile are announced
 /// together.
-pub const NEIGHBOURS_TOLD_AFTER: Duration = Duration::from_millis(200);
+pub const NEIGHBOUR_BROADCAST_DELAY: Duration = Duration::from_millis(200);
 /// Idempotency keys that a gateway remembers; see [`SITE_KEYS_MAX`].
 pub const GATEWAY_KEYS_MAX: usize = 8;
 /// Idempotency keys of token requests that a cluster remembers: about 100 bytes each, in a row that is written when a
@@ -359,7 +359,7 @@ pub const CONSOLE_TOKENS_MAX: usize = 8;
 /// change of a list counts its ids.
 pub const SITE_DEVICES_MAX: usize = 1_000_000;
 /// How long a log entry waits for budget once a change of a site's device list has begun: the time of many checkpoints.
-pub const SITE_DEVICES_PATIENCE: Duration = Duration::from_secs(60);
+pub const SITE_DEVICES_BUDGET_TIMEOUT: Duration = Duration::from_secs(60);
 /// Most site tokens, in addition to [`TOKENS_MAX`]: one for each store of a large chain.
 pub const SITE_TOKENS_MAX: usize = 10_000;
 /// Ids that one entry adds to a site's list, or removes from it.
@@ -371,7 +371,7 @@ pub const RETRY_GATE_MS: u64 = 50;
 /// Most twins deleted concurrently while their site is being deleted: the size of one chunk of a batch.
 pub const REMOVAL_TWINS_AT_ONCE_MAX: usize = 64;
 /// Most twins counted for the error that says a site is not empty.
-pub const SITE_HANGING_SHOWN_MAX: usize = 1000;
+pub const SITE_TWINS_COUNTED_MAX: usize = 1000;
 /// Number of MQTT wills that are read at a time.
 pub const WILLS_PAGE: usize = 256;
 

@@ -29,12 +29,12 @@ struct ClaimQueueState {
     count: usize,
     /// The claims that have not been requested yet.
     wanted: Vec<(TwinId, SiteId)>,
-    is_asking: bool,
+    is_requesting: bool,
 }
 
 impl ClaimQueue {
     /// Queues the command if other commands of its twin are queued. Otherwise returns it.
-    pub(crate) fn behind_others(&self, twin: &TwinId, given: SubmittedCommand) -> Option<SubmittedCommand> {
+    pub(crate) fn queue_if_twin_waits(&self, twin: &TwinId, given: SubmittedCommand) -> Option<SubmittedCommand> {
         let mut state = self.0.lock();
         if state.count == 0 {
             return Some(given);
@@ -61,7 +61,7 @@ impl ClaimQueue {
         if others.len() == 1 {
             state.wanted.push((twin.clone(), site));
         }
-        !std::mem::replace(&mut state.is_asking, true)
+        !std::mem::replace(&mut state.is_requesting, true)
     }
 
     /// Whether the twin's first queued command comes from a caller who is limited to one site.
@@ -74,7 +74,7 @@ impl ClaimQueue {
     pub(crate) fn next_wanted(&self) -> Option<Vec<(TwinId, SiteId)>> {
         let mut state = self.0.lock();
         let count = state.wanted.len().min(CLAIMS_AT_ONCE_MAX);
-        state.is_asking = count > 0;
+        state.is_requesting = count > 0;
         (count > 0).then(|| state.wanted.drain(..count).collect())
     }
 

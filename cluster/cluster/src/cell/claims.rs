@@ -45,27 +45,27 @@ use crate::registry::directory::{ClaimRow, claim_rules, in_another_cell};
 pub(crate) type IdsBeingGranted = RwLock<HashSet<TwinId>>;
 
 /// The site in which a command may create its twin; `None` if it cannot create one.
-fn makes_in(command: &TwinCommand) -> Option<SiteId> {
+fn creation_site(command: &TwinCommand) -> Option<SiteId> {
     match command.bare() {
         TwinCommand::Put { site, .. } | TwinCommand::PutBriefly { site, .. } => {
             Some(site.clone().unwrap_or_else(SiteId::default_site))
         }
         TwinCommand::Attach { sender, may_create: true, .. } => Some(sender.gateway.site.clone()),
         TwinCommand::ChangeBoth { site, may_create: true, .. } => Some(site.clone()),
-        TwinCommand::Once(once) => makes_in(&once.change),
-        TwinCommand::InSite { site, command } => makes_in(command).filter(|named| named == site),
+        TwinCommand::Once(once) => creation_site(&once.change),
+        TwinCommand::InSite { site, command } => creation_site(command).filter(|named| named == site),
         _ => None,
     }
 }
 
-fn may_make(command: &TwinCommand) -> bool {
+fn may_create_twin(command: &TwinCommand) -> bool {
     match command.bare() {
         TwinCommand::Put { .. }
         | TwinCommand::PutBriefly { .. }
         | TwinCommand::Attach { may_create: true, .. }
         | TwinCommand::ChangeBoth { may_create: true, .. } => true,
-        TwinCommand::Once(once) => may_make(&once.change),
-        TwinCommand::InSite { site, command } => command.names_site() == Some(site) && may_make(command),
+        TwinCommand::Once(once) => may_create_twin(&once.change),
+        TwinCommand::InSite { site, command } => command.names_site() == Some(site) && may_create_twin(command),
         _ => false,
     }
 }
@@ -98,7 +98,7 @@ impl CellHandle {
                 name_site(command, &claim.site);
                 Ok(())
             }
-            _ if may_make(command) && command.names_site().is_some() => Ok(()),
+            _ if may_create_twin(command) && command.names_site().is_some() => Ok(()),
             _ => Err(in_another_cell(format_args!("twin {twin}"))),
         }
     }
@@ -111,24 +111,24 @@ impl CellHandle {
         // The first cell's home slots lack the versions that the id reached in other cells.
         self.store.raise_floor(twin, claim.floor);
         let holder = registry.placed(&claim.site)?;
-        Ok(claim_rules::first_may_make(&claim, makes_in(command).as_ref(), holder.as_ref()))
+        Ok(claim_rules::first_may_make(&claim, creation_site(command).as_ref(), holder.as_ref()))
     }
 
     /// Passes a command to its twin's grain. A command that may create the twin first waits for a claim, if it needs
     /// one.
-    pub(crate) fn dispatch(&self, twin: &TwinId, given: SubmittedCommand) {
+    pub(crate) fn dispatch(&self, twin: &TwinId, submitted: SubmittedCommand) {
         if self.id != FIRST_CELL {
-            return self.dispatch_in_further_cell(twin, given);
+            return self.dispatch_in_further_cell(twin, submitted);
         }
         let registry = &self.node.registry;
-        let given = if registry.has_further_cells() {
-            let Some(given) = self.waiting_for_claims.behind_others(twin, given) else { return };
-            given
+        let submitted = if registry.has_further_cells() {
+            let Some(submitted) = self.waiting_for_claims.queue_if_twin_waits(twin, submitted) else { return };
+            submitted
         } else {
-            given
+            submitted
         };
-        if !may_make(&given.command) {
-            return self.submit_to_grain(twin, given);
+        if !may_create_twin(&submitted.command) {
+            return self.submit_to_grain(twin, submitted);
         }
         // Held until the grain has the command. The lock is taken recursively, because a reply may run inline and
         // submit another command.
@@ -136,26 +136,26 @@ impl CellHandle {
         let refusal = if granting.contains(twin) {
             is_being_granted(twin)
         } else if registry.has_further_cells() {
-            match self.may_create_without_claim(twin, &given.command) {
-                Ok(true) => return self.submit_to_grain(twin, given),
+            match self.may_create_without_claim(twin, &submitted.command) {
+                Ok(true) => return self.submit_to_grain(twin, submitted),
                 Ok(false) => {
                     drop(granting);
-                    return self.wait_for_claim(twin, given);
+                    return self.wait_for_claim(twin, submitted);
                 }
                 Err(refusal) => refusal,
             }
         } else {
-            return self.submit_to_grain(twin, given);
+            return self.submit_to_grain(twin, submitted);
         };
         drop(granting);
-        given.reply.send(Err(refusal));
+        submitted.reply.send(Err(refusal));
     }
 
     /// Passes a batch to the grains in one call if no claims are involved, and otherwise dispatches its commands one by
     /// one.
     pub(crate) fn dispatch_all(&self, batch: Vec<SubmittedMessage>) {
         if self.id == FIRST_CELL {
-            let makes = batch.iter().any(|submission| may_make(&submission.command));
+            let makes = batch.iter().any(|submission| may_create_twin(&submission.command));
             // As in `dispatch`, the lock keeps new grants from starting until the grains have the commands.
             let granting = makes.then(|| self.node.granting.read_recursive());
             if granting.as_ref().is_none_or(|granting| granting.is_empty()) && !self.node.registry.has_further_cells() {
@@ -176,9 +176,9 @@ impl CellHandle {
     }
 
     /// Submits a command in a further cell. It is queued behind any commands of the same twin that wait for a claim.
-    fn dispatch_in_further_cell(&self, twin: &TwinId, given: SubmittedCommand) {
-        let Some(given) = self.waiting_for_claims.behind_others(twin, given) else { return };
-        let Some(site) = makes_in(&given.command) else { return self.submit_to_grain(twin, given) };
+    fn dispatch_in_further_cell(&self, twin: &TwinId, submitted: SubmittedCommand) {
+        let Some(submitted) = self.waiting_for_claims.queue_if_twin_waits(twin, submitted) else { return };
+        let Some(site) = creation_site(&submitted.command) else { return self.submit_to_grain(twin, submitted) };
         let registry = &self.node.registry;
         let claim = registry.claim(twin).and_then(|claim| {
             let placed = registry.placed(&site)?;
@@ -188,29 +188,34 @@ impl CellHandle {
         match claim {
             Ok(Some(claim)) => {
                 self.store.raise_floor(twin, claim.floor);
-                if let Some(given) = self.submit_under_claim(twin, &claim, given) {
-                    self.wait_for_claim(twin, given);
+                if let Some(submitted) = self.submit_under_claim(twin, &claim, submitted) {
+                    self.wait_for_claim(twin, submitted);
                 }
             }
-            Ok(None) => self.wait_for_claim(twin, given),
-            Err(refusal) => given.reply.send(Err(refusal)),
+            Ok(None) => self.wait_for_claim(twin, submitted),
+            Err(refusal) => submitted.reply.send(Err(refusal)),
         }
     }
 
     /// Submits a command that may create a twin under its site's claim. Returns the command if the claim is void.
-    fn submit_under_claim(&self, twin: &TwinId, claim: &ClaimRow, given: SubmittedCommand) -> Option<SubmittedCommand> {
-        let mut given = Some(given);
+    fn submit_under_claim(
+        &self,
+        twin: &TwinId,
+        claim: &ClaimRow,
+        submitted: SubmittedCommand,
+    ) -> Option<SubmittedCommand> {
+        let mut submitted = Some(submitted);
         self.store.by_claim(twin, claim.number, || {
-            if let Some(given) = given.take() {
-                self.submit_to_grain(twin, given);
+            if let Some(submitted) = submitted.take() {
+                self.submit_to_grain(twin, submitted);
             }
         });
-        given
+        submitted
     }
 
-    fn wait_for_claim(&self, twin: &TwinId, given: SubmittedCommand) {
-        let Some(site) = makes_in(&given.command) else { return self.submit_to_grain(twin, given) };
-        if self.waiting_for_claims.wait(twin, site, given) {
+    fn wait_for_claim(&self, twin: &TwinId, submitted: SubmittedCommand) {
+        let Some(site) = creation_site(&submitted.command) else { return self.submit_to_grain(twin, submitted) };
+        if self.waiting_for_claims.wait(twin, site, submitted) {
             let this = self.clone();
             let lead = self.lead_epoch();
             self.node.tasks.spawn(async move { this.request_pending_claims(lead).await });
@@ -233,11 +238,11 @@ impl CellHandle {
         let still_leads = || lead.is_some() && self.lead_epoch() == lead;
         while let Some(mut wanted) = waiting.next_wanted() {
             for (twin, why) in take_unclaimable(self, &mut wanted).await {
-                while let Some(given) = waiting.take(&twin) {
-                    if may_make(&given.command) {
-                        given.reply.send(Err(why.refusal(&twin, &given.command)));
+                while let Some(submitted) = waiting.take(&twin) {
+                    if may_create_twin(&submitted.command) {
+                        submitted.reply.send(Err(why.refusal(&twin, &submitted.command)));
                     } else {
-                        self.submit_to_grain(&twin, given);
+                        self.submit_to_grain(&twin, submitted);
                     }
                 }
             }
@@ -265,11 +270,11 @@ impl CellHandle {
                 Err(refusal) => vec![Err(refusal); wanted.len()],
             };
             for ((twin, _), claimed) in wanted.iter().zip(answered) {
-                while let Some(given) = waiting.take(twin) {
+                while let Some(submitted) = waiting.take(twin) {
                     match &claimed {
-                        _ if !may_make(&given.command) => self.submit_to_grain(twin, given),
-                        Err(refusal) => given.reply.send(Err(refusal.clone())),
-                        Ok(claim) => self.submit_granted(twin, claim, given),
+                        _ if !may_create_twin(&submitted.command) => self.submit_to_grain(twin, submitted),
+                        Err(refusal) => submitted.reply.send(Err(refusal.clone())),
+                        Ok(claim) => self.submit_granted(twin, claim, submitted),
                     }
                 }
             }
@@ -278,23 +283,23 @@ impl CellHandle {
 
     /// Submits a command whose claim was granted. Refuses it as busy if the claim has since been transferred, or is for
     /// another site.
-    fn submit_granted(&self, twin: &TwinId, claim: &ClaimRow, given: SubmittedCommand) {
+    fn submit_granted(&self, twin: &TwinId, claim: &ClaimRow, submitted: SubmittedCommand) {
         self.store.raise_floor(twin, claim.floor);
-        let is_for_it = makes_in(&given.command).as_ref() == Some(&claim.site);
-        let given = if !is_for_it {
-            Some(given)
+        let is_for_it = creation_site(&submitted.command).as_ref() == Some(&claim.site);
+        let submitted = if !is_for_it {
+            Some(submitted)
         } else if self.id == FIRST_CELL {
             let granting = self.node.granting.read_recursive();
             let current = self.node.registry.claim(twin).ok().flatten();
             if claim_rules::first_may_use_grant(claim, current.as_ref(), granting.contains(twin)) {
-                return self.submit_to_grain(twin, given);
+                return self.submit_to_grain(twin, submitted);
             }
-            Some(given)
+            Some(submitted)
         } else {
-            self.submit_under_claim(twin, claim, given)
+            self.submit_under_claim(twin, claim, submitted)
         };
-        if let Some(given) = given {
-            given.reply.send(Err(is_being_granted(twin)));
+        if let Some(submitted) = submitted {
+            submitted.reply.send(Err(is_being_granted(twin)));
         }
     }
 

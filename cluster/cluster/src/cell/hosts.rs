@@ -39,7 +39,7 @@ impl GroupHosts {
         methods: Arc<MethodCalls>,
         observers: Arc<EventBroadcaster>,
     ) -> Self {
-        cell.asks(directory.clone());
+        cell.set_directory(directory.clone());
         Self {
             directory,
             cell,
@@ -60,15 +60,15 @@ impl GroupHosts {
     }
 
     /// Sets the function that tells where gateways should go when this node no longer leads.
-    pub(crate) fn next_node(&self, next: impl Fn() -> Option<String> + Send + Sync + 'static) {
+    pub(crate) fn set_next_leader_lookup(&self, next: impl Fn() -> Option<String> + Send + Sync + 'static) {
         // Set once, when the node starts.
         let _ = self.next.set(Box::new(next));
     }
 
     /// Ends everything left from a previous leadership: gateways must reconnect, observers are reset, and open method
     /// calls get an unknown outcome.
-    fn end_what_began(&self) {
-        self.observers.begin_anew();
+    fn end_previous_leadership(&self) {
+        self.observers.reset_streams();
         self.sessions.hand_on(self.next.get().and_then(|next| next()).as_deref());
         self.methods.all_lost();
     }
@@ -81,7 +81,7 @@ impl LeadershipHooks for GroupHosts {
     fn begin(&self, lead: LeaderHandle) {
         let before = std::mem::replace(&mut *self.last_term.lock(), lead.term);
         if before != 0 && before != lead.term {
-            self.end_what_began();
+            self.end_previous_leadership();
         }
         if let Err(refusal) = self.directory.learn_sealed() {
             // Without the list of sealed sites, a moving site could be changed in two cells. So the cell does not start
@@ -104,7 +104,7 @@ impl LeadershipHooks for GroupHosts {
         if *self.serves.borrow() {
             // End the sessions first. Once `serves` is false, the server closes the remaining ones without the new
             // leader's address.
-            self.end_what_began();
+            self.end_previous_leadership();
             self.serves.send_replace(false);
         }
     }

@@ -37,7 +37,7 @@ impl CellHandle {
         reports: &ReportSelection,
         after: Option<Result<EventId, StreamResetReason>>,
     ) -> EventSubscription {
-        self.store.observe(after, self.store.life_of_events(), reports).await
+        self.store.observe(after, self.store.event_id_scope(), reports).await
     }
 
     /// Returns up to `count` events after `id` from the ring, for an observer that catches up in pages.

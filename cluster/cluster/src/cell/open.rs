@@ -133,7 +133,7 @@ impl OpenedCell {
         })
         .await?;
         let raft = group.raft();
-        hosts.next_node(move || {
+        hosts.set_next_leader_lookup(move || {
             let metrics = raft.server_metrics();
             let metrics = metrics.borrow_watched();
             let leader = metrics.current_leader.filter(|leader| *leader != metrics.id)?;

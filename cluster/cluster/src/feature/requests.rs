@@ -25,7 +25,7 @@ impl FeatureContext {
     /// several cells, the message names the cell.
     pub async fn ask<F: Feature>(&self, cell: CellId, request: F::Request) -> Result<F::Response, Refusal> {
         let response = match self.cell.node().cell(cell).filter(CellHandle::is_ready) {
-            Some(local) => answer_to_the_end::<F>(local.feature_context(), request).await,
+            Some(local) => answer_to_completion::<F>(local.feature_context(), request).await,
             None => self.ask_other_node::<F>(cell, request).await,
         };
         response.map_err(|refusal| match (refusal, self.name_of_cell(cell)) {
@@ -66,7 +66,7 @@ pub(crate) async fn answer_feature_request(node: &NodeHandle, bytes: &[u8]) -> O
 
 pub(super) async fn answer_encoded<F: Feature>(cell: FeatureContext, request: Vec<u8>) -> Vec<u8> {
     encode_response(&match rmp_serde::from_slice(&request) {
-        Ok(request) => answer_to_the_end::<F>(cell, request).await,
+        Ok(request) => answer_to_completion::<F>(cell, request).await,
         Err(error) => Err(Refusal::Invalid { message: error.to_string() }),
     })
 }
@@ -75,7 +75,7 @@ pub(super) async fn answer_encoded<F: Feature>(cell: FeatureContext, request: Ve
 ///
 /// **Invariant:** a request runs to completion even if its caller is cancelled. Otherwise the next request could read
 /// rows whose writes are still in flight.
-pub(super) async fn answer_to_the_end<F: Feature>(
+pub(super) async fn answer_to_completion<F: Feature>(
     cell: FeatureContext,
     request: F::Request,
 ) -> Result<F::Response, Refusal> {

@@ -17,12 +17,12 @@ use twin_wires::TestNetwork;
 
 /// The system clocks, with a wall clock that can be advanced.
 #[derive(Default)]
-struct PutForward {
+struct AdvanceableClock {
     clocks: SystemClock,
     by_ms: AtomicI64,
 }
 
-impl Clock for PutForward {
+impl Clock for AdvanceableClock {
     fn wall(&self) -> WallTime {
         WallTime::new(self.clocks.wall().get() + self.by_ms.load(Ordering::Relaxed))
     }
@@ -34,7 +34,7 @@ impl Clock for PutForward {
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn join_token_expires_after_an_hour_and_refuses_nodes_with_an_older_format() {
-    let (wires, clock) = (TestNetwork::new().unwrap(), Arc::<PutForward>::default());
+    let (wires, clock) = (TestNetwork::new().unwrap(), Arc::<AdvanceableClock>::default());
     let directory = tempfile::tempdir().unwrap();
     let disk = Arc::new(DirectoryDisk::new(directory.path()));
     let first = Member::found_by(clock.clone(), disk, directory, &wires).await;

@@ -28,7 +28,7 @@ fn options() -> ClusterOptions {
 }
 
 /// Sends an event named after its number, and retries like a gateway until it is acknowledged.
-async fn tell(world: &World, number: u64, payload_bytes: usize) {
+async fn send_event(world: &World, number: u64, payload_bytes: usize) {
     let payload = "x".repeat(payload_bytes);
     let begun = Instant::now();
     loop {
@@ -104,12 +104,12 @@ async fn oldest_events_are_deleted_over_the_limit_and_replays_report_the_gap() {
     let place = place(observation.begun_at);
     alarm(&world, "freezer", 1).await;
     for number in 1..=most {
-        tell(&world, number, EVENT_BYTES).await;
+        send_event(&world, number, EVENT_BYTES).await;
     }
     assert_eq!(replayed(&world, "label", place).await, ((1..=most).collect(), false), "there is room for all of them");
     let last = most + 20;
     for number in most + 1..=last {
-        tell(&world, number, EVENT_BYTES).await;
+        send_event(&world, number, EVENT_BYTES).await;
     }
     let bytes = |world: &World| world.cluster.stats().kept_event_bytes;
     until("the oldest are deleted", || bytes(&world) <= BYTES_MAX).await;
@@ -128,7 +128,7 @@ async fn oldest_events_are_deleted_over_the_limit_and_replays_report_the_gap() {
     let mut slow = replay(&world, "label", place);
     assert_eq!(next(&mut slow).await, (vec![first], true, true));
     for number in last + 1..=last + 5 {
-        tell(&world, number, EVENT_BYTES).await;
+        send_event(&world, number, EVENT_BYTES).await;
     }
     until("it goes on", || bytes(&world) <= BYTES_MAX).await;
     let (heard, is_said_again, _) = next(&mut slow).await;
@@ -141,26 +141,26 @@ async fn event_storage_starts_with_the_first_observer_and_stops_after_unobserved
     let world = World::with(options()).await;
     world.put("label").await;
     let bytes = |world: &World| world.cluster.stats().kept_event_bytes;
-    tell(&world, 1, 10).await;
+    send_event(&world, 1, 10).await;
     assert_eq!(bytes(&world), 0, "nobody will ask for it");
     let observation = world.cluster.observe(None).await;
     let last = observation.begun_at;
-    tell(&world, 2, 10).await;
+    send_event(&world, 2, 10).await;
     drop(observation);
     // The next leader knows that there was an observer, and keeps storing events.
     let world = world.restart_with(options()).await;
-    tell(&world, 3, 10).await;
+    send_event(&world, 3, 10).await;
     assert_eq!(replayed(&world, "label", place(last)).await, (vec![2, 3], false));
     // Send twice the limit: once to trigger the first deletion, and once more to displace everything stored by then.
     let end = 20 + 2 * BYTES_MAX / EVENT_BYTES as u64;
     for number in 4..=end {
-        tell(&world, number, EVENT_BYTES).await;
+        send_event(&world, number, EVENT_BYTES).await;
     }
     until("nothing is kept", || bytes(&world) == 0).await;
-    tell(&world, end + 1, 10).await;
+    send_event(&world, end + 1, 10).await;
     assert_eq!(bytes(&world), 0);
     let back = world.cluster.observe(Some(Ok(last))).await;
-    tell(&world, end + 2, 10).await;
+    send_event(&world, end + 2, 10).await;
     assert_eq!(replayed(&world, "label", back.heard.unwrap()).await, (vec![end + 2], true));
     assert_eq!(replayed(&world, "label", place(back.begun_at)).await, (vec![end + 2], false));
 }
@@ -171,13 +171,13 @@ async fn replay_resumes_after_an_event_id_across_leader_changes() {
     world.put("label").await;
     let mut observation = world.cluster.observe(None).await;
     for number in 1..=3 {
-        tell(&world, number, 10).await;
+        send_event(&world, number, 10).await;
     }
     let first = observation.events.recv().await.unwrap();
     world.cluster.usurp().await;
-    tell(&world, 4, 10).await;
+    send_event(&world, 4, 10).await;
     let world = world.restart().await;
-    tell(&world, 5, 10).await;
+    send_event(&world, 5, 10).await;
     let back = world.cluster.observe(Some(Ok(first.id))).await;
     assert!(back.reset.is_some() && back.missed.is_empty());
     assert_eq!(replayed(&world, "label", back.heard.unwrap()).await, (vec![2, 3, 4, 5], false));

@@ -93,7 +93,7 @@ async fn old_leaders_interrupted_deletion_spares_the_recreated_site() {
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn site_deletion_is_answered_promptly_when_the_leadership_is_lost() {
     let (three, begun) = (Three::start().await, Instant::now());
-    while !is_answered_at_the_end_of_the_lead(&three).await {
+    while !partition_leader_during_deletion(&three).await {
         assert!(begun.elapsed() < PATIENCE, "it is never cut off in time");
     }
     three.stop().await;
@@ -101,7 +101,7 @@ async fn site_deletion_is_answered_promptly_when_the_leadership_is_lost() {
 
 /// Partitions the leader while it deletes a site, and checks that the caller is answered. Returns `false` if the
 /// deletion got in first.
-async fn is_answered_at_the_end_of_the_lead(three: &Three) -> bool {
+async fn partition_leader_during_deletion(three: &Three) -> bool {
     let old = three.active(|_| true).await;
     let cluster = three.nodes[old].cluster.clone();
     let store = site("store-1");
@@ -176,7 +176,7 @@ async fn partitioned_leader_answers_unavailable_instead_of_stale_refusals() {
             // The test only tells `Unavailable` from other refusals, so any other will do.
             other => Refusal::Invalid { message: other.to_string() },
         };
-        let of_strangers = |not| match not {
+        let from_rejection = |not| match not {
             TokenRejection::Unavailable(refusal) => refusal,
             // A client takes any other rejection as permanent.
             other => Refusal::Invalid { message: format!("{other:?}") },
@@ -186,9 +186,9 @@ async fn partitioned_leader_answers_unavailable_instead_of_stale_refusals() {
         let asked: Vec<LocalBoxFuture<'_, Result<(), Refusal>>> = vec![
             Box::pin(async { cluster.registry().revoke_token(&no_token).await.map_err(of_tokens) }),
             Box::pin(async { cluster.registry().add_token(token("ci"), None).await.map(drop).map_err(of_tokens) }),
-            Box::pin(async { cluster.registry().admit_proven("twm.since.x").await.map(drop).map_err(of_strangers) }),
+            Box::pin(async { cluster.registry().admit_proven("twm.since.x").await.map(drop).map_err(from_rejection) }),
             Box::pin(async {
-                cluster.registry().admit_policy(&no_token, |_| true).await.map(drop).map_err(of_strangers)
+                cluster.registry().admit_policy(&no_token, |_| true).await.map(drop).map_err(from_rejection)
             }),
             Box::pin(async { cluster.sites().add_gateway(&store, &known, None).await.map(drop) }),
             Box::pin(async { cluster.sites().add_gateway(&nowhere, &known, None).await.map(drop) }),

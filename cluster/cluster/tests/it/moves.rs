@@ -236,7 +236,7 @@ async fn claim(cells: &Cells, site: &SiteId, id: &str, value: i64) -> Result<u64
 
 /// Repeatedly races two sites to create the same id, and sometimes deletes the twin. Runs at least 25 steps, and then
 /// until `may_end` holds.
-async fn quarrel(cells: &Cells, id: &str, sites: &[SiteId], mut random: Random, may_end: impl Fn() -> bool) {
+async fn race_for_id(cells: &Cells, id: &str, sites: &[SiteId], mut random: Random, may_end: impl Fn() -> bool) {
     let (mut owner, mut highest): (Option<SiteId>, u64) = (None, 0);
     for step in (0..i64::MAX).take_while(|step| *step < 25 || !may_end()) {
         if let Some(site) = owner.clone().filter(|_| random.below(3) == 0) {
@@ -287,13 +287,13 @@ async fn id_has_one_owner_and_rising_versions_while_moving_sites_compete_for_it(
     let (moved, begun) = (std::cell::Cell::new(0_usize), Instant::now());
     // Keep racing until enough moves have completed, however slow they are.
     let may_end = || moved.get() > 3 || begun.elapsed() > PATIENCE;
-    let quarrels = async {
-        let quarrels = (1..=6).map(|seed| {
+    let races = async {
+        let races = (1..=6).map(|seed| {
             let random = Random(seed * 0x9e37_79b9);
             let (cells, sites) = (&cells, &sites);
-            async move { quarrel(cells, &format!("id-{seed}"), sites, random, may_end).await }
+            async move { race_for_id(cells, &format!("id-{seed}"), sites, random, may_end).await }
         });
-        futures_util::future::join_all(quarrels).await;
+        futures_util::future::join_all(races).await;
         ends.store(true, std::sync::atomic::Ordering::Relaxed);
     };
     let moves = async {
@@ -311,7 +311,7 @@ async fn id_has_one_owner_and_rising_versions_while_moving_sites_compete_for_it(
             }
         }
     };
-    tokio::join!(moves, quarrels);
+    tokio::join!(moves, races);
     assert!(moved.get() > 3, "{} moves", moved.get());
     drop(cells);
     three.stop().await;

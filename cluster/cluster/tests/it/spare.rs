@@ -16,12 +16,12 @@ use twin_wires::{PartitionKind, TestNetwork};
 
 /// The system clocks, with a monotonic clock that can be advanced.
 #[derive(Default)]
-struct PutForward {
+struct AdvanceableClock {
     clocks: SystemClock,
     by_s: AtomicU64,
 }
 
-impl Clock for PutForward {
+impl Clock for AdvanceableClock {
     fn wall(&self) -> WallTime {
         self.clocks.wall()
     }
@@ -42,7 +42,7 @@ fn voters(view: &ClusterView) -> Vec<&str> {
 }
 
 /// Joins a new node, and waits until it has caught up.
-async fn joined(nodes: &[Member], clock: &Arc<PutForward>, name: &str, wires: &TestNetwork) -> Member {
+async fn joined(nodes: &[Member], clock: &Arc<AdvanceableClock>, name: &str, wires: &TestNetwork) -> Member {
     let directory = tempfile::tempdir().unwrap();
     let disk = Arc::new(DirectoryDisk::new(directory.path()));
     let (active, token) = surely(async || {
@@ -61,7 +61,7 @@ async fn joined(nodes: &[Member], clock: &Arc<PutForward>, name: &str, wires: &T
 
 #[twin_sim_kernel::test(flavor = "multi_thread", worker_threads = 4)]
 async fn learner_replaces_a_voter_that_stays_offline() {
-    let (wires, clock) = (TestNetwork::new().unwrap(), Arc::<PutForward>::default());
+    let (wires, clock) = (TestNetwork::new().unwrap(), Arc::<AdvanceableClock>::default());
     let directory = tempfile::tempdir().unwrap();
     let disk = Arc::new(DirectoryDisk::new(directory.path()));
     let mut nodes = vec![Member::found_by(clock.clone(), disk, directory, &wires).await];

@@ -35,7 +35,7 @@ impl EventStream {
             return Ok(next);
         }
         let event = self.events.recv().await?;
-        event.upgrade().ok_or_else(|| RecvError::Lagged(self.pass_missed()))
+        event.upgrade().ok_or_else(|| RecvError::Lagged(self.skip_missed()))
     }
 
     /// Returns the next event without waiting.
@@ -47,11 +47,11 @@ impl EventStream {
             return Ok(next);
         }
         let event = self.events.try_recv()?;
-        event.upgrade().ok_or_else(|| TryRecvError::Lagged(self.pass_missed()))
+        event.upgrade().ok_or_else(|| TryRecvError::Lagged(self.skip_missed()))
     }
 
     /// Skips any further missed events after a first one, and returns how many were missed in all.
-    fn pass_missed(&mut self) -> u64 {
+    fn skip_missed(&mut self) -> u64 {
         let mut missed = 1;
         loop {
             match self.events.try_recv().map(|event| event.upgrade()) {

@@ -31,7 +31,7 @@ impl TwinFollowers {
     }
 
     /// Whether the twin has a follower.
-    pub(crate) fn follow_any(&self, twin: &TwinId) -> bool {
+    pub(crate) fn is_followed(&self, twin: &TwinId) -> bool {
         self.count() > 0 && self.twins.lock().contains_key(twin)
     }
 
@@ -95,7 +95,7 @@ mod tests {
         let followers = Arc::<TwinFollowers>::default();
         let (one, other) = (TwinId::new("one").unwrap(), TwinId::new("other").unwrap());
         let (mut first, mut second) = (followers.follow(&one).unwrap(), followers.follow(&one).unwrap());
-        assert!(followers.follow_any(&one) && !followers.follow_any(&other));
+        assert!(followers.is_followed(&one) && !followers.is_followed(&other));
         followers.wake(&other);
         assert!(first.stirred().now_or_never().is_none());
         followers.wake(&one);
@@ -106,7 +106,7 @@ mod tests {
         followers.wake(&one);
         assert!(second.stirred().now_or_never().is_some());
         drop(second);
-        assert!(!followers.follow_any(&one) && followers.twins.lock().is_empty() && followers.count() == 0);
+        assert!(!followers.is_followed(&one) && followers.twins.lock().is_empty() && followers.count() == 0);
     }
 
     #[test]

@@ -79,7 +79,7 @@ struct BroadcasterState {
     events: broadcast::Sender<Weak<EventWithId>>,
     ring: EventRing,
     /// The time of the first event that found no observer since the last one left.
-    alone_since: Option<Duration>,
+    unobserved_since: Option<Duration>,
     /// The position that [`EventId::BEGINNING`] stands for, if this node led the cell when it was new.
     beginning: Option<EventId>,
 }
@@ -108,7 +108,7 @@ impl EventBroadcaster {
             kept: Mutex::new(BroadcasterState {
                 events: broadcast::Sender::new(OBSERVER_BACKLOG_MAX),
                 ring: EventRing::new(start),
-                alone_since: None,
+                unobserved_since: None,
                 beginning: None,
             }),
             followers: Arc::default(),
@@ -124,12 +124,12 @@ impl EventBroadcaster {
     ///
     /// An observer that subscribes and then reads the twin misses no later report: the read and the report both take
     /// the twin's lock after the subscription's flag was set.
-    pub(crate) fn hear_of(&self, twin: &TwinId, site: Option<&SiteId>) -> bool {
-        self.reports.include(twin, site) || self.followers.follow_any(twin) || self.watchers.watch_any(twin)
+    pub(crate) fn wants_reports_of(&self, twin: &TwinId, site: Option<&SiteId>) -> bool {
+        self.reports.include(twin, site) || self.followers.is_followed(twin) || self.watchers.is_watched(twin)
     }
 
     /// Whether there is an observer, or recently was one.
-    pub(crate) fn are_there(&self) -> bool {
+    pub(crate) fn has_observers(&self) -> bool {
         self.watched.load(Ordering::Relaxed)
     }
 
@@ -178,7 +178,7 @@ impl EventBroadcaster {
             }
             _ => (after, after.and_then(Result::ok).and_then(|id| id.kept).filter(is_of_here)),
         };
-        kept.alone_since = None;
+        kept.unobserved_since = None;
         kept.ring.live(life);
         let is_first = !self.watched.swap(true, Ordering::Relaxed);
         if is_first {
@@ -224,7 +224,7 @@ impl EventBroadcaster {
 
     /// Restarts the event stream, since another node may have led and committed events meanwhile. Open subscriptions
     /// end, and an observer that resumes gets a reset.
-    pub(crate) fn begin_anew(&self) {
+    pub(crate) fn reset_streams(&self) {
         self.restart(None);
     }
 
@@ -302,11 +302,11 @@ impl EventBroadcaster {
             self.reports.sweep(self.clock.monotonic());
         }
         if kept.events.send(Arc::downgrade(&observed)).is_ok() {
-            kept.alone_since = None;
+            kept.unobserved_since = None;
             return;
         }
         let now = self.clock.monotonic();
-        let since = *kept.alone_since.get_or_insert(now);
+        let since = *kept.unobserved_since.get_or_insert(now);
         if now.saturating_sub(since) >= RESUMABLE_FOR {
             kept.ring.forget();
             self.reports.clear();
@@ -384,20 +384,20 @@ mod tests {
     #[test]
     fn ring_expires_without_observers_and_a_late_resume_gets_a_reset() {
         let (observers, clock) = observers();
-        assert!(!observers.hear_of(&twin(), None));
+        assert!(!observers.wants_reports_of(&twin(), None));
         let first = observers.observe(None, 1, &ReportSelection::All);
         let last = first.begun_at;
         drop(first);
         observers.notify(event());
         clock.advance(RESUMABLE_FOR / 2);
         observers.notify(event());
-        assert!(observers.hear_of(&twin(), None));
+        assert!(observers.wants_reports_of(&twin(), None));
         assert_eq!(observers.observe(Some(Ok(last)), 1, &ReportSelection::All).missed.len(), 2);
         // That observer left at once, so the timeout starts again.
         observers.notify(event());
         clock.advance(RESUMABLE_FOR);
         observers.notify(event());
-        assert!(!observers.hear_of(&twin(), None), "nobody came back");
+        assert!(!observers.wants_reports_of(&twin(), None), "nobody came back");
         observers.notify(event());
         // The id of the last recorded event. One more event followed, which was not recorded.
         let newest = EventId { number: last.number + 4, ..last };
@@ -436,15 +436,15 @@ mod tests {
         let site = SiteId::default_site();
         let of_site = ReportSelection::Site(site.clone());
         let _stays = observers.observe(None, 1, &ReportSelection::None);
-        assert!(!observers.hear_of(&twin(), Some(&site)));
+        assert!(!observers.wants_reports_of(&twin(), Some(&site)));
         let last = observers.observe(None, 1, &of_site).begun_at;
-        assert!(observers.hear_of(&twin(), Some(&site)));
+        assert!(observers.wants_reports_of(&twin(), Some(&site)));
         assert_eq!(observers.observe(Some(Ok(last)), 1, &of_site).reset, None);
         for _ in 0..2 {
             clock.advance(RESUMABLE_FOR);
             observers.observe(None, 1, &ReportSelection::None);
         }
-        assert!(!observers.hear_of(&twin(), Some(&site)));
+        assert!(!observers.wants_reports_of(&twin(), Some(&site)));
         // No event was recorded since, and another observer subscribes to the site first.
         let other = observers.observe(None, 1, &of_site);
         assert_eq!(observers.observe(Some(Ok(last)), 1, &of_site).reset, Some(StreamResetReason::TooOld));
@@ -456,7 +456,7 @@ mod tests {
     fn follower_enables_report_events_only_for_its_twin() {
         let (observers, _) = observers();
         let _follower = observers.followers().follow(&twin()).unwrap();
-        assert!(observers.hear_of(&twin(), None));
-        assert!(!observers.hear_of(&TwinId::new("other").unwrap(), None));
+        assert!(observers.wants_reports_of(&twin(), None));
+        assert!(!observers.wants_reports_of(&TwinId::new("other").unwrap(), None));
     }
 }

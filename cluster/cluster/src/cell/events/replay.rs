@@ -174,7 +174,7 @@ pub(crate) struct EventReplayer {
     pub(crate) reader: GroupReader,
     pub(crate) observers: Arc<EventBroadcaster>,
     pub(crate) runtime: Handle,
-    pub(crate) places: Arc<Semaphore>,
+    pub(crate) permits: Arc<Semaphore>,
 }
 
 /// A paged replay of the stored events after a given one. Holds no lock or snapshot between pages.
@@ -186,7 +186,7 @@ pub struct EventReplay {
     site_incarnations: SiteIncarnations,
     /// Whether the observer may have missed events, because its starting position is unknown.
     lacks_some: bool,
-    is_lack_told: bool,
+    is_gap_reported: bool,
 }
 
 /// The current incarnations of the sites that an observer is limited to.
@@ -217,7 +217,7 @@ impl EventReplay {
             wants,
             site_incarnations: Arc::default(),
             lacks_some,
-            is_lack_told: false,
+            is_gap_reported: false,
         }
     }
 
@@ -233,9 +233,9 @@ impl EventReplay {
 
     /// Reads the next page. Cancel safe.
     pub async fn next_page(&mut self) -> Result<ReplayPage, Refusal> {
-        let EventReplayer { reader, observers, runtime, places } = self.replays.clone();
+        let EventReplayer { reader, observers, runtime, permits } = self.replays.clone();
         // The semaphore is never closed.
-        let place = places.acquire_owned().await;
+        let place = permits.acquire_owned().await;
         let after = self.after;
         let wants = Arc::clone(&self.wants);
         let site_incarnations = Arc::clone(&self.site_incarnations);
@@ -247,8 +247,8 @@ impl EventReplay {
         });
         let (mut page, up_to) = read.await.unwrap_or_else(|_| Err(owner_changed()))?;
         self.after = up_to;
-        page.lacks_some = (page.lacks_some || self.lacks_some) && !self.is_lack_told;
-        self.is_lack_told |= page.lacks_some;
+        page.lacks_some = (page.lacks_some || self.lacks_some) && !self.is_gap_reported;
+        self.is_gap_reported |= page.lacks_some;
         Ok(page)
     }
 }

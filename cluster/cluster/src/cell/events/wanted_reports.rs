@@ -60,7 +60,7 @@ struct ReportSubscriptions {
 /// The report subscriptions of a cell's observers.
 #[derive(Debug, Default)]
 pub(super) struct WantedReports {
-    wishes: RwLock<ReportSubscriptions>,
+    subscriptions: RwLock<ReportSubscriptions>,
     /// With `has_named`, a summary of the subscriptions that lets most reports skip their lock.
     has_all: AtomicBool,
     has_named: AtomicBool,
@@ -73,56 +73,56 @@ impl WantedReports {
             return true;
         }
         self.has_named.load(Ordering::Relaxed) && {
-            let wishes = self.wishes.read();
-            site.is_none_or(|site| wishes.sites.contains_key(site)) || wishes.twins.contains_key(twin)
+            let subscriptions = self.subscriptions.read();
+            site.is_none_or(|site| subscriptions.sites.contains_key(site)) || subscriptions.twins.contains_key(twin)
         }
     }
 
     /// Adds a subscription. Returns its guard, and the ring number after which none of these reports is missing.
     /// `begin` supplies that number if the reports had no subscriber so far.
     pub(super) fn add(&self, wanted: &ReportSelection, begin: impl FnOnce() -> u64) -> (ReportSubscriptionGuard, u64) {
-        let mut guard = self.wishes.write();
-        let wishes = &mut *guard;
-        let of_all = wishes.all.as_ref().map(|wish| wish.since);
+        let mut guard = self.subscriptions.write();
+        let subscriptions = &mut *guard;
+        let of_all = subscriptions.all.as_ref().map(|subscription| subscription.since);
         let new = || ReportSubscription::new(of_all.unwrap_or_else(begin));
-        let has_room = wishes.sites.len() + wishes.twins.len() < WANTED_REPORTS_NAMED_MAX;
-        let wish = match wanted {
+        let has_room = subscriptions.sites.len() + subscriptions.twins.len() < WANTED_REPORTS_NAMED_MAX;
+        let subscription = match wanted {
             ReportSelection::None => return (ReportSubscriptionGuard::default(), 0),
-            ReportSelection::Site(site) if has_room || wishes.sites.contains_key(site) => {
-                wishes.sites.entry(site.clone()).or_insert_with(new)
+            ReportSelection::Site(site) if has_room || subscriptions.sites.contains_key(site) => {
+                subscriptions.sites.entry(site.clone()).or_insert_with(new)
             }
-            ReportSelection::Twin(twin) if has_room || wishes.twins.contains_key(twin) => {
-                wishes.twins.entry(twin.clone()).or_insert_with(new)
+            ReportSelection::Twin(twin) if has_room || subscriptions.twins.contains_key(twin) => {
+                subscriptions.twins.entry(twin.clone()).or_insert_with(new)
             }
             ReportSelection::Site(_) | ReportSelection::Twin(_) | ReportSelection::All => {
-                wishes.all.get_or_insert_with(new)
+                subscriptions.all.get_or_insert_with(new)
             }
         };
-        wish.left_at = None;
-        let added = (wish.hold.clone(), wish.since);
-        self.publish(wishes);
+        subscription.left_at = None;
+        let added = (subscription.hold.clone(), subscription.since);
+        self.publish(subscriptions);
         added
     }
 
     /// Drops the subscriptions that no observer has held for [`RESUMABLE_FOR`].
     pub(super) fn sweep(&self, now: Duration) {
-        let mut wishes = self.wishes.write();
-        wishes.all.take_if(|wish| !wish.lasts(now));
-        wishes.sites.retain(|_, wish| wish.lasts(now));
-        wishes.twins.retain(|_, wish| wish.lasts(now));
-        self.publish(&wishes);
+        let mut subscriptions = self.subscriptions.write();
+        subscriptions.all.take_if(|subscription| !subscription.lasts(now));
+        subscriptions.sites.retain(|_, subscription| subscription.lasts(now));
+        subscriptions.twins.retain(|_, subscription| subscription.lasts(now));
+        self.publish(&subscriptions);
     }
 
     /// Drops all subscriptions, when the ring stops recording or restarts.
     pub(super) fn clear(&self) {
-        let mut wishes = self.wishes.write();
-        *wishes = ReportSubscriptions::default();
-        self.publish(&wishes);
+        let mut subscriptions = self.subscriptions.write();
+        *subscriptions = ReportSubscriptions::default();
+        self.publish(&subscriptions);
     }
 
-    fn publish(&self, wishes: &ReportSubscriptions) {
-        self.has_all.store(wishes.all.is_some(), Ordering::Relaxed);
-        self.has_named.store(!wishes.sites.is_empty() || !wishes.twins.is_empty(), Ordering::Relaxed);
+    fn publish(&self, subscriptions: &ReportSubscriptions) {
+        self.has_all.store(subscriptions.all.is_some(), Ordering::Relaxed);
+        self.has_named.store(!subscriptions.sites.is_empty() || !subscriptions.twins.is_empty(), Ordering::Relaxed);
     }
 }
 
@@ -176,6 +176,6 @@ mod tests {
             wanted.add(&ReportSelection::Twin(twin(&format!("t{number}"))), || 1);
         }
         assert!(wanted.include(&twin("other"), Some(&site("s"))));
-        assert_eq!(wanted.wishes.read().twins.len(), WANTED_REPORTS_NAMED_MAX);
+        assert_eq!(wanted.subscriptions.read().twins.len(), WANTED_REPORTS_NAMED_MAX);
     }
 }

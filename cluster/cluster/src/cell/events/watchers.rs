@@ -42,7 +42,7 @@ impl TwinWatchers {
     }
 
     /// Is this twin watched?
-    pub(crate) fn watch_any(&self, twin: &TwinId) -> bool {
+    pub(crate) fn is_watched(&self, twin: &TwinId) -> bool {
         self.count.load(Ordering::Relaxed) > 0 && self.table.lock().twins.contains_key(twin)
     }
 
@@ -94,13 +94,13 @@ mod tests {
         let (one, other) = (TwinId::new("one").unwrap(), TwinId::new("other").unwrap());
         let told = [Arc::<Told>::default(), Arc::<Told>::default()];
         let [first, second] = told.each_ref().map(|told| watchers.watch(&one, told.clone()).unwrap());
-        assert!(watchers.watch_any(&one) && !watchers.watch_any(&other));
+        assert!(watchers.is_watched(&one) && !watchers.is_watched(&other));
         watchers.tell(&other);
         watchers.tell(&one);
         drop(first);
         watchers.tell(&one);
         assert_eq!(told.map(|told| told.0.load(Ordering::Relaxed)), [1, 2]);
         drop(second);
-        assert!(!watchers.watch_any(&one) && watchers.table.lock().twins.is_empty());
+        assert!(!watchers.is_watched(&one) && watchers.table.lock().twins.is_empty());
     }
 }

@@ -134,7 +134,7 @@ impl CellGateways {
     ) -> Result<Option<[u8; 32]>, Refusal> {
         let _adding = self.adding.lock().await;
         let writing = self.lock(gateway).await?;
-        let (before, keys, evicted) = newest(&writing, self.room_for(gateway, once)).await?;
+        let (before, keys, evicted) = newest(&writing, self.prepare_add(gateway, once)).await?;
         let mut changes: Vec<RowChange> = evicted.into_iter().collect();
         let (secret, key) = new_key(key, random)?;
         let mut row = match before {
@@ -173,7 +173,7 @@ impl CellGateways {
 
     /// Prepares a new gateway. Returns the row of a removed gateway with that name, the updated idempotency keys, and
     /// the deletion of another removed gateway's row if the site is at its limit.
-    fn room_for(&self, gateway: &GatewayId, once: Option<KeyedChange>) -> Result<RoomForGateway, Refusal> {
+    fn prepare_add(&self, gateway: &GatewayId, once: Option<KeyedChange>) -> Result<PreparedGateway, Refusal> {
         let before = self.row(gateway)?;
         let rows = self.rows_of_site(&gateway.site)?;
         // The idempotency key's scope is the site, so reusing it for another gateway name is an error, as it is for
@@ -185,7 +185,7 @@ impl CellGateways {
             return Err(Refusal::KeyReused { key: once.key.to_string(), used_for });
         }
         let mut keys = before.as_ref().map(|row| row.keys.clone()).unwrap_or_default();
-        self.spend(gateway, &mut keys, once)?;
+        self.use_idempotency_key(gateway, &mut keys, once)?;
         if before.as_ref().is_some_and(|row| !row.removed) {
             return Err(Refusal::GatewayExists { site: gateway.site.clone(), name: gateway.name.clone() });
         }
@@ -219,7 +219,7 @@ impl CellGateways {
     ) -> Result<(Option<[u8; 32]>, GatewayRow), Refusal> {
         let writing = self.lock(gateway).await?;
         let mut row = self.known(&writing, gateway).await?;
-        newest(&writing, self.spend(gateway, &mut row.keys, once)).await?;
+        newest(&writing, self.use_idempotency_key(gateway, &mut row.keys, once)).await?;
         let (secret, key) = new_key(key, random)?;
         let before = row.key();
         row.set_key(key);
@@ -236,7 +236,7 @@ impl CellGateways {
     /// **Invariant:** an idempotency key creates a gateway's credentials only once, even if the gateway was removed
     /// since. The first secret is not stored and cannot be returned again, and a second one would invalidate the first,
     /// which may be in use.
-    fn spend(
+    fn use_idempotency_key(
         &self,
         gateway: &GatewayId,
         keys: &mut UsedIdempotencyKeys,
@@ -359,7 +359,7 @@ pub(crate) struct CommittedHello<'a> {
 }
 
 /// The row of a removed gateway with the same name, the used idempotency keys, and the deletion of an evicted row.
-type RoomForGateway = (Option<GatewayRow>, UsedIdempotencyKeys, Option<RowChange>);
+type PreparedGateway = (Option<GatewayRow>, UsedIdempotencyKeys, Option<RowChange>);
 
 pub(super) fn not_found(gateway: &GatewayId) -> Refusal {
     Refusal::GatewayNotFound { site: gateway.site.clone(), name: gateway.name.clone() }

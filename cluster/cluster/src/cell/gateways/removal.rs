@@ -33,7 +33,7 @@ impl CellGateways {
     }
 
     /// Clears a removed gateway's mark once its twins are deleted. Idempotent.
-    pub(crate) async fn twins_are_gone(&self, lead: &LeaderHandle, gateway: &GatewayId) -> Result<(), Refusal> {
+    pub(crate) async fn finish_twin_deletion(&self, lead: &LeaderHandle, gateway: &GatewayId) -> Result<(), Refusal> {
         let writing = self.lock_under(lead, gateway).await?;
         match self.row(gateway)? {
             Some(row) if row.loses_twins => put(&writing, gateway, &GatewayRow { loses_twins: false, ..row }).await,
@@ -54,7 +54,7 @@ impl CellGateways {
     }
 
     /// Lists the removed gateways whose twins are being deleted. Reads the rows of all gateways.
-    pub(crate) fn all_that_lose_twins(&self) -> Result<Vec<GatewayId>, Refusal> {
+    pub(crate) fn pending_twin_deletions(&self) -> Result<Vec<GatewayId>, Refusal> {
         let mut found = Vec::new();
         let mut after: Option<Bytes> = None;
         loop {

@@ -93,19 +93,19 @@ impl GatewayRow {
     }
 
     /// The previous key, if it is still valid.
-    pub(crate) fn ending_now(&self, now: WallTime) -> Option<ReplacedGatewayKey> {
+    pub(crate) fn previous_key_at(&self, now: WallTime) -> Option<ReplacedGatewayKey> {
         self.ending.filter(|ending| now < ending.until)
     }
 
     /// The credential against which a hello is verified.
     pub(crate) fn credential(self, now: WallTime) -> GatewayCredential {
         let key = self.key();
-        let ending_key = self.ending_now(now).map(|ending| ending.key());
+        let ending_key = self.previous_key_at(now).map(|ending| ending.key());
         GatewayCredential { product_key: self.product_key, key, ending_key, now }
     }
 
     /// Whether `key` is valid at `now`, as the current key or the unexpired previous one.
     pub(crate) fn takes(&self, key: &GatewayKey, now: WallTime) -> bool {
-        self.key() == *key || self.ending_now(now).is_some_and(|ending| ending.key() == *key)
+        self.key() == *key || self.previous_key_at(now).is_some_and(|ending| ending.key() == *key)
     }
 }

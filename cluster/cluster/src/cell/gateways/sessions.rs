@@ -241,7 +241,7 @@ impl GatewaySessions {
     }
 
     /// Sends a gateway the state of its site's uplink, if it is connected.
-    pub(crate) fn tell_uplink(&self, gateway: &GatewayId, uplink: Uplink) {
+    pub(crate) fn send_uplink(&self, gateway: &GatewayId, uplink: Uplink) {
         if let Some(session) = self.table.read().open.get(gateway) {
             session.downlink.uplink(uplink);
         }
@@ -307,9 +307,9 @@ impl GatewaySessions {
     /// Whether the gateway can no longer hold the uplink: it is connected through a proxy, or has been offline for
     /// [`TAKEOVER_AFTER`]. `since` is the start of this node's leadership.
     pub(crate) fn has_lost_link(&self, gateway: &GatewayId, since: Duration) -> bool {
-        let is_carried =
+        let is_proxied =
             self.look(gateway, |session, _| session.map(|session| matches!(session.hello.way, LinkRoute::Via(_))));
-        is_carried.unwrap_or_else(|| self.is_gone(gateway, since))
+        is_proxied.unwrap_or_else(|| self.is_gone(gateway, since))
     }
 
     /// Ends a gateway's session unless `takes` accepts the key that opened it. Returns whether the session was ended.

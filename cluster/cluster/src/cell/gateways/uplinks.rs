@@ -22,7 +22,7 @@ struct UplinkArbiterState {
     /// The changes of holder, for each site whose uplink one gateway holds.
     changes: HashMap<SiteId, HolderChanges>,
     /// Sites for which a broadcast of the uplink's state is scheduled.
-    telling: HashSet<SiteId>,
+    scheduled_broadcasts: HashSet<SiteId>,
     /// Stopping gateways whose release of the uplink is in progress.
     releasing: HashSet<GatewayId>,
     /// Pinned gateways whose last claim was refused because fewer neighbours reach them than reach the holder.
@@ -109,13 +109,13 @@ impl UplinkArbiter {
     }
 
     /// Marks a broadcast to the site's gateways as scheduled. Returns `false` if one already is.
-    pub(crate) fn begin_telling(&self, site: &SiteId) -> bool {
-        self.0.lock().telling.insert(site.clone())
+    pub(crate) fn schedule_broadcast(&self, site: &SiteId) -> bool {
+        self.0.lock().scheduled_broadcasts.insert(site.clone())
     }
 
     /// Clears the mark of a scheduled broadcast, just before it is sent.
-    pub(crate) fn end_telling(&self, site: &SiteId) {
-        self.0.lock().telling.remove(site);
+    pub(crate) fn clear_scheduled_broadcast(&self, site: &SiteId) {
+        self.0.lock().scheduled_broadcasts.remove(site);
     }
 
     /// Drops the state of a site that has left the cell.

@@ -94,7 +94,7 @@ impl<O: GrainOwner> ActivationWorker<O> {
         self.grains = warm;
         self.queue.push_cold(&self.owner, cold);
         if !self.grains.is_empty() {
-            self.carry_out(Vec::new());
+            self.run_queued(Vec::new());
         }
     }
 
@@ -118,25 +118,25 @@ impl<O: GrainOwner> ActivationWorker<O> {
                         Err(refusal) => self.owner.grains().fail(&pending, &refusal),
                     }
                 }
-                self.carry_out(loaded);
+                self.run_queued(loaded);
             }
         }
     }
 
     /// Runs the grains' queued commands. `loaded` has the newly loaded twin of each grain, or is empty if all grains
     /// are already loaded.
-    fn carry_out(&mut self, loaded: Vec<Twin>) {
+    fn run_queued(&mut self, loaded: Vec<Twin>) {
         let owner = Arc::clone(&self.owner);
         let table = owner.grains();
         let now = table.clock().wall();
         let mut turns = TurnBatch::new(&owner, now);
         let mut loaded = loaded.into_iter();
         for pending in &self.grains {
-            let seat = match loaded.next() {
+            let guard = match loaded.next() {
                 Some(twin) => pending.grain.settle_in(&*owner, twin, now),
                 None => pending.grain.sit(),
             };
-            turns.take_all(seat, table.take_waiting(pending));
+            turns.take_all(guard, table.take_waiting(pending));
         }
         turns.give();
         drop(turns);

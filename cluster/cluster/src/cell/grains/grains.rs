@@ -58,7 +58,7 @@ struct ActiveGrain {
 /// Commands in submission order.
 #[derive(Default)]
 struct QueuedCommands {
-    asks: VecDeque<QueuedCommand<CommitPermit>>,
+    queue: VecDeque<QueuedCommand<CommitPermit>>,
 }
 
 /// The result of trying to lock a grain.
@@ -154,7 +154,7 @@ impl<O: GrainOwner> GrainTable<O> {
         BatchContext { admission, span }: BatchContext,
     ) {
         let mut turns = TurnBatch::new(owner, self.clock.wall());
-        let mut seated = LockedCommands::new();
+        let mut locked = LockedCommands::new();
         let mut pending = PendingGrains::default();
         let mut count = 0;
         for (twin, command, reply) in commands {
@@ -164,37 +164,37 @@ impl<O: GrainOwner> GrainTable<O> {
             // Lock the grain under the shard's lock. This orders the commands of one twin, and keeps the grain in the
             // table.
             let mut tried = shard.lock().try_sit(&twin, &is_current);
-            if matches!(tried, TryLockOutcome::Held) && !(seated.is_empty() && turns.is_empty()) {
+            if matches!(tried, TryLockOutcome::Held) && !(locked.is_empty() && turns.is_empty()) {
                 // This batch may hold the grain's lock itself. Finish its turns so far, and try again.
-                turns.take_seated(&mut seated, &admission, &span);
+                turns.take_seated(&mut locked, &admission, &span);
                 turns.give();
                 tried = shard.lock().try_sit(&twin, &is_current);
             }
             if matches!(tried, TryLockOutcome::Behind)
-                && let Some(seat) = self.activate_in_place(owner, &is_current, &twin)
+                && let Some(guard) = self.activate_in_place(owner, &is_current, &twin)
             {
-                tried = TryLockOutcome::Taken(seat);
+                tried = TryLockOutcome::Taken(guard);
                 self.make_room(owner, std::slice::from_ref(&twin));
             }
-            if let TryLockOutcome::Taken(seat) = tried {
-                seated.push((seat, command, reply));
-                if seated.len() == SEATED_MAX {
-                    turns.take_seated(&mut seated, &admission, &span);
+            if let TryLockOutcome::Taken(guard) = tried {
+                locked.push((guard, command, reply));
+                if locked.len() == SEATED_MAX {
+                    turns.take_seated(&mut locked, &admission, &span);
                 }
                 continue;
             }
-            let ask = QueuedCommand { command, reply, admission: admission.clone(), span: span.clone() };
+            let queued = QueuedCommand { command, reply, admission: admission.clone(), span: span.clone() };
             let mut shard = shard.lock();
             // A refusal is sent only after the shard's lock is released.
             match self.activated(&mut shard, owner, &is_current, &twin) {
-                Ok(active) => pending[hash / GRAIN_SHARDS % ACTIVATORS].extend(active.wait(twin, ask)),
+                Ok(active) => pending[hash / GRAIN_SHARDS % ACTIVATORS].extend(active.wait(twin, queued)),
                 Err(refusal) => {
                     drop(shard);
-                    ask.reply.send(Err(refusal));
+                    queued.reply.send(Err(refusal));
                 }
             }
         }
-        turns.take_seated(&mut seated, &admission, &span);
+        turns.take_seated(&mut locked, &admission, &span);
         drop(turns);
         self.activate(owner, pending);
         self.counters.commands.fetch_add(count, Ordering::Relaxed);
@@ -222,13 +222,13 @@ impl<O: GrainOwner> GrainTable<O> {
         twins: impl Iterator<Item = &'a TwinId>,
         is_current: impl Fn() -> bool,
     ) -> Result<Vec<GrainGuard>, Vec<TwinId>> {
-        let mut seats = Vec::new();
+        let mut guards = Vec::new();
         let mut unloaded = Vec::new();
         let mut has_all = true;
         for twin in twins {
             let mut shard = self.shard(twin).lock();
-            if let TryLockOutcome::Taken(seat) = shard.try_sit(twin, &is_current) {
-                seats.push(seat);
+            if let TryLockOutcome::Taken(guard) = shard.try_sit(twin, &is_current) {
+                guards.push(guard);
                 continue;
             }
             has_all = false;
@@ -239,8 +239,8 @@ impl<O: GrainOwner> GrainTable<O> {
         if !has_all {
             return Err(unloaded);
         }
-        self.counters.commands.fetch_add(seats.len() as u64, Ordering::Relaxed);
-        Ok(seats)
+        self.counters.commands.fetch_add(guards.len() as u64, Ordering::Relaxed);
+        Ok(guards)
     }
 
     /// Hands grains with queued commands to their activators.
@@ -264,17 +264,17 @@ impl<O: GrainOwner> GrainTable<O> {
             return Err(owner_changed());
         }
         if shard.grains.get(twin).is_none_or(|active| active.grain.is_broken()) {
-            self.put_new(shard, owner, twin)?;
+            self.insert_new(shard, owner, twin)?;
         }
         shard.grains.get_mut(twin).ok_or_else(owner_changed)
     }
 
     /// Puts a new grain for the twin into the table.
-    fn put_new(&self, shard: &mut GrainShard, owner: &O, twin: &TwinId) -> Result<(), Refusal> {
+    fn insert_new(&self, shard: &mut GrainShard, owner: &O, twin: &TwinId) -> Result<(), Refusal> {
         // A grain whose step panicked is broken but still in the table. Replace it only once it has no queued commands
         // and all its commits are applied, so that the new grain reads them.
         if let Some(broken) = shard.grains.get(twin) {
-            if !is_quiet(broken, owner) {
+            if !is_idle(broken, owner) {
                 return Err(owner_changed());
             }
             shard.grains.swap_remove(twin);
@@ -297,7 +297,7 @@ impl<O: GrainOwner> GrainTable<O> {
         let active = shard.grains.get_mut(twin).filter(|active| active.grain.is(grain));
         active
             .and_then(|active| active.waiting.as_mut())
-            .map(|waiting| std::mem::take(&mut waiting.asks))
+            .map(|waiting| std::mem::take(&mut waiting.queue))
             .unwrap_or_default()
     }
 
@@ -305,7 +305,7 @@ impl<O: GrainOwner> GrainTable<O> {
     pub(super) fn still_waits(&self, PendingGrain { twin, grain }: &PendingGrain) -> bool {
         let mut shard = self.shard(twin).lock();
         let Some(active) = shard.grains.get_mut(twin).filter(|active| active.grain.is(grain)) else { return false };
-        let waits = active.waiting.as_ref().is_some_and(|waiting| !waiting.asks.is_empty());
+        let waits = active.waiting.as_ref().is_some_and(|waiting| !waiting.queue.is_empty());
         if !waits {
             active.waiting = None;
         }
@@ -326,8 +326,8 @@ impl<O: GrainOwner> GrainTable<O> {
             self.active.fetch_sub(1, Ordering::Relaxed);
         }
         drop(shard);
-        for ask in waiting.into_iter().flat_map(|waiting| waiting.asks) {
-            ask.reply.send(Err(refusal.clone()));
+        for queued in waiting.into_iter().flat_map(|waiting| waiting.queue) {
+            queued.reply.send(Err(refusal.clone()));
         }
     }
 
@@ -335,13 +335,13 @@ impl<O: GrainOwner> GrainTable<O> {
     pub(crate) fn passivate(&self, owner: &O, twin: &TwinId) -> bool {
         let mut shard = self.shard(twin).lock();
         let Some(active) = shard.grains.get(twin) else { return true };
-        let is_quiet = is_quiet(active, owner);
-        let gone = if is_quiet { shard.grains.swap_remove(twin) } else { None };
+        let is_idle = is_idle(active, owner);
+        let gone = if is_idle { shard.grains.swap_remove(twin) } else { None };
         drop(shard);
         if gone.is_some() {
             self.count_passivated();
         }
-        is_quiet
+        is_idle
     }
 
     fn count_passivated(&self) {
@@ -350,7 +350,7 @@ impl<O: GrainOwner> GrainTable<O> {
     }
 
     /// Discards all grains, their queued commands, and the packed twins.
-    pub(crate) fn throw_away(&self, reader: &GroupReader) {
+    pub(crate) fn discard_all(&self, reader: &GroupReader) {
         let mut gone = Vec::with_capacity(GRAIN_SHARDS);
         for shard in &self.shards {
             let grains = std::mem::take(&mut shard.lock().grains);
@@ -383,9 +383,9 @@ impl GrainShard {
 
 impl ActiveGrain {
     /// Queues a command. If it is the first, returns the grain, which the caller must hand to its activator.
-    fn wait(&mut self, twin: TwinId, ask: QueuedCommand<CommitPermit>) -> Option<PendingGrain> {
+    fn wait(&mut self, twin: TwinId, queued: QueuedCommand<CommitPermit>) -> Option<PendingGrain> {
         let is_first = self.waiting.is_none();
-        self.waiting.get_or_insert_default().asks.push_back(ask);
+        self.waiting.get_or_insert_default().queue.push_back(queued);
         is_first.then(|| PendingGrain { twin, grain: self.grain.clone() })
     }
 }
@@ -400,6 +400,6 @@ pub(crate) fn sampled_span() -> Span {
 }
 
 /// Whether the grain is idle: it has no queued or running command, and all its commits are applied.
-fn is_quiet(active: &ActiveGrain, owner: &impl GrainOwner) -> bool {
+fn is_idle(active: &ActiveGrain, owner: &impl GrainOwner) -> bool {
     active.waiting.is_none() && active.grain.is_applied(|ticket| owner.is_applied(ticket))
 }

@@ -35,18 +35,18 @@ use crate::node::routing::NodeRole;
 pub struct DeviceCells {
     own: CellHandle,
     /// Whether all calls go to `own`, without routing by twin or site.
-    is_of_one: bool,
+    is_single_cell: bool,
 }
 
 impl DeviceCells {
     /// Covers all cells of a node.
     pub fn new(node: &NodeHandle) -> Self {
-        Self { own: node.first_cell(), is_of_one: false }
+        Self { own: node.first_cell(), is_single_cell: false }
     }
 
     /// This node's replica of the twin's cell. `None` means that the caller should use `own`.
     fn of_twin(&self, twin: &TwinId) -> Option<CellHandle> {
-        if self.is_of_one || !self.own.registry().has_further_cells() {
+        if self.is_single_cell || !self.own.registry().has_further_cells() {
             return None;
         }
         self.own.node().cell(self.own.registry().cell_of_twin(twin).ok()?)
@@ -54,7 +54,7 @@ impl DeviceCells {
 
     /// This node's replica of the site's cell, if there are several cells and it has one.
     fn of_site(&self, site: &SiteId) -> Option<CellHandle> {
-        if self.is_of_one || !self.own.registry().has_further_cells() {
+        if self.is_single_cell || !self.own.registry().has_further_cells() {
             return None;
         }
         self.own.node().cell(self.own.registry().cell_of_site(site).ok()??)
@@ -203,7 +203,7 @@ fn leader(node: &NodeHandle, cell: CellId) -> Option<ClusterMember> {
 impl SessionBackend for DeviceCells {
     fn serving(&self, site: &SiteId) -> Option<Arc<Self>> {
         let own = self.of_site(site)?;
-        Some(Arc::new(Self { own, is_of_one: true }))
+        Some(Arc::new(Self { own, is_single_cell: true }))
     }
 
     async fn credential(&self, gateway: &GatewayId) -> Result<Option<GatewayCredential>, Refusal> {

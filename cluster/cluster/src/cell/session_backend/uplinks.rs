@@ -19,7 +19,7 @@ use twin_transports::uplink::granting::{
 
 use super::backend::GatewayBackend;
 use crate::cell::sites::GatewayView;
-use crate::limits::NEIGHBOURS_TOLD_AFTER;
+use crate::limits::NEIGHBOUR_BROADCAST_DELAY;
 use crate::registry::directory::SiteRow;
 
 /// The reason recorded when the uplink's holder stops, and again when the next gateway takes the uplink over.
@@ -129,7 +129,7 @@ impl GatewayBackend {
             Ok((uplink, taking_part)) => {
                 for name in taking_part {
                     let gateway = GatewayId { site: site.clone(), name };
-                    self.cell.sessions.tell_uplink(&gateway, uplink.clone());
+                    self.cell.sessions.send_uplink(&gateway, uplink.clone());
                 }
             }
             Err(refusal) => {
@@ -142,19 +142,19 @@ impl GatewayBackend {
     /// to the others.
     pub(crate) fn neighbour_connected(&self, gateway: &GatewayId) {
         if let Ok((uplink, _)) = self.uplink(&gateway.site) {
-            self.cell.sessions.tell_uplink(gateway, uplink);
+            self.cell.sessions.send_uplink(gateway, uplink);
         }
         let this = self.clone();
         let site = gateway.site.clone();
-        if !self.cell.uplinks.begin_telling(&site) {
+        if !self.cell.uplinks.schedule_broadcast(&site) {
             return;
         }
         self.cell.node.tasks.spawn(async move {
             tokio::select! {
                 () = this.cell.node.stop.cancelled() => {}
-                () = sleep_until(Instant::now() + NEIGHBOURS_TOLD_AFTER) => {}
+                () = sleep_until(Instant::now() + NEIGHBOUR_BROADCAST_DELAY) => {}
             }
-            this.cell.uplinks.end_telling(&site);
+            this.cell.uplinks.clear_scheduled_broadcast(&site);
             this.broadcast_uplink(&site);
         });
     }
@@ -171,7 +171,7 @@ impl GatewayBackend {
                 Ok(true) => this.broadcast_uplink(&gateway.site),
                 Ok(false) => {
                     if let Ok((uplink, _)) = this.uplink(&gateway.site) {
-                        this.cell.sessions.tell_uplink(&gateway, uplink);
+                        this.cell.sessions.send_uplink(&gateway, uplink);
                     }
                 }
                 Err(refusal) => {
@@ -257,7 +257,7 @@ impl GatewayBackend {
             let Some(_releasing) = this.cell.uplinks.release(&gateway) else { return };
             let freed = this.free(&gateway, Some(release.epoch), HOLDER_LEFT).await;
             match freed.and_then(|()| this.uplink(&gateway.site)) {
-                Ok((uplink, _)) => this.cell.sessions.tell_uplink(&gateway, uplink),
+                Ok((uplink, _)) => this.cell.sessions.send_uplink(&gateway, uplink),
                 Err(refusal) => {
                     tracing::info!(%gateway, %refusal, "failed to end a gateway's role as its site's proxy to the cluster");
                 }

@@ -179,7 +179,7 @@ impl Sites {
         let this = self.clone();
         let read = move || {
             let sites = this.cell.directory.sites_being_deleted()?.into_iter().map(RemovalTarget::Site);
-            let gateways = this.cell.gateways.all_that_lose_twins()?;
+            let gateways = this.cell.gateways.pending_twin_deletions()?;
             Ok(sites.chain(gateways.into_iter().map(RemovalTarget::TwinsOf)).collect())
         };
         run_blocking(read).await

@@ -15,7 +15,7 @@ use twin_storage::families::{Family, site_device};
 use twin_storage::{RowChange, ScanPage};
 
 use super::sites::Sites;
-use crate::limits::{RETRY_BUSY_MS, SITE_DEVICES_MAX, SITE_DEVICES_PATIENCE, SITE_DEVICES_PER_ENTRY};
+use crate::limits::{RETRY_BUSY_MS, SITE_DEVICES_BUDGET_TIMEOUT, SITE_DEVICES_MAX, SITE_DEVICES_PER_ENTRY};
 use crate::refusals::unreadable;
 use crate::run_blocking;
 
@@ -152,7 +152,7 @@ impl Sites {
     /// Commits rows, and retries while the budgets are exhausted: a long list fills them faster than checkpoints free
     /// them.
     pub(super) async fn commit_with_retry(&self, lead: &LeaderHandle, rows: Vec<RowChange>) -> Result<(), Refusal> {
-        let give_up_at = Instant::now() + SITE_DEVICES_PATIENCE;
+        let give_up_at = Instant::now() + SITE_DEVICES_BUDGET_TIMEOUT;
         loop {
             match lead.commit_rows(rows.clone()).await {
                 Err(Refusal::Busy { .. })

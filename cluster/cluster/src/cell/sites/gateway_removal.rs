@@ -70,7 +70,7 @@ impl Sites {
                 self.cell.pause(pause).await;
             }
             if next.is_none() {
-                return self.cell.gateways.twins_are_gone(lead, gateway).await;
+                return self.cell.gateways.finish_twin_deletion(lead, gateway).await;
             }
             after = next;
         }

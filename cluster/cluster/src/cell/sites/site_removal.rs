@@ -31,7 +31,7 @@ use twin_transports::server::SubmittedMessage;
 use super::deletions::{DeletionHandle, RemovalTarget};
 use super::sites::Sites;
 use crate::FIRST_CELL;
-use crate::limits::{REMOVAL_TWINS_AT_ONCE_MAX, SITE_HANGING_SHOWN_MAX};
+use crate::limits::{REMOVAL_TWINS_AT_ONCE_MAX, SITE_TWINS_COUNTED_MAX};
 use crate::refusals::unreadable;
 use crate::registry::directory::SiteChange;
 
@@ -230,8 +230,8 @@ impl Sites {
     /// Describes the gateways and twins that a site still has; `None` if it is empty.
     async fn describe_contents(&self, site: &SiteId) -> Result<Option<String>, Refusal> {
         let gateways = self.cell.gateways.of_site(site)?.len();
-        let twins = self.twins_of(site, SITE_HANGING_SHOWN_MAX).await?.len();
-        let or_more = if twins == SITE_HANGING_SHOWN_MAX { " or more" } else { "" };
+        let twins = self.twins_of(site, SITE_TWINS_COUNTED_MAX).await?.len();
+        let or_more = if twins == SITE_TWINS_COUNTED_MAX { " or more" } else { "" };
         let hanging = [
             (twins > 0).then(|| format!("twins ({twins}{or_more})")),
             (gateways > 0).then(|| format!("gateways ({gateways})")),

@@ -288,7 +288,7 @@ impl Sites {
                 is_on_lan: session.is_some_and(|session| session.hello.lan.is_some()),
                 agent: session.map(|session| session.hello.agent.clone()),
                 connected_at: session.map(|session| session.opened_at),
-                old_key_until: row.ending_now(self.cell.node.clock.wall()).map(|ending| ending.until),
+                old_key_until: row.previous_key_at(self.cell.node.clock.wall()).map(|ending| ending.until),
                 certificate_sha256: row.key().certificate_sha256(),
                 certificate_ends_at: session.and_then(|session| session.hello.ends_at),
                 last_seen: heard.map(|heard| heard.at),

@@ -83,7 +83,7 @@ impl Cell {
             reader: reader.clone(),
             observers: observers.clone(),
             runtime: runtime.clone(),
-            places: Arc::new(Semaphore::new(REPLAYS_READ_MAX)),
+            permits: Arc::new(Semaphore::new(REPLAYS_READ_MAX)),
         };
         Arc::new_cyclic(|me| Self {
             me: me.clone(),
@@ -122,7 +122,7 @@ impl Cell {
     }
 
     /// Sets the directory of the cell's sites. Called once, before the cell has a leader.
-    pub(crate) fn asks(&self, directory: Arc<Directory>) {
+    pub(crate) fn set_directory(&self, directory: Arc<Directory>) {
         let _ = self.directory.set(directory);
     }
 
@@ -479,7 +479,7 @@ impl LeadershipHooks for Cell {
         self.observe_if_new(&lead);
         let kept = self.kept_events.clone();
         let observers = self.observers.clone();
-        self.runtime.spawn(kept.keep_bounded(self.reader.clone(), lead.clone(), observers));
+        self.runtime.spawn(kept.enforce_limits(self.reader.clone(), lead.clone(), observers));
         self.term.store(lead.term, Ordering::Relaxed);
         self.epoch.store(lead.epoch.0, Ordering::Release);
         let begun = self.grains.clock().monotonic();
@@ -495,7 +495,7 @@ impl LeadershipHooks for Cell {
         self.epoch.store(0, Ordering::Release);
         *self.leadership.write() = None;
         self.kept_events.end();
-        self.grains.throw_away(&self.reader);
+        self.grains.discard_all(&self.reader);
     }
 
     fn committed(&self, events: Vec<TwinEvent>) {

@@ -67,7 +67,7 @@ struct EventKindState {
     /// The kind's bookkeeping, excluding the rows that are being deleted.
     row: KeptKindRow,
     /// The newest event number at the first deletion that found no observer. `None` while there is an observer.
-    alone_since: Option<EventNo>,
+    unobserved_since: Option<EventNo>,
 }
 
 impl EventCounters {
@@ -172,7 +172,7 @@ impl EventRetention {
 
     /// Returns a guard if none of these events needs to be stored. The guard keeps storage from being turned on. It is
     /// a shared lock, so such commits do not wait for each other.
-    pub(super) fn keep_none_of(&self, events: &[TwinEvent]) -> Option<RwLockReadGuard<'_, EventCounters>> {
+    pub(super) fn guard_if_none_stored(&self, events: &[TwinEvent]) -> Option<RwLockReadGuard<'_, EventCounters>> {
         let numbers = self.numbers.read();
         let is_kept = events.iter().filter_map(kind_of).any(|kind| numbers.keeps(kind));
         (!is_kept).then_some(numbers)
@@ -200,7 +200,7 @@ impl EventRetention {
             KeptEventsBookkeeping::read(reader).and_then(|row| counted(reader, row)).unwrap_or_default();
         let mut numbers = self.numbers.write();
         let last = numbers.last + 1;
-        let of_kind = |row| EventKindState { row, alone_since: None };
+        let of_kind = |row| EventKindState { row, unobserved_since: None };
         let gone = row.gone();
         let events = of_kind(row.events);
         let alarms = of_kind(row.alarms);
@@ -227,7 +227,7 @@ impl EventRetention {
         let (lead, mark) = {
             let mut numbers = self.numbers.write();
             let Some(lead) = numbers.lead.clone() else { return LeaderEpoch::default() };
-            (numbers.events.alone_since, numbers.alarms.alone_since) = (None, None);
+            (numbers.events.unobserved_since, numbers.alarms.unobserved_since) = (None, None);
             if EventKind::ALL.into_iter().any(|kind| !numbers.keeps(kind)) {
                 (numbers.events.row.is_kept, numbers.alarms.row.is_kept) = (true, true);
                 // Events were not stored until now, so an observer with an earlier id may have missed some.
@@ -246,7 +246,7 @@ impl EventRetention {
     }
 
     /// Turns on event storage in a cell that has had no events yet, without recording a gap.
-    pub(super) fn keep_from_beginning(&self, lead: &LeaderHandle) {
+    pub(super) fn store_from_beginning(&self, lead: &LeaderHandle) {
         let mut numbers = self.numbers.write();
         (numbers.events.row.is_kept, numbers.alarms.row.is_kept) = (true, true);
         let row = numbers.row(lead);
@@ -255,7 +255,7 @@ impl EventRetention {
 
     /// The retention task: deletes the oldest events whenever a size limit is exceeded. Returns when the epoch ends, or
     /// rows cannot be read.
-    pub(super) async fn keep_bounded(
+    pub(super) async fn enforce_limits(
         self: Arc<Self>,
         reader: GroupReader,
         lead: LeaderHandle,
@@ -284,7 +284,7 @@ impl EventRetention {
             }
             has_waited = false;
             *deleted = oldest.up_to;
-            self.delete(&lead, kind, oldest, observers.are_there());
+            self.delete(&lead, kind, oldest, observers.has_observers());
         }
     }
 
@@ -324,8 +324,8 @@ impl EventRetention {
         let newest = EventNo { term: lead.term, n: numbers.last };
         let of_kind = numbers.of(kind);
         of_kind.row.bytes = of_kind.row.bytes.saturating_sub(bytes);
-        of_kind.alone_since = (!is_observed).then(|| of_kind.alone_since.unwrap_or(newest));
-        if of_kind.alone_since.is_some_and(|since| up_to > since) {
+        of_kind.unobserved_since = (!is_observed).then(|| of_kind.unobserved_since.unwrap_or(newest));
+        if of_kind.unobserved_since.is_some_and(|since| up_to > since) {
             // A returning observer would miss events anyway. So stop storing this kind, and delete the rest.
             of_kind.row.is_kept = false;
         }

@@ -101,7 +101,7 @@ impl OwningCell for CellLeadership {
     }
 
     fn observed(&self, twin: &TwinId, site: Option<&SiteId>) -> bool {
-        self.cell.observers.hear_of(twin, site)
+        self.cell.observers.wants_reports_of(twin, site)
     }
 
     fn is_away(&self, gateway: &GatewayId, twin: &TwinId) -> bool {
@@ -209,7 +209,7 @@ impl CellLeadership {
         if !events.iter().any(|event| kind_of(event).is_some()) {
             return self.lead.commit(rows, events, done);
         }
-        if let Some(_none_are_kept) = self.cell.kept_events.keep_none_of(&events) {
+        if let Some(_none_are_kept) = self.cell.kept_events.guard_if_none_stored(&events) {
             return self.lead.commit(rows, events, done);
         }
         let kept: Vec<_> = events.iter().map(|event| self.row_of_event(event)).collect();

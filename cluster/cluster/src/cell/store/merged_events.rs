@@ -23,7 +23,7 @@ use crate::cell::events::replay::KeptEventsBookkeeping;
 impl Cell {
     /// The identifier in this cell's event ids: half of the cluster's random id, mixed with the number and lineage of a
     /// further cell. So no cell mistakes another cell's event id for its own.
-    pub(crate) fn life_of_events(&self) -> u64 {
+    pub(crate) fn event_id_scope(&self) -> u64 {
         let cluster = self.directory.get().and_then(|directory| directory.registry().cluster().ok());
         let life = cluster.map(|cluster| cluster.life).unwrap_or_default();
         let life = life.iter().take(8).fold(0, |half, byte| half << 8 | u64::from(*byte));
@@ -36,7 +36,7 @@ impl Cell {
     /// Id of the newest event. An observer that has reached it lacks nothing that is committed now.
     pub(crate) fn newest_event(&self) -> EventId {
         let newest = self.observers.newest();
-        let kept = StoredEventCursor { life: self.life_of_events(), ..newest.kept.unwrap_or_default() };
+        let kept = StoredEventCursor { life: self.event_id_scope(), ..newest.kept.unwrap_or_default() };
         EventId { kept: Some(kept), ..newest }
     }
 
@@ -51,8 +51,8 @@ impl Cell {
             && KeptEventsBookkeeping::read(&self.reader).is_ok_and(|row| row == KeptEventsBookkeeping::default())
             && self.reader.scan(Family::Site, &[], None, 1).is_ok_and(|sites| sites.rows.is_empty())
         {
-            self.kept_events.keep_from_beginning(lead);
-            self.observers.observe_from_beginning(self.life_of_events());
+            self.kept_events.store_from_beginning(lead);
+            self.observers.observe_from_beginning(self.event_id_scope());
         }
     }
 

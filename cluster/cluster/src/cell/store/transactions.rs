@@ -37,8 +37,8 @@ impl Cell {
         let mut load_refusal = None;
         loop {
             let unloaded = match self.grains.try_lock_all(commands.iter().map(|(twin, _)| twin), is_current) {
-                Ok(seats) => {
-                    transact(&*leadership, seats, commands, leadership.now(), move |result| {
+                Ok(guards) => {
+                    transact(&*leadership, guards, commands, leadership.now(), move |result| {
                         drop(admission);
                         // The caller may have been cancelled. The transaction runs regardless.
                         drop(sender.send(result));

@@ -13,7 +13,7 @@ use twin_storage::consensus::ReplicaId;
 use crate::FIRST_CELL;
 use crate::feature::Feature;
 use crate::feature::FeatureContext;
-use crate::feature::requests::{answer_to_the_end, envelope};
+use crate::feature::requests::{answer_to_completion, envelope};
 use crate::limits::QUESTION_TIMEOUT;
 use crate::node::membership::is_majority;
 
@@ -61,7 +61,7 @@ impl Nodes<'_> {
     /// Raft's messages.
     pub async fn ask_node<F: Feature>(self, node: ReplicaId, request: F::Request) -> Result<F::Response, Refusal> {
         let Some(peers) = self.0.cell.node.peers.as_ref().filter(|peers| peers.replica() != node) else {
-            return answer_to_the_end::<F>(self.0.first_cell(), request).await;
+            return answer_to_completion::<F>(self.0.first_cell(), request).await;
         };
         let request = envelope(F::REQUEST_NAME, FIRST_CELL, request);
         let response = timeout(F::REQUEST_TIMEOUT, peers.ask_for_download(node, &request)).await;

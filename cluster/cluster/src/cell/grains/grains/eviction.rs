@@ -10,7 +10,7 @@ use std::hash::BuildHasher as _;
 use parking_lot::Mutex;
 use twin_core::ids::TwinId;
 
-use super::{GrainMemory, GrainOwner, GrainShard, GrainTable, is_quiet};
+use super::{GrainMemory, GrainOwner, GrainShard, GrainTable, is_idle};
 use crate::limits::{
     EVICTION_CANDIDATES, EVICTIONS_PER_LOAD_MAX, GRAIN_MARGIN_PART, GRAIN_SHARDS, PACKED_EVICTIONS_MAX,
     PACKED_TWINS_PER_GRAIN,
@@ -96,7 +96,7 @@ impl<O: GrainOwner> GrainTable<O> {
         *draws += 1;
         let first = grains.hasher().hash_one(*draws) as usize % grains.len();
         let mut candidates = (first..).take(EVICTION_CANDIDATES.min(grains.len())).map(|at| at % grains.len());
-        let Some(at) = candidates.find(|at| is_quiet(&grains[*at], owner)) else { return false };
+        let Some(at) = candidates.find(|at| is_idle(&grains[*at], owner)) else { return false };
         let gone = grains.swap_remove_index(at);
         if grains.len() < grains.capacity() / 4 {
             grains.shrink_to(2 * grains.len());
