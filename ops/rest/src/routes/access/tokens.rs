@@ -1,4 +1,4 @@
-//! `/api/v1/tokens`: making, listing and revoking admin tokens.
+//! `/api/v1/tokens`: creating, listing and revoking admin tokens.
 
 use std::time::Duration;
 
@@ -228,7 +228,8 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     audit_detail(&request, format!("{what} {name}, scope {}{}, {ends}", scope.as_str(), limited.unwrap_or_default()));
     if let Some(site) = site.as_ref().filter(|_| scope == TokenScope::Edit) {
         let registry = rest.cluster.registry()?;
-        // A request for an unknown site is refused below, and must not close the way back to an earlier release.
+        // Requiring the feature prevents a downgrade to an earlier release, so skip it for an unknown site, which is
+        // refused below.
         if registry.cell_of_site(site)?.is_some() {
             registry.require_feature(ClusterFeature::STORE_EDITS).await?;
         }
@@ -270,7 +271,7 @@ fn text<'a>(given: &'a Members, name: &str, what: &str) -> Result<&'a str, HttpP
     }
 }
 
-/// The site that a member names, if it is given.
+/// Reads the optional member `name` as a site id.
 fn site_in(given: &Members, name: &str) -> Result<Option<SiteId>, HttpProblem> {
     if matches!(given.get(name), None | Some(Value::Null)) {
         return Ok(None);

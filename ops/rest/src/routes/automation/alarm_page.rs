@@ -1,7 +1,7 @@
-//! The page of one alarm, for a caller with a token, or with the code from an e-mail.
+//! The page of one alarm, for a caller with a token or with the link code from an e-mail.
 //!
-//! **Invariant:** a code reaches one occurrence, and while that is open the last six hours of its value. It starts no session, and travels in
-//! bodies only, so that no log has it.
+//! **Invariant:** a link code grants access to one occurrence of an alarm and, while the alarm is open, to the last six
+//! hours of its property. The code starts no session, and is sent only in request bodies, so it appears in no log.
 
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
@@ -74,7 +74,7 @@ struct AlarmDescription<'a> {
     /// The property's present value; null if it is unknown, the device is offline, or the alarm has ended.
     #[schema(value_type = serde_json::Value)]
     value: Option<&'a Value>,
-    /// When the device was last heard; null without a `value`, and for a polled device, whose values are current.
+    /// When the device last sent a message; null if `value` is null, and for a polled device, whose values are current.
     heard_at: Option<String>,
     /// The property's last six hours, while the alarm is open.
     series: Option<SeriesBody<'a>>,
@@ -82,18 +82,18 @@ struct AlarmDescription<'a> {
     needs_acknowledgement: bool,
     /// The caller may acknowledge and annotate.
     may_respond: bool,
-    /// The people who have got an e-mail.
+    /// The people who have been sent an e-mail.
     told: Vec<AlarmContact<'a>>,
-    /// The target of the next step.
+    /// The recipient of the next escalation step.
     next: Option<AlarmContact<'a>>,
 }
 
-/// Somebody who is told of an alarm.
+/// A recipient of an alarm's notifications.
 #[derive(Serialize, ToSchema)]
 struct AlarmContact<'a> {
     /// Null for a plain address or a sink.
     role: Option<&'a str>,
-    /// This is the caller.
+    /// Whether this recipient is the caller.
     you: bool,
     at: String,
 }
@@ -111,7 +111,7 @@ impl<'a> From<&'a Contact> for AlarmContact<'a> {
 /// A request for one alarm.
 struct Page<'a> {
     rest: &'a RestState,
-    /// Limited to the alarm's site.
+    /// Access to the cluster, limited to the alarm's site.
     cluster: ClusterAccess,
     wanted: AlarmReference,
     language: Language,
@@ -130,7 +130,7 @@ fn not_found() -> HttpProblem {
     HttpProblem::new(StatusCode::NOT_FOUND, "alarm-not-found", "the alarm has ended, or does not exist")
 }
 
-/// Reads the alarm. With a `note`, acknowledges it first.
+/// Returns the alarm that a link code grants access to. If the body has a `note`, acknowledges the alarm first.
 async fn by_link(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let page = Page::new(&request, &rest)?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?.value;
@@ -149,7 +149,8 @@ async fn by_link(request: HttpRequest, payload: Payload, rest: Data<RestState>) 
         record.from = request.peer_addr().map(|peer| peer.to_string());
         record.target = Some(request.uri().to_string());
         record.status = Some(StatusCode::OK.as_u16());
-        // The acknowledgement is committed. The audit log counts a line that it loses.
+        // The acknowledgement is already committed, so a failed audit write does not fail the request. The audit log
+        // counts lost lines.
         let _counted = rest.audit.write(record).await;
     }
     Box::pin(page.show(&listed, holder.address, holder.may_steer)).await
@@ -169,7 +170,8 @@ impl<'a> Page<'a> {
         Ok(Self { rest, cluster: rest.cluster.within(&wanted.site)?, wanted, language: language(&query) })
     }
 
-    /// Open alarms are read first, so that one that clears meanwhile is not missed. A site's own alarms lead its list.
+    /// Finds the requested alarm. Open alarms are read before cleared ones, so that an alarm that clears in between is
+    /// not missed. Only the first page is read: a site's own alarms come before those of its twins.
     async fn find(&self) -> Result<Option<ListedAlarm>, Refusal> {
         let AlarmReference { twin, name, number, .. } = &self.wanted;
         for is_cleared in [false, true] {
@@ -189,7 +191,8 @@ impl<'a> Page<'a> {
         Ok(alarm.is_open() && alarm.takes_acknowledgement(self.rest.clock.wall(), &definitions))
     }
 
-    /// A code expires with the lapse of an acknowledgement that followed its e-mail.
+    /// Returns the code's holder and the alarm, or `None` if the code is invalid or has expired. A code expires if the
+    /// alarm was acknowledged after the e-mail was sent and that acknowledgement has lapsed.
     async fn check_code(&self, code: &str) -> Result<Option<(LinkHolder, ListedAlarm)>, Refusal> {
         let notification = self.cluster.automation().notification(&self.wanted.site)?;
         let Some(holder) = notification.link_holder(self.wanted.clone(), code.to_owned()).await? else {
@@ -237,7 +240,8 @@ impl<'a> Page<'a> {
         }
     }
 
-    /// A device whose messages arrive by HTTP has no connection, and its availability says so.
+    /// Whether the twin's device counts as online. A device that sends its messages by HTTP has no connection; it
+    /// counts if its availability is declared online with a reason.
     fn is_online(&self, twin: &TwinDocument) -> bool {
         let declared = twin.availability.as_ref().map(|stored| &stored.declared);
         self.cluster.is_connected(twin) && !is_declared_offline(twin)

@@ -70,7 +70,7 @@ routes! {
     }
 }
 
-/// The routes that acknowledge and clear the alarms of twins and of sites.
+/// Expands the template into the four routes that acknowledge or clear an alarm of a twin or a site.
 fn each_owner_and_action(template: Route) -> Vec<Route> {
     let of_site = Route { cell: CellOf::Site, site_tokens: SiteTokens::SiteInPath, ..template.clone() };
     let actions = |route: Route, owner| {

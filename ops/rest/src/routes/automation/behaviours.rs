@@ -100,7 +100,7 @@ const KEYS: &str = "A client-chosen key that makes this message safe to retry. A
      `Idempotency-Replayed: true`. The twin keeps the key as one of its eight for writes, each for at least five minutes; while all \
      are in use, a new key gets 429";
 
-/// The members of a PUT. A GET adds the last three, which are ignored.
+/// The members accepted in the body of a PUT. The last three appear in the response to a GET, and are ignored.
 const PUT_MEMBERS: [&str; 11] =
     ["where", "on", "fromSites", "fromGateways", "run", "script", "code", "module", "language", "sha256", "previous"];
 const TEST_MEMBERS: [&str; 12] = [
@@ -121,7 +121,8 @@ pub(super) async fn put(
     Ok(automation.put_behaviour(name, members, script, draft).await?)
 }
 
-/// Takes the script's name and the code out of a body.
+/// Removes the members `script`, `code` and `module` from a body. Returns the script's name and its code, or `None` if
+/// the body has no code.
 fn take_code(members: &mut Members, default_name: &str) -> Result<Option<(String, Code)>, Refusal> {
     let mut take = |member: &str| match members.remove(member) {
         None => Ok(None),
@@ -216,7 +217,7 @@ async fn send(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
         let detail = format!("twin {twin} has no behaviour (user script) that handles messages: deploy one that runs in the cluster, with `message` in its `on` list");
         HttpProblem::new(StatusCode::CONFLICT, "undeliverable", detail)
     })?;
-    // An id contains neither quotes nor backslashes.
+    // An id contains neither quotes nor backslashes, so it needs no escaping.
     let outcome = format!("id=\"{id}\"");
     let mut response = json(StatusCode::ACCEPTED, &api::AcceptedMessage { id })?;
     if has_key {

@@ -98,7 +98,7 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
             }
             tested => tested?,
         });
-        // Each test compiles all definitions.
+        // Yield between items, because each test compiles all definitions.
         tokio::task::yield_now().await;
     }
     draft.all.retain(|stored| prunes != Some(true) || is_listed(stored));
@@ -127,7 +127,8 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     json(StatusCode::OK, &ConfigTest { definitions, sites, warnings, loses_readings, loses_coverage: preview.is_loss })
 }
 
-/// Reads the member `effects` into a draft without definitions, and removes those that it names from `definitions`.
+/// Parses the member `effects` into a coverage draft that has no definitions yet, and removes its `removedDefinitions`
+/// from `definitions`.
 fn coverage_draft(effects: &Value, at: Path, definitions: &mut DefinitionSet) -> Result<CoverageDraft, HttpProblem> {
     let body = Body::new(
         effects,
@@ -173,13 +174,15 @@ fn coverage_draft(effects: &Value, at: Path, definitions: &mut DefinitionSet) ->
     })
 }
 
-/// Counts a behaviour against the limits of the whole set. Its code, which may fill a request, was tested before.
+/// Adds a behaviour to the draft, so that it counts against the limits of the whole set. Its code can fill a whole
+/// request, so the client has tested it in an earlier one.
 fn add_tested_behaviour(draft: &mut DefinitionSet, name: &str, body: &Value) -> Result<TestedItem, HttpProblem> {
     draft.put_behaviour(&DefinitionName::new(name).map_err(|error| invalid("", error.to_string()))?, body.clone())?;
     Ok(TestedItem::default())
 }
 
-/// The secret members that a definition has only from its stored predecessor.
+/// Returns the names of the secret members that the request omits, and that the definition inherits from its stored
+/// version.
 fn kept_secrets(given: &Value, after: &StoredDefinition) -> Vec<String> {
     let Some(target) = &after.target else { return Vec::new() };
     let is_sink = after.kind == DefinitionKind::Sink;

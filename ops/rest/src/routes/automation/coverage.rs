@@ -1,4 +1,4 @@
-//! The switch of coverage, and the twins of a site that are watched.
+//! Reading and enabling coverage, and listing which alarm rules and series of a site's twins currently work.
 
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};

@@ -104,7 +104,8 @@ routes! {
     }
 }
 
-/// The route for each kind of definition. Reading sinks, roles and policies needs scope `operate`, because they show addresses.
+/// Expands the template into one route for each kind of definition. Reading sinks, roles and policies needs scope
+/// `operate`, because they contain addresses.
 fn each_kind(template: Route) -> Vec<Route> {
     let of = |(kind, kinds)| template.variant(&[("kind", kind), ("kinds", kinds)]);
     let open = [
@@ -235,7 +236,7 @@ pub(super) fn not_found(kind: DefinitionKind, name: &DefinitionName) -> HttpProb
     HttpProblem::new(StatusCode::NOT_FOUND, "definition-not-found", format!("{kind} {name} not found"))
 }
 
-/// Reads the body of a definition.
+/// Reads a definition from the request body, without its read-only members.
 pub(super) async fn read_definition(request: &HttpRequest, payload: Payload) -> Result<Value, HttpProblem> {
     let mut body = read_json(request, payload, AcceptedContentType::Json).await?.value;
     if let Value::Object(members) = &mut body {
@@ -270,7 +271,7 @@ async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
     json(StatusCode::OK, &DefinitionBody { warnings, ..DefinitionBody::new(definition, &cells) })
 }
 
-/// Checks a definition, and stores it or puts it into the draft.
+/// Validates a definition and stores it. With a `draft`, puts the definition into the draft instead.
 pub(super) async fn store(
     rest: &RestState,
     (kind, name): (DefinitionKind, &DefinitionName),
@@ -292,7 +293,7 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
     let body = read_definition(&request, payload).await?;
     let automation = rest.cluster.automation().of_all_sites()?;
     let outcome = store(&rest, (kind, &name), body, None).await?;
-    // The definition is stored, and its secret must reach the caller.
+    // Ignore failures of the next two calls: the definition is already stored, and the caller must receive its secret.
     let cells = automation.status().await.unwrap_or_default();
     let warnings = warnings(&rest, &outcome.definition, &[]).await.unwrap_or_default();
     let body = DefinitionBody {

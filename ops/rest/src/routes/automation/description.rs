@@ -1,4 +1,4 @@
-//! Automation in the OpenAPI description: the request bodies, and the names in paths.
+//! The OpenAPI schemas of automation's request bodies, and the path parameter `name`.
 
 #![allow(dead_code, reason = "the types document bodies that `twin-automation` parses")]
 
@@ -50,7 +50,8 @@ pub(super) struct RuleInput {
     otherwise: Option<()>,
     #[schema(nullable = false, inline)]
     alarm: Option<RuleAlarm>,
-    /// With `alarm`. `true`: a selected twin that lacks a value of `when` is unwatched. `false`: coverage leaves the rule out.
+    /// Only with `alarm`. `true`: a selected twin that lacks a value used in `when` counts as unwatched. `false`:
+    /// coverage ignores this rule.
     #[schema(nullable = false)]
     required: Option<bool>,
     /// `store`: the rule runs on the box that serves a twin, also while the store is offline. `cluster` by default.
@@ -94,7 +95,7 @@ pub(super) struct FilterInput {
     require: Option<String>,
 }
 
-/// Gives new twins the values that they lack, describes their properties for people, and admits devices.
+/// Supplies default values for new twins, describes their properties for display, and admits new devices.
 #[derive(ToSchema)]
 pub(super) struct TemplateInput {
     /// Selects the twins by a pattern, with one `*` and one `{site}` at most. Only a pattern that ends in `@{site}` selects boxes.
@@ -109,7 +110,8 @@ pub(super) struct TemplateInput {
     /// The desired properties of a new twin.
     #[schema(nullable = false, value_type = Option<Object>)]
     desired: Option<()>,
-    /// Registers a matching device at its first report, while its site has fewer twins than this that match `id`.
+    /// Registers a matching device at its first report, as long as its site has fewer than this many twins that match
+    /// `id`.
     #[schema(nullable = false, minimum = 1, maximum = 20_000)]
     admit: Option<u32>,
     /// Lets the first call or message to a matching id create its twin. Needs `admit`.
@@ -133,28 +135,30 @@ pub(super) struct TemplateInput {
 /// Definitions and sites to test.
 #[derive(ToSchema)]
 pub(super) struct ConfigInput {
-    /// Tested in their order, each after the valid ones before it.
+    /// The definitions, which are tested in order. Each test assumes that the valid definitions before it are stored.
     #[schema(nullable = false, inline, max_items = 512)]
     definitions: Option<Vec<ConfigDefinition>>,
-    /// Each with `site`, and optionally `title`, `tags`, `timeZone`, and a box's `serial` and `gateway`.
+    /// The sites, each with `site`, and optionally `title`, `tags`, `timeZone`, and a box's `serial` and `gateway`.
     #[schema(nullable = false, value_type = Option<Vec<Object>>)]
     sites: Option<()>,
-    /// Test policies as if the roles and sinks that the request lacks were deleted.
+    /// Tests policies as if the roles and sinks that are not in the request were deleted.
     #[schema(nullable = false)]
     prune: Option<bool>,
     #[schema(nullable = false, inline)]
     effects: Option<ConfigEffects>,
 }
 
-/// Also audits the twins' coverage under the definitions, if all are valid. `prune` then deletes all that the request lacks, and a behaviour may
-/// be given as the `after` of its own test.
+/// Also audits the twins' coverage under the tested definitions, if all of them are valid. With `prune`, the audit
+/// assumes that all definitions that are not in the request are deleted. A behaviour may be given as the `after` value
+/// from an earlier test of that behaviour.
 #[derive(ToSchema)]
 #[schema(rename_all = "camelCase")]
 struct ConfigEffects {
     /// The tags of the sites that are new or whose tags change, by site.
     #[schema(nullable = false, value_type = Option<Object>)]
     site_tags: Option<()>,
-    /// `tags` has a merge patch by twin id, or null for a deleted twin. The ids `after` and `through` limit the audit to a range.
+    /// Assumed changes of twins. `tags` maps each twin id to a merge patch, or to null for a deleted twin. The ids
+    /// `after` and `through` limit the audit to a range of twins.
     #[schema(nullable = false, value_type = Option<Object>)]
     twins: Option<()>,
     /// The gateways that would be removed, each as `SITE/NAME`.
@@ -163,7 +167,8 @@ struct ConfigEffects {
     /// The definitions that would be deleted, each as `COLLECTION/NAME`.
     #[schema(nullable = false)]
     removed_definitions: Option<Vec<String>>,
-    /// If true, and the only change: lists the alarms that the present lapses would open once coverage is on.
+    /// `true`: lists the alarms that the current lapses would open once coverage is enabled. Cannot be combined with
+    /// any other change.
     #[schema(nullable = false)]
     enable_coverage: Option<bool>,
 }
@@ -241,7 +246,7 @@ pub(super) struct SinkInput {
     /// PEM certificates to trust in place of the system's: those of a CA, or the receiver's own.
     #[schema(nullable = false)]
     ca: Option<String>,
-    /// The PEM certificate that the sink shows to its receiver, followed by its chain.
+    /// The PEM client certificate that the sink presents to its receiver, followed by its chain.
     #[schema(nullable = false)]
     client_certificate: Option<String>,
     /// The PEM key of `clientCertificate`. Never returned. If omitted, a sink with the same URL keeps its key.
@@ -303,7 +308,8 @@ pub(super) struct ReminderInput {
     payload: Option<serde_json::Value>,
 }
 
-/// Runs code for each twin that it selects. A new behaviour needs `code` or `module`; an existing one keeps its code without them.
+/// Runs code for each twin that it selects. A new behaviour needs `code` or `module`; if both are omitted, an existing
+/// behaviour keeps its code.
 #[derive(ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct BehaviourInput {
@@ -374,7 +380,7 @@ pub(super) struct BehaviourTestInput {
     method: Option<()>,
 }
 
-/// A message to a twin's behaviour, or a call of it.
+/// The body of a message or a call to a twin's behaviour.
 #[derive(ToSchema)]
 pub(super) struct MessageInput {
     /// Any JSON of up to 16 KiB.
@@ -389,7 +395,8 @@ pub(super) struct RoleInput {
     /// `all`, or a condition on sites. Optional if every member is a pattern.
     #[schema(nullable = false, example = "site.tags.region = 'north'")]
     sites: Option<String>,
-    /// E-mail addresses. A pattern with `{site}` or `{site.tags.NAME}` gives each match its own sites.
+    /// The members' e-mail addresses. A pattern with `{site}` or `{site.tags.NAME}` gives each matching address the
+    /// corresponding sites.
     #[schema(nullable = false)]
     members: Option<Vec<String>>,
     /// For each claim of the identity provider, the values or patterns that make a person a member.
@@ -397,13 +404,13 @@ pub(super) struct RoleInput {
     claims: Option<BTreeMap<String, Vec<String>>>,
 }
 
-/// Says how people sign in.
+/// The settings for how people sign in.
 #[derive(ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct SignInInput {
     /// The console's address. The provider's redirect URI is this, followed by `/sign-in/callback`.
     console_url: String,
-    /// Whom a person without a role should ask.
+    /// The contact that is shown to a person who has no role.
     #[schema(nullable = false)]
     contact: Option<String>,
     /// Whether listed members can sign in by a link in an e-mail; by default only if there is no `issuer`.
@@ -420,7 +427,8 @@ pub(super) struct SignInInput {
     /// Scopes to request besides `openid`, `email` and `profile`.
     #[schema(nullable = false)]
     scopes: Option<Vec<String>>,
-    /// Whether an address counts without `email_verified`. Only for a provider of one organisation.
+    /// Whether to accept an e-mail address without the claim `email_verified`. Use this only with a provider that
+    /// serves a single organisation.
     #[schema(nullable = false)]
     trust_addresses: Option<bool>,
     /// PEM certificates to trust in place of the system's.
@@ -428,7 +436,7 @@ pub(super) struct SignInInput {
     ca: Option<String>,
 }
 
-/// Says who is notified of alarms, and who next if nobody acknowledges.
+/// Defines who is notified of alarms, and how to escalate if nobody acknowledges them.
 #[derive(ToSchema)]
 pub(super) struct PolicyInput {
     /// Selects the twins by their id, site and tags; all by default.
@@ -445,7 +453,7 @@ pub(super) struct PolicyInput {
     severity: Option<Vec<String>>,
     #[schema(inline)]
     steps: Vec<PolicyStep>,
-    /// Is notified by a step that reaches nobody.
+    /// The recipient who is notified if a step reaches nobody.
     #[schema(inline)]
     fallback: Recipient,
 }
@@ -454,21 +462,21 @@ pub(super) struct PolicyInput {
 struct PolicyStep {
     #[schema(inline)]
     to: Recipient,
-    /// The time since the alarm opened, in ISO 8601; none by default.
+    /// The delay after the alarm opens, in ISO 8601; none by default.
     #[schema(nullable = false)]
     after: Option<String>,
     /// The interval at which the step repeats.
     #[schema(nullable = false)]
     every: Option<String>,
-    /// The most times that it repeats.
+    /// The maximum number of repetitions.
     #[schema(nullable = false)]
     count: Option<u32>,
 }
 
-/// Exactly one of these members.
+/// The recipient of a notification. Set exactly one of the members.
 #[derive(ToSchema)]
 struct Recipient {
-    /// The people of this role whose sites include the alarm's.
+    /// A role. Notifies those of its members who have access to the alarm's site.
     #[schema(nullable = false)]
     role: Option<String>,
     /// An e-mail address.
@@ -499,7 +507,7 @@ pub(super) struct MuteInput {
     reason: String,
 }
 
-/// Describes the parameter `name`, if a route's path has it.
+/// Adds the OpenAPI description of the path parameter `name`, if the route's path has that parameter.
 pub(super) fn with_name_parameter(mut route: Route) -> Route {
     if route.path.contains("{name}") {
         route.extensions.push(|operation| {

@@ -66,7 +66,7 @@ pub(super) fn mute_body(mute: Mute, time: impl Fn(WallTime) -> String) -> api::M
     api::Mute { device_id, from: time(mute.from), until: time(mute.until), by: mute.by, reason: mute.reason }
 }
 
-/// The site of the path, or its twin with that twin's site.
+/// Returns the owner of the mute that the path names: a site, or a twin together with its site.
 async fn owner(request: &HttpRequest, rest: &RestState) -> Result<(SiteId, Option<TwinId>), HttpProblem> {
     QueryParameters::read(request, &[])?;
     if collection(request)? == "sites" {
@@ -79,7 +79,7 @@ async fn owner(request: &HttpRequest, rest: &RestState) -> Result<(SiteId, Optio
 async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let (site, _) = owner(&request, &rest).await?;
     let mut mutes = rest.cluster.automation().notification(&site)?.mutes(&site, rest.clock.wall()).await?;
-    // The mute of a deleted twin may have ended only by that reading.
+    // Filter again by the current time: `mutes` may have ended the mute of a deleted twin while reading it.
     mutes.retain(|mute| mute.until > rest.clock.wall());
     json(StatusCode::OK, &api::Mutes { items: mutes.into_iter().map(|mute| mute_body(mute, rfc3339)).collect() })
 }

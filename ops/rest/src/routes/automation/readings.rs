@@ -1,4 +1,4 @@
-//! Devices' messages by HTTP.
+//! Ingestion of devices' messages by HTTP, and the state of their mapping to reports.
 
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};

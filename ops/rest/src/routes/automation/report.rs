@@ -1,4 +1,4 @@
-//! `/api/v1/sites/{id}/reports`: the record of a series, for an inspector.
+//! `/api/v1/sites/{id}/reports`: a site's long-term record of a series, for inspections.
 
 use actix_web::http::StatusCode;
 use actix_web::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE, HeaderValue};
@@ -71,21 +71,22 @@ pub(super) struct ReportBody<'a> {
     /// The series' step, in ISO 8601.
     pub(super) step: String,
     time_zone: &'a str,
-    /// The end of the period, which is now at the latest.
+    /// The end of the period; never later than the current time.
     until: String,
     /// The longest time without readings that is not shown as a gap, in ISO 8601.
     gap: String,
     /// The local days.
     pub(super) days: &'a [String],
-    /// The places, ordered by the id of their latest device. A device that has had several comes once for each, oldest first.
+    /// One entry for each place (a device and those that it replaced), ordered by the id of the place's latest device.
+    /// A device that has been in several places appears once for each, oldest first.
     pub(super) devices: Vec<DeviceBody<'a>>,
     /// The alarms of the site itself, oldest first.
     pub(super) alarms: Vec<AlarmBody<'a>>,
-    /// The number of the site's own alarms and notes that the full record has dropped.
+    /// The number of the site's own alarms and notes that were dropped because the record was full.
     pub(super) dropped: u64,
     /// The mutes in the period, oldest first.
     pub(super) mutes: Vec<api::Mute>,
-    /// The retags, deletions, replacements and moves that took devices out of alarm rules, oldest first.
+    /// The tag changes, deletions, replacements and moves that removed devices from alarm rules, oldest first.
     pub(super) removals: Vec<DeviceNoteBody<'a>>,
     /// The changes of limits and offsets, and the moves between sites, oldest first.
     pub(super) adjustments: Vec<DeviceNoteBody<'a>>,
@@ -118,7 +119,7 @@ pub(super) struct LimitBody {
     pub(super) max: Option<f64>,
 }
 
-/// A title that a place had.
+/// A former title of a place.
 #[derive(Serialize, ToSchema)]
 #[schema(as = ReportFormerTitle)]
 pub(super) struct FormerTitleBody<'a> {
@@ -133,7 +134,7 @@ pub(super) struct FormerTitleBody<'a> {
 pub(super) struct DeviceNoteBody<'a> {
     pub(super) device_id: &'a str,
     pub(super) at: String,
-    /// The person or token.
+    /// The person or token that made the change.
     pub(super) by: &'a str,
     /// The action and its effect.
     pub(super) text: &'a str,
@@ -151,9 +152,9 @@ pub(super) struct DeviceBody<'a> {
     pub(super) former_titles: Vec<FormerTitleBody<'a>>,
     /// When the place's record begins, if that is within the period.
     pub(super) installed_at: Option<String>,
-    /// The days whose minimum or maximum may have been measured on another.
+    /// The days whose minimum or maximum may have been measured on a different day.
     pub(super) approximate: Vec<&'a str>,
-    /// When the twin was deleted, or went to another site or place.
+    /// When the twin was deleted, or moved to another site or place.
     pub(super) left_at: Option<String>,
     /// The replaced devices, latest first.
     pub(super) swaps: Vec<SwapBody<'a>>,
@@ -162,7 +163,7 @@ pub(super) struct DeviceBody<'a> {
     pub(super) days: Vec<Option<(f64, f64)>>,
     /// The unit of the values, from the device's templates.
     pub(super) unit: Option<&'a str>,
-    /// The templates' whole description of the property.
+    /// The full description of the property, from the device's templates.
     #[schema(value_type = Object)]
     description: &'a twin_core::value::Members,
     /// The minutes outside the limits for each of the report's days.
@@ -173,11 +174,11 @@ pub(super) struct DeviceBody<'a> {
     pub(super) gaps: Vec<GapBody>,
     /// The alarms that were open in the period, oldest first.
     pub(super) alarms: Vec<AlarmBody<'a>>,
-    /// The number of alarms and notes that the full record has dropped.
+    /// The number of alarms and notes that were dropped because the record was full.
     pub(super) dropped: u64,
 }
 
-/// A time without readings.
+/// A period without readings.
 #[derive(Serialize, ToSchema)]
 #[schema(as = ReportGap)]
 pub(super) struct GapBody {

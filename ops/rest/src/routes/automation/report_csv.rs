@@ -1,6 +1,7 @@
-//! Writes a report as one table of CSV, by RFC 4180.
+//! Writes a report as a single CSV table (RFC 4180).
 //!
-//! **Invariant:** no text of a device, site or person becomes a formula, whether a spreadsheet splits at commas or at semicolons.
+//! **Invariant:** a spreadsheet never interprets text from a device, site or person as a formula, whether it splits
+//! fields at commas or at semicolons.
 
 use std::fmt::Write as _;
 
@@ -8,10 +9,10 @@ use twin_table_file::csv_field;
 
 use super::report::{AlarmBody, ClosureBody, ReportBody};
 
-/// With a byte order mark, without which Excel does not read UTF-8.
+/// The header row. It starts with a byte order mark, which Excel needs to recognise UTF-8.
 const HEAD: &str = "\u{feff}type,device,title,from,until,min,max,name,by,note\r\n";
 
-/// One row, after its type and device.
+/// The columns of a row that follow its type, device id and title.
 #[derive(Default)]
 struct Row<'a> {
     from: &'a str,
@@ -24,7 +25,7 @@ struct Row<'a> {
 
 struct Table<'a> {
     text: String,
-    /// The id and the title of the rows' device; empty for the site itself.
+    /// The id and title of the device whose rows are being written; empty for rows of the site itself.
     device: [&'a str; 2],
 }
 
@@ -64,7 +65,8 @@ pub(super) fn csv(report: &ReportBody<'_>) -> String {
         table.device = [device.device_id, device.title.unwrap_or_default()];
         for (day, range) in report.days.iter().zip(&device.days) {
             let note = if device.approximate.contains(&day.as_str()) { "approximate" } else { "" };
-            // A time begins with its local day.
+            // Omit empty days before the device was installed. `installed_at` begins with its local date, so it can be
+            // compared with `day` as text.
             if range.is_some() || device.installed_at.as_ref().is_none_or(|at| at < day || at.starts_with(day)) {
                 table.add("day", &Row { from: day, range: range.unzip(), note, ..Row::default() });
             }

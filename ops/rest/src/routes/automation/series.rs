@@ -64,11 +64,12 @@ pub(crate) struct SeriesBody<'a> {
     keep: Option<String>,
     /// The start, minimum and maximum of each step in which the property was reported, oldest first.
     points: Vec<(String, f64, f64)>,
-    /// The starts of the steps with a reading whose time is an estimate. Absent if there are none.
+    /// The start times of the steps that contain a reading with an estimated time. Absent if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     approximate: Vec<String>,
-    /// The devices that this one has replaced, latest first. The points before each replacement are theirs. Absent if there are none.
+    /// The devices that this device has replaced, latest first. The points before each replacement come from the
+    /// replaced device. Absent if there are none.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     swaps: Vec<SwapBody<'a>>,

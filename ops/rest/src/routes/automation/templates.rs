@@ -1,4 +1,5 @@
-//! What templates say about devices, also for a store's own people, and the devices that none admits.
+//! Routes that describe devices by their templates, and that list the devices that no template admits. Callers limited
+//! to a site may use them.
 
 use actix_web::http::StatusCode;
 use actix_web::web::Data;

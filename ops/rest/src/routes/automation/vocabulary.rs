@@ -1,4 +1,4 @@
-//! `/api/v1/vocabulary`: all that a screen needs to show devices and alarms of several sites in words.
+//! `/api/v1/vocabulary`: the texts that a user interface needs to display the devices and alarms of several sites.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,8 @@ routes! {
 /// The texts of templates and rules in one language.
 #[derive(Serialize, ToSchema)]
 struct Vocabulary<'a> {
-    /// The templates that describe properties, ordered by name. The first to give a member of a description wins.
+    /// The templates that describe properties, ordered by name. If several set the same member of a description, the
+    /// first one wins.
     templates: Vec<TemplateTexts<'a>>,
     /// The alarms of rules, by name.
     alarms: BTreeMap<String, AlarmTexts>,
@@ -47,7 +48,7 @@ struct Vocabulary<'a> {
     sites: BTreeMap<String, SiteConventions<'a>>,
 }
 
-/// A template's descriptions, and the twins that they are for.
+/// A template's property descriptions, and the twins that they apply to.
 #[derive(Serialize, ToSchema)]
 struct TemplateTexts<'a> {
     name: &'a str,
@@ -62,13 +63,13 @@ struct TemplateTexts<'a> {
     properties: Members,
 }
 
-/// An alarm in words.
+/// The display texts of an alarm.
 #[derive(Serialize, ToSchema)]
 pub(super) struct AlarmTexts {
     /// The headline, in which `{device}` stands for the device's title.
     title: Option<String>,
     instruction: Option<String>,
-    /// Ready-made notes.
+    /// Ready-made notes for the acknowledgement.
     actions: Vec<String>,
     /// The first reported property that the rule reads.
     property: Option<String>,

@@ -56,7 +56,8 @@ pub(super) async fn warnings(
     Ok(warnings)
 }
 
-/// Warns of a rule or a policy that the current audits of all cells have found idle.
+/// Warns of a rule or policy that the coverage audits of all cells found idle. Returns `None` unless every cell has an
+/// up-to-date audit and some cell has devices.
 fn idle_warning(definition: &StoredDefinition, cells: &[(String, Option<CellStatus>)]) -> Option<&'static str> {
     let audits = cells.iter().map(|(_, cell)| {
         let cell = cell.as_ref()?;
@@ -74,7 +75,7 @@ fn idle_warning(definition: &StoredDefinition, cells: &[(String, Option<CellStat
     }
 }
 
-/// Says which readings an edit of the definitions would delete.
+/// Returns a warning for each series that would lose readings if the definitions changed from `before` to `after`.
 pub(super) fn lost_readings(before: &Definitions, after: &Definitions) -> Vec<String> {
     let losses = before.kept_series().filter_map(|(name, number, layout)| {
         let lost = match after.block_layouts().find(|(own, _)| *own == number) {
@@ -90,7 +91,7 @@ pub(super) fn lost_readings(before: &Definitions, after: &Definitions) -> Vec<St
     losses.collect()
 }
 
-/// Warns of a kept series whose steps span midnight in one of these zones.
+/// Warns if a step of this long-term series spans local midnight in one of `zones`.
 pub(super) fn unfit_step<'a>(
     (name, _, layout): (&DefinitionName, u64, BlockLayout),
     zones: impl IntoIterator<Item = &'a str>,

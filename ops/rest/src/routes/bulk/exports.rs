@@ -1,7 +1,7 @@
-//! `GET /api/v1/exports`: all twins, or those of a site or prefix, one JSON object a line.
+//! `GET /api/v1/exports`: streams all twins, or those of a site or id prefix, as NDJSON.
 //!
-//! **Invariant:** an export holds a page of twins as they are stored and a few chunks of their lines, however many twins there are
-//! and however slowly they are read.
+//! **Invariant:** an export holds only one page of stored twins and a few chunks of output in memory, however many
+//! twins there are and however slowly the client reads.
 
 use std::io::Write as _;
 use std::sync::Arc;
@@ -167,13 +167,14 @@ async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
         return Err(problem.retry_after(BATCH_RETRY_AFTER));
     };
     let query = ExportQuery { site, prefix, condition, after, limit: EXPORT_PAGE_TWINS, with_history };
-    // Before the answer begins: a node that cannot read says so with a status.
+    // Read the first page before the response begins, so that a failure can be reported as an HTTP status.
     let first = match &copy {
         Some(_) => rest.cluster.export_on(query.clone()).await,
         None => rest.cluster.export(query.clone()).await,
     };
     let first = first.map_err(|refusal| for_good(&rest.failure).unwrap_or_else(|| refusal.into()))?;
-    // No refusal: a site may be deleted between two parts of an export, which goes on behind it.
+    // A missing cursor site is not an error: the site may have been deleted before the export was resumed. The export
+    // continues after that site.
     let cursor_site_missing = match &cursor_site {
         Some(site) => matches!(find_site(site).await, Err(Refusal::SiteNotFound { .. })),
         None => false,
@@ -191,7 +192,7 @@ async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
         out: Vec::new(),
     };
     export.metrics.exports_open.inc();
-    // Not on this worker, whose other requests would wait for it.
+    // Run on the node's runtime, so that the export does not delay this actix worker's other requests.
     rest.runtime.spawn(async move {
         export.run(first).await;
         drop(permit);
@@ -201,7 +202,7 @@ async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
 }
 
 fn parse_prefix(text: &str) -> Result<String, HttpProblem> {
-    // What an id may begin with: also "." and "..", which are none themselves.
+    // Append a character before validating, because "." and ".." are valid prefixes but not valid ids.
     match TwinId::new(&format!("{text}-")) {
         Ok(_) => Ok(text.to_owned()),
         Err(error) => {
@@ -239,11 +240,11 @@ struct RunningExport {
     out: Vec<u8>,
 }
 
-/// The client is gone, or reads nothing.
+/// The client has disconnected, or has read nothing for `unread_timeout`.
 struct ClientGone;
 
-/// Answers a failed storage with 500, not 503, which says to try again: a node that starts anew would meet the same,
-/// and stop again.
+/// Returns a 500 problem if the storage has failed. A 503 would invite a retry, but a restarted node would hit the same
+/// failure and stop again.
 fn for_good(failure: &watch::Receiver<Option<StorageFailure>>) -> Option<HttpProblem> {
     storage_failed(failure, StatusCode::INTERNAL_SERVER_ERROR)
 }
@@ -296,13 +297,13 @@ impl RunningExport {
         self.end(&ExportEnd { end: true, twins, cursor_site_missing }).await
     }
 
-    /// The next page. A node that cannot read at the moment has some time.
+    /// Reads the next page. Retries temporary refusals for up to `BATCH_PATIENCE`.
     async fn read(&self) -> Result<ExportPage, HttpProblem> {
         let give_up_at = Instant::now() + BATCH_PATIENCE;
         loop {
             if self.closing.is_cancelled() {
                 let stopping = HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", "the node is stopping");
-                // Which may be why.
+                // If the storage has failed, report that instead: it may be why the node is stopping.
                 return Err(for_good(&self.failure).unwrap_or_else(|| stopping.retry_after(BATCH_RETRY_AFTER)));
             }
             let refusal = match self.cluster.export_on(self.query.clone()).await {
@@ -324,7 +325,7 @@ impl RunningExport {
 
     async fn end(&mut self, line: &impl Serialize) -> Result<(), ClientGone> {
         if let Err(error) = serde_json::to_writer(&mut self.out, line) {
-            // Without its last line the answer is not whole, which is so.
+            // Without a valid last line, the client correctly treats the export as incomplete.
             tracing::error!(%error, "failed to serialize the last line of an export");
         }
         self.out.push(b'\n');
@@ -348,7 +349,7 @@ fn write_twin(twin: &TwinId, view: &TwinView, history: Option<&History>, out: &m
     let site = office.site;
     let version = view.version();
     let etag = view.steering_etag();
-    // Ids hold nothing that JSON escapes.
+    // Ids contain no characters that need escaping in JSON.
     let _ = write!(out, r#"{{"id":"{twin}","site":"{site}","version":{version},"etag":"{etag}","tags":"#);
     view.write_tags_json(out)?;
     out.extend_from_slice(br#","desired":"#);

@@ -1,4 +1,4 @@
-//! Many twins at once: batches, imports and exports.
+//! Bulk operations on twins: batches, imports and exports.
 
 pub(crate) mod batch;
 pub(crate) mod exports;

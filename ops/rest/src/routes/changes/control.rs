@@ -195,7 +195,7 @@ async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
     json(StatusCode::OK, &body)
 }
 
-/// Reads a request that has nothing but a change's id.
+/// Returns the change id of a request, and checks that the request has no query parameters and no body.
 async fn steered(request: &HttpRequest, payload: Payload) -> Result<ChangeId, HttpProblem> {
     QueryParameters::read(request, &[])?;
     let id = change_id(request)?;

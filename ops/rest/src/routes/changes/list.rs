@@ -1,4 +1,4 @@
-//! `PUT /api/v1/changes/{id}/twins`: a list of twins, each with values of its own.
+//! `PUT /api/v1/changes/{id}/twins`: uploads a change's list of twins, each with its own values.
 
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
@@ -64,7 +64,7 @@ pub(crate) struct LineBody {
     tags: Option<SectionInput>,
 }
 
-/// Faults of a list, all counted and some kept.
+/// The faults of a list. All are counted, but only the first `CHANGE_FAULTS_SHOWN_MAX` are kept.
 #[derive(Default)]
 struct ListFaults {
     count: u64,
@@ -117,7 +117,7 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
     json(StatusCode::OK, &api::ChangeListed { change: change_body(change), refused: faults.count, faults: faults.kept })
 }
 
-/// Reads a line into the part that is sent on next.
+/// Parses a line and appends it to `part`, or records its fault.
 fn take_line(
     number: u64,
     line: BodyLine,
@@ -166,7 +166,7 @@ fn read_line(bytes: &[u8]) -> Result<ListedTwin, BadItem> {
     Ok(ListedTwin { twin, tags, desired })
 }
 
-/// Gives a part of the list to the cluster.
+/// Adds the lines in `part` to the change's list, records their faults, and empties `part`.
 async fn add(
     list: &mut ChangeList,
     part: &mut Vec<(u64, ListedTwin)>,

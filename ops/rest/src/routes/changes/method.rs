@@ -1,4 +1,4 @@
-//! The method that a change calls, as it is asked for and shown.
+//! Parses and renders the method that a change calls.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! `/api/v1/changes`: changes of many twins, each with a state of its own.
+//! `/api/v1/changes`: bulk changes of many twins, each with its own stored progress.
 //!
-//! [`plan`] reads what is to be done, [`list`] and [`list_file`] take lists,
-//! [`view`] shows how far it is, and [`control`] are the handlers.
+//! [`plan`] parses a change's plan, [`list`] and [`list_file`] receive uploaded lists of twins, [`view`] renders its
+//! progress, and [`control`] has the other handlers.
 
 pub(crate) mod control;
 pub(crate) mod list;

@@ -1,4 +1,4 @@
-//! The body that begins a change.
+//! Parses the request body that starts a bulk change.
 
 use twin_changes::limits::CHANGE_SETTLE_DEFAULT;
 use twin_changes::{ChangePlan, ChangeTargets, RolloutOptions, RolloutWave, WaveAdvanceRule};
@@ -140,7 +140,7 @@ const MEMBERS: [&str; 17] = [
     "failedIf",
 ];
 
-/// Reads a body. A member that is null is not given.
+/// Parses a request body into a change's id and plan. Null members count as absent.
 pub(super) fn read(body: Value) -> Result<(ChangeId, ChangePlan), HttpProblem> {
     let mut given = members(body, &MEMBERS, "a change")?;
     given.retain(|_, value| *value != Value::Null);
@@ -337,7 +337,8 @@ pub(super) fn waves(given: Option<Value>) -> Result<Vec<RolloutWave>, HttpProble
     Ok(read)
 }
 
-/// Takes a percentage out of the members, in hundredths.
+/// Removes `member`, an object whose only member is the percentage `inner`, and returns that in hundredths of a
+/// percent. `least` is the minimum, in the same unit.
 fn percent_of(given: &mut Members, member: &str, inner: &str, least: u32) -> Result<Option<u32>, HttpProblem> {
     let Some(value) = given.remove(member) else { return Ok(None) };
     let mut of_rule = members_at(&Path::from_keys([member]), value, &[inner], member)?;

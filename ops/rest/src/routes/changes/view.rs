@@ -22,7 +22,8 @@ fn sample_body(ChangeSample { at, wave, done, open, failed }: ChangeSample) -> a
     api::ChangeSample { at: rfc3339(at), wave: wave + 1, done, open, failed }
 }
 
-/// `calls`: the change calls a method.
+/// Builds the counts of a change. `failed` and `unknown` are included only if `calls` is set, which means that the
+/// change calls a method.
 fn counts_body(tally: &ChangeTwinCounts, calls: bool) -> api::ChangeCounts {
     let ChangeTwinCounts { waiting, pending, delivered, applied, rejected, superseded, gone, away, .. } = *tally;
     let failed = calls.then_some(tally.failed);

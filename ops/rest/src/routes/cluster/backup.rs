@@ -1,4 +1,4 @@
-//! `/api/v1/backup`: everything that a node holds, as a stream.
+//! `/api/v1/backup`: streams a backup of the cluster, and reports the time of the last backup.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -63,18 +63,18 @@ routes! {
     }
 }
 
-/// The resources from which backups are made.
+/// The state that the backup routes need.
 pub(crate) struct BackupContext {
     pub(crate) source: BackupSource,
     /// The node's id.
     pub(crate) node: String,
-    /// Seals backups where the state is sealed.
+    /// The state key, which encrypts backups if the node's state is encrypted.
     pub(crate) key: Option<StateKey>,
     /// The features whose rows a backup holds.
     pub(crate) features: Features,
     /// Randomness for the backups' salts.
     pub(crate) random: Arc<dyn SecureRandom + Send + Sync>,
-    /// The parts that this node's cells contribute to a backup of several.
+    /// The open parts that this node's cells contribute to a backup of several cells.
     pub(crate) parts: OpenParts,
     /// When this node last sent a complete backup, in Unix milliseconds; 0 if never.
     pub(crate) last_backup_ms: Arc<AtomicI64>,
@@ -84,7 +84,7 @@ pub(crate) struct BackupContext {
 #[derive(serde::Serialize, utoipa::ToSchema)]
 #[serde(rename_all = "camelCase")]
 struct LastBackup {
-    /// When it began; null if none is known.
+    /// When the backup began; null if no backup is known.
     last_backup_at: Option<String>,
 }
 
@@ -115,7 +115,7 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     if rest.cluster.has_further_cells() && !is_part {
         return back_up_all_cells(&request, &rest, keys).await;
     }
-    // A node of an earlier release asks for a whole part at once.
+    // A coordinator on an earlier release fetches a cell's whole part with this one request.
     let backup = match rest.cell.filter(|_| is_part) {
         Some(cell) => rest.backups.source.begin_group(cell).await,
         None => rest.backups.source.begin().await,
@@ -123,23 +123,25 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     let (mut backup, estimate) = estimated(&rest, backup.map_err(refused)?).await?;
     let cell = rest.cluster.cell()?.clone();
     let runtime = rest.runtime.clone();
-    // The files are those of the node that merges.
+    // A part has no CA files: the node that merges the parts adds its own.
     respond(&request, &rest, estimate, (keys, keys && !is_part), move || next_chunk(&mut backup, &cell, &runtime)).await
 }
 
-/// Returns a backup with the estimate of its rows and bytes.
+/// Estimates the backup's rows and bytes on a blocking thread, and returns the backup with that estimate.
 pub(crate) async fn estimated(rest: &RestState, backup: Backup) -> Result<(Backup, (u64, u64)), HttpProblem> {
     let estimate = rest.runtime.spawn_blocking(move || backup.estimate().map(|estimate| (backup, estimate)));
     estimate.await.map_err(|error| HttpProblem::internal(error.to_string()))?.map_err(refused)
 }
 
-/// Reads the next chunk of a single cell, whose point is fixed between its transfers. Blocks.
+/// Reads the next chunk of a single cell's backup. Pauses the cell's transfers while the backup fixes its point, the
+/// state that it captures. Blocks.
 fn next_chunk(backup: &mut Backup, cell: &CellHandle, runtime: &Handle) -> Result<Option<BackupChunk>, BackupError> {
     let chunk = backup.next_before_point()?;
     if chunk.is_some() || backup.has_point() {
         return Ok(chunk);
     }
-    // If this fails, as on a full disk, the point is still a state that the cell was in, with a transfer to repeat.
+    // Ignore a timeout or a failed checkpoint, such as on a full disk. The backup still captures a consistent state of
+    // the cell, though an unfinished transfer in it has to be repeated.
     let _hold = runtime.block_on(async {
         let hold = async { (cell.hold_transfers().await, backup.checkpoint().await) };
         timeout(BACKUP_HOLD_WAIT, hold).await
@@ -147,7 +149,7 @@ fn next_chunk(backup: &mut Backup, cell: &CellHandle, runtime: &Handle) -> Resul
     backup.next_chunk()
 }
 
-/// Responds with the chunks of `next`, which may block, as a backup. For `keys` and `files`, see [`begin`].
+/// Streams a backup of the chunks that `next` returns. `next` may block. For `keys` and `files`, see [`begin`].
 pub(crate) async fn respond(
     request: &HttpRequest,
     rest: &Data<RestState>,
@@ -157,7 +159,7 @@ pub(crate) async fn respond(
 ) -> Result<HttpResponse, HttpProblem> {
     let (to_client, chunks) = mpsc::channel(BACKUP_CHUNKS_MAX);
     let data = rest.clone();
-    // The coordinator filters the rows of a part, once it has merged them.
+    // Do not filter a part: the coordinator filters the rows after it has merged the parts.
     let is_part = PartRequest::of(request).is_some();
     let filter =
         if is_part { None } else { Some(BackupRowFilter::new(rest, rest.cluster.registry()?.lineage(), keys)?) };
@@ -182,7 +184,7 @@ pub(crate) async fn respond(
     Ok(streamed(request, chunks))
 }
 
-/// The answer that a backup is sent in.
+/// Builds the response that streams a backup.
 pub(crate) fn streamed(request: &HttpRequest, chunks: mpsc::Receiver<Bytes>) -> HttpResponse {
     request.conn_data::<AnonymousConnection>().inspect(|client| client.takes_backup());
     let stream = futures_util::stream::unfold(chunks, async |mut chunks: mpsc::Receiver<Bytes>| {
@@ -192,7 +194,7 @@ pub(crate) fn streamed(request: &HttpRequest, chunks: mpsc::Receiver<Bytes>) -> 
     HttpResponse::Ok()
         .content_type(MEDIA_TYPE)
         .insert_header((header::CACHE_CONTROL, "no-store"))
-        // Proxies of nginx's kind would gather it first.
+        // Stop proxies such as nginx from buffering the backup.
         .insert_header(("X-Accel-Buffering", "no"))
         .streaming(stream)
 }
@@ -205,7 +207,8 @@ pub(crate) fn refused(error: BackupError) -> HttpProblem {
     HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", error.to_string()).retry_after(BACKUP_RETRY_AFTER)
 }
 
-/// Head of a backup, before its groups: `keys` is whether secrets are in it, and `files` whether those of the CA are. Blocks.
+/// Creates a backup's writer and its header, which precedes the Raft groups. `keys` says whether the backup contains
+/// secrets, and `files` whether it contains the CA's files. Blocks.
 pub(crate) fn begin(
     rest: &RestState,
     (rows_estimate, bytes_estimate): (u64, u64),
@@ -247,7 +250,7 @@ pub(crate) fn begin(
     Ok((writer, head))
 }
 
-/// Sends the backup as fast as it is taken. Returns its size if all was sent. Blocks.
+/// Sends the backup as fast as the client reads it. Returns its size in bytes if all of it was sent. Blocks.
 fn run(
     mut next_chunk: impl FnMut() -> Result<Option<BackupChunk>, BackupError>,
     mut writer: BackupWriter,
@@ -276,7 +279,8 @@ fn run(
                 }
             }
             Ok(None) => {
-                // Before the end mark is sent, so that a client that has it may begin the next backup at once.
+                // Release the backup before sending the end marker, so that the client can start the next backup as
+                // soon as it has the marker.
                 drop(next_chunk);
                 let end = writer.end();
                 sent_bytes += end.len() as u64;
@@ -286,16 +290,16 @@ fn run(
         };
     };
     tracing::error!(sent_bytes, %why, "backup failed");
-    // If nobody reads it, nobody needs it.
+    // Sending fails only if the client has disconnected, and then nobody needs the error.
     let _ = to_client.blocking_send(writer.failed(&why).into());
     None
 }
 
-/// Checks and filters rows on their way into a backup.
+/// Validates and filters rows before they are written to a backup.
 pub(crate) struct BackupRowFilter {
     recovery: LineageRecovery,
     features: Features,
-    /// Secrets stay in.
+    /// Whether secrets are kept in the backup.
     keys: bool,
 }
 
@@ -311,8 +315,9 @@ impl BackupRowFilter {
         })
     }
 
-    /// Leaves secrets out where they are not wanted, and does with the rows what `twind restore` will do, so that a row which it would refuse
-    /// is found now, while an older backup may still be there, and not when the backup is needed.
+    /// Removes secrets from a chunk, unless `keys` is set. Also runs its rows through the same recovery as `twind
+    /// restore`, so that a row that cannot be restored is found now, while an older backup may still exist, and not
+    /// when the backup is needed.
     pub(crate) fn pass(&mut self, chunk: BackupChunk) -> Result<BackupChunk, String> {
         let BackupChunk::Rows { count, bytes } = chunk else { return Ok(chunk) };
         let mut kept = Vec::new();

@@ -1,4 +1,4 @@
-//! `/api/v1/certificates:reload`: new certificates without a restart.
+//! `/api/v1/certificates:reload`: loads new certificates without a restart.
 
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};

@@ -34,6 +34,7 @@ routes! {
 
     POST "/nodes:invite" => invite {
         scope: Operate, cell: First, site_tokens: Refused,
+        // With a key, a standby would retry the request after a lost response, and so create a second token.
         idempotency: Refused("inviting a node (each request creates a new join token)"),
         openapi(
             tag = "nodes", operation_id = "inviteNode", summary = "Creates a join token for one new node",
@@ -135,7 +136,7 @@ fn nodes_body(ClusterView { nodes, active, losses_survived }: ClusterView) -> ap
 }
 
 async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    // After a power cut that is all there is to see, until a majority is back.
+    // Accept a replica of any age: after a power cut, it is the only source until a majority of the nodes is back.
     if let Some(copy) = StaleReadSource::asked_of_any_age(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)? {
         return Ok(copy.tell(json(StatusCode::OK, &nodes_body(rest.cluster.cell()?.overview_of_copy().await?))?));
     }
@@ -164,7 +165,6 @@ impl From<NodeChangeError> for HttpProblem {
 
 async fn invite(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    // A standby would send it again where its answer was lost.
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(body.value, &["replace"], "an invitation")?;
     let replace = match given.get("replace") {
@@ -194,7 +194,7 @@ async fn remove(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
     Ok(HttpResponse::NoContent().finish())
 }
 
-/// Checks that this node is asked about itself: requests about others were sent on to them.
+/// Checks that the path names this node. Requests for other existing nodes have already been forwarded to them.
 fn is_this_node(request: &HttpRequest, rest: &RestState) -> Result<(), HttpProblem> {
     let name = node_name(request).unwrap_or_default();
     if name == rest.cluster.node()?.this_node().name { Ok(()) } else { Err(NodeChangeError::NotFound { name }.into()) }

@@ -1,7 +1,9 @@
-//! Codes that sign a browser in: `twinctl console` prints a link with one, and the page exchanges it for a token of its own.
+//! One-time codes that sign a browser in. `twinctl console` prints a link with a code, and the console exchanges the
+//! code for a console token.
 //!
-//! Any admin token may ask for a code, which is good for a token of its own scope, once and for a minute. The active node has the hashes of
-//! codes in memory: a standby sends both requests on to it, and a code that was given out before another node took over is over.
+//! Any admin token may request a code. The code is valid once, for one minute, and yields a token with the same scope.
+//! The active node keeps the codes' hashes only in memory, so a standby forwards both requests to it, and a failover
+//! invalidates all codes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -48,16 +50,16 @@ routes! {
     }
 }
 
-/// Random bytes of a code.
+/// The number of random bytes in a code.
 const CODE_BYTES: usize = 16;
 
-/// The codes that were given out and not used yet, by their hashes.
+/// The issued codes that are still unused, by their hashes.
 pub(crate) struct ConsoleCodes {
     given: Mutex<HashMap<Vec<u8>, IssuedConsoleCode>>,
     random: Arc<dyn SecureRandom + Send + Sync>,
 }
 
-/// A code that was given out.
+/// An issued code.
 struct IssuedConsoleCode {
     admin: AuthenticatedAdmin,
     /// The code's expiry, by the monotonic clock.
@@ -73,14 +75,14 @@ impl ConsoleCodes {
         Self { given: Mutex::default(), random }
     }
 
-    /// A new code for who holds this token. `None`: the system has no random numbers.
+    /// Issues a code to the holder of an admin token. Returns `None` if the random number generator fails.
     fn give(&self, admin: AuthenticatedAdmin, now: Duration) -> Option<String> {
         let mut bytes = [0; CODE_BYTES];
         self.random.fill(&mut bytes).ok()?;
         let code = URL_SAFE_NO_PAD.encode(bytes);
         let mut given = self.given.lock();
         given.retain(|_, code| code.until > now);
-        // Of one token the oldest goes: nobody keeps others from getting one.
+        // The limit is per token, and evicts that token's oldest code, so no token can keep others from getting a code.
         let same = || given.iter().filter(|(_, code)| code.admin.name == admin.name);
         let oldest = same().min_by_key(|(_, code)| code.until).map(|(hash, _)| hash.clone());
         if let Some(oldest) = oldest.filter(|_| same().count() >= CONSOLE_CODES_MAX) {
@@ -90,7 +92,7 @@ impl ConsoleCodes {
         Some(code)
     }
 
-    /// Ends a code. Gives the admin who asked for it; `None`: there is no such code.
+    /// Consumes a code, and returns the admin who requested it. Returns `None` if the code is unknown or has expired.
     fn take(&self, code: &str, now: Duration) -> Option<AuthenticatedAdmin> {
         self.given.lock().remove(&hash(code)).filter(|code| code.until > now).map(|code| code.admin)
     }
@@ -109,13 +111,13 @@ async fn invite(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
     Ok(secret(&render(&body)?))
 }
 
-/// `POST /console/token`, which needs no token: exchanges a code for one.
+/// `POST /console/token`: exchanges a code for a token. Needs no authentication.
 async fn exchange(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let given = members(body.value, &["code"], "a sign-in request")?;
     let code = given.get("code").and_then(Value::as_str).unwrap_or_default();
-    // Only a person's code has a dot.
+    // Only a person's sign-in code contains a dot; a code from an admin token never does.
     if code.contains('.') {
         return Ok(secret(&render(&Box::pin(start_session(&request, &rest, code)).await?)?));
     }
@@ -136,7 +138,7 @@ async fn exchange(request: HttpRequest, payload: Payload, rest: Data<RestState>)
     let made = rest.cluster.add_console_token(&admin).await.map_err(HttpProblem::from);
     record.status = Some(made.as_ref().map_or_else(HttpProblem::status, |_| StatusCode::CREATED).as_u16());
     record.detail = made.as_ref().ok().map(|made| format!("token {}", made.view.name));
-    // It is done, whatever becomes of the line; a lost one is counted and logged there.
+    // The outcome is final, so a failed audit write is ignored. The audit log counts and logs lost lines.
     let _counted = rest.audit.write(record).await;
     Ok(secret(&render(&new_token_body(made?))?))
 }

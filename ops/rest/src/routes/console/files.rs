@@ -1,7 +1,7 @@
-//! The console, a page for people: files of `ops/console`, which are in the program.
+//! Serves the web console: the files of `ops/console`, which are embedded in the binary.
 //!
-//! **Invariant:** the page holds an admin token, so it runs this node's own scripts only, loads nothing from elsewhere, and stands in no other
-//! site's frame.
+//! **Invariant:** because the page holds an admin token, it runs only this node's own scripts, loads nothing from other
+//! origins, and cannot be embedded in a frame.
 
 use std::sync::LazyLock;
 
@@ -26,7 +26,8 @@ routes! {
     }
 }
 
-/// Content policy of the page. Texts become elements only through the DOM, never through a parser.
+/// The page's Content Security Policy. Its Trusted Types directives forbid parsing strings as HTML, so elements can be
+/// created only through the DOM API.
 const CONTENT_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; base-uri 'none'; \
                               form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 
@@ -45,7 +46,7 @@ static FILES: LazyLock<Vec<(String, &str, String)>> = LazyLock::new(|| {
         .collect()
 });
 
-/// The ETag of all files together: files of two releases never meet in a page.
+/// One ETag for all files, so that a page never mixes files of two releases.
 static ETAG: LazyLock<String> = LazyLock::new(|| {
     let mut digest = Context::new(&SHA256);
     for (.., content) in &*FILES {
@@ -54,12 +55,12 @@ static ETAG: LazyLock<String> = LazyLock::new(|| {
     format!("\"{}\"", URL_SAFE_NO_PAD.encode(&digest.finish().as_ref()[..12]))
 });
 
-/// The page itself.
+/// Serves `index.html`.
 async fn page(request: HttpRequest) -> Result<HttpResponse, HttpProblem> {
     file(&request, "index.html")
 }
 
-/// A file of the page.
+/// Serves a file under `/console/`.
 async fn asset(request: HttpRequest) -> Result<HttpResponse, HttpProblem> {
     file(&request, request.path().trim_start_matches("/console/"))
 }

@@ -1,6 +1,7 @@
-//! Joins the console's modules into one script, which a store's slow line loads in one request.
+//! Bundles the console's modules into one script, so that it loads in a single request on a store's slow connection.
 //!
-//! The modules have no cycles, and use only `import { a, b } from './file.js';` and `export` before a declaration, each at a line's start.
+//! The modules must have no import cycles, and may use only `import { a, b } from './file.js';` and `export` before a
+//! declaration, each at the start of a line.
 
 use std::fmt::Write as _;
 
@@ -19,14 +20,14 @@ const MODULES: &[(&str, &str)] = &modules! {
     "stores" "swap" "timeline" "transfers" "trouble" "value-field" "values" "vocabulary" "wave-gates" "words"
 };
 
-/// The script. Its default export has the exports of each module, by name.
+/// Builds the script. Its default export maps each module's name to the module's exports.
 pub(super) fn bundle() -> String {
     let mut script = "const modules = {};\nexport default modules;\n".to_owned();
     add("frame", &mut Vec::new(), &mut script);
     script
 }
 
-/// The names and the module of an import.
+/// Parses an import line into the imported names and the module's name.
 fn import_of(line: &str) -> Option<(&str, &str)> {
     line.strip_prefix("import ")?.strip_suffix(".js';")?.split_once(" from './")
 }
@@ -38,7 +39,8 @@ fn export_of(line: &str) -> Option<&str> {
     words.find(|word| !["const", "async", "function", "class"].contains(word))
 }
 
-/// Appends a module as a function that is called at once, after the modules that it imports.
+/// Appends a module as an immediately invoked function, after the modules that it imports. Skips modules that are
+/// already added.
 fn add(name: &str, added: &mut Vec<&'static str>, script: &mut String) {
     let Some(&(name, source)) = MODULES.iter().find(|(known, _)| *known == name && !added.contains(known)) else {
         return;
@@ -62,7 +64,7 @@ fn add(name: &str, added: &mut Vec<&'static str>, script: &mut String) {
     );
 }
 
-/// Removes indentation, and the comments that have their lines to themselves. Line numbers stay.
+/// Removes indentation, and comments that occupy whole lines. Preserves line numbers.
 fn without_comments(script: &str) -> String {
     let mut kept = String::new();
     let mut rest = script;

@@ -1,7 +1,8 @@
 //! `/api/v1/console:signIn` and `/api/v1/console:signOut`: the cookie that keeps a browser signed in.
 //!
-//! **Invariant:** the cookie holds a [console token](super::codes) or a person's session, never an admin token. So it expires after
-//! 12 hours at the latest, and is valid on every node. A console token has its parent's scope and sites, and ends with it.
+//! **Invariant:** the cookie holds a [console token](super::codes) or a person's session, never an admin token. So it
+//! expires after 12 hours at the latest, and is valid on every node. A console token has the scope and sites of its
+//! parent admin token, and becomes invalid together with the parent.
 
 use actix_web::http::{StatusCode, header};
 use actix_web::web::{Data, Payload};
@@ -65,7 +66,7 @@ async fn sign_out(request: HttpRequest, payload: Payload, rest: Data<RestState>)
     Ok(with_cookie(expired_cookie()))
 }
 
-/// The caller, who must not use an admin token.
+/// Returns the caller. Refuses an admin token: only a console token or a person's session is accepted.
 fn console_token(rest: &RestState, request: &HttpRequest) -> Result<Caller, HttpProblem> {
     let caller = admitted(rest, request)?;
     let Some(admin) = rest.cluster.admin_token(&caller)? else { return Ok(caller) };

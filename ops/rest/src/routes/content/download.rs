@@ -88,7 +88,8 @@ async fn get_named(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRe
     get(request, rest).await
 }
 
-/// Serves a public content without a token. A private content looks like an unknown one, and causes no request to another node.
+/// Serves a public content without a token. A private content gets the same 404 as an unknown one, and causes no
+/// request to another node.
 async fn get_public(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let id = content_id(&request)?;
     let contents = contents(&rest)?;
@@ -143,10 +144,10 @@ async fn respond(
     };
     response.content_type(media_type(segment(request, 1).or(reader.info().name.as_deref()).unwrap_or_default()));
     let bytes = range.end - range.start;
-    // The server would read the body of a HEAD response to its end.
+    // Use an empty stream for HEAD, because the server would otherwise read the whole file only to discard it.
     let stream: ContentStream = if *request.method() == Method::HEAD { empty().boxed() } else { reader.range(range) };
     let mut response = response.body(SizedStream::new(bytes, holding(stream, permit)));
-    // Firmware updaters compare header names with their case.
+    // Some firmware updaters match header names case-sensitively.
     response.head_mut().set_camel_case_headers(true);
     Ok(response)
 }

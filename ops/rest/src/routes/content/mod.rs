@@ -1,4 +1,5 @@
-//! `/api/v1/content`, and public contents under `/content`. The node that is asked handles the bytes itself, so they are never forwarded.
+//! `/api/v1/content`, and public contents under `/content`. The receiving node handles uploads and downloads itself, so
+//! the files' bytes are never forwarded.
 
 pub(crate) mod delivery;
 pub(crate) mod download;
@@ -23,12 +24,13 @@ pub(crate) fn routes() -> Vec<Route> {
     [download::routes(), upload::routes(), rows::routes(), delivery::routes()].concat()
 }
 
-/// The handle to contents. Refused for a site's token.
+/// Returns the handle of the content feature. Refuses a token that is limited to a site.
 pub(crate) fn contents(rest: &RestState) -> Result<Contents, HttpProblem> {
     Ok(rest.cluster.cell()?.feature())
 }
 
-/// The handle for a write. A standby's copy of the registry may lag, so it catches up and checks the token again.
+/// Like [`contents`], but for a write. A standby's replica of the registry may lag, so this waits for it to catch up
+/// and then checks the token again.
 async fn contents_for_write(rest: &RestState, request: &HttpRequest) -> Result<Contents, HttpProblem> {
     let contents = contents(rest)?;
     contents.catch_up().await?;
@@ -36,7 +38,7 @@ async fn contents_for_write(rest: &RestState, request: &HttpRequest) -> Result<C
     Ok(contents)
 }
 
-/// A segment of the path: 0 is the one after `content`.
+/// Returns the path segment at index `at`, counted from the segment after `content`.
 fn segment(request: &HttpRequest, at: usize) -> Option<&str> {
     request.uri().path().split('/').skip_while(|segment| *segment != "content").nth(at + 1)
 }

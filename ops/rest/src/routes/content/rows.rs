@@ -73,7 +73,7 @@ pub(crate) struct ContentBody {
     uploaded_at: String,
     /// The minisign signature file.
     signature: Option<String>,
-    /// Nodes serve the content without a token.
+    /// Whether nodes serve the content without a token.
     public: bool,
     /// The content was uploaded with `keep`, and is never garbage-collected.
     keep: bool,

@@ -70,13 +70,14 @@ async fn put(request: HttpRequest, mut payload: Payload, rest: Data<RestState>) 
     let upload = match receive(&request, &mut payload, &rest, size_bytes).await {
         Ok(upload) => upload,
         Err(problem) => {
-            // A client that is still sending when the connection closes would never see the response.
+            // Drain the body first: a client that is still sending when the connection closes would never see the
+            // response.
             let is_sending = size_bytes <= CONTENT_BYTES_MAX && problem.status() != StatusCode::REQUEST_TIMEOUT;
             while is_sending && matches!(next_bytes(&mut payload).await, Ok(Some(_))) {}
             return Err(problem);
         }
     };
-    // The token may have ended during a long upload.
+    // The token may have expired or been revoked during a long upload.
     admitted(&rest, &request)?;
     let (info, is_new) = upload.finish().await?;
     json(if is_new { StatusCode::CREATED } else { StatusCode::OK }, &ContentBody::from(info))

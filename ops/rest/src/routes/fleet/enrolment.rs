@@ -1,4 +1,5 @@
-//! `/api/v1/gateways:invite`, `:waiting`, `:accepted` and `:accept`: boxes that enrol from one image.
+//! `/api/v1/gateways:invite`, `:waiting`, `:accepted` and `:accept`: the enrolment of boxes that all boot from the same
+//! image.
 
 use std::time::Duration;
 
@@ -201,7 +202,7 @@ async fn accept(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
     json(StatusCode::OK, &api::BoxAccepted { changed })
 }
 
-/// The feature in the cell that the request was routed to.
+/// Returns the `Fleet` feature of the cell that the request was routed to.
 pub(super) fn fleet(rest: &RestState) -> Result<Fleet, HttpProblem> {
     Ok(rest.cluster.cell()?.feature())
 }

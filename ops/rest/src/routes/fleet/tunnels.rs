@@ -1,6 +1,8 @@
-//! `/api/v1/sites/{id}/gateways/{name}/tunnels`: TCP connections from a box (store computer) to the targets in its local settings.
+//! `/api/v1/sites/{id}/gateways/{name}/tunnels`: TCP connections from a box (store computer) to the targets in its
+//! local settings.
 //!
-//! Each request is one method call on the box's twin, so it reaches the box from any node. The box keeps the connections and their bounds.
+//! Each request is one method call on the box's twin, so it reaches the box from any node. The box owns the connections
+//! and enforces their limits.
 
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};

@@ -1,4 +1,4 @@
-//! `/healthz` and `/readyz`, for supervisors of the process. Open, as they say nothing else.
+//! `/healthz` and `/readyz`, for process supervisors. They need no token, because they reveal only the node's health.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ routes! {
     }
 }
 
-/// When to ask again whether the node is ready.
+/// The `Retry-After` of a response that says that the node is not ready.
 const READY_RETRY_AFTER: Duration = Duration::from_secs(1);
 
 fn conflict_body(conflict: AddressConflict) -> api::AddressConflict {
@@ -71,7 +71,8 @@ async fn readyz(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespo
         );
         return Err(not_ready(&rest.budgets, &why));
     }
-    // Asked where the node's work is done: this handler has a thread of its own, which shows nothing.
+    // Run the check on the node's runtime. This handler runs on a separate thread, so reaching it does not show that
+    // the node is responsive.
     let cluster = rest.cluster.cell()?.clone();
     let answers = timeout(READY_TIMEOUT, rest.runtime.spawn(async move { cluster.answers().await })).await;
     let answers = matches!(answers, Ok(Ok(true))) && !rest.closing.is_cancelled();
@@ -81,9 +82,10 @@ async fn readyz(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespo
         let problem = HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "address-conflict", detail);
         return Err(problem.retry_after(READY_RETRY_AFTER));
     }
-    // A stalled further cell leaves the node ready: it still answers for the other cells.
+    // A stalled cell other than the first leaves the node ready, because the node still serves the other cells.
     let stalled_cells = describe_stalls(&rest.cluster.node()?.stalled_cells());
-    // A standby sends on what its own disk has no room for.
+    // Disk pressure makes only the active node unready: a standby forwards writes, so it needs no disk space to serve
+    // them.
     if answers && (!rest.cluster.cell()?.is_ready() || rest.budgets.disk_pressure().is_none()) {
         let body =
             api::Health { status: "ready".to_owned(), address_conflict: conflict.map(conflict_body), stalled_cells };
@@ -112,7 +114,8 @@ pub(crate) fn storage_failed(
     Some(HttpProblem::new(status, "storage-failed", detail))
 }
 
-/// Why no write would commit now: the disk, if that is why, or else what is said.
+/// Builds the 503 problem of a node that is not ready: `disk-full` under disk pressure, and otherwise `not-ready` with
+/// the detail `or_else`.
 pub(crate) fn not_ready(budgets: &StorageBudgets, or_else: &str) -> HttpProblem {
     let (code, detail, after) = match budgets.disk_pressure() {
         Some(pressure) => ("disk-full", pressure.to_string(), pressure.retry_after()),

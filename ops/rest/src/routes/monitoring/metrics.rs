@@ -1,4 +1,4 @@
-//! `/metrics`, for Prometheus: OpenMetrics text if that is asked for, the older text format otherwise.
+//! `/metrics`, for Prometheus: OpenMetrics if the client prefers it, and the Prometheus text format otherwise.
 
 use actix_web::http::header::{ACCEPT, VARY};
 use actix_web::web::Data;
@@ -38,7 +38,8 @@ async fn metrics(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResp
     Ok(HttpResponse::Ok().content_type(content_type).insert_header((VARY, "Accept")).body(text))
 }
 
-/// OpenMetrics only if it is named, and not valued less than plain text. A client that accepts anything gets plain text, which all read.
+/// Chooses the format from an `Accept` header. OpenMetrics is used only if it is listed explicitly, with a quality no
+/// lower than that of plain text. Wildcards get plain text, which every client can parse.
 fn preferred(accept: &str) -> MetricsFormat {
     let mut open = 0.0_f32;
     let mut plain = 0.0_f32;
@@ -68,7 +69,7 @@ mod tests {
             "application/openmetrics-text",
             "Application/OpenMetrics-Text; version=1.0.0; charset=utf-8",
             "text/plain;q=0.5, application/openmetrics-text;version=1.0.0",
-            // What Prometheus 3 sends.
+            // The `Accept` header of Prometheus 3.
             "application/openmetrics-text;version=1.0.0;escaping=allow-utf-8;q=0.5,application/openmetrics-text;version=0.0.1;\
              q=0.4,text/plain;version=1.0.0;escaping=allow-utf-8;q=0.3,text/plain;version=0.0.4;q=0.2,*/*;q=0.1",
         ] {

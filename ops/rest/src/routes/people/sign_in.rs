@@ -1,6 +1,8 @@
-//! `/sign-in/…`, which need no token: the ways in which a browser gets a person's one-time code.
+//! The public `/sign-in/…` routes, through which a browser gets a person's one-time code from an identity provider or
+//! by e-mail.
 //!
-//! **Invariant:** a redirect leads to the configured provider or to the configured console. No header and no parameter changes that.
+//! **Invariant:** a redirect leads only to the configured provider or the configured console, whatever the request's
+//! headers and parameters are.
 
 use actix_web::http::{StatusCode, header};
 use actix_web::web::{Data, Payload};
@@ -40,15 +42,18 @@ routes! {
     }
 }
 
-/// Begins the name of a cookie that holds a sign-in under way. `SameSite=Lax`, because the provider's redirect comes from another site.
+/// The name prefix of the cookies that hold a sign-in in progress. They are `SameSite=Lax`, because the provider's
+/// redirect is cross-site.
 const FLOW_COOKIE: &str = "twinmesh-sign-in-";
 
-/// Each sign-in has its own cookie, so that a second tab does not replace the first one's.
+/// Returns the cookie name for a sign-in's `state`. Each sign-in has its own cookie, so that a second tab does not
+/// overwrite the first tab's.
 fn flow_cookie(state: &str) -> String {
     FLOW_COOKIE.chars().chain(state.chars().filter(char::is_ascii_alphanumeric).take(12)).collect()
 }
 
-/// The oldest cookies of sign-ins, beyond their bound. Browsers send the oldest first.
+/// Returns the names of the oldest sign-in cookies, which exceed `FLOW_COOKIES_BYTES_MAX`. Browsers send the oldest
+/// cookie first.
 fn surplus_cookies(request: &HttpRequest) -> impl Iterator<Item = String> {
     let mut bytes = 0;
     cookies(request.headers()).rev().filter_map(move |cookie| {
@@ -107,7 +112,7 @@ async fn callback(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRes
     Ok(redirect(&settings, &location, [(name, "")]))
 }
 
-/// Sends the browser on, and sets cookies of sign-ins. An empty value deletes one.
+/// Builds a redirect that also sets sign-in cookies. An empty value deletes the cookie.
 fn redirect<'a>(settings: &SignIn, location: &str, flows: impl IntoIterator<Item = (String, &'a str)>) -> HttpResponse {
     let secure = if settings.console_url.starts_with("https:") { "; Secure" } else { "" };
     let mut response = HttpResponse::SeeOther();
@@ -125,7 +130,7 @@ fn redirect<'a>(settings: &SignIn, location: &str, flows: impl IntoIterator<Item
         .finish()
 }
 
-/// Gives the reason to the audit log, and returns the console's address with only its kind.
+/// Records a failed sign-in's reason in the audit log, and returns a console URL that reveals only the error code.
 fn failed(request: &HttpRequest, rest: &RestState, settings: &SignIn, error: &SignInError, back: &str) -> String {
     record_refusal(request, rest, error.to_string());
     format!("{}/#failed={}{}", settings.console_url, error.code(), SignIn::return_parameter(back))
@@ -153,7 +158,7 @@ async fn link(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     Ok(HttpResponse::NoContent().finish())
 }
 
-/// Exchanges a person's code for a session, which nobody gets before the audit log has it.
+/// Exchanges a person's code for a session. The session's token is returned only after the audit entry is written.
 pub(crate) async fn start_session(
     request: &HttpRequest,
     rest: &RestState,

@@ -1,4 +1,4 @@
-//! `/api/v1/sites/{id}/aws-things`: which device shadows a client that speaks AWS IoT's MQTT may touch.
+//! `/api/v1/sites/{id}/aws-things`: controls which device shadows an AWS IoT MQTT client may access.
 
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};

@@ -1,4 +1,4 @@
-//! Describes the requests for sites, and converts sites and their gateways to their REST bodies.
+//! The OpenAPI schemas of requests for sites, and the conversion of sites and their gateways to REST bodies.
 
 use twin_api::sites as api;
 use twin_cluster::{
@@ -27,7 +27,7 @@ pub(crate) struct PutBody {
     /// An IANA time zone; unchanged if absent. If null, the site has none, and uses UTC.
     #[schema(example = "Europe/Berlin")]
     time_zone: Option<String>,
-    /// A member that is absent stays, and null removes one. `closed` without `off` silences nothing.
+    /// Omitted members stay unchanged, and null removes a member. `closed` without `off` suppresses no notifications.
     #[schema(nullable = false)]
     calendar: Option<api::SiteCalendar>,
     /// Unchanged if absent; `registered` for a new site.
@@ -97,7 +97,7 @@ fn uplink_body(uplink: UplinkView) -> api::Uplink {
     }
 }
 
-/// The way of a session in a word.
+/// Formats the route of a gateway's session as `direct`, `tcp` or `via NAME`.
 pub(crate) fn link(way: &LinkRoute) -> String {
     match way {
         LinkRoute::Direct => "direct".to_owned(),
@@ -187,7 +187,8 @@ pub(super) fn site_body(rest: &RestState, site: SiteView) -> Result<api::Site, R
     })
 }
 
-/// Builds the body of a site from this node's own copy. A standby knows nothing of the gateways' sessions.
+/// Builds the body of a site for a stale read of this node's replica. On a standby, the fields about gateways' sessions
+/// are null, because only the leader knows them.
 pub(super) fn site_copy_body(rest: &RestState, site: SiteView) -> Result<api::Site, Refusal> {
     let mut body = site_body(rest, site)?;
     if rest.is_active() {

@@ -1,4 +1,4 @@
-//! `/api/v1/device-keys:rotate`: new keys for all MQTT devices that have none of their own.
+//! `/api/v1/device-keys:rotate`: rotates the keys of all MQTT devices that use a derived key.
 
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};

@@ -1,4 +1,5 @@
-//! Reads a change of a site's list that is too large for one JSON body: NDJSON, each line a part of it.
+//! Reads an update of a site's device list that is too large for one JSON body. The body is NDJSON, with a part of the
+//! update on each line.
 
 use actix_web::http::StatusCode;
 use actix_web::web::Payload;
@@ -13,9 +14,10 @@ use crate::request::body::malformed;
 use crate::request::problem::HttpProblem;
 use crate::routes::bulk::batch::{BodyLine, LineSplitter, is_blank};
 
-/// Reads all lines into one change.
+/// Merges all lines into one update.
 ///
-/// With `refusal`, and after a bad line, the rest is read and not kept: a client that is still sending would never see the answer.
+/// If `refusal` is given, or after an invalid line, the rest of the body is read and discarded before the error is
+/// returned. Otherwise a client that is still sending would never see the response.
 pub(crate) async fn read(payload: Payload, refusal: Option<HttpProblem>) -> Result<DeviceListChange, HttpProblem> {
     let mut change = refusal.map_or_else(|| Ok(DeviceListChange::default()), Err);
     let mut payload = payload.into_inner();
@@ -48,7 +50,7 @@ fn with_line(mut change: DeviceListChange, (number, line): (u64, BodyLine)) -> R
         }
     };
     let part = json::parse(&bytes, "the line").map_err(|error| malformed(&error)).and_then(DeviceListChange::read);
-    // Pointers lead into the body as if it were an array of its lines.
+    // Error pointers treat the body as an array of its lines.
     let part = part.map_err(|problem| problem.below(&format!("/{}", number - 1)))?;
     change.add.extend(part.add);
     change.remove.extend(part.remove);

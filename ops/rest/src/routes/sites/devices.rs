@@ -1,4 +1,4 @@
-//! `/api/v1/sites/{id}/devices`: the ids that a site's devices may have, where its enrolment is `list`.
+//! `/api/v1/sites/{id}/devices`: the allowlist of device ids, for a site whose enrolment is `list`.
 
 use actix_web::http::StatusCode;
 use actix_web::web::{Data, Payload};
@@ -105,7 +105,7 @@ pub(crate) struct DeviceListChange {
 }
 
 impl DeviceListChange {
-    /// Reads a body, or a line of one.
+    /// Parses a JSON body, or one line of an NDJSON body.
     pub(crate) fn read(value: Value) -> Result<Self, HttpProblem> {
         let mut given = members(value, &["add", "remove"], "a device list update")?;
         Ok(Self { add: ids("add", given.remove("add"))?, remove: ids("remove", given.remove("remove"))? })

@@ -1,4 +1,4 @@
-//! `/api/v1/sites/{id}/gateways`: making, replacing and revoking credentials, and titles.
+//! `/api/v1/sites/{id}/gateways`: creates, rotates and revokes gateways' credentials, and sets their titles.
 
 use std::time::Duration;
 
@@ -176,7 +176,7 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     let key = new_key(given.get("certificate"), rest.clock.wall())?;
     let said = said(key);
     let title = given.get("title").map(title).transpose()?.unwrap_or_default();
-    // Without a title the fingerprint is that of earlier releases.
+    // Omit an empty title, so that the idempotency fingerprint matches that of earlier releases.
     let asked: &[&str] = if title.is_empty() { &[&said] } else { &[&said, &title] };
     let once = keyed(&request, "gateway 1", asked)?;
     audit_detail(&request, format!("gateway {name}{said}"));
@@ -208,9 +208,9 @@ async fn patch(request: HttpRequest, payload: Payload, rest: Data<RestState>) ->
     json(StatusCode::OK, &gateway_body(rest.cluster.sites()?.set_gateway_title(&site, &name, title).await?))
 }
 
-/// Chooses a gateway's kind of credential: a certificate if one is given, else a secret. An ended certificate is refused, as no session
-/// would ever be opened with it. One that has not begun is taken: that is not looked at later either, because the clocks of stores are
-/// wrong.
+/// Chooses the kind of credential: a certificate if one is given, and otherwise a secret. Refuses an expired
+/// certificate, which could never open a session. Accepts a certificate that is not yet valid: the start of validity is
+/// never checked, because store clocks are often wrong.
 pub(crate) fn new_key(given: Option<&Value>, now: WallTime) -> Result<CredentialKind, HttpProblem> {
     match given {
         None | Some(Value::Null) => Ok(CredentialKind::Secret),
@@ -245,7 +245,7 @@ pub(crate) fn said(key: CredentialKind) -> String {
     }
 }
 
-/// The credentials file.
+/// Builds the response with a gateway's credentials file.
 fn shown_once(rest: &RestState, made: NewGateway) -> Result<HttpResponse, HttpProblem> {
     let ca = rest.certificates.ca_pem();
     let server_name = rest.certificates.server_name().to_owned();

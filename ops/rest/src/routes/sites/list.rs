@@ -1,6 +1,7 @@
 //! `GET /api/v1/sites`: a page of sites, or all of them.
 //!
-//! **Invariant:** an answer with all sites holds one part of them in memory, however many there are and however slowly it is read.
+//! **Invariant:** a response with all sites holds only one page of them in memory, however many there are and however
+//! slowly the client reads.
 
 use std::io;
 
@@ -86,16 +87,17 @@ fn bodies(rest: &RestState, is_copy: bool, page: SitePage) -> impl Iterator<Item
     page.sites.into_iter().map(move |site| if is_copy { site_copy_body(rest, site) } else { site_body(rest, site) })
 }
 
-/// The next part of an answer with all sites.
+/// The next page to stream in a response with all sites.
 enum NextSitePage {
-    /// The beginning, with these sites.
+    /// The first page, which is already read.
     First(SitePage),
-    /// The sites behind this site.
+    /// The page that starts after this site.
     Behind(SiteId),
     Nothing,
 }
 
-/// The body of an answer with all sites. An error breaks the connection off, so that nobody takes a part for all.
+/// Streams the body of a response with all sites. An error aborts the connection, so that the client cannot mistake a
+/// partial list for a complete one.
 fn parts(rest: Data<RestState>, sites: Sites, is_copy: bool, first: SitePage) -> impl Stream<Item = io::Result<Bytes>> {
     stream::try_unfold(NextSitePage::First(first), move |next| {
         let rest = rest.clone();

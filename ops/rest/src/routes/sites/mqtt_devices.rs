@@ -1,4 +1,4 @@
-//! `/api/v1/sites/{id}/mqtt-devices`: registering devices that speak MQTT to the node itself.
+//! `/api/v1/sites/{id}/mqtt-devices`: registers devices that connect directly to a node by MQTT.
 
 use actix_web::http::{StatusCode, header};
 use actix_web::web::{Data, Payload};
@@ -91,7 +91,7 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
         proof: proof.clone().unwrap_or(present.proof),
         is_disabled: is_disabled.unwrap_or(present.is_disabled),
     };
-    // It may have had a twin before.
+    // The device may already have credentials, even from an earlier twin. Keep the settings that the request omits.
     let new = in_place_of(rest.cluster.mqtt_devices()?.device_credentials(&device)?);
     let gateway = GatewayName::new(GATEWAY_NAME).map_err(|error| HttpProblem::internal(error.to_string()))?;
     let added = rest.cluster.mqtt_devices()?.add_mqtt_device(&site, &device, (&gateway, PRODUCT_KEY), new).await?;
@@ -116,7 +116,7 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     Ok(answer)
 }
 
-/// The id in a body.
+/// Reads the required member `id` as a twin id.
 pub(crate) fn device_id(given: &Members) -> Result<TwinId, HttpProblem> {
     match given.get("id") {
         Some(Value::String(id)) => {

@@ -1,4 +1,5 @@
-//! The cell of a site: `place` of `PUT /api/v1/sites/{id}`, and `GET /api/v1/sites/{id}/place`, which explains it.
+//! A site's placement in a cell: the member `place` of `PUT /api/v1/sites/{id}`, and `GET /api/v1/sites/{id}/place`,
+//! which explains the placement.
 
 use std::time::Duration;
 
@@ -32,9 +33,9 @@ routes! {
     }
 }
 
-/// The place that an operator asks for.
+/// The placement that an operator requests.
 pub(crate) struct PlacementRequest {
-    /// The name of a cell; `None`: the site's present one.
+    /// The target cell's name; `None` for the site's current cell.
     pub(crate) cell: Option<String>,
     pub(crate) by: PlacedBy,
     reason: String,
@@ -69,7 +70,8 @@ pub(crate) fn place(given: Option<&Value>) -> Result<Option<PlacementRequest>, H
     }
 }
 
-/// Begins to move a site that is in another cell than asked for, or has it stay in this one, and shows that in `site`.
+/// Applies a placement request, and updates `site` to match. Starts a move if `cell` is another cell, and otherwise
+/// keeps the site in this cell.
 pub(crate) async fn put_in_place(
     rest: &RestState,
     site: &mut SiteView,

@@ -61,6 +61,7 @@ routes! {
 
     DELETE "/sites/{id}" => delete {
         scope: Operate, cell: Site, site_tokens: Refused,
+        // The key would be deleted with the site, so a retry could delete a later site with the same id.
         idempotency: Refused("deleting a site (a retry gets 404 once the site is deleted)"),
         openapi(
             tag = "sites", operation_id = "deleteSite",
@@ -160,7 +161,8 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
         automation.require_site_profiles(profile).await?;
     }
     is_placed(&rest, &id, asked_cell).await?;
-    // While a site is on its way it takes no change but this one.
+    // A moving site accepts no change except of its placement, so skip the write of settings if the request has only
+    // `place`.
     let only_moves = once.is_none() && given.len() == 1 && place.is_some() && rest.cluster.site(&id).await.is_ok();
     let SiteChangeOutcome { created, replayed } = if only_moves {
         SiteChangeOutcome { created: false, replayed: false }
@@ -170,14 +172,14 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
         outcome.map_err(|refusal| rest.cluster.blame_cell(rest.cluster.id(), refusal.into()))?
     };
     if let Some(profile) = profile {
-        // Also for a retry: the first attempt may have ended between the two writes.
+        // Write the profile even for a replayed request: the first attempt may have failed between the two writes.
         let key = request.headers().get("idempotency-key").and_then(|key| key.to_str().ok());
         automation.change_site_profile(&id, profile.with_key(key.map(str::to_owned))).await?;
     }
     let status = if created { StatusCode::CREATED } else { StatusCode::OK };
     let mut site = rest.cluster.site(&id).await?;
     if let Some(place) = place {
-        // A repeat of the request that made the site does not move it back.
+        // Do not move a site that this request created, so that a replay of the request cannot undo a later move.
         let cell = asked_cell.filter(|_| !created);
         put_in_place(&rest, &mut site, cell, place).await?;
     }
@@ -188,19 +190,21 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
     Ok(response)
 }
 
-/// Resolves when the site can be made here, if it is new. `asked`: the cell that it is to be in.
+/// Assigns a new site to the cell `asked` (by default this one), and waits until this node's replica of the registry
+/// has the assignment. Does nothing in the first cell, or if the site already has a cell.
 async fn is_placed(rest: &RestState, site: &SiteId, asked: Option<CellId>) -> Result<(), HttpProblem> {
     let here = rest.cluster.id();
     if here == FIRST_CELL || rest.cluster.registry()?.cell_of_site(site)?.is_some() {
         return Ok(());
     }
     let asked = asked.unwrap_or(here);
-    // The assignment is permanent, and a leader that has just lost its majority does not know it yet.
+    // Confirm the leadership first: the assignment is permanent, and a leader that has just lost its majority does not
+    // know that yet.
     let has_majority = rest.cluster.cell()?.committed_before().await;
     has_majority.map_err(|refusal| rest.cluster.blame_cell(here, refusal.into()))?;
     let placed = rest.cluster.registry()?.place_site(site, asked).await;
     placed.map_err(|refusal| rest.cluster.blame_cell(FIRST_CELL, refusal.into()))?;
-    // This node's copy of the registry hears of it a moment later.
+    // This node's replica of the registry applies the assignment slightly later.
     let begun = rest.clock.monotonic();
     let mut looks = tokio::time::interval(COPY_LOOK_INTERVAL);
     while rest.cluster.registry()?.cell_of_site(site)? != Some(asked) {
@@ -217,7 +221,7 @@ async fn is_placed(rest: &RestState, site: &SiteId, asked: Option<CellId>) -> Re
     Ok(())
 }
 
-/// Title that a site or a gateway is to have for people.
+/// Parses the display title of a site or gateway. Null gives an empty title.
 pub(crate) fn title(given: &Value) -> Result<String, HttpProblem> {
     let refused = |detail: String| HttpProblem::rule("title", "/title", detail);
     let title = match given {
@@ -278,13 +282,13 @@ async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespo
     let query = QueryParameters::read(&request, &["cascade"])?;
     let id = site_id(&request)?;
     unconditional(&request, "a site")?;
-    // It would have to be remembered by what it deletes, and its repeat could delete a later site of that name.
     let cascade = query.flag("cascade")?.unwrap_or(false);
     let removal = rest.cluster.sites()?.remove_site(&id, cascade).await?;
     removed(&rest, removal, id.as_str()).await
 }
 
-/// Waits for the end of a deletion, but not for long, and not for the next leader, which goes on with it.
+/// Waits up to `REMOVAL_WAIT` for a deletion, and responds with 204 if it has finished. Responds with 202 otherwise,
+/// and also if the node stops or loses the leadership: the next leader continues the deletion.
 pub(crate) async fn removed(rest: &RestState, removal: DeletionHandle, id: &str) -> Result<HttpResponse, HttpProblem> {
     let is_gone = tokio::select! {
         done = removal.done() => done.is_ok(),
@@ -297,7 +301,7 @@ pub(crate) async fn removed(rest: &RestState, removal: DeletionHandle, id: &str)
     json(StatusCode::ACCEPTED, &RemovalBody { id, deleting: true })
 }
 
-/// A gateway that is to hold the uplink, or any.
+/// Parses `uplink.proxy`: the gateway that should hold the uplink, or `None` for no preference.
 fn proxy(value: &Value) -> Result<Option<GatewayName>, HttpProblem> {
     let refused = |detail: String| HttpProblem::rule("not-a-gateway", "/uplink/proxy".to_owned(), detail);
     match value {
@@ -309,7 +313,7 @@ fn proxy(value: &Value) -> Result<Option<GatewayName>, HttpProblem> {
     }
 }
 
-/// The meaning of a word, if one is given.
+/// Parses an optional string member into the value that `words` pairs it with.
 fn one_of<T: Copy>(
     given: Option<&Value>,
     (rule, name): (&str, &str),

@@ -1,4 +1,4 @@
-//! `/api/v1/sites:summary`: each site in a few numbers.
+//! `/api/v1/sites:summary`: summary statistics for each site.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -90,7 +90,8 @@ pub(crate) struct SiteSummaryBody {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schema(required = false)]
     gateways_found: Vec<GatewayTitleBody>,
-    /// The gateways that have a title. Kept for searches: those of a whole chain are too many to send to each viewer.
+    /// The gateways that have a title. Used only for searches, because those of all sites are too many to send to every
+    /// client.
     #[serde(skip)]
     titled: Arc<[GatewayTitleBody]>,
 }
@@ -143,7 +144,7 @@ pub(crate) struct TwinCountsBody {
     alarms: u64,
     /// The newest of these alarms.
     latest_alarm: Option<SiteAlarmBody>,
-    /// Twins whose device is declared offline, or has been heard and is disconnected now.
+    /// Twins whose device is declared offline, or has sent messages before and is now disconnected.
     offline: u64,
     /// Twins that are not declared offline, and have a reported property without a valid value.
     sensor_faults: u64,
@@ -216,7 +217,7 @@ impl SiteSummaryBody {
             gateways: site.gateways.len(),
             connected: site.gateways.len() - away().count(),
             away_since: if is_cut_off { heard.max() } else { heard.min() }.and_then(time),
-            // What a gateway claims is up to it.
+            // Saturate, because gateways report these numbers themselves and could send any value.
             backlog_messages: statuses().fold(0, |sum, status| sum.saturating_add(status.backlog_messages)),
             oldest_message_ms: statuses().filter_map(|status| status.health.oldest_message_ms).max().unwrap_or(0),
             twins: counts.and_then(|counts| counts.of(site)).map(Into::into),
@@ -226,7 +227,8 @@ impl SiteSummaryBody {
         }
     }
 
-    /// The site with those of its gateways whose title holds `folded`, a text in lower case; `None`: it has none.
+    /// Returns a copy of the summary that lists the gateways whose title contains `folded`, a lower-case text. Returns
+    /// `None` if no gateway matches.
     pub(crate) fn with_gateways_found(&self, folded: &str) -> Option<Self> {
         let found: Vec<_> = self.titled.iter().filter(|gateway| gateway.folded.contains(folded)).cloned().collect();
         (!found.is_empty()).then(|| Self { gateways_found: found, ..self.clone() })

@@ -109,6 +109,7 @@ routes! {
 
     DELETE "/twins/{id}" => delete {
         scope: Steer, cell: Twin, site_tokens: ClusterAccess,
+        // The key would be deleted with the twin, so a retry could delete a later incarnation.
         idempotency: Refused("deleting a twin (send the etag in If-Match to avoid deleting a recreated twin)"),
         openapi(
             tag = "twins", operation_id = "deleteTwin",
@@ -166,7 +167,7 @@ pub(crate) struct PageBody<'a> {
     missing: Vec<MissingCell>,
 }
 
-/// Gives the command to the twin's grain; the answer is a document.
+/// Sends a command to a twin's grain. Returns the twin's document, and whether the command created the twin.
 pub(crate) async fn document_of(
     rest: &RestState,
     twin: &TwinId,
@@ -199,7 +200,7 @@ async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespons
             answer.write_page("twins", &mut page)?;
             return Ok(answer.staleness.tell(counted_response(&rest, page)?));
         }
-        // Boxed, so that a usual page does not carry the room that this needs.
+        // Box this large future, so that it does not enlarge the future of every list request.
         let answer = Box::pin(ask_fleet(&request, &rest, copy.as_ref(), ask.clone())).await?;
         let mut page = vec![b'{'];
         write_page(&rest, copy.as_ref(), "twins", &ask, answer, &mut page)?;
@@ -223,7 +224,7 @@ async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespons
     };
     let page = page.map_err(|refusal| {
         match refusal {
-            // All else was checked before.
+            // Only the cursor can be invalid, because all other parameters were validated above.
             Refusal::Invalid { message } => HttpProblem::bad_request("bad-cursor", message),
             other => other.into(),
         }
@@ -241,7 +242,7 @@ async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
     let copy = StaleReadSource::asked(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)?;
     let twin = twin_id(&request)?;
     if let Some(copy) = copy {
-        // Boxed, so that usual reads do not carry the room that this needs.
+        // Box this large future, so that it does not enlarge the future of every read.
         let document = Box::pin(copy.twin(&twin)).await?;
         return answer_read(&request, &document, &copy.body(&document)).map(|answer| copy.tell(answer));
     }
@@ -261,7 +262,7 @@ async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
     answer_bytes(&request, &steering, bytes)
 }
 
-/// The site that is wrong stands in the body.
+/// Points a problem that concerns the site at the body's member `site`.
 pub(crate) fn at_site(problem: HttpProblem) -> HttpProblem {
     if matches!(problem.code(), "site-not-found" | "site-deleting" | "other-site") {
         problem.at("/site")
@@ -275,7 +276,7 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
     put_with(request, body, &rest).await
 }
 
-/// A PUT with this body.
+/// Handles a PUT of a twin whose body is already read.
 pub(crate) async fn put_with(
     request: HttpRequest,
     body: JsonBody,
@@ -309,7 +310,7 @@ async fn patch(request: HttpRequest, payload: Payload, rest: Data<RestState>) ->
     patch_with(request, body, &rest).await
 }
 
-/// A PATCH with this body.
+/// Handles a PATCH of a twin whose body is already read.
 pub(crate) async fn patch_with(
     request: HttpRequest,
     body: JsonBody,
@@ -324,7 +325,7 @@ pub(crate) async fn patch_with(
     let mut change = |name: &str| {
         given.remove(name).map(|value| SectionChange {
             at: Path::root(),
-            // A merge patch removes by null; a section that is removed is empty.
+            // In a merge patch, null means removal. Removing a section leaves it empty.
             kind: if value == Value::Null { ChangeKind::Remove } else { ChangeKind::Merge(value) },
         })
     };
@@ -336,7 +337,6 @@ pub(crate) async fn patch_with(
 
 async fn delete(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
-    // It would have to be remembered by what it deletes, and its repeat could delete a later life.
     let twin = twin_id(&request)?;
     let precondition = precondition(&request)?;
     rest.cluster.call(&twin, TwinCommand::Delete { precondition }.by(author(&request)), REQUEST_BYTES).await?;

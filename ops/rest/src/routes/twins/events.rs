@@ -1,4 +1,4 @@
-//! `/api/v1/events` and `/api/v1/twins/{id}/events`: server-sent events of what was committed.
+//! `/api/v1/events` and `/api/v1/twins/{id}/events`: streams committed events as server-sent events.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
@@ -84,7 +84,8 @@ routes! {
     }
 }
 
-/// Beginning of the mark of a site's arrival in a cell's part. The old cell's number and the id of its last event follow.
+/// The prefix of the internal event by which a cell tells the merging node that a site has moved in. The old cell's
+/// number and the id of that cell's last event follow.
 pub(crate) const ARRIVAL: &str = "event: arrival\ndata: ";
 
 /// A server-sent event of an event stream.
@@ -145,7 +146,7 @@ impl<'a> From<&'a Payload> for PayloadBody<'a> {
         match payload {
             Payload::Empty => Self::Value(&Value::Null),
             Payload::Value(value) => Self::Value(value),
-            // It was read as JSON before.
+            // The text was validated as JSON earlier, so parsing should not fail.
             Payload::Text(text) => serde_json::from_str(text.as_str()).map_or(Self::Value(&Value::Null), Self::Text),
         }
     }
@@ -221,7 +222,7 @@ async fn of_twin(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResp
         document_of(&rest, &twin, TwinCommand::Read, 0).await?;
         return Ok(head().finish());
     };
-    // Observing begins before the twin is looked for: whatever is committed after that look is seen.
+    // Subscribe before checking that the twin exists, so that no event committed after the check is missed.
     let subscription = rest.cluster.observe(filter, last_event(&request)).await?;
     if !is_part(&request) {
         document_of(&rest, &twin, TwinCommand::Read, 0).await?;
@@ -229,7 +230,7 @@ async fn of_twin(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResp
     Ok(subscription.stream(&rest, &request, place))
 }
 
-/// Does a node ask that merges the events of all cells?
+/// Whether the request comes from a node that merges the event streams of all cells.
 pub(crate) fn is_part(request: &HttpRequest) -> bool {
     wanted_part(request) == Some(EVENTS)
 }
@@ -239,12 +240,13 @@ pub(crate) fn head() -> HttpResponseBuilder {
     response
         .content_type("text/event-stream")
         .insert_header((header::CACHE_CONTROL, "no-cache"))
-        // Proxies of nginx's kind would hold events back.
+        // Stop proxies such as nginx from buffering the events.
         .insert_header(("X-Accel-Buffering", "no"));
     response
 }
 
-/// A place among the observers. `None`: who asks for the head observes nothing.
+/// Acquires an observer permit. Returns `None` for a HEAD request or another node's existence check, which open no
+/// stream.
 fn take_place(request: &HttpRequest, rest: &RestState) -> Result<Option<OwnedSemaphorePermit>, HttpProblem> {
     if request.method() == Method::HEAD || wanted_part(request) == Some(EXISTENCE) {
         return Ok(None);
@@ -252,10 +254,10 @@ fn take_place(request: &HttpRequest, rest: &RestState) -> Result<Option<OwnedSem
     place_among(&rest.observers, rest.observers_max).map(Some)
 }
 
-/// Takes one of the places for observers.
+/// Acquires one of the permits that limit the number of open event streams.
 ///
 /// # Errors
-/// 429: none is free.
+/// 429 if no permit is free.
 pub(crate) fn place_among(places: &Arc<Semaphore>, observers_max: usize) -> Result<OwnedSemaphorePermit, HttpProblem> {
     let Ok(permit) = Arc::clone(places).try_acquire_owned() else {
         let detail =
@@ -266,8 +268,9 @@ pub(crate) fn place_among(places: &Arc<Semaphore>, observers_max: usize) -> Resu
     Ok(permit)
 }
 
-/// The last event that the observer received before it was cut off. An invalid id leads to a reset rather than a refusal: browsers send
-/// back whatever they got last, from wherever, and would never stop.
+/// Parses `Last-Event-ID`, the last event that the observer received before it was disconnected. An invalid id causes a
+/// reset instead of a refusal, because browsers resend whatever id they last received, from any server, and would retry
+/// forever.
 fn last_event(request: &HttpRequest) -> Option<Result<EventId, StreamResetReason>> {
     let value = request.headers().get("Last-Event-ID").filter(|value| !value.is_empty())?;
     Some(value.to_str().map_err(|_| StreamResetReason::Unknown).and_then(str::parse))
@@ -283,7 +286,7 @@ pub(crate) fn write_event(chunk: &mut String, EventWithId { id, event }: &EventW
             return;
         }
     };
-    // Compact JSON has no line breaks, which would end the data.
+    // Compact JSON has no newlines, which would end the `data` field.
     match data {
         Ok(data) => _ = write!(chunk, "id: {id}\nevent: {kind}\ndata: {data}\n\n"),
         Err(error) => tracing::error!(%error, kind, "failed to serialize an event"),
@@ -315,7 +318,8 @@ fn twin_data(event: &TwinEvent) -> (&'static str, serde_json::Result<String>) {
     (kind, serde_json::to_string(&body))
 }
 
-/// `reported`: the operations of a report.
+/// Returns an event's name and its kind-specific fields. `reported` holds the unpacked operations if the event is a
+/// report.
 fn describe<'a>(kind: &'a TwinEventKind, reported: &'a [Op]) -> (&'static str, What<'a>) {
     let section = |version: &twin_core::numbers::Version, ops: &'a [Op]| What {
         version: Some(version.get()),

@@ -19,24 +19,25 @@ use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::request::segments::parse_site;
 
-/// The observer's criteria; one that it did not give passes everything.
+/// An observer's criteria. A criterion that is not set passes all events.
 #[derive(Debug, Default)]
 pub(crate) struct EventFilter {
     pub(crate) site: Option<SiteId>,
-    /// The caller's group. Events of other sites do not pass.
+    /// The group of sites that the caller is limited to. Events of other sites do not pass.
     pub(crate) group: Option<SiteGroup>,
-    /// The incarnations of that site, or else of the group's. Kept events of earlier ones do not pass.
+    /// The incarnations of `site`, or else of the group's sites. Stored events of earlier incarnations do not pass.
     pub(crate) site_incarnations: SiteIncarnations,
     pub(crate) twin: Option<TwinId>,
     prefix: Option<String>,
     place: Option<DocumentPath>,
-    /// Leaves out `reported`, which most events are.
+    /// Whether to omit `reported` events, which are the majority of events.
     skips_reports: bool,
-    /// Must hold for the twin. [`Self::passes`] does not look at it, as that reads the twin.
+    /// The `where` condition that the twin must match. [`Self::passes`] does not evaluate it, because that requires
+    /// reading the twin.
     condition: Option<TwinCondition>,
 }
 
-/// A condition for twins, and the cluster that has them.
+/// A condition on twins, with the cluster handle that is needed to read them.
 struct TwinCondition {
     question: ParsedQuery,
     cluster: ClusterAccess,
@@ -48,7 +49,7 @@ impl std::fmt::Debug for TwinCondition {
     }
 }
 
-/// A place in the twin's document.
+/// A path in one section of a twin's document.
 #[derive(Debug)]
 struct DocumentPath {
     section: FilterSection,
@@ -63,7 +64,7 @@ enum FilterSection {
 }
 
 impl EventFilter {
-    /// Parses the query of a request for all twins' events.
+    /// Parses the query parameters of a request for all twins' events, except `where`.
     pub(crate) fn of_all(query: &QueryParameters) -> Result<Self, HttpProblem> {
         let prefix = query.get("prefix").map(str::to_owned);
         if prefix.as_ref().is_some_and(|prefix| prefix.len() > TWIN_ID_BYTES_MAX) {
@@ -75,7 +76,7 @@ impl EventFilter {
         Ok(Self { site, prefix, skips_reports, ..Self::of_twin(None, query)? })
     }
 
-    /// Builds the filter from the query, limited to twins for which its condition holds.
+    /// Parses the query parameters of a request for all twins' events, including `where`.
     pub(crate) fn of_those(query: &QueryParameters, cluster: &ClusterAccess) -> Result<Self, HttpProblem> {
         let question = query.get("where").map(ParsedQuery::parse_condition).transpose();
         let question = question.map_err(|error| not_understood(&error))?;
@@ -93,7 +94,7 @@ impl EventFilter {
         Ok(Self { condition, ..Self::of_all(query)? })
     }
 
-    /// Parses the query of a request for one twin's events.
+    /// Parses the query parameters of a request for one twin's events.
     pub(crate) fn of_twin(twin: Option<TwinId>, query: &QueryParameters) -> Result<Self, HttpProblem> {
         let place = query.get("path").map(DocumentPath::read).transpose()?;
         Ok(Self { twin, place, ..Self::default() })
@@ -102,7 +103,7 @@ impl EventFilter {
     pub(crate) fn passes(&self, event: &ObserverEvent) -> bool {
         match event {
             ObserverEvent::Twin(event) => self.passes_twin(event),
-            // Who asks for twins by name or for a place in them asks for no gateways.
+            // An observer that filters by twin, prefix, path or condition gets no gateway events.
             ObserverEvent::Gateway(change) => {
                 self.has_site(&change.gateway.site)
                     && self.twin.is_none()
@@ -126,12 +127,13 @@ impl EventFilter {
         }
     }
 
-    /// Is there a condition to be looked at with [`Self::concerns`]?
+    /// Whether the filter has a condition, which the caller must evaluate with [`Self::concerns`].
     pub(crate) fn has_condition(&self) -> bool {
         self.condition.is_some()
     }
 
-    /// Does the condition hold for this twin now? Blocks.
+    /// Whether the twin currently matches the condition, if there is one. In case of doubt, such as for a deleted or
+    /// unreadable twin, the result is true. Blocks.
     pub(crate) fn concerns(&self, twin: &TwinId, site: &SiteId) -> bool {
         let holds = |condition: &TwinCondition| condition.cluster.may_concern(&condition.question, twin, site);
         self.condition.as_ref().is_none_or(holds)
@@ -143,7 +145,8 @@ impl EventFilter {
             && self.place.as_ref().is_none_or(|place| place.concerns(&event.kind))
     }
 
-    /// Do events and alarms of this twin pass, whatever is in them? They concern no place in it. Blocks where there is a condition.
+    /// Whether this twin's `event` and `alarm` events pass, regardless of their content. They never match a `path`
+    /// filter. Blocks if the filter has a condition.
     pub(crate) fn passes_what_happened_to(&self, twin: &TwinId, site: &SiteId) -> bool {
         self.place.is_none() && self.names(twin, site) && self.concerns(twin, site)
     }
@@ -181,13 +184,14 @@ impl DocumentPath {
         Ok(Self { section, path: Path::from_keys(keys.iter().cloned()) })
     }
 
-    /// May the event change what stands at the place, or how far it has come? An event is passed on whole: it is a version.
+    /// Whether the event may affect the value at this path, or its convergence. A matching event is sent in full,
+    /// because it represents a whole version.
     fn concerns(&self, kind: &TwinEventKind) -> bool {
         let touches = |path: &Path| path.covers(&self.path) || self.path.covers(path);
         let changes = |section, ops: &[Op]| self.section == section && ops.iter().any(|op| touches(op.path()));
         let reports = |ops: &PackedReport| self.section == FilterSection::Reported && ops.paths().any(touches);
         match kind {
-            // Everything begins and ends with the twin.
+            // Creating or deleting the twin affects every path.
             TwinEventKind::Created | TwinEventKind::Deleted { .. } => true,
             TwinEventKind::Reported { ops, .. } => reports(ops),
             TwinEventKind::Desired { ops, .. } => changes(FilterSection::Desired, ops),

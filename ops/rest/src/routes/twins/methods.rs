@@ -1,4 +1,4 @@
-//! `/api/v1/twins/{id}/methods/{name}`: a call that goes down to the device, at most once.
+//! `/api/v1/twins/{id}/methods/{name}`: calls a method on the device, at most once.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -104,14 +104,15 @@ pub(crate) async fn call(
     .await
 }
 
-/// Carries out a call, once if the request has an idempotency key; the answer is the device's.
+/// Calls the device, and responds with the device's answer. With an idempotency key, retries do not call the device
+/// again.
 pub(crate) async fn call_device(
     request: &HttpRequest,
     rest: &RestState,
     twin: &TwinId,
     call: MethodCall,
 ) -> Result<HttpResponse, HttpProblem> {
-    // How long the caller waits is no part of what is asked.
+    // The timeout is not part of the idempotency fingerprint, so a retry may use a different one.
     let asked = call.payload.to_value().map_or_else(|_| call.payload.to_text(), |value| to_compact(&value));
     let once = keyed(request, "call 1", &[&call.method, &asked])?;
     let Some(once) = once else {
@@ -128,12 +129,12 @@ pub(crate) async fn call_device(
     Ok(response)
 }
 
-/// A payload as it stands in an answer.
+/// Converts a payload to raw JSON, for embedding in a response.
 pub(crate) fn raw(payload: &SentPayload) -> Result<Box<RawValue>, HttpProblem> {
     RawValue::from_string(payload.to_text()).map_err(|error| HttpProblem::internal(error.to_string()))
 }
 
-/// A time that is given in seconds, as the member `name` of a body.
+/// Parses the body's member `name` as a duration in seconds, which must be within `range`.
 pub(crate) fn seconds(
     given: Option<Value>,
     name: &str,

@@ -1,4 +1,4 @@
-//! Twins, one at a time: their sections, alarms, history, methods and events; queries and transactions.
+//! Routes for single twins (sections, alarms, history, methods and events), and for queries and transactions.
 
 pub(crate) mod alarms;
 pub(crate) mod delta;

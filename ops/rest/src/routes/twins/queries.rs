@@ -1,4 +1,5 @@
-//! `POST /api/v1/query`, and what else asks of many twins at once: `GET /api/v1/twins?where=` and Azure's own route.
+//! `POST /api/v1/query`, and the query code that it shares with `GET /api/v1/twins?where=` and the Azure-compatible
+//! query route.
 
 use std::sync::Arc;
 
@@ -165,7 +166,7 @@ async fn query(request: HttpRequest, payload: Payload, rest: Data<RestState>) ->
     Ok(if let Some(copy) = copy { copy.tell(response) } else { response })
 }
 
-/// A text that is no question, or one that is not served.
+/// The problem for a query that is invalid or unsupported.
 pub(crate) fn not_understood(error: &QueryParseError) -> HttpProblem {
     let problem = HttpProblem::bad_request("bad-question", error.to_string());
     match error.limit {
@@ -174,7 +175,8 @@ pub(crate) fn not_understood(error: &QueryParseError) -> HttpProblem {
     }
 }
 
-/// The answer to a question: of this node's copy, or of what holds now.
+/// Runs a query in this cell. With `copy`, it reads this node's replica, which may be stale; otherwise it sees
+/// everything committed.
 pub(crate) async fn ask_fleet(
     request: &HttpRequest,
     rest: &RestState,
@@ -188,7 +190,7 @@ pub(crate) async fn ask_fleet(
             let _slot = answer_slot(rest, None, false).await?;
             return ask_device_jobs(rest, &ask).await;
         }
-        // Devices have no modules.
+        // Device modules are not supported, so the result is always empty.
         QueriedCollection::Modules => return Ok(QueryPage { rows: Vec::new(), next: None }),
     }
     let _slot = slot_unless_scan(rest, &ask, copy.is_some()).await?;
@@ -201,7 +203,7 @@ pub(crate) async fn ask_fleet(
     while_waited_for(request, asked).await
 }
 
-/// This cell's part of the answer that all cells give.
+/// Runs this cell's part of a query over all cells.
 pub(crate) async fn part_of_answer(
     request: &HttpRequest,
     rest: &RestState,
@@ -214,7 +216,8 @@ pub(crate) async fn part_of_answer(
     while_waited_for(request, rest.cluster.query_part(ask, copy.is_some())).await
 }
 
-/// A slot for a query by site or by id. Scans of all twins wait in the cluster instead, and so delay no other query.
+/// Acquires a response slot, unless the query scans the twins of all sites. Such scans queue in the query engine
+/// instead, so they delay no other query.
 async fn slot_unless_scan(
     rest: &RestState,
     ask: &QueryRequest,
@@ -237,7 +240,7 @@ pub(crate) fn check_cursor(ask: &QueryRequest) -> Result<(), HttpProblem> {
     Ok(())
 }
 
-/// An answer, unless the client goes before it is there.
+/// Awaits a query's result, and cancels the query if the client disconnects first.
 async fn while_waited_for<A>(
     request: &HttpRequest,
     asked: impl Future<Output = Result<A, QueryError>>,
@@ -249,10 +252,10 @@ async fn while_waited_for<A>(
     answered.map_err(unanswered)
 }
 
-/// The reason why there is no answer.
+/// Converts a query error to a problem.
 pub(crate) fn unanswered(error: QueryError) -> HttpProblem {
     match error {
-        // All else was checked before.
+        // Only the cursor can be invalid, because the rest of the request was validated earlier.
         QueryError::Refusal(Refusal::Invalid { message }) => HttpProblem::bad_request("bad-cursor", message),
         QueryError::Refusal(refusal) => refusal.into(),
         QueryError::Answer(error) => {
@@ -271,7 +274,7 @@ impl From<QueryError> for HttpProblem {
     }
 }
 
-/// Appends `"items": […], "next": …}`, with another name for the items where that is so.
+/// Appends `"items": […], "next": …}`, with `name` in place of `items`.
 pub(crate) fn write_page(
     rest: &RestState,
     copy: Option<&StaleReadSource<'_>>,
@@ -288,12 +291,13 @@ pub(crate) fn write_page(
     Ok(())
 }
 
-/// Appends the rows as an array, and gives the cursor of the next page.
+/// Appends the rows as an array, and returns the cursor of the next page.
 ///
-/// Whole twins were counted as they are stored, and can be many times as long as JSON. So a page of them ends before [`ANSWER_BYTES_MAX`].
+/// The query engine counted whole twins at their stored size, but their JSON can be many times larger. So a page of
+/// twins is cut short before it reaches [`ANSWER_BYTES_MAX`].
 ///
 /// # Errors
-/// Errors of `render`; 422 `answer-too-large` where the answer has no pages.
+/// The errors of `render`, and 422 `answer-too-large` if the result is too large and cannot be paginated.
 pub(crate) fn write_rows(
     ask: &QueryRequest,
     answer: QueryPage,
@@ -321,7 +325,7 @@ pub(crate) fn write_rows(
     Ok(next)
 }
 
-/// A row as JSON.
+/// Renders a row as JSON.
 fn render_row(rest: &RestState, copy: Option<&StaleReadSource<'_>>, row: &QueryRow) -> Result<Vec<u8>, HttpProblem> {
     match row {
         QueryRow::Twin { id, view, last_activity, .. } => {
@@ -332,7 +336,7 @@ fn render_row(rest: &RestState, copy: Option<&StaleReadSource<'_>>, row: &QueryR
     }
 }
 
-/// A twin as `GET /api/v1/twins/{id}` shows it.
+/// Renders a twin as `GET /api/v1/twins/{id}` does. Without `knows_sessions`, its connection state is unknown.
 pub(crate) fn write_twin(
     rest: &RestState,
     knows_sessions: bool,

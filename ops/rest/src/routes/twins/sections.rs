@@ -108,7 +108,8 @@ fn of_section(template: &Route, section: &'static str) -> [Route; 2] {
     [whole, property]
 }
 
-/// A whole section is an object; a property in it may be any value.
+/// Changes the request body's schema to that of a whole section, which must be an object. A single property may be any
+/// value.
 fn takes_section(operation: &mut Operation) {
     let Some(RefOr::T(body)) = &mut operation.request_body else { return };
     for content in body.content.values_mut() {
@@ -127,7 +128,7 @@ enum SectionName {
 
 impl SectionName {
     fn of(request: &HttpRequest) -> Result<Self, HttpProblem> {
-        // Percent-encoded letters would have been routed here, too.
+        // Decode the segment, because the router also matches percent-encoded letters.
         match crate::request::segments::percent_decode(section_name(request))?.as_str() {
             "tags" => Ok(Self::Tags),
             "desired" => Ok(Self::Desired),
@@ -155,7 +156,7 @@ impl SectionName {
     }
 }
 
-/// The property at `path`. Into arrays, too, although changes take an array whole.
+/// Finds the value at `path`. The path may index into arrays, although writes can only replace an array as a whole.
 fn find<'a>(section: &'a Value, path: &Path) -> Option<&'a Value> {
     path.keys().iter().enumerate().try_fold(section, |value, (depth, key)| match value {
         // `$version` and `$metadata` are not properties.

@@ -1,4 +1,4 @@
-//! Changes of a twin, as every PUT, PATCH and DELETE of it or of a part of it is carried out.
+//! The write path that every PUT and PATCH of a twin shares with every PUT, PATCH and DELETE of a section or property.
 
 use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, HttpResponse};
@@ -17,27 +17,28 @@ use crate::request::idempotency::{key, once, tell};
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 
-/// Query parameter: what is set to what it is already counts as set.
+/// The query parameter that makes a write of `desired` count as a change even if the values are the same, so that they
+/// are resent to the device.
 pub(crate) const AGAIN: &str = "again";
 
-/// How a change is to be carried out.
+/// The options of a write, from the request's query parameters and headers.
 pub(crate) struct WriteOptions {
     key: Option<IdempotencyKey>,
     wait: Option<WaitRequest>,
-    /// A desired value that is set to what it is counts as a change.
+    /// Whether setting a desired property to its current value counts as a change.
     is_again: bool,
     request: HttpRequest,
 }
 
 impl WriteOptions {
-    /// Reads the request's query and its key.
+    /// Reads the request's query parameters and idempotency key.
     pub(crate) fn read(request: &HttpRequest) -> Result<Self, HttpProblem> {
         let query = QueryParameters::read(request, &["wait", "timeout", AGAIN])?;
         let is_again = query.flag(AGAIN)?.unwrap_or(false);
         Ok(Self { wait: WaitRequest::read(&query)?, is_again, key: key(request.headers())?, request: request.clone() })
     }
 
-    /// The change, as the request wants it.
+    /// Rewrites the command for the option `again`, if that is set.
     async fn change(&self, rest: &RestState, twin: &TwinId, change: TwinCommand) -> Result<TwinCommand, HttpProblem> {
         let again = |SectionChange { at, kind }| SectionChange { at, kind: kind.again() };
         Ok(match change {
@@ -46,7 +47,7 @@ impl WriteOptions {
                 TwinCommand::Steer { tags, desired: desired.map(again), precondition }
             }
             TwinCommand::Put { site, tags, desired, precondition } => {
-                // It has the site for as long as it lives.
+                // A twin's site is immutable, so it can be checked by a separate read.
                 let (document, _) = document_of(rest, twin, TwinCommand::Read, 0).await?;
                 if site.is_some_and(|site| site != document.site) {
                     return Err(Refusal::OtherSite { site: document.site }.into());
@@ -59,7 +60,7 @@ impl WriteOptions {
     }
 }
 
-/// Carries out a change; the answer is the document, at the earliest when it is committed.
+/// Applies a write, and responds with the twin's document once the write is committed and any requested wait is over.
 pub(crate) async fn steer(
     rest: &RestState,
     twin: &TwinId,
@@ -68,7 +69,8 @@ pub(crate) async fn steer(
     how: WriteOptions,
 ) -> Result<HttpResponse, HttpProblem> {
     let change = once(how.change(rest, twin, change).await?, how.key).by(author(&how.request));
-    // Before the change: what happens to it then is not missed, and where there is no room nothing was done.
+    // Follow the twin before the write, so that no later event is missed, and so that a refusal at the limit of waiters
+    // changes nothing.
     let waiting = how.wait.map(|wait| wait.begin(rest, how.request, twin)).transpose()?;
     let answer = rest.cluster.call(twin, change, REQUEST_BYTES + body_bytes).await?;
     let (document, created, once) = match answer {

@@ -88,7 +88,7 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
 
     let author = author(&request);
     let has_key = key.is_some();
-    // The twin with the lowest id remembers the key.
+    // The twin with the lowest id stores the idempotency key.
     let commands = patches.into_iter().map(|(twin, change)| {
         let change = match key.take() {
             Some(KeyedChange { key, fingerprint }) => {
@@ -114,7 +114,7 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
 
 impl From<TransactionRefusal> for HttpProblem {
     fn from(TransactionRefusal { twin, refusal }: TransactionRefusal) -> Self {
-        // The usual advice of these refusals applies to requests for one twin.
+        // Replace the usual advice in these refusals, which applies only to requests for one twin.
         let detail = match &refusal {
             Refusal::NotFound { twin: missing } => format!(
                 "there is no twin {missing}; all twins of a transaction must exist, and be in the same site as the twin with the lowest id"

@@ -1,7 +1,9 @@
-//! Twins as `GET` shows them, as Azure IoT Hub writes them and as AWS IoT writes its shadows: taken wherever a twin is written.
+//! Accepts other twin formats wherever a twin is written: this service's `GET` response, Azure IoT Hub twins, and AWS
+//! IoT shadows.
 //!
-//! What they hold beside `tags` and `desired` is passed over, and named to the caller: what a device reported comes from the device. Only an
-//! import takes over how a device signs in. A member that none of them has is refused like any other.
+//! Their members besides the id, the site, `tags` and `desired` are ignored, and are listed to the caller. That
+//! includes `reported`, which only the device may write. Only an import uses a device's credentials. A member that
+//! belongs to none of the formats is refused as unknown.
 
 use actix_web::HttpResponse;
 use actix_web::http::header::{HeaderName, HeaderValue};
@@ -13,7 +15,8 @@ use crate::request::conditional::precondition_of_text;
 use crate::request::problem::HttpProblem;
 use crate::routing::authentication::{self, DeviceAuthentication};
 
-/// The members that `GET` of a twin and Azure's documents and exports have besides the steering part and [`IdentityMembers`].
+/// The ignored members of a `GET` response, an Azure twin or export, or an AWS shadow. Those in [`IdentityMembers`] are
+/// handled separately.
 const PASSED_OVER: [&str; 22] = [
     "availability",
     "capabilities",
@@ -35,12 +38,12 @@ const PASSED_OVER: [&str; 22] = [
     "statusUpdateTime",
     "twinETag",
     "version",
-    // The whole of the shadow, with what was reported.
+    // These two describe a whole AWS shadow, including its reported state.
     "metadata",
     "timestamp",
 ];
 
-/// The device as its hub knows it, beside its twin: members of a bulk export, and of a twin as it is shown.
+/// The members of an Azure bulk export or twin that describe the device's identity, rather than its twin.
 const IDENTITY: [&str; 4] = ["authentication", "authenticationType", "status", "x509Thumbprint"];
 
 /// The members of a document that are listed in [`IDENTITY`].
@@ -53,28 +56,28 @@ impl IdentityMembers {
         if let Some(Value::Object(given)) = self.0.get("authentication") {
             return DeviceAuthentication::read(given);
         }
-        // A twin has the same members one level higher, and no keys.
+        // An Azure twin, unlike a bulk export, has these members at the top level, and contains no keys.
         let of_twin = [("type", "authenticationType"), ("x509Thumbprint", "x509Thumbprint")];
         let given = of_twin.iter().filter_map(|(name, here)| Some(((*name).into(), self.0.get(*here)?.clone())));
         DeviceAuthentication::read(&given.collect())
     }
 
-    /// The members that are there.
+    /// The names of the members that are present.
     pub(crate) fn names(&self) -> impl Iterator<Item = &'static str> {
         IDENTITY.into_iter().filter(|name| self.0.contains_key(*name))
     }
 
-    /// Is the device locked out there? Whatever is no status of Azure's says nothing.
+    /// Whether the document marks the device as disabled. An invalid `status` is ignored.
     pub(crate) fn is_disabled(&self) -> bool {
         authentication::is_disabled(&self.0).is_ok_and(|is_disabled| is_disabled == Some(true))
     }
 }
 
-/// A twin in the form that the route reads.
+/// A twin converted to the format that the write routes parse.
 pub(crate) struct NormalizedTwin {
-    /// The twin, with `id` if it named its twin, `site`, `tags` and `desired`.
+    /// The converted body, with `id`, `site`, `tags` and `desired` if the document had them.
     pub(crate) value: Value,
-    /// The state that it was read in, if it was read here.
+    /// The document's etag, if the document came from this service.
     pub(crate) etag: Option<String>,
     /// The device's identity, if the document has one.
     pub(crate) identity: Option<IdentityMembers>,
@@ -82,13 +85,13 @@ pub(crate) struct NormalizedTwin {
     pub(crate) ignored: Vec<&'static str>,
 }
 
-/// Brings a document of another form into ours; every other value stays as it is.
+/// Converts a document in one of the other formats. Any other value is returned unchanged.
 pub(crate) fn in_our_form(value: Value) -> NormalizedTwin {
     let mut members = match value {
         Value::Object(members) if is_other_form(&members) => members,
         value => return NormalizedTwin { value, etag: None, identity: None, ignored: Vec::new() },
     };
-    // Another service's etag says nothing about the twin here.
+    // Only this service's documents have `incarnation`. Another service's etag is meaningless here.
     let is_ours = members.contains_key("incarnation");
     let etag = members.get("etag").filter(|_| is_ours).and_then(Value::as_str).map(str::to_owned);
     let mut ignored: Vec<&'static str> =
@@ -99,7 +102,7 @@ pub(crate) fn in_our_form(value: Value) -> NormalizedTwin {
         let Some(Value::Object(sections)) = members.get_mut(name) else { continue };
         let desired = sections.remove("desired");
         ignored.extend(["reported", "delta"].into_iter().filter(|name| sections.remove(*name).is_some()));
-        // What is left is refused by its name.
+        // If unknown members remain, keep the object, so that it is refused by name later.
         let is_read = sections.is_empty();
         if let Some(desired) = desired
             && !members.contains_key("desired")
@@ -121,8 +124,9 @@ pub(crate) fn in_our_form(value: Value) -> NormalizedTwin {
     NormalizedTwin { value: Value::Object(members), etag, identity, ignored }
 }
 
-/// Reads a merge patch that may come from a document written elsewhere. A patch moves no twin to another site, so the site is ignored too
-/// if the document was read from somewhere, including a line of this service's export, whose etag is not a condition.
+/// Converts a merge patch that may be a whole document in another format, or a line of this service's export. A patch
+/// cannot move a twin, so the `site` of such a document is ignored. The etag of an export line is not used as a
+/// precondition.
 pub(crate) fn as_patch(mut value: Value) -> NormalizedTwin {
     let passed_over: &[&'static str] = match &value {
         Value::Object(members) if is_other_form(members) => &["site"],
@@ -138,12 +142,13 @@ pub(crate) fn as_patch(mut value: Value) -> NormalizedTwin {
     written
 }
 
-/// Members that each line of an export has, and no patch.
+/// The members that identify a line of an export: every line has all of them, and a patch has none.
 const EXPORTED: [&str; 4] = ["etag", "reported", "site", "version"];
-/// Members that a line of an export may have, and no patch.
+/// The members that are ignored when a line of an export is used as a patch.
 const OF_EXPORTS: [&str; 5] = ["etag", "history", "reported", "site", "version"];
 
-/// Each line of a hub's bulk export has these; `properties` only where its twin is not empty.
+/// Members that identify a document from Azure IoT Hub. `properties` is not enough, because a bulk export omits it for
+/// an empty twin.
 const OF_A_HUB: [&str; 4] = ["deviceId", "authentication", "eTag", "twinETag"];
 
 fn is_other_form(members: &Members) -> bool {
@@ -151,20 +156,20 @@ fn is_other_form(members: &Members) -> bool {
     is_object("properties") || is_object("state") || OF_A_HUB.into_iter().any(|name| members.contains_key(name))
 }
 
-/// Names what a document has that was not taken over.
+/// The response header that lists the ignored members of the request body.
 const IGNORED: HeaderName = HeaderName::from_static("twinmesh-ignored");
 
 /// The body of a request for one twin.
 pub(crate) struct TwinRequestBody {
-    /// The body as it would be written by hand.
+    /// The body in this service's own request format.
     pub(crate) value: Value,
-    /// The request's, or that which the body brings if the request has none.
+    /// The request's precondition, or else the one from the body's etag.
     pub(crate) precondition: Precondition,
     /// The names of the members that are ignored.
     pub(crate) ignored: Vec<&'static str>,
 }
 
-/// Says in the answer what was not taken over.
+/// Adds the header that lists the ignored members, if there are any.
 pub(crate) fn tell_ignored(mut answer: HttpResponse, ignored: &[&str]) -> HttpResponse {
     if let Some(names) = HeaderValue::from_str(&ignored.join(", ")).ok().filter(|names| !names.is_empty()) {
         answer.headers_mut().insert(IGNORED, names);
@@ -267,7 +272,7 @@ mod tests {
         for text in [r#"{"desired":{"a":1},"id":"t","version":3}"#, r#"{"propertis":{},"tags":{}}"#, "[1]"] {
             assert_eq!(read(text), (text.to_owned(), None));
         }
-        // To be refused by name.
+        // Unknown members are kept, so that they are refused by name later.
         assert_eq!(read(r#"{"properties":{"desird":{}}}"#).0, r#"{"properties":{"desird":{}}}"#);
         assert_eq!(read(r#"{"deviceId":"t","importMode":"delete"}"#).0, r#"{"id":"t","importMode":"delete"}"#);
         let by_hand = parse(br#"{"site":"s","tags":{}}"#, "x").unwrap();

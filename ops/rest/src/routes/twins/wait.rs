@@ -1,7 +1,8 @@
-//! `?wait=delivered|applied&timeout=`: a change is answered once it has come that far.
+//! `?wait=delivered|applied&timeout=`: delays the response to a write until the write is delivered to the device's
+//! gateway, or applied by the device.
 //!
-//! A request that waits follows the twin: it is woken by what is committed for this one twin, and then reads it. Reports of other devices
-//! cost what they always do.
+//! A waiting request follows its twin: each commit for that twin wakes the request, which then reads the twin. Waiting
+//! adds no cost to the reports of other devices.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -38,7 +39,7 @@ use crate::routing::forward::{lead_lost, look};
 /// The header with the outcome of waiting for the device.
 const WAIT_OUTCOME: HeaderName = HeaderName::from_static("wait-outcome");
 
-/// How far a change is to come.
+/// The convergence state to wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum WaitGoal {
     Delivered,
@@ -55,13 +56,13 @@ pub(crate) struct WaitRequest {
 /// The progress that a change had made when the wait ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum WaitOutcome {
-    /// Not as far as was asked for.
+    /// The goal was not reached.
     Pending,
     Delivered,
     Applied,
-    /// The device refused some of the change.
+    /// The device rejected part of the change.
     Rejected,
-    /// Other values were desired before it came that far.
+    /// The change's values were overwritten before they reached the goal.
     Superseded,
 }
 
@@ -76,12 +77,12 @@ impl WaitOutcome {
         }
     }
 
-    /// The status of the answer to a change; `done` is its status without a wait.
+    /// The response status: 202 if the change is still pending, and otherwise `done`, the write's usual status.
     fn status(self, done: StatusCode) -> StatusCode {
         if self == Self::Pending { StatusCode::ACCEPTED } else { done }
     }
 
-    /// Adds the outcome to an answer as a header.
+    /// Adds the outcome to a response as a header.
     fn on(self, mut answer: HttpResponse) -> HttpResponse {
         answer.headers_mut().insert(WAIT_OUTCOME, HeaderValue::from_static(self.name()));
         answer
@@ -89,7 +90,7 @@ impl WaitOutcome {
 }
 
 impl WaitRequest {
-    /// Reads the wait from a request's query.
+    /// Parses the query parameters `wait` and `timeout`.
     pub(crate) fn read(query: &QueryParameters) -> Result<Option<Self>, HttpProblem> {
         let seconds = query.number("timeout", 1..=WAIT_SECONDS_MAX)?;
         let timeout = seconds.map_or(WAIT_DEFAULT, Duration::from_secs);
@@ -109,7 +110,7 @@ impl WaitRequest {
         Ok(Some(Self { goal, timeout }))
     }
 
-    /// Takes a place among those that wait, before the change is made.
+    /// Registers the request as a follower of the twin. Call this before the write.
     pub(crate) fn begin(
         self,
         rest: &RestState,
@@ -120,7 +121,7 @@ impl WaitRequest {
     }
 }
 
-/// Follows a twin, if there is room for one more request that waits.
+/// Starts following a twin. Fails with 429 at the limit of waiting requests.
 pub(crate) fn follow(rest: &RestState, twin: &TwinId) -> Result<TwinFollower, HttpProblem> {
     rest.cluster.follow(twin).ok_or_else(|| {
         let limit = twin_cluster::limits::FOLLOWERS_MAX;
@@ -139,8 +140,9 @@ pub(crate) struct ConvergenceWaiter {
 }
 
 impl ConvergenceWaiter {
-    /// The answer to the change, from its own document on: `done` once it has come as far as was asked. At the timeout, and when the node
-    /// stops, with the twin as last read. Where another node takes the lead, at once with the twin as that one has it.
+    /// Waits for the change and builds the response, starting from `document`, the twin right after the write. The
+    /// status is `done` unless the change is still pending. After the timeout, or when the node stops, the response has
+    /// the twin as last read. After a failover, the wait ends immediately, with the twin as the new leader has it.
     pub(crate) async fn answer(
         mut self,
         rest: &RestState,
@@ -161,13 +163,14 @@ impl ConvergenceWaiter {
         {
             return Ok(answer);
         }
-        // What became of it can be read again, once a node leads.
+        // The client can read the change's progress once there is a leader again.
         let mut answer = shown(rest, WaitOutcome::Pending, done, &document)?;
         answer.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(ELECTION_RETRY_AFTER.as_secs()));
         Ok(answer)
     }
 
-    /// Follows the twin here, and reads it again and again.
+    /// Rereads the twin after each of its commits on this node, until the outcome is known, the timeout expires or the
+    /// node stops.
     async fn until(
         &mut self,
         rest: &RestState,
@@ -189,7 +192,7 @@ impl ConvergenceWaiter {
             match self.read(rest, deadline).await {
                 Some(Ok(now)) if now.incarnation == made.incarnation => *document = now,
                 Some(Ok(_) | Err(Refusal::NotFound { .. })) => return Err(self.deleted()),
-                // The change is committed whatever a reading says: at the deadline the answer is what was last known.
+                // The change is committed even if the read fails or times out, so respond with the last known state.
                 Some(Err(_)) | None => return Ok(WaitOutcome::Pending),
             }
         }
@@ -203,7 +206,8 @@ impl ConvergenceWaiter {
         HttpProblem::new(StatusCode::GONE, "twin-deleted", detail)
     }
 
-    /// The answer by what the new leader says of the twin. `None`: it says nothing, or not in time.
+    /// Builds the response from the new leader's view of the twin. Returns `None` if the leader gives no usable
+    /// response in time.
     async fn ask(
         &self,
         rest: &RestState,
@@ -215,7 +219,7 @@ impl ConvergenceWaiter {
         let asked = async {
             loop {
                 match look(rest, &self.request, leader, &target).await {
-                    // It is just taking over.
+                    // The new leader is still taking over.
                     Ok((StatusCode::SERVICE_UNAVAILABLE, _)) => sleep_until(Instant::now() + WAIT_READ_RETRY).await,
                     answer => return answer.ok(),
                 }
@@ -238,7 +242,8 @@ impl ConvergenceWaiter {
         Ok(Some(reached.on(answer_written(reached.status(done), &seen.etag, twin))))
     }
 
-    /// Reads the twin; again where the node has no room or no leader at the moment. `None`: not before the deadline.
+    /// Reads the twin, retrying while the node is busy or has no leader. Returns `None` if the deadline is reached
+    /// first.
     async fn read(&self, rest: &RestState, deadline: Instant) -> Option<Result<Box<TwinDocument>, Refusal>> {
         loop {
             let read = rest.cluster.call(&self.twin, TwinCommand::Read, REQUEST_BYTES);
@@ -261,7 +266,7 @@ impl ConvergenceWaiter {
     }
 }
 
-/// The answer with the twin as this node read it last.
+/// Builds the response from the twin as this node last read it.
 fn shown(
     rest: &RestState,
     reached: WaitOutcome,
@@ -271,13 +276,13 @@ fn shown(
     Ok(reached.on(answer_write(reached.status(done), document, rest.cluster.is_connected(document))?))
 }
 
-/// The change that is waited for.
+/// The change that a request waits for.
 struct AwaitedChange {
-    /// The version of `desired` that the change made.
+    /// The version of `desired` after the change.
     version: Version,
-    /// The twin's life.
+    /// The twin's incarnation at the time of the change.
     incarnation: Incarnation,
-    /// The change set at least one property.
+    /// Whether the change set at least one property.
     had_some: bool,
 }
 
@@ -299,19 +304,19 @@ impl RemoteTwin {
     fn reached(&self, made: &AwaitedChange, goal: WaitGoal) -> WaitOutcome {
         let of_change = self.convergence.values().filter(|property| property.version == made.version.get());
         let states: Vec<&str> = of_change.map(|property| &*property.state).collect();
-        // How far a version came by which nothing stands is not shown.
+        // A twin's REST body lacks the delivered and acknowledged versions, so only the properties' states can be used.
         of_states(&states, made, goal, (false, false))
     }
 }
 
-/// How far a change has come.
+/// Returns the change's progress according to the twin's document.
 fn reached(document: &TwinDocument, made: &AwaitedChange, goal: WaitGoal) -> WaitOutcome {
     let whole = (document.delivered >= made.version, document.acked >= made.version);
     of_states(&states_at(&document.convergence, made.version), made, goal, whole)
 }
 
-/// Judges a change by the states of its own properties where some stand, or by whether its version as a whole is delivered
-/// and acknowledged.
+/// Derives the outcome from the states of the properties that the change set and that were not overwritten, and from
+/// whether the change's version as a whole is delivered or acknowledged.
 fn of_states(
     states: &[&str],
     made: &AwaitedChange,
@@ -332,7 +337,7 @@ fn of_states(
     }
 }
 
-/// States of the properties that this version set.
+/// Returns the convergence states of the properties that were last set by this version.
 fn states_at(convergence: &Value, version: Version) -> Vec<&str> {
     let wanted = i64::try_from(version.get()).unwrap_or(i64::MAX);
     let properties = convergence.as_object().into_iter().flat_map(|properties| properties.values());
@@ -343,7 +348,7 @@ fn states_at(convergence: &Value, version: Version) -> Vec<&str> {
         .collect()
 }
 
-/// Adds waiting to the OpenAPI description.
+/// Adds the parameters `wait`, `timeout` and `again`, and their responses, to an OpenAPI operation.
 pub(super) fn describe_wait(operation: &mut utoipa::openapi::path::Operation) {
     let text = "Delays the response until the new version of `desired` is delivered to the device's gateway or applied by the device, or \
                 until it is rejected or superseded. The `Wait-Outcome` header gives the result: `delivered`, `applied`, `rejected` or \

@@ -1,4 +1,4 @@
-//! The logs of several nodes as one, page by page.
+//! Merges the audit logs of several nodes, page by page.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -8,10 +8,11 @@ use twin_cluster::limits::NODES_MAX;
 use crate::audit::Line;
 use crate::limits::CURSOR_BYTES_MAX;
 
-/// The start of the next page in each node's log, by the node's number: the entries before that one have not been shown. A value of 0 means
-/// that all were.
+/// The paging position in each node's log, by node number. Entries numbered below the position have not been returned
+/// yet, and 0 means that the log is exhausted.
 ///
-/// A node that did not answer has none until it does: then its newest entries come first, later than those of the others.
+/// A node has no position until it first responds. Its log then starts at its newest entry, so its entries may follow
+/// older entries of other nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct AuditCursors(BTreeMap<u64, u64>);
 
@@ -27,23 +28,23 @@ impl AuditCursors {
         positions.collect::<Option<BTreeMap<_, _>>>().filter(|positions| positions.len() <= NODES_MAX).map(Self)
     }
 
-    /// The number before which a node's entries are read; `None`: from the newest on.
+    /// Returns the node's position: only entries numbered below it are read. `None` means to start at the newest entry.
     pub(super) fn before(&self, node: u64) -> Option<u64> {
         self.0.get(&node).copied()
     }
 
-    /// Was all of this node's log shown?
+    /// Whether all entries of this node's log have been returned.
     pub(super) fn is_at_end(&self, node: u64) -> bool {
         self.before(node) == Some(0)
     }
 
-    /// Is there another page?
+    /// Whether another page follows.
     pub(super) fn go_on(&self) -> bool {
         self.0.values().any(|before| *before > 0)
     }
 }
 
-/// The cursor.
+/// Formats the cursor that is sent to the client.
 impl fmt::Display for AuditCursors {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (at, (node, before)) in self.0.iter().enumerate() {
@@ -61,7 +62,7 @@ pub(super) struct NodeAuditPage {
     pub(super) name: String,
     /// Newest first.
     pub(super) entries: VecDeque<Line>,
-    /// Entries before this number are there as well.
+    /// The `before` value for the node's next page; `None` if the node has no older entries.
     pub(super) next: Option<u64>,
 }
 
@@ -71,17 +72,17 @@ impl NodeAuditPage {
         self.entries.front().map(|line| &*line.at)
     }
 
-    /// Does the node have entries that were not sent, and none before them on this page?
+    /// Whether this page is used up although the node has older entries.
     fn is_cut_off(&self) -> bool {
         self.entries.is_empty() && self.next.is_some()
     }
 }
 
-/// The newest entries of all nodes by their times, and where the next page begins. Each node's own keep their order, also where its clock
-/// was set back.
+/// Merges the nodes' pages by time, newest first, into at most `limit` entries, and advances `positions` to the next
+/// page. Each node's entries keep their order, even if its clock was set back.
 pub(super) fn merge(mut parts: Vec<NodeAuditPage>, limit: usize, positions: &mut AuditCursors) -> Vec<Line> {
     let mut merged = Vec::new();
-    // Behind a part that is cut off nobody knows which entry is next.
+    // Stop once a node's page is used up and the node has older entries: one of those might be next in order.
     while merged.len() < limit && !parts.iter().any(NodeAuditPage::is_cut_off) {
         let newest = parts.iter_mut().max_by(|a, b| a.newest().cmp(&b.newest()));
         let Some((name, line)) = newest.and_then(|part| Some((&part.name, part.entries.pop_front()?))) else { break };
@@ -98,7 +99,7 @@ mod tests {
     use super::*;
     use crate::audit::{Kind, Record};
 
-    /// A node's log, of which entry `n` was written at this second.
+    /// Builds a node's log, with one entry at each of `seconds`.
     fn log(seconds: &[u64]) -> Vec<Line> {
         let line = |(at, second): (usize, &u64)| Line {
             n: at as u64 + 1,
@@ -109,7 +110,7 @@ mod tests {
         seconds.iter().enumerate().map(line).collect()
     }
 
-    /// A page of it, as the node answers.
+    /// Builds the page that a node would return for its position in `positions`.
     fn part(node: u64, log: &[Line], limit: usize, positions: &AuditCursors) -> NodeAuditPage {
         let before = positions.before(node).unwrap_or(u64::MAX);
         let mut entries: VecDeque<Line> = log.iter().rev().filter(|line| line.n < before).cloned().collect();
@@ -127,7 +128,7 @@ mod tests {
             let (mut shown, mut positions) = (Vec::new(), AuditCursors::default());
             loop {
                 let parts = logs.iter().enumerate().filter(|(node, _)| !positions.is_at_end(*node as u64));
-                // Of long entries a node sends fewer.
+                // A node returns fewer entries than the limit if they are long.
                 let sent = |node| if node == 1 { limit.div_ceil(2) } else { limit };
                 let parts = parts.map(|(node, log)| part(node as u64, log, sent(node), &positions)).collect();
                 let page = merge(parts, limit, &mut positions);

@@ -1,4 +1,5 @@
-//! `/api/v1/audit`: who changed what, and who was turned away. Each node has a log of its own, and any node reads those of all.
+//! `/api/v1/audit`: the log of changes and refused requests. Each node has its own log, and any node can read the logs
+//! of all nodes.
 
 mod merge;
 
@@ -46,7 +47,8 @@ routes! {
     }
 }
 
-/// The query parameter that says whose log; the node that is asked sees to it.
+/// The query parameter that selects the node whose log is read. With this parameter, any node handles the request
+/// instead of forwarding it to the active node.
 pub(crate) const NODE: &str = "node";
 /// The parameter value that selects the logs of all nodes.
 const ALL: &str = "all";
@@ -108,7 +110,8 @@ async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespons
     json(StatusCode::OK, &page)
 }
 
-/// The nodes that may be asked: a request takes one hop.
+/// Returns the other nodes whose logs may be fetched. The list is empty if the request came from another node, so a
+/// request takes at most one hop.
 fn others(request: &HttpRequest, rest: &RestState) -> Vec<ClusterMember> {
     if request.conn_data::<FromStandbyMarker>().is_some() { Vec::new() } else { rest.nodes.all() }
 }
@@ -116,7 +119,7 @@ fn others(request: &HttpRequest, rest: &RestState) -> Vec<ClusterMember> {
 async fn own(rest: &RestState, wanted: AuditQuery, before: Option<u64>) -> Result<PageBody, HttpProblem> {
     let audit = rest.audit.clone();
     let kinds = wanted.kind.map_or_else(|| Kind::ALL.to_vec(), |kind| vec![kind]);
-    // On the node's threads: the REST's own are few.
+    // Read on the node's runtime, because the REST server has few threads.
     let page = rest
         .runtime
         .spawn(async move { audit.read(kinds, before.unwrap_or(u64::MAX), wanted.limit as usize).await })
@@ -133,7 +136,7 @@ async fn of_other(
     name: &str,
     before: Option<u64>,
 ) -> Result<PageBody, HttpProblem> {
-    // Names are unique but for a node that is being replaced, which is the older one.
+    // Names are unique, except while a node is being replaced. The last match is the replacement.
     let node = others(request, rest).into_iter().rfind(|node| node.name == name).ok_or_else(|| {
         let detail = format!("node {name:?} not found; GET /nodes lists all nodes");
         HttpProblem::new(StatusCode::NOT_FOUND, "node-not-found", detail)

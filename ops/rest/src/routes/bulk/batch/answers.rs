@@ -1,4 +1,4 @@
-//! Collects the answers of a batch from whichever thread has them.
+//! Collects the twins' answers to a batch's items, which may arrive on any thread.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -10,30 +10,30 @@ use twin_core::refusal::Refusal;
 
 use super::pace::ChunkPermit;
 
-/// An answer with the index of its item.
+/// An item's number and its twin's answer.
 pub(super) type BatchItemAnswer = (u64, Result<CommandAnswer, Refusal>);
 
-/// The answers that the batch has not looked at yet: at most as many as its window has items.
+/// The answers that the batch has not processed yet. There are at most as many as the window has items.
 #[derive(Debug, Default)]
 pub(super) struct BatchAnswerQueue {
     queue: Mutex<Vec<BatchItemAnswer>>,
-    /// An answer says that the next command would not fare better at the moment.
+    /// Set when an answer is `Busy` or `Unavailable`, which means that further commands would currently be refused too.
     pressure: AtomicBool,
     some: Notify,
 }
 
 impl BatchAnswerQueue {
-    /// Whether an answer showed pressure since this was last asked.
+    /// Returns and clears the `pressure` flag.
     pub(super) fn take_pressure(&self) -> bool {
         self.pressure.load(Ordering::Relaxed) && self.pressure.swap(false, Ordering::Relaxed)
     }
 
-    /// Takes what is there; `into` is empty.
+    /// Moves all queued answers to `into`, which must be empty.
     pub(super) fn take(&self, into: &mut Vec<BatchItemAnswer>) {
         std::mem::swap(&mut *self.queue.lock(), into);
     }
 
-    /// Resolves when there may be answers.
+    /// Resolves when answers may be queued. Spurious wake-ups are possible.
     pub(super) async fn some(&self) {
         self.some.notified().await;
     }
@@ -45,15 +45,15 @@ impl BatchAnswerQueue {
             queue.append(answered);
             was_empty
         };
-        // One wake-up for many answers: the batch takes all at once.
+        // Notify only if the queue was empty, because the batch takes all queued answers at once.
         if was_empty {
             self.some.notify_one();
         }
     }
 }
 
-/// Items that are given to the core together. Their answers come to the batch together: to look at each on its own would cost more
-/// than the item.
+/// Items that are submitted to the cell together. Their answers are passed to the batch together too, because handling
+/// each answer separately would cost more than the item itself.
 #[derive(Debug)]
 pub(super) struct ItemChunk {
     items: Vec<u64>,
@@ -63,7 +63,7 @@ pub(super) struct ItemChunk {
 }
 
 impl ItemChunk {
-    /// Creates a chunk of items, each of which is answered once, under its place.
+    /// Creates a chunk from item numbers. Each item must be answered exactly once, by its index in `items`.
     pub(super) fn new(items: Vec<u64>, turn: ChunkPermit, answers: &Arc<BatchAnswerQueue>) -> Arc<Self> {
         Arc::new(Self {
             open: AtomicUsize::new(items.len()),
@@ -78,16 +78,16 @@ impl twin_core::grain::AnswerReceiver for ItemChunk {
     fn answer(&self, index: u32, answer: Result<CommandAnswer, Refusal>) {
         let Some(item) = self.items.get(index as usize).copied() else { return };
         if matches!(&answer, Err(Refusal::Busy { .. } | Refusal::Unavailable { .. })) {
-            // At once: what comes behind it in the batch is held back.
+            // Deliver this refusal immediately, so that the batch holds back the items after it.
             self.answers.pressure.store(true, Ordering::Relaxed);
             self.answers.put(&mut vec![(item, answer)]);
         } else {
             self.gathered.lock().0.push((item, answer));
         }
-        // AcqRel: the thread that brings it to zero sees what all others gathered.
+        // AcqRel: the thread that decrements the count to zero sees the answers that all other threads gathered.
         if self.open.fetch_sub(1, Ordering::AcqRel) == 1 {
             let (mut gathered, turn) = std::mem::take(&mut *self.gathered.lock());
-            // Before the batch looks for its next turn.
+            // Release the permits before waking the batch, which needs permits for its next chunk.
             drop(turn);
             self.answers.put(&mut gathered);
         }

@@ -1,20 +1,21 @@
-//! Takes a request's body from the actix worker that has it to the task that works on it.
+//! Passes a request body from the actix worker that owns it to the batch's task.
 
 use actix_web::web::{Bytes, Payload};
 use futures_util::StreamExt as _;
 use tokio::sync::mpsc::Sender;
 
-/// A part of the body, or how it ended.
+/// A chunk of the request body, or the body's end.
 #[derive(Debug)]
 pub(super) enum BodyFeedEvent {
     Chunk(Bytes),
     /// The body is complete.
     End,
-    /// The request body broke off.
+    /// Reading the body failed, with this error message.
     Broken(String),
 }
 
-/// Reads the body as fast as the chunks are taken and no faster: what is not taken stays with the client.
+/// Forwards the body to `chunks`. Reads only as fast as the receiver takes chunks, which applies backpressure to the
+/// client.
 pub(super) async fn feed(mut payload: Payload, chunks: Sender<BodyFeedEvent>) {
     loop {
         let next = tokio::select! {

@@ -81,7 +81,7 @@ struct BatchGet {
     cluster: CellHandle,
 }
 
-/// A twin as it was read: rendered when its turn comes, as JSON is several times as long.
+/// A twin in its packed form. It is rendered only when its result is written, because the JSON is several times larger.
 struct FetchedTwin {
     view: TwinView,
     last_activity: WallTime,
@@ -122,7 +122,7 @@ impl BatchOperation for BatchGet {
         let is_connected = |gateway: &_| self.cluster.is_connected_through(gateway, twin);
         let view = view.open()?;
         let document = render_view(twin, &view, &view.steering_etag(), *last_activity, is_connected)?;
-        // Ids hold nothing that JSON escapes.
+        // Ids contain no characters that need escaping in JSON.
         let _ = write!(out, r#"{{"id":"{twin}","status":200,"twin":"#);
         out.extend_from_slice(&document);
         out.push(b'}');

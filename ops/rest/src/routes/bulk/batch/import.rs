@@ -1,4 +1,4 @@
-//! `POST /api/v1/imports`: making or replacing many twins, from the lines of an export.
+//! `POST /api/v1/imports`: creates or replaces many twins from the lines of an export.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -111,9 +111,10 @@ async fn import(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
 struct BatchImport {
     cluster: CellHandle,
     author: Arc<Author>,
-    /// `None`: the caller may not say what lets devices in.
+    /// The audit record for imported credentials; `None` if the caller lacks scope `operate`, and so may not import
+    /// credentials.
     take_over: Option<CredentialImportAudit>,
-    /// Sites whose devices the node serves.
+    /// The sites for which this import has already set up the node's MQTT gateway.
     served: BTreeSet<SiteId>,
 }
 
@@ -128,7 +129,8 @@ impl BatchOperation for BatchImport {
         Ok(item.map(|item| item.by(&self.author)))
     }
 
-    /// Makes the node the gateway of a site's devices, where one of them is to sign in.
+    /// If the item has credentials, writes the first audit entry and ensures that the node acts as the MQTT gateway of
+    /// the device's site.
     async fn prepare(&mut self, item: &ParsedItem) -> Result<(), Refusal> {
         let Some(take_over) = self.take_over.as_mut().filter(|_| item.command.registers()) else { return Ok(()) };
         take_over.begin().await?;
@@ -171,7 +173,8 @@ impl BatchOperation for BatchImport {
 }
 
 impl BatchImport {
-    /// The device's new credentials, and the reason if it is locked out.
+    /// Returns the credentials to store for the device, if any, and the reason if the device will be unable to
+    /// authenticate.
     fn credentials(&self, twin: &TwinId, identity: &IdentityMembers) -> Result<ImportedCredentials, HttpProblem> {
         let present = self.cluster.mqtt_devices().device_credentials(twin)?;
         let proof = |given: Option<DeviceAuthentication>| {
@@ -183,16 +186,16 @@ impl BatchImport {
             Ok(_) => (None, "importing device credentials requires a token with scope `operate`".to_owned()),
             Err(problem) => (None, or_new_key(problem.detail())),
         };
-        // That was registered here, in place of keys.
+        // Keep a certificate that is registered in this cluster: it has replaced the exported credentials.
         let proof = proof.filter(|_| !matches!(present.proof, AuthenticationMethod::Certificate(_)));
-        // One that was locked out here is let in here alone: it may have been stolen since the export.
+        // An import never enables a device that was disabled in this cluster: it may have been stolen since the export.
         let is_disabled = identity.is_disabled() || present.is_disabled;
         let has_any = proof.is_some() || present.proof != AuthenticationMethod::DerivedKey;
         let locked_out =
             if is_disabled { Some("the device is disabled".to_owned()) } else { (!has_any).then_some(why) };
         let credentials = match proof {
             Some(proof) => Some(DeviceCredentials { proof, is_disabled }),
-            // A document without keys enables nobody.
+            // Without new credentials, a line can disable a device but never enable it.
             None => (is_disabled && self.take_over.is_some()).then_some(DeviceCredentials { is_disabled, ..present }),
         };
         Ok((credentials, locked_out))
@@ -201,12 +204,12 @@ impl BatchImport {
 
 type ImportedCredentials = (Option<DeviceCredentials>, Option<String>);
 
-/// Why a device cannot sign in with what it had, and how it gets something else.
+/// Appends to `why` the advice on how to give the device a new key.
 fn or_new_key(why: &str) -> String {
     format!("{why}; run `twinctl azure device ID` to give the device a key")
 }
 
-/// Reads a line. How its device signs in is looked at where the line has it.
+/// Parses an import line. Calls `credentials` only if the line has device identity members.
 fn read(
     line: &[u8],
     credentials: impl FnOnce(&TwinId, &IdentityMembers) -> Result<ImportedCredentials, HttpProblem>,
@@ -244,7 +247,7 @@ fn put(mut given: Members, credentials: Option<Box<DeviceCredentials>>) -> Resul
     Ok(TwinCommand::PutBriefly { site, tags, desired, precondition: Precondition::None, credentials })
 }
 
-/// The last line of an export.
+/// Handles an export's last line, which is not an item. Returns an error if the line marks the export as incomplete.
 fn end_mark(end: &Value) -> Result<Option<ParsedItem>, BadItem> {
     if *end == Value::from(true) {
         return Ok(None);
@@ -260,7 +263,7 @@ mod tests {
     use twin_core::ids::SiteId;
     use twin_core::json;
 
-    /// Id, code and pointer.
+    /// The id, error code and JSON pointer of a refused line.
     type Bad = (Option<String>, &'static str, Option<String>);
 
     fn read(line: &str) -> Result<Option<TwinCommand>, Bad> {
@@ -286,7 +289,7 @@ mod tests {
         assert_eq!(read(exported), Ok(Some(put(Some("s"), Some(r#"{"a":1}"#), Some(r#"{"p":2}"#)))));
         assert_eq!(read(r#"{"id":"t"}"#), Ok(Some(put(None, None, None))));
         assert_eq!(read(r#"{"id":"t","tags":null,"desired":{"$version":3}}"#), Ok(Some(put(None, None, Some("{}")))));
-        // A hub's bulk export has no `properties` where a twin is empty.
+        // Azure IoT Hub's bulk export omits `properties` for an empty twin.
         let exported =
             r#"{"id":"t","eTag":"MQ==","status":"enabled","authentication":{"type":"sas"},"twinETag":"AAAAAAAAAAE="}"#;
         assert_eq!(read(exported), Ok(Some(put(None, None, None))));

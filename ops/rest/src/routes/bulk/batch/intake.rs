@@ -1,4 +1,4 @@
-//! Reads the items of a batch that is for several cells, as far ahead as its window allows.
+//! Reads the items of a batch that spans several cells, as far ahead as its window allows.
 
 use std::sync::Arc;
 
@@ -19,16 +19,16 @@ use super::window::ResultSubject;
 use crate::limits::{BATCH_IDLE_TIMEOUT, BATCH_ITEM_BYTES, BATCH_PATIENCE, BATCH_WINDOW_BYTES_MAX};
 use crate::request::problem::HttpProblem;
 
-/// A line that is owed a result.
+/// A request line that is waiting for its result.
 pub(super) struct QueuedLine {
-    /// Number of the line in the client's body, from 1.
+    /// The line's number in the client's body, starting at 1.
     pub(super) line: u64,
     pub(super) item: Result<CellItem, (ResultSubject, HttpProblem)>,
-    /// The line's bytes in the window.
+    /// Counts the line's bytes against the window until the line is dropped.
     _room: OwnedSemaphorePermit,
 }
 
-/// An item that a cell has to carry out.
+/// A valid item, to be sent to a cell.
 pub(super) struct CellItem {
     pub(super) twin: TwinId,
     /// The site into which the item puts its twin, if it names one.
@@ -37,7 +37,7 @@ pub(super) struct CellItem {
     pub(super) text: Box<[u8]>,
 }
 
-/// Cuts a body into items, and refuses bad lines as a cell would.
+/// Splits a body into items, and refuses invalid lines in the same way as a cell.
 pub(super) struct BatchIntake<J> {
     job: J,
     lines: LineSplitter,
@@ -52,7 +52,7 @@ impl<J: BatchOperation> BatchIntake<J> {
         Self { job, lines: LineSplitter::new(J::LINE_BYTES_MAX), form: BatchFraming::Unknown, room, queue }
     }
 
-    /// Reads until the body ends, the node stops, or nobody takes items any more.
+    /// Reads until the body ends, fails or times out, the node stops, or the queue's receiver is dropped.
     pub(super) async fn run(mut self, mut chunks: Receiver<BodyFeedEvent>, closing: CancellationToken) {
         let broken = loop {
             let fed = tokio::select! {
@@ -85,7 +85,7 @@ impl<J: BatchOperation> BatchIntake<J> {
             Some(Err(problem)) => Err((ResultSubject::Nobody, problem)),
             Some(Ok(text)) => match self.job.read(&text) {
                 Ok(None) => return,
-                // A copy, as a slice would keep its whole chunk in memory.
+                // Copy the text, because a slice would keep its whole chunk in memory.
                 Ok(Some(read)) => {
                     Ok(CellItem { site: read.command.names_site().cloned(), twin: read.twin, text: text[..].into() })
                 }
@@ -97,28 +97,28 @@ impl<J: BatchOperation> BatchIntake<J> {
         self.enqueue(number, read).await;
     }
 
-    /// Waits for room in the window, which is what holds the client back.
+    /// Queues a line once the window has capacity for it. This wait applies backpressure to the client.
     async fn enqueue(&mut self, line: u64, item: Result<CellItem, (ResultSubject, HttpProblem)>) {
         let bytes = BATCH_ITEM_BYTES + item.as_ref().map_or(0, |item| item.text.len());
         if let Ok(room) = Arc::clone(&self.room).acquire_many_owned(bytes as u32).await {
-            // Where nobody takes items any more, the next look at the queue ends the reading.
+            // Sending fails only if the receiver is dropped, which `run` detects in its next iteration.
             let _ = self.queue.send(QueuedLine { line, item, _room: room }).await;
         }
     }
 }
 
-/// Refusal of the line in which the body broke off.
+/// The problem for the line in which the request body was interrupted.
 pub(super) fn broken_body(why: &str) -> HttpProblem {
     HttpProblem::bad_request("broken-body", format!("the request body was interrupted in this line: {why}"))
 }
 
-/// Refusal of a line whose end did not come in time.
+/// The problem for a line whose remainder did not arrive within the idle timeout.
 pub(super) fn late_line() -> HttpProblem {
     let detail = format!("timed out after {} s waiting for the rest of this batch line", BATCH_IDLE_TIMEOUT.as_secs());
     HttpProblem::new(StatusCode::REQUEST_TIMEOUT, "request-timeout", detail)
 }
 
-/// Refusal of the line that was arriving when the node began to stop.
+/// The problem for a line that was partly received when the node began to stop.
 pub(super) fn stopping() -> HttpProblem {
     let message = "the node is stopping".to_owned();
     let retry_after_ms = BATCH_PATIENCE.as_millis() as u64;

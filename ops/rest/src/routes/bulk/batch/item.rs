@@ -1,4 +1,4 @@
-//! The form that the lines of all batches share: an object that names its twin.
+//! Parsing that all kinds of batch share: each line is a JSON object with a twin's `id`.
 
 use twin_core::ids::{IdempotencyKey, TwinId};
 use twin_core::json::{self, JsonError};
@@ -10,12 +10,13 @@ use crate::request::body::{malformed, members};
 use crate::request::idempotency::key_of_text;
 use crate::request::problem::HttpProblem;
 
-/// Does the line have nothing to say?
+/// Whether the line is empty or only whitespace.
 pub(crate) fn is_blank(line: &[u8]) -> bool {
     line.trim_ascii().is_empty()
 }
 
-/// Is this first line an array, or the beginning of one JSON text over many lines? Of such a text the last item alone would be a line by itself.
+/// Whether this first line starts a JSON array or a multi-line JSON document. Such a body is refused as a whole,
+/// because otherwise only its last item would parse as a line and be applied.
 pub(crate) fn begins_a_text(line: &[u8]) -> bool {
     let line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line).trim_ascii();
     let goes_on = matches!(line.last(), Some(b'[' | b'{' | b',' | b':'));
@@ -29,14 +30,14 @@ pub(crate) fn not_ndjson() -> HttpProblem {
     HttpProblem::bad_request("not-ndjson", detail)
 }
 
-/// UTF-8's.
+/// The UTF-8 byte order mark.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// Reads a line as JSON.
 pub(crate) fn parse(line: &[u8]) -> Result<Value, BadItem> {
     json::parse(line, "the line").map_err(|error| {
         let problem = match &error {
-            // The result has the line's number.
+            // Report only the column, because the result already has the line number.
             JsonError::Syntax { message, column, .. } => {
                 let detail = format!("the line is not valid JSON: {message} at column {column}");
                 HttpProblem::bad_request("malformed-json", detail)
@@ -47,11 +48,12 @@ pub(crate) fn parse(line: &[u8]) -> Result<Value, BadItem> {
     })
 }
 
-/// The twin that an item names, and the item's other members, of which there may be those `known` (`id` among them) and no others.
+/// Returns the twin that an item names, and the item's members. Refuses members that are not in `known`, which must
+/// include `id`.
 pub(crate) fn of_twin(value: Value, known: &[&str], what: &str) -> Result<(TwinId, Members), BadItem> {
     let id = value.as_object().and_then(|members| members.get("id")).and_then(Value::as_str);
     let twin = id.map(TwinId::new);
-    // An id of any length is not repeated.
+    // Do not echo an overlong id in the result.
     let shown = id.filter(|id| id.len() <= TWIN_ID_BYTES_MAX).map(Box::from);
     let bad = |problem| BadItem { id: shown, problem };
     if let Some(name) = module_member(&value) {
@@ -80,7 +82,7 @@ fn module_member(value: &Value) -> Option<&'static str> {
     ["moduleId", "managedBy"].into_iter().find(|name| matches!(members.get(*name), Some(Value::String(_))))
 }
 
-/// The key with which the item takes effect once, if it has one.
+/// Removes and parses the item's optional `idempotencyKey`.
 pub(super) fn key_of(twin: &TwinId, given: &mut Members) -> Result<Option<IdempotencyKey>, BadItem> {
     let key = match given.remove("idempotencyKey") {
         None | Some(Value::Null) => Ok(None),
@@ -90,7 +92,7 @@ pub(super) fn key_of(twin: &TwinId, given: &mut Members) -> Result<Option<Idempo
     key.map_err(|problem| bad(twin, problem.at("/idempotencyKey")))
 }
 
-/// A problem of an item whose twin is known.
+/// Builds the error for an invalid item whose twin id is known.
 pub(super) fn bad(twin: &TwinId, problem: HttpProblem) -> BadItem {
     BadItem { id: Some(twin.as_str().into()), problem }
 }

@@ -24,18 +24,18 @@ impl ParsedItem {
     }
 }
 
-/// Remarks added to the result of an item that was carried out.
+/// Extra information for the result of a successful item.
 #[derive(Debug, Default)]
 pub(super) struct BatchItemRemarks {
-    /// Members that are not taken over. Each is named once in an answer.
+    /// The item's members that were ignored. Each name is reported only once per response.
     pub(super) ignored: Vec<&'static str>,
-    /// Why the device cannot sign in, where it could elsewhere.
+    /// Why an imported device cannot authenticate with this cluster.
     pub(super) locked_out: Option<Box<str>>,
     /// The item registers the device with the credentials that it contains.
     pub(super) registers: bool,
 }
 
-/// A line that asks for nothing that can be done.
+/// An invalid line.
 #[derive(Debug)]
 pub(crate) struct BadItem {
     /// The line's `id`, if it could be read.
@@ -43,25 +43,26 @@ pub(crate) struct BadItem {
     pub(crate) problem: HttpProblem,
 }
 
-/// A kind of batch: how its lines are read, carried out and answered.
+/// A kind of batch: defines how its lines are parsed into commands, and how their results are written.
 pub(super) trait BatchOperation: Send + Sized + 'static {
-    /// The data that a successful item leaves for its result.
+    /// The data from which the result of a successful item is written.
     type Outcome: Send;
 
-    /// Longest line.
+    /// The maximum length of a line, in bytes.
     const LINE_BYTES_MAX: usize;
-    /// The most that an outcome may weigh, reserved for each item under way.
+    /// The maximum size of an outcome, in bytes. The window reserves this much for each unfinished item.
     const OUTCOME_BYTES_MAX: usize;
 
-    /// Reads a line. `None`: it asks for nothing and gets no result.
+    /// Parses a line. Returns `None` if the line is not an item, and so gets no result.
     fn read(&self, line: &[u8]) -> Result<Option<ParsedItem>, BadItem>;
 
-    /// Sees to what must be there before the item is given to its twin.
+    /// Sets up the item's prerequisites before it is submitted to its twin.
     fn prepare(&mut self, _: &ParsedItem) -> impl Future<Output = Result<(), Refusal>> + Send {
         std::future::ready(Ok(()))
     }
 
-    /// The batch is over. So many devices are let in with what their items brought, or more unless they `are_all`.
+    /// Called when the batch ends, with the number of devices whose credentials were imported. If `are_all` is false,
+    /// the number is only a lower bound.
     fn end(self, _registered: u64, _are_all: bool) -> impl Future<Output = ()> + Send {
         std::future::ready(())
     }
@@ -74,12 +75,13 @@ pub(super) trait BatchOperation: Send + Sized + 'static {
         refusal.into()
     }
 
-    /// Bytes that an outcome holds.
+    /// Returns the size of an outcome in memory, in bytes.
     fn weigh(&self, _: &Self::Outcome) -> usize {
         0
     }
 
-    /// Appends the result of an item that was carried out, without the line's end. What it appended before an error is taken back.
+    /// Appends the result of a successful item, without the newline. After an error, the caller discards any partial
+    /// output.
     fn write(
         &self,
         twin: &TwinId,

@@ -1,16 +1,16 @@
-//! Cuts a stream of chunks into lines, in bounded memory.
+//! Splits a stream of chunks into lines, in bounded memory.
 
 use actix_web::web::Bytes;
 
-/// The mark that some editors and spreadsheets write before UTF-8; not part of the first line.
+/// The byte order mark that some editors and spreadsheets write before UTF-8 text. It is stripped from the first line.
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
-/// A line of the body, without its end.
+/// A line of the body, without its newline.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum BodyLine {
     /// The line as it was sent.
     Whole(Bytes),
-    /// Longer than the bound; only its length in bytes was kept.
+    /// A line that exceeds the length limit. Only its length in bytes is kept.
     TooLong(u64),
 }
 
@@ -19,7 +19,7 @@ pub(crate) enum BodyLine {
 pub(crate) struct LineSplitter {
     chunk: Bytes,
     begun: Vec<u8>,
-    /// Bytes of a line that is too long, all of them skipped.
+    /// The number of bytes discarded so far from the current line, if it is too long; otherwise 0.
     skipped: u64,
     number: u64,
     line_bytes_max: usize,
@@ -30,18 +30,18 @@ impl LineSplitter {
         Self { chunk: Bytes::new(), begun: Vec::new(), skipped: 0, number: 0, line_bytes_max }
     }
 
-    /// More of the body. Only once [`LineSplitter::next`] has nothing more.
+    /// Adds the next chunk of the body. Call this only after [`LineSplitter::next`] has consumed the previous chunk.
     pub(crate) fn push(&mut self, chunk: Bytes) {
         debug_assert!(self.chunk.is_empty(), "the chunk before is used up first");
         self.chunk = chunk;
     }
 
-    /// Is there something that [`LineSplitter::next`] has not looked at?
+    /// Whether the current chunk has bytes that [`LineSplitter::next`] has not consumed.
     pub(crate) fn has_more(&self) -> bool {
         !self.chunk.is_empty()
     }
 
-    /// The next line that has ended, and its number from 1.
+    /// Returns the next complete line and its number, starting at 1.
     pub(crate) fn next(&mut self) -> Option<(u64, BodyLine)> {
         let Some(end) = memchr::memchr(b'\n', &self.chunk) else {
             let rest = std::mem::take(&mut self.chunk);
@@ -60,7 +60,8 @@ impl LineSplitter {
         Some((self.number, self.take()))
     }
 
-    /// The text after the last line end, if any; to be called only once [`LineSplitter::next`] has nothing more.
+    /// Returns the text after the last newline, if any. Call this only after [`LineSplitter::next`] has consumed the
+    /// last chunk.
     pub(crate) fn last(&mut self) -> Option<(u64, BodyLine)> {
         if self.begun.is_empty() && self.skipped == 0 {
             return None;

@@ -1,16 +1,22 @@
-//! Any number of items in one request, one JSON object a line, answered line by line while the request is still being read:
-//! [`update`] steers twins, [`get`] reads them, [`import`] makes or replaces them.
+//! Streaming batches: a request has any number of items as NDJSON, and the response streams one result line per item
+//! while the request is still being read. [`update`] patches twins, [`get`] reads them, and [`import`] creates or
+//! replaces them.
 //!
-//! The way of an item: [`feed`] takes the body's chunks from actix, [`lines`] cuts them, its [`job`] reads a line (with [`item`]),
-//! [`pace`] says when it is its turn, [`run`] gives it to its twin together with others, [`answers`] collects what becomes of them,
-//! [`stall`] waits where the core is busy, [`window`] puts that back into order, [`result`] and the job write it, and [`tally`] says what
-//! the batch came to. [`take_over`] is for imports that bring credentials.
+//! An item passes through these modules:
 //!
-//! With several cells the node that is asked reads the items ([`intake`]), sends them to the cells in [`rounds`], and passes their results on
-//! ([`part_results`]). Each cell carries out its part as above.
+//! 1. [`feed`] takes the body's chunks from actix, and [`lines`] splits them into lines.
+//! 2. The batch's [`job`] parses each line, using [`item`].
+//! 3. [`run`] submits items to their twins in chunks, when [`pace`] allows it.
+//! 4. [`answers`] collects the twins' answers, and [`stall`] delays retries while the cell is busy.
+//! 5. [`window`] restores the request order, and [`result`] and the job write the result lines.
+//! 6. [`tally`] reports the totals to the audit log. [`take_over`] audits imports that contain device credentials.
 //!
-//! **Invariant:** whatever a client sends or leaves unread, a batch holds at most its window: items that are not answered,
-//! finished results that are not sent, and a few chunks. While the window is full nothing is read, which the client notices by TCP.
+//! With several cells, the receiving node parses the items ([`intake`]), sends them to the cells in [`rounds`], and
+//! relays their results ([`part_results`]). Each cell runs its part as above.
+//!
+//! **Invariant:** whatever a client sends or leaves unread, a batch holds at most its window in memory: unanswered
+//! items, unsent results, and a few chunks. While the window is full, the body is not read, so TCP flow control slows
+//! the client down.
 
 mod answers;
 mod feed;

@@ -1,4 +1,4 @@
-//! The request's head, and what answers it: the same for every kind of batch.
+//! Starts a batch of any kind: checks the request's head, spawns the batch's tasks, and returns the streaming response.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -55,7 +55,8 @@ pub(super) fn open(
         return Ok(streamed(results));
     }
     let batch = BatchRun::new(job, rest.cluster.cell()?.clone(), rest, (counts, tally), chunks, to_client);
-    // Not on this worker, whose other requests would wait for it; only the body cannot leave it.
+    // Run on the node's runtime, so that the batch does not delay this actix worker's other requests. Only the body has
+    // to be read on the worker.
     let pace = Arc::clone(&rest.pace);
     let cluster = rest.cluster.cell()?.clone();
     rest.runtime.spawn(async move {
@@ -66,7 +67,7 @@ pub(super) fn open(
     Ok(streamed(results))
 }
 
-/// Builds a response that streams lines as they come.
+/// Builds an NDJSON response that streams chunks as they arrive.
 pub(crate) fn streamed(chunks: mpsc::Receiver<Bytes>) -> HttpResponse {
     let lines = futures_util::stream::unfold(chunks, async |mut chunks: mpsc::Receiver<Bytes>| {
         let chunk = chunks.recv().await?;
@@ -75,7 +76,7 @@ pub(crate) fn streamed(chunks: mpsc::Receiver<Bytes>) -> HttpResponse {
     HttpResponse::Ok()
         .content_type(NDJSON)
         .insert_header((header::CACHE_CONTROL, "no-store"))
-        // Proxies of nginx's kind would hold lines back.
+        // Stop proxies such as nginx from buffering the lines.
         .insert_header(("X-Accel-Buffering", "no"))
         .streaming(lines)
 }

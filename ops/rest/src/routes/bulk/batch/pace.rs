@@ -1,10 +1,11 @@
-//! How much all batches together may have under way in the core, so that other traffic keeps its latency.
+//! Limits the items that all batches together have in flight in the cell, so that other traffic keeps its latency.
 //!
-//! The window is shared: ten batches take no more than one, and take turns. It follows what other traffic waits for: while a batch is
-//! open, the node is asked again and again how long it takes until everything that was given to the core by now is committed. Where
-//! that is quick the window grows by a fixed step, where it is slow it shrinks by a part. (Not the time that a chunk takes: that has
-//! cold reads in it, which nobody else waits for.) On a node that is slow for other reasons the window stays at its least, which is
-//! little work for the node and still progress.
+//! All batches share one window and take turns, so ten batches put no more load on the node than one. The window adapts
+//! to the latency of other traffic: while a batch is open, a probe repeatedly measures how long it takes until all
+//! changes submitted so far are committed. A fast probe grows the window by a fixed step, and a slow probe shrinks it
+//! by a quarter. (A chunk's own latency would be the wrong signal, because it includes cold reads, which delay no other
+//! request.) On a node that is slow for other reasons, the window stays at its minimum, which adds little load and
+//! still makes progress.
 
 use std::sync::Arc;
 
@@ -21,23 +22,23 @@ use crate::limits::{
 
 const _: () = assert!(BATCH_CHUNK_ITEMS_MAX <= BATCH_SHARE_ITEMS_MIN, "a chunk must fit the smallest window");
 
-/// The window of all batches of a node.
+/// The adaptive window that all batches of a node share.
 #[derive(Debug)]
 pub(crate) struct BatchPacer {
-    /// A permit for each item that may be under way.
+    /// One permit for each item that may be in flight.
     room: Arc<Semaphore>,
     share: Mutex<PacerWindow>,
-    /// Shows the window.
+    /// The metric that reports the window's size.
     window: Gauge,
 }
 
-/// The size of the window: plain data.
+/// The window's size, and the state of the probe.
 #[derive(Debug)]
 struct PacerWindow {
     items: usize,
-    /// Permits that are to vanish as they come back.
+    /// The number of permits to discard as they are returned, because the window has shrunk.
     surplus: usize,
-    /// Batches that are open, and whether their node is being asked.
+    /// The number of open batches. The probe task runs while there are any.
     open: usize,
     is_probing: bool,
 }
@@ -49,7 +50,8 @@ impl BatchPacer {
         Arc::new(Self { room: Arc::new(Semaphore::new(BATCH_SHARE_ITEMS_MIN)), share: Mutex::new(share), window })
     }
 
-    /// A batch is open until what this returns is dropped. Within the node's runtime.
+    /// Registers an open batch until the guard is dropped, and starts the probe task if needed. Must be called on the
+    /// node's runtime.
     pub(super) fn enter(self: &Arc<Self>, cluster: &CellHandle) -> OpenBatchGuard {
         let mut share = self.share.lock();
         share.open += 1;
@@ -59,7 +61,7 @@ impl BatchPacer {
         OpenBatchGuard(Arc::clone(self))
     }
 
-    /// Measures, while a batch is open, how long other requests wait for the node.
+    /// Measures the commit latency that other requests see, for as long as any batch is open.
     async fn probe(self: Arc<Self>, cluster: CellHandle) {
         loop {
             let asked = Instant::now();
@@ -71,7 +73,8 @@ impl BatchPacer {
         }
     }
 
-    /// The node was quick, or not. `false`: no batch is open any more.
+    /// Adjusts the window and the semaphore to a probe's result. Returns `false` if no batch is open any more, which
+    /// ends the probing.
     fn saw(&self, is_quick: bool) -> bool {
         let mut share = self.share.lock();
         let grown = share.saw(is_quick);
@@ -79,18 +82,18 @@ impl BatchPacer {
         if grown > 0 {
             self.room.add_permits(grown);
         }
-        // Those that nobody has just now.
+        // Discard the surplus permits that are currently free. The others are discarded when they are returned.
         share.surplus -= self.room.forget_permits(share.surplus);
         share.is_probing = share.open > 0;
         share.is_probing
     }
 
-    /// The semaphore from which batches get, in turn, a permit for each item of a chunk.
+    /// The fair semaphore from which a batch acquires one permit for each item of a chunk.
     pub(super) fn room(&self) -> Arc<Semaphore> {
         Arc::clone(&self.room)
     }
 
-    /// A chunk that has these permits is under way.
+    /// Wraps a chunk's permits in a guard that returns them to the pacer.
     pub(super) fn begin(self: &Arc<Self>, items: OwnedSemaphorePermit) -> ChunkPermit {
         ChunkPermit { pace: Arc::clone(self), items: Some(items) }
     }
@@ -108,7 +111,7 @@ impl BatchPacer {
 }
 
 impl PacerWindow {
-    /// Adjusts the window after a probe, and returns by how many permits it grew.
+    /// Adjusts the window after a probe, and returns the number of permits to add to the semaphore.
     fn saw(&mut self, is_quick: bool) -> usize {
         if is_quick {
             let grown = BATCH_SHARE_STEP.min(BATCH_SHARE_ITEMS_MAX - self.items);
@@ -124,7 +127,7 @@ impl PacerWindow {
     }
 }
 
-/// A batch that is open.
+/// Counts a batch as open until it is dropped.
 #[derive(Debug)]
 pub(super) struct OpenBatchGuard(Arc<BatchPacer>);
 
@@ -134,7 +137,7 @@ impl Drop for OpenBatchGuard {
     }
 }
 
-/// A chunk that is under way; ends when dropped.
+/// The permits of a chunk in flight. Dropping them returns them to the pacer.
 #[derive(Debug)]
 pub(super) struct ChunkPermit {
     pace: Arc<BatchPacer>,

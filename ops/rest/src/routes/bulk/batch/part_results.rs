@@ -1,7 +1,8 @@
-//! Makes the results that cells give of their parts into those of the whole batch.
+//! Rewrites the results that cells return for their parts into results of the whole batch.
 //!
-//! Results are compact JSON as [`result`](super::result) writes it, and are not parsed: a twin's document is passed on as it is. The names that
-//! are looked for cannot stand inside a string, where quotes are escaped.
+//! Results are compact JSON, as [`result`](super::result) writes it. They are searched instead of parsed, so a twin's
+//! document passes through unchanged. The search patterns cannot match inside a JSON string, because quotes are escaped
+//! there.
 
 use std::collections::BTreeSet;
 use std::io::Write as _;
@@ -11,18 +12,20 @@ use memchr::memmem::find;
 const LINE: &[u8] = br#""line":"#;
 const STATUS: &[u8] = br#""status":"#;
 const IGNORED: &[u8] = br#","ignored":["#;
-/// Beginning of a result of `batchGet` from its status on. Users' members follow.
+/// The text that follows the id in a successful `batchGet` result. The twin's document comes next, and must not be
+/// searched, because it contains user-defined members.
 const DOCUMENT: &[u8] = br#""status":200,"twin":"#;
 
-/// Remembers what an answer says only once.
+/// Rewrites result lines, and tracks the ignored members so that each is reported only once per response.
 #[derive(Default)]
 pub(super) struct PartResults {
-    /// Members that were said to be ignored, in quotes.
+    /// The names of the members already reported as ignored, including their quotes.
     ignored: BTreeSet<Vec<u8>>,
 }
 
 impl PartResults {
-    /// Appends a cell's result as that of the item in this line of the client's body. Returns whether the item was carried out.
+    /// Appends a cell's result, replacing any line number with `line`, the item's line in the client's body. Returns
+    /// whether the item succeeded.
     pub(super) fn write(&mut self, result: &[u8], line: u64, out: &mut Vec<u8>) -> bool {
         let (head, rest) = result.split_at(find(result, STATUS).unwrap_or_default());
         let refused_at = find(head, LINE);
@@ -40,7 +43,7 @@ impl PartResults {
         refused_at.is_none()
     }
 
-    /// Appends the result of a change, without the ignored members that an earlier one has named.
+    /// Appends the result of a write, omitting the ignored members that an earlier result has reported.
     fn write_change(&mut self, result: &[u8], out: &mut Vec<u8>) {
         let list = find(result, IGNORED).and_then(|at| Some((at, at + memchr::memchr(b']', &result[at..])?)));
         let Some((at, end)) = list else { return out.extend_from_slice(result) };

@@ -1,4 +1,4 @@
-//! Result lines, as far as batches share them.
+//! The result lines that several kinds of batch share.
 
 use serde::Serialize;
 use twin_core::command::CommandAnswer;
@@ -96,7 +96,7 @@ impl ChangedVersions {
     }
 }
 
-/// Appends a result's line.
+/// Appends the result line for a finished item.
 pub(super) fn write<J: BatchOperation>(job: &J, finished: &FinishedLine<J::Outcome>, out: &mut Vec<u8>) {
     let from = out.len();
     let shown = match (&finished.named, &finished.outcome) {
@@ -108,20 +108,20 @@ pub(super) fn write<J: BatchOperation>(job: &J, finished: &FinishedLine<J::Outco
         }
     };
     if let Err(problem) = &shown {
-        // A fault of ours. The item was carried out; its line says that the result cannot be shown.
+        // An internal error. The item succeeded, but its line can only report that the result failed to render.
         tracing::error!(%problem, line = finished.line, "failed to render a batch result");
         out.truncate(from);
         write_refused(finished.line, &finished.named, problem, out);
     }
-    // The line stands whatever is in it, as lines are counted.
+    // Always end the line, because clients match results to items by counting lines.
     out.push(b'\n');
 }
 
-/// Appends the result of an item that was not carried out, without the line's end.
+/// Appends the result of a refused item, without the newline.
 pub(super) fn write_refused(line: u64, named: &ResultSubject, problem: &HttpProblem, out: &mut Vec<u8>) {
     let refused = BatchRefused { id: named.as_str(), line, problem: problem.of_item() };
     if let Err(error) = serde_json::to_writer(out, &refused) {
-        // Strings and numbers into memory: nothing is left to go wrong.
+        // Serializing strings and numbers into memory should never fail.
         tracing::error!(%error, line, "failed to serialize a batch result");
     }
 }

@@ -1,10 +1,12 @@
-//! A batch for several cells, carried out in rounds. A round sends each cell's leader its part of the items that have come, as a batch of its
-//! own under the client's token, and passes the results on in the order of the items.
+//! Runs a batch that spans several cells, in rounds. A round splits the items received so far into one part per cell,
+//! sends each part to its cell's leader as a separate batch with the client's token, and relays the results in request
+//! order.
 //!
-//! **Invariant:** items of one twin take effect in their order. A round begins when the one before it is answered, and no round has a twin in two
-//! parts.
+//! **Invariant:** the items of one twin take effect in order. A round starts only after the previous round is answered,
+//! and within a round no twin appears in two parts.
 //!
-//! **Invariant:** a part that a cell may have got is not sent again. Items whose results were lost are refused as `unavailable`.
+//! **Invariant:** a part that a cell may have received is never retried. Items whose results were lost are refused as
+//! `unavailable`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
@@ -36,10 +38,10 @@ use crate::request::body::NDJSON;
 use crate::request::problem::HttpProblem;
 use crate::routing::forward::{CellAnswer, CellFailure, CellRequest, ask_cell_once};
 
-/// The lines of a round, each with the cell that carries it out. The cell of a refused line means nothing.
+/// The lines of a round, each with its target cell. The cell is meaningless for a line that is already refused.
 type BatchLinesByCell = Vec<(CellId, QueuedLine)>;
 
-/// A cell's answer to its part, as it arrives.
+/// A cell's streaming response to its part.
 struct CellBatchResponse {
     answer: CellAnswer,
     lines: LineSplitter,
@@ -52,11 +54,11 @@ struct ClientReadTimeout;
 pub(super) struct MultiCellBatch {
     rest: RestState,
     request: HttpRequest,
-    /// Counts items that this node refuses. Cells count the others.
+    /// The metrics for items that this node refuses itself. The cells count all other items.
     counts: ItemCounts,
     tally: BatchTally,
     part_results: PartResults,
-    /// Cells that did not take their last part, and are not waited for again until they take one.
+    /// The cells to which the last part could not be sent. Their parts are not retried until one is accepted.
     failing: BTreeSet<CellId>,
     out: Vec<u8>,
     results: Sender<Bytes>,
@@ -75,7 +77,7 @@ impl MultiCellBatch {
         Self { rest, request, counts, tally, part_results, failing: BTreeSet::new(), out: Vec::new(), results }
     }
 
-    /// Runs until all items are answered, or the client reads no results.
+    /// Runs until all items are answered, or the client stops reading results.
     pub(super) async fn run(mut self, registry: RegistryHandle, mut queue: Receiver<QueuedLine>) {
         let mut waiting = VecDeque::new();
         loop {
@@ -87,7 +89,7 @@ impl MultiCellBatch {
                 waiting = come.into();
             }
             let registry = registry.clone();
-            // The registry may have to be read from the disk.
+            // Routing may read the registry from disk, so it runs on a blocking thread.
             let routed = self.rest.runtime.spawn_blocking(move || (next_round(&registry, &mut waiting), waiting));
             let Ok((round, left)) = routed.await else { return };
             waiting = left;
@@ -135,7 +137,7 @@ impl MultiCellBatch {
         self.flush().await
     }
 
-    /// Sends a cell its part, and again for some seconds while no node takes it.
+    /// Sends a part to its cell. Retries for up to `FORWARD_REPEAT_PATIENCE` while the cell is unreachable or busy.
     async fn send(&self, cell: CellId, body: Bytes) -> Result<CellBatchResponse, HttpProblem> {
         let asked = CellRequest {
             target: self.request.path().to_owned(),
@@ -164,7 +166,7 @@ impl MultiCellBatch {
         }
     }
 
-    /// Writes the next result of a part, or why there is none.
+    /// Relays the next result of a part. If the part has failed, writes a refusal for the item instead.
     async fn pass_on(
         &mut self,
         cell: CellId,
@@ -206,7 +208,7 @@ impl MultiCellBatch {
         self.out.push(b'\n');
     }
 
-    /// Sends the results so far. Where the client is gone, what it sent is carried out all the same.
+    /// Sends the buffered results. A disconnected client is not an error: the items that it sent are still carried out.
     async fn flush(&mut self) -> Result<(), ClientReadTimeout> {
         if self.out.is_empty() {
             return Ok(());
@@ -228,7 +230,8 @@ impl MultiCellBatch {
     }
 }
 
-/// Takes lines off the front, up to the first one whose twin is in another cell's part already. Blocks.
+/// Takes the lines for the next round from the front of `waiting`. Stops before the first line whose twin is already in
+/// another cell's part. May block on disk reads.
 fn next_round(registry: &RegistryHandle, waiting: &mut VecDeque<QueuedLine>) -> BatchLinesByCell {
     let mut round = Vec::new();
     let mut cells = HashMap::new();
@@ -249,7 +252,8 @@ fn next_round(registry: &RegistryHandle, waiting: &mut VecDeque<QueuedLine>) -> 
     round
 }
 
-/// The cell for an item, by this node's copy of the registry. Where that is too old, the cell refuses the item for a moment.
+/// Returns an item's cell, according to this node's replica of the registry. If the replica is stale, the cell refuses
+/// the item with a temporary error.
 fn cell_of(registry: &RegistryHandle, item: &CellItem) -> Result<CellId, Refusal> {
     match &item.site {
         Some(site) => Ok(registry.cell_of_site(site)?.unwrap_or(FIRST_CELL)),

@@ -1,4 +1,4 @@
-//! The task that works on one batch: the only one that knows its items.
+//! The task that runs one batch. It is the only owner of the batch's items.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::future::poll_fn;
@@ -35,26 +35,27 @@ use crate::metrics::{BatchMetrics, ItemCounts};
 use crate::request::problem::HttpProblem;
 use crate::routing::forward::{another_leads, until_another_leads};
 
-/// An item that can be given to the core.
+/// A parsed item that is ready to be submitted to the cell.
 struct ReadyItem {
     item: u64,
     read: ParsedItem,
     line_bytes: usize,
 }
 
-/// The body's format, as its first non-blank line shows it.
+/// The body's format, detected from its first non-blank line.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum BatchFraming {
-    /// No such line has come yet.
+    /// No non-blank line has arrived yet.
     Unknown,
-    /// An item a line.
+    /// NDJSON: one item per line.
     Lines,
-    /// A single JSON text over many lines, none of which is an item.
+    /// A JSON array or multi-line document. Its first line is refused, and the other lines are skipped.
     OneText,
 }
 
 impl BatchFraming {
-    /// Takes the body's next line, and gives its text or why it is refused. `None`: the line gets no result.
+    /// Classifies the body's next line, and returns its text or the problem that refuses it. Returns `None` if the line
+    /// gets no result.
     pub(super) fn item_of(&mut self, line: BodyLine, line_bytes_max: usize) -> Option<Result<Bytes, HttpProblem>> {
         let (form, text) = match line {
             _ if *self == Self::OneText => return None,
@@ -87,33 +88,33 @@ pub(super) struct BatchRun<J: BatchOperation> {
     chunks: Receiver<BodyFeedEvent>,
     results: Sender<Bytes>,
     answers: Arc<BatchAnswerQueue>,
-    /// Empty but for a moment; kept for its memory.
+    /// A scratch buffer for `collect`, kept to reuse its allocation.
     taken: Vec<BatchItemAnswer>,
     lines: LineSplitter,
     form: BatchFraming,
-    /// Members that were said to be ignored.
+    /// The members already reported as ignored.
     ignored: BTreeSet<&'static str>,
     window: BatchWindow<J::Outcome>,
-    /// Items that are read and not given to the core, in their order: a chunk at most, and those that the core was too busy for.
+    /// Parsed items that wait to be submitted, in order: at most one chunk, plus the items being retried after `Busy`.
     ready: VecDeque<ReadyItem>,
     pace: Arc<BatchPacer>,
-    /// This batch's place among those that wait for room.
+    /// The pacer's semaphore. Holds this batch's place in the queue of waiters.
     room: PollSemaphore,
-    /// The number of items for which the batch waits for room.
+    /// The number of permits that the batch is waiting for.
     wanted: Option<u32>,
-    /// Room for a chunk.
+    /// The permits acquired for the next chunk.
     granted: Option<OwnedSemaphorePermit>,
     stall: BusyRetry,
-    /// No node leads: nothing is given to the core before one does, or the wait is over.
+    /// Set while the cell has no leader. No items are submitted until it has one, or until this deadline.
     hold_until: Option<Instant>,
-    /// The body may have more.
+    /// Whether more of the request body may be read.
     is_open: bool,
-    /// Deadline for the next part of the body, while it is waited for.
+    /// The deadline for the body's next chunk, while the batch is waiting for one.
     idle_at: Option<Instant>,
     out: Vec<u8>,
-    /// Deadline by which `out` must be taken, while it is not.
+    /// The deadline for sending `out`, while the channel to the client is full.
     unread_at: Option<Instant>,
-    /// The client no longer reads results. The items that it sent are still carried out.
+    /// Whether the client has closed the response. The items that it sent are still carried out.
     is_unread: bool,
 }
 
@@ -161,13 +162,14 @@ impl<J: BatchOperation> BatchRun<J> {
         }
     }
 
-    /// Runs the batch until everything is answered, or nobody reads the answer.
+    /// Runs the batch until all items are answered, or the client stops reading results.
     pub(super) async fn run(mut self) {
         let are_all_counted = self.answer().await;
         self.job.end(self.tally.registered, are_all_counted).await;
     }
 
-    /// `false`: nobody reads the answer, and some items were carried out that are not counted.
+    /// The batch's main loop. Returns `false` if the client stopped reading results; some items may then have taken
+    /// effect without being counted.
     async fn answer(&mut self) -> bool {
         loop {
             self.collect();
@@ -181,11 +183,12 @@ impl<J: BatchOperation> BatchRun<J> {
                 return true;
             }
             if has_given {
-                // A chunk is some work for this thread, and others wait for it.
+                // Submitting a chunk takes CPU time, so let this thread's other tasks run.
                 tokio::task::yield_now().await;
                 continue;
             }
-            // What was sent made room: nobody else would wake this up for lines that are here already.
+            // `write` may have freed space in the window. Do not wait in that case: no event would wake this task for
+            // lines that are already buffered.
             let has_more_to_do = has_lines && self.takes_items();
             if !has_more_to_do && !self.wait().await {
                 tracing::warn!(
@@ -197,7 +200,7 @@ impl<J: BatchOperation> BatchRun<J> {
         }
     }
 
-    /// Puts what the core answered into the window.
+    /// Moves the queued answers into the window.
     fn collect(&mut self) {
         let mut taken = std::mem::take(&mut self.taken);
         self.answers.take(&mut taken);
@@ -213,11 +216,12 @@ impl<J: BatchOperation> BatchRun<J> {
             Err(refusal) => {
                 let now = Instant::now();
                 let is_pressed = matches!(refusal, Refusal::Busy { .. } | Refusal::Unavailable { .. });
-                // Room on a disk is made by people, so a batch gets the refusal at once, as a single change does.
+                // A full disk needs an operator, so do not wait: a batch gets that refusal immediately, as a single
+                // write does.
                 let will_pass = !self.closing.is_cancelled() && !self.budgets.disk_is_full();
                 let waits = is_pressed && will_pass && self.stall.has_patience(now, BATCH_PATIENCE);
                 match (&refusal, refusal.retry_after()) {
-                    // Busy means that nothing was done.
+                    // `Busy` guarantees that the item had no effect, so it is safe to retry.
                     (Refusal::Busy { .. }, Some(after)) if waits && !self.window.is_overtaken(item) => {
                         self.window.not_taken(item);
                         if self.stall.add(item, now + after) {
@@ -225,8 +229,9 @@ impl<J: BatchOperation> BatchRun<J> {
                         }
                         return;
                     }
-                    // This one's outcome may be unknown, so it is the client's to try again; but the next ones can wait. Not for a
-                    // node that has given the lead away: sent again they go to the one that has it.
+                    // This item's outcome may be unknown, so only the client may retry it. Later items wait for a
+                    // leader, unless another node already leads: they are then refused, so that the client's retry
+                    // reaches that node.
                     (Refusal::Unavailable { .. }, _) if waits && !another_leads(&self.cluster) => {
                         self.hold_until = Some(now + BATCH_PATIENCE);
                     }
@@ -246,7 +251,7 @@ impl<J: BatchOperation> BatchRun<J> {
         self.window.finish(item, outcome, outcome_bytes);
     }
 
-    /// Makes ready what the core was too busy for, before all that came later.
+    /// Once the retry time has come, puts the items that were refused as `Busy` back at the front of `ready`.
     fn retry(&mut self) {
         if !self.stall.is_waiting() {
             return;
@@ -256,7 +261,7 @@ impl<J: BatchOperation> BatchRun<J> {
             let line_bytes = text.len();
             match self.job.read(text) {
                 Ok(Some(read)) => self.ready.push_front(ReadyItem { item, read, line_bytes }),
-                // It was read before.
+                // The same line parsed as an item before, so this should not happen.
                 Ok(None) => self.window.finish(
                     item,
                     Err(HttpProblem::internal("internal error: a batch line parsed differently when it was retried")),
@@ -267,7 +272,7 @@ impl<J: BatchOperation> BatchRun<J> {
         }
     }
 
-    /// Reads items while there is room for them.
+    /// Parses buffered lines while the batch can take more items.
     fn read(&mut self) {
         while self.takes_items() && self.lines.has_more() {
             if let Some((number, line)) = self.lines.next() {
@@ -276,7 +281,7 @@ impl<J: BatchOperation> BatchRun<J> {
         }
     }
 
-    /// Prepares the ready items, and refuses those that lack what they need.
+    /// Calls the job's `prepare` for each ready item, and treats a failure as that item's answer.
     async fn prepare(&mut self) {
         let mut at = 0;
         while let Some(ready) = self.ready.get(at) {
@@ -291,15 +296,16 @@ impl<J: BatchOperation> BatchRun<J> {
         }
     }
 
-    /// May items be given to the core now?
+    /// Whether there are ready items that may be submitted now.
     fn may_give(&self) -> bool {
         !self.ready.is_empty() && !self.stall.is_waiting() && self.hold_until.is_none()
     }
 
-    /// Gives a chunk to the core, if there is one and it is its turn. Whether it did.
+    /// Submits a chunk to the cell, if items are ready and the pacer has granted permits. Returns whether a chunk was
+    /// submitted.
     fn give(&mut self) -> bool {
         if !self.may_give() {
-            // Others can use it meanwhile.
+            // Release the permits, so that other batches can use them meanwhile.
             self.granted = None;
             return false;
         }
@@ -319,14 +325,16 @@ impl<J: BatchOperation> BatchRun<J> {
             }
         });
         self.cluster.submit_all(submissions.collect());
-        // Looked at before the next item is given: what is behind a refused one must not overtake it.
+        // Handle immediate refusals before submitting the next chunk, so that later items do not overtake a refused
+        // one.
         if self.answers.take_pressure() {
             self.collect();
         }
         true
     }
 
-    /// Room for the chunk that is ready, if nobody waits for it.
+    /// Tries to acquire permits for the ready chunk without waiting. On failure, sets `wanted`, so that `wait` queues
+    /// for them.
     fn room_now(&mut self) -> Option<OwnedSemaphorePermit> {
         if self.wanted.is_some() {
             return None;
@@ -365,8 +373,8 @@ impl<J: BatchOperation> BatchRun<J> {
         }
     }
 
-    /// Sends what is finished, as far as it is taken. The rest stays in the window, which may fill up meanwhile: so a client that
-    /// sends no more than a window holds may send it all before it reads.
+    /// Sends finished results, as many as the channel to the client accepts. The rest stay in the window, which may
+    /// fill up meanwhile. So a client whose items all fit in the window can send them before it reads any result.
     fn write(&mut self) {
         loop {
             while self.out.len() < BATCH_RESULT_BYTES
@@ -409,9 +417,9 @@ impl<J: BatchOperation> BatchRun<J> {
         }
     }
 
-    /// Waits until there is something to do. `false`: for too long nobody read.
+    /// Waits until there is work to do. Returns `false` if the client has read no results for `unread_timeout`.
     async fn wait(&mut self) -> bool {
-        // Nothing is read that there is no room for: this is what holds a client back.
+        // Read the body only while the batch can take more items. This applies backpressure to the client.
         let reads = self.is_open && !self.lines.has_more() && self.takes_items();
         let now = Instant::now();
         self.idle_at = reads.then(|| self.idle_at.unwrap_or(now + BATCH_IDLE_TIMEOUT));
@@ -422,13 +430,13 @@ impl<J: BatchOperation> BatchRun<J> {
         let wanted = self.wanted.filter(|_| self.granted.is_none());
         tokio::select! {
             () = self.answers.some() => {}
-            // Dropped and polled again it keeps its place.
+            // `PollSemaphore` keeps its place in the queue when this future is dropped and created again.
             room = poll_fn(|context| self.room.poll_acquire_many(context, wanted.unwrap_or(1))), if wanted.is_some() => {
                 self.granted = room;
                 self.wanted = None;
             }
             fed = self.chunks.recv(), if reads => self.take(fed),
-            // There is room for results, or nobody to read them: either is found out by trying.
+            // The channel has capacity again, or is closed. The next `write` finds out which.
             () = async { drop(self.results.reserve().await) }, if unread_at.is_some() => {}
             () = sleep_until(unread_at.unwrap_or(now)), if unread_at.is_some() => return false,
             () = sleep_until(idle_at.unwrap_or(now)), if idle_at.is_some() => self.close(Some(late_line())),
@@ -452,13 +460,13 @@ impl<J: BatchOperation> BatchRun<J> {
         }
     }
 
-    /// Stops reading the body. What is not yet a whole line is the last item if the body is complete, and otherwise refused:
-    /// nobody knows what would have stood there.
+    /// Stops reading the body. A trailing partial line is the last item if the body is complete. Otherwise it is
+    /// refused with `broken`, because the rest of the line is unknown.
     fn close(&mut self, broken: Option<HttpProblem>) {
         self.is_open = false;
         self.chunks.close();
         if self.lines.has_more() {
-            // Whole lines wait, and the node is stopping.
+            // This happens only when the node is stopping. The buffered lines come first, and are still processed.
             return;
         }
         match (self.lines.last(), broken) {
@@ -470,7 +478,7 @@ impl<J: BatchOperation> BatchRun<J> {
     }
 }
 
-/// Resolves once this node takes commands, or another one leads.
+/// Resolves once this node accepts commands, or another node leads the cell.
 async fn lead_settled(cluster: &CellHandle) {
     tokio::select! {
         () = cluster.ready() => {}

@@ -1,11 +1,11 @@
-//! Makes a batch wait, for a bounded time, while the node has no room or no leader.
+//! Makes a batch wait, for a bounded time, while the cell is busy or has no leader.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Items that the core was too busy for, and how long the batch goes on waiting.
+/// The items to retry after a `Busy` refusal, and the deadline after which the batch stops waiting.
 #[derive(Debug, Default)]
 pub(super) struct BusyRetry {
     waiting: BTreeSet<u64>,
@@ -14,17 +14,17 @@ pub(super) struct BusyRetry {
 }
 
 impl BusyRetry {
-    /// The core takes commands: patience begins anew.
+    /// Resets the timeout, because the cell accepts commands again.
     pub(super) fn is_over(&mut self) {
         self.give_up_at = None;
     }
 
-    /// May the batch still wait for a busy core? The time begins with the first call.
+    /// Whether the batch may still wait for a busy cell. The timeout starts at the first call after a reset.
     pub(super) fn has_patience(&mut self, now: Instant, patience: Duration) -> bool {
         now < *self.give_up_at.get_or_insert(now + patience)
     }
 
-    /// The item is to be given to its twin again, at `at` at the soonest. Whether it is the first one.
+    /// Schedules the item for a retry, no earlier than `at`. Returns whether it is the first waiting item.
     pub(super) fn add(&mut self, item: u64, at: Instant) -> bool {
         let is_first = self.waiting.is_empty();
         self.waiting.insert(item);
@@ -32,17 +32,17 @@ impl BusyRetry {
         is_first
     }
 
-    /// Do items wait? Nothing may be taken meanwhile, lest it overtake them.
+    /// Whether any item waits for a retry. No other item may be submitted meanwhile, because it would overtake them.
     pub(super) fn is_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
 
-    /// When the items are to be tried again.
+    /// When the waiting items are due for their retry.
     pub(super) fn retry_at(&self) -> Option<Instant> {
         self.retry_at.filter(|_| self.is_waiting())
     }
 
-    /// The items to try again, in their order, if it is time.
+    /// Removes and returns the waiting items, in order, if their retry is due.
     pub(super) fn take_due(&mut self, now: Instant) -> BTreeSet<u64> {
         if self.retry_at().is_none_or(|at| now < at) {
             return BTreeSet::new();

@@ -1,6 +1,7 @@
-//! The audit log's lines of an import that brings what devices sign in with.
+//! The audit log entries of an import that contains device credentials.
 //!
-//! **Invariant:** the first line is on the disk before any of that takes effect, as that of every change of credentials.
+//! **Invariant:** the first entry is on disk before any imported credentials take effect, as for every change of
+//! credentials.
 
 use actix_web::HttpRequest;
 
@@ -9,7 +10,7 @@ use twin_core::refusal::Refusal;
 use crate::audit::{AuditLog, Kind, Record};
 use crate::limits::AUDIT_RETRY_AFTER;
 
-/// The audit record of one import that takes over device credentials.
+/// The audit record of one import of device credentials.
 pub(super) struct CredentialImportAudit {
     audit: AuditLog,
     /// The record that is written next.
@@ -26,10 +27,10 @@ impl CredentialImportAudit {
         Self { audit, record }
     }
 
-    /// Writes to the audit log that the import of credentials begins, on the first call.
+    /// Logs the start of the credential import. Once that has succeeded, further calls do nothing.
     ///
     /// # Errors
-    /// That cannot be written: no credentials may be taken over.
+    /// Fails if the audit entry cannot be written. No credentials may be imported in that case.
     pub(super) async fn begin(&mut self) -> Result<(), Refusal> {
         if self.record.begun.is_none() {
             let begun = self.audit.write(self.record.clone()).await;
@@ -42,13 +43,14 @@ impl CredentialImportAudit {
         Ok(())
     }
 
-    /// The import is over, and so many devices are let in with what it brought, or more unless they `are_all`.
+    /// Logs the end of the import, with the number of devices whose credentials were imported. If `are_all` is false,
+    /// the number is only a lower bound.
     pub(super) async fn end(mut self, devices: u64, are_all: bool) {
         if self.record.begun.is_some() {
             self.record.status = Some(200);
             let at_least = if are_all { "" } else { "at least " };
             self.record.detail = Some(format!("imported credentials of {at_least}{devices} devices"));
-            // It is done, whatever becomes of the line.
+            // The credentials are already imported, so a failed audit write is ignored.
             let _counted = self.audit.write(self.record).await;
         }
     }

@@ -2,18 +2,18 @@
 
 use tokio::sync::oneshot;
 
-/// Items of one batch that were answered, by whether they were carried out. Sends the numbers when it is dropped, which is when the batch
-/// ends, however that comes about.
+/// Counts a batch's successful and refused items. Sends the totals when it is dropped, so they are reported however the
+/// batch ends.
 pub(super) struct BatchTally {
     pub(super) done: u64,
     pub(super) refused: u64,
-    /// Devices that are let in with what their items brought.
+    /// The number of devices whose credentials were imported.
     pub(super) registered: u64,
     tell: Option<oneshot::Sender<String>>,
 }
 
 impl BatchTally {
-    /// Creates a tally, and the receiver that hears of its end.
+    /// Creates a tally, and the receiver that gets its totals when the batch ends.
     pub(super) fn new() -> (Self, oneshot::Receiver<String>) {
         let (tell, ended) = oneshot::channel();
         (Self { done: 0, refused: 0, registered: 0, tell: Some(tell) }, ended)
@@ -23,7 +23,7 @@ impl BatchTally {
 impl Drop for BatchTally {
     fn drop(&mut self) {
         if let Some(tell) = self.tell.take() {
-            // A batch that only reads is not in the log, and nobody listens.
+            // A read-only batch is not audited, so its receiver is already dropped.
             let _ = tell.send(format!("{} items applied, {} refused", self.done, self.refused));
         }
     }

@@ -1,4 +1,4 @@
-//! `POST /api/v1/twins:batchUpdate`: steering many twins.
+//! `POST /api/v1/twins:batchUpdate`: patches `tags` and `desired` of many twins.
 
 use std::sync::Arc;
 
@@ -123,7 +123,7 @@ fn read(line: &[u8]) -> Result<ParsedItem, BadItem> {
     let mut change = |name: &str| {
         given.remove(name).map(|value| SectionChange {
             at: Path::root(),
-            // A merge patch removes by null; a section that is removed is empty.
+            // In a merge patch, null means removal. Removing a section leaves it empty.
             kind: if value == Value::Null { ChangeKind::Remove } else { ChangeKind::Merge(without_reserved(value)) },
         })
     };

@@ -1,7 +1,7 @@
-//! The items of a batch that are under way, in the order of their lines.
+//! The in-flight items of a batch, in request order.
 //!
-//! **Invariant:** results leave in the order of the lines, one each; and an item is given to its twin again only if no later
-//! item of the same twin was given.
+//! **Invariant:** each line gets one result, and results leave in request order. An item is retried only if no later
+//! item of the same twin has been submitted.
 
 use std::collections::VecDeque;
 
@@ -12,11 +12,11 @@ use super::job::BatchItemRemarks;
 use crate::limits::{BATCH_ITEM_BYTES, BATCH_WINDOW_BYTES_MAX, BATCH_WINDOW_ITEMS_MAX};
 use crate::request::problem::HttpProblem;
 
-/// Whom a result line names.
+/// The id to show in a result line.
 #[derive(Debug)]
 pub(super) enum ResultSubject {
     Twin(TwinId),
-    /// The text given as an id, which is not a valid one.
+    /// The `id` text of an invalid line. It need not be a valid twin id.
     Text(Box<str>),
     Nobody,
 }
@@ -33,14 +33,14 @@ impl ResultSubject {
 
 #[derive(Debug)]
 enum LineState<T> {
-    /// Not given to the core, or the core was busy.
+    /// Not submitted yet, or waiting for a retry after `Busy`.
     Waiting(Box<[u8]>),
-    /// Given to the core. The line is kept: should the core be busy, it is read again.
+    /// Submitted to the cell. The line's text is kept, so that it can be parsed again for a retry after `Busy`.
     UnderWay(Box<[u8]>),
     Finished(Result<T, HttpProblem>),
 }
 
-/// A line that is not answered yet.
+/// A line whose result has not been written yet.
 #[derive(Debug)]
 struct PendingLine<T> {
     line: u64,
@@ -59,19 +59,19 @@ pub(super) struct FinishedLine<T> {
     pub(super) outcome: Result<T, HttpProblem>,
 }
 
-/// The items under way. Items have numbers, from 0, without gaps.
+/// The in-flight items, numbered consecutively from 0.
 #[derive(Debug)]
 pub(super) struct BatchWindow<T> {
     first: u64,
     slots: VecDeque<PendingLine<T>>,
     bytes: usize,
-    /// Kept free for the outcome of each item that is not finished.
+    /// The bytes reserved for the outcome of each unfinished item.
     outcome_bytes_max: usize,
     in_flight: Gauge,
 }
 
 impl<T> BatchWindow<T> {
-    /// `in_flight` counts items of all windows.
+    /// Creates an empty window. The gauge `in_flight` counts the items of all windows.
     pub(super) fn new(outcome_bytes_max: usize, in_flight: Gauge) -> Self {
         Self { first: 0, slots: VecDeque::new(), bytes: 0, outcome_bytes_max, in_flight }
     }
@@ -80,12 +80,12 @@ impl<T> BatchWindow<T> {
         self.slots.is_empty()
     }
 
-    /// May another line be taken?
+    /// Whether the window has capacity for another line.
     pub(super) fn has_room(&self) -> bool {
         self.slots.len() < BATCH_WINDOW_ITEMS_MAX && self.bytes < BATCH_WINDOW_BYTES_MAX
     }
 
-    /// An item that is to be given to its twin; its number.
+    /// Adds an item that has yet to be submitted, and returns its number.
     pub(super) fn push(&mut self, line: u64, twin: TwinId, text: &[u8]) -> u64 {
         self.add(line, ResultSubject::Twin(twin), text.len() + self.outcome_bytes_max, LineState::Waiting(text.into()))
     }
@@ -106,7 +106,7 @@ impl<T> BatchWindow<T> {
         }
     }
 
-    /// Puts an item back to waiting, since the core was too busy for it.
+    /// Marks a submitted item as waiting again, after a `Busy` refusal.
     pub(super) fn not_taken(&mut self, item: u64) {
         if let Some(slot) = self.slot(item)
             && let LineState::UnderWay(text) = &mut slot.state
@@ -115,7 +115,7 @@ impl<T> BatchWindow<T> {
         }
     }
 
-    /// A line that asks for nothing that can be done.
+    /// Adds an invalid line, with its problem as the result.
     pub(super) fn push_refused(&mut self, line: u64, named: ResultSubject, problem: HttpProblem) {
         self.add(line, named, 0, LineState::Finished(Err(problem.shortened())));
     }
@@ -132,7 +132,7 @@ impl<T> BatchWindow<T> {
         self.slots.get_mut(item.checked_sub(self.first)? as usize)
     }
 
-    /// Records an item's outcome, which holds `outcome_bytes`.
+    /// Records an item's outcome, and replaces the item's reservation with `outcome_bytes`, the outcome's actual size.
     pub(super) fn finish(&mut self, item: u64, outcome: Result<T, HttpProblem>, outcome_bytes: usize) {
         if let Some(slot) = self.slot(item) {
             slot.state = LineState::Finished(outcome.map_err(HttpProblem::shortened));
@@ -141,7 +141,7 @@ impl<T> BatchWindow<T> {
         }
     }
 
-    /// The line of an item that is not finished.
+    /// Returns the text of an unfinished item's line.
     pub(super) fn text(&mut self, item: u64) -> Option<&[u8]> {
         match &self.slot(item)?.state {
             LineState::Waiting(text) | LineState::UnderWay(text) => Some(text),
@@ -149,7 +149,8 @@ impl<T> BatchWindow<T> {
         }
     }
 
-    /// Would giving the item to its twin again put it behind a later one?
+    /// Whether a later item of the same twin is already submitted or finished, so that retrying this item would reorder
+    /// them.
     pub(super) fn is_overtaken(&self, item: u64) -> bool {
         let at = item.saturating_sub(self.first) as usize;
         let mut from_here = self.slots.iter().skip(at);
@@ -157,7 +158,7 @@ impl<T> BatchWindow<T> {
         from_here.any(|later| later.named.as_str() == twin && !matches!(later.state, LineState::Waiting(_)))
     }
 
-    /// The next result in order, once it is known.
+    /// Removes and returns the oldest line, if it is finished.
     pub(super) fn pop(&mut self) -> Option<FinishedLine<T>> {
         if !matches!(self.slots.front()?.state, LineState::Finished(_)) {
             return None;

@@ -1,6 +1,7 @@
-//! The twins of the cluster, as a request for a swap reaches them.
+//! Implements the twin store of swaps on the cluster, with the rights of the request's caller.
 //!
-//! A move runs in the cell of the new site. If the twin is in another cell, that cell's leader gets the same route with a part header.
+//! A move runs in the cell of the new site. If the twin is in another cell, the steps that touch it are sent to that
+//! cell's leader, as requests to the same route with a part header.
 
 use actix_web::web::Bytes;
 use actix_web::{HttpRequest, HttpResponse};
@@ -26,16 +27,16 @@ use crate::request::segments::percent_encode;
 use crate::routes::twins::history::author;
 use crate::routing::forward::{CellRequest, PART_HEADER, ask_cell, unavailable};
 
-/// The part that returns the twin, and whether it has credentials of its own.
+/// The part header's value for reading the twin, and whether its device has its own credentials.
 const READ_PART: &str = "move-read";
-/// The part that deletes the twin under `If-Match`, and returns whether it did.
+/// The part header's value for deleting the twin under `If-Match`. The response says whether the twin was deleted.
 const DELETE_PART: &str = "move-delete";
 
 /// The header by which a node asks for [`MovableTwin::held`], which earlier releases cannot decode.
 const HELD_HEADER: &str = "twinmesh-part-held";
 
 record! {
-    /// The answer to [`READ_PART`].
+    /// The response to [`READ_PART`].
     struct MovableTwin {
         twin: Option<Snapshot>,
         has_credentials: bool,
@@ -43,14 +44,14 @@ record! {
     }
 }
 
-/// The twins that a request may reach.
+/// Access to the cluster's twins on behalf of one request.
 pub(super) struct ClusterStore<'a> {
     pub(super) rest: &'a RestState,
     pub(super) request: &'a HttpRequest,
 }
 
 impl ClusterStore<'_> {
-    /// Answers the node that runs a move of a twin of this cell.
+    /// Runs one step of a move for another node, on a twin of this cell.
     pub(super) async fn answer_part(&self, twin: &TwinId, part: &str) -> Result<HttpResponse, HttpProblem> {
         let body = match (part, precondition(self.request)?) {
             (READ_PART, _) => {
@@ -89,16 +90,18 @@ impl ClusterStore<'_> {
         Ok((twin.map(|twin| self.completed(twin, held)).transpose()?, has_credentials))
     }
 
-    /// Adds what rules and templates have contributed to a twin.
+    /// Adds the values that rules hold and the templates' initial values to a snapshot.
     fn completed(&self, twin: Snapshot, held: Vec<HeldValue>) -> Result<Snapshot, HttpProblem> {
         let definitions = self.rest.cluster.automation().definitions_for(&twin.site)?;
         Ok(Snapshot { held, initial: definitions.initial_values(&twin.id, &twin.site, &Members::new()), ..twin })
     }
 
-    /// Carries out a command in this cell. This node's copy of the registry may still lack the claim of a twin that was just created here.
+    /// Runs a command in this cell. First lets this node's replica of the registry catch up if it lists the twin in
+    /// another cell, because it may still lack the claim of a twin that was just created here.
     async fn call(&self, twin: &TwinId, command: TwinCommand, bytes: usize) -> Result<CommandAnswer, Refusal> {
-        // A read may be of a twin that is elsewhere indeed, and a command that names a site claims the id by itself. Other commands follow
-        // the claim so closely that one confirmation can miss it.
+        // A read waits only once, because its twin may really be in another cell. A command that names a site claims
+        // the id itself, and need not wait. Other commands follow the claim so closely that a single confirmation can
+        // miss it.
         let waits = match &command {
             TwinCommand::Read => 1,
             command if command.names_site().is_some() => 0,
@@ -113,7 +116,7 @@ impl ClusterStore<'_> {
         self.rest.cluster.call(twin, command, bytes).await
     }
 
-    /// The cell that holds an id, unless it is this one.
+    /// Returns the cell that owns an id, or `None` if that is this cell.
     fn other_cell_of(&self, twin: &TwinId) -> Result<Option<CellId>, HttpProblem> {
         let cell = self.rest.cluster.registry()?.cell_of_twin(twin)?;
         Ok((cell != self.rest.cluster.id()).then_some(cell))
@@ -135,7 +138,7 @@ impl ClusterStore<'_> {
 
     fn authored(&self, command: TwinCommand) -> TwinCommand {
         if command.may_steer() || matches!(command, TwinCommand::Delete { .. }) {
-            // A swap copies tags, also those that only an operator may set.
+            // Write with operator rights, because a swap also copies the tags that only an operator may set.
             command.by(Author { may_operate: true, ..(*author(self.request)).clone() }.into())
         } else {
             command
@@ -147,7 +150,8 @@ impl TwinStore for ClusterStore<'_> {
     async fn read(&self, twin: &TwinId) -> Result<Option<Snapshot>, HttpProblem> {
         let read = async {
             let answer = self.call(twin, TwinCommand::Read, 0).await?;
-            // A rule that acts between the two reads changes the etag, so the swap reads again.
+            // If a rule acts between the two reads, it changes the etag, so the swap's conditional write fails and the
+            // swap reads again.
             Ok((answer, self.rest.cluster.automation().held_values(twin).await?))
         };
         match Box::pin(read).await {
@@ -166,7 +170,8 @@ impl TwinStore for ClusterStore<'_> {
     }
 
     async fn read_if_elsewhere(&self, twin: &TwinId) -> Result<Option<Snapshot>, HttpProblem> {
-        // The request of a site's token follows its site.
+        // The request of a token that is limited to a site is routed to that site's cell, so no other cell needs to be
+        // read.
         if self.rest.cluster.is_limited() {
             return Ok(None);
         }
@@ -207,7 +212,8 @@ impl TwinStore for ClusterStore<'_> {
     async fn read_movable(&self, twin: &TwinId, to: &SiteId) -> Result<Option<Snapshot>, HttpProblem> {
         let (found, has_credentials): (Option<Snapshot>, bool) = match self.other_cell_of(twin)? {
             Some(cell) => self.read_in(cell, twin).await?,
-            // With several cells, even a move within one may need a claim, which credentials block.
+            // With a single cell, credentials do not matter. With several, even a move within one cell may need a claim
+            // of the id, which credentials block.
             None if !self.rest.cluster.has_further_cells() => return self.read(twin).await,
             None => self.read_with_credentials(twin).await?,
         };
@@ -230,7 +236,8 @@ impl TwinStore for ClusterStore<'_> {
     }
 }
 
-/// The result of a write as [`TwinStore`] returns it.
+/// Converts a write's refusal to the result that [`TwinStore`] returns: `false` if the precondition failed or the twin
+/// is missing.
 pub(super) fn took_effect(refusal: Option<Refusal>) -> Result<bool, HttpProblem> {
     match refusal {
         None => Ok(true),

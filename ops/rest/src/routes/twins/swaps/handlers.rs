@@ -104,7 +104,8 @@ async fn replace(request: HttpRequest, payload: Payload, rest: Data<RestState>) 
     let is_same_model = flag(&given, "sameModel")?;
     let is_forced = flag(&given, "force")?;
     audit_detail(&request, format!("by {new}{}", if is_forced { ", forced" } else { "" }));
-    // A group replaces within one site. The old device is gone if this request is a retry.
+    // A caller who is limited to a group of sites may replace only within one site. On a retry the old twin may be
+    // deleted, so fall back to the new twin's site.
     let cluster = match rest.cluster.within_site_of(&old).await {
         Err(missing @ Refusal::NotFound { .. }) => rest.cluster.within_site_of(&new).await.or(Err(missing))?,
         cluster => cluster?,
@@ -138,13 +139,14 @@ async fn relocate(request: HttpRequest, payload: Payload, rest: Data<RestState>)
         }
     };
     audit_detail(&request, format!("to site {site}"));
-    // Refused unless this cell serves the site, whose placeholder would otherwise seem to be missing.
+    // Check that this cell serves the site. Otherwise a placeholder in that site would appear to be missing.
     rest.cluster.site(&site).await.map_err(|refusal| at_site(refusal.into()))?;
     let relocation = Relocation { twin, site, desired };
     let cell = rest.cluster.cell()?.feature_context();
     let epoch = cell.site_epoch(&relocation.site)?;
     let moved = Box::pin(swap(&rest, async || relocation.run(&store).await)).await;
-    // The site may have taken the placeholder to another cell, so that this one has not found it.
+    // If the site has moved to another cell meanwhile, it may have taken the placeholder along, so the result cannot be
+    // trusted.
     if cell.site_epoch(&relocation.site).ok() != Some(epoch) {
         let detail =
             format!("site {} is moving to another cell (Raft group); repeat the request to finish", relocation.site);
@@ -155,9 +157,10 @@ async fn relocate(request: HttpRequest, payload: Payload, rest: Data<RestState>)
     json(StatusCode::OK, &api::DeviceMoved { moved: moved? })
 }
 
-/// Runs a swap as a transfer, so that no backup has half of it.
+/// Runs a swap as a transfer, so that no backup captures it half-way.
 ///
-/// A missing twin counts only the second time: the reads follow a copy of the registry, and may have met an earlier request's writes.
+/// If a twin is not found, runs the swap once more after confirming the registry. The reads are routed by this node's
+/// replica of the registry, and may have raced with an earlier request's writes.
 async fn swap<T>(rest: &RestState, run: impl AsyncFn() -> Result<T, HttpProblem>) -> Result<T, HttpProblem> {
     let _transfer = rest.cluster.begin_transfer().await;
     match run().await {

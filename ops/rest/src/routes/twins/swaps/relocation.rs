@@ -1,14 +1,16 @@
-//! Moves a device to another site: deletes its twin, and creates it there.
+//! Moves a device to another site: deletes its twin, and creates it again in the new site.
 //!
-//! An id has one twin at a time, so a placeholder twin in the new site holds the tags and desired properties in between. The steps are:
+//! An id has only one twin at a time, so a placeholder twin in the new site holds the tags and desired properties in
+//! between. The steps are:
 //!
-//! 1. write the placeholder, which also tests the site and the filters;
-//! 2. note in the placeholder which incarnation it stands for;
+//! 1. write the placeholder, which also validates the site and the filters;
+//! 2. record in the placeholder which incarnation of the twin it was copied from;
 //! 3. delete the device's twin, unless it has changed;
 //! 4. create the device's twin in the new site;
 //! 5. delete the placeholder.
 //!
-//! **Invariant:** between steps 3 and 4 a gateway of either site may create a blank twin. That twin never overwrites the placeholder.
+//! **Invariant:** between steps 3 and 4, a gateway of either site may create a blank twin. That twin never overwrites
+//! the placeholder.
 
 use ring::digest::{SHA256, digest};
 use twin_automation::InitialValues;
@@ -31,11 +33,12 @@ pub(super) struct Relocation {
 }
 
 impl Relocation {
-    /// Carries out the move, or what is left of it. Returns `false` if nothing was left: the device was in the site already.
+    /// Runs the move, or resumes an interrupted one. Returns `false` if there was nothing to do, because the device was
+    /// already in the site.
     pub(super) async fn run(&self, store: &impl TwinStore) -> Result<bool, HttpProblem> {
         let id = self.placeholder_id()?;
         for _ in 0..SWAP_ATTEMPTS_MAX {
-            // Before the twin, so that a placeholder is never overwritten with an older reading.
+            // Read the placeholder before the twin, so that it is never overwritten with an older state of the twin.
             let placeholder = store.read_if_here(&id).await?;
             if let Some(other) = placeholder.as_ref().filter(|placeholder| placeholder.site != self.site) {
                 return Err(self.conflict(
@@ -107,7 +110,7 @@ impl Relocation {
             && self.create(store, twin).await?)
     }
 
-    /// Step 4. Returns `false` if a gateway was faster.
+    /// Step 4. Returns `false` if a gateway has created the twin first.
     async fn create(&self, store: &impl TwinStore, from: &Snapshot) -> Result<bool, HttpProblem> {
         match store.write(&self.twin, self.put(from, None)).await {
             Err(problem) if problem.code() == "other-site" => Ok(false),
@@ -115,7 +118,8 @@ impl Relocation {
         }
     }
 
-    /// Step 4 for a twin that a gateway of the new site has created. What was written to it since is newer, and stays.
+    /// Step 4, if a gateway of the new site has already created the twin. Desired properties that were written to that
+    /// twin since are newer, and are kept.
     async fn fill(&self, store: &impl TwinStore, twin: &Snapshot, from: &Snapshot) -> Result<bool, HttpProblem> {
         let mut desired = self.desired_of(from);
         desired.extend(twin.desired_beyond_templates());
@@ -132,14 +136,16 @@ impl Relocation {
         self.desired.clone().unwrap_or_else(|| from.released_desired())
     }
 
-    /// A hash, since the device's id may already have the greatest length. See [`TwinId::is_move_placeholder`].
+    /// Returns the placeholder's id. It contains a hash of the device's id, because that id may already have the
+    /// maximum length. See [`TwinId::is_move_placeholder`].
     fn placeholder_id(&self) -> Result<TwinId, HttpProblem> {
         let hash = digest(&SHA256, self.twin.as_str().as_bytes());
         TwinId::new(&format!("moving:{}", hex(&hash.as_ref()[..16])))
             .map_err(|error| HttpProblem::internal(error.to_string()))
     }
 
-    /// The placeholder's status reason. A tag would be subject to filters, and a site's token could write it.
+    /// Builds the status reason that links the placeholder to an incarnation of the twin. A tag would not do: it would
+    /// be subject to filters, and a site's token could write it.
     fn note(&self, incarnation: &str) -> String {
         format!("placeholder of {}, incarnation {incarnation}", self.twin)
     }

@@ -1,7 +1,8 @@
-//! Replaces a device: copies its tags and desired properties to the new twin, and then deletes the old one.
+//! Replaces a device: copies its tags and desired properties to the new twin, and then deletes the old twin.
 //!
-//! **Invariant:** the old twin is deleted only at the etag that was copied, so the new twin has its last acknowledged write. A copy is written
-//! only while the old twin is unchanged, or to create the new one, so a slow request cannot undo a faster one.
+//! **Invariant:** the old twin is deleted only at the etag that was copied, so the new twin has the old twin's last
+//! acknowledged write. The copy is written only while the old twin is unchanged, or if it creates the new twin, so a
+//! slow request cannot undo a faster one.
 
 use twin_automation::HeldValue;
 use twin_automation::InitialValues;
@@ -16,7 +17,7 @@ use crate::limits::SWAP_ATTEMPTS_MAX;
 use crate::request::problem::HttpProblem;
 
 const MODEL: &str = "model";
-/// Tags of the new twin: the old twin's id and incarnation.
+/// The tags in which the new twin records the old twin's id and incarnation.
 const REPLACES: &str = "replaces";
 const REPLACES_INCARNATION: &str = "replacesIncarnation";
 
@@ -27,14 +28,15 @@ const CONTENT_HASH_DIGITS: usize = 64;
 pub(super) struct Replacement {
     pub(super) old: TwinId,
     pub(super) new: TwinId,
-    /// The caller vouches that both are the same model, where a `tags.model` is missing.
+    /// Whether the caller asserts that both devices are the same model, even if one has no `tags.model`.
     pub(super) is_same_model: bool,
-    /// Proceeds although a change waits for the old twin, or the new one has desired properties.
+    /// Whether to proceed even if a bulk change is pending for the old twin, or the new twin has desired properties.
     pub(super) is_forced: bool,
 }
 
 impl Replacement {
-    /// Carries out the replacement, or what is left of it. Returns the pointers of the content properties that were not copied.
+    /// Runs the replacement, or resumes an interrupted one. Returns the JSON pointers of the properties that reference
+    /// content and were not copied.
     pub(super) async fn run(&self, store: &impl TwinStore) -> Result<Vec<String>, HttpProblem> {
         for _ in 0..SWAP_ATTEMPTS_MAX {
             let old = store.read(&self.old).await?;
@@ -58,7 +60,7 @@ impl Replacement {
             let is_copied = if new.is_some() {
                 store.write_guarded(&old, &self.new, copy).await?
             } else {
-                // An id that another cell holds is noticed only here.
+                // This write is the first step to detect that another cell owns the new id.
                 let created = store.write(&self.new, copy).await;
                 created.map_err(
                     |problem| if problem.code() == "other-site" { self.in_other_site(&old) } else { problem },
@@ -67,7 +69,8 @@ impl Replacement {
             if !is_copied {
                 continue;
             }
-            // A change that has started meanwhile treats the copy as a later write, and would skip the new twin.
+            // Check again: a bulk change that has started meanwhile treats the copy as a later write, and would skip
+            // the new twin.
             self.check_changes(store, &old).await?;
             let delete = TwinCommand::Delete { precondition: old.unchanged() };
             if store.write(&self.old, delete).await? {
@@ -83,7 +86,8 @@ impl Replacement {
         new.tags.get(REPLACES_INCARNATION).filter(|_| replaces == self.old.as_str())
     }
 
-    /// The answer if this cell has neither twin. The site may have moved since the replacement, without the id of the deleted twin.
+    /// Handles the case that this cell has neither the old twin nor its copy. The replacement may have finished and the
+    /// site then moved to another cell, without the deleted twin's id.
     async fn finished_elsewhere(&self, store: &impl TwinStore) -> Result<Vec<String>, HttpProblem> {
         match store.read_if_elsewhere(&self.new).await? {
             Some(new) if self.replaced_incarnation(&new).is_some() => Ok(Vec::new()),
@@ -91,7 +95,8 @@ impl Replacement {
         }
     }
 
-    /// The answer if the old id has a twin again. A gateway that still hears the old device creates a blank one, which must not be copied.
+    /// Handles the case that the old id has a twin again after the replacement. A gateway that still receives from the
+    /// old device creates a blank twin, which must not be copied.
     fn already_done(&self, old: &Snapshot) -> Result<Vec<String>, HttpProblem> {
         if old.is_blank() {
             return Ok(Vec::new());
@@ -139,7 +144,7 @@ impl Replacement {
         Err(conflict("change-pending", detail))
     }
 
-    /// The new twin's tags and desired properties, and the pointers of those that it does not get.
+    /// Returns the new twin's tags and desired properties, and the JSON pointers of the properties that are not copied.
     fn copy_of(&self, old: &Snapshot, new: Option<&Snapshot>) -> Result<(Members, Members, Vec<String>), HttpProblem> {
         let own_model = new.and_then(|new| new.tags.get(MODEL));
         let is_same_model = match (old.tags.get(MODEL), own_model) {
@@ -157,7 +162,8 @@ impl Replacement {
         let mut desired = old.released_desired();
         let mut omitted = Vec::new();
         if !is_same_model {
-            // With the old model's tag, the next attempt or rollout would give the device that model's firmware.
+            // Remove the model tag too. Otherwise the next attempt or rollout would give the new device the old model's
+            // firmware.
             tags.remove(MODEL);
             remove_content(&mut desired, &Path::root(), &mut omitted);
         }
@@ -176,12 +182,13 @@ impl Replacement {
     }
 }
 
-/// As text: after restores, an incarnation may exceed the range of a document's integers.
+/// Formats the incarnation as a string, because after restores it may exceed the range of a document's integers.
 fn incarnation_tag(twin: &Snapshot) -> Value {
     twin.incarnation.to_string().as_str().into()
 }
 
-/// Removes the properties that name content, and adds their pointers to `removed`. An array is one property.
+/// Removes the properties that reference content, and adds their JSON pointers to `removed`. An array counts as one
+/// property.
 fn remove_content(members: &mut Members, at: &Path, removed: &mut Vec<String>) {
     members.retain(|key, value| {
         if let Value::Object(below) = value {

@@ -23,7 +23,8 @@ pub(super) struct Snapshot {
     pub(super) tags: Members,
     pub(super) desired: Members,
     pub(super) status_reason: String,
-    /// The desired properties that rules hold. Sent separately, as earlier releases refuse further fields.
+    /// The desired properties that active rules hold. Sent separately between nodes, because earlier releases refuse
+    /// unknown fields.
     #[serde(skip)]
     pub(super) held: Vec<HeldValue>,
     /// The values that templates would give the twin if its device created it now.
@@ -53,28 +54,29 @@ impl From<TwinDocument> for Snapshot {
 }
 
 impl Snapshot {
-    /// Is the twin as a gateway creates it, with only the values of templates?
+    /// Whether the twin is as a gateway would create it: it has only values from templates and rules.
     pub(super) fn is_blank(&self) -> bool {
         !self.has_own_tags() && !self.has_own_desired()
     }
 
-    /// Has the twin a tag that is not a template's?
+    /// Whether the twin has a tag that does not come from a template.
     pub(super) fn has_own_tags(&self) -> bool {
         !InitialValues::beyond(&self.tags, &self.initial.tags).is_empty()
     }
 
-    /// The desired properties that are not a template's.
+    /// The desired properties that do not come from a template.
     pub(super) fn desired_beyond_templates(&self) -> Members {
         InitialValues::beyond(&self.desired, &self.initial.desired)
     }
 
-    /// Has the twin a desired property that is not a template's, and that no rule holds?
+    /// Whether the twin has a desired property that neither comes from a template nor is held by a rule.
     pub(super) fn has_own_desired(&self) -> bool {
         let is_held = |op: &Op| self.held.iter().any(|held| op.path().covers(&held.path));
         !ops_of_patch(Value::Object(self.desired_beyond_templates())).iter().all(is_held)
     }
 
-    /// The desired properties for a copy of the twin, which its rules do not follow: as if they had ended.
+    /// The desired properties as they would be if the twin's active rules ended. A copy of the twin gets these, because
+    /// the rules' state is not copied.
     pub(super) fn released_desired(&self) -> Members {
         self.with_held(self.desired.clone(), HeldValue::release)
     }
@@ -88,13 +90,14 @@ impl Snapshot {
         if let Value::Object(members) = desired { members } else { Members::new() }
     }
 
-    /// The condition that the twin has not changed since.
+    /// The precondition that the twin has not changed since this snapshot.
     pub(super) fn unchanged(&self) -> Precondition {
         Precondition::AnyOf(vec![self.etag.clone()])
     }
 }
 
-/// The twins of the cell that runs a swap. A write returns `false` if its precondition failed or its twin is gone.
+/// Access to twins, from the cell that runs a swap. A write returns `false` if its precondition failed or its twin does
+/// not exist.
 pub(super) trait TwinStore {
     /// Reads a twin of this cell.
     async fn read(&self, twin: &TwinId) -> Result<Option<Snapshot>, HttpProblem>;
@@ -111,23 +114,24 @@ pub(super) trait TwinStore {
     /// Writes to an existing twin, in a transaction which requires that `guard` is unchanged.
     async fn write_guarded(&self, guard: &Snapshot, twin: &TwinId, command: TwinCommand) -> Result<bool, HttpProblem>;
 
-    /// An open change that may still write to a twin of this cell.
+    /// Returns an unfinished bulk change that may still write to this twin of this cell.
     async fn pending_change(&self, twin: &Snapshot) -> Result<Option<ChangeId>, HttpProblem>;
 
     /// Refuses if the filters or the document rules would refuse the command that creates a twin.
     fn check_creation(&self, twin: &TwinId, command: TwinCommand) -> Result<(), HttpProblem>;
 
-    /// Refuses if the caller may not give a replacement the limits in these tags.
+    /// Fails if the caller may not give the new device the alarm limits in these tags.
     fn check_limits(&self, old: &Snapshot, new: &TwinId, tags: &Members) -> Result<(), HttpProblem>;
 
-    /// Reads a twin of any cell. Refuses if its credentials keep it from moving to site `to` of this one.
+    /// Reads a twin of any cell. Fails if its credentials prevent a move to site `to` of this cell.
     async fn read_movable(&self, twin: &TwinId, to: &SiteId) -> Result<Option<Snapshot>, HttpProblem>;
 
     /// Deletes a twin of any cell, unless it has changed.
     async fn delete_unchanged(&self, twin: &Snapshot) -> Result<bool, HttpProblem>;
 }
 
-/// The command that gives a twin these sections, if it is still as it was read: `current`, or absent.
+/// Builds the command that writes these sections. Its precondition is that the twin still matches `current`, or is
+/// absent if `current` is `None`.
 pub(super) fn put(site: &SiteId, tags: Members, desired: Members, current: Option<&Snapshot>) -> TwinCommand {
     TwinCommand::PutBriefly {
         site: Some(site.clone()),
@@ -153,7 +157,8 @@ pub(super) fn conflict(code: &'static str, detail: String) -> HttpProblem {
     HttpProblem::new(StatusCode::CONFLICT, code, detail)
 }
 
-/// The answer once all attempts have met other writes. Not `busy`, which would say that nothing changed.
+/// The problem for a swap whose attempts all conflicted with other writes. It is not `busy`, because that code promises
+/// that nothing was changed.
 pub(super) fn contended(twin: &TwinId) -> HttpProblem {
     let detail =
         format!("twin {twin} changed during each of {SWAP_ATTEMPTS_MAX} attempts; repeat the request to finish");

@@ -1,4 +1,4 @@
-//! Swaps over twins in memory, which are interrupted or disturbed at each step.
+//! Tests of swaps on in-memory twins, with an interruption or a concurrent write before each step.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use super::replacement::Replacement;
 use super::store::{Snapshot, TwinStore, put};
 use crate::request::problem::HttpProblem;
 
-/// Something that happens before a step. `false` interrupts the request.
+/// A hook that runs before a step. Returning `false` interrupts the request.
 type Incident = fn(&Memory) -> bool;
 const INTERRUPT: Incident = |_| false;
 
@@ -29,7 +29,7 @@ struct Memory {
     floor: Cell<u64>,
     steps: Cell<usize>,
     incident: Cell<Option<(usize, Incident)>>,
-    /// An incident's write was acknowledged.
+    /// Whether an incident has changed the price, and that write was acknowledged.
     was_written: Cell<bool>,
 }
 
@@ -42,7 +42,7 @@ fn object(text: &str) -> Members {
 }
 
 impl Memory {
-    /// Twin `old` in site `a`, with an incident before the step of this number.
+    /// Creates a store with the twin `old` in site `a`. The incident runs before the step with the given number.
     fn with_label(incident: Option<(usize, Incident)>) -> Self {
         let memory = Self::default();
         memory.set("old", "a", r#"{"shelf": 7}"#, r#"{"price": 1}"#);
@@ -59,7 +59,7 @@ impl Memory {
         assert!(self.apply(&id(twin), command).unwrap());
     }
 
-    /// As a gateway with open enrolment does.
+    /// Creates a blank twin `old` in `site` if there is none, as a gateway does under open enrolment.
     fn attach(&self, site: &str) -> bool {
         if self.get("old").is_none() {
             self.set("old", site, "{}", "{}");
@@ -67,7 +67,7 @@ impl Memory {
         true
     }
 
-    /// Changes the price of `old`, if it is still in its site.
+    /// Changes the price of `old`, if it is still in its original site.
     fn reprice(&self) -> bool {
         if self.get("old").is_some_and(|old| old.site.as_str() == "a") {
             self.set("old", "a", r#"{"shelf": 7}"#, r#"{"price": 2}"#);
@@ -157,7 +157,7 @@ fn relocate(memory: &Memory, site: &str, desired: Option<&str>) -> Result<bool, 
     relocation.run(memory).now_or_never().unwrap().map_err(|problem| problem.code())
 }
 
-/// More steps than an undisturbed swap has, so the last runs only repeat a finished one.
+/// More steps than an undisturbed swap takes, so the last iterations only repeat a finished swap.
 const STEPS: usize = 9;
 
 #[test]
@@ -202,7 +202,7 @@ fn content_goes_only_to_a_device_of_the_same_model() {
         (model, false, Ok(Vec::new())),
         (other, true, Err("other-model")),
     ] {
-        // Interrupted after the copy, which must not make the model look known.
+        // Interrupt after the copy. The retry must not conclude from the copied tags that the models match.
         let memory = Memory::with_label(Some((4, INTERRUPT)));
         memory.set("old", "a", model, &desired);
         memory.set("new", "a", tags, "{}");
@@ -255,7 +255,7 @@ fn a_move_keeps_the_tags_and_has_the_right_price_whatever_happens_at_any_step() 
 
 #[test]
 fn an_unfinished_move_is_not_mixed_with_another() {
-    // Interrupted when the twin is deleted.
+    // Interrupt right after the twin is deleted.
     let memory = Memory::with_label(Some((5, INTERRUPT)));
     assert_eq!(relocate(&memory, "b", None), Err("internal"));
     assert!(memory.get("old").is_none());
