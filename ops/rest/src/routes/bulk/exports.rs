@@ -371,7 +371,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cursor_is_a_site_and_an_id_of_the_same_export() {
+    fn cursor_needs_a_valid_id_and_a_site_that_matches_the_export() {
         let site = |id| SiteId::new(id).unwrap();
         let at = (site("s"), ExportCursor::at(&site("s"), &TwinId::new("a#1").unwrap()));
         assert_eq!(parse_cursor("s/a#1", None).unwrap(), at);
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn a_prefix_is_what_an_id_can_begin_with() {
+    fn prefix_must_be_a_valid_start_of_a_twin_id() {
         for good in [".", "..", "a%", &"x".repeat(127)] {
             assert_eq!(parse_prefix(good).unwrap(), good);
         }

@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_plan_is_read() {
+    fn plan_with_waves_and_thresholds_is_parsed() {
         let read = plan(
             r#"{"id": "prices-1223", "where": "tags.sku = '4711'", "desired": {"price": 2.49}, "startAt": "2026-12-24T00:00:00+01:00",
                 "waves": [{"sites": ["store-1"]}, {"percent": 12.5}, {"percent": 100}], "next": {"appliedPercent": 98},
@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named_by_its_place() {
+    fn invalid_member_is_reported_by_its_json_pointer() {
         for (more, pointer) in [
             (r#""where": "tags.sku ~ 1""#, "/where"),
             (r#""desired": 3"#, "/desired"),

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn open_metrics_is_for_those_who_ask_for_it() {
+    fn open_metrics_is_chosen_only_if_accept_prefers_it() {
         for accept in [
             "application/openmetrics-text",
             "Application/OpenMetrics-Text; version=1.0.0; charset=utf-8",

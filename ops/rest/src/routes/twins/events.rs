@@ -375,7 +375,7 @@ mod tests {
     use twin_core::report::PackedReport;
 
     #[test]
-    fn the_payload_of_an_event_is_written_as_the_device_wrote_it() {
+    fn event_payload_text_is_passed_through_verbatim() {
         for text in [r#"{"b":1.10,"a":1,"a":12345678901234567890}"#, "1e2"] {
             let text = twin_core::json::JsonText::parse(text.as_bytes(), "test").unwrap();
             let kind = TwinEventKind::Event { name: "telemetry".into(), payload: Payload::Text(text.clone()) };
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_is_one_block_of_kind_and_compact_json() {
+    fn event_is_written_as_one_sse_block_with_compact_json() {
         let ops = [Op::Set { path: Path::from_pointer("/a").unwrap(), value: "x\ny".into() }];
         let event = TwinEvent {
             twin: TwinId::new("t").unwrap(),

@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn reports_are_wanted_where_they_may_pass() {
+    fn filter_selects_only_the_reports_that_can_pass() {
         let of_site = ReportSelection::Site(SiteId::new("s").unwrap());
         for (query, wanted) in [
             ("prefix=a", ReportSelection::All),
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn gateways_are_told_of_where_no_twins_are_asked_for() {
+    fn gateway_events_pass_only_without_a_twin_filter() {
         let gateway = GatewayId { site: SiteId::new("s").unwrap(), name: GatewayName::new("g").unwrap() };
         let came = ObserverEvent::Gateway(GatewayChange { gateway, at: WallTime::new(1), way: None });
         let passes = |query| filter(query).unwrap().passes(&came);
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_hears_of_what_changes_it_from_above_and_below() {
+    fn path_filter_matches_changes_of_ancestors_and_descendants() {
         for (path, touched) in
             [("/reported/a/b", true), ("/reported/a", true), ("/reported", true), ("/reported/a/b/c", true)]
         {
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_that_is_none_is_refused() {
+    fn invalid_path_and_overlong_prefix_are_refused() {
         for path in ["reported", "/nothing", "/", "/desired/~2"] {
             assert_eq!(filter(&format!("path={path}")).unwrap_err(), "bad-pointer", "{path}");
         }

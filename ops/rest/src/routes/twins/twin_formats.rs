@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn the_steering_part_is_taken_whoever_wrote_the_document() {
+    fn tags_and_desired_are_extracted_from_azure_and_aws_documents() {
         let exported = r#"{"id":"valve-07","eTag":"MTIz","status":"enabled","authentication":{"type":"sas"},"twinETag":"AA=",
             "tags":{"hall":"north"},"properties":{"desired":{"pollSecs":30},"reported":{"fw":"1.0.3"}},"capabilities":{"iotEdge":false}}"#;
         assert_eq!(read(exported).0, r#"{"desired":{"pollSecs":30},"id":"valve-07","tags":{"hall":"north"}}"#);
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn how_a_device_signs_in_is_read_of_its_registry_and_of_its_twin_and_the_rest_is_named() {
+    fn credentials_are_read_from_azure_exports_and_twins() {
         let written = |text: &str| in_our_form(parse(text.as_bytes(), "x").unwrap());
         let exported = r#"{"id":"v","eTag":"MQ==","status":"disabled","authentication":{"type":"sas","symmetricKey":
             {"primaryKey":"Zmlyc3Qga2V5IG9mIGEgaHVi"}},"properties":{"desired":{},"reported":{}}}"#;
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_twin_that_was_read_here_brings_its_etag() {
+    fn document_from_this_service_keeps_its_etag() {
         let ours = r#"{"deviceId":"t","etag":"1-1-1","incarnation":1,"site":"s","tags":{},"properties":{"desired":{},"reported":{}}}"#;
         assert_eq!(
             read(ours),
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_change_does_not_take_over_is_named() {
+    fn patch_lists_its_ignored_members() {
         let ignored = |text: &str| {
             let written = as_patch(parse(text.as_bytes(), "x").unwrap());
             of_twin(&TwinId::new("t").unwrap(), written, Precondition::None).unwrap().ignored
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_else_stays_as_it_came() {
+    fn unknown_members_and_native_bodies_are_left_unchanged() {
         for text in [r#"{"desired":{"a":1},"id":"t","version":3}"#, r#"{"propertis":{},"tags":{}}"#, "[1]"] {
             assert_eq!(read(text), (text.to_owned(), None));
         }
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_document_goes_to_its_own_twin_only() {
+    fn document_with_another_twins_id_is_refused() {
         let twin = TwinId::new("a").unwrap();
         let of = |text: &str| of_twin(&twin, in_our_form(parse(text.as_bytes(), "x").unwrap()), Precondition::None);
         assert_eq!(of(r#"{"deviceId":"b","properties":{}}"#).err().unwrap().code(), "document-rule");

@@ -406,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_node_shows_of_a_twin_says_how_far_its_change_has_come() {
+    fn wait_outcome_is_derived_from_a_remote_twins_convergence() {
         let made = AwaitedChange { version: Version::new(3), incarnation: Incarnation::new(1), had_some: true };
         let seen = |states: &[(&str, u64)]| {
             let property = |(at, (state, version)): (usize, &(&str, u64))| {
@@ -425,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wait_names_its_goal_and_is_bounded() {
+    fn wait_needs_a_valid_goal_and_a_bounded_timeout() {
         assert_eq!(read(""), Ok(None));
         assert_eq!(read("wait=applied"), Ok(Some(WaitRequest { goal: WaitGoal::Applied, timeout: WAIT_DEFAULT })));
         let delivered = WaitRequest { goal: WaitGoal::Delivered, timeout: Duration::from_secs(120) };

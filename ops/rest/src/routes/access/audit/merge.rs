@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_of_any_size_show_each_entry_once_and_in_order() {
+    fn merged_pages_of_any_size_return_each_entry_once_in_order() {
         // The second node's clock was set back by ten seconds.
         let logs = [log(&[1, 5, 9]), log(&[20, 11, 12, 13]), log(&[]), log(&[4, 4, 4])];
         let (mut whole, mut by_time) = (Vec::new(), Vec::new());
@@ -149,14 +149,14 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_did_not_answer_is_asked_again_from_its_newest_entry_on() {
+    fn unreached_node_gets_no_cursor_position() {
         let mut positions = AuditCursors::default();
         merge(vec![part(1, &log(&[1, 2]), 9, &positions)], 1, &mut positions);
         assert_eq!((positions.before(1), positions.before(2)), (Some(2), None));
     }
 
     #[test]
-    fn what_is_no_cursor_is_none() {
+    fn invalid_cursors_are_refused() {
         let longest = AuditCursors((0..16).map(|node| (0xffff_0000 + node, (1 << 53) - 1)).collect());
         assert_eq!(AuditCursors::read(&longest.to_string()), Some(longest));
         let many = (0..=NODES_MAX).map(|node| format!("{node:x}-1")).collect::<Vec<_>>().join(".");

@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_a_twin_as_it_shall_be() {
+    fn import_line_parses_into_a_put_command() {
         let json = |text: &str| json::parse(text.as_bytes(), "x").unwrap();
         let put = |site: Option<&str>, tags: Option<&str>, desired: Option<&str>| TwinCommand::PutBriefly {
             site: site.map(|site| SiteId::new(site).unwrap()),
@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_mark_is_no_item_and_an_incomplete_export_is_told() {
+    fn end_marker_is_skipped_unless_the_export_is_incomplete() {
         assert_eq!(read(r#"{"end":true,"twins":7}"#), Ok(None));
         assert_eq!(
             read(r#"{"end":false,"status":503,"code":"unavailable"}"#),
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_a_line_is_named() {
+    fn invalid_line_reports_error_code_and_pointer() {
         let of_t = |code, pointer: &str| Err((Some("t".to_owned()), code, Some(pointer.to_owned())));
         assert_eq!(read(r#"{"id":"t","site":"a/b"}"#), of_t("bad-id", "/site"));
         assert_eq!(read(r#"{"id":"t","site":3}"#), of_t("document-rule", "/site"));

@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_array_and_a_text_over_many_lines_are_known_by_the_first_line() {
+    fn arrays_and_multiline_json_are_detected_from_the_first_line() {
         for first in [
             "[",
             " [ ",
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_module_of_a_device_is_not_taken_for_the_device() {
+    fn device_module_line_is_refused() {
         for member in ["moduleId", "managedBy"] {
             let module = json::parse(format!(r#"{{"id":"cam-1","{member}":"x"}}"#).as_bytes(), "x").unwrap();
             let BadItem { id, problem } = of_twin(module, &["id"], "an item").unwrap_err();
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn white_space_alone_is_blank() {
+    fn whitespace_only_line_is_blank() {
         assert!(is_blank(b"") && is_blank(b" \t\r"));
         assert!(!is_blank(b"\0"));
     }

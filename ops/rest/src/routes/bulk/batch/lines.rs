@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_the_same_however_they_are_cut_into_chunks() {
+    fn lines_do_not_depend_on_chunk_boundaries() {
         let text = "one\n\ntwo\r\nexactly8\nninebytes\nand much more than that\n{}\nlast";
         let whole = cut(&[text]);
         let ok = |text: &str| Ok(text.to_owned());
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_byte_order_mark_is_no_part_of_the_first_line_however_it_is_cut() {
+    fn byte_order_mark_is_stripped_from_the_first_line_only() {
         for chunks in [&["\u{feff}a\n\u{feff}b"][..], &["\u{feff}a", "\n", "\u{feff}b"], &["\u{feff}", "a\n\u{feff}b"]]
         {
             assert_eq!(cut(chunks), [(1, Ok("a".to_owned())), (2, Ok("\u{feff}b".to_owned()))]);
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_that_ends_with_a_line_end_has_no_last_line() {
+    fn trailing_newline_adds_no_empty_line() {
         assert_eq!(cut(&["a\n"]).len(), 1);
         assert_eq!(cut(&[""]).len(), 0);
         assert_eq!(cut(&["123456789"]), [(1, Err(9))]);

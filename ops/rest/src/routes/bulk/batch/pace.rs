@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quick_node_widens_the_window_and_a_slow_one_narrows_it_to_its_least() {
+    fn fast_probes_grow_the_window_and_slow_probes_shrink_it_to_the_minimum() {
         let pace = BatchPacer::new(Gauge::default());
         for _ in 0..1_000 {
             assert!(!pace.saw(true), "no batch is open");
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn permits_and_window_agree_whatever_the_order() {
+    fn permit_count_matches_the_window_under_random_operations() {
         let pace = BatchPacer::new(Gauge::default());
         let mut under_way = Vec::new();
         let mut seed = 7_u64;

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_line_numbers_and_repeated_names_are_changed() {
+    fn rewrite_changes_only_line_numbers_and_repeated_ignored_members() {
         let mut results = PartResults::default();
         let document = r#"{"id":"a","status":200,"twin":{"line":1,"ignored":["etag"],"status":3}}"#;
         for (given, passed_on, is_done) in [

@@ -59,7 +59,7 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     #[test]
-    fn items_are_tried_again_in_order_once_it_is_time() {
+    fn items_are_retried_in_order_when_due() {
         let now = Instant::now();
         let mut stall = BusyRetry::default();
         assert!(stall.take_due(now).is_empty());
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn patience_ends_and_begins_anew_with_the_first_success() {
+    fn busy_timeout_stays_expired_until_it_is_reset() {
         let now = Instant::now();
         let mut stall = BusyRetry::default();
         assert!(stall.has_patience(now, 10 * MS));

@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_twin_as_it_is_shown_is_a_patch_that_holds_while_it_is_unchanged() {
+    fn twin_document_parses_as_a_patch_conditional_on_its_etag() {
         let shown = br#"{"deviceId":"t","etag":"1-1-1","version":3,"incarnation":1,"site":"s","connectionState":"Connected",
             "lastActivityTime":null,"tags":{},"properties":{"desired":{"a":1,"$version":1},"reported":{}},"convergence":{}}"#;
         let item = read(shown).unwrap();
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_a_line_is_named_with_its_twin_where_that_can_be_told() {
+    fn invalid_line_reports_its_error_and_its_id_if_readable() {
         assert_eq!(bad_line("{").2, "malformed-json");
         assert_eq!(bad_line("[1]").1, 422);
         assert_eq!(bad_line("{}"), (None, 422, "document-rule", Some("/id".into())));

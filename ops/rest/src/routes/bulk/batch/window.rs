@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn results_leave_in_the_order_of_the_lines() {
+    fn results_are_popped_in_request_order() {
         let gauge = Gauge::default();
         let mut window = BatchWindow::<()>::new(0, gauge.clone());
         let items: Vec<u64> = ["a", "b", "c"].iter().zip(1..).map(|(id, n)| window.push(n, twin(id), b"x")).collect();
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_full_by_items_and_by_bytes_and_gives_its_count_back() {
+    fn window_limits_items_and_bytes_and_decrements_the_gauge_on_drop() {
         let gauge = Gauge::default();
         let mut window = BatchWindow::<()>::new(0, gauge.clone());
         let mut items = 0;
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn room_for_outcomes_is_kept_until_they_are_there() {
+    fn outcome_bytes_are_reserved_until_the_item_finishes() {
         let mut window = BatchWindow::<()>::new(BATCH_WINDOW_BYTES_MAX / 4, Gauge::default());
         let items: Vec<u64> =
             std::iter::from_fn(|| window.has_room().then(|| window.push(1, twin("a"), b"x"))).collect();
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn an_item_is_overtaken_by_a_later_one_of_its_twin_only() {
+    fn item_is_overtaken_only_by_a_later_submitted_item_of_the_same_twin() {
         let mut window = BatchWindow::<()>::new(0, Gauge::default());
         let items: Vec<u64> = ["a", "b", "a"].iter().map(|id| window.push(1, twin(id), b"x")).collect();
         window.given(items[0]);

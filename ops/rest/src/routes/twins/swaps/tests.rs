@@ -161,7 +161,7 @@ fn relocate(memory: &Memory, site: &str, desired: Option<&str>) -> Result<bool, 
 const STEPS: usize = 9;
 
 #[test]
-fn a_replacement_has_the_last_acknowledged_price_whatever_happens_at_any_step() {
+fn replacement_keeps_the_last_acknowledged_write_despite_an_incident_at_any_step() {
     let incidents: [Incident; 4] = [
         INTERRUPT,
         Memory::reprice,
@@ -191,7 +191,7 @@ fn a_replacement_has_the_last_acknowledged_price_whatever_happens_at_any_step() 
 }
 
 #[test]
-fn content_goes_only_to_a_device_of_the_same_model() {
+fn content_references_are_copied_only_to_the_same_model() {
     let content = format!("https://store.lan/content/{}/a.bin", "9f".repeat(32));
     let desired =
         format!(r#"{{"price": 1, "fw": {{"url": "{content}"}}, "list": ["{content}"], "page": "content/9f"}}"#);
@@ -225,7 +225,7 @@ fn a_replacement_overwrites_no_device_that_is_in_use() {
 }
 
 #[test]
-fn a_move_keeps_the_tags_and_has_the_right_price_whatever_happens_at_any_step() {
+fn move_ends_with_the_right_tags_and_desired_despite_an_incident_at_any_step() {
     let incidents: [Incident; 7] = [
         INTERRUPT,
         Memory::reprice,
@@ -254,7 +254,7 @@ fn a_move_keeps_the_tags_and_has_the_right_price_whatever_happens_at_any_step() 
 }
 
 #[test]
-fn an_unfinished_move_is_not_mixed_with_another() {
+fn unfinished_move_conflicts_with_another_move_or_a_new_registration() {
     // Interrupt right after the twin is deleted.
     let memory = Memory::with_label(Some((5, INTERRUPT)));
     assert_eq!(relocate(&memory, "b", None), Err("internal"));
