@@ -193,8 +193,9 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
             "scope must be \"read\", \"steer\", \"operate\", \"edit\" or \"report\"",
         )
     })?;
-    let lives_for = life(given.get("expiresInSeconds"))?;
-    let ends = lives_for.map_or_else(|| "never ends".to_owned(), |life| format!("ends in {} s", life.as_secs()));
+    let lives_for = parse_lifetime(given.get("expiresInSeconds"))?;
+    let ends =
+        lives_for.map_or_else(|| "never ends".to_owned(), |lifetime| format!("ends in {} s", lifetime.as_secs()));
     let policy_site = site_in(&given, "azureSite")?;
     let site = site_in(&given, "site")?;
     if site.is_some() && (scope == TokenScope::Operate || policy_site.is_some()) {
@@ -288,7 +289,7 @@ fn group_in(given: &Members) -> Result<Option<String>, HttpProblem> {
     Ok(Some(condition.to_owned()))
 }
 
-fn life(given: Option<&Value>) -> Result<Option<Duration>, HttpProblem> {
+fn parse_lifetime(given: Option<&Value>) -> Result<Option<Duration>, HttpProblem> {
     let longest = TOKEN_LIFE_MAX.as_secs();
     match given {
         None | Some(Value::Null) => Ok(None),

@@ -17,7 +17,7 @@ use twin_people::SignIn;
 use twin_transports::frames::fleet::check_serial;
 
 use super::definitions::{COLLECTIONS, store};
-use super::warnings::{lost_readings, unfit_step};
+use super::warnings::{lost_readings, midnight_step_warning};
 use crate::RestState;
 use crate::limits::CONFIG_DEFINITIONS_MAX;
 use crate::request::body::{AcceptedContentType, members, read_json};
@@ -112,7 +112,7 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
         objects("sites")?.iter().filter_map(|site| site.as_object()?.get("timeZone")?.as_str()).collect();
     warnings.extend(after.kept_series().filter_map(|series| {
         let is_tested = draft.get(DefinitionKind::Series, series.0).is_some_and(is_listed);
-        unfit_step(
+        midnight_step_warning(
             series,
             new_zones.iter().chain(stored_zones.iter().filter(|_| is_tested)).copied(),
             rest.clock.wall(),

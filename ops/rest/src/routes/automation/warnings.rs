@@ -92,7 +92,7 @@ pub(super) fn lost_readings(before: &Definitions, after: &Definitions) -> Vec<St
 }
 
 /// Warns if a step of this long-term series spans local midnight in one of `zones`.
-pub(super) fn unfit_step<'a>(
+pub(super) fn midnight_step_warning<'a>(
     (name, _, layout): (&DefinitionName, u64, BlockLayout),
     zones: impl IntoIterator<Item = &'a str>,
     now: WallTime,

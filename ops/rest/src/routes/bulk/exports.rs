@@ -172,7 +172,7 @@ async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
         Some(_) => rest.cluster.export_on(query.clone()).await,
         None => rest.cluster.export(query.clone()).await,
     };
-    let first = first.map_err(|refusal| for_good(&rest.failure).unwrap_or_else(|| refusal.into()))?;
+    let first = first.map_err(|refusal| storage_failure_problem(&rest.failure).unwrap_or_else(|| refusal.into()))?;
     // A missing cursor site is not an error: the site may have been deleted before the export was resumed. The export
     // continues after that site.
     let cursor_site_missing = match &cursor_site {
@@ -245,7 +245,7 @@ struct ClientGone;
 
 /// Returns a 500 problem if the storage has failed. A 503 would invite a retry, but a restarted node would hit the same
 /// failure and stop again.
-fn for_good(failure: &watch::Receiver<Option<StorageFailure>>) -> Option<HttpProblem> {
+fn storage_failure_problem(failure: &watch::Receiver<Option<StorageFailure>>) -> Option<HttpProblem> {
     storage_failed(failure, StatusCode::INTERNAL_SERVER_ERROR)
 }
 
@@ -304,13 +304,15 @@ impl RunningExport {
             if self.closing.is_cancelled() {
                 let stopping = HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", "the node is stopping");
                 // If the storage has failed, report that instead: it may be why the node is stopping.
-                return Err(for_good(&self.failure).unwrap_or_else(|| stopping.retry_after(BATCH_RETRY_AFTER)));
+                return Err(
+                    storage_failure_problem(&self.failure).unwrap_or_else(|| stopping.retry_after(BATCH_RETRY_AFTER))
+                );
             }
             let refusal = match self.cluster.export_on(self.query.clone()).await {
                 Ok(page) => return Ok(page),
                 Err(refusal) => refusal,
             };
-            if let Some(failed) = for_good(&self.failure) {
+            if let Some(failed) = storage_failure_problem(&self.failure) {
                 return Err(failed);
             }
             let Some(pause) = refusal.retry_after().filter(|_| Instant::now() < give_up_at) else {

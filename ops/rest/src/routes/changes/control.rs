@@ -196,7 +196,7 @@ async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
 }
 
 /// Returns the change id of a request, and checks that the request has no query parameters and no body.
-async fn steered(request: &HttpRequest, payload: Payload) -> Result<ChangeId, HttpProblem> {
+async fn change_id_of_action(request: &HttpRequest, payload: Payload) -> Result<ChangeId, HttpProblem> {
     QueryParameters::read(request, &[])?;
     let id = change_id(request)?;
     bodiless(payload, "this request").await?;
@@ -208,12 +208,12 @@ fn shown(change: Result<ChangeView, ChangeError>) -> Result<HttpResponse, HttpPr
 }
 
 async fn pause(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let id = steered(&request, payload).await?;
+    let id = change_id_of_action(&request, payload).await?;
     shown(rest.cluster.changes()?.pause(&id).await)
 }
 
 async fn resume(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let id = steered(&request, payload).await?;
+    let id = change_id_of_action(&request, payload).await?;
     shown(rest.cluster.changes()?.resume(&id).await)
 }
 
@@ -225,12 +225,12 @@ async fn approve(request: HttpRequest, payload: Payload, rest: Data<RestState>) 
 }
 
 async fn cancel(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let id = steered(&request, payload).await?;
+    let id = change_id_of_action(&request, payload).await?;
     shown(rest.cluster.changes()?.cancel(&id).await)
 }
 
 async fn revert(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let id = steered(&request, payload).await?;
+    let id = change_id_of_action(&request, payload).await?;
     let by = started_by(&rest, &request)?;
     let without_previous = rest.cluster.changes()?.count_without_previous(&id).await;
     let (change, is_new) = rest.cluster.changes()?.revert(&id, &by).await?;

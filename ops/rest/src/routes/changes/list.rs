@@ -21,7 +21,7 @@ use crate::request::query::QueryParameters;
 use crate::request::segments::change_id;
 use crate::route::routes;
 use crate::routes::bulk::batch::{
-    BadItem, BodyLine, LineSplitter, begins_a_text, is_blank, not_ndjson, of_twin, parse,
+    BadItem, BodyLine, LineSplitter, is_blank, not_ndjson, of_twin, parse, starts_multiline_json,
 };
 use crate::routing::guard::audit_detail;
 
@@ -133,7 +133,7 @@ fn take_line(
             return Ok(());
         }
     };
-    if number == 1 && begins_a_text(&bytes) {
+    if number == 1 && starts_multiline_json(&bytes) {
         return Err(not_ndjson());
     }
     match read_line(&bytes) {

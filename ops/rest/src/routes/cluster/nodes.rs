@@ -195,7 +195,7 @@ async fn remove(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
 }
 
 /// Checks that the path names this node. Requests for other existing nodes have already been forwarded to them.
-fn is_this_node(request: &HttpRequest, rest: &RestState) -> Result<(), HttpProblem> {
+fn check_names_this_node(request: &HttpRequest, rest: &RestState) -> Result<(), HttpProblem> {
     let name = node_name(request).unwrap_or_default();
     if name == rest.cluster.node()?.this_node().name { Ok(()) } else { Err(NodeChangeError::NotFound { name }.into()) }
 }
@@ -203,7 +203,7 @@ fn is_this_node(request: &HttpRequest, rest: &RestState) -> Result<(), HttpProbl
 async fn drain(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     bodiless(payload, "draining a node").await?;
-    is_this_node(&request, &rest)?;
+    check_names_this_node(&request, &rest)?;
     rest.cluster.node()?.drain().await?;
     Ok(HttpResponse::NoContent().finish())
 }
@@ -211,7 +211,7 @@ async fn drain(request: HttpRequest, payload: Payload, rest: Data<RestState>) ->
 async fn resume(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     bodiless(payload, "resuming a node").await?;
-    is_this_node(&request, &rest)?;
+    check_names_this_node(&request, &rest)?;
     rest.cluster.node()?.resume().await?;
     Ok(HttpResponse::NoContent().finish())
 }

@@ -76,7 +76,7 @@ impl ConsoleCodes {
     }
 
     /// Issues a code to the holder of an admin token. Returns `None` if the random number generator fails.
-    fn give(&self, admin: AuthenticatedAdmin, now: Duration) -> Option<String> {
+    fn issue(&self, admin: AuthenticatedAdmin, now: Duration) -> Option<String> {
         let mut bytes = [0; CODE_BYTES];
         self.random.fill(&mut bytes).ok()?;
         let code = URL_SAFE_NO_PAD.encode(bytes);
@@ -105,7 +105,7 @@ async fn invite(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
         let detail = "a console session's token cannot create sign-in codes: use an admin token";
         return Err(HttpProblem::new(StatusCode::CONFLICT, "token-of-console", detail));
     };
-    let code = rest.codes.give(admin, rest.clock.monotonic());
+    let code = rest.codes.issue(admin, rest.clock.monotonic());
     let code = code.ok_or_else(|| HttpProblem::internal("failed to get random bytes from the operating system"))?;
     let body = api::ConsoleCode { code, expires_in_seconds: CONSOLE_CODE_LIFE.as_secs() };
     Ok(secret(&render(&body)?))

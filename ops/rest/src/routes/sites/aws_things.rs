@@ -12,7 +12,7 @@ use twin_mqtt::{GATEWAY_NAME, PRODUCT_KEY};
 use twin_transports::auth::GatewayKey;
 use utoipa::ToSchema;
 
-use super::gateways::{new_key, said};
+use super::gateways::{audit_suffix, new_key};
 use super::mqtt_devices::device_id;
 use crate::RestState;
 use crate::request::body::{AcceptedContentType, members, read_json};
@@ -92,7 +92,7 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
         return Err(HttpProblem::rule("missing-member", "/certificate", detail));
     };
     let what = if all_things { "and all things of its site" } else { "for AWS shadows" };
-    audit_detail(&request, format!("thing {thing} {what}{}", said(key)));
+    audit_detail(&request, format!("thing {thing} {what}{}", audit_suffix(key)));
     rest.cluster.mqtt_devices()?.check_touch(&site, &sha256, &thing).await?;
     register(&rest, &site, &thing).await?;
     rest.cluster.mqtt_devices()?.let_touch(&site, &sha256, ThingAccess::Thing(&thing)).await?;

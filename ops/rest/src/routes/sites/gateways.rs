@@ -174,14 +174,14 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
         }
     };
     let key = new_key(given.get("certificate"), rest.clock.wall())?;
-    let said = said(key);
+    let audit_suffix = audit_suffix(key);
     let title = given.get("title").map(title).transpose()?.unwrap_or_default();
     // Omit an empty title, so that the idempotency fingerprint matches that of earlier releases.
-    let asked: &[&str] = if title.is_empty() { &[&said] } else { &[&said, &title] };
+    let asked: &[&str] = if title.is_empty() { &[&audit_suffix] } else { &[&audit_suffix, &title] };
     let once = keyed(&request, "gateway 1", asked)?;
-    audit_detail(&request, format!("gateway {name}{said}"));
+    audit_detail(&request, format!("gateway {name}{audit_suffix}"));
     let made = rest.cluster.sites()?.add_gateway_with(&site, &name, key, title, once).await?;
-    shown_once(&rest, made)
+    credentials_response(&rest, made)
 }
 
 /// The request body for updating a gateway.
@@ -235,7 +235,7 @@ pub(crate) fn new_key(given: Option<&Value>, now: WallTime) -> Result<Credential
 }
 
 /// Describes a credential for the audit log.
-pub(crate) fn said(key: CredentialKind) -> String {
+pub(crate) fn audit_suffix(key: CredentialKind) -> String {
     match key {
         CredentialKind::Secret => String::new(),
         CredentialKind::Certificate(sha256) => {
@@ -246,7 +246,7 @@ pub(crate) fn said(key: CredentialKind) -> String {
 }
 
 /// Builds the response with a gateway's credentials file.
-fn shown_once(rest: &RestState, made: NewGateway) -> Result<HttpResponse, HttpProblem> {
+fn credentials_response(rest: &RestState, made: NewGateway) -> Result<HttpResponse, HttpProblem> {
     let ca = rest.certificates.ca_pem();
     let server_name = rest.certificates.server_name().to_owned();
     let NewGateway { site, name, product_key, secret } = made;
@@ -299,11 +299,11 @@ async fn rotate(request: HttpRequest, payload: Payload, rest: Data<RestState>) -
     let given = members(body.value, &["overlapSeconds", "certificate"], "a key rotation")?;
     let overlap = overlap(given.get("overlapSeconds"))?;
     let key = new_key(given.get("certificate"), rest.clock.wall())?;
-    let said = said(key);
-    let once = keyed(&request, "rotate 1", &[&overlap.as_secs().to_string(), &said])?;
-    audit_detail(&request, format!("the old key remains valid for {} s{said}", overlap.as_secs()));
+    let audit_suffix = audit_suffix(key);
+    let once = keyed(&request, "rotate 1", &[&overlap.as_secs().to_string(), &audit_suffix])?;
+    audit_detail(&request, format!("the old key remains valid for {} s{audit_suffix}", overlap.as_secs()));
     let (made, _) = rest.cluster.sites()?.rotate_gateway(&site, &name, key, overlap, once).await?;
-    shown_once(&rest, made)
+    credentials_response(&rest, made)
 }
 
 async fn end_old_key(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {

@@ -92,7 +92,7 @@ enum NextSitePage {
     /// The first page, which is already read.
     First(SitePage),
     /// The page that starts after this site.
-    Behind(SiteId),
+    After(SiteId),
     Nothing,
 }
 
@@ -105,7 +105,7 @@ fn parts(rest: Data<RestState>, sites: Sites, is_copy: bool, first: SitePage) ->
         async move {
             let (mut out, page) = match next {
                 NextSitePage::First(page) => (br#"{"sites":["#.to_vec(), page),
-                NextSitePage::Behind(site) => {
+                NextSitePage::After(site) => {
                     (Vec::new(), sites.sites_of_copy(Some(site), SITES_PART).await.map_err(io::Error::other)?)
                 }
                 NextSitePage::Nothing => return Ok(None),
@@ -117,7 +117,7 @@ fn parts(rest: Data<RestState>, sites: Sites, is_copy: bool, first: SitePage) ->
                 }
                 serde_json::to_writer(&mut out, &site.map_err(io::Error::other)?)?;
             }
-            let next = next.map_or(NextSitePage::Nothing, NextSitePage::Behind);
+            let next = next.map_or(NextSitePage::Nothing, NextSitePage::After);
             if matches!(next, NextSitePage::Nothing) {
                 out.extend_from_slice(br#"],"next":null}"#);
             }

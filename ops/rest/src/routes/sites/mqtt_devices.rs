@@ -12,7 +12,7 @@ use twin_mqtt::{DeviceKey, GATEWAY_NAME, MasterKey, PRODUCT_KEY};
 use twin_transports::auth::GatewayKey;
 use utoipa::ToSchema;
 
-use super::gateways::{new_key, said};
+use super::gateways::{audit_suffix, new_key};
 use crate::RestState;
 use crate::request::body::{AcceptedContentType, members, read_json};
 use crate::request::document::json;
@@ -75,7 +75,7 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     let is_disabled = authentication::is_disabled(&given)?;
     let asked =
         is_disabled.map_or_else(String::new, |is_disabled| format!(", {}", authentication::status(is_disabled)));
-    audit_detail(&request, format!("MQTT device {device}{}{asked}", said(key)));
+    audit_detail(&request, format!("MQTT device {device}{}{asked}", audit_suffix(key)));
     let proof = match (key, given.get("derivedKey")) {
         (CredentialKind::Certificate(sha256), None | Some(Value::Null | Value::Bool(false))) => {
             Some(AuthenticationMethod::Certificate(sha256))

@@ -72,7 +72,7 @@ pub(crate) fn place(given: Option<&Value>) -> Result<Option<PlacementRequest>, H
 
 /// Applies a placement request, and updates `site` to match. Starts a move if `cell` is another cell, and otherwise
 /// keeps the site in this cell.
-pub(crate) async fn put_in_place(
+pub(crate) async fn apply_placement(
     rest: &RestState,
     site: &mut SiteView,
     cell: Option<CellId>,

@@ -15,7 +15,7 @@ use twin_core::value::{Members, Value};
 use utoipa::ToSchema;
 
 use super::bodies::{PutBody, site_body, site_copy_body};
-use super::place::{place, put_in_place};
+use super::place::{apply_placement, place};
 use crate::RestState;
 use crate::limits::{COPY_LOOK_INTERVAL, COPY_PATIENCE, FORWARD_RETRY_AFTER, REMOVAL_WAIT, TITLE_CHARS_MAX};
 use crate::request::body::{AcceptedContentType, members, members_at, read_json};
@@ -150,17 +150,17 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
     asked.extend(has_system_alarms.map(|is_on| format!("system alarms {is_on}")));
     asked.extend(title.iter().map(|title| format!("title {title}")));
     asked.extend(place.iter().map(|place| format!("cell {:?} by {:?}", place.cell, place.by)));
-    asked.extend(profile_in_words(&given));
+    asked.extend(describe_profile(&given));
     let asked: Vec<&str> = asked.iter().map(String::as_str).collect();
     let once = keyed(&request, "site 1", &asked)?;
-    audit_detail(&request, asked_in_words(&given));
+    audit_detail(&request, describe_request(&given));
     let asked_cell =
         place.as_ref().and_then(|place| place.cell.as_ref()).map(|cell| cell_named(&rest, cell)).transpose()?;
     let automation = rest.cluster.automation().of_this_cell()?;
     if let Some(profile) = &profile {
         automation.require_site_profiles(profile).await?;
     }
-    is_placed(&rest, &id, asked_cell).await?;
+    assign_new_site(&rest, &id, asked_cell).await?;
     // A moving site accepts no change except of its placement, so skip the write of settings if the request has only
     // `place`.
     let only_moves = once.is_none() && given.len() == 1 && place.is_some() && rest.cluster.site(&id).await.is_ok();
@@ -181,7 +181,7 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
     if let Some(place) = place {
         // Do not move a site that this request created, so that a replay of the request cannot undo a later move.
         let cell = asked_cell.filter(|_| !created);
-        put_in_place(&rest, &mut site, cell, place).await?;
+        apply_placement(&rest, &mut site, cell, place).await?;
     }
     let mut response = json(status, &site_body(&rest, site)?)?;
     if once.is_some() {
@@ -192,7 +192,7 @@ async fn put(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> R
 
 /// Assigns a new site to the cell `asked` (by default this one), and waits until this node's replica of the registry
 /// has the assignment. Does nothing in the first cell, or if the site already has a cell.
-async fn is_placed(rest: &RestState, site: &SiteId, asked: Option<CellId>) -> Result<(), HttpProblem> {
+async fn assign_new_site(rest: &RestState, site: &SiteId, asked: Option<CellId>) -> Result<(), HttpProblem> {
     let here = rest.cluster.id();
     if here == FIRST_CELL || rest.cluster.registry()?.cell_of_site(site)?.is_some() {
         return Ok(());
@@ -236,14 +236,14 @@ pub(crate) fn title(given: &Value) -> Result<String, HttpProblem> {
     Ok(title.to_owned())
 }
 
-fn profile_in_words(given: &Members) -> impl Iterator<Item = String> {
+fn describe_profile(given: &Members) -> impl Iterator<Item = String> {
     ["tags", "timeZone", "calendar"]
         .into_iter()
         .filter_map(|name| Some(format!("{name} {}", twin_core::json::to_compact(given.get(name)?))))
 }
 
 /// Describes a requested change of a site, for the audit log.
-fn asked_in_words(given: &Members) -> String {
+fn describe_request(given: &Members) -> String {
     let uplink = |name: &str| given.get("uplink").and_then(Value::as_object).and_then(|uplink| uplink.get(name));
     let asked = [
         ("title", given.get("title")),
@@ -263,7 +263,7 @@ fn asked_in_words(given: &Members) -> String {
         .collect::<Vec<_>>();
     let is_auto =
         given.get("place").and_then(Value::as_object).and_then(|place| place.get("auto")) == Some(&Value::Bool(true));
-    asked.extend(profile_in_words(given));
+    asked.extend(describe_profile(given));
     asked.extend(is_auto.then(|| "automatic placement".to_owned()));
     if asked.is_empty() { "no setting given".to_owned() } else { asked.join(", ") }
 }

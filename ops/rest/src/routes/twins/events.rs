@@ -195,7 +195,7 @@ struct What<'a> {
 }
 
 async fn all(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    let filter = EventFilter::of_those(
+    let filter = EventFilter::of_all_with_condition(
         &QueryParameters::read(&request, &["site", "prefix", "path", "where", "reports"])?,
         &rest.cluster,
     )?;
@@ -206,7 +206,7 @@ async fn all(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
     if let Some(site) = filter.site.as_ref().filter(|_| !is_part(&request)) {
         rest.cluster.site(site).await?;
     }
-    let Some(place) = take_place(&request, &rest)? else { return Ok(head().finish()) };
+    let Some(place) = acquire_observer_permit(&request, &rest)? else { return Ok(head().finish()) };
     let subscription = rest.cluster.observe(filter, last_event(&request)).await?;
     Ok(subscription.stream(&rest, &request, place))
 }
@@ -218,7 +218,7 @@ async fn of_twin(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResp
     if rest.is_for_all_cells {
         return Box::pin(all_cells::observe(&request, &rest, Some(rest.cluster.cell_of_twin(&twin)?))).await;
     }
-    let Some(place) = take_place(&request, &rest)? else {
+    let Some(place) = acquire_observer_permit(&request, &rest)? else {
         document_of(&rest, &twin, TwinCommand::Read, 0).await?;
         return Ok(head().finish());
     };
@@ -247,7 +247,10 @@ pub(crate) fn head() -> HttpResponseBuilder {
 
 /// Acquires an observer permit. Returns `None` for a HEAD request or another node's existence check, which open no
 /// stream.
-fn take_place(request: &HttpRequest, rest: &RestState) -> Result<Option<OwnedSemaphorePermit>, HttpProblem> {
+fn acquire_observer_permit(
+    request: &HttpRequest,
+    rest: &RestState,
+) -> Result<Option<OwnedSemaphorePermit>, HttpProblem> {
     if request.method() == Method::HEAD || wanted_part(request) == Some(EXISTENCE) {
         return Ok(None);
     }

@@ -77,16 +77,16 @@ impl EventFilter {
     }
 
     /// Parses the query parameters of a request for all twins' events, including `where`.
-    pub(crate) fn of_those(query: &QueryParameters, cluster: &ClusterAccess) -> Result<Self, HttpProblem> {
+    pub(crate) fn of_all_with_condition(query: &QueryParameters, cluster: &ClusterAccess) -> Result<Self, HttpProblem> {
         let question = query.get("where").map(ParsedQuery::parse_condition).transpose();
         let question = question.map_err(|error| not_understood(&error))?;
-        let is_told = |field: &TwinField| {
+        let is_supported = |field: &TwinField| {
             matches!(
                 field,
                 TwinField::DeviceId | TwinField::Site | TwinField::Gateway | TwinField::Section(SectionKind::Tags, _)
             )
         };
-        if question.as_ref().is_some_and(|question| !question.fields().iter().all(is_told)) {
+        if question.as_ref().is_some_and(|question| !question.fields().iter().all(is_supported)) {
             let detail = "an event stream's `where` can use only deviceId, site, gateway and tags; use `path` to follow a property";
             return Err(HttpProblem::bad_request("bad-question", detail));
         }

@@ -200,7 +200,7 @@ pub(crate) async fn ask_fleet(
             None => rest.cluster.query(ask).await,
         }
     };
-    while_waited_for(request, asked).await
+    unless_client_leaves(request, asked).await
 }
 
 /// Runs this cell's part of a query over all cells.
@@ -213,7 +213,7 @@ pub(crate) async fn part_of_answer(
     check_cursor(&ask)?;
     let ask = QueryRequest { site: wanted_site(request), ..ask };
     let _slot = slot_unless_scan(rest, &ask, copy.is_some()).await?;
-    while_waited_for(request, rest.cluster.query_part(ask, copy.is_some())).await
+    unless_client_leaves(request, rest.cluster.query_part(ask, copy.is_some())).await
 }
 
 /// Acquires a response slot, unless the query scans the twins of all sites. Such scans queue in the query engine
@@ -241,7 +241,7 @@ pub(crate) fn check_cursor(ask: &QueryRequest) -> Result<(), HttpProblem> {
 }
 
 /// Awaits a query's result, and cancels the query if the client disconnects first.
-async fn while_waited_for<A>(
+async fn unless_client_leaves<A>(
     request: &HttpRequest,
     asked: impl Future<Output = Result<A, QueryError>>,
 ) -> Result<A, HttpProblem> {

@@ -17,7 +17,7 @@ use crate::routing::authentication::{self, DeviceAuthentication};
 
 /// The ignored members of a `GET` response, an Azure twin or export, or an AWS shadow. Those in [`IdentityMembers`] are
 /// handled separately.
-const PASSED_OVER: [&str; 22] = [
+const IGNORED_MEMBERS: [&str; 22] = [
     "availability",
     "capabilities",
     "cloudToDeviceMessageCount",
@@ -88,14 +88,14 @@ pub(crate) struct NormalizedTwin {
 /// Converts a document in one of the other formats. Any other value is returned unchanged.
 pub(crate) fn in_our_form(value: Value) -> NormalizedTwin {
     let mut members = match value {
-        Value::Object(members) if is_other_form(&members) => members,
+        Value::Object(members) if needs_conversion(&members) => members,
         value => return NormalizedTwin { value, etag: None, identity: None, ignored: Vec::new() },
     };
     // Only this service's documents have `incarnation`. Another service's etag is meaningless here.
     let is_ours = members.contains_key("incarnation");
     let etag = members.get("etag").filter(|_| is_ours).and_then(Value::as_str).map(str::to_owned);
     let mut ignored: Vec<&'static str> =
-        PASSED_OVER.into_iter().filter(|name| members.remove(*name).is_some()).collect();
+        IGNORED_MEMBERS.into_iter().filter(|name| members.remove(*name).is_some()).collect();
     let identity: Members =
         IDENTITY.into_iter().filter_map(|name| Some((name.into(), members.remove(name)?))).collect();
     for name in ["properties", "state"] {
@@ -129,8 +129,8 @@ pub(crate) fn in_our_form(value: Value) -> NormalizedTwin {
 /// precondition.
 pub(crate) fn as_patch(mut value: Value) -> NormalizedTwin {
     let passed_over: &[&'static str] = match &value {
-        Value::Object(members) if is_other_form(members) => &["site"],
-        Value::Object(members) if EXPORTED.iter().all(|name| members.contains_key(*name)) => &OF_EXPORTS,
+        Value::Object(members) if needs_conversion(members) => &["site"],
+        Value::Object(members) if EXPORT_MARKERS.iter().all(|name| members.contains_key(*name)) => &EXPORT_IGNORED,
         _ => &[],
     };
     let mut passed_over = passed_over.to_vec();
@@ -143,17 +143,17 @@ pub(crate) fn as_patch(mut value: Value) -> NormalizedTwin {
 }
 
 /// The members that identify a line of an export: every line has all of them, and a patch has none.
-const EXPORTED: [&str; 4] = ["etag", "reported", "site", "version"];
+const EXPORT_MARKERS: [&str; 4] = ["etag", "reported", "site", "version"];
 /// The members that are ignored when a line of an export is used as a patch.
-const OF_EXPORTS: [&str; 5] = ["etag", "history", "reported", "site", "version"];
+const EXPORT_IGNORED: [&str; 5] = ["etag", "history", "reported", "site", "version"];
 
 /// Members that identify a document from Azure IoT Hub. `properties` is not enough, because a bulk export omits it for
 /// an empty twin.
-const OF_A_HUB: [&str; 4] = ["deviceId", "authentication", "eTag", "twinETag"];
+const AZURE_MARKERS: [&str; 4] = ["deviceId", "authentication", "eTag", "twinETag"];
 
-fn is_other_form(members: &Members) -> bool {
+fn needs_conversion(members: &Members) -> bool {
     let is_object = |name| matches!(members.get(name), Some(Value::Object(_)));
-    is_object("properties") || is_object("state") || OF_A_HUB.into_iter().any(|name| members.contains_key(name))
+    is_object("properties") || is_object("state") || AZURE_MARKERS.into_iter().any(|name| members.contains_key(name))
 }
 
 /// The response header that lists the ignored members of the request body.

@@ -150,8 +150,8 @@ impl ConvergenceWaiter {
         mut document: Box<TwinDocument>,
         version: Version,
     ) -> Result<HttpResponse, HttpProblem> {
-        let had_some = !states_at(&document.convergence, version).is_empty();
-        let made = AwaitedChange { version, incarnation: document.incarnation, had_some };
+        let has_properties = !states_at(&document.convergence, version).is_empty();
+        let made = AwaitedChange { version, incarnation: document.incarnation, has_properties };
         let leader = tokio::select! {
             reached = self.until(rest, &mut document, &made) => {
                 return shown(rest, reached?, done, &document);
@@ -283,7 +283,7 @@ struct AwaitedChange {
     /// The twin's incarnation at the time of the change.
     incarnation: Incarnation,
     /// Whether the change set at least one property.
-    had_some: bool,
+    has_properties: bool,
 }
 
 /// The fields that are read from a twin as another node returns it.
@@ -305,19 +305,19 @@ impl RemoteTwin {
         let of_change = self.convergence.values().filter(|property| property.version == made.version.get());
         let states: Vec<&str> = of_change.map(|property| &*property.state).collect();
         // A twin's REST body lacks the delivered and acknowledged versions, so only the properties' states can be used.
-        of_states(&states, made, goal, (false, false))
+        outcome_of_states(&states, made, goal, (false, false))
     }
 }
 
 /// Returns the change's progress according to the twin's document.
 fn reached(document: &TwinDocument, made: &AwaitedChange, goal: WaitGoal) -> WaitOutcome {
     let whole = (document.delivered >= made.version, document.acked >= made.version);
-    of_states(&states_at(&document.convergence, made.version), made, goal, whole)
+    outcome_of_states(&states_at(&document.convergence, made.version), made, goal, whole)
 }
 
 /// Derives the outcome from the states of the properties that the change set and that were not overwritten, and from
 /// whether the change's version as a whole is delivered or acknowledged.
-fn of_states(
+fn outcome_of_states(
     states: &[&str],
     made: &AwaitedChange,
     goal: WaitGoal,
@@ -328,7 +328,7 @@ fn of_states(
         WaitOutcome::Rejected
     } else if is_acked || all(&["applied"]) {
         WaitOutcome::Applied
-    } else if made.had_some && states.is_empty() {
+    } else if made.has_properties && states.is_empty() {
         WaitOutcome::Superseded
     } else if goal == WaitGoal::Delivered && (is_delivered || all(&["applied", "delivered"])) {
         WaitOutcome::Delivered
@@ -407,7 +407,7 @@ mod tests {
 
     #[test]
     fn wait_outcome_is_derived_from_a_remote_twins_convergence() {
-        let made = AwaitedChange { version: Version::new(3), incarnation: Incarnation::new(1), had_some: true };
+        let made = AwaitedChange { version: Version::new(3), incarnation: Incarnation::new(1), has_properties: true };
         let seen = |states: &[(&str, u64)]| {
             let property = |(at, (state, version)): (usize, &(&str, u64))| {
                 (format!("/{at}"), json!({"state": state, "version": version, "reason": null}))

@@ -39,7 +39,7 @@ impl AuditCursors {
     }
 
     /// Whether another page follows.
-    pub(super) fn go_on(&self) -> bool {
+    pub(super) fn has_next_page(&self) -> bool {
         self.0.values().any(|before| *before > 0)
     }
 }
@@ -73,7 +73,7 @@ impl NodeAuditPage {
     }
 
     /// Whether this page is used up although the node has older entries.
-    fn is_cut_off(&self) -> bool {
+    fn is_drained_but_has_more(&self) -> bool {
         self.entries.is_empty() && self.next.is_some()
     }
 }
@@ -83,7 +83,7 @@ impl NodeAuditPage {
 pub(super) fn merge(mut parts: Vec<NodeAuditPage>, limit: usize, positions: &mut AuditCursors) -> Vec<Line> {
     let mut merged = Vec::new();
     // Stop once a node's page is used up and the node has older entries: one of those might be next in order.
-    while merged.len() < limit && !parts.iter().any(NodeAuditPage::is_cut_off) {
+    while merged.len() < limit && !parts.iter().any(NodeAuditPage::is_drained_but_has_more) {
         let newest = parts.iter_mut().max_by(|a, b| a.newest().cmp(&b.newest()));
         let Some((name, line)) = newest.and_then(|part| Some((&part.name, part.entries.pop_front()?))) else { break };
         merged.push(Line { node: Some(name.clone()), ..line });
@@ -134,7 +134,7 @@ mod tests {
                 let page = merge(parts, limit, &mut positions);
                 assert!(page.len() <= limit);
                 shown.extend(page.into_iter().map(|line| (line.node.unwrap(), line.n)));
-                if !positions.go_on() {
+                if !positions.has_next_page() {
                     break;
                 }
                 positions = AuditCursors::read(&positions.to_string()).unwrap();

@@ -87,23 +87,23 @@ async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespons
         })
     };
     let wanted = AuditQuery { kind: query.get("kind").map(kind).transpose()?, limit };
-    let one_place = |other: &str, why: &str| HttpProblem::bad_request("bad-parameter", format!("{other:?} {why}"));
+    let bad_parameter = |other: &str, why: &str| HttpProblem::bad_request("bad-parameter", format!("{other:?} {why}"));
     let page = match query.get(NODE) {
         Some(ALL) if before.is_some() => {
-            return Err(one_place(
+            return Err(bad_parameter(
                 "before",
                 "applies to a single node's log; with node=all, use `cursor` to get the next page",
             ));
         }
-        Some(ALL) => of_all(&request, &rest, wanted, query.get("cursor")).await?,
+        Some(ALL) => merged_page(&request, &rest, wanted, query.get("cursor")).await?,
         _ if query.get("cursor").is_some() => {
-            return Err(one_place(
+            return Err(bad_parameter(
                 "cursor",
                 "requires node=all; for a single node's log, use `before` to get the next page",
             ));
         }
         Some(name) if name != rest.cluster.node()?.this_node().name => {
-            of_other(&request, &rest, wanted, name, before).await?
+            page_of_named_node(&request, &rest, wanted, name, before).await?
         }
         _ => own(&rest, wanted, before).await?,
     };
@@ -129,7 +129,7 @@ async fn own(rest: &RestState, wanted: AuditQuery, before: Option<u64>) -> Resul
     Ok(PageBody { entries: page.lines, next: page.next, cursor: None, unreached: None })
 }
 
-async fn of_other(
+async fn page_of_named_node(
     request: &HttpRequest,
     rest: &RestState,
     wanted: AuditQuery,
@@ -161,7 +161,7 @@ async fn page_of(
     serde_json::from_slice(&answer).map_err(|error| error.to_string())
 }
 
-async fn of_all(
+async fn merged_page(
     request: &HttpRequest,
     rest: &RestState,
     wanted: AuditQuery,
@@ -210,6 +210,6 @@ async fn of_all(
         }
     }
     let entries = merge(parts, wanted.limit as usize, &mut positions);
-    let cursor = positions.go_on().then(|| positions.to_string());
+    let cursor = positions.has_next_page().then(|| positions.to_string());
     Ok(PageBody { entries, next: None, cursor, unreached: Some(unreached) })
 }

@@ -108,7 +108,7 @@ impl BatchOperation for BatchGet {
         }
     }
 
-    fn weigh(&self, outcome: &FetchedTwin) -> usize {
+    fn outcome_bytes(&self, outcome: &FetchedTwin) -> usize {
         outcome.view.packed().len()
     }
 

@@ -181,10 +181,10 @@ impl BatchImport {
             given.filter(|given| !given.is_placeholder()).and_then(DeviceAuthentication::proof)
         };
         let (proof, why) = match identity.authentication().map(proof) {
-            Ok(None) => (None, or_new_key("the document does not contain the device's credentials")),
+            Ok(None) => (None, with_new_key_advice("the document does not contain the device's credentials")),
             Ok(proof) if self.take_over.is_some() => (proof, String::new()),
             Ok(_) => (None, "importing device credentials requires a token with scope `operate`".to_owned()),
-            Err(problem) => (None, or_new_key(problem.detail())),
+            Err(problem) => (None, with_new_key_advice(problem.detail())),
         };
         // Keep a certificate that is registered in this cluster: it has replaced the exported credentials.
         let proof = proof.filter(|_| !matches!(present.proof, AuthenticationMethod::Certificate(_)));
@@ -205,7 +205,7 @@ impl BatchImport {
 type ImportedCredentials = (Option<DeviceCredentials>, Option<String>);
 
 /// Appends to `why` the advice on how to give the device a new key.
-fn or_new_key(why: &str) -> String {
+fn with_new_key_advice(why: &str) -> String {
     format!("{why}; run `twinctl azure device ID` to give the device a key")
 }
 

@@ -65,7 +65,7 @@ impl<J: BatchOperation> BatchIntake<J> {
                 Ok(Some(BodyFeedEvent::End)) => break None,
                 Ok(Some(BodyFeedEvent::Broken(why))) => break Some(broken_body(&why)),
                 Ok(None) => break Some(broken_body("the connection was closed")),
-                Err(_) => break Some(late_line()),
+                Err(_) => break Some(line_timeout()),
             }
             while let Some((number, line)) = self.lines.next() {
                 self.take_line(number, line).await;
@@ -75,14 +75,14 @@ impl<J: BatchOperation> BatchIntake<J> {
             (None, _) => {}
             (Some((number, line)), None) => self.take_line(number, line).await,
             (Some((_, BodyLine::Whole(text))), Some(_)) if item::is_blank(&text) => {}
-            (Some((number, _)), Some(problem)) => self.enqueue(number, Err((ResultSubject::Nobody, problem))).await,
+            (Some((number, _)), Some(problem)) => self.enqueue(number, Err((ResultSubject::Unknown, problem))).await,
         }
     }
 
     async fn take_line(&mut self, number: u64, line: BodyLine) {
         let read = match self.form.item_of(line, J::LINE_BYTES_MAX) {
             None => return,
-            Some(Err(problem)) => Err((ResultSubject::Nobody, problem)),
+            Some(Err(problem)) => Err((ResultSubject::Unknown, problem)),
             Some(Ok(text)) => match self.job.read(&text) {
                 Ok(None) => return,
                 // Copy the text, because a slice would keep its whole chunk in memory.
@@ -90,7 +90,7 @@ impl<J: BatchOperation> BatchIntake<J> {
                     Ok(CellItem { site: read.command.names_site().cloned(), twin: read.twin, text: text[..].into() })
                 }
                 Err(BadItem { id, problem }) => {
-                    Err((id.map_or(ResultSubject::Nobody, ResultSubject::Text), problem.shortened()))
+                    Err((id.map_or(ResultSubject::Unknown, ResultSubject::Text), problem.shortened()))
                 }
             },
         };
@@ -113,7 +113,7 @@ pub(super) fn broken_body(why: &str) -> HttpProblem {
 }
 
 /// The problem for a line whose remainder did not arrive within the idle timeout.
-pub(super) fn late_line() -> HttpProblem {
+pub(super) fn line_timeout() -> HttpProblem {
     let detail = format!("timed out after {} s waiting for the rest of this batch line", BATCH_IDLE_TIMEOUT.as_secs());
     HttpProblem::new(StatusCode::REQUEST_TIMEOUT, "request-timeout", detail)
 }

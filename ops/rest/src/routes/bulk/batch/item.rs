@@ -17,7 +17,7 @@ pub(crate) fn is_blank(line: &[u8]) -> bool {
 
 /// Whether this first line starts a JSON array or a multi-line JSON document. Such a body is refused as a whole,
 /// because otherwise only its last item would parse as a line and be applied.
-pub(crate) fn begins_a_text(line: &[u8]) -> bool {
+pub(crate) fn starts_multiline_json(line: &[u8]) -> bool {
     let line = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(line).trim_ascii();
     let goes_on = matches!(line.last(), Some(b'[' | b'{' | b',' | b':'));
     line.starts_with(b"[") || goes_on && json::parse(line, "the line").is_err()
@@ -115,10 +115,10 @@ mod tests {
             "\u{feff}[",
             "{\"items\":",
         ] {
-            assert!(begins_a_text(first.as_bytes()), "{first}");
+            assert!(starts_multiline_json(first.as_bytes()), "{first}");
         }
         for first in ["{\"id\":\"a\"}", "{\"id\":\"a\",\"des", "nonsense", "\u{feff}{}"] {
-            assert!(!begins_a_text(first.as_bytes()), "{first}");
+            assert!(!starts_multiline_json(first.as_bytes()), "{first}");
         }
     }
 

@@ -76,7 +76,7 @@ pub(super) trait BatchOperation: Send + Sized + 'static {
     }
 
     /// Returns the size of an outcome in memory, in bytes.
-    fn weigh(&self, _: &Self::Outcome) -> usize {
+    fn outcome_bytes(&self, _: &Self::Outcome) -> usize {
         0
     }
 

@@ -38,7 +38,7 @@ mod tally;
 mod update;
 mod window;
 
-pub(crate) use item::{begins_a_text, is_blank, not_ndjson, of_twin, parse};
+pub(crate) use item::{is_blank, not_ndjson, of_twin, parse, starts_multiline_json};
 pub(crate) use job::BadItem;
 pub(crate) use lines::{BodyLine, LineSplitter};
 pub(crate) use open::streamed;

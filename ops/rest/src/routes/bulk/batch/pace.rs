@@ -66,7 +66,7 @@ impl BatchPacer {
         loop {
             let asked = Instant::now();
             let is_quick = cluster.committed().await.is_ok() && asked.elapsed() <= BATCH_QUICK;
-            if !self.saw(is_quick) {
+            if !self.record_probe(is_quick) {
                 return;
             }
             sleep_until(asked + BATCH_PROBE_INTERVAL).await;
@@ -75,9 +75,9 @@ impl BatchPacer {
 
     /// Adjusts the window and the semaphore to a probe's result. Returns `false` if no batch is open any more, which
     /// ends the probing.
-    fn saw(&self, is_quick: bool) -> bool {
+    fn record_probe(&self, is_quick: bool) -> bool {
         let mut share = self.share.lock();
-        let grown = share.saw(is_quick);
+        let grown = share.record_probe(is_quick);
         self.window.set(share.items.cast_signed() as i64);
         if grown > 0 {
             self.room.add_permits(grown);
@@ -112,7 +112,7 @@ impl BatchPacer {
 
 impl PacerWindow {
     /// Adjusts the window after a probe, and returns the number of permits to add to the semaphore.
-    fn saw(&mut self, is_quick: bool) -> usize {
+    fn record_probe(&mut self, is_quick: bool) -> usize {
         if is_quick {
             let grown = BATCH_SHARE_STEP.min(BATCH_SHARE_ITEMS_MAX - self.items);
             self.items += grown;
@@ -165,15 +165,15 @@ mod tests {
     fn fast_probes_grow_the_window_and_slow_probes_shrink_it_to_the_minimum() {
         let pace = BatchPacer::new(Gauge::default());
         for _ in 0..1_000 {
-            assert!(!pace.saw(true), "no batch is open");
+            assert!(!pace.record_probe(true), "no batch is open");
         }
         assert_eq!(pace.share.lock().items, BATCH_SHARE_ITEMS_MAX);
         assert_eq!(pace.room.available_permits(), BATCH_SHARE_ITEMS_MAX);
         let turns: Vec<ChunkPermit> = std::iter::from_fn(|| chunk(&pace)).collect();
-        assert!(!pace.saw(false));
+        assert!(!pace.record_probe(false));
         assert_eq!(pace.share.lock().items, BATCH_SHARE_ITEMS_MAX - BATCH_SHARE_ITEMS_MAX / 4);
         for _ in 0..50 {
-            assert!(!pace.saw(false));
+            assert!(!pace.record_probe(false));
         }
         assert_eq!(pace.share.lock().items, BATCH_SHARE_ITEMS_MIN);
         drop(turns);
@@ -191,8 +191,8 @@ mod tests {
             match seed >> 61 {
                 0..3 => under_way.extend(chunk(&pace)),
                 3..6 if !under_way.is_empty() => drop(under_way.swap_remove((seed >> 32) as usize % under_way.len())),
-                6 => assert!(!pace.saw(false)),
-                _ => assert!(!pace.saw(true)),
+                6 => assert!(!pace.record_probe(false)),
+                _ => assert!(!pace.record_probe(true)),
             }
             let held = under_way.len() * BATCH_CHUNK_ITEMS_MAX;
             let share = pace.share.lock();

@@ -21,7 +21,7 @@ use twin_transports::server::SubmittedMessage;
 
 use super::answers::{BatchAnswerQueue, BatchItemAnswer, ItemChunk};
 use super::feed::BodyFeedEvent;
-use super::intake::{broken_body, late_line, stopping};
+use super::intake::{broken_body, line_timeout, stopping};
 use super::job::{BadItem, BatchOperation, ParsedItem};
 use super::lines::{BodyLine, LineSplitter};
 use super::pace::BatchPacer;
@@ -50,7 +50,7 @@ pub(super) enum BatchFraming {
     /// NDJSON: one item per line.
     Lines,
     /// A JSON array or multi-line document. Its first line is refused, and the other lines are skipped.
-    OneText,
+    MultilineJson,
 }
 
 impl BatchFraming {
@@ -58,15 +58,15 @@ impl BatchFraming {
     /// gets no result.
     pub(super) fn item_of(&mut self, line: BodyLine, line_bytes_max: usize) -> Option<Result<Bytes, HttpProblem>> {
         let (form, text) = match line {
-            _ if *self == Self::OneText => return None,
+            _ if *self == Self::MultilineJson => return None,
             BodyLine::TooLong(bytes) => {
                 let detail = format!("the line has {bytes} bytes, which exceeds the limit of {line_bytes_max}");
                 let problem = HttpProblem::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail);
                 (Self::Lines, Err(problem.with_limit(line_bytes_max as u64)))
             }
             BodyLine::Whole(text) if item::is_blank(&text) => return None,
-            BodyLine::Whole(text) if *self == Self::Unknown && item::begins_a_text(&text) => {
-                (Self::OneText, Err(item::not_ndjson()))
+            BodyLine::Whole(text) if *self == Self::Unknown && item::starts_multiline_json(&text) => {
+                (Self::MultilineJson, Err(item::not_ndjson()))
             }
             BodyLine::Whole(text) => (Self::Lines, Ok(text)),
         };
@@ -176,13 +176,13 @@ impl<J: BatchOperation> BatchRun<J> {
             self.retry();
             self.read();
             self.prepare().await;
-            let has_given = self.give();
+            let has_submitted = self.submit_chunk();
             self.write();
             let has_lines = self.lines.has_more();
             if !self.is_open && !has_lines && self.window.is_empty() && self.out.is_empty() {
                 return true;
             }
-            if has_given {
+            if has_submitted {
                 // Submitting a chunk takes CPU time, so let this thread's other tasks run.
                 tokio::task::yield_now().await;
                 continue;
@@ -219,11 +219,11 @@ impl<J: BatchOperation> BatchRun<J> {
                 // A full disk needs an operator, so do not wait: a batch gets that refusal immediately, as a single
                 // write does.
                 let will_pass = !self.closing.is_cancelled() && !self.budgets.disk_is_full();
-                let waits = is_pressed && will_pass && self.stall.has_patience(now, BATCH_PATIENCE);
+                let waits = is_pressed && will_pass && self.stall.may_wait(now, BATCH_PATIENCE);
                 match (&refusal, refusal.retry_after()) {
                     // `Busy` guarantees that the item had no effect, so it is safe to retry.
                     (Refusal::Busy { .. }, Some(after)) if waits && !self.window.is_overtaken(item) => {
-                        self.window.not_taken(item);
+                        self.window.mark_waiting(item);
                         if self.stall.add(item, now + after) {
                             self.metrics.stalls.inc();
                         }
@@ -238,15 +238,15 @@ impl<J: BatchOperation> BatchRun<J> {
                     _ => {}
                 }
                 if !is_pressed {
-                    self.stall.is_over();
+                    self.stall.reset_timeout();
                 }
                 Err(self.job.refused(refusal))
             }
         };
         let mut outcome_bytes = 0;
         if let Ok(outcome) = &outcome {
-            self.stall.is_over();
-            outcome_bytes = self.job.weigh(outcome);
+            self.stall.reset_timeout();
+            outcome_bytes = self.job.outcome_bytes(outcome);
         }
         self.window.finish(item, outcome, outcome_bytes);
     }
@@ -297,25 +297,25 @@ impl<J: BatchOperation> BatchRun<J> {
     }
 
     /// Whether there are ready items that may be submitted now.
-    fn may_give(&self) -> bool {
+    fn may_submit(&self) -> bool {
         !self.ready.is_empty() && !self.stall.is_waiting() && self.hold_until.is_none()
     }
 
     /// Submits a chunk to the cell, if items are ready and the pacer has granted permits. Returns whether a chunk was
     /// submitted.
-    fn give(&mut self) -> bool {
-        if !self.may_give() {
+    fn submit_chunk(&mut self) -> bool {
+        if !self.may_submit() {
             // Release the permits, so that other batches can use them meanwhile.
             self.granted = None;
             return false;
         }
-        let Some(room) = self.granted.take().or_else(|| self.room_now()) else { return false };
+        let Some(room) = self.granted.take().or_else(|| self.try_acquire_permits()) else { return false };
         let items = self.ready.len().min(room.num_permits());
         let given: Vec<ReadyItem> = self.ready.drain(..items).collect();
         let turn = self.pace.begin(room);
         let chunk = ItemChunk::new(given.iter().map(|ready| ready.item).collect(), turn, &self.answers);
         let submissions = given.into_iter().zip(0..).map(|(ReadyItem { item, read, line_bytes }, index)| {
-            self.window.given(item);
+            self.window.mark_submitted(item);
             let ParsedItem { twin, command, .. } = read;
             SubmittedMessage {
                 twin,
@@ -335,7 +335,7 @@ impl<J: BatchOperation> BatchRun<J> {
 
     /// Tries to acquire permits for the ready chunk without waiting. On failure, sets `wanted`, so that `wait` queues
     /// for them.
-    fn room_now(&mut self) -> Option<OwnedSemaphorePermit> {
+    fn try_acquire_permits(&mut self) -> Option<OwnedSemaphorePermit> {
         if self.wanted.is_some() {
             return None;
         }
@@ -357,7 +357,7 @@ impl<J: BatchOperation> BatchRun<J> {
     fn take_line(&mut self, number: u64, line: BodyLine) {
         let text = match self.form.item_of(line, J::LINE_BYTES_MAX) {
             None => return,
-            Some(Err(problem)) => return self.window.push_refused(number, ResultSubject::Nobody, problem),
+            Some(Err(problem)) => return self.window.push_refused(number, ResultSubject::Unknown, problem),
             Some(Ok(text)) => text,
         };
         match self.job.read(&text) {
@@ -368,7 +368,7 @@ impl<J: BatchOperation> BatchRun<J> {
                 self.ready.push_back(ReadyItem { item, read, line_bytes: text.len() });
             }
             Err(BadItem { id, problem }) => {
-                self.window.push_refused(number, id.map_or(ResultSubject::Nobody, ResultSubject::Text), problem);
+                self.window.push_refused(number, id.map_or(ResultSubject::Unknown, ResultSubject::Text), problem);
             }
         }
     }
@@ -439,7 +439,7 @@ impl<J: BatchOperation> BatchRun<J> {
             // The channel has capacity again, or is closed. The next `write` finds out which.
             () = async { drop(self.results.reserve().await) }, if unread_at.is_some() => {}
             () = sleep_until(unread_at.unwrap_or(now)), if unread_at.is_some() => return false,
-            () = sleep_until(idle_at.unwrap_or(now)), if idle_at.is_some() => self.close(Some(late_line())),
+            () = sleep_until(idle_at.unwrap_or(now)), if idle_at.is_some() => self.close(Some(line_timeout())),
             () = sleep_until(retry_at.unwrap_or(now)), if retry_at.is_some() => {}
             _ = timeout_at(hold_until.unwrap_or(now), lead_settled(&self.cluster)), if hold_until.is_some() => {
                 self.hold_until = None;
@@ -473,7 +473,7 @@ impl<J: BatchOperation> BatchRun<J> {
             (None, _) => {}
             (Some((number, line)), None) => self.take_line(number, line),
             (Some((_, BodyLine::Whole(text))), Some(_)) if item::is_blank(&text) => {}
-            (Some((number, _)), Some(problem)) => self.window.push_refused(number, ResultSubject::Nobody, problem),
+            (Some((number, _)), Some(problem)) => self.window.push_refused(number, ResultSubject::Unknown, problem),
         }
     }
 }

@@ -15,13 +15,13 @@ pub(super) struct BusyRetry {
 
 impl BusyRetry {
     /// Resets the timeout, because the cell accepts commands again.
-    pub(super) fn is_over(&mut self) {
+    pub(super) fn reset_timeout(&mut self) {
         self.give_up_at = None;
     }
 
     /// Whether the batch may still wait for a busy cell. The timeout starts at the first call after a reset.
-    pub(super) fn has_patience(&mut self, now: Instant, patience: Duration) -> bool {
-        now < *self.give_up_at.get_or_insert(now + patience)
+    pub(super) fn may_wait(&mut self, now: Instant, timeout: Duration) -> bool {
+        now < *self.give_up_at.get_or_insert(now + timeout)
     }
 
     /// Schedules the item for a retry, no earlier than `at`. Returns whether it is the first waiting item.
@@ -74,11 +74,11 @@ mod tests {
     fn busy_timeout_stays_expired_until_it_is_reset() {
         let now = Instant::now();
         let mut stall = BusyRetry::default();
-        assert!(stall.has_patience(now, 10 * MS));
-        assert!(stall.has_patience(now + 9 * MS, 10 * MS));
-        assert!(!stall.has_patience(now + 10 * MS, 10 * MS));
-        assert!(!stall.has_patience(now + 99 * MS, 10 * MS), "it is not given twice");
-        stall.is_over();
-        assert!(stall.has_patience(now + 99 * MS, 10 * MS));
+        assert!(stall.may_wait(now, 10 * MS));
+        assert!(stall.may_wait(now + 9 * MS, 10 * MS));
+        assert!(!stall.may_wait(now + 10 * MS, 10 * MS));
+        assert!(!stall.may_wait(now + 99 * MS, 10 * MS), "it is not given twice");
+        stall.reset_timeout();
+        assert!(stall.may_wait(now + 99 * MS, 10 * MS));
     }
 }

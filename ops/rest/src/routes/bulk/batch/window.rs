@@ -18,7 +18,7 @@ pub(super) enum ResultSubject {
     Twin(TwinId),
     /// The `id` text of an invalid line. It need not be a valid twin id.
     Text(Box<str>),
-    Nobody,
+    Unknown,
 }
 
 impl ResultSubject {
@@ -26,7 +26,7 @@ impl ResultSubject {
         match self {
             Self::Twin(twin) => Some(twin.as_str()),
             Self::Text(text) => Some(text),
-            Self::Nobody => None,
+            Self::Unknown => None,
         }
     }
 }
@@ -36,7 +36,7 @@ enum LineState<T> {
     /// Not submitted yet, or waiting for a retry after `Busy`.
     Waiting(Box<[u8]>),
     /// Submitted to the cell. The line's text is kept, so that it can be parsed again for a retry after `Busy`.
-    UnderWay(Box<[u8]>),
+    Submitted(Box<[u8]>),
     Finished(Result<T, HttpProblem>),
 }
 
@@ -98,18 +98,18 @@ impl<T> BatchWindow<T> {
     }
 
     /// Marks the item as submitted to its twin.
-    pub(super) fn given(&mut self, item: u64) {
+    pub(super) fn mark_submitted(&mut self, item: u64) {
         if let Some(slot) = self.slot(item)
             && let LineState::Waiting(text) = &mut slot.state
         {
-            slot.state = LineState::UnderWay(std::mem::take(text));
+            slot.state = LineState::Submitted(std::mem::take(text));
         }
     }
 
     /// Marks a submitted item as waiting again, after a `Busy` refusal.
-    pub(super) fn not_taken(&mut self, item: u64) {
+    pub(super) fn mark_waiting(&mut self, item: u64) {
         if let Some(slot) = self.slot(item)
-            && let LineState::UnderWay(text) = &mut slot.state
+            && let LineState::Submitted(text) = &mut slot.state
         {
             slot.state = LineState::Waiting(std::mem::take(text));
         }
@@ -144,7 +144,7 @@ impl<T> BatchWindow<T> {
     /// Returns the text of an unfinished item's line.
     pub(super) fn text(&mut self, item: u64) -> Option<&[u8]> {
         match &self.slot(item)?.state {
-            LineState::Waiting(text) | LineState::UnderWay(text) => Some(text),
+            LineState::Waiting(text) | LineState::Submitted(text) => Some(text),
             LineState::Finished(_) => None,
         }
     }
@@ -169,7 +169,7 @@ impl<T> BatchWindow<T> {
         self.in_flight.dec();
         match state {
             LineState::Finished(outcome) => Some(FinishedLine { line, named, remarks, outcome }),
-            LineState::Waiting(_) | LineState::UnderWay(_) => None,
+            LineState::Waiting(_) | LineState::Submitted(_) => None,
         }
     }
 }
@@ -195,7 +195,7 @@ mod tests {
         let gauge = Gauge::default();
         let mut window = BatchWindow::<()>::new(0, gauge.clone());
         let items: Vec<u64> = ["a", "b", "c"].iter().zip(1..).map(|(id, n)| window.push(n, twin(id), b"x")).collect();
-        window.push_refused(9, ResultSubject::Nobody, HttpProblem::internal("x"));
+        window.push_refused(9, ResultSubject::Unknown, HttpProblem::internal("x"));
         assert_eq!((items.clone(), gauge.get()), (vec![0, 1, 2], 4));
         window.finish(items[1], Ok(()), 0);
         assert!(window.pop().is_none(), "the first is not known yet");
@@ -249,13 +249,13 @@ mod tests {
     fn item_is_overtaken_only_by_a_later_submitted_item_of_the_same_twin() {
         let mut window = BatchWindow::<()>::new(0, Gauge::default());
         let items: Vec<u64> = ["a", "b", "a"].iter().map(|id| window.push(1, twin(id), b"x")).collect();
-        window.given(items[0]);
+        window.mark_submitted(items[0]);
         assert!(!window.is_overtaken(items[0]), "the later one was not given");
-        window.given(items[2]);
+        window.mark_submitted(items[2]);
         assert!(window.is_overtaken(items[0]));
-        window.not_taken(items[2]);
+        window.mark_waiting(items[2]);
         assert!(!window.is_overtaken(items[0]));
-        window.given(items[2]);
+        window.mark_submitted(items[2]);
         window.finish(items[2], Ok(()), 0);
         assert!(window.is_overtaken(items[0]));
         assert!(!window.is_overtaken(items[1]));
