@@ -41,7 +41,7 @@ fn answer_starting(request: HttpRequest, starting: Data<StartupState>) -> Ready<
     } else {
         not_ready(&starting.budgets, &starting.detail).response()
     };
-    // The REST that comes next has connections of its own.
+    // Close the connection, so that the client reconnects to the real REST server once it is up.
     response.head_mut().set_connection_type(ConnectionType::Close);
     ready(response)
 }

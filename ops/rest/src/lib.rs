@@ -1,11 +1,12 @@
-//! The node's REST API, with its metrics and audit log. A request passes the modules in this order:
+//! The node's REST API, with its metrics and audit log. A request passes through the modules in this order:
 //!
-//! - `connections` accepts it, on threads of its own, and gives it to the `application`;
-//! - `routing` finds its route, checks its token, and forwards it if another node answers;
-//! - `routes` declares each `route` beside its handler, which reads it and writes the response with `request`;
+//! - `connections` accepts the connection on dedicated threads, and passes its requests to the `application`;
+//! - `routing` finds the route, checks the token, and forwards the request if another node must serve it;
+//! - `routes` has the handlers, each beside its `route` declaration; they parse requests and write responses with
+//!   `request`;
 //! - `all_cells` merges the responses of several cells.
 //!
-//! `openapi` describes the routes. `azure` is the API that Azure's SDKs speak, on a port of its own.
+//! `openapi` describes the routes. `azure` serves the API for Azure's service SDKs, on a separate port.
 
 mod all_cells;
 mod application;

@@ -1,4 +1,5 @@
-//! Bounds the memory of all answers to queries and lists together: how many are built at a time, and how many bytes wait for their clients.
+//! Limits the total memory of responses to queries and lists: how many are built concurrently, and how many bytes are
+//! still unsent.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -22,15 +23,16 @@ use crate::limits::{
 use crate::request::body::JSON;
 use crate::request::problem::HttpProblem;
 
-/// The node's budgets for answers.
+/// The node's budgets for responses to queries and lists.
 pub(crate) struct AnswerMemory {
-    /// Slots for answers that are being built.
+    /// Slots for responses that are being built.
     slots: Mutex<BTreeMap<Queue, Arc<Semaphore>>>,
-    /// Bytes of answers that are not sent yet.
+    /// One permit for each byte of unsent responses.
     unsent: Arc<Semaphore>,
 }
 
-/// Requests that wait for the same slots. Each queue can stall alone: a cell may lack its majority, and a merge waits for its parts.
+/// Identifies a group of requests that share slots. The groups are separate because each can stall alone: a cell may
+/// lack its majority, and a merge waits for its parts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Queue {
     /// `None`: all cells.
@@ -54,7 +56,7 @@ impl AnswerMemory {
     }
 }
 
-/// Waits for a slot in which to build an answer from one cell; `None`: from all cells.
+/// Waits for a slot in which to build a response from one cell, or from all cells if `cell` is `None`.
 ///
 /// # Errors
 /// 429 after [`QUESTION_WAIT`].
@@ -88,7 +90,7 @@ pub(crate) fn counted_response(rest: &RestState, mut json: Vec<u8>) -> Result<Ht
         ));
     };
     json.shrink_to_fit();
-    // In chunks: the server copies each whole into a buffer that it keeps as long as the connection.
+    // Send in chunks: the server copies each chunk whole into a buffer that lives as long as the connection.
     let chunks = (0..length).step_by(ANSWER_CHUNK_BYTES).map(move |from| {
         let _counted = &permit;
         Ok::<_, Infallible>(Bytes::copy_from_slice(&json[from..length.min(from + ANSWER_CHUNK_BYTES)]))

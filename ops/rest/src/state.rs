@@ -1,4 +1,4 @@
-//! The state that the handlers share, and the parts of the node that it is made from.
+//! The state that the handlers share, and the parts of the node that it is built from.
 
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -46,7 +46,7 @@ pub struct RestOptions {
     pub budgets: Arc<StorageBudgets>,
     /// The storage's permanent failure, if any.
     pub failure: watch::Receiver<Option<StorageFailure>>,
-    /// The rows of backups.
+    /// The source of the rows for backups.
     pub backups: BackupSource,
     /// Encrypts backups, if the state is encrypted.
     pub backup_key: Option<StateKey>,
@@ -56,7 +56,7 @@ pub struct RestOptions {
     pub watch: SecurityMonitor,
     /// The program that parses workbooks.
     pub workbook_reader: Arc<Path>,
-    /// Event streams at a time, up to [`OBSERVERS_MAX`].
+    /// Maximum concurrent event streams, capped at [`OBSERVERS_MAX`].
     pub observers_max: usize,
     /// How long a client may leave a response unread.
     pub unread_timeout: Duration,
@@ -83,13 +83,13 @@ pub struct RestOptions {
 /// The state that the handlers work on.
 #[derive(Clone)]
 pub(crate) struct RestState {
-    /// The cell that answers the request, within the site of the request's token.
+    /// Access to the cell that serves the request, limited to the caller's sites.
     pub(crate) cluster: ClusterAccess,
     /// The cell that the request is for, if there are several.
     pub(crate) cell: Option<CellId>,
-    /// The request is for all of several cells.
+    /// Whether the cluster has several cells and the request is for all of them.
     pub(crate) is_for_all_cells: bool,
-    /// Says which node answers, and provides the way to the others.
+    /// Finds the active node of the request's cell, and opens streams to other nodes.
     pub(crate) nodes: Arc<dyn NodeRouting>,
     pub(crate) shared: Arc<SharedState>,
 }
@@ -104,7 +104,7 @@ impl std::ops::Deref for RestState {
 
 /// The part of the state that is the same for all requests. A request that is limited to a cell or to sites does not copy it.
 pub(crate) struct SharedState {
-    /// The way to this node's own REST, by which it asks the cells that it leads.
+    /// The entry point to this node's own REST server, through which it requests parts from its own cells.
     pub(crate) own: Arc<OnceLock<ForwardedStreams>>,
     /// The names by which clients reach this node.
     pub(crate) names: Vec<String>,
@@ -120,21 +120,23 @@ pub(crate) struct SharedState {
     pub(crate) certificates: Arc<NodeCertificates>,
     /// Bounds the open event streams.
     pub(crate) observers: Arc<Semaphore>,
-    /// Bounds the streams that this node merges of all cells. Apart from `observers`, where their parts need places.
+    /// Bounds the event streams that this node merges from all cells. Separate from `observers`, because their parts
+    /// need permits there.
     pub(crate) observers_of_all_cells: Arc<Semaphore>,
-    /// Places of each of these two.
+    /// The number of permits of `observers`, and of `observers_of_all_cells`.
     pub(crate) observers_max: usize,
     /// How long a client may leave a response unread.
     pub(crate) unread_timeout: Duration,
     /// Bounds the event streams and exports of each site's tokens.
     pub(crate) site_streams: SiteStreams,
-    /// Bounds the batches under way.
+    /// Bounds the batches in progress.
     pub(crate) batches: Arc<Semaphore>,
-    /// Bounds the batches that this node splits among cells. Apart from `batches`, where their parts need places.
+    /// Bounds the batches that this node splits among cells. Separate from `batches`, because their parts need permits
+    /// there.
     pub(crate) split_batches: Arc<Semaphore>,
-    /// Bounds the changes of sites' lists that are held in memory, as they came in lines.
+    /// Bounds the line-delimited changes of sites' device lists, which are held in memory.
     pub(crate) long_lists: Arc<Semaphore>,
-    /// Bounds the exports under way.
+    /// Bounds the exports in progress.
     pub(crate) exports: Arc<Semaphore>,
     /// Permits to hold a price list in memory.
     pub(crate) list_files: Arc<Semaphore>,
@@ -144,20 +146,20 @@ pub(crate) struct SharedState {
     pub(crate) content_downloads: Arc<Semaphore>,
     /// Bounds the downloads of public contents.
     pub(crate) public_downloads: Arc<Semaphore>,
-    /// Bounds the memory of answers to queries and lists.
+    /// Bounds the memory of responses to queries and lists.
     pub(crate) answers: Arc<AnswerMemory>,
-    /// Bounds what all batches together have under way.
+    /// Bounds the items in flight of all batches together.
     pub(crate) pace: Arc<BatchPacer>,
     pub(crate) backups: Arc<BackupContext>,
     /// Codes that sign browsers in.
     pub(crate) codes: Arc<ConsoleCodes>,
-    /// The sites of each cell in a few numbers, for all who look at them.
+    /// The cached summary of each cell's sites, shared by all callers.
     pub(crate) summaries: SiteSummaries,
-    /// The node's own threads, for work that must not be done on the REST's.
+    /// The node's main runtime, for work that must not run on the REST threads.
     pub(crate) runtime: tokio::runtime::Handle,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) clock: Arc<dyn Clock>,
-    /// The node is stopping: event streams and batches end.
+    /// Cancelled when the node stops, which ends event streams and batches.
     pub(crate) closing: CancellationToken,
 }
 
@@ -234,7 +236,7 @@ impl RestState {
         }
     }
 
-    /// Is this node the active one, which also knows who is connected?
+    /// Whether this node is the active one. Only the active node knows which devices are connected.
     pub(crate) fn is_active(&self) -> bool {
         self.nodes.active() == ActiveNode::Here
     }

@@ -11,8 +11,8 @@ use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 /// Target of the spans of reads over REST. They are at debug level, so they cost nothing unless traces are exported.
 pub(crate) const READS: &str = "twin_node::reads";
 
-/// Makes `span` a part of the trace that a `traceparent` (W3C) names. A malformed one gives it a trace of
-/// its own: trace contexts are never a reason to refuse anything.
+/// Makes `span` part of the trace that a W3C `traceparent` names. If the value is malformed, the span starts its own
+/// trace: a trace context is never a reason to refuse a request.
 pub fn continue_trace(span: &tracing::Span, traceparent: &str) {
     let carrier = HashMap::from([("traceparent".to_owned(), traceparent.to_owned())]);
     join(span, &TraceContextPropagator::new().extract(&carrier));
@@ -22,7 +22,7 @@ pub fn continue_trace(span: &tracing::Span, traceparent: &str) {
 pub(crate) fn join(span: &tracing::Span, parent: &Context) {
     let remote = parent.span().span_context().clone();
     if remote.is_valid() && span.set_parent(parent.clone()).is_err() {
-        // It has begun already, or nothing is exported at all; then the link goes nowhere.
+        // The span has already started, or no traces are exported; in the latter case the link has no effect.
         span.add_link(remote);
     }
 }

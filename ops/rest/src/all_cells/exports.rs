@@ -1,7 +1,8 @@
-//! `GET /api/v1/exports` of all cells: each sends its lines in the order of sites and ids, and the next of all goes out.
+//! `GET /api/v1/exports` for all cells. Each cell streams its lines sorted by site and id, and this node merges the
+//! streams in that order.
 //!
-//! **Invariant:** a line leaves only when the next line of each other cell is known, or that cell has said that it has no more. So the last line that
-//! came is a cursor for all cells.
+//! **Invariant:** a line is sent only when every other cell's next line is known, or that cell has finished. So the
+//! last line that a client has received is a valid cursor for all cells.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -26,10 +27,10 @@ use crate::route::API;
 use crate::routes::bulk::exports::{ExportBroken, ExportEnd};
 use crate::routing::forward::{CellAnswer, CellRequest, ask_cell, unavailable};
 
-/// A twin's place in an export.
+/// A twin's sort key in an export: its site and id.
 type ExportSortKey = (String, String);
 
-/// The beginning of a line: the rest is not looked at.
+/// The members of an export line that merging needs; all others are ignored.
 #[derive(Deserialize)]
 struct ExportLineKey<'a> {
     #[serde(borrow)]
@@ -41,9 +42,9 @@ struct ExportLineKey<'a> {
 /// The next line of a cell.
 enum NextExportLine {
     Twin(ExportSortKey, Vec<u8>),
-    /// The cell has no more.
+    /// The cell has no more lines.
     End,
-    /// The cell cannot go on, and says why: a line for the client as it is.
+    /// The cell's export has failed. Holds its error line, which is passed to the client unchanged.
     Broken(Vec<u8>),
 }
 
@@ -58,13 +59,14 @@ struct ExportParameters {
 /// The lines of one cell.
 struct CellExportLines {
     cell: CellId,
-    /// `None`: it broke off, and is begun again behind the last line that came.
+    /// The cell's open response. `None` if it has not been requested yet or broke off; it is then requested from the
+    /// last line received.
     answer: Option<CellAnswer>,
-    /// Bytes that came and are no whole line yet.
+    /// Received bytes that do not form a complete line yet.
     unread: Vec<u8>,
     heads: VecDeque<NextExportLine>,
     after: Option<ExportSortKey>,
-    /// Number of consecutive times that the stream broke without a line.
+    /// Number of consecutive times that the stream broke without delivering a line.
     breaks: usize,
 }
 
@@ -74,16 +76,16 @@ struct MergedExport {
     request: HttpRequest,
     wanted: ExportParameters,
     cells: Vec<CellExportLines>,
-    /// Number of moves of sites when the cells' streams began.
+    /// The count of site moves when the cells' streams began.
     placement: Option<u64>,
-    /// The last twin whose line went out.
+    /// The last twin whose line was sent.
     sent: Option<ExportSortKey>,
     twins: u64,
     cursor_site_missing: bool,
     is_over: bool,
 }
 
-/// The answer to a request that names no site. Its parameters were looked at.
+/// Serves an export that names no site. The caller has validated the parameters.
 pub(crate) async fn export(
     request: &HttpRequest,
     rest: &Data<RestState>,
@@ -119,7 +121,7 @@ pub(crate) async fn export(
     let sent = after;
     let mut exporting =
         MergedExport { rest, request, wanted, cells, placement, sent, twins: 0, cursor_site_missing, is_over: false };
-    // Before the answer begins: a cell that does not answer shows in its status.
+    // Contact the cells before the response starts, so that an unavailable cell shows in the HTTP status.
     let staleness = exporting.begin().await?;
     Ok(staleness.tell(response.streaming(exporting.chunks())))
 }
@@ -147,11 +149,12 @@ impl MergedExport {
         })
     }
 
-    /// The next lines, with the last one if no more come.
+    /// Returns the next lines, including the final line if the export is over.
     ///
-    /// Where a site changed its cell meanwhile, they could lack it or have it twice: all streams are then begun again behind the last line that went out.
+    /// If a site moved between cells meanwhile, the lines could miss or duplicate it. They are then discarded, and all
+    /// streams restart after the last line sent.
     async fn next_chunk(&mut self) -> Vec<u8> {
-        // Lasts for one chunk, so that a slow client delays no move.
+        // The hold on site moves lasts for one chunk only, so that a slow client delays no move.
         let mut hold = None;
         loop {
             let sent = self.sent.clone();
@@ -227,14 +230,14 @@ impl MergedExport {
 
 fn write_line(line: &impl Serialize, out: &mut Vec<u8>) {
     if let Err(error) = serde_json::to_writer(&mut *out, line) {
-        // Without its last line the answer is not whole, which is so.
+        // Without its final line, the client correctly treats the export as incomplete.
         tracing::error!(%error, "failed to serialize the last line of an export");
     }
     out.push(b'\n');
 }
 
 impl CellExportLines {
-    /// Begins behind the last line that came.
+    /// Requests the cell's export, starting after the last line received. Returns its staleness.
     async fn begin(
         &mut self,
         rest: &RestState,
@@ -263,10 +266,10 @@ impl CellExportLines {
         Ok(staleness_ms)
     }
 
-    /// Reads until there is a next line.
+    /// Reads until the cell's next line is available.
     ///
-    /// A cell may wait for longer than its node sends to somebody who does not read, while the lines of others go out. Its stream then breaks off, and
-    /// is begun again; so it is where the cell's leader is lost.
+    /// While other cells' lines are sent, this stream may stay unread for longer than its node's timeout. The stream
+    /// then breaks and is restarted, as it is when the cell's leader is lost.
     async fn read(
         &mut self,
         rest: &RestState,
@@ -291,7 +294,7 @@ impl CellExportLines {
         Ok(())
     }
 
-    /// Takes what came, whole lines at a time.
+    /// Appends a received chunk, and queues the lines that it completes.
     fn take(&mut self, chunk: &[u8]) -> Result<(), String> {
         let mut rest = chunk;
         while let Some(end) = memchr::memchr(b'\n', rest) {

@@ -1,4 +1,4 @@
-//! Lists of twins and of sites. Items stay the JSON that their cell has made.
+//! Merges the cells' lists of twins and of sites. Items are passed through as the raw JSON that their cell produced.
 
 use std::io;
 
@@ -28,7 +28,7 @@ struct CellTwinPage {
     next: Option<String>,
 }
 
-/// A twin's place in the list.
+/// A twin's sort key in the list.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct TwinKey {
@@ -64,7 +64,7 @@ struct SitesBody {
     missing: Vec<MissingCell>,
 }
 
-/// A cell's sites in a few numbers.
+/// A cell's summary of its sites.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct CellSiteSummary {
@@ -164,17 +164,17 @@ fn by_id(sites: Vec<Box<RawValue>>) -> Result<Vec<(String, Box<RawValue>)>, serd
     sites.into_iter().map(key).collect()
 }
 
-/// How far an answer with all sites is.
+/// The progress of a streamed response with all sites.
 struct SiteListProgress {
-    /// A page that is not written yet.
+    /// The first page, until it is written.
     first: Option<SitePage>,
     /// The start of the next page; `None` after the last.
     after: Option<String>,
     has_sites: bool,
 }
 
-/// The body of an answer with all sites, of which it holds a page of each cell at a time. An error breaks the connection off, so that nobody takes a
-/// part for all.
+/// Streams the body of a response with all sites, holding one page of each cell at a time. An error aborts the
+/// connection, so that the client cannot mistake a partial list for a complete one.
 fn all_sites(
     request: HttpRequest,
     rest: Data<RestState>,
@@ -232,7 +232,8 @@ pub(crate) async fn summarize_sites(
         pages.push(page);
     }
     let sites = merge(pages, usize::MAX).items.into_iter().map(|(_, site)| site).collect();
-    // Of the oldest part: they have one format and zone, and so compare as texts. None comes first: a cell has not counted yet.
+    // Take the oldest times. All have the same format and zone, so they compare as strings. `None` sorts first: a cell
+    // has not counted yet.
     let at = at.into_iter().min().flatten();
     let counted_at = counted_at.into_iter().min().flatten();
     json(StatusCode::OK, &SummaryBody { at, counted_at, sites, missing })

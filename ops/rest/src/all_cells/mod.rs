@@ -1,14 +1,14 @@
-//! Answers that span all cells, at any node: this node asks the cells' leaders, itself included, and merges their answers by key. So
-//! cursors are those of one cell, and a client needs to know nothing of cells.
+//! Responses that span all cells. Any node can serve them: it asks each cell's leader, possibly itself, and merges the
+//! responses by key. So cursors have the same form as with one cell, and clients need not know about cells.
 //!
 //! - [`pages`] merges pages of any kind;
-//! - [`lists`] are those of twins and sites, and the sites in a few numbers;
-//! - [`queries`] adds up what cells have counted;
-//! - [`exports`] merges streams of twins, and [`events`] those of events;
-//! - [`backups`] makes one of all cells, which restores into one.
+//! - [`lists`] merges the lists of twins and sites, and the summary of sites;
+//! - [`queries`] merges the cells' query results;
+//! - [`exports`] merges streams of twins, and [`events`] streams of events;
+//! - [`backups`] creates one backup of all cells, which restores into a single cell.
 //!
-//! **Invariant:** an answer has the part of every cell, or it is an error that names the cell which gave none. Only a caller that
-//! asks for a [`partial`] answer gets one.
+//! **Invariant:** a response has every cell's part, or it is an error that names the missing cell. A response is
+//! [`partial`] only if the caller has asked for that.
 
 mod backups;
 mod events;
@@ -41,7 +41,7 @@ pub(crate) use lists::{list_sites, list_twins, summarize_sites};
 pub(crate) use partial::{PARTIAL, missing_cells, suggest_partial};
 pub(crate) use queries::{CONDITION, CellQueryRequest, ask_all_cells, write_part};
 
-/// Age of the oldest copy that an answer was read from.
+/// Staleness, in milliseconds, of the most outdated replica that a response was read from.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct OldestCopyAge(Option<u64>);
 
@@ -50,7 +50,7 @@ impl OldestCopyAge {
         self.0 = self.0.max(staleness_ms);
     }
 
-    /// Adds the staleness header to an answer that was read from copies.
+    /// Adds the staleness header if the response comes from stale reads.
     pub(crate) fn tell(self, mut response: HttpResponse) -> HttpResponse {
         if let Some(age_ms) = self.0 {
             response.headers_mut().insert(STALENESS, HeaderValue::from(age_ms));
@@ -59,8 +59,8 @@ impl OldestCopyAge {
     }
 }
 
-/// Asks all cells, and asks them again where a site changed its cell meanwhile: both may have been asked while the other one had it. Answers from copies
-/// are as they are.
+/// Runs `ask`, a read of all cells, and repeats it if a site moved between cells meanwhile: each of the two cells may
+/// have been read while the other had the site. Stale reads are not repeated.
 async fn whole<T>(
     rest: &RestState,
     is_stale: bool,
@@ -73,7 +73,8 @@ async fn whole<T>(
     rest.cluster.read_all_cells(|| ask(), |_| !omissions.is_empty()).await
 }
 
-/// The whole answers of all cells to one request.
+/// Sends one request to every cell. Returns the complete response bodies, their staleness, and the cells that were
+/// omitted.
 pub(crate) async fn ask_each(
     rest: &RestState,
     request: &HttpRequest,
@@ -113,7 +114,7 @@ async fn ask_each_once(
     Ok((answers.collect(), staleness))
 }
 
-/// An answer that this release cannot read.
+/// The error for a cell's response that this release cannot parse.
 fn not_read(rest: &RestState, cell: CellId, error: impl std::fmt::Display) -> HttpProblem {
     unavailable(
         rest,
@@ -122,13 +123,13 @@ fn not_read(rest: &RestState, cell: CellId, error: impl std::fmt::Display) -> Ht
     )
 }
 
-/// A query for [`CellRequest::target`], without what is `None`.
+/// Builds the query string of a [`CellRequest::target`], omitting parameters that are `None`.
 fn query(parameters: &[(&str, Option<&str>)]) -> String {
     let given = parameters.iter().filter_map(|(name, value)| Some(format!("{name}={}", encoded((*value)?))));
     given.collect::<Vec<_>>().join("&")
 }
 
-/// A value as it stands in a query.
+/// Percent-encodes a value for a query string.
 fn encoded(value: &str) -> String {
     let mut encoded = String::with_capacity(value.len());
     for byte in value.bytes() {

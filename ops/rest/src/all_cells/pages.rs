@@ -1,19 +1,18 @@
-//! Pages of several cells become one page.
+//! Merges the pages of several cells into one page.
 
 use std::collections::BTreeMap;
 
 /// A cell's page, in the order of its keys.
 pub(super) struct CellPage<K, T> {
     pub(super) items: Vec<(K, T)>,
-    /// Key up to which the cell has looked, where it may have more behind that.
+    /// The key up to which the cell has scanned, if it may have more items after it.
     pub(super) next: Option<K>,
 }
 
-/// Merges the pages into at most `limit` items in the order of their keys, with the key behind which the next page
-/// begins.
+/// Merges the pages into at most `limit` items sorted by key, with the key after which the next page begins.
 ///
-/// **Invariant:** no item is passed over. The page ends where the first cell has not looked yet; and of an item that moved from one cell to another
-/// meanwhile it has one.
+/// **Invariant:** no item is skipped, because the page ends at the lowest key up to which a cell has scanned. An item
+/// that moved between cells meanwhile, and is in two pages, appears once.
 pub(super) fn merge<K: Ord + Clone, T>(pages: Vec<CellPage<K, T>>, limit: usize) -> CellPage<K, T> {
     let end = pages.iter().filter_map(|page| page.next.clone()).min();
     let mut all: BTreeMap<K, T> = pages.into_iter().flat_map(|page| page.items).collect();
@@ -30,7 +29,7 @@ pub(super) fn merge<K: Ord + Clone, T>(pages: Vec<CellPage<K, T>>, limit: usize)
 mod tests {
     use super::*;
 
-    /// The page of a cell behind a key.
+    /// Returns a cell's page after a key.
     fn page(cell: &[u32], after: Option<u32>, limit: usize) -> CellPage<u32, ()> {
         let mut behind = cell.iter().copied().filter(|key| after.is_none_or(|after| *key > after));
         let items: Vec<(u32, ())> = behind.by_ref().take(limit).map(|key| (key, ())).collect();

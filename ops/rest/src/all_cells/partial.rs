@@ -1,4 +1,4 @@
-//! `?partial=true`: an answer without the cells that are unavailable, which names them.
+//! `?partial=true`: a response that omits the unavailable cells, and names them.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -16,16 +16,16 @@ use crate::route::API;
 /// The query parameter.
 pub(crate) const PARTIAL: &str = "partial";
 
-/// The cells that one answer has to do without.
+/// Tracks the cells that one response omits.
 pub(super) struct Omissions {
     pub(super) are_allowed: bool,
-    /// The route has the parameter, which those on Azure's port do not.
+    /// Whether the route supports the parameter. Routes on Azure's port do not.
     are_offered: bool,
     cells: RefCell<BTreeSet<CellId>>,
 }
 
 impl Omissions {
-    /// The handler has checked the parameter.
+    /// Reads the request's `partial` parameter, which the handler has already validated.
     pub(super) fn of(request: &HttpRequest) -> Self {
         let mut given = parameters(request.query_string()).filter_map(|(_, parameter)| parameter.ok());
         let are_offered = request.match_info().as_str().starts_with(API);
@@ -73,7 +73,7 @@ impl Omissions {
     }
 }
 
-/// Describes the cells that an answer lacks.
+/// Describes the cells that a response omits.
 pub(crate) fn missing_cells(
     rest: &RestState,
     cells: impl IntoIterator<Item = CellId>,
@@ -83,7 +83,7 @@ pub(crate) fn missing_cells(
     cells.into_iter().map(missing).collect()
 }
 
-/// Mentions the parameter in the refusal for a cell that is unavailable.
+/// Adds a hint about `?partial=true` to the error for an unavailable cell.
 pub(crate) fn suggest_partial(problem: HttpProblem) -> HttpProblem {
     if problem.code() != "unavailable" {
         return problem;

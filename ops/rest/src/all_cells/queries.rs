@@ -1,4 +1,4 @@
-//! Questions to all cells: each counts and orders its own twins, and the node that was asked adds up.
+//! Queries over all cells. Each cell aggregates and sorts its own twins, and the receiving node merges the results.
 
 use actix_web::web::Bytes;
 use actix_web::{HttpRequest, HttpResponse};
@@ -24,23 +24,23 @@ use crate::routing::forward::{
     cell_query_interrupted, unavailable,
 };
 
-/// Content type of a cell's part of an answer.
+/// Content type of a cell's partial query result.
 const PART: &str = "application/x-twinmesh-part";
-/// Value of [`PART_HEADER`] that asks a cell for the twins of which a condition holds.
+/// Value of [`PART_HEADER`] that asks a cell for the twins that meet a condition.
 pub(crate) const CONDITION: &str = "condition";
 
-/// The request by which each cell is asked.
+/// The query request that is sent to each cell.
 pub(crate) struct CellQueryRequest<'a> {
     path: String,
     text: &'a str,
     form: &'static str,
     is_stale: bool,
-    /// Limit and cursor are in headers, as Azure's SDKs send them.
+    /// Whether the limit and cursor go in headers, as Azure's SDKs send them.
     has_azures_headers: bool,
 }
 
 impl<'a> CellQueryRequest<'a> {
-    /// Creates the request for a question.
+    /// Creates the request for a query.
     pub(crate) fn question(text: &'a str, is_stale: bool) -> Self {
         Self { path: format!("{API}/query"), text, form: QUESTION, is_stale, has_azures_headers: false }
     }
@@ -50,7 +50,8 @@ impl<'a> CellQueryRequest<'a> {
         Self { form: CONDITION, ..Self::question(text, is_stale) }
     }
 
-    /// Creates the request for a question to Azure's REST, whose tokens the admin REST does not know.
+    /// Creates the request for a query through Azure's API. It needs Azure's route, because the admin API does not
+    /// accept SAS tokens.
     pub(crate) fn azure(text: &'a str) -> Self {
         Self { path: "/devices/query".to_owned(), has_azures_headers: true, ..Self::question(text, false) }
     }
@@ -75,7 +76,7 @@ impl<'a> CellQueryRequest<'a> {
     }
 }
 
-/// The answer of all cells, or a page of it.
+/// A page of the merged result of all cells.
 pub(crate) struct MergedQueryPage {
     pub(crate) rows: Vec<MergedRow>,
     pub(crate) next: Option<String>,
@@ -84,7 +85,7 @@ pub(crate) struct MergedQueryPage {
 }
 
 impl MergedQueryPage {
-    /// Appends `"items": […], "next": …}`, with another name for the items where that is so.
+    /// Appends `"<name>": […], "next": …}`, with `missingCells` if any were omitted.
     pub(crate) fn write_page(&self, name: &str, body: &mut Vec<u8>) -> Result<(), HttpProblem> {
         body.extend_from_slice(format!("\"{name}\":").as_bytes());
         self.write_rows(body)?;
@@ -115,7 +116,7 @@ impl MergedQueryPage {
     }
 }
 
-/// Asks all cells at once, and adds each part as it comes.
+/// Queries all cells concurrently, and merges each part as it arrives.
 pub(crate) async fn ask_all_cells(
     request: &HttpRequest,
     rest: &RestState,
@@ -183,7 +184,7 @@ async fn merge_parts(
         }
         staleness.add(answer.staleness_ms);
         has_parts = true;
-        // One body at a time: the others stay with their cells.
+        // Read one body at a time; the others stay buffered on their cells' nodes.
         let part = answer.bytes().await.map_err(|error| unavailable(rest, cell, &error))?;
         merged.add(&part).map_err(|error| match error {
             QueryError::Answer(error @ QueryResultError::Part) => not_read(rest, cell, error),
@@ -194,7 +195,7 @@ async fn merge_parts(
     Ok(MergedQueryPage { rows, next, staleness, missing: Vec::new() })
 }
 
-/// This cell's part, for the node that merges. `render` gives a row as clients see it.
+/// Encodes this cell's partial result for the merging node. `render` formats a row as clients see it.
 pub(crate) fn write_part(
     part: PartialAnswer,
     ask: &QueryRequest,

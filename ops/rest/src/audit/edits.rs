@@ -1,4 +1,5 @@
-//! Limits the lines that each gateway's edits take in the audit log, so that one box cannot push out the other steering.
+//! Limits the audit lines for each gateway's edits, so that one box cannot push other entries out of the steering
+//! series.
 
 use std::collections::HashMap;
 
@@ -19,7 +20,7 @@ pub(super) struct EditLineBudgets {
 struct GatewayEdits {
     /// Edits with a line of their own, in this period.
     written: u32,
-    /// Edits without one, in this window.
+    /// Edits that got no line of their own, in this window.
     omitted: u64,
 }
 

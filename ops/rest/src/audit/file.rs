@@ -11,7 +11,7 @@ use twin_small_file::read_small_bytes;
 use super::line::{Kind, Line};
 use crate::limits::{AUDIT_FILE_BYTES_MAX, AUDIT_FILE_READ_BYTES_MAX};
 
-/// The series' newest file, open at its end.
+/// A series of the audit log, with its newest file open for appending.
 #[derive(Debug)]
 pub(super) struct AuditSeriesFile {
     dir: PathBuf,
@@ -21,13 +21,13 @@ pub(super) struct AuditSeriesFile {
     bytes: u64,
     /// Numbers of the files, oldest first. Never empty.
     numbers: VecDeque<u64>,
-    /// Most files; the oldest go when a new one is begun.
+    /// Maximum number of files; the oldest are deleted on rotation.
     files_max: usize,
     /// Whether the file has writes that are not synced.
     dirty: bool,
 }
 
-/// Name of a file: numbers sort as text.
+/// The path of a series' file. Numbers are zero-padded, so that the names sort in numeric order.
 fn path(dir: &Path, kind: Kind, number: u64) -> PathBuf {
     dir.join(format!("{}-{number:010}.jsonl", kind.as_str()))
 }
@@ -46,7 +46,7 @@ fn numbers(dir: &Path, kind: Kind) -> io::Result<VecDeque<u64>> {
     Ok(numbers.into())
 }
 
-/// The series' files, newest first. Files may go while they are read.
+/// The paths of the series' files, newest first. Rotation may delete a file before the caller reads it.
 pub(super) fn newest_first(dir: &Path, kind: Kind) -> io::Result<impl Iterator<Item = PathBuf>> {
     Ok(numbers(dir, kind)?.into_iter().rev().map(move |number| path(dir, kind, number)).collect::<Vec<_>>().into_iter())
 }
@@ -56,20 +56,20 @@ fn open_file(path: &Path) -> io::Result<File> {
 }
 
 impl AuditSeriesFile {
-    /// Opens the series, and says which number its last line has.
+    /// Opens the series, and returns it with the number of its last line, or 0.
     pub(super) fn open(dir: &Path, kind: Kind, files_max: usize) -> io::Result<(Self, u64)> {
         let mut numbers = numbers(dir, kind)?;
         if numbers.is_empty() {
             numbers.push_back(1);
         }
-        // The newest may have been made just before a crash.
+        // The newest file may be empty, if it was created just before a crash.
         let last =
             numbers.iter().rev().find_map(|number| last_line(&path(dir, kind, *number)).transpose()).transpose()?;
         let newest = numbers.back().copied().unwrap_or(1);
         let newest = path(dir, kind, newest);
         let content = content_of(&newest)?.unwrap_or_default();
         let file = open_file(&newest)?;
-        // A crash may have left a part of a line: what follows must not be read as its end.
+        // Truncate a partial line that a crash left, so that the next line is not joined to it.
         let whole = content.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1) as u64;
         if whole < content.len() as u64 {
             file.set_len(whole)?;
@@ -78,13 +78,15 @@ impl AuditSeriesFile {
         Ok((series, last.map_or(0, |line| line.n)))
     }
 
-    /// Appends a line, which ends with its line feed: all of it, or nothing.
+    /// Appends a line, which must end with a line feed. A failed write leaves no partial line, if the file can be
+    /// truncated.
     pub(super) fn append(&mut self, line: &[u8]) -> io::Result<()> {
         if self.bytes > 0 && self.bytes + line.len() as u64 > AUDIT_FILE_BYTES_MAX {
             self.rotate()?;
         }
         if let Err(error) = self.file.write_all(line) {
-            // A part of it may be there. If it cannot be cut off, the next line ends it, and reading skips what is no line.
+            // Part of the line may have been written. If truncating fails, end it with a line feed; readers skip
+            // malformed lines.
             if self.file.set_len(self.bytes).is_err() {
                 let _ = self.file.write_all(b"\n");
                 self.bytes = self.file.seek(SeekFrom::End(0)).unwrap_or(self.bytes);
@@ -96,7 +98,7 @@ impl AuditSeriesFile {
         Ok(())
     }
 
-    /// Puts on the disk what was appended.
+    /// Syncs the appended lines to disk.
     pub(super) fn sync(&mut self) -> io::Result<()> {
         if self.dirty {
             self.file.sync_data()?;
@@ -111,12 +113,12 @@ impl AuditSeriesFile {
         self.file = open_file(&path(&self.dir, self.kind, number))?;
         self.bytes = 0;
         self.numbers.push_back(number);
-        // The file's name is durable only with its folder.
+        // The new file's name is durable only once its directory is synced.
         File::open(&self.dir)?.sync_all()?;
         while self.numbers.len() > self.files_max
             && let Some(oldest) = self.numbers.pop_front()
         {
-            // One that cannot be removed now is not counted any more, but found at the next start.
+            // A file that cannot be removed now is forgotten, and found again at the next start.
             let _ = fs::remove_file(path(&self.dir, self.kind, oldest));
         }
         Ok(())
@@ -134,7 +136,7 @@ pub(super) fn content_of(path: &Path) -> io::Result<Option<Vec<u8>>> {
     match read_small_bytes(path, AUDIT_FILE_READ_BYTES_MAX).map_err(io::Error::from) {
         Ok(content) => Ok(Some(content)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        // Which of them it is, the system does not say.
+        // Add the path, which the operating system's error lacks.
         Err(error) => Err(io::Error::new(error.kind(), format!("{}: {error}", path.display()))),
     }
 }

@@ -82,7 +82,10 @@ impl Record {
         Self { kind, what: what.into(), who, from, target, detail, status, code, begun, count }
     }
 
-    /// **Invariant:** no text of a line is longer than its bound, whatever a client sent: a file holds many lines.
+    /// Truncates the record's texts.
+    ///
+    /// **Invariant:** no text is longer than `AUDIT_TEXT_BYTES_MAX`, whatever a client sent, so a file always holds
+    /// many lines.
     pub(super) fn clip(&mut self) {
         let texts = [&mut self.who, &mut self.from, &mut self.target, &mut self.detail, &mut self.code];
         for text in texts.into_iter().flatten().chain([&mut self.what]) {

@@ -1,10 +1,10 @@
-//! Lines of the audit log that are lost, logged at a bounded rate: on a full disk each of thousands of changes a second loses one.
+//! Rate-limits the log messages about lost audit lines: on a full disk, each of thousands of writes a second loses one.
 
 use std::time::Duration;
 
 use crate::limits::AUDIT_LOSSES_TOLD_EVERY;
 
-/// Lines that were lost, and when that was last logged.
+/// The number of lost lines that have not been reported yet, and the time of the last report.
 #[derive(Debug, Default)]
 pub(super) struct LostAuditLines {
     untold: u64,
@@ -17,7 +17,8 @@ impl LostAuditLines {
         self.untold += 1;
     }
 
-    /// How many are to be logged now, on the monotonic clock; `None`: none, or not yet. The first is logged at once.
+    /// Returns the number of lost lines to report at the monotonic time `now`; `None` if there are none, or it is too
+    /// early. The first loss is reported at once.
     pub(super) fn due(&mut self, now: Duration) -> Option<u64> {
         let is_time = self.told_at.is_none_or(|told_at| now.saturating_sub(told_at) >= AUDIT_LOSSES_TOLD_EVERY);
         (self.untold > 0 && is_time).then(|| {
@@ -26,7 +27,7 @@ impl LostAuditLines {
         })
     }
 
-    /// How many were not logged, at the end.
+    /// Takes the number of lost lines that are still unreported, for the final report at shutdown.
     pub(super) fn rest(&mut self) -> Option<u64> {
         Some(std::mem::take(&mut self.untold)).filter(|untold| *untold > 0)
     }

@@ -1,20 +1,22 @@
 //! The audit log of changes and of refused access: JSON lines in the folder `audit` of the data directory.
 //!
-//! There are three series of files, each bounded by itself, so that none can push out another:
+//! There are three series of files, each with its own size limit, so that none can push out another:
 //!
-//! - **changes**: of sites, gateways, tokens and whatever else needs scope `operate`. Each leaves two lines: one *before* it is
-//!   carried out, on the disk, and one with its outcome before it is answered. Where the first cannot be written the change is refused:
-//!   what happens to the cluster's credentials is never unseen. (A disk that is full refuses the change itself, too.)
-//! - **steering**: of twins, one line for each request, whatever the number of twins in it. It is with the system before the answer,
-//!   so that it survives kill -9, and on the disk a second later: steering costs no fsync of its own. Where it cannot be written the
-//!   steering goes on, and the line is counted as lost: a log must not stop prices. A box's edits have a budget: see `edits`.
-//! - **security**: credentials refused, scopes exceeded, one credential used twice, devices that nobody knows, gateways that do not trust
-//!   the node. The first of its kind and source is written at once; those that follow within a minute are counted and written as one
-//!   line, and beyond some sources as one line for all others. So however much an attacker tries, the series takes half a day to turn
-//!   over.
+//! - **changes**: changes of sites, gateways, tokens and whatever else needs scope `operate`. Each gets two lines: one
+//!   that is synced to disk *before* the change is carried out, and one with the outcome before the response. If the
+//!   first cannot be written, the change is refused, so no change of the cluster's credentials goes unrecorded. (A full
+//!   disk also refuses the change itself.)
+//! - **steering**: writes to twins, one line for each request, however many twins it touches. The line is written to
+//!   the operating system before the response, so that it survives kill -9, and is synced about a second later, so that
+//!   a write costs no extra fsync. If the line cannot be written, the write proceeds and the line is counted as lost:
+//!   the log must not block price updates. A box's edits have a budget: see `edits`.
+//! - **security**: refused credentials, insufficient scopes, a credential in use twice, unknown devices, gateways that
+//!   distrust the node. The first event of each kind, source and reason is written at once. Repeats within a minute are
+//!   counted and written as one line, and sources beyond a limit share one line. So however hard an attacker tries,
+//!   overwriting the series takes half a day.
 //!
-//! `file` is a series, `writer` the one thread that writes, `read` reads back, newest first; `watch` is what gathers the
-//! security events.
+//! `file` manages a series, `writer` is the single writing thread, `read` reads the log newest first, and `watch`
+//! aggregates security events.
 
 mod edits;
 mod file;

@@ -1,7 +1,7 @@
-//! Reading the audit log back, newest first.
+//! Reads the audit log, newest first.
 //!
-//! A page needs of the newer files only which of its changes they answer. That is remembered of each file that is no longer written to, so that
-//! reading all pages takes time in proportion to the log.
+//! From files that are newer than a page, the page needs only which of its changes have their outcome there. That is
+//! cached for each full file, so that reading all pages takes time linear in the size of the log.
 
 use std::collections::{HashMap, HashSet};
 use std::io;
@@ -17,11 +17,11 @@ use crate::limits::AUDIT_PAGE_BYTES_MAX;
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct AuditPage {
     pub(crate) lines: Vec<Line>,
-    /// Lines before this number are on the next page; `None`: there are none.
+    /// The next page has the lines before this number; `None` if there are no more.
     pub(crate) next: Option<u64>,
 }
 
-/// Reads pages, and remembers a summary of the files that it has passed.
+/// Reads pages, and caches a summary of each full file that it has read.
 #[derive(Debug, Default)]
 pub(super) struct AuditReader {
     /// Summaries of full files, by series.
@@ -30,16 +30,16 @@ pub(super) struct AuditReader {
     files_read: usize,
 }
 
-/// The part of a file that concerns pages of older lines.
+/// The facts about a file that pages of older lines need.
 #[derive(Debug)]
 struct AuditFileSummary {
     /// Number of the file's first line.
     first: u64,
-    /// Lines of older files whose changes are answered in this one.
+    /// Numbers of the lines in older files that start a change whose outcome is in this file.
     answered: Vec<u64>,
 }
 
-/// The numbers in a line, which are cheaper to read than all of it.
+/// The numbers in a line, which are cheaper to parse than the whole line.
 #[derive(Deserialize)]
 struct AuditLineNumbers {
     n: u64,
@@ -47,9 +47,10 @@ struct AuditLineNumbers {
 }
 
 impl AuditReader {
-    /// The newest lines before a number. Of a change that has its answer the beginning is left out: the answer says it all.
+    /// Returns the newest lines before a number. A change's start line is omitted if its outcome line exists, which has
+    /// the same facts.
     pub(super) fn read(&mut self, dir: &Path, kinds: &[Kind], before: u64, limit: usize) -> io::Result<AuditPage> {
-        // Each with its bytes.
+        // Each line with its size in bytes.
         let mut lines: Vec<(Line, usize)> = Vec::new();
         for kind in kinds {
             // One more than wanted, to know whether there are more.
@@ -86,7 +87,7 @@ impl AuditReader {
                 answered.extend(&summary.answered);
                 continue;
             }
-            // The oldest goes when a new one is begun.
+            // Rotation may have deleted the file since it was listed.
             let Some(content) = content_of(&path)? else { continue };
             #[cfg(test)]
             {
@@ -95,7 +96,7 @@ impl AuditReader {
             let mut first = u64::MAX;
             let mut answered_here = Vec::new();
             for text in content.rsplit(|byte| *byte == b'\n') {
-                // What is no line was torn by a crash or a full disk.
+                // Skip lines that were torn by a crash or a full disk.
                 let Ok(AuditLineNumbers { n, begun }) = serde_json::from_slice(text) else { continue };
                 first = n;
                 answered_here.extend(begun);
@@ -111,7 +112,7 @@ impl AuditReader {
                     }
                 }
             }
-            // The newest file still grows.
+            // The newest file still grows, so its summary is not cached.
             if age > 0 {
                 summaries.insert(
                     path,
@@ -134,7 +135,7 @@ mod tests {
     const FILES: u64 = 40;
     const LINES_OF_FILE: u64 = 10;
 
-    /// Writes a series whose last line answers its first, and whose other lines are changes without an answer.
+    /// Writes a series whose last line is the outcome of its first. All other lines are changes without an outcome.
     fn write_series(dir: &Path) {
         for file in 0..FILES {
             let mut content = Vec::new();
@@ -152,7 +153,7 @@ mod tests {
     fn a_page_reads_a_few_files_however_old_it_is_and_knows_answers_in_those_that_it_skips() {
         let dir = tempfile::tempdir().unwrap();
         write_series(dir.path());
-        // The file with the answer is full.
+        // Add a newer file, so that the file with the outcome counts as full.
         std::fs::write(dir.path().join(format!("changes-{FILES:010}.jsonl")), "").unwrap();
         let (mut reader, mut numbers, mut before) = (AuditReader::default(), Vec::new(), Some(u64::MAX));
         while let Some(from) = before {

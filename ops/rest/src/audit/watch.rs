@@ -1,4 +1,4 @@
-//! Security events on their way to the audit log: counted all, written so that nobody can fill it.
+//! Counts all security events, and aggregates them for the audit log, so that an attacker cannot flood it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,25 +20,25 @@ use crate::limits::{
 /// The kinds of security events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum SecurityEventKind {
-    /// A token that is none.
+    /// An unknown or invalid token.
     TokenRefused,
-    /// A token that has ended.
+    /// An expired token.
     TokenExpired,
-    /// A token whose scope is not enough.
+    /// A token with an insufficient scope, or used outside its sites.
     ScopeRefused,
-    /// A gateway's proof that does not hold.
+    /// A gateway or MQTT device failed to authenticate.
     CredentialRefused,
-    /// The node's certificate, refused by a gateway that trusts another CA.
+    /// A gateway or MQTT device refused the node's certificate, because it trusts another CA.
     CertificateDistrusted,
-    /// Two gateways with one credential.
+    /// Two gateways or MQTT devices use the same credential.
     CredentialConflict,
-    /// A device that nobody registered and that its site's list does not have, or that another site has.
+    /// A device that is neither registered nor on its site's list, or that belongs to another site.
     DeviceRefused,
-    /// A batch of messages with some that are of no device of its gateway, or what a device sent by MQTT.
+    /// Refused messages: a gateway's messages for devices that it does not serve, or an MQTT device's.
     MessagesRefused,
-    /// A new member.
+    /// A node joined the cluster.
     NodeJoined,
-    /// A node that may not become a member.
+    /// A node was not allowed to join the cluster.
     NodeRefused,
 }
 
@@ -92,14 +92,14 @@ struct SecurityMonitorInner {
     edits: Mutex<EditLineBudgets>,
 }
 
-/// More of what was written once: by whom, how often, and what it was about, as far as there is room.
+/// The repeats of an event that already has a line: their number, their origin, and a bounded list of their targets.
 #[derive(Default)]
 struct RepeatedEvents {
     more: u64,
     who: Option<String>,
     from: Option<String>,
     targets: Vec<String>,
-    /// Further ones were left out.
+    /// Whether further targets were omitted from `targets`.
     and_others: bool,
     /// The reasons that have a line of their own.
     reasons: Vec<String>,
@@ -149,7 +149,8 @@ impl RepeatedEvents {
     }
 }
 
-/// An event's detail without the device, counts and ports, so that a fleet with one fault has one reason. A person's address stays whole.
+/// The reason by which events are grouped: the detail without the target and digits (counts, ports), so that a fleet
+/// with one fault has one reason. A refused token's detail stays whole, since it may hold a person's e-mail address.
 fn reason_of(event: SecurityEventKind, record: &Record) -> String {
     let mut detail = record.detail.clone().unwrap_or_default();
     if event != SecurityEventKind::TokenRefused {
@@ -164,7 +165,7 @@ impl SecurityMonitor {
     pub fn new(audit: AuditLog) -> Self {
         let counted = Family::<EventLabels, Counter>::default();
         for event in SecurityEventKind::ALL {
-            // Shown from the start, so that a first one is an increase.
+            // Export each counter from the start, so that the first event shows as an increase.
             drop(counted.get_or_create(&EventLabels { event: event.as_str() }));
         }
         Self(Arc::new(SecurityMonitorInner { audit, counted, window: Mutex::default(), edits: Mutex::default() }))
@@ -178,7 +179,8 @@ impl SecurityMonitor {
         );
     }
 
-    /// Counts and logs a security event. Of one `source` and reason only the first in a while is written by itself.
+    /// Counts and logs a security event. Within an audit window, only the first event of a `source` and reason gets its
+    /// own line.
     pub fn seen(&self, event: SecurityEventKind, source: String, details: impl FnOnce(&mut Record)) {
         self.0.counted.get_or_create(&EventLabels { event: event.as_str() }).inc();
         let mut record = Record::new(Kind::Security, event.as_str());
@@ -215,7 +217,7 @@ impl SecurityMonitor {
         }
     }
 
-    /// Writes what came after each first one, and begins anew. Called once a minute, and at the end.
+    /// Writes the aggregated repeats, and starts a new audit window. Called once a minute, and at shutdown.
     pub fn gather(&self) {
         let window = std::mem::take(&mut *self.0.window.lock());
         for ((event, _), gathered) in window {

@@ -1,6 +1,6 @@
-//! The one thread that writes the audit log, so that no request waits on a disk in the middle of others' work.
+//! The single thread that writes the audit log, so that disk I/O never blocks a thread that serves requests.
 //!
-//! What waits at the same time is written together and costs one fsync, if any of it wants one.
+//! Lines that are queued together are written as a batch, with one fsync if any of them needs it.
 
 use std::fs;
 use std::io;
@@ -30,16 +30,16 @@ use crate::limits::{
 /// A line was not written, and is lost.
 #[derive(Debug, thiserror::Error)]
 pub enum AuditError {
-    /// The disk.
+    /// Writing or syncing the file failed.
     #[error("failed to write the audit log: {0}")]
     Io(io::Error),
     /// The audit log's disk is full.
     #[error("the node's disk is full: no space for the audit log in {0}; make room on that disk and retry")]
     NoRoom(PathBuf),
-    /// Too much waits, or the disk takes too long.
+    /// The queue is full, or the write timed out.
     #[error("the audit log cannot keep up with writes")]
     Late,
-    /// The node stops.
+    /// The node is stopping.
     #[error("the audit log is closed")]
     Closed,
 }
@@ -60,7 +60,7 @@ struct AuditLogInner {
     jobs: SyncSender<AuditWriterCommand>,
     thread: Mutex<Option<JoinHandle<()>>>,
     counts: Arc<AuditLineCounts>,
-    /// Locked by one reader at a time, since a reader holds a file's bytes.
+    /// Allows one read at a time, since each read holds a whole file in memory.
     reading: Arc<tokio::sync::Mutex<AuditReader>>,
 }
 
@@ -98,7 +98,7 @@ impl AuditLog {
         Ok(Self(Arc::new(AuditLogInner { dir, jobs, thread, counts, reading })))
     }
 
-    /// Writes a change, if the log has none yet.
+    /// Writes a first entry to the changes series, if that series is empty.
     pub async fn begin_with(&self, what: &str, detail: String) {
         if self.read(vec![Kind::Changes], u64::MAX, 1).await.is_ok_and(|page| page.lines.is_empty()) {
             // A failure is logged and counted.
@@ -109,19 +109,19 @@ impl AuditLog {
         }
     }
 
-    /// Writes a line and says which number it has; a line of [`Kind::Changes`] is on the disk then.
+    /// Writes a line, and returns its number. A line of [`Kind::Changes`] has been synced to disk by then.
     pub async fn write(&self, record: Record) -> Result<u64, AuditError> {
         let (sender, receiver) = oneshot::channel();
         self.0.jobs.try_send(AuditWriterCommand::Write(record, Some(sender))).map_err(|_| self.lost())?;
         match tokio::time::timeout(AUDIT_TIMEOUT, receiver).await {
             Ok(Ok(written)) => written,
             Ok(Err(_)) => Err(AuditError::Closed),
-            // It may be written later all the same.
+            // The line may still be written later.
             Err(_) => Err(AuditError::Late),
         }
     }
 
-    /// Writes a line sometime soon, or counts it as lost.
+    /// Queues a line without waiting. If the queue is full, the line is counted as lost.
     pub fn note(&self, record: Record) {
         if self.0.jobs.try_send(AuditWriterCommand::Write(record, None)).is_err() {
             self.lost();
@@ -133,12 +133,12 @@ impl AuditLog {
         AuditError::Late
     }
 
-    /// Lines written of a kind, by this process.
+    /// The number of lines of a kind that this process has written.
     pub(crate) fn written(&self, kind: Kind) -> u64 {
         self.0.counts.written[kind as usize].load(Ordering::Relaxed)
     }
 
-    /// Lines lost, by this process.
+    /// The number of lines that this process has lost.
     pub(crate) fn lost_lines(&self) -> u64 {
         self.0.counts.lost.load(Ordering::Relaxed)
     }
@@ -151,7 +151,7 @@ impl AuditLog {
         page.unwrap_or_else(|died| Err(io::Error::other(died)))
     }
 
-    /// Writes what waits, and ends.
+    /// Writes the queued lines, and stops the writer thread.
     pub async fn stop(&self) {
         let Some(thread) = self.0.thread.lock().take() else { return };
         let jobs = self.0.jobs.clone();
@@ -167,7 +167,7 @@ struct AuditWriter {
     dir: PathBuf,
     series: [AuditSeriesFile; Kind::ALL.len()],
     last: u64,
-    /// Monotonic time of the last look for what is not on the disk.
+    /// Monotonic time of the last periodic sync.
     synced_at: Duration,
     clock: Arc<dyn Clock>,
     losses: LostAuditLines,
@@ -211,7 +211,7 @@ impl AuditWriter {
         }
     }
 
-    /// Puts on the disk what is not there. Of an idle node there is nothing, and its flash is left alone.
+    /// Syncs the series that have unsynced lines. An idle node has none, which spares its flash storage.
     fn sync(&mut self) {
         for series in &mut self.series {
             if let Err(error) = series.sync() {
@@ -250,7 +250,7 @@ impl AuditWriter {
                 }
             };
             if let Some(written) = written {
-                // The caller may have gone.
+                // The caller may have stopped waiting.
                 let _ = written.send(outcome.map_err(|error| match error.kind() {
                     io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => AuditError::NoRoom(self.dir.clone()),
                     _ => AuditError::Io(error),
@@ -325,7 +325,7 @@ mod tests {
         audit.write(done).await.unwrap();
         let page = audit.read(Kind::ALL.to_vec(), u64::MAX, 10).await.unwrap();
         assert_eq!(page.lines.iter().map(|line| line.n).collect::<Vec<_>>(), [3, 2]);
-        // Also where the two are on different pages.
+        // The start line is also hidden if the outcome is on another page.
         let page = audit.read(Kind::ALL.to_vec(), 2, 10).await.unwrap();
         assert_eq!(page.lines, []);
         audit.stop().await;

@@ -1,4 +1,4 @@
-//! The cell that a request of Azure's back offices is for, where there are several.
+//! Finds the cell for a request to Azure's API, if there are several cells.
 
 use actix_web::dev::ServiceRequest;
 use actix_web::http::header::IF_MATCH;
@@ -14,8 +14,8 @@ use crate::request::segments::percent_decode;
 use crate::route::{CellOf, Route};
 use crate::routing::of_cell::{on_cell, sent_on_for};
 
-/// Has the handlers work on the cell of the device; on that of the policy's site, where the request registers one; on all cells for questions
-/// and the whole registry; and on the first one for jobs.
+/// Selects the cell that the handlers work on: the device's cell; the cell of the policy's site for a registration; all
+/// cells for queries and for the whole registry; and the first cell for jobs.
 pub(super) async fn of_cell(
     rest: &Data<RestState>,
     route: &Route,
@@ -32,9 +32,9 @@ pub(super) async fn of_cell(
 
 async fn find(rest: &RestState, route: &Route, request: &ServiceRequest) -> Result<CellId, HttpProblem> {
     let named = request.path().split('/').nth(2).and_then(|id| percent_decode(id).ok());
-    // Whoever answers refuses what is no id.
+    // Any cell refuses an invalid id.
     let Some(device) = named.and_then(|id| TwinId::new(&id).ok()) else { return Ok(FIRST_CELL) };
-    // With a condition it changes a device that there is.
+    // With `If-Match`, the request updates an existing device.
     let registers = route.cell == CellOf::NewTwin && !request.headers().contains_key(IF_MATCH);
     if !registers {
         return rest.cluster.registry()?.cell_of_twin(&device).map_err(Into::into);

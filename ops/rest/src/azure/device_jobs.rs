@@ -1,4 +1,4 @@
-//! Rows of `devices.jobs`, as Azure IoT Hub has them: one for each device of each job.
+//! Rows of `devices.jobs` in Azure IoT Hub's format: one for each device of each job.
 
 use twin_changes::{ChangeView, DeviceOutcome};
 use twin_core::ids::TwinId;
@@ -11,7 +11,7 @@ use crate::RestState;
 use crate::request::problem::HttpProblem;
 use crate::routes::twins::queries::unanswered;
 
-/// Answers a question of `devices.jobs`, over all cells.
+/// Runs a query of `devices.jobs`, over all cells.
 pub(crate) async fn ask_device_jobs(rest: &RestState, ask: &QueryRequest) -> Result<QueryPage, HttpProblem> {
     if ask.question.is_ordered() {
         return Err(HttpProblem::bad_request(
@@ -29,7 +29,7 @@ pub(crate) async fn ask_device_jobs(rest: &RestState, ask: &QueryRequest) -> Res
     Ok(QueryPage { rows, next: page.next })
 }
 
-/// A device's part in a job. The times are the job's: none are kept for each device.
+/// The row of one device in a job. The times are the job's, since none are stored per device.
 fn row(job: &ChangeView, twin: &TwinId, outcome: DeviceOutcome, is_azure_form: bool) -> Members {
     let status = outcome.job_status(job, is_azure_form);
     let (response, error) = match outcome {
@@ -57,7 +57,7 @@ fn row(job: &ChangeView, twin: &TwinId, outcome: DeviceOutcome, is_azure_form: b
     ])
 }
 
-/// An object of those members that have a value.
+/// Builds an object from the members that are `Some`.
 fn members<const N: usize>(given: [(&str, Option<Value>); N]) -> Members {
     given.into_iter().filter_map(|(name, value)| Some((name.into(), value?))).collect()
 }

@@ -1,4 +1,5 @@
-//! `GET /devices`: some of the registry's devices. As at a hub there is no next page: queries list whole fleets.
+//! `GET /devices`: lists up to one page of the registry's devices. As in Azure IoT Hub there is no next page; queries
+//! list whole fleets.
 
 use actix_web::web::Data;
 use actix_web::{HttpRequest, HttpResponse};
@@ -15,9 +16,9 @@ use crate::request::query::QueryParameters;
 use crate::response_memory::{answer_slot, counted_response};
 use crate::routing::forward::{CellRequest, unavailable};
 
-/// Lists up to `top` devices, with their keys where the policy may register devices.
+/// Lists up to `top` devices, with their keys if the policy may register devices.
 pub(super) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
-    // A hub takes a number outside this range for the maximum.
+    // Azure IoT Hub treats a number outside the valid range as the maximum.
     let top = QueryParameters::read(&request, &["top"])?.number("top", 0..=u64::MAX)?;
     let top = top.filter(|top| (1..=PAGE_LIMIT_MAX).contains(top)).unwrap_or(PAGE_LIMIT_MAX) as usize;
     let _slot = answer_slot(&rest, (!rest.is_for_all_cells).then(|| rest.cluster.id()), false).await?;
@@ -33,7 +34,7 @@ async fn list_cell(request: &HttpRequest, rest: &RestState, top: usize) -> Resul
     let shows_keys = audit_keys(request, rest, "GET /devices").await?;
     let mut devices = Vec::new();
     let mut after = None;
-    // A page of large twins ends early.
+    // Several pages may be needed, since a page of large twins ends early.
     loop {
         let page = rest.cluster.list_twins(TwinQuery { site: None, after, limit: top - devices.len() }).await?;
         for twin in &page.twins {

@@ -1,4 +1,4 @@
-//! `/devices/{id}`: devices as Azure registers them. Such a device is a twin with a key.
+//! `/devices/{id}`: device identities as in Azure's registry. Here such a device is a twin with credentials.
 
 use actix_web::http::StatusCode;
 use actix_web::http::header::{CACHE_CONTROL, HeaderValue};
@@ -52,7 +52,7 @@ fn etag(rest: &RestState, document: &TwinDocument) -> Result<String, HttpProblem
     let Some(master_key) = rest.cluster.registry()?.device_master_key()?.filter(|_| has_own) else {
         return Ok(life.to_string());
     };
-    // Signed, so that it gives nothing away of the keys.
+    // Use an HMAC, so that the etag reveals nothing about the keys.
     let mut mark = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, &master_key));
     mark.update(&[u8::from(is_disabled)]);
     for part in std::iter::once(kind).chain(own.iter().map(Vec::as_slice)) {
@@ -63,7 +63,7 @@ fn etag(rest: &RestState, document: &TwinDocument) -> Result<String, HttpProblem
     Ok(format!("{life}-{mark:016x}"))
 }
 
-/// Shows a device, with its key where the policy may register devices.
+/// Returns a device, with its keys if the policy may register devices.
 pub(super) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let (document, _) = document_of(&rest, &twin_id(&request)?, TwinCommand::Read, 0).await?;
@@ -71,7 +71,8 @@ pub(super) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
     answer_identity(&rest, &document, shows_keys)
 }
 
-/// Returns whether the request's policy may see keys, after writing to the audit log that `route` shows them.
+/// Returns whether the request's policy may see keys. If it may, first records in the audit log that `route` returns
+/// them.
 pub(super) async fn audit_keys(request: &HttpRequest, rest: &RestState, route: &str) -> Result<bool, HttpProblem> {
     let AzureAccessPolicy { name, sees_keys, .. } = policy(request)?;
     if sees_keys {
@@ -93,7 +94,8 @@ pub(super) fn policy(request: &HttpRequest) -> Result<AzureAccessPolicy, HttpPro
         .ok_or_else(|| HttpProblem::internal("the request is not signed with a shared access policy"))
 }
 
-/// Registers a device. With `If-Match` it is one that is registered. What it is given lets it in from then on, and nothing else.
+/// Registers a device or, with `If-Match`, updates a registered one. Credentials in the request replace the device's
+/// previous ones.
 pub(super) async fn put(
     request: HttpRequest,
     payload: Payload,
@@ -120,7 +122,8 @@ pub(super) async fn put(
     let (document, _) = document_of(&rest, &device, TwinCommand::Read, 0).await?;
     let present = rest.cluster.mqtt_devices()?.device_credentials(&device)?;
     if !added.is_new {
-        // An answer may have been lost, or the device may be one that was registered without credentials and is not used yet.
+        // An existing device is no conflict if the request has credentials, and either the device has the same ones (a
+        // retry after a lost response) or it has none and was never attached.
         let is_unused = present == DeviceCredentials::default() && document.attachment == AttachmentNo::default();
         if credentials == DeviceCredentials::default() || present != credentials && !is_unused {
             let detail = format!("device {device} is already registered; send If-Match to update it");
@@ -162,7 +165,7 @@ pub(super) async fn delete(request: HttpRequest, rest: Data<RestState>) -> Resul
     Ok(HttpResponse::NoContent().finish())
 }
 
-/// Deletes a device with its twin, if the device's etag is as `asked`.
+/// Deletes a device with its twin, if the device's etag matches `asked`.
 pub(super) async fn deregister(
     rest: &RestState,
     request: &HttpRequest,
@@ -172,14 +175,14 @@ pub(super) async fn deregister(
     for _ in 0..DELETE_ATTEMPTS_MAX {
         let (document, _) = document_of(rest, device, TwinCommand::Read, 0).await?;
         must_match(rest, &document, asked)?;
-        // Another life of the same id has other etags.
+        // A recreated twin has different etags, so this cannot delete a later incarnation.
         let precondition = Precondition::AnyOf(vec![document.steering_etag.clone()]);
         match rest
             .cluster
             .call(device, TwinCommand::Deregister { precondition }.by(author(request)), REQUEST_BYTES)
             .await
         {
-            // The twin has changed since it was read, which is nothing to the device.
+            // The twin has changed since it was read, which does not affect the device's etag. Retry.
             Err(Refusal::PreconditionFailed { .. }) => {}
             deleted => return deleted.map(drop).map_err(Into::into),
         }
@@ -203,13 +206,13 @@ fn answer_identity(rest: &RestState, document: &TwinDocument, shows_keys: bool) 
     answer_json(StatusCode::OK, &identity(rest, document, shows_keys)?).map(uncached)
 }
 
-/// Keeps caches from storing an answer that may have keys.
+/// Keeps caches from storing a response that may contain keys.
 pub(super) fn uncached(mut answer: HttpResponse) -> HttpResponse {
     answer.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     answer
 }
 
-/// The device as Azure shows it.
+/// The device's identity in Azure's format.
 pub(super) fn identity(
     rest: &RestState,
     document: &TwinDocument,
@@ -217,7 +220,7 @@ pub(super) fn identity(
 ) -> Result<serde_json::Value, HttpProblem> {
     let DeviceCredentials { proof, is_disabled } = rest.cluster.mqtt_devices()?.device_credentials(&document.id)?;
     let master_key = rest.cluster.mqtt_devices()?.master_key_of_site(&document.site, &gateway_name()?, PRODUCT_KEY)?;
-    // None: it has none, as one behind a gateway.
+    // `None` if the device has no keys, like a device behind a gateway.
     let keys = master_key.map(|key| in_both_places(MasterKey::new(&key).keys_of(&document.id, &proof)));
     let key = |at: usize| keys.as_ref()?.get(at).filter(|_| shows_keys).map(DeviceKey::to_base64);
     let connected = rest.cluster.is_connected(document);
@@ -227,7 +230,7 @@ pub(super) fn identity(
         "etag": etag(rest, document)?,
         "status": authentication::status(is_disabled),
         "statusReason": document.status_reason,
-        // Neither time is kept, but the SDK for Java cannot update a device that it has read without them.
+        // Neither time is stored, but the SDK for Java cannot update a device that it has read without them.
         "statusUpdatedTime": NEVER,
         "connectionStateUpdatedTime": NEVER,
         "connectionState": if connected && !is_declared_offline(document) { "Connected" } else { "Disconnected" },
@@ -242,16 +245,17 @@ pub(super) fn identity(
     }))
 }
 
-/// The variable parts of a PUT of a device.
+/// The fields that a PUT of a device can set.
 pub(super) struct DevicePutFields {
-    /// `None`: as it is.
+    /// `None` leaves the authentication unchanged.
     authentication: Option<DeviceAuthentication>,
     is_disabled: Option<bool>,
-    /// Why, in words.
+    /// The reason for the status, as free text.
     status_reason: Option<String>,
 }
 
-/// The members of an object. What it does not know among them a hub passes over.
+/// Returns the members of a value that must be an object. Unknown members are allowed, since Azure IoT Hub ignores
+/// them.
 pub(super) fn object(path: &Path, value: Value, what: &str) -> Result<Members, HttpProblem> {
     match value {
         Value::Object(members) => Ok(members),
@@ -260,7 +264,7 @@ pub(super) fn object(path: &Path, value: Value, what: &str) -> Result<Members, H
 }
 
 impl DevicePutFields {
-    /// Reads a device's fields, and refuses what would not be kept.
+    /// Parses a device's fields, and refuses values that could not be stored.
     pub(super) fn read(device: &TwinId, mut given: Members) -> Result<Self, HttpProblem> {
         if given.get("deviceId").and_then(Value::as_str).is_some_and(|id| id != device.as_str()) {
             let detail = format!("deviceId in the body does not match device {device} in the URL");
@@ -289,7 +293,7 @@ impl DevicePutFields {
         Ok(Self { authentication, is_disabled, status_reason })
     }
 
-    /// Keeps the reason for the status, and shows the device.
+    /// Stores the status reason, and responds with the device's identity.
     async fn registered(self, rest: &RestState, mut document: Box<TwinDocument>) -> Result<HttpResponse, HttpProblem> {
         self.store_status_reason(rest, &document.id, &document.status_reason).await?;
         if let Some(reason) = self.status_reason {
@@ -318,7 +322,8 @@ impl DevicePutFields {
         rest: &RestState,
         device: &TwinId,
     ) -> Result<DeviceCredentials, HttpProblem> {
-        // The device may have had a twin before. Its keys are replaced then, and a lock-out ends only where the request says so.
+        // The device may have had a twin before. Its keys are then replaced, but a disabled device stays disabled
+        // unless the request enables it.
         let was_disabled = rest.cluster.mqtt_devices()?.device_credentials(device)?.is_disabled;
         Ok(DeviceCredentials {
             is_disabled: self.is_disabled.unwrap_or(was_disabled),
@@ -342,11 +347,11 @@ impl DevicePutFields {
     fn in_place_of(&self, present: &DeviceCredentials, keys: Vec<DeviceKey>) -> Result<DeviceCredentials, HttpProblem> {
         let proof = match &self.authentication {
             None => present.proof.clone(),
-            // Keys are to be made, where it has none.
+            // Empty keys ask the service to generate some, so a device that already has keys keeps them.
             Some(DeviceAuthentication::Sas(given)) if given.is_empty() && !present.proof.is_certificate() => {
                 present.proof.clone()
             }
-            // Sent back as they were shown.
+            // The client sent back the keys that it had read, so nothing changes.
             Some(DeviceAuthentication::Sas(given))
                 if !given.is_empty() && in_both_places(given.clone()) == in_both_places(keys) =>
             {

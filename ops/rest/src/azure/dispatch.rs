@@ -1,7 +1,8 @@
 //! Routes requests of Azure's SDKs to their handlers.
 //!
-//! A standby sends a request on as it came, and the active node does the rest, the token's signature included. Only whether the token was
-//! made for this service is looked at by the node that the client chose: it alone knows by which names it is reached.
+//! A standby forwards a request unchanged, and the active node does the rest, including the check of the token's
+//! signature. Only the token's host is checked by the node that the client connected to, since only that node knows its
+//! own names.
 
 use std::collections::BTreeSet;
 use std::future::{Ready, ready};
@@ -31,12 +32,13 @@ use crate::routing::table::{RouteTable, RoutedPath};
 /// The query parameter that every request carries, and that is ignored.
 const API_VERSION: &str = "api-version=";
 const OVERRIDE: HeaderName = HeaderName::from_static("x-http-method-override");
-/// Query parameter that the handlers of the admin REST are given for changes of twins.
+/// Query parameter that is added to writes of twins, so that the admin API's handlers set desired values again even if
+/// they are unchanged.
 const SET_AGAIN: &str = "again=true";
 
 static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(super::routes::routes);
 
-/// Makes each worker its [`AzureRouter`].
+/// Creates an [`AzureRouter`] for each worker.
 pub(crate) struct AzureRouterFactory(Data<RestState>);
 
 /// The routes of a worker.
@@ -100,7 +102,7 @@ async fn answer(rest: &Data<RestState>, place: Option<&RoutedPath>, mut request:
         let problem = HttpProblem::new(StatusCode::NOT_FOUND, "not-served", detail);
         return request.error_response(problem);
     }
-    // The route is matched before the token, which for a device's or AWS's route is not one that this port knows.
+    // Recognise device and AWS routes before authentication, since this port would not accept their tokens.
     if let Some(detail) = device_route(request.path()) {
         return request.error_response(HttpProblem::new(StatusCode::NOT_FOUND, "not-served", detail));
     }
@@ -114,7 +116,7 @@ async fn answer(rest: &Data<RestState>, place: Option<&RoutedPath>, mut request:
         return request.error_response(problem);
     }
     let route = place.map(|place| place.route_or_first(request.method()));
-    // Where there are several cells, each has its own active node.
+    // With several cells, each has its own active node.
     let of_its_cell;
     let mut leads = rest;
     if let Some(route) = route.filter(|_| rest.cluster.has_further_cells()) {
@@ -125,13 +127,13 @@ async fn answer(rest: &Data<RestState>, place: Option<&RoutedPath>, mut request:
         leads = &of_its_cell;
     }
     if leads.nodes.active() != ActiveNode::Here {
-        // The active node would take it for one of the admin REST.
+        // Do not forward an unknown path: the active node could take it for a request to the admin API.
         if place.is_none() {
             let problem = not_found(&request);
             return request.error_response(problem);
         }
         if let Some(answer) = Box::pin(forward(leads, route, &mut request)).await {
-            // Not by `into_response`, which forgets the problem that an answer was made of.
+            // Avoid `into_response`, which drops the error that the response was built from.
             return ServiceResponse::new(request.into_parts().0, answer);
         }
     }
@@ -152,19 +154,19 @@ async fn answer(rest: &Data<RestState>, place: Option<&RoutedPath>, mut request:
     }
 }
 
-/// The address that the handlers of the admin REST read: below [`API`], and without the version of Azure's.
+/// Rewrites the URI for the admin API's handlers: below [`API`], and without Azure's `api-version`.
 fn in_our_form(request: &ServiceRequest) -> Result<Uri, HttpProblem> {
     let given = request.query_string().split('&').filter(|pair| !pair.is_empty() && !pair.starts_with(API_VERSION));
     let path = request.uri().path();
-    // A hub sends and counts what is desired again.
+    // Azure IoT Hub sends desired values again, with a new version, even if they are unchanged.
     let is_change = path.starts_with("/twins/") && matches!(*request.method(), Method::PATCH | Method::PUT);
     let query = given.chain(is_change.then_some(SET_AGAIN)).collect::<Vec<_>>().join("&");
     let target = if query.is_empty() { format!("{API}{path}") } else { format!("{API}{path}?{query}") };
     target.parse().map_err(|error| HttpProblem::bad_request("bad-address", format!("invalid request URL: {error}")))
 }
 
-/// Names the other Azure service to which a path belongs, if any. Programs that begin with it hear its name before their token is looked at,
-/// which was made for that service.
+/// Names the other Azure service to which a path belongs, if any. The error for such a path precedes authentication,
+/// because the client's token is for that other service.
 fn other_service(path: &str) -> Option<&'static str> {
     let names = path.split('/').skip(1).collect::<Vec<_>>();
     let is_provisioning = match &names[..] {
@@ -175,7 +177,7 @@ fn other_service(path: &str) -> Option<&'static str> {
     is_provisioning.then_some("Azure's Device Provisioning Service")
 }
 
-/// Says what to use in place of a route for devices, or of AWS's.
+/// Returns the error detail for an unsupported device route or AWS route, which says what to use instead.
 fn device_route(path: &str) -> Option<&'static str> {
     match &path.split('/').skip(1).collect::<Vec<_>>()[..] {
         ["devices", _, "messages", ..] => {

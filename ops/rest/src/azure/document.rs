@@ -1,5 +1,5 @@
-//! Twins as Azure IoT Hub shows them: those of the admin REST, with how the device signs in, and with short versions, since some of its SDKs
-//! read them as integers of 32 bits.
+//! Twins in Azure IoT Hub's format: the admin API's format plus the device's authentication, and with short versions,
+//! since some of Azure's SDKs parse them as 32-bit integers.
 
 use actix_web::HttpResponse;
 use actix_web::body::{BoxBody, MessageBody as _};
@@ -21,12 +21,12 @@ use crate::request::problem::HttpProblem;
 use crate::routes::twins::documents::document_of;
 use crate::routing::authentication;
 
-/// A time that never was, as a hub writes it. Some SDKs read no null there.
+/// Azure IoT Hub's timestamp for "never". Some SDKs do not accept null in its place.
 pub(super) const NEVER: &str = "0001-01-01T00:00:00Z";
 
-/// Members that a hub shows of a device and our own form does not.
+/// Members of a twin in Azure's format that the admin API's format lacks.
 pub(super) struct AzureDeviceFields<'a> {
-    /// The model that the device says it is.
+    /// The model id that the device has announced.
     pub(super) model_id: &'a str,
     /// Why the back office enabled or disabled the device.
     pub(super) status_reason: &'a str,
@@ -38,18 +38,18 @@ impl<'a> AzureDeviceFields<'a> {
     }
 }
 
-/// The twin.
+/// Converts a twin's document to Azure's format.
 pub(super) fn shown(rest: &RestState, document: &TwinDocument) -> Result<Value, HttpProblem> {
     let twin = TwinBody::new(document, rest.cluster.is_connected(document));
     in_azures_form(rest, AzureDeviceFields::of(document), serde_json::to_value(twin).map_err(unreadable)?)
 }
 
-/// A twin in our form, as JSON.
+/// Converts a twin from the admin API's JSON to Azure's format.
 pub(super) fn shown_view(rest: &RestState, notes: AzureDeviceFields<'_>, twin: &[u8]) -> Result<Value, HttpProblem> {
     in_azures_form(rest, notes, serde_json::from_slice(twin).map_err(unreadable)?)
 }
 
-/// The answer to a change, which has the twin in our form.
+/// Converts the twin in the admin API's response to a write to Azure's format, and updates the ETag header.
 pub(super) async fn answered(rest: &RestState, answer: HttpResponse) -> Result<HttpResponse, HttpProblem> {
     let (mut answer, body) = answer.into_parts();
     let bytes = body.try_into_bytes().map_err(|_| unreadable("the response body is incomplete"))?;
@@ -63,7 +63,7 @@ pub(super) async fn answered(rest: &RestState, answer: HttpResponse) -> Result<H
     Ok(answer.set_body(BoxBody::new(bytes)))
 }
 
-/// The certificates that let a device in, as Azure names them. Of one that is known by its key there is no thumbprint.
+/// A device's certificate thumbprints in Azure's format. They are null unless the device was registered by thumbprint.
 pub(super) fn thumbprints(proof: &AuthenticationMethod) -> Value {
     let thumbprint = |at: usize| match proof {
         AuthenticationMethod::Thumbprints(thumbprints) => {
@@ -74,7 +74,7 @@ pub(super) fn thumbprints(proof: &AuthenticationMethod) -> Value {
     json!({ "primaryThumbprint": thumbprint(0), "secondaryThumbprint": thumbprint(1) })
 }
 
-/// `notes`: of the same twin, maybe as it is later.
+/// Converts a twin from the admin API's format to Azure's. `notes` are of the same twin, but may have been read later.
 fn in_azures_form(rest: &RestState, notes: AzureDeviceFields<'_>, mut twin: Value) -> Result<Value, HttpProblem> {
     let text = |name: &str| twin[name].as_str().unwrap_or_default();
     let id = TwinId::new(text("deviceId")).map_err(unreadable)?;
@@ -103,7 +103,7 @@ fn shorten(version: &mut Value) {
     }
 }
 
-/// Shortens all versions in a document. No property of a device has a name with a `$`.
+/// Shortens all versions in a document. No property is affected, since property names cannot contain `$`.
 fn shorten_all(value: &mut Value) {
     for (name, member) in value.as_object_mut().into_iter().flatten() {
         match name.as_str() {

@@ -1,6 +1,7 @@
-//! The body that schedules one of Azure's jobs, as the plan of a change of one wave.
+//! Converts the body that schedules an Azure job into the plan of a change with one wave.
 //!
-//! A hub passes over members that it does not know, and takes those that are null for unset. A method's payload is kept as it was written.
+//! As in Azure IoT Hub, unknown members are ignored, and null members count as absent. A method's payload is kept
+//! verbatim.
 
 use std::time::Duration;
 
@@ -67,7 +68,7 @@ pub(super) fn read(id: &ChangeId, body: &[u8]) -> Result<ChangePlan, HttpProblem
             return Err(HttpProblem::rule("bad-number", "/maxExecutionTimeInSeconds", detail));
         }
     };
-    // Completed once every twin has the patch: a job does not wait for devices to follow.
+    // The job completes once every twin has the patch; it does not wait for devices to apply it.
     let rule = WaveAdvanceRule { next_applied: None, halt_rejected: None, at_least: 1, settle_ms: 0 };
     let job = Some(AzureJobFields { condition, execution_max_ms, ..job });
     Ok(ChangePlan {
@@ -120,7 +121,7 @@ fn patches(twin: Option<Value>) -> Result<(Option<Value>, Option<Value>), HttpPr
     }
 }
 
-/// Reads a job's method, and adds to `job` what other changes' methods lack.
+/// Parses a job's method, and stores the settings that `ChangeMethod` has no field for in `job`.
 fn read_method(
     method: Option<Value>,
     written: &Payload,
@@ -145,7 +146,7 @@ fn read_method(
     Ok(ChangeMethod { name, payload, timeout_ms })
 }
 
-/// The members of an object that are set.
+/// Returns the members of an object, without those that are null.
 fn object(given: Option<Value>, pointer: &str) -> Result<Members, HttpProblem> {
     let Some(Value::Object(mut members)) = given else {
         let what = pointer.rsplit('/').next().filter(|name| !name.is_empty()).unwrap_or("a job");

@@ -1,4 +1,4 @@
-//! `/jobs/v2`: Azure's scheduled jobs, which are changes of one wave.
+//! `/jobs/v2`: Azure's scheduled jobs, implemented as changes with one wave.
 
 use actix_web::http::StatusCode;
 use actix_web::http::header::HeaderValue;
@@ -21,7 +21,7 @@ use crate::request::query::QueryParameters;
 use crate::request::segments::job_id;
 use crate::routing::caller::Caller;
 
-/// Schedules a job. Sent again it changes nothing.
+/// Schedules a job. Repeating the request has no effect.
 pub(super) async fn put(
     request: HttpRequest,
     payload: Payload,
@@ -34,14 +34,14 @@ pub(super) async fn put(
     let by = by.ok_or_else(|| HttpProblem::internal("the request is not signed with a shared access policy"))?;
     let (job, _) = rest.cluster.changes()?.start(&id, plan, &by).await?;
     let mut body = shown(&job);
-    // A hub accepts a job as `queued`, and shows it as `scheduled` only afterwards.
+    // Azure IoT Hub reports a new job as `queued`, and as `scheduled` only in later reads.
     if job.state == ChangeState::Scheduled {
         body["status"] = "queued".into();
     }
     answer(StatusCode::OK, &body)
 }
 
-/// Shows a job with the numbers of its devices.
+/// Returns a job with its device statistics.
 pub(super) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let job = find(&rest, &job_id(&request)?).await?;
@@ -50,14 +50,14 @@ pub(super) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<H
     answer(StatusCode::OK, &body)
 }
 
-/// Ends a job where it is.
+/// Cancels a job, without undoing what it has done.
 pub(super) async fn cancel(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let job = find(&rest, &job_id(&request)?).await?;
     answer(StatusCode::OK, &shown(&rest.cluster.changes()?.cancel(&job.id).await?))
 }
 
-/// Lists jobs in the order of their ids, maybe of one type or status.
+/// Lists jobs sorted by id, optionally filtered by type or status.
 pub(super) async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let query = QueryParameters::read(&request, &["jobType", "jobStatus", "pageSize", "continuationToken"])?;
     let page_size = query.number("pageSize", 1..=u64::MAX)?;
@@ -83,7 +83,7 @@ pub(super) async fn list_transfers(request: HttpRequest) -> Result<HttpResponse,
     answer(StatusCode::OK, &json!([]))
 }
 
-/// The change of this id, if it is a job.
+/// Returns the change with this id, or 404 unless it is an Azure job.
 async fn find(rest: &RestState, id: &ChangeId) -> Result<ChangeView, HttpProblem> {
     match rest.cluster.changes()?.get(id).await {
         Ok(change) if change.plan.job.is_some() => Ok(change),
@@ -106,7 +106,7 @@ fn status(job: &ChangeView) -> &'static str {
     }
 }
 
-/// A job as a hub shows it.
+/// A job in Azure IoT Hub's format.
 fn shown(job: &ChangeView) -> Value {
     let plan = &job.plan;
     let mut body = json!({
@@ -144,8 +144,8 @@ fn shown(job: &ChangeView) -> Value {
     body
 }
 
-/// Counts a job's devices by their progress. One has succeeded once its twin has the patch, or it has answered the call with
-/// whatever status.
+/// Counts a job's devices by their progress. A device has succeeded once its twin has the patch, or once it has
+/// answered the call with any status.
 fn statistics(job: &ChangeView, tally: &ChangeTwinCounts) -> Value {
     let running = if job.plan.method.is_some() { tally.pending } else { 0 };
     let failed = tally.failed + tally.unknown + tally.unfit + tally.gone;

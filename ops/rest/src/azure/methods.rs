@@ -22,7 +22,8 @@ use crate::request::segments::{parse_method, twin_id};
 use crate::routes::twins::methods::{call_device, seconds};
 use crate::routes::twins::wait::follow;
 
-/// Calls a method of the device. Where this is not connected, it is waited for as long as the caller says: not at all, unless it does.
+/// Calls a method of the device. If the device is not connected, waits for it up to `connectTimeoutInSeconds`, which
+/// defaults to zero.
 pub(super) async fn call(
     request: HttpRequest,
     payload: Payload,
@@ -30,7 +31,7 @@ pub(super) async fn call(
 ) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let twin = twin_id(&request)?;
-    // What it does not know a hub passes over.
+    // Unknown members are ignored, as in Azure IoT Hub.
     let (mut given, payload) = split(&read_text(&request, payload, AcceptedContentType::Json).await?)?;
     let method = match given.remove("methodName") {
         Some(Value::String(name)) => parse_method(name.into()).map_err(|problem| problem.at("/methodName"))?,
@@ -52,21 +53,21 @@ pub(super) async fn call(
         return call_device(&request, &rest, &twin, call).await;
     }
     let until = Instant::now() + connects_within;
-    // Before the first call: a device that connects behind it is not missed.
+    // Follow the twin before the first attempt, so that a device that connects right after it is not missed.
     let mut follower = follow(&rest, &twin)?;
     loop {
         let mut calling = pin!(call_device(&request, &rest, &twin, call.clone()));
         let answer = tokio::select! {
             answer = &mut calling => answer,
             () = sent.cancelled() => {
-                // The device may take an hour to answer.
+                // The call was sent. Release the follower, since the device may take an hour to answer.
                 drop((call, follower));
                 return calling.await;
             }
         };
         match answer {
             Err(problem) if problem.code() == "not-connected" && Instant::now() < until => {
-                // It may be served some time after its twin shows that it is there.
+                // Also poll, because a device may become callable some time after its twin shows it as connected.
                 let look = until.min(Instant::now() + CONNECT_LOOK_INTERVAL);
                 let _late = timeout_at(look, follower.stirred()).await;
             }

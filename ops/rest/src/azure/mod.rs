@@ -1,9 +1,11 @@
-//! Azure IoT Hub's service REST, for back offices that use Azure's SDKs: devices, twins, methods, scheduled jobs, and the query for all twins.
+//! Azure IoT Hub's service REST API, for back offices that use Azure's SDKs: devices, twins, methods, scheduled jobs
+//! and queries.
 //!
-//! It has a port of its own, which MQTT shares. [`dispatch`] turns a request into one of the admin REST, so that the same handlers, guard
-//! and limits are behind it, and [`problem`] writes what they refuse as Azure does. [`policy`] checks who asks.
+//! The API has a separate port, which it shares with MQTT. [`dispatch`] rewrites a request for the admin API, so that
+//! the same handlers, guard and limits apply, and [`problem`] converts their errors to Azure's format. [`policy`]
+//! authenticates the caller.
 //!
-//! **Invariant:** nothing but the routes of [`dispatch`] is reached by this port.
+//! **Invariant:** only the routes of [`dispatch`] are reachable through this port.
 
 mod bulk;
 mod cells;

@@ -1,4 +1,4 @@
-//! The policy that a request is signed by, which stands in the place of an admin token.
+//! Authenticates a request by the shared access policy that signed it, which takes the place of an admin token.
 
 use actix_web::dev::ServiceRequest;
 use actix_web::http::{StatusCode, header};
@@ -50,7 +50,8 @@ fn tell(rest: &RestState, request: &ServiceRequest, event: SecurityEventKind, de
     });
 }
 
-/// Was the token made for one of this node's names? One that was made for another service is of no use here.
+/// Checks that the token was issued for one of this node's host names, so that a token for another service cannot be
+/// used here.
 pub(super) fn made_for_this(rest: &RestState, request: &ServiceRequest) -> Result<(), HttpProblem> {
     let token = token(request)?;
     let host = token.resource();
@@ -62,7 +63,7 @@ pub(super) fn made_for_this(rest: &RestState, request: &ServiceRequest) -> Resul
     Err(unauthorized(why))
 }
 
-/// Is the given host this name, with or without a port?
+/// Whether `given` is the host `name`, with or without a port.
 fn is_host(given: &str, name: &str) -> bool {
     let port = given.len().checked_sub(name.len()).and_then(|_| given.get(name.len()..));
     given.get(..name.len()).is_some_and(|host| host.eq_ignore_ascii_case(name))

@@ -1,4 +1,4 @@
-//! Refusals in Azure IoT Hub's form: a number and a name that its SDKs know, and our own message.
+//! Errors in Azure IoT Hub's format: a number and a name that its SDKs know, with this service's message.
 
 use actix_web::HttpResponse;
 use actix_web::body::BoxBody;
@@ -12,7 +12,7 @@ use crate::request::problem::HttpProblem;
 
 pub(super) const ERROR_CODE: HeaderName = HeaderName::from_static("iothub-errorcode");
 
-/// The answer, with a problem in Azure's form.
+/// Rewrites an error response in Azure's format. Other responses are unchanged.
 pub(super) fn in_azures_form(response: ServiceResponse) -> ServiceResponse {
     let error = response.response().error();
     match error.and_then(|error| error.as_error::<HttpProblem>()).cloned() {
@@ -21,7 +21,7 @@ pub(super) fn in_azures_form(response: ServiceResponse) -> ServiceResponse {
     }
 }
 
-/// The number begins with the status.
+/// Azure's error number and name for a problem. The number's first three digits are the HTTP status.
 pub(super) fn code(problem: &HttpProblem) -> (u32, &'static str) {
     match (problem.code(), problem.status().as_u16()) {
         ("not-connected", _) => (404_103, "DeviceNotOnline"),
@@ -37,14 +37,14 @@ pub(super) fn code(problem: &HttpProblem) -> (u32, &'static str) {
         (_, 504) => (504_101, "GatewayTimeout"),
         (_, 500..) => (500_001, "ServerError"),
         (_, 400 | 422) => (400_004, "ArgumentInvalid"),
-        // An address, a method or a content type that is not served.
+        // An unsupported path, method or content type.
         (_, status) => (u32::from(status) * 1000, "InvalidOperation"),
     }
 }
 
 fn answer(problem: &HttpProblem) -> HttpResponse {
     let (number, name) = code(problem);
-    // What else it says of itself, such as when to come again, stays.
+    // Start from the problem's own response, to keep headers such as `Retry-After`.
     let mut response = problem.response();
     *response.status_mut() = StatusCode::from_u16((number / 1000) as u16).unwrap_or(problem.status());
     let headers = response.headers_mut();
@@ -52,11 +52,12 @@ fn answer(problem: &HttpProblem) -> HttpResponse {
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(JSON));
     headers.insert(ERROR_CODE, HeaderValue::from_static(name));
     let detail = problem.detail();
-    // A hub has two forms, and its SDKs look for the number of what became of a method and for the name of all else.
+    // Azure IoT Hub has two message formats. Its SDKs look for the number in a method call's failure, and for the name
+    // in all other errors.
     let message = if matches!(number, 404_103 | 504_101) {
         json!({ "errorCode": number, "message": detail }).to_string()
     } else {
-        // They read up to the next semicolon.
+        // The SDKs read the message up to the next semicolon.
         format!("ErrorCode:{name};{}", detail.replace(';', ","))
     };
     let body = json!({ "Message": message, "ExceptionMessage": problem.code() }).to_string();

@@ -1,4 +1,4 @@
-//! `/devices/query`: questions, as Azure's SDKs and tools send them.
+//! `/devices/query`: queries as Azure's SDKs and tools send them.
 
 use std::sync::Arc;
 
@@ -71,11 +71,11 @@ pub(super) async fn query(
     Ok(response)
 }
 
-/// Most items of the page that a request asks for.
+/// The page size that a request asks for, capped at the maximum.
 pub(super) fn page_limit(request: &HttpRequest) -> Result<u64, HttpProblem> {
     Ok(match text_of(request.headers(), &ITEMS_MAX)? {
         None => PAGE_LIMIT_DEFAULT,
-        // Tools ask for as many as they want in all, and take what comes.
+        // Tools ask for the total number of items that they want, and accept smaller pages.
         Some(text) => {
             let wrong = || {
                 let detail = format!("header {ITEMS_MAX} must be a positive integer, not {text:?}");

@@ -1,4 +1,5 @@
-//! `/twins/{id}`: what the admin REST does, with twins in Azure's form, which are made with their devices and never by a PUT.
+//! `/twins/{id}`: the admin API's twin operations, in Azure's format. Twins are created with their devices, never by a
+//! PUT here.
 
 use actix_web::http::StatusCode;
 use actix_web::http::header::IF_MATCH;
@@ -17,7 +18,7 @@ use crate::request::segments::twin_id;
 use crate::routes::twins::documents;
 use crate::routes::twins::documents::document_of;
 
-/// Shows a twin.
+/// Returns a twin.
 pub(super) async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     QueryParameters::read(&request, &[])?;
     let (document, _) = document_of(&rest, &twin_id(&request)?, TwinCommand::Read, 0).await?;
@@ -36,21 +37,22 @@ pub(super) async fn patch(
     answered(&rest, answer).await
 }
 
-/// Replaces `tags` and `desired` of a twin that there is.
+/// Replaces `tags` and `desired` of an existing twin.
 pub(super) async fn put(
     request: HttpRequest,
     payload: Payload,
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
     let any = is_for_any(&request);
-    // What there is not would be made otherwise.
+    // Check that the twin exists, since the admin API's PUT would create it.
     document_of(&rest, &twin_id(&request)?, TwinCommand::Read, 0).await?;
     let body = read(&request, payload, AcceptedContentType::Json).await?;
     let answer = documents::put_with(request, body, &rest).await.map_err(|problem| of_none(problem, any))?;
     answered(&rest, answer).await
 }
 
-/// Members of a twin that are read. The last two say of a document that it was read here.
+/// The members of a twin that are not ignored. `site` and `incarnation` show that the document was read from this
+/// service.
 const KNOWN: [&str; 7] = ["deviceId", "etag", "tags", "properties", "desired", "site", "incarnation"];
 
 async fn read(request: &HttpRequest, payload: Payload, accepts: AcceptedContentType) -> Result<JsonBody, HttpProblem> {
@@ -58,8 +60,8 @@ async fn read(request: &HttpRequest, payload: Payload, accepts: AcceptedContentT
     Ok(JsonBody { value: as_read_by_a_hub(value), bytes })
 }
 
-/// A hub passes over members that it does not know, and takes those that are null for unset: some SDKs send all that their classes have.
-/// The exception is `properties.desired`, where null removes all properties.
+/// Removes unknown and null members, as Azure IoT Hub does: some SDKs send every field of their classes. The exception
+/// is `properties.desired`, where null removes all properties.
 fn as_read_by_a_hub(mut value: Value) -> Value {
     if let Value::Object(members) = &mut value {
         members.retain(|name, member| KNOWN.contains(&&**name) && *member != Value::Null);
@@ -74,7 +76,8 @@ fn is_for_any(request: &HttpRequest) -> bool {
     request.headers().get(IF_MATCH).is_some_and(|given| given == "*")
 }
 
-/// `If-Match: *` fails only where there is no twin, and Azure says so.
+/// Turns a failed `If-Match: *` (`any`) into a 404, as Azure does: that condition fails only if the twin does not
+/// exist.
 fn of_none(problem: HttpProblem, any: bool) -> HttpProblem {
     if any && problem.code() == "precondition-failed" {
         return HttpProblem::new(StatusCode::NOT_FOUND, "twin-not-found", "device not found");

@@ -1,4 +1,4 @@
-//! A connection that has its place among the strangers, from before TLS on.
+//! A TCP connection that counts against the limit on unauthenticated connections, starting before the TLS handshake.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -13,7 +13,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::unauthenticated::AnonymousConnection;
 use crate::limits::BACKUP_UNREAD_TIMEOUT;
 
-/// The stream, and the stranger who came by it.
+/// A TCP stream with its entry among the unauthenticated connections. Reads and writes fail once the connection is
+/// evicted.
 #[derive(Debug)]
 pub(crate) struct TrackedStream {
     stream: TcpStream,
@@ -25,7 +26,7 @@ impl TrackedStream {
         Self { stream, stranger }
     }
 
-    /// The connection by itself, which is no stranger of the REST any more.
+    /// Returns the bare stream, which no longer counts as a connection of the REST server.
     pub(crate) fn into_stream(self) -> TcpStream {
         self.stream
     }
@@ -38,10 +39,10 @@ impl TrackedStream {
         self.stranger.clone()
     }
 
-    /// Resolves once it has sent something, which stays to be read. It is a stranger from now on.
+    /// Counts the connection as unauthenticated, and waits for its first byte without consuming it.
     ///
     /// # Errors
-    /// It has gone, or ended without a word.
+    /// The connection was evicted, failed, or was closed before it sent anything.
     pub(crate) async fn speaks(self) -> io::Result<Self> {
         self.stranger.is_heard(|| self.stream.peer_addr())?;
         let first = poll_fn(|cx| {
@@ -54,7 +55,8 @@ impl TrackedStream {
         }
     }
 
-    /// The stream, while it may stay.
+    /// Returns the stream, or an error if the connection was evicted. Extends the timeout for unread data when a backup
+    /// begins.
     fn stream(self: Pin<&mut Self>, cx: &Context<'_>) -> io::Result<Pin<&mut TcpStream>> {
         let Self { stream, stranger } = self.get_mut();
         stranger.may_stay(cx)?;
@@ -133,7 +135,7 @@ mod tests {
         let strangers = AnonymousConnections::default();
         let entered = strangers.enter(tokio::net::TcpStream::from_std(accepted).unwrap());
         let speaks = tokio::spawn(entered.speaks());
-        // It waits for its first byte, and is the oldest.
+        // Let the connection start waiting for its first byte, so that it is the oldest.
         tokio::task::yield_now().await;
         let crowd: Vec<_> = (0..STRANGERS_MAX).map(|_| strangers.stranger()).collect();
         for place in &crowd {

@@ -1,8 +1,8 @@
-//! Streams that standbys open are served like the listener's connections, on the
-//! REST's own thread, which has little else to do. So are those that come to the port that MQTT shares with Azure's back offices.
+//! Serves the streams that standbys open like the listener's connections, on the REST server's main thread, which has
+//! little else to do. Connections to the port that MQTT shares with Azure's API are served the same way.
 //!
-//! **Invariant:** whatever is held against an address (audit log, bounds of connections without a token) is held against the client's, not
-//! the standby's.
+//! **Invariant:** everything that is recorded or limited by address (the audit log, the limit on unauthenticated
+//! connections) uses the client's address, not the standby's.
 
 use std::io::{self, IoSlice};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -23,7 +23,7 @@ use super::unauthenticated::AnonymousConnection;
 use super::workers::HttpWorkers;
 use crate::limits::{FORWARDED_QUEUE_MAX, STOP_TIMEOUT};
 
-/// A stream, and the client who came by it: on whose behalf a standby opened it, or its own.
+/// A stream with its client's address. For a stream from a standby, this is the original client's address.
 pub(crate) struct ForwardedClientStream {
     stream: Box<dyn ByteStream>,
     client: Option<SocketAddr>,
@@ -33,7 +33,7 @@ pub(crate) struct ForwardedClientStream {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FromStandbyMarker;
 
-/// Gives streams that did not come to its listener to this node's REST. Cheap to clone.
+/// Hands this node's REST server streams that did not arrive at its listener. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct ForwardedStreams(mpsc::Sender<ForwardedClientStream>);
 
@@ -43,19 +43,19 @@ impl ForwardedStreams {
         (Self(sender), streams)
     }
 
-    /// Serves HTTP/1.1 over a stream, on behalf of a client at this address. Returns as soon as the REST will look
-    /// at it, and waits while it has too many to look at.
+    /// Serves HTTP/1.1 over a stream, on behalf of the client at the given address. Returns once the stream is queued,
+    /// and waits while the queue is full.
     ///
     /// # Errors
-    /// [`io::ErrorKind::NotConnected`]: the REST has stopped.
+    /// [`io::ErrorKind::NotConnected`]: the REST server has stopped.
     pub async fn serve(&self, stream: Box<dyn ByteStream>, client: Option<SocketAddr>) -> io::Result<()> {
         let sent = self.0.send(ForwardedClientStream { stream, client }).await;
         sent.map_err(|_| io::Error::new(io::ErrorKind::NotConnected, "the REST server has stopped"))
     }
 }
 
-/// Serves what comes, by standbys or from clients themselves, until the REST stops, and then waits for requests under way. To be run on a
-/// `LocalSet`.
+/// Serves the queued streams until the REST server stops, and then waits for requests in flight. The streams come from
+/// standbys if `BY_STANDBY`, otherwise directly from clients. Must run on a `LocalSet`.
 pub(crate) async fn serve<const BY_STANDBY: bool>(
     mut streams: mpsc::Receiver<ForwardedClientStream>,
     serves: ServiceKind,
@@ -64,7 +64,7 @@ pub(crate) async fn serve<const BY_STANDBY: bool>(
 ) {
     let strangers = serves.strangers();
     let connections = TaskTracker::new();
-    // A node by itself never needs it.
+    // Created lazily, since a single node may never need it.
     let mut service = None;
     loop {
         let ForwardedClientStream { stream, client } = tokio::select! {
@@ -90,7 +90,7 @@ pub(crate) async fn serve<const BY_STANDBY: bool>(
             }
         });
     }
-    // A client that comes now is answered at once.
+    // Close the queue, so that new streams fail at once instead of waiting.
     drop(streams);
     connections.close();
     let _cut = timeout(STOP_TIMEOUT, connections.wait()).await;
@@ -112,7 +112,7 @@ impl<const BY_STANDBY: bool> HttpConnection for ForwardedConnection<BY_STANDBY> 
 }
 
 impl<const BY_STANDBY: bool> ForwardedConnection<BY_STANDBY> {
-    /// The stream, while it may stay.
+    /// Returns the stream, or an error if the connection was evicted.
     fn stream(self: Pin<&mut Self>, cx: &Context<'_>) -> io::Result<Pin<&mut dyn ByteStream>> {
         let Self { stream, stranger, .. } = self.get_mut();
         stranger.may_stay(cx)?;
@@ -122,7 +122,7 @@ impl<const BY_STANDBY: bool> ForwardedConnection<BY_STANDBY> {
 
 impl<const BY_STANDBY: bool> AsyncRead for ForwardedConnection<BY_STANDBY> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        // Clients whose address nobody knows are held against each other.
+        // Clients with an unknown address all count as one source.
         let client = self.client.unwrap_or_else(|| (Ipv4Addr::UNSPECIFIED, 0).into());
         self.stranger.is_heard(|| Ok(client))?;
         self.stream(cx)?.poll_read(cx, buf)

@@ -1,4 +1,4 @@
-//! Connections of the REST: its threads and listeners, and clients that have shown no token yet.
+//! The REST server's connections: its threads and listeners, and the limit on unauthenticated connections.
 
 pub(crate) mod admitted;
 pub(crate) mod forwarded;

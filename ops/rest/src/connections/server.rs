@@ -1,4 +1,4 @@
-//! Runs the REST on threads of its own, so that nothing it does can hold up sessions, grains or the log.
+//! Runs the REST server on dedicated threads, so that it can never delay sessions, grains or the log.
 
 use std::future::ready;
 use std::io;
@@ -35,40 +35,40 @@ use crate::limits::{
 };
 use crate::{RestOptions, RestState};
 
-/// The running REST.
+/// The running REST server.
 #[derive(Debug)]
 pub struct RestServer {
     handle: ServerHandle,
     workers: HttpWorkers,
     forwarded: ForwardedStreams,
     azure: ForwardedStreams,
-    /// `None`: it was stopped.
+    /// `None` once the server has been stopped.
     thread: Option<JoinHandle<io::Result<()>>>,
 }
 
-/// A server that is dropped without a whole stop leaves no threads and no socket behind.
+/// Forces a stop if `stop` has not completed, so that no threads or sockets are leaked.
 impl Drop for RestServer {
     fn drop(&mut self) {
         if self.thread.is_some() {
-            // The call is enough; its end need not be waited for.
+            // The call itself triggers the stop; its future need not be awaited.
             drop(self.handle.stop(false));
         }
     }
 }
 
-/// TLS of the REST.
+/// The TLS settings of the REST server.
 #[derive(Clone)]
 pub struct RestTls {
     /// The server's configuration.
     pub config: Arc<rustls::ServerConfig>,
-    /// Gateways that come by TCP are handed over to them, where their port has the same number.
+    /// The gateway server, if its port has the same number. Gateways that connect over TCP are handed over to it.
     pub gateways: Option<Gateways>,
 }
 
 /// The service that answers requests.
 #[derive(Clone)]
 pub(crate) enum ServiceKind {
-    /// All of the REST.
+    /// The full REST API.
     Node(Data<RestState>),
     /// The API for Azure's back offices.
     Azure(Data<RestState>),
@@ -138,7 +138,7 @@ impl RestServer {
         }
     }
 
-    /// The threads that serve.
+    /// The server's worker threads.
     pub fn workers(&self) -> &HttpWorkers {
         &self.workers
     }
@@ -153,7 +153,7 @@ impl RestServer {
         &self.azure
     }
 
-    /// Accepts nothing more, lets requests in flight finish, ends its threads.
+    /// Stops accepting connections, lets requests in flight finish, and ends the server's threads.
     pub async fn stop(mut self) {
         self.handle.stop(true).await;
         let Some(thread) = self.thread.take() else { return };
@@ -172,9 +172,10 @@ async fn serve(
     workers: HttpWorkers,
     started: oneshot::Sender<ServerHandle>,
 ) -> io::Result<()> {
-    // Inherited by what is accepted. actix waits for ever for a client that reads nothing; the system does not.
+    // Accepted sockets inherit this timeout. Without it, actix would wait for ever for a client that does not read.
     socket2::SockRef::from(&listener).set_tcp_user_timeout(Some(serves.unread_timeout()))?;
-    // Once more, as the library's own queue of those to be accepted is short, and who finds it full asks again a second later.
+    // Listen again with a larger backlog. The standard library's is short, and a client that finds it full retries only
+    // after a second.
     socket2::SockRef::from(&listener).listen(BACKLOG)?;
     let builder = Server::build()
         .workers(WORKERS)
@@ -197,18 +198,19 @@ async fn serve(
         })?,
     }
     .run();
-    // Fails only if the caller has given up the start.
+    // Fails only if the caller has abandoned the start.
     let _ = started.send(server.handle());
     let forwarded = actix_web::rt::spawn(async { tokio::join!(forwarded, azure) });
     let served = server.await;
-    // A forced stop waits for nobody.
+    // Wait for forwarded requests only in a graceful stop.
     if is_stopping.notified().now_or_never().is_some() {
         let _ended = forwarded.await;
     }
     served
 }
 
-/// Like what actix-web's own server does for a plain listener, but that a connection [enters](super::admitted) first.
+/// Builds the HTTP service for connections without TLS. Like actix-web's own, except that each connection is
+/// [tracked](super::admitted) first.
 fn plain(
     serves: &ServiceKind,
     stopping: GracefulShutdownSignal,
@@ -222,8 +224,11 @@ fn plain(
     .and_then(http(serves.clone(), stopping))
 }
 
-/// Builds the HTTP service for connections over TLS. **Invariant:** a connection that does not end its handshake is a stranger like any
-/// other. Nothing of TLS is set up before it has sent something: most of a crowd never does, or has gone by the time it is accepted.
+/// Builds the HTTP service for connections over TLS.
+///
+/// **Invariant:** a connection that never completes its handshake counts as unauthenticated like any other. No TLS
+/// state is allocated before its first byte: in a flood, most connections send nothing, or are closed by the time they
+/// are accepted.
 fn over_tls(
     serves: &ServiceKind,
     stopping: GracefulShutdownSignal,
@@ -249,10 +254,10 @@ fn over_tls(
     .and_then(http(serves.clone(), stopping).map_err(TlsError::Service))
 }
 
-/// Agrees on TLS with a client.
+/// Performs the TLS handshake with a client.
 ///
 /// # Errors
-/// Also where it is a gateway, which is handed over.
+/// The handshake failed, or the client is a gateway, whose connection has been handed over to the gateway server.
 async fn agree(entered: TrackedStream, tls: RestTls) -> io::Result<TlsStream<TrackedStream>> {
     let hello = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), entered).await?;
     if let Some(gateways) = tls.gateways.filter(|_| is_for_gateways(&hello.client_hello())) {
@@ -265,7 +270,8 @@ async fn agree(entered: TrackedStream, tls: RestTls) -> io::Result<TlsStream<Tra
 
 /// A connection that HTTP is served on.
 pub(crate) trait HttpConnection: AsyncRead + AsyncWrite + Unpin + 'static {
-    /// A standby sends requests on by it. It closes its side only when the client is gone, so that ends what is under way.
+    /// Whether a standby forwards requests over this connection. A standby closes its sending side only when its client
+    /// has disconnected, so a half-close ends the request in flight.
     const IS_FORWARDED: bool = false;
 
     /// The client's entry among the unauthenticated connections.
@@ -284,7 +290,7 @@ impl HttpConnection for TlsStream<TrackedStream> {
     }
 }
 
-/// HTTP over a connection.
+/// Builds the service that speaks HTTP over a connection.
 pub(crate) fn http<T: HttpConnection>(
     serves: ServiceKind,
     stopping: GracefulShutdownSignal,

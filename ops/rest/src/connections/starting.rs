@@ -1,7 +1,9 @@
-//! Answers requests during a slow startup, such as one with a log to apply again or a disk without room for the node's vote.
+//! Answers requests during a slow startup, such as one that replays a long log or waits for disk space to store the
+//! node's vote.
 //!
-//! It stands in the REST's place, on the REST's socket, and knows no twins: `/healthz` says that the process lives, everything else is 503
-//! and says what the start waits for. Then the REST takes the socket over; who came in between is answered by it.
+//! A temporary server without access to twins listens on the REST socket. `/healthz` reports that the process is alive;
+//! every other request gets a 503 that says what startup is waiting for. The real REST server then takes over the
+//! socket, and serves the connections that arrived in between.
 
 use std::future::Future;
 use std::net::TcpListener;
@@ -22,7 +24,7 @@ pub(crate) struct StartupState {
     pub(crate) detail: String,
 }
 
-/// Does the work of a start. Once that takes longer than [`STARTING_QUIETLY`], requests get a 503 with `detail`.
+/// Runs the startup `work`. Once that has taken longer than [`STARTING_QUIETLY`], requests get a 503 with `detail`.
 pub async fn answering<T>(
     detail: &str,
     budgets: Arc<StorageBudgets>,
@@ -37,7 +39,7 @@ pub async fn answering<T>(
     let strangers = AnonymousConnections::default();
     let starting = Data::new(StartupState { budgets: Arc::clone(&budgets), strangers, detail: detail.to_owned() });
     let server = async { RestServer::start_service(ServiceKind::Starting(starting), listener.try_clone()?, tls).await };
-    // Nothing but answers is lost by it: the start goes on.
+    // Startup continues if the temporary server fails; only its responses are lost.
     let server = server
         .await
         .inspect_err(|error| {

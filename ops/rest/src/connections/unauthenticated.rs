@@ -1,11 +1,15 @@
-//! Connections that have not shown a token yet.
+//! Limits the connections that have not presented a valid token yet.
 //!
-//! Any host can open a connection, and may send nothing, half of a TLS handshake, or a byte now and then. **Invariant:** at most
-//! [`STRANGERS_MAX`] such connections are kept; past it the newest is let in, and the oldest of the source that has most of them is closed.
-//! They count from when the node first reads of them, however fast others come. So a client that has a token, and shows it at once, is
-//! served; one that takes longer, over TLS and a slow line, is closed only for want of sources that have more. A connection that showed a
-//! token is never closed by this, unless [`ACQUAINTED_MAX`] others have: one that comes then stays a stranger, token or not. Where the process runs
-//! out of open files, the bound is [`STRANGERS_SHORT_OF_FILES_MAX`].
+//! Any host can open a connection, and then send nothing, half of a TLS handshake, or a byte now and then.
+//!
+//! **Invariant:** at most [`STRANGERS_MAX`] unauthenticated connections stay open. Beyond that, the new connection is
+//! admitted, and the oldest connection of the source that has the most is evicted. A connection counts from the node's
+//! first read of it, however fast others arrive. So a client that presents its token at once is served, and a slower
+//! client, as with TLS over a slow link, is evicted only if no source has more connections than its own.
+//!
+//! An authenticated connection is never evicted, unless there already were [`ACQUAINTED_MAX`] of them: it then keeps
+//! counting as unauthenticated. When the process runs short of file descriptors, the limit is
+//! [`STRANGERS_SHORT_OF_FILES_MAX`].
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -27,7 +31,7 @@ use twin_transports::source::source;
 use super::admitted::TrackedStream;
 use crate::limits::{ACQUAINTED_MAX, STRANGERS_MAX, STRANGERS_SHORT_OF_FILES_MAX};
 
-/// All of them. Cheap to clone.
+/// The table of all unauthenticated connections. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AnonymousConnections(Arc<AnonymousConnectionsInner>);
 
@@ -43,7 +47,7 @@ struct AnonymousConnectionIndex {
     last: u64,
     by_age: BTreeMap<u64, AnonymousConnectionEntry>,
     by_source: HashMap<IpAddr, usize>,
-    /// Connections that showed a token, and are not among these.
+    /// The number of authenticated connections, which have left the table.
     acquainted: usize,
 }
 
@@ -53,7 +57,7 @@ struct AnonymousConnectionEntry {
     end: Arc<CloseSignal>,
 }
 
-/// How a connection's own task, which alone can close it, hears that it is to go.
+/// Signals an eviction to the connection's task, which alone can close the connection.
 #[derive(Debug, Default)]
 struct CloseSignal {
     is_told: AtomicBool,
@@ -66,7 +70,7 @@ impl CloseSignal {
         self.task.wake();
     }
 
-    /// If not, the task of `cx` is woken when it is.
+    /// Returns whether the signal is set, and registers the task of `cx` to be woken when it is.
     fn was_told(&self, cx: &Context<'_>) -> bool {
         self.task.register(cx.waker());
         self.is_told.load(Ordering::Acquire)
@@ -93,14 +97,14 @@ impl AnonymousConnectionIndex {
         Some(connection)
     }
 
-    /// The oldest of the source that has most; of several such sources, of all of them.
+    /// The connection to evict: the oldest among those of the sources that have the most connections.
     fn next_to_go(&self) -> Option<u64> {
         let most = self.by_source.values().max();
         self.by_age.iter().find(|(_, of)| self.by_source.get(&of.source) == most).map(|(number, _)| *number)
     }
 }
 
-/// A connection without a token, or one that was; lives as long as the connection. Cheap to clone.
+/// Tracks whether a connection is authenticated or evicted, for the connection's whole lifetime. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct AnonymousConnection(Arc<AnonymousConnectionSlot>);
 
@@ -110,13 +114,14 @@ struct AnonymousConnectionSlot {
     number: AtomicU64,
     end: Arc<CloseSignal>,
     all: AnonymousConnections,
-    /// The connection has left the table. Cached here because every request asks, and the table is shared.
+    /// Whether the connection has authenticated and left the table. Cached here because every request checks it, and
+    /// the table is behind a shared lock.
     is_known: AtomicBool,
-    /// The connection took one of the last files that the process may open.
+    /// Whether the connection took one of the process's last file descriptors.
     is_short_of_files: bool,
-    /// A backup is being sent on the connection.
+    /// Set when a backup starts on the connection, until the socket's timeout has been extended.
     takes_backup: AtomicBool,
-    /// Cancelled once the client has closed its sending side, and most likely all of it.
+    /// Cancelled once the client has closed its sending side, and most likely the whole connection.
     left: CancellationToken,
 }
 
@@ -134,7 +139,7 @@ impl AnonymousConnections {
         strangers
     }
 
-    /// Called with each new connection, before anything is read of it.
+    /// Wraps a new connection for tracking. Call it before the first read.
     pub(crate) fn enter(&self, stream: TcpStream) -> TrackedStream {
         let stranger = self.stranger_among(!open_files::may_keep(&stream));
         TrackedStream::new(stream, stranger)
@@ -162,10 +167,11 @@ fn count(open: usize) -> i64 {
 }
 
 impl AnonymousConnection {
-    /// To be asked before anything is read or written. A task that waits is woken when the answer changes.
+    /// Checks that the connection has not been evicted. Call it before each read or write; the task of `cx` is woken on
+    /// eviction.
     ///
     /// # Errors
-    /// [`io::ErrorKind::ConnectionAborted`]: it has to go.
+    /// [`io::ErrorKind::ConnectionAborted`]: the connection was evicted.
     pub(crate) fn may_stay(&self, cx: &Context<'_>) -> io::Result<()> {
         let AnonymousConnectionSlot { end, is_known, .. } = &*self.0;
         if !is_known.load(Ordering::Relaxed) && end.was_told(cx) {
@@ -174,10 +180,11 @@ impl AnonymousConnection {
         Ok(())
     }
 
-    /// The node reads what it sends. The first time it takes its place among the others, and the one that has to go is closed.
+    /// Notes that the node reads from the connection. The first call adds the connection to the table, and evicts
+    /// another if the table is full.
     ///
     /// # Errors
-    /// What `peer` says of a connection that is gone already.
+    /// The error of `peer`, if the connection is already closed.
     pub(crate) fn is_heard(&self, peer: impl FnOnce() -> io::Result<SocketAddr>) -> io::Result<()> {
         let AnonymousConnectionSlot { number, end, all, is_known, .. } = &*self.0;
         if is_known.load(Ordering::Relaxed) || number.load(Ordering::Relaxed) > 0 {
@@ -198,12 +205,13 @@ impl AnonymousConnection {
         Ok(())
     }
 
-    /// Notes that the client sends nothing more.
+    /// Notes that the client has closed its sending side.
     pub(crate) fn leaves(&self) {
         self.0.left.cancel();
     }
 
-    /// Resolves once its client sends nothing more. Noticed while requests are read, or an answer is waited for.
+    /// Resolves once the client has closed its sending side. This is detected while the server reads requests or waits
+    /// for a response.
     pub(crate) async fn left(&self) {
         self.0.left.cancelled().await;
     }
@@ -213,7 +221,7 @@ impl AnonymousConnection {
         self.0.takes_backup.store(true, Ordering::Relaxed);
     }
 
-    /// Was [`Self::takes_backup`] called since this was asked?
+    /// Returns whether [`Self::takes_backup`] was called since the last call of this method.
     pub(crate) fn begins_backup(&self) -> bool {
         self.0.takes_backup.load(Ordering::Relaxed) && self.0.takes_backup.swap(false, Ordering::Relaxed)
     }
@@ -225,7 +233,7 @@ impl AnonymousConnection {
             return;
         }
         let mut kept = all.0.kept.lock();
-        // Another request of the same connection may have been quicker.
+        // Another request on the same connection may have authenticated it meanwhile.
         if kept.acquainted < ACQUAINTED_MAX && !is_known.swap(true, Ordering::Relaxed) {
             kept.acquainted += 1;
             all.forget(&mut kept, number.load(Ordering::Relaxed));
@@ -266,7 +274,8 @@ mod tests {
         let strangers = AnonymousConnections::default();
         let mut places = Vec::new();
         for number in 0..STRANGERS_MAX + 3 {
-            // The first shows a token, the second is slow, all others are a crowd. The last but one of them has not been read yet.
+            // The first connection authenticates, the second is a slow one from another source, and all others are a
+            // flood. The last but one has not been read yet.
             let from = if number == 1 { [127, 0, 0, 2] } else { [127, 0, 0, 1] };
             let place = strangers.stranger();
             if number != STRANGERS_MAX + 1 {
@@ -283,7 +292,7 @@ mod tests {
         for at in (0..places.len()).filter(|at| *at != 2) {
             may_stay(at).unwrap();
         }
-        // One more that shows a token gives way as if it had shown none.
+        // At the limit of authenticated connections, one more keeps counting as unauthenticated.
         strangers.0.kept.lock().acquainted += ACQUAINTED_MAX - 1;
         places[3].known();
         assert_eq!(strangers.0.open.get(), count(STRANGERS_MAX));
@@ -302,7 +311,7 @@ mod tests {
         let strangers = AnonymousConnections::default();
         let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (mut accepted, _) = listener.accept().unwrap();
-        // It ends with a reset, as a load balancer's check does.
+        // The client closes with a reset, as a load balancer's health check does.
         SockRef::from(&client).set_linger(Some(std::time::Duration::ZERO)).unwrap();
         drop(client);
         assert_eq!(accepted.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);

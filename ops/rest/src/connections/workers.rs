@@ -1,29 +1,30 @@
-//! Whether the REST's threads get on, for a watchdog.
+//! Lets a watchdog check that the REST server's threads make progress.
 //!
-//! Each of them has a runtime of its own, so one that is stuck shows nowhere else: the node goes on, and a part of its clients waits.
+//! Each thread has its own runtime, so a stuck thread is not visible elsewhere: the node keeps running while some of
+//! its clients wait.
 
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
-/// The threads that serve.
+/// The runtimes of the REST server's threads.
 #[derive(Clone, Debug, Default)]
 pub struct HttpWorkers(Arc<Mutex<Vec<Handle>>>);
 
 impl HttpWorkers {
-    /// To be called by each thread as it begins.
+    /// Registers the current thread. Each thread calls this when it starts.
     pub(crate) fn enter(&self) {
         if let Ok(handle) = Handle::try_current() {
             self.0.lock().push(handle);
         }
     }
 
-    /// Resolves once each thread has polled something that was given to it now.
+    /// Resolves once every thread has run a newly spawned task.
     pub async fn progress(&self) {
         let workers = self.0.lock().clone();
         for worker in workers {
-            // Where it has ended, whatever took its place has entered by itself.
+            // An error means that the worker has exited. Its replacement, if any, registers itself.
             let _ended = worker.spawn(async {}).await;
         }
     }
@@ -60,7 +61,7 @@ mod tests {
         workers.progress().await;
         let (release, stuck) = std::sync::mpsc::channel::<()>();
         let worker = workers.0.lock().last().cloned().unwrap();
-        // Not awaited: it blocks the thread, as no future should.
+        // Block the worker's thread, as a faulty future would. The task is not awaited.
         drop(worker.spawn(async move { stuck.recv() }));
         let progress = workers.progress();
         tokio::pin!(progress);

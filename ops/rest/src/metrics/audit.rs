@@ -1,4 +1,4 @@
-//! Lines of the audit log, as its writer counts them.
+//! Metrics of the audit log's written and lost lines.
 
 use std::fmt;
 
@@ -18,7 +18,7 @@ impl fmt::Debug for AuditCollector {
     }
 }
 
-/// Shows the audit log and the security events.
+/// Registers the metrics of the audit log and of security events.
 pub(super) fn register(registry: &mut Registry, audit: AuditLog, watch: &SecurityMonitor) {
     watch.register(registry);
     registry.register_collector(Box::new(AuditCollector(audit)));

@@ -1,4 +1,4 @@
-//! Numbers of rules, filters, reminders and sinks.
+//! Metrics of rules, filters, reminders and sinks.
 
 use std::collections::BTreeMap;
 use std::fmt;

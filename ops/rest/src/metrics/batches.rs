@@ -1,4 +1,4 @@
-//! Bulk work over the REST: batches, imports and exports.
+//! Metrics of batches, imports and exports.
 
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -14,11 +14,11 @@ struct OutcomeLabels {
 /// The label under which a successful item is counted.
 const OK: &str = "ok";
 
-/// Items answered, of one kind of batch. Cheap to clone.
+/// Counts the completed items of one kind of batch, by outcome. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct ItemCounts {
     items: Family<OutcomeLabels, Counter>,
-    /// The counter of successes in `items`, so that the usual item looks nothing up.
+    /// The counter of successes in `items`, cached to avoid a lookup for each item.
     ok: Counter,
 }
 
@@ -34,7 +34,7 @@ impl ItemCounts {
         self.ok.inc_by(items);
     }
 
-    /// `code` is one of the problems' stable codes, which are few.
+    /// Counts a refused item. `code` is a stable error code, so the number of labels is bounded.
     pub(crate) fn count_refused(&self, code: &'static str) {
         self.items.get_or_create(&OutcomeLabels { outcome: code }).inc();
     }
@@ -47,11 +47,11 @@ pub(crate) struct BatchMetrics {
     pub(crate) gets: ItemCounts,
     pub(crate) imports: ItemCounts,
     pub(crate) in_flight: Gauge,
-    /// Items of all batches together that the node takes at once at the moment.
+    /// The current size of the window that all batches share, in items.
     pub(crate) window: Gauge,
     /// Number of times that items had to wait for the node's budgets.
     pub(crate) stalls: Counter,
-    /// Exports under way.
+    /// Exports in progress.
     pub(crate) exports_open: Gauge,
     /// Twins that exports sent.
     pub(crate) exported: Counter,

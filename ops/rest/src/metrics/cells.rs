@@ -1,4 +1,4 @@
-//! Numbers of this node's cells. Where there are several, each has a label.
+//! Metrics of this node's cells. With several cells, each sample has a `cell` label.
 
 use std::fmt;
 
@@ -13,14 +13,14 @@ use super::collected::MetricWriter;
 
 /// A cell's metrics.
 struct CellMetrics {
-    /// `None`: there is one cell.
+    /// The cell's label; `None` if the cluster has only one cell.
     name: Option<String>,
-    /// Whether this is the first cell, of which all nodes have copies.
+    /// Whether this is the first cell, which all nodes replicate.
     is_first: bool,
     is_active: bool,
     stats: ClusterStats,
     gateways: GatewaysSummary,
-    /// Known to the node that leads the cell.
+    /// The state of the cluster's nodes; `None` unless this node leads the cell.
     overview: Option<ClusterView>,
 }
 
@@ -38,7 +38,7 @@ struct CellMetricsWriter<'a, 'w> {
     cells: Vec<CellMetrics>,
 }
 
-/// Writes the numbers of the cells that this node has a part in.
+/// Writes the metrics of the cells that this node replicates.
 pub(super) fn write(out: &mut MetricWriter<'_>, cluster: &CellHandle, admitted_bytes_max: u64) -> fmt::Result {
     let cells: Vec<CellMetrics> = if cluster.registry().has_further_cells() {
         cluster.node().replicas().into_iter().map(|(name, part)| CellMetrics::of(Some(name), &part)).collect()
@@ -68,7 +68,7 @@ impl CellMetricsWriter<'_, '_> {
         Ok(())
     }
 
-    /// Samples without a value are left out.
+    /// Writes a gauge with a sample for each cell whose `value` is `Some`.
     fn gauge(&mut self, name: &str, help: &str, value: impl Fn(&CellMetrics) -> Option<u64>) -> fmt::Result {
         let values = self.cells.iter().filter_map(|cell| Some((&cell.name, value(cell)?)));
         let values: Vec<(&Option<String>, i64)> =
@@ -124,7 +124,8 @@ impl CellMetricsWriter<'_, '_> {
         self.gauge("twinmesh_gateway_sessions", "Open gateway sessions", |cell| Some(cell.stats.sessions))
     }
 
-    /// Figures that only the active node knows are shown by that node alone.
+    /// Writes the metrics about nodes and replication. Those that only the active node knows are exported by that node
+    /// alone.
     fn nodes(&mut self) -> fmt::Result {
         let help = "1 if this node is the active node (leader), otherwise 0";
         self.gauge("twinmesh_active", help, |cell| Some(u64::from(cell.is_active)))?;
@@ -150,7 +151,7 @@ impl CellMetricsWriter<'_, '_> {
         let losses = |cell: &CellMetrics| Some(cell.overview.as_ref()?.losses_survived.unwrap_or_default() as u64);
         self.gauge("twinmesh_losses_survived", help, losses)?;
         let lag = |cell: &CellMetrics| {
-            // Of a further cell only its voters have copies.
+            // A further cell has replicas only on its voters.
             let copies = cell.overview.as_ref()?.nodes.iter().filter(|node| cell.is_first || node.voter);
             Some(copies.filter_map(|node| node.lag_entries).max().unwrap_or_default())
         };

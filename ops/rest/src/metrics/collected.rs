@@ -1,4 +1,4 @@
-//! Numbers that other parts count, read at each scrape.
+//! Metrics that other components count, read at each scrape.
 
 use std::fmt;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ pub(crate) struct MetricSources {
     pub(crate) started: std::time::Duration,
 }
 
-/// Reads [`MetricSources`] when asked.
+/// Reads [`MetricSources`] at each scrape.
 pub(crate) struct NodeCollector(pub(super) MetricSources);
 
 impl NodeCollector {

@@ -11,7 +11,8 @@ use twin_health::{Health, ProblemKind};
 
 use super::collected::MetricWriter;
 
-/// Writes the problems in the cells that this node leads. Without a count there are no samples, since zero would mean healthy.
+/// Writes the problems in the cells that this node leads. Before the first count there are no samples, since zero would
+/// mean healthy.
 pub(super) fn write(out: &mut MetricWriter<'_>, cluster: &CellHandle) -> fmt::Result {
     let cells = cluster.node().replicas();
     let totals: Vec<_> = cells.iter().filter_map(|(_, cell)| cell.feature::<Health>().problem_totals()).collect();
@@ -43,7 +44,7 @@ pub(super) fn write(out: &mut MetricWriter<'_>, cluster: &CellHandle) -> fmt::Re
     })
 }
 
-/// Counts the problems anew where that is due.
+/// Recounts the problems of each cell whose count is due.
 pub(super) async fn renew(cluster: &CellHandle) {
     let cells: Vec<Health> = cluster.node().replicas().iter().map(|(_, cell)| cell.feature()).collect();
     futures_util::future::join_all(cells.iter().map(Health::renew_totals)).await;

@@ -59,7 +59,7 @@ impl Metrics {
     }
 }
 
-/// How metrics are written.
+/// The exposition format of the metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MetricsFormat {
     /// OpenMetrics 1.0.0.

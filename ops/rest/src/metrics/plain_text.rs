@@ -1,5 +1,6 @@
-//! The text format of Prometheus, version 0.0.4, for clients that do not ask for OpenMetrics. The samples are the same in both;
-//! what differs is said of them: here a counter's family has the name of its samples, and the end is not marked.
+//! The text format of Prometheus, version 0.0.4, for clients that do not ask for OpenMetrics. The samples are the same
+//! in both formats, and only the metadata differs: here a counter's family has the name of its samples, and there is no
+//! `# EOF`.
 
 /// The suffix that OpenMetrics appends to a counter's family name.
 const COUNTER_SUFFIX: &str = "_total";
@@ -7,7 +8,7 @@ const COUNTER_SUFFIX: &str = "_total";
 /// Rewrites OpenMetrics text. We use no exemplars, units or info metrics, which would be the other differences.
 pub(super) fn from_open_metrics(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + text.len() / 32);
-    // The help stands before the type, on which its name depends.
+    // Hold back the HELP line until the TYPE line, since the family's name depends on the type.
     let mut help = None;
     for line in text.lines() {
         if let Some(rest) = line.strip_prefix("# HELP ") {

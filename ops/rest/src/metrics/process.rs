@@ -1,9 +1,10 @@
 //! Metrics of this process from the operating system.
 
-/// Pages of memory have this size on every platform we build for with the default kernel; elsewhere the figure is not shown.
+/// The assumed size of a memory page, as with the default kernel on the supported platforms. With larger pages, the
+/// resident memory is reported too low.
 const PAGE_BYTES: u64 = 4096;
 
-/// Resident memory, where `/proc` has it.
+/// Resident memory in bytes; `None` if `/proc` does not provide it.
 pub(super) fn resident_bytes() -> Option<u64> {
     let statm = std::fs::read_to_string("/proc/self/statm").ok()?;
     let pages: u64 = statm.split_ascii_whitespace().nth(1)?.parse().ok()?;

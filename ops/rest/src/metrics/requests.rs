@@ -1,4 +1,5 @@
-//! Requests of the REST, by route template: never by path, whose labels would be without bound.
+//! Metrics of REST requests. They are labelled by route template, never by path, which would make the number of series
+//! unbounded.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -50,11 +51,11 @@ impl RequestMetrics {
     }
 }
 
-/// Requests that this node sends on to the active one. They are counted among all requests too, here and there.
+/// Metrics of the requests that this node forwards to the active node. Both nodes also count them as ordinary requests.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ForwardingMetrics {
     pub(crate) sent: Counter,
-    /// Forwarded requests that were lost before an answer came.
+    /// Forwarded requests whose connection was lost before the response.
     pub(crate) lost: Counter,
 }
 
@@ -77,7 +78,7 @@ impl ForwardingMetrics {
     }
 }
 
-/// The figures of one route, as one thread counts them: each is looked for by its labels once.
+/// The metrics of one route, for one thread. Each series is looked up by its labels once, and then cached.
 pub(crate) struct RouteMetrics {
     all: RequestMetrics,
     route: Arc<str>,
@@ -92,18 +93,18 @@ struct CachedRouteSeries {
 }
 
 impl RouteMetrics {
-    /// Creates the metrics of a route's template. Nothing is shown of it before there is a request.
+    /// Creates the metrics of a route template. Its series appear only with the first request.
     pub(crate) fn new(all: &RequestMetrics, route: &str) -> Self {
         Self { all: all.clone(), route: route.into(), found: RefCell::default() }
     }
 
-    /// The template.
+    /// The route template.
     pub(crate) fn route(&self) -> &str {
         &self.route
     }
 
-    /// Records an answered request. Routes are templates and statuses are ours, so both are few; methods are anything a client says, so
-    /// unknown ones share a label.
+    /// Records a completed request. Route templates and statuses are few, but a client can send any method, so unknown
+    /// methods share one label.
     pub(crate) fn observe(&self, method: &str, status: u16, took: Duration) {
         let method = ["GET", "PUT", "PATCH", "DELETE", "POST", "HEAD", "OPTIONS"]
             .into_iter()

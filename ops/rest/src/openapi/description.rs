@@ -51,7 +51,7 @@ pub(super) fn description() -> Value {
     let text = serde_json::to_string(&openapi).unwrap_or_default();
     let mut description: Value = serde_json::from_str(&text).unwrap_or_default();
     description["paths"] = paths;
-    // Requests refuse unknown members here. The type cannot say so, because clients read responses with it.
+    // Requests refuse unknown members here. The type cannot declare that, because clients also parse responses with it.
     description["components"]["schemas"]["ChangeMethod"]["additionalProperties"] = false.into();
     // The remaining members depend on the kind of definition.
     description["components"]["schemas"]["Definition"]["additionalProperties"] = true.into();
@@ -102,10 +102,10 @@ fn shared_parameters(path: &str, conditional: bool, is_read: bool) -> Vec<Parame
         parameters.push(text_parameter("pointer", ParameterIn::Path, what, (0, POINTER_CHARACTERS_MAX, keys)));
     }
     if conditional {
-        // The last alternative is what the body shows as `etag`, sent back as it is.
+        // The last alternative is a twin's `etag` member, sent back without quotes.
         let any_or_tags = r#"^(\*|(W/)?"[!#-~]*"(, *(W/)?"[!#-~]*")*|[!#-)+\--~]+)$"#;
         let (matching, none, none_pattern) = if is_read {
-            // Whatever else it may be, it is no current etag.
+            // A read accepts any `If-None-Match`: a value that is no current etag just does not match.
             (
                 "A list of etags. The response is 412 unless one of them is current",
                 "A list of etags. The response is 304 if one of them is current",
@@ -125,9 +125,9 @@ fn shared_parameters(path: &str, conditional: bool, is_read: bool) -> Vec<Parame
     parameters
 }
 
-/// Longest pointer that is described as possible; more may work.
+/// Longest JSON pointer that the description allows; longer ones may work.
 const POINTER_CHARACTERS_MAX: usize = 4096;
-/// A text that only the size of a request's head bounds.
+/// The maximum length of a parameter that only the size limit of the request's headers bounds.
 const UNBOUNDED: usize = usize::MAX;
 
 pub(crate) fn text_parameter(

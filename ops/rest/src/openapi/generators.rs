@@ -25,8 +25,8 @@ pub(super) fn normalise(part: &mut Value) {
     }
 }
 
-/// Moves the alternatives to JSON into a request body's text. For a body with several media types, openapi-python-client writes code that
-/// fails on import or when called.
+/// Keeps only JSON among a request body's media types, and mentions the others in its description. For a body with
+/// several media types, openapi-python-client writes code that fails on import or when called.
 fn list_only_json(body: &mut Value) {
     let Some(content) = body["content"].as_object_mut().filter(|content| content.contains_key(JSON)) else { return };
     let others: Vec<String> = content.keys().filter(|media_type| *media_type != JSON).cloned().collect();
@@ -37,7 +37,7 @@ fn list_only_json(body: &mut Value) {
     }
 }
 
-/// An optional request body may be absent, but utoipa also describes it as nullable.
+/// Removes the null alternative that utoipa adds to an optional request body, which may be absent but not null.
 fn remove_null_alternative(body: &mut Value) {
     if let Some(schema) = body.pointer_mut("/content/application~1json/schema")
         && let Some([present, null]) = schema["oneOf"].as_array().map(Vec::as_slice)

@@ -19,7 +19,7 @@ pub(crate) const CREDENTIAL_KEYS: &str = "A client-chosen key that prevents dupl
      different body gets 422 `idempotency-key-reused`. Eight keys are kept per gateway and 64 for tokens, each for at \
      least five minutes; while all are in use, a new key gets 429";
 
-/// Adds the header, its responses, and the text about its effect.
+/// Adds the header to an operation, with the related responses. `what` describes the key's effect.
 pub(super) fn describe_key(operation: &mut Operation, what: &str) {
     let pattern = r#"^(?!\.{1,2}$)([!#-\[\]-~]{1,64}|"[!#-\[\]-~]{1,64}")$"#;
     let parameter = text_parameter("Idempotency-Key", ParameterIn::Header, what, (1, 66, pattern));

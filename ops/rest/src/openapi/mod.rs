@@ -1,4 +1,4 @@
-//! The OpenAPI description of the REST.
+//! The OpenAPI description of the REST API.
 
 pub(crate) mod description;
 mod generators;

@@ -60,11 +60,11 @@ async fn docs_root(_: HttpRequest) -> Result<HttpResponse, HttpProblem> {
     Ok(HttpResponse::PermanentRedirect().insert_header((header::LOCATION, "docs/")).finish())
 }
 
-/// Content policy of the vendored page, whose scripts write styles into elements.
+/// Content security policy of the vendored page, whose scripts set inline styles.
 const DOCS_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self' 'unsafe-inline'; connect-src 'self'; img-src 'self' data:; \
                            base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// A file of the vendored page.
+/// Serves a file of the vendored page.
 async fn docs(request: HttpRequest) -> Result<HttpResponse, HttpProblem> {
     let file = percent_decode(request.uri().path().trim_start_matches("/docs/"))?;
     if file == DOCS_DOCUMENT_FILE {

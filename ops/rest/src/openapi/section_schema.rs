@@ -1,4 +1,5 @@
-//! The document rules as a JSON schema, as far as one can say them: size, depth and number of nodes of a section cannot.
+//! The document rules as a JSON schema. A schema cannot express the limits on a section's size, depth and number of
+//! nodes.
 
 use std::borrow::Cow;
 
@@ -15,7 +16,7 @@ pub(crate) const VALUE_INPUT: &str = "ValueInput";
 /// Schema of a section in a request's body.
 pub(crate) struct SectionInput;
 
-/// A value in a section as it may be sent.
+/// Schema of a value within a section in a request's body.
 pub(crate) struct ValueInput;
 
 impl PartialSchema for SectionInput {

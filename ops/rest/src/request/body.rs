@@ -1,4 +1,4 @@
-//! Request bodies: content type, size and JSON, each checked before the next is looked at.
+//! Reads request bodies. The content type, the size and the JSON are checked in that order.
 
 use actix_web::http::{StatusCode, header};
 use actix_web::web::Payload;
@@ -14,7 +14,7 @@ use crate::limits::{BODY_BYTES_MAX, BODY_DISCARDED_BYTES_MAX, BODY_TIMEOUT};
 
 /// Content type of every JSON body.
 pub(crate) const JSON: &str = "application/json";
-/// RFC 7396; what PATCH takes besides plain JSON.
+/// The media type of RFC 7396, which PATCH accepts besides plain JSON.
 pub(crate) const MERGE_PATCH: &str = "application/merge-patch+json";
 
 /// The media type with one JSON text per line.
@@ -25,7 +25,7 @@ pub(crate) const NDJSON: &str = "application/x-ndjson";
 pub(crate) enum AcceptedContentType {
     /// `application/json`.
     Json,
-    /// Also `application/merge-patch+json`.
+    /// `application/json` or `application/merge-patch+json`.
     MergePatch,
     /// `application/x-ndjson` alone.
     Ndjson,
@@ -41,7 +41,7 @@ impl AcceptedContentType {
     }
 }
 
-/// A parsed body, and its size as admission counts it.
+/// A parsed body, with its size in bytes for admission control.
 #[derive(Debug)]
 pub(crate) struct JsonBody {
     pub(crate) value: Value,
@@ -59,7 +59,7 @@ pub(crate) async fn read_json(
     Ok(JsonBody { value, bytes: bytes.len() })
 }
 
-/// Reads the body of a request, which is to be JSON.
+/// Reads a JSON body without parsing it, after checking its content type. Refuses a byte order mark.
 pub(crate) async fn read_text(
     request: &HttpRequest,
     payload: Payload,
@@ -76,7 +76,7 @@ pub(crate) async fn read_text(
     Ok(bytes)
 }
 
-/// The whole body of a request.
+/// Reads the whole body of a request, within the size limit and the timeout.
 pub(crate) async fn read_bytes(request: &impl HttpMessage, payload: dev::Payload) -> Result<Vec<u8>, HttpProblem> {
     tokio::time::timeout(BODY_TIMEOUT, read(request, payload)).await.map_err(|_| {
         let detail = format!("the request body was not received within {} s", BODY_TIMEOUT.as_secs());
@@ -94,13 +94,13 @@ fn byte_order_mark(bytes: &[u8]) -> Option<&'static str> {
     }
 }
 
-/// A text that is not JSON, or no JSON that a document may hold.
+/// The error for text that is not JSON (400), or is JSON that the document rules forbid (422).
 pub(crate) fn malformed(error: &JsonError) -> HttpProblem {
     let mut problem = match error {
         JsonError::Utf8 { .. } | JsonError::Syntax { .. } | JsonError::NotFinite { .. } => {
             HttpProblem::bad_request("malformed-json", error.to_string())
         }
-        // Well-formed, but no document may hold it.
+        // Well-formed JSON that the document rules forbid.
         JsonError::Nesting { .. } | JsonError::Integer { .. } | JsonError::Duplicate { .. } => {
             HttpProblem::rule(error.code(), error.pointer().unwrap_or_default(), error.to_string())
         }
@@ -142,7 +142,7 @@ pub(crate) fn check_content_type(request: &HttpRequest, accepts: AcceptedContent
     }
 }
 
-/// Refuses a body where none is looked at: a client that sends one expects something of it.
+/// Refuses a body on a route that takes none, since the client would expect it to have an effect.
 pub(crate) async fn bodiless(payload: Payload, what: &str) -> Result<(), HttpProblem> {
     let mut payload = payload.into_inner();
     while let Some(Ok(chunk)) = tokio::time::timeout(BODY_TIMEOUT, payload.next()).await.ok().flatten() {
@@ -183,7 +183,8 @@ async fn read(request: &impl HttpMessage, mut payload: dev::Payload) -> Result<V
     Ok(bytes)
 }
 
-/// Reads on without keeping: a client that is still sending when the connection closes would never see the answer.
+/// Reads and discards up to `most` bytes. A client that is still sending when the connection closes would never see the
+/// response.
 async fn discard(payload: &mut dev::Payload, most: usize) {
     let mut seen = 0;
     while let Some(Ok(chunk)) = payload.next().await {
@@ -194,8 +195,8 @@ async fn discard(payload: &mut dev::Payload, most: usize) {
     }
 }
 
-/// A twin's document, or a part of one, without the `$version` and `$metadata` that it may carry because it was read before. At any
-/// depth: no property can be named so.
+/// Removes `$version` and `$metadata`, which a client may send back from an earlier read, from a document or a part of
+/// one. Does so at any depth, since no property can have these names.
 pub(crate) fn without_reserved(mut value: Value) -> Value {
     match &mut value {
         Value::Object(members) => {
@@ -214,7 +215,7 @@ pub(crate) fn without_reserved(mut value: Value) -> Value {
     value
 }
 
-/// The members of a body that must be an object and may have only members `known`.
+/// Checks that a body is an object with only `known` members, and returns them.
 pub(crate) fn members(value: Value, known: &[&str], what: &str) -> Result<Members, HttpProblem> {
     members_at(&Path::root(), value, known, what)
 }

@@ -1,4 +1,4 @@
-//! Bodies of method calls, whose payload goes to the device as its author wrote it.
+//! Parses the bodies of method calls, whose payload is passed to the device as the caller wrote it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,7 +15,7 @@ use super::problem::HttpProblem;
 
 const PAYLOAD: &str = "payload";
 
-/// An object's members, as they stand in a text.
+/// An object's members as raw JSON. Duplicate members are refused.
 struct RawMembers<'a>(BTreeMap<String, &'a RawValue>);
 
 impl<'de: 'a, 'a> Deserialize<'de> for RawMembers<'a> {
@@ -43,7 +43,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for RawMembers<'a> {
     }
 }
 
-/// The members of a method call but for its payload, and the payload.
+/// Splits a method call into its other members and its payload.
 pub(crate) fn split(body: &[u8]) -> Result<(Members, Payload), HttpProblem> {
     let text = JsonText::parse(body, "the body").map_err(|error| malformed(&error))?;
     let unfit = |error: serde_json::Error| {
@@ -67,7 +67,8 @@ pub(crate) fn split(body: &[u8]) -> Result<(Members, Payload), HttpProblem> {
     Ok((members, payload))
 }
 
-/// The members of a body, of which the one named `call` is a method call, and that call's payload. The call is left without it.
+/// Parses a body whose member `call` is a method call. Returns the members, with the payload removed from that call,
+/// and the payload.
 pub(crate) fn split_member(body: &[u8], call: &str) -> Result<(Members, Payload), HttpProblem> {
     let text = JsonText::parse(body, "the body").map_err(|error| malformed(&error))?;
     let unfit = |error: serde_json::Error| {

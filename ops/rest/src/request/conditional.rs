@@ -1,8 +1,9 @@
 //! Conditional requests (RFC 9110 section 13).
 //!
-//! An ETag header is `"<steering>.<hash of the representation>"`. Reads compare the whole, so that a cache notices every
-//! change; writes compare the part before the dot, which covers tags and desired only: a stream of reports never defeats
-//! a writer. What the body shows as `etag` is the steering part alone, and `If-Match` takes either, with or without quotes.
+//! An ETag header is `"<steering>.<hash of the representation>"`. A read's `If-None-Match` compares the whole tag, so
+//! that a cache notices every change. `If-Match` compares only the steering part, which covers `tags` and `desired`, so
+//! that reports never fail a conditional write. The body's `etag` member is the steering part alone, and `If-Match`
+//! accepts either form, with or without quotes.
 
 use actix_web::HttpRequest;
 use actix_web::http::StatusCode;
@@ -38,7 +39,7 @@ fn malformed(what: &str, why: &str) -> HttpProblem {
     HttpProblem::bad_request("bad-condition", detail)
 }
 
-/// The steering part of a tag, in either form.
+/// The steering part of an entity tag, which may or may not end with a hash.
 fn steering_part(opaque: &str) -> &str {
     match opaque.rsplit_once('.') {
         Some((steering, hash)) if hash.len() == HASH_DIGITS && hash.bytes().all(|b| b.is_ascii_hexdigit()) => steering,
@@ -46,7 +47,7 @@ fn steering_part(opaque: &str) -> &str {
     }
 }
 
-/// `If-Match` as it stands in a body.
+/// Parses a body's `ifMatch` member, which has the syntax of the `If-Match` header.
 pub(crate) fn precondition_of_text(text: &str) -> Result<Precondition, HttpProblem> {
     match EtagCondition::parse([text.as_bytes()]).map_err(|why| malformed("ifMatch", why))? {
         Some(EtagCondition::Tags(tags)) => Ok(any_of(&tags)),
@@ -54,13 +55,14 @@ pub(crate) fn precondition_of_text(text: &str) -> Result<Precondition, HttpProbl
     }
 }
 
-/// Comparison is strong: a weak tag matches nothing (RFC 9110 section 13.1.1).
+/// The precondition that one of the tags matches. Comparison is strong: a weak tag matches nothing (RFC 9110 section
+/// 13.1.1).
 fn any_of(tags: &[EntityTag<'_>]) -> Precondition {
     let strong = tags.iter().filter(|tag| !tag.is_weak);
     Precondition::AnyOf(strong.map(|tag| steering_part(tag.opaque).to_owned()).collect())
 }
 
-/// The condition of a write.
+/// Parses a write's `If-Match` and `If-None-Match` headers.
 pub(crate) fn precondition(request: &HttpRequest) -> Result<Precondition, HttpProblem> {
     let if_match = condition(request.headers(), &header::IF_MATCH)?;
     let if_none_match = condition(request.headers(), &header::IF_NONE_MATCH)?;
@@ -69,7 +71,7 @@ pub(crate) fn precondition(request: &HttpRequest) -> Result<Precondition, HttpPr
         (Some(EtagCondition::Any), None) => Ok(Precondition::Exists),
         (Some(EtagCondition::Tags(tags)), None) => Ok(any_of(&tags)),
         (None, Some(EtagCondition::Any)) => Ok(Precondition::Absent),
-        // A twin that exists and does not: nothing fulfils both.
+        // The twin would have to both exist and not exist, so the condition always fails.
         (Some(_), Some(EtagCondition::Any)) => Ok(Precondition::AnyOf(Vec::new())),
         (_, Some(EtagCondition::Tags(_))) => Err(HttpProblem::bad_request(
             "bad-condition",
@@ -78,7 +80,8 @@ pub(crate) fn precondition(request: &HttpRequest) -> Result<Precondition, HttpPr
     }
 }
 
-/// Refuses the conditions of a write that cannot be held to them: ignored, they would promise what nobody keeps.
+/// Refuses conditional headers on a write that cannot honour them. Ignoring them would give the client a false
+/// guarantee.
 pub(crate) fn unconditional(request: &HttpRequest, what: &str) -> Result<(), HttpProblem> {
     for name in [header::IF_MATCH, header::IF_NONE_MATCH] {
         if request.headers().contains_key(&name) {
@@ -89,12 +92,12 @@ pub(crate) fn unconditional(request: &HttpRequest, what: &str) -> Result<(), Htt
     Ok(())
 }
 
-/// Whether a read is answered in full.
+/// The result of evaluating a read's conditions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConditionalRead {
-    /// With the representation.
+    /// Respond with the representation.
     Full,
-    /// With 304: the caller has it.
+    /// Respond with 304, since the caller has the current representation.
     NotModified,
 }
 

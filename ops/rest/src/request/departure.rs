@@ -1,4 +1,4 @@
-//! Notices that a client has left, so that the work for it can end.
+//! Detects that a client has disconnected, so that the work for it can be cancelled.
 
 use actix_web::HttpRequest;
 use actix_web::http::StatusCode;
@@ -8,7 +8,8 @@ use crate::connections::unauthenticated::AnonymousConnection;
 use crate::limits::UNHEARD_MAX;
 use crate::request::problem::HttpProblem;
 
-/// Resolves when nobody waits for the answer any more. A client may close its sending side and still read: it has some time for that.
+/// Resolves once the client is considered gone: a grace period after it has closed its sending side, since it may still
+/// be reading.
 pub(crate) async fn has_gone(request: &HttpRequest) {
     match request.conn_data::<AnonymousConnection>() {
         Some(stranger) => stranger.left().await,

@@ -17,9 +17,10 @@ use super::body::JSON;
 use super::conditional::{ConditionalRead, etag, read_condition};
 use super::problem::HttpProblem;
 
-/// Bytes of a twin's JSON beside its sections, about.
+/// Approximate size of a twin's JSON without its sections.
 const HEAD_BYTES: usize = 512;
-/// A stored section is about so many times as long as JSON, where each value has its metadata. Only a guess at a capacity.
+/// Approximate ratio of a section's JSON, with each value's metadata, to its stored size. Used only to estimate a
+/// buffer's capacity.
 const JSON_BYTES_PER_BYTE: usize = 4;
 
 /// A device's twin.
@@ -126,7 +127,7 @@ pub(crate) fn json_value(value: &Value) -> serde_json::Value {
     serde_json::to_value(value).unwrap_or_default()
 }
 
-/// Data for people; null where nothing ever happened.
+/// Formats a time as RFC 3339; `None` for zero, which means never.
 pub(crate) fn time(at: WallTime) -> Option<String> {
     (at.get() != 0).then(|| rfc3339(at))
 }
@@ -153,7 +154,8 @@ impl<'a> TwinBody<'a> {
         }
     }
 
-    /// As a node shows it that has no gateways' sessions.
+    /// The twin as a standby returns it. A standby has no gateway sessions, so an attached device's connection state is
+    /// unknown.
     pub(crate) fn of_standby(document: &'a TwinDocument) -> Self {
         let is_attached = document.gateway.is_some() && !is_declared_offline(document);
         let connection_state = if is_attached { ConnectionState::Unknown } else { ConnectionState::Disconnected };
@@ -172,7 +174,8 @@ impl From<ViewError> for HttpProblem {
     }
 }
 
-/// The whole twin from its view: the bytes that [`TwinBody`] of its document has, so that both have the same ETag.
+/// Renders a whole twin from its view. The bytes are identical to those of its document's [`TwinBody`], so that both
+/// have the same ETag.
 pub(crate) fn render_view<C: Into<ConnectionState>>(
     twin: &TwinId,
     view: &OpenView<'_>,
@@ -191,7 +194,8 @@ pub(crate) fn render_view<C: Into<ConnectionState>>(
         .filter(|_| !is_offline)
         .map_or(ConnectionState::Disconnected, |gateway| connection(gateway).into());
     let mut out = Vec::with_capacity(HEAD_BYTES + JSON_BYTES_PER_BYTE * view.size_bytes());
-    // Put together by hand: `write!` takes as long as all else that is not a section. Ids hold nothing that JSON escapes.
+    // Assembled by hand, because `write!` would double the time spent outside the sections. Ids contain nothing that
+    // needs escaping in JSON.
     let text = |out: &mut Vec<u8>, before: &str, text: &str| {
         out.extend_from_slice(before.as_bytes());
         out.extend_from_slice(text.as_bytes());
@@ -229,12 +233,12 @@ pub(crate) fn render_view<C: Into<ConnectionState>>(
     Ok(out)
 }
 
-/// 200 with any JSON.
+/// A response with the given status and a JSON body.
 pub(crate) fn json<T: Serialize>(status: StatusCode, body: &T) -> Result<HttpResponse, HttpProblem> {
     Ok(HttpResponse::build(status).content_type(JSON).body(render(body)?))
 }
 
-/// A read's answer: the representation with its ETag, or 304, or 412.
+/// Responds to a read: the representation with its ETag, or 304, or 412.
 pub(crate) fn answer_read<T: Serialize>(
     request: &HttpRequest,
     document: &TwinDocument,
@@ -259,7 +263,7 @@ pub(crate) fn answer_bytes(request: &HttpRequest, steering: &str, bytes: Vec<u8>
     })
 }
 
-/// A write's answer: the new document with its ETag.
+/// Responds to a write with the new document and its ETag.
 pub(crate) fn answer_write(
     status: StatusCode,
     document: &TwinDocument,

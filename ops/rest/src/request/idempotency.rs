@@ -1,4 +1,4 @@
-//! `Idempotency-Key`: a change that takes effect once, however often it is sent.
+//! `Idempotency-Key`: makes a write take effect once, however often it is sent.
 
 use actix_web::http::header::{HeaderMap, HeaderName, HeaderValue};
 use actix_web::{HttpRequest, HttpResponse};
@@ -14,18 +14,18 @@ use twin_transports::auth::hex;
 
 use super::problem::HttpProblem;
 
-/// Names a change.
+/// The header with the client's key for a write.
 pub(crate) const KEY: HeaderName = HeaderName::from_static("idempotency-key");
-/// True on a request whose earlier attempt has an unknown outcome.
+/// The request header that is `true` if an earlier attempt has an unknown outcome.
 pub(crate) const RETRY: HeaderName = HeaderName::from_static("idempotency-retry");
-/// True on an answer that was given before.
+/// The response header that is `true` if the write had already been applied.
 const REPLAYED: HeaderName = HeaderName::from_static("idempotency-replayed");
 /// The header with the outcome of the change when it was carried out: an RFC 9651 dictionary.
 const OUTCOME: HeaderName = HeaderName::from_static("idempotency-outcome");
 
 const BAD_KEY: &str = "bad-idempotency-key";
 
-/// A key as it stands in a body.
+/// Parses a key from text, such as a member of a body.
 pub(crate) fn key_of_text(text: &str) -> Result<IdempotencyKey, HttpProblem> {
     IdempotencyKey::new(text).map_err(|error| HttpProblem::bad_request(BAD_KEY, error.to_string()))
 }
@@ -59,7 +59,7 @@ pub(crate) fn is_retry(headers: &HeaderMap) -> Result<bool, HttpProblem> {
     }
 }
 
-/// Refuses a key where nothing would keep it: ignored, it would promise what is not so.
+/// Refuses a key on a route that would not store it. Ignoring it would falsely promise that a retry is safe.
 pub(crate) fn refuse_key(request: &HttpRequest, what: &str) -> Result<(), HttpProblem> {
     if !request.headers().contains_key(KEY) {
         return Ok(());
@@ -68,7 +68,7 @@ pub(crate) fn refuse_key(request: &HttpRequest, what: &str) -> Result<(), HttpPr
     Err(HttpProblem::bad_request("idempotency-key-not-taken", detail))
 }
 
-/// The change, with its key if it has one.
+/// Wraps a command with its idempotency key and fingerprint, if there is a key.
 pub(crate) fn once(change: TwinCommand, key: Option<IdempotencyKey>) -> TwinCommand {
     match key {
         None => change,
@@ -76,7 +76,8 @@ pub(crate) fn once(change: TwinCommand, key: Option<IdempotencyKey>) -> TwinComm
     }
 }
 
-/// The request's key, with the fingerprint of a change that no twin makes: of `kind` and everything that it is to do.
+/// The request's key, if any, with a fingerprint of `kind` and of the arguments in `asked`. For writes that are not
+/// twin commands.
 pub(crate) fn keyed(request: &HttpRequest, kind: &str, asked: &[&str]) -> Result<Option<KeyedChange>, HttpProblem> {
     let Some(key) = key(request.headers())? else { return Ok(None) };
     let mut parts = FingerprintHasher(Context::new(&SHA256));
@@ -87,8 +88,8 @@ pub(crate) fn keyed(request: &HttpRequest, kind: &str, asked: &[&str]) -> Result
     Ok(Some(KeyedChange { key, fingerprint: parts.finish() }))
 }
 
-/// Of what the change is to do and under which condition, however its JSON was written. Stored with twins: what is hashed here may
-/// change only together with a new version in its first part.
+/// Hashes a command's effect and precondition, independently of its JSON formatting. Fingerprints are stored with
+/// twins, so the hashed input may change only together with the version in its first part.
 fn fingerprint(change: &TwinCommand) -> RequestFingerprint {
     let mut parts = FingerprintHasher(Context::new(&SHA256));
     match change {
@@ -105,7 +106,7 @@ fn fingerprint(change: &TwinCommand) -> RequestFingerprint {
             parts.section(desired.as_ref());
             parts.condition(precondition);
         }
-        // Nothing else takes a key: the twin refuses it.
+        // No other command takes a key; the twin refuses it.
         _ => {}
     }
     if let TwinCommand::PutBriefly { credentials: Some(credentials), .. } = change {
@@ -117,7 +118,7 @@ fn fingerprint(change: &TwinCommand) -> RequestFingerprint {
 struct FingerprintHasher(Context);
 
 impl FingerprintHasher {
-    /// With its length before it: no two lists of parts are one text.
+    /// Adds a part, prefixed with its length, so that different lists of parts never give the same input.
     fn add(&mut self, part: &str) {
         self.0.update(&(part.len() as u64).to_be_bytes());
         self.0.update(part.as_bytes());
@@ -132,7 +133,8 @@ impl FingerprintHasher {
     }
 
     fn put(&mut self, site: Option<&SiteId>, sections: [Option<&Value>; 2], precondition: &Precondition) {
-        // A section that stays as it is was an empty one in the first version.
+        // Version 1 treated an omitted section as empty. Leaving a section unchanged is a different request, so it gets
+        // version 2.
         let has_both = sections.iter().all(Option::is_some);
         self.add(if has_both { "put 1" } else { "put 2" });
         self.add(site.map_or("", |site| site.as_str()));
@@ -191,7 +193,7 @@ impl FingerprintHasher {
     }
 }
 
-/// Says on the answer what came of the change, in the same words each time.
+/// Sets the outcome and replay headers for a twin's write. The outcome is identical on every retry.
 pub(crate) fn tell(response: &mut HttpResponse, once: &IdempotentAnswer) {
     let IdempotentOutcome { version, desired_version, steering_etag, .. } = &once.outcome;
     tell_outcome(

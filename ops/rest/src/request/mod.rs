@@ -1,4 +1,5 @@
-//! Reading a request and writing its answer, as all resources do it. Each reader refuses what it does not understand.
+//! Helpers that all routes share for parsing requests and writing responses. Each parser refuses input that it does not
+//! recognise.
 
 pub(crate) mod availability;
 pub(crate) mod body;

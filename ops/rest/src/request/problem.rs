@@ -1,4 +1,4 @@
-//! RFC 9457 problem bodies: the only shape in which this REST says no.
+//! RFC 9457 problem details, the only error format of this API.
 
 use std::fmt;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::routing::caller::{Caller, Credential};
 /// Content type of every error.
 pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
 
-/// A refusal as HTTP sees it. Boxed: it is the rare side of every result.
+/// An HTTP error. Boxed, to keep the `Result`s small in which it is the rare case.
 #[derive(Clone, Debug)]
 pub(crate) struct HttpProblem(Box<HttpProblemFields>);
 
@@ -102,7 +102,7 @@ pub(crate) struct ItemProblem<'a> {
     retry_after_ms: Option<u64>,
 }
 
-/// Keeps the beginning of a text that may repeat a long input.
+/// Truncates a text that may echo a long input.
 fn shorten(text: &mut String) {
     if text.len() > ITEM_TEXT_BYTES_MAX {
         let end = (0..=ITEM_TEXT_BYTES_MAX).rev().find(|&end| text.is_char_boundary(end));
@@ -112,7 +112,7 @@ fn shorten(text: &mut String) {
 }
 
 impl HttpProblem {
-    /// With texts that are not long, whatever the input that they repeat.
+    /// Truncates the detail and the pointer, which may echo a long input.
     pub(crate) fn shortened(mut self) -> Self {
         shorten(&mut self.0.detail);
         if let Some(pointer) = &mut self.0.pointer {
@@ -121,7 +121,7 @@ impl HttpProblem {
         self
     }
 
-    /// As one item of a stream has it.
+    /// The error in the form for one item of a stream.
     pub(crate) fn of_item(&self) -> ItemProblem<'_> {
         let HttpProblemFields { status, code, detail, rule, filter, pointer, limit, retry_after, .. } = &*self.0;
         ItemProblem {
@@ -175,7 +175,7 @@ impl HttpProblem {
         }))
     }
 
-    /// The token holds, but may not do this.
+    /// The 403 for an authenticated caller whose scope is insufficient.
     pub(crate) fn scope(caller: &Caller, needed: TokenScope) -> Self {
         let has = caller.scope().as_str();
         let needed = needed.as_str();
@@ -206,14 +206,14 @@ impl HttpProblem {
         Self::bad_request("broken-body", format!("failed to read the request body: {cause}"))
     }
 
-    /// A well-formed body that breaks a rule of its shape.
+    /// The 422 for a well-formed body that violates a rule.
     pub(crate) fn rule(rule: &str, pointer: impl Into<String>, detail: impl Into<String>) -> Self {
         let mut problem = Self::new(StatusCode::UNPROCESSABLE_ENTITY, "document-rule", detail).at(pointer);
         problem.0.rule = Some(rule.to_owned());
         problem
     }
 
-    /// Something of ours that should not be possible; never caused by input.
+    /// The 500 for an internal error, which is never caused by input.
     pub(crate) fn internal(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", detail)
     }
@@ -223,7 +223,7 @@ impl HttpProblem {
         self
     }
 
-    /// The pointer, if there is one, is meant from `prefix` on.
+    /// Prepends `prefix` to the pointer, if there is one.
     pub(crate) fn below(mut self, prefix: &str) -> Self {
         if let Some(pointer) = &mut self.0.pointer {
             pointer.insert_str(0, prefix);
@@ -256,7 +256,7 @@ impl HttpProblem {
         self
     }
 
-    /// The response that carries it.
+    /// Builds the HTTP response for this error.
     pub(crate) fn response(&self) -> HttpResponse {
         let HttpProblemFields { status, code, detail, rule, filter, pointer, limit, retry_after, allow, scope } =
             &*self.0;

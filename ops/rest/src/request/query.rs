@@ -1,4 +1,4 @@
-//! Query parameters. A parameter that means nothing is refused: silently ignored, `?sit=x` would list every site.
+//! Query parameters. An unknown parameter is refused: if it were ignored, the typo `?sit=x` would list every site.
 
 use actix_web::HttpRequest;
 
@@ -39,7 +39,7 @@ impl QueryParameters {
                     format!("query parameter {name:?} must be given only once"),
                 ));
             }
-            // `?site=&limit=10`, as forms send it: not given.
+            // An empty value, as forms send it in `?site=&limit=10`, counts as absent.
             if !value.is_empty() {
                 parameters.push((name, value));
             }
@@ -70,7 +70,7 @@ impl QueryParameters {
         }
     }
 
-    /// A parameter that is a number of `range`.
+    /// A parameter that is an integer within `range`.
     pub(crate) fn number(&self, name: &str, range: std::ops::RangeInclusive<u64>) -> Result<Option<u64>, HttpProblem> {
         let Some(text) = self.get(name) else { return Ok(None) };
         let digits = !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit());
@@ -87,7 +87,7 @@ impl QueryParameters {
     }
 }
 
-/// The parameters of a query: each as it was sent, and its name and value decoded.
+/// Iterates over a query string's parameters, yielding each one's raw text and its decoded name and value.
 pub(crate) fn parameters(query: &str) -> impl Iterator<Item = (&str, Result<(String, String), HttpProblem>)> {
     let decoded = |pair: &str| {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
@@ -96,7 +96,7 @@ pub(crate) fn parameters(query: &str) -> impl Iterator<Item = (&str, Result<(Str
     query.split('&').filter(|pair| !pair.is_empty()).map(move |pair| (pair, decoded(pair)))
 }
 
-/// Is there a parameter of that name, with a value? What the value says is looked at later.
+/// Whether the query string has this parameter with a non-empty value. The value is not validated.
 pub(crate) fn names(query: &str, parameter: &str) -> bool {
     let is_it = |pair: &str| {
         let (name, value) = pair.split_once('=').unwrap_or_default();

@@ -13,7 +13,7 @@ use twin_core::path::Path;
 
 use super::problem::HttpProblem;
 
-/// Segments before the first one that differs: `/api/v1/twins/{id}` has its id at 3.
+/// Index of the path segment that holds the resource's name: `/api/v1/twins/{id}` has its id at 3.
 const NAME_AT: usize = 3;
 
 fn segment(request: &HttpRequest, at: usize) -> &str {
@@ -129,7 +129,7 @@ pub(crate) fn parse_token(text: &str) -> Result<TokenName, HttpProblem> {
     TokenName::new(text).map_err(|error| HttpProblem::bad_request("bad-id", error.to_string()))
 }
 
-/// The `{name}` of `/api/v1/twins/{id}/methods/{name}`.
+/// The `{name}` of `/api/v1/nodes/{name}...`.
 pub(crate) fn node_name(request: &HttpRequest) -> Result<String, HttpProblem> {
     percent_decode(segment(request, NAME_AT))
 }
@@ -164,7 +164,7 @@ pub(crate) fn alarm_action(request: &HttpRequest) -> Result<(String, String), Ht
     Ok((percent_decode(segment(request, NAME_AT + 2))?, percent_decode(segment(request, NAME_AT + 3))?))
 }
 
-/// A method's name.
+/// The `{name}` of `/api/v1/twins/{id}/methods/{name}`.
 pub(crate) fn method_name(request: &HttpRequest) -> Result<String, HttpProblem> {
     parse_method(percent_decode(segment(request, NAME_AT + 2))?)
 }
@@ -181,12 +181,13 @@ pub(crate) fn parse_method(name: String) -> Result<String, HttpProblem> {
     Ok(name)
 }
 
-/// The section's name and the path behind it, of `/api/v1/twins/{id}/{section}[/json/pointer]`.
+/// The path within the section, from `/api/v1/twins/{id}/{section}[/json/pointer]`.
 pub(crate) fn section_path(request: &HttpRequest) -> Result<Path, HttpProblem> {
     let mut pointer = String::new();
     for raw in request.uri().path().split('/').skip(1 + NAME_AT + 2) {
         pointer.push('/');
-        // Generated clients percent-encode a parameter of the path whole, its slashes included. One that is part of a key is ~1.
+        // Generated clients percent-encode a whole path parameter, so `%2F` separates keys too. A slash within a key is
+        // written `~1`.
         pointer.push_str(&percent_decode(raw)?);
     }
     Path::from_pointer(&pointer)

@@ -1,6 +1,8 @@
-//! `?consistency=stale`: a reading of this node's own copy, which says how old it may be. It needs neither the active node nor a majority.
+//! `?consistency=stale`: reads from this node's own replica, and reports how stale it may be. This needs neither the
+//! active node nor a majority.
 //!
-//! **Invariant:** the age is asked before the copy is read. What is read may be newer than it says, never older.
+//! **Invariant:** the staleness is determined before the replica is read. So the data may be newer than reported, never
+//! older.
 
 use std::time::Duration;
 
@@ -19,22 +21,24 @@ use super::query::QueryParameters;
 use crate::RestState;
 use crate::limits::FORWARD_RETRY_AFTER;
 
-/// The query parameter that asks for it, and is answered by the node that is asked.
+/// The query parameter that requests a stale read, which the receiving node serves itself.
 pub(crate) const CONSISTENCY: &str = "consistency";
 pub(crate) const STALENESS: HeaderName = HeaderName::from_static("twinmesh-staleness-ms");
 
-/// This node's copy.
+/// This node's replica, as the source of a stale read.
 pub(crate) struct StaleReadSource<'a> {
     rest: &'a RestState,
-    /// How much older than the newest commit it may be; `None`: this node has heard of no active one since it started.
+    /// How far the replica may lag behind the newest commit; `None` if this node has not reached an active node since
+    /// it started.
     age: Option<Duration>,
 }
 
 impl<'a> StaleReadSource<'a> {
-    /// `None`: the caller wants what holds now.
+    /// Returns the source if the query asks for a stale read, otherwise `None`. Fails with 503 if the staleness is
+    /// unknown.
     pub(crate) fn asked(query: &QueryParameters, rest: &'a RestState) -> Result<Option<Self>, HttpProblem> {
         let copy = Self::asked_of_any_age(query, rest)?;
-        // Each cell says it of its own copy.
+        // In a read of all cells, each cell checks its own replica's staleness.
         if !rest.is_for_all_cells && copy.as_ref().is_some_and(|copy| copy.age.is_none()) {
             Err(unknown())
         } else {
@@ -42,7 +46,7 @@ impl<'a> StaleReadSource<'a> {
         }
     }
 
-    /// The node's copy if the query asks for a stale read, even if the copy's age is unknown.
+    /// Returns the source if the query asks for a stale read, even if the staleness is unknown.
     pub(crate) fn asked_of_any_age(query: &QueryParameters, rest: &'a RestState) -> Result<Option<Self>, HttpProblem> {
         match query.get(CONSISTENCY) {
             None => Ok(None),
@@ -54,7 +58,7 @@ impl<'a> StaleReadSource<'a> {
         }
     }
 
-    /// Runs a read command on the node's copy.
+    /// Runs a read command on the node's replica.
     pub(crate) async fn read(&self, twin: &TwinId, command: TwinCommand) -> Result<CommandAnswer, Refusal> {
         self.rest.cluster.read_copy(twin, command).await
     }
@@ -72,7 +76,7 @@ impl<'a> StaleReadSource<'a> {
         self.rest.cluster.list_copy(query).await
     }
 
-    /// A twin of it, as clients see it.
+    /// The response body for a twin that was read from this replica.
     pub(crate) fn body<'d>(&self, document: &'d TwinDocument) -> TwinBody<'d> {
         if self.is_of_active() {
             TwinBody::new(document, self.rest.cluster.is_connected(document))
@@ -81,12 +85,12 @@ impl<'a> StaleReadSource<'a> {
         }
     }
 
-    /// Is it that of the active node, which also knows who is connected?
+    /// Whether this node is the active one. Only the active node knows which devices are connected.
     pub(crate) fn is_of_active(&self) -> bool {
         self.rest.is_active()
     }
 
-    /// Says how old it may be, if that is known.
+    /// Adds the staleness header, if the staleness is known.
     pub(crate) fn tell(&self, mut response: HttpResponse) -> HttpResponse {
         if let Some(age) = self.age {
             let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
@@ -96,7 +100,7 @@ impl<'a> StaleReadSource<'a> {
     }
 }
 
-/// 503: the copy may lack anything.
+/// The 503 for a replica whose staleness is unknown.
 pub(crate) fn unknown() -> HttpProblem {
     let detail =
         "cannot tell how outdated this node's data is: it has not reached an active node (leader) since it started";

@@ -15,7 +15,7 @@ pub(crate) enum Scope {
 }
 
 impl Scope {
-    /// The least scope of the token; `None` for a public route.
+    /// The minimum scope that a token needs; `None` for a public route.
     pub(crate) fn of_token(self) -> Option<TokenScope> {
         match self {
             Self::Public => None,
@@ -87,13 +87,14 @@ pub(crate) enum Idempotency {
 /// A property of a few routes that forwarding, limits or the audit log must know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RouteTrait {
-    /// The request changes nothing, but its body decides how much work it is. It is not resent if its node is lost.
+    /// The request changes nothing, but its body decides how much work it is. It is not retried if its node is lost.
     Query,
     /// The body is a price list. Forwarding ends when the client disconnects.
     ListFile,
     /// The response is a backup, which must not delay Raft's messages between nodes.
     Backup,
-    /// The response is an export: the same holds, and site tokens have a share of the exports.
+    /// The response is an export, which must not delay Raft's messages between nodes. Site tokens have a share of the
+    /// exports.
     Export,
     /// The response is an event stream, of which site tokens have a share.
     EventStream,

@@ -23,17 +23,18 @@ pub(crate) fn source(request: &ServiceRequest) -> String {
     request.peer_addr().map_or_else(|| "unknown".to_owned(), |peer| peer.ip().to_string())
 }
 
-/// Authenticates a request's token. This precedes any look at what is requested: a stranger learns nothing, not even which routes exist.
+/// Authenticates a request's token. This comes before any error about the requested resource, so an unauthenticated
+/// client learns nothing, not even which routes exist.
 ///
-/// There is no lock-out after failures: tokens have 256 random bits, a wrong one costs one hash and one row looked for, and clients that
-/// are behind the same proxy as an attacker would be locked out with him.
+/// There is no lock-out after failures: tokens have 256 random bits, a wrong one costs one hash and one row lookup, and
+/// clients behind the same proxy as an attacker would be locked out too.
 ///
-/// **Invariant:** a token is refused only by what there was when the request came. This node may have lost the lead without knowing it, and
-/// the token may have been made under the next one.
+/// **Invariant:** a token is refused as unknown only on state that includes every commit before the request arrived.
+/// This node may have lost leadership without knowing it, and the token may have been created under the next leader.
 pub(crate) async fn admit(rest: &RestState, request: &ServiceRequest) -> Result<Caller, HttpProblem> {
     let token = shown(request.headers())?;
     let admitted = match Caller::identify(&rest.cluster.cell, token) {
-        // Boxed, so that nobody else carries the room that this needs.
+        // Boxed, so that other requests do not carry the size of this future.
         Err(rejection) if rejection.is_unknown() => Box::pin(look_for(rest, token)).await?,
         admitted => admitted,
     };
@@ -45,11 +46,11 @@ pub(crate) async fn admit(rest: &RestState, request: &ServiceRequest) -> Result<
     Ok(caller)
 }
 
-/// Looks for a token that this node does not know. If it is active, it proves its lead. If not, it waits until its copy has the token, or all
-/// that there was when the request came.
+/// Looks again for a token that this node does not know. The active node first confirms its leadership. A standby waits
+/// until its replica has the token, or has every commit from before the request arrived.
 ///
 /// # Errors
-/// 503: the copy may lack it.
+/// 503: the replica did not catch up in time, and may lack the token.
 async fn look_for(rest: &RestState, token: &str) -> Result<Result<Caller, Rejection>, HttpProblem> {
     if rest.nodes.active() == ActiveNode::Here {
         return Ok(Caller::identify_proven(&rest.cluster.cell, token).await);
@@ -70,10 +71,10 @@ async fn look_for(rest: &RestState, token: &str) -> Result<Result<Caller, Reject
     }
 }
 
-/// The caller of a request that [`admit`] let in.
+/// The caller of a request that [`admit`] has authenticated.
 ///
 /// # Errors
-/// 401: it ended since.
+/// 401: the token has expired or been revoked since.
 pub(crate) fn admitted(rest: &RestState, request: &HttpRequest) -> Result<Caller, HttpProblem> {
     Caller::identify(&rest.cluster.cell, shown(request.headers())?)
         .map_err(|_| refused("the token has just expired or been revoked"))
@@ -95,7 +96,7 @@ fn refused(detail: &str) -> HttpProblem {
     HttpProblem::new(StatusCode::UNAUTHORIZED, "unauthorized", detail)
 }
 
-/// The token that a request shows.
+/// Extracts the bearer token from a request's headers.
 pub(crate) fn shown(headers: &HeaderMap) -> Result<&str, HttpProblem> {
     let mut given = headers.get_all(header::AUTHORIZATION);
     let (Some(value), None) = (given.next(), given.next()) else {
@@ -110,7 +111,7 @@ pub(crate) fn shown(headers: &HeaderMap) -> Result<&str, HttpProblem> {
     Ok(token.trim())
 }
 
-/// Why a token is not taken, for the audit log as well.
+/// Converts a token's rejection into an HTTP error, and records the security event.
 fn refuse(rest: &RestState, request: &ServiceRequest, not: TokenRejection) -> HttpProblem {
     match not {
         TokenRejection::Unknown => {

@@ -12,14 +12,14 @@ const DISABLED: &str = "disabled";
 /// The means of authentication that a document specifies for a device.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum DeviceAuthentication {
-    /// Any of these keys; if there are none, the service makes one.
+    /// Any of these keys. If the list is empty, the service generates a key.
     Sas(Vec<DeviceKey>),
-    /// A certificate with one of these thumbprints; none: the document does not say which.
+    /// A certificate with one of these thumbprints. The list is empty if the document names none.
     SelfSigned(Vec<Vec<u8>>),
 }
 
 impl DeviceAuthentication {
-    /// Reads a document's `authentication`. `None`: it says nothing.
+    /// Parses a document's `authentication`. Returns `None` if it specifies no authentication.
     pub(crate) fn read(given: &Members) -> Result<Option<Self>, HttpProblem> {
         let named = given.get("type").and_then(Value::as_str);
         let keys = texts(given, "symmetricKey");
@@ -59,7 +59,7 @@ impl DeviceAuthentication {
         given.map(read).collect::<Result<_, _>>().map(|thumbprints| Some(Self::SelfSigned(thumbprints)))
     }
 
-    /// Do the credentials hold only placeholders, which let nobody in?
+    /// Whether the thumbprints are all-zero placeholders, which match no certificate.
     pub(crate) fn is_placeholder(&self) -> bool {
         match self {
             Self::SelfSigned(thumbprints) => {
@@ -100,7 +100,8 @@ pub(crate) fn status(is_disabled: bool) -> &'static str {
     if is_disabled { DISABLED } else { ENABLED }
 }
 
-/// The texts of a member's two places, as far as they are there.
+/// The primary and secondary strings of `symmetricKey` or `x509Thumbprint`, with their member names. Absent ones are
+/// omitted.
 fn texts<'a>(given: &'a Members, name: &str) -> Vec<(&'static str, &'a str)> {
     let names = if name == "symmetricKey" {
         ["primaryKey", "secondaryKey"]
@@ -111,7 +112,7 @@ fn texts<'a>(given: &'a Members, name: &str) -> Vec<(&'static str, &'a str)> {
     names.into_iter().filter_map(|name| Some((name, places.get(name)?.as_str()?))).collect()
 }
 
-/// Azure shows two keys: a device that has one has it twice.
+/// Duplicates a single key, since Azure shows both a primary and a secondary key.
 pub(crate) fn in_both_places(mut keys: Vec<DeviceKey>) -> Vec<DeviceKey> {
     if let [only] = &keys[..] {
         keys.push(only.clone());

@@ -21,7 +21,7 @@ pub(crate) struct Caller {
 pub(crate) enum Credential {
     /// An admin token, a console token, or an Azure policy.
     Token(AuthenticatedAdmin),
-    /// A person's session, and its text.
+    /// A person's session, and its bearer token.
     Session(Session, Box<str>),
 }
 
@@ -32,14 +32,14 @@ pub(super) enum Rejection {
 }
 
 impl Rejection {
-    /// Could a newer copy of the registry know the caller?
+    /// Whether the token is unknown here, so that a more recent replica of the registry might accept it.
     pub(super) const fn is_unknown(&self) -> bool {
         matches!(self, Self::Token(TokenRejection::Unknown) | Self::Session(SessionError::Unknown))
     }
 }
 
 impl Caller {
-    /// Authenticates a bearer token by this node's copy of the registry.
+    /// Authenticates a bearer token against this node's replica of the registry.
     pub(super) fn identify(cell: &CellHandle, text: &str) -> Result<Self, Rejection> {
         if text.starts_with(SESSION_PREFIX) {
             let session = People::of(&cell.feature_context()).admit(text).map_err(Rejection::Session)?;
@@ -48,7 +48,7 @@ impl Caller {
         Self::admitted(cell, cell.registry().admit(text))
     }
 
-    /// Like [`Self::identify`], on the active node, which proves its lead first.
+    /// Like [`Self::identify`], but on the active node, which confirms its leadership first.
     pub(super) async fn identify_proven(cell: &CellHandle, text: &str) -> Result<Self, Rejection> {
         if text.starts_with(SESSION_PREFIX) {
             cell.feature_context().confirm_registry().await.map_err(|refusal| Rejection::Session(refusal.into()))?;
@@ -62,7 +62,7 @@ impl Caller {
             .map_err(|refusal| Rejection::Token(TokenRejection::Unavailable(refusal)))
     }
 
-    /// The holder of a token.
+    /// Creates the caller for an authenticated token.
     pub(crate) fn of_token(cell: &CellHandle, admin: AuthenticatedAdmin) -> Result<Self, Refusal> {
         let reach = match (&admin.site, &admin.group) {
             (Some(site), _) => SiteReach::Site(site.clone()),
@@ -89,7 +89,7 @@ impl Caller {
     pub(super) fn withdrawal(&self, cell: &CellHandle, needed: TokenScope) -> Option<HttpProblem> {
         let (status, code) = match self.again(cell) {
             Ok(now) if now.rights.include(&self.rights, needed) => return None,
-            // A failed read withdraws nothing.
+            // A failed read of the registry does not withdraw access.
             Err(Rejection::Token(TokenRejection::Unavailable(_)) | Rejection::Session(SessionError::Refused(_))) => {
                 return None;
             }

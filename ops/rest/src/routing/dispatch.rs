@@ -29,7 +29,7 @@ use crate::request::query::names;
 use crate::route::{API, CellOf, Route, Scope};
 use crate::routes::ROUTES;
 
-/// Makes each worker its [`Router`].
+/// Creates a [`Router`] for each worker.
 pub(crate) struct RouterFactory(Data<RestState>);
 
 /// All routes of a worker.
@@ -77,7 +77,7 @@ impl Service<ServiceRequest> for Router {
 
     fn call(&self, mut request: ServiceRequest) -> Self::Future {
         let has_proxy_credentials = console_session::authorize(request.headers_mut());
-        // Decoded where that changes nothing about where segments begin, see `segments`.
+        // actix has percent-decoded this path, except where that would change the segment boundaries; see `segments`.
         let path = request.match_info().unprocessed();
         let below = path.strip_prefix(API).filter(|below| below.is_empty() || below.starts_with('/'));
         let found = match below {
@@ -85,13 +85,14 @@ impl Service<ServiceRequest> for Router {
             None => self.public.find(path),
         };
         if found.is_none() && below.is_none() && request.conn_data::<FromStandbyMarker>().is_some() {
-            // Beside the API a standby sends on only what came to its port for Azure's back offices.
+            // A forwarded request that matches no public route and is outside the API arrived at the standby's port for
+            // Azure's API.
             return self.azure.call(request);
         }
         let rest = self.rest.clone();
         let nowhere = Rc::clone(&self.nowhere);
         let needs_token = below.is_some();
-        // The only box of a request beside its handler's.
+        // The only boxed future of a typical request, besides its handler's.
         Box::pin(async move {
             let metrics = found.as_ref().map_or(&*nowhere, |path| &path.metrics);
             let mut response =

@@ -1,4 +1,5 @@
-//! Around every route: is the token's scope enough, and what of it goes into the audit log.
+//! Wraps every authenticated route: checks the caller's scope, writes the audit log, and ends requests whose caller
+//! loses access.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -26,23 +27,24 @@ use crate::route::{Route, RouteTrait, SiteTokens};
 /// A handler's description of a change for the audit log, where the path does not say enough.
 struct AuditDetail(String);
 
-/// Says more of a change than its path does. Never a secret.
+/// Adds a detail to the request's audit line, beyond what the path says. Must never contain a secret.
 pub(crate) fn audit_detail(request: &HttpRequest, detail: impl Into<String>) {
     request.extensions_mut().insert(AuditDetail(detail.into()));
 }
 
-/// The end of a change that goes on behind the head of its answer.
+/// The audit detail of a change that continues after the response's headers are sent.
 struct DeferredAuditDetail(oneshot::Receiver<String>);
 
-/// Says that what is to be said of a change is known only when it ends.
+/// Defers the request's audit detail, for a change whose outcome is known only when its response ends.
 pub(crate) fn audit_end(request: &HttpRequest, detail: oneshot::Receiver<String>) {
     request.extensions_mut().insert(DeferredAuditDetail(detail));
 }
 
-/// Lets a request pass to its route.
+/// Checks the caller's scope and runs the route's handler, recording writes in the audit log.
 ///
-/// **Invariant:** a change that needs scope `operate` is in the audit log, on the disk, before it is begun, and its outcome before it
-/// is answered. If the caller goes meanwhile, or the node is killed, the first line stays without an outcome, which is the truth.
+/// **Invariant:** a change that needs scope `operate` is synced to the audit log before it begins, and its outcome
+/// before the response. If the caller disconnects meanwhile, or the node is killed, the first line stays without an
+/// outcome, which correctly says that it is unknown.
 pub(crate) async fn guard(
     route: &Route,
     caller: Caller,
@@ -71,7 +73,7 @@ pub(crate) async fn guard(
     let Some(kind) = kind.filter(|_| !is_recorded_earlier) else {
         return while_admitted(call_while_admitted(route, &caller, rest, request).await, caller, rest);
     };
-    // Boxed, so that reads do not carry the room that this needs from hand to hand.
+    // Boxed, so that reads do not carry the size of this future.
     Box::pin(recorded(kind, route, caller, rest, request)).await
 }
 
@@ -104,7 +106,7 @@ async fn call_while_admitted(
     }
 }
 
-/// A change, with its lines in the audit log.
+/// Runs a write's handler, and records the write in the audit log.
 async fn recorded(
     kind: Kind,
     route: &Route,
@@ -123,7 +125,7 @@ async fn recorded(
             Err(error) => return request.error_response(unaudited(&error)),
         }
     }
-    // A route may do more for who may do more, and log more of it.
+    // Handlers need the caller and author, since what they do and log may depend on the caller's rights.
     request.extensions_mut().insert(caller.clone());
     request.extensions_mut().insert(author);
     let response = call_while_admitted(route, &caller, rest, request).await;
@@ -136,12 +138,12 @@ async fn recorded(
         write_at_end(rest, record, ended).await;
         return while_admitted(response, caller, rest);
     }
-    // It is done, whatever becomes of the line; a lost one is counted and logged there.
+    // The request is done even if this line is lost. The audit log counts and reports the loss itself.
     let _counted = rest.audit.write(record).await;
     while_admitted(response, caller, rest)
 }
 
-/// Writes that a change was begun, and how it ended when it has.
+/// Records the start of a change now, and its outcome once `ended` resolves.
 async fn write_at_end(rest: &Data<RestState>, mut record: Record, ended: oneshot::Receiver<String>) {
     let begun = Record { status: None, ..record.clone() };
     record.begun = rest.audit.write(begun).await.ok();
@@ -157,13 +159,14 @@ pub(crate) fn unaudited(error: &crate::audit::AuditError) -> HttpProblem {
     HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "audit-unavailable", detail).retry_after(AUDIT_RETRY_AFTER)
 }
 
-/// An answer that goes on and on ends when its token does, when the caller's rights change, or when their only site has left the cell that answers.
+/// Makes a streaming response end when its token becomes invalid, the caller's rights change, or the caller's only site
+/// moves to another cell.
 fn while_admitted(response: ServiceResponse, caller: Caller, rest: &Data<RestState>) -> ServiceResponse {
     let permit = response.request().extensions_mut().remove::<SiteStreamPermit>();
     if !matches!(response.response().body().size(), BodySize::Stream) {
         return response;
     }
-    // That of the request is of its cell, and limited to the site of its token.
+    // Prefer the request's own state, which is bound to its cell and limited to the caller's sites.
     let rest = response.request().app_data::<Data<RestState>>().unwrap_or(rest).clone();
     response.map_body(|_, body| {
         let checked_at = rest.clock.monotonic();
@@ -175,7 +178,7 @@ struct TokenCheckedBody {
     body: BoxBody,
     caller: Caller,
     rest: Data<RestState>,
-    /// Monotonic.
+    /// Monotonic time of the last check of the caller.
     checked_at: Duration,
     _permit: Option<SiteStreamPermit>,
 }

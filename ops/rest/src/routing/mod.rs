@@ -1,4 +1,4 @@
-//! The way of a request to its handler: its route, who may use it, and the cell and the node that answer.
+//! Takes a request to its handler: finds its route, authorises the caller, and selects the cell and node that serve it.
 
 pub(crate) mod access;
 pub(crate) mod auth;

@@ -1,8 +1,8 @@
-//! Finds the cell that a request is for, if there are several. Any node does that by its copy of the registry, and forwards the request to
-//! the cell's leader.
+//! Finds the cell that a request is for, if there are several. Any node does that with its replica of the registry, and
+//! forwards the request to the cell's leader.
 //!
-//! **Invariant:** a copy that is too old leads to a cell that refuses for a while, never to one that says that there is nothing: each cell knows
-//! which sites have left it, and the first one also what others have.
+//! **Invariant:** an outdated replica leads to a cell that refuses the request temporarily, never to one that wrongly
+//! responds "not found". Each cell knows which sites have left it, and the first cell also knows what the others have.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -30,10 +30,10 @@ use crate::request::problem::HttpProblem;
 use crate::request::segments::{percent_decode, site_id, twin_id};
 use crate::route::{CellOf, Route, Scope};
 
-/// The query parameter that says it, of requests that name no site and no twin.
+/// The query parameter that selects a cell, for requests that name no site and no twin.
 pub(crate) const CELL: &str = "cell";
 
-/// The members of a body that decide its cell. Whoever answers reads the body again, and refuses what is wrong in it.
+/// The members of a body that decide its cell. The handler parses the body again, and validates it.
 #[derive(Default, Deserialize)]
 struct RoutingFields {
     site: Option<String>,
@@ -47,10 +47,10 @@ struct PlacementFields {
     cell: Option<String>,
 }
 
-/// Finds the cell that a request is for, and has the handlers work on it.
+/// Finds the cell that a request is for, and binds the request's state to it.
 ///
 /// # Errors
-/// The token does not hold, or the request names a cell that there is not.
+/// The token is invalid, or the request names a cell that does not exist.
 pub(crate) async fn of_cell(
     rest: &Data<RestState>,
     route: &Route,
@@ -70,7 +70,7 @@ pub(crate) async fn of_cell(
     Ok(on_cell(rest, cell, request))
 }
 
-/// Has the handlers of a request work on a cell; `None`: on all together.
+/// Binds the request's state, which handlers use, to a cell, or to all cells if `cell` is `None`.
 pub(crate) fn on_cell(rest: &Data<RestState>, cell: Option<CellId>, request: &mut ServiceRequest) -> Data<RestState> {
     let mut of_cell = RestState { cell, is_for_all_cells: cell.is_none(), ..(***rest).clone() };
     if cell.is_none() {
@@ -102,7 +102,7 @@ fn is_for_all(rest: &RestState, route: &Route, request: &ServiceRequest) -> Resu
         })
 }
 
-/// The cell that the node found which sent the request on.
+/// The cell that the forwarding node has chosen, if the request was forwarded.
 pub(crate) fn sent_on_for(request: &ServiceRequest) -> Option<CellId> {
     request.conn_data::<FromStandbyMarker>()?;
     request.headers().get(CELL_HEADER)?.to_str().ok()?.parse().ok().map(CellId::new)
@@ -156,10 +156,10 @@ async fn find(rest: &Data<RestState>, route: &Route, request: &mut ServiceReques
     Ok(cell.unwrap_or(FIRST_CELL))
 }
 
-/// The cell of a name.
+/// Looks up a cell by its name.
 ///
 /// # Errors
-/// 404: there is none.
+/// 404: there is no such cell.
 pub(crate) fn cell_named(rest: &RestState, name: &str) -> Result<CellId, HttpProblem> {
     let cell = rest.cluster.cell.registry().cell_named(name)?;
     Ok(cell.ok_or_else(|| CellChangeError::NotFound { name: name.to_owned() })?)
@@ -175,12 +175,12 @@ fn parameter(request: &ServiceRequest, name: &str) -> Result<Option<String>, Htt
     Ok(None)
 }
 
-/// Does the query say for which cell it is?
+/// Whether the query string has the `cell` parameter.
 pub(crate) fn names_cell(request: &ServiceRequest) -> bool {
     request.query_string().split('&').any(|pair| pair.split_once('=').is_some_and(|(given, _)| given == CELL))
 }
 
-/// The cell that the query names, which the handlers know nothing of: the parameter is taken out.
+/// Returns the cell that the query string names, and removes the parameter, which the handlers do not know.
 fn named(rest: &RestState, request: &mut ServiceRequest) -> Result<Option<CellId>, HttpProblem> {
     let Some(name) = parameter(request, CELL)? else { return Ok(None) };
     let cell = cell_named(rest, &name)?;
@@ -194,7 +194,8 @@ fn named(rest: &RestState, request: &mut ServiceRequest) -> Result<Option<CellId
     Ok(Some(cell))
 }
 
-/// The body's `place`; nothing where it is no such body.
+/// Reads the members of the body that decide its cell, and puts the body back for the handler. All are `None` if the
+/// body does not parse.
 async fn body(request: &mut ServiceRequest) -> Result<RoutingFields, HttpProblem> {
     let payload = request.take_payload();
     let bytes = Bytes::from(read_bytes(request, payload).await?);

@@ -1,4 +1,4 @@
-//! Around every request: a span that continues the caller's trace, and the request metrics.
+//! Wraps every request in a span that continues the caller's trace, and records the request metrics.
 
 use actix_web::dev::{ServiceRequest, ServiceResponse};
 use actix_web::http::Method;
@@ -26,10 +26,10 @@ impl Extractor for HeaderExtractor<'_> {
 
 const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 
-/// Measures and traces one request. Named by route template, never by the path: ids would make labels without bound.
+/// Measures and traces one request. Labels use the route template, never the path, whose ids would make them unbounded.
 ///
-/// A read has a span only where it is wanted: one whose caller traces it, one while traces are exported (which want the target
-/// [`READS`]), or with `RUST_LOG` at debug. It would name a log line that a read never writes.
+/// A read gets a span only if its caller traces it, if traces are exported (which enables the target [`READS`]), or
+/// with `RUST_LOG` at debug. Otherwise the span would only annotate log lines, and a read writes none.
 pub(crate) async fn observe<F: Future<Output = ServiceResponse>>(
     rest: &RestState,
     metrics: &RouteMetrics,

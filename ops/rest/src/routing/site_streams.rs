@@ -23,7 +23,7 @@ pub(super) enum StreamHolder {
     Caller(Box<str>, Option<CellId>),
 }
 
-/// A holder, and the name of a kind of stream.
+/// A holder, and the name of a kind of stream (event streams or exports).
 type StreamKey = (StreamHolder, &'static str);
 
 /// Counts the open streams of each site's tokens on this node. Only sites with an open stream have an entry.
@@ -37,7 +37,7 @@ pub(super) struct SiteStreamPermit {
 }
 
 impl SiteStreams {
-    /// `None`: `limit` streams are open. The limit is at least 1.
+    /// Takes a permit, or returns `None` if `limit` streams are already open. `limit` must be at least 1.
     fn try_acquire(&self, key: StreamKey, limit: usize) -> Option<SiteStreamPermit> {
         let mut counts = self.0.lock();
         let open = counts.entry(key.clone()).or_default();
@@ -59,10 +59,10 @@ impl Drop for SiteStreamPermit {
     }
 }
 
-/// Admits a site token's request. `None`: the route is not a stream.
+/// Takes a stream permit for a site token's request. Returns `None` if the route is not a stream.
 ///
 /// # Errors
-/// 429: site tokens, or those of this site, have their share.
+/// 429: site tokens as a whole, or this holder, have used up their share.
 pub(super) fn admit_stream(
     rest: &RestState,
     route: &Route,

@@ -1,7 +1,7 @@
 //! Limits a request to its caller's site or group of sites, as each route declares.
 //!
-//! **Invariant:** a route that needs scope `operate` refuses such a caller, whatever it declares. The node that answers decides this,
-//! whichever node was asked.
+//! **Invariant:** a route that needs scope `operate` refuses such a caller, whatever it declares. The node that serves
+//! the request enforces this, whichever node received it.
 
 use std::rc::Rc;
 
@@ -48,10 +48,11 @@ fn reach<'a>(route: &Route, caller: &'a Caller) -> &'a SiteReach {
     caller.rights.reach(route.scope.of_token().unwrap_or(TokenScope::Operate))
 }
 
-/// Limits a request to the sites in which its caller has the route's scope. `rest` is of the cell that answers.
+/// Limits a request to the sites in which its caller has the route's scope. `rest` is bound to the cell that serves the
+/// request.
 ///
 /// # Errors
-/// 403 `outside-site`; 429 where limited callers have their share of streams.
+/// 403 `outside-site`; 429 if limited callers have used up their share of streams.
 pub(crate) fn confine(
     rest: &RestState,
     route: &Route,
@@ -102,7 +103,7 @@ fn names_no_other_site(request: &ServiceRequest, reach: &SiteReach) -> Result<bo
     Ok(named.all(|(_, value)| SiteId::new(value).is_ok_and(|site| reach.contains(&site))))
 }
 
-/// Adds `site` to a query that names none. False: the query names another site.
+/// Adds `site` to a query string that names none. Returns false if the query string names another site.
 fn force_site_parameter(request: &mut ServiceRequest, site: &SiteId) -> Result<bool, HttpProblem> {
     let mut pairs = Vec::new();
     for (pair, parameter) in parameters(request.query_string()) {
@@ -159,7 +160,7 @@ pub(crate) async fn site_of_put(
     }
 }
 
-/// Keeps from the token of a site which other site has an id.
+/// Removes the other site's name from an `other-site` error if the caller is limited to some sites.
 pub(crate) fn without_other_site(rest: &RestState, problem: HttpProblem) -> HttpProblem {
     if !rest.cluster.is_limited() || problem.code() != "other-site" {
         return problem;

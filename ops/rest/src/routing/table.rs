@@ -1,7 +1,7 @@
 //! Finds a request's route by its path and method.
 //!
-//! actix-web's own routing runs a regular expression for each path with a parameter, and boxes every layer around a handler. That was a
-//! third of the time that reading a twin took.
+//! actix-web's own routing runs a regular expression for each path with a parameter, and boxes every layer around a
+//! handler. That would be a third of the time for reading a twin.
 
 use std::rc::Rc;
 

@@ -1,4 +1,4 @@
-//! Merges the responses of the cells into one backup, and sends it to the client. Everything here blocks.
+//! Merges the responses of the cells into one backup, and sends it to the client. The functions here block.
 
 use std::io;
 
@@ -25,7 +25,7 @@ pub(super) fn failed(error: impl std::fmt::Display) -> BackupAbort {
     BackupAbort::Failed(error.to_string())
 }
 
-/// The backup's file.
+/// Writes the merged backup file.
 pub(super) struct BackupAssembler {
     pub(super) merger: CellMerger,
     writer: BackupWriter,
@@ -51,13 +51,15 @@ impl BackupAssembler {
         Self { merger, writer, filter, to_client, unsent: head, unsent_bytes_max: 0, end: None }
     }
 
-    /// Notes that the cells' points are fixed. The rest is buffered, so that a slow client does not make the cells keep them.
+    /// Notes that the cells' points are fixed. The remaining output is buffered, so that a slow client does not make
+    /// the cells keep their points.
     pub(super) fn points_fixed(&mut self) {
         self.merger.points_fixed();
         self.unsent_bytes_max = BACKUP_END_BYTES_MAX as usize;
     }
 
-    /// Merges the rows in a cell's response, and returns whether it has the end of the cell's part. Locks the assembler for each frame.
+    /// Merges the rows in a cell's response, and returns whether the response includes the end of the cell's part.
+    /// Locks the assembler for each frame.
     pub(super) fn merge(
         this: &Mutex<Self>,
         cell: CellId,
@@ -105,7 +107,7 @@ impl BackupAssembler {
                 tracing::error!(%why, "backup failed");
             }
         }
-        // If nobody reads it, nobody needs it.
+        // A failure means that the client has disconnected.
         let _ = self.to_client.blocking_send(self.unsent.into());
     }
 

@@ -1,4 +1,4 @@
-//! Leads the cells through the steps of a backup, on the first cell's leader.
+//! Drives the cells through the steps of a backup. Runs on the first cell's leader.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::route::API;
 use crate::routes::cluster::backup::{BackupRowFilter, begin, estimated, refused, streamed};
 use crate::routing::forward::{CellAnswer, CellRequest, PART_HEADER, ask_cell};
 
-/// The backup. `keys`: with secrets.
+/// Starts a backup of all cells, and streams it as the response. With `keys`, it includes secrets.
 pub(crate) async fn back_up_all_cells(
     request: &HttpRequest,
     rest: &Data<RestState>,
@@ -36,7 +36,7 @@ pub(crate) async fn back_up_all_cells(
     let term = first_cell.led_term();
     let sites_held = registry.hold_sites().await?;
     let placement = sites_held.placement();
-    // Never read: it keeps a second backup from beginning.
+    // This backup is never read; holding it prevents a second backup from starting.
     let exclusive = rest.backups.source.begin_group(FIRST_CELL).await.map_err(refused)?;
     let (exclusive, estimate) = estimated(rest, exclusive).await?;
     let data = rest.clone();
@@ -62,13 +62,14 @@ pub(crate) async fn back_up_all_cells(
             .collect(),
         assembler: Arc::new(Mutex::new(assembler)),
     };
-    // Before the response begins: a cell that does not answer shows in its status.
+    // Contact the first part's cell before the response starts, so that its failure shows in the HTTP status.
     let first_answer = coordinator.ask(&coordinator.parts[0], PartStep::Copy, Bytes::new()).await?;
     actix_web::rt::spawn(async move {
         let result = Box::pin(coordinator.run(first_answer)).await;
-        // A cell that does not answer ends its hold and its point by itself.
+        // An unreachable cell releases its hold and its point by itself, after a timeout.
         drop(timeout(BACKUP_HOLD_WAIT, coordinator.signal(coordinator.open_parts(), PartStep::End)).await);
-        // Before the end mark is sent, so that a client that has it may begin the next backup at once.
+        // Release these before the end mark is sent, so that a client can start the next backup as soon as it has the
+        // mark.
         drop((exclusive, sites_held));
         if let Some(assembler) = Arc::into_inner(coordinator.assembler) {
             coordinator.rest.runtime.spawn_blocking(move || assembler.into_inner().close(result));
@@ -85,9 +86,9 @@ struct Coordinator {
     first_cell: CellHandle,
     /// The term in which this node led the first cell at the start.
     term: Option<u64>,
-    /// The number of moves of sites at the start.
+    /// The count of site moves at the start.
     placement: u64,
-    /// The first cell's part is the last.
+    /// One part for each cell, with the first cell's last.
     parts: Vec<Part>,
     assembler: Arc<Mutex<BackupAssembler>>,
 }
@@ -95,14 +96,14 @@ struct Coordinator {
 struct Part {
     cell: CellId,
     steps: Cell<u64>,
-    /// The cell's leader keeps the part for further steps.
+    /// Whether the cell's leader keeps the part open for further steps.
     is_open: Cell<bool>,
 }
 
 impl Coordinator {
     async fn run(&self, first_answer: CellAnswer) -> Result<(), BackupAbort> {
         let merged = self.merge_parts(first_answer).await;
-        // First, as a move also causes other errors.
+        // Check for a site move first, because a move also causes other errors.
         if self.rest.cluster.placement().map_err(failed)? != Some(self.placement) {
             return Err(failed(
                 "a site moved to another cell (Raft group) during the backup and could be missing: take the backup again",
@@ -129,7 +130,7 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Copies a cell, and polls the cells before it meanwhile.
+    /// Copies a cell, and meanwhile polls the cells that were copied before it.
     async fn copy(&self, part: &Part, answer: Option<CellAnswer>) -> Result<(), BackupAbort> {
         let earlier: Vec<&Part> = self.open_parts().collect();
         let is_over = CancellationToken::new();
@@ -169,7 +170,7 @@ impl Coordinator {
             |_| failed("the cells (Raft groups) have not written their checkpoints in time: take the backup again");
         timeout(BACKUP_HOLD_WAIT, fix).await.map_err(late)??;
         self.signal(self.open_parts(), PartStep::Release).await?;
-        // Another leader of the first cell could have granted claims.
+        // Confirm that this node has led the first cell throughout: another leader could have granted claims.
         self.first_cell.committed_before().await.map_err(failed)?;
         let has_part = |cell: &CellId| self.parts.iter().any(|part| part.cell == *cell);
         if self.first_cell.led_term() != self.term
@@ -186,7 +187,7 @@ impl Coordinator {
         self.parts.iter().filter(|part| part.is_open.get())
     }
 
-    /// Has cells take a step that sends no rows.
+    /// Runs a step that returns no rows on the given cells.
     async fn signal(&self, parts: impl Iterator<Item = &Part>, step: PartStep) -> Result<(), BackupAbort> {
         let answers = join_all(parts.map(|part| self.step(part, step, Bytes::new()))).await;
         answers.into_iter().try_for_each(|answer| answer.map(drop))
@@ -196,13 +197,13 @@ impl Coordinator {
         join_all(self.open_parts().map(|part| self.fetch(part, step, body.clone()))).await.into_iter().collect()
     }
 
-    /// Has a cell take a step, and merges the rows that it sends.
+    /// Runs a step on one cell, and merges the rows that it returns.
     async fn fetch(&self, part: &Part, step: PartStep, body: Bytes) -> Result<(), BackupAbort> {
         let answer = self.step(part, step, body).await?;
         self.merge(part, answer).await.map(drop)
     }
 
-    /// Merges a response as fast as the client reads. Returns whether it has the end of the part.
+    /// Merges a cell's response as fast as the client reads. Returns whether the response includes the end of the part.
     async fn merge(&self, part: &Part, mut answer: CellAnswer) -> Result<bool, BackupAbort> {
         let (sender, chunks) = mpsc::channel(BACKUP_CHUNKS_MAX);
         let assembler = self.assembler.clone();
@@ -210,7 +211,7 @@ impl Coordinator {
         let cell = part.cell;
         let merge = move || BackupAssembler::merge(&assembler, cell, chunks, backups.key.as_ref());
         let merged = self.rest.runtime.spawn_blocking(merge);
-        // A response that breaks off lacks its end mark.
+        // A read error can be ignored here: the assembler fails on a response without its end mark.
         while let Some(Ok(chunk)) = answer.body.next().await {
             if self.rest.closing.is_cancelled() || sender.send(chunk).await.is_err() {
                 break;

@@ -1,15 +1,17 @@
-//! `POST /api/v1/backup` of several cells: the rows of all as those of one, so that it restores into the first cell of a new cluster.
+//! `POST /api/v1/backup` with several cells. The rows of all cells are merged as if from one, so that the backup
+//! restores into the first cell of a new cluster.
 //!
-//! The first cell's leader is the [`coordinator`]. It leads each cell's leader through the steps of its [`part`], and the [`assembler`]
-//! merges the rows into one file:
+//! The first cell's leader is the [`coordinator`]. It drives each cell's leader through the steps of its [`part`], and
+//! the [`assembler`] merges the rows into one file:
 //!
 //! 1. The cells are copied one after the other. Each keeps track of the rows that change afterwards.
-//! 2. All cells hold their transfers, and the first cell its claims. Each cell fixes its point, the first cell last. Then the holds end.
+//! 2. All cells pause their transfers, and the first cell its claims. Each fixes its point in time, the first cell
+//!    last. Then the holds end.
 //! 3. Each cell sends the rows that differ at its point.
 //! 4. The rows that one cell has deleted are read from the other cells' points, since their twin may have moved there.
 //!
-//! **Invariant:** no device, twin id or message passes between cells from the first point to the last. So each is in exactly one part.
-//! A site's move cannot wait that briefly, and fails the backup instead.
+//! **Invariant:** no device, twin id or message passes between cells from the first point to the last. So each is in
+//! exactly one part. A site's move cannot be paused so briefly, and fails the backup instead.
 //!
 //! **Invariant:** the registry is never older than a further cell's part.
 //!

@@ -24,12 +24,12 @@ use crate::request::problem::HttpProblem;
 use crate::routes::cluster::backup::{refused, respond};
 use crate::routing::forward::wanted_part;
 
-/// A step of a part. The names travel between nodes.
+/// A step of a part. The variant names are part of the protocol between nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum PartStep {
     /// Begins the part, and sends all rows. A node of an earlier release also sends the part's end.
     Copy,
-    /// Sends the rows that have changed, if they near their bound.
+    /// Sends the changed rows, if their number is close to the limit.
     Poll,
     /// Sends the rows that have changed.
     CatchUp,
@@ -37,7 +37,7 @@ pub(super) enum PartStep {
     Hold,
     /// Fixes the point.
     FixPoint,
-    /// Ends the hold. Refused unless it has lasted until now.
+    /// Ends the hold. Refused if the hold has already expired.
     Release,
     /// Sends the rows that differ at the point, and the part's end.
     Finish,
@@ -57,7 +57,8 @@ pub(crate) struct PartRequest {
     pub(super) step: PartStep,
 }
 
-/// The latest part of each cell on this node. One whose coordinator has died stays until the next backup, with bounded memory.
+/// The latest part of each cell on this node. A part whose coordinator has died stays until the next backup, with
+/// bounded memory.
 #[derive(Default)]
 pub(crate) struct OpenParts(Mutex<BTreeMap<CellId, Arc<OpenPart>>>);
 
@@ -70,7 +71,7 @@ struct OpenPart {
     hold: Mutex<Option<TransferHold>>,
 }
 
-/// Is this a later step of a backup, whose beginning is in the audit log?
+/// Whether the request is a later step of a backup, whose first step is already in the audit log.
 pub(crate) fn continues_backup(request: &HttpRequest) -> bool {
     PartRequest::of(request).is_some_and(|asked| asked.step != PartStep::Copy)
 }
@@ -81,7 +82,7 @@ impl PartRequest {
         serde_json::from_str(wanted_part(request)?).ok()
     }
 
-    /// Takes the step. `keys`: with secrets.
+    /// Runs the step. With `keys`, the rows include secrets.
     pub(crate) async fn answer(
         self,
         request: &HttpRequest,
@@ -172,7 +173,7 @@ impl PartRequest {
     }
 }
 
-/// Calls `end`, which may block, after a time or when the node stops, unless the part is gone by then.
+/// Calls `end`, which may block, once `after` has elapsed or the node stops, unless the part has been dropped by then.
 fn expire(rest: &RestState, part: Weak<OpenPart>, after: Duration, end: fn(&OpenPart)) {
     let closing = rest.closing.clone();
     rest.runtime.spawn(async move {

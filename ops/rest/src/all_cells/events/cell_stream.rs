@@ -1,5 +1,5 @@
-//! The events of a single cell, for an observer of all cells. A stream that ends, as it does with its node's lead, is resumed at the cell's
-//! next leader.
+//! The events of a single cell, for an observer of all cells. When the stream ends, as it does when its node loses
+//! leadership, it is resumed at the cell's next leader.
 
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
@@ -21,14 +21,14 @@ use crate::routing::forward::{
     CellFailure, CellRequest, ForwardedResponseBody, PART_HEADER, ask_cell_once, unavailable,
 };
 
-/// The client's request, which is sent on to each cell.
+/// The client's request, which is forwarded to each cell.
 pub(super) struct EventStreamRequest {
     pub(super) rest: RestState,
     pub(super) request: HttpRequest,
 }
 
 impl EventStreamRequest {
-    /// The request for a cell's part in one of its forms, with the client's path and filters.
+    /// Builds the request to a cell, with the client's path and filters. `form` is the value of the part header.
     pub(super) fn asked(&self, form: &str, position: Option<&str>) -> CellRequest {
         let target = format!("{}?{}", self.request.path(), self.request.query_string());
         let mut headers = vec![(PART_HEADER, form.to_owned())];
@@ -53,7 +53,7 @@ enum CellStreamState {
 }
 
 impl CellStreamState {
-    /// Tries until the cell answers. A token that has ended ends the whole stream elsewhere.
+    /// Retries until the cell responds. If the token becomes invalid, the guard ends the whole merged stream.
     fn connecting(source: &Rc<EventStreamRequest>, cell: CellId, position: String) -> Self {
         let source = Rc::clone(source);
         Self::Connecting(Box::pin(async move {
@@ -67,15 +67,15 @@ impl CellStreamState {
     }
 }
 
-/// The lines of a cell's stream up to an empty one.
+/// One server-sent event block of a cell's stream: the lines up to an empty line.
 struct SseBlock {
     id: Option<String>,
-    /// The lines `event` and `data`, and the empty one. Empty where there is no event.
+    /// The `event` and `data` lines, with the closing empty line. Empty if the block has no event.
     event: String,
 }
 
 impl SseBlock {
-    /// Takes the first block off the bytes, if it is whole.
+    /// Removes and returns the first block in `unread`, if it is complete.
     fn take(unread: &mut BytesMut) -> Option<Self> {
         let block = unread.split_to(memchr::memmem::find(unread, b"\n\n")? + 2);
         let block = String::from_utf8_lossy(&block);
@@ -86,13 +86,13 @@ impl SseBlock {
     }
 }
 
-/// A cell's mark that a site has come from another one.
+/// A mark in a cell's stream that says that a site has moved in from another cell.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SiteArrivalMark {
     /// The mark's own id.
     id: EventId,
     pub(super) from: CellId,
-    /// The site's events in that cell end here.
+    /// The id at which the site's events end in the cell `from`.
     pub(super) after: EventId,
 }
 
@@ -109,18 +109,19 @@ impl SiteArrivalMark {
 pub(super) struct CellEventStream {
     source: Rc<EventStreamRequest>,
     pub(super) cell: CellId,
-    /// The cell's id of the last block that was passed.
+    /// The cell's own event id of the last block that was consumed.
     pub(super) position: String,
-    /// The position is from the open connection, and so of the cell's present life.
+    /// Whether the position came from the open connection, and so belongs to the cluster's current incarnation.
     is_current: bool,
-    /// The mark at which the stream stands. The position is before it, so that an observer that resumes meets it again.
+    /// The arrival mark at which the stream is paused. The position stays before the mark, so that an observer that
+    /// resumes meets it again.
     pub(super) arrival: Option<SiteArrivalMark>,
     link: CellStreamState,
     unread: BytesMut,
 }
 
 impl CellEventStream {
-    /// A stream behind a position. Without a body it connects by itself.
+    /// Creates a stream that continues after `position`. Without a `body`, it connects by itself.
     pub(super) fn resumed(
         source: &Rc<EventStreamRequest>,
         cell: CellId,
@@ -134,10 +135,11 @@ impl CellEventStream {
         Self { source, cell, position, is_current: false, arrival: None, link, unread }
     }
 
-    /// A stream that was asked for without a position, and says one first.
+    /// Creates a stream from a response that was requested without a position, by reading the id that the cell sends
+    /// first.
     ///
     /// # Errors
-    /// 503: it ended before that.
+    /// 503: the response ended before that id.
     pub(super) async fn begun(
         source: &Rc<EventStreamRequest>,
         cell: CellId,
@@ -161,7 +163,8 @@ impl CellEventStream {
         matches!(self.link, CellStreamState::Open(_))
     }
 
-    /// Passes the next block, and gives its event's lines, which may be none. Stops at an arrival until [`Self::pass_arrival`].
+    /// Consumes the next block, and returns its event's lines, which may be empty. At an arrival mark it sets
+    /// `arrival`, and the caller must not poll again before [`Self::pass_arrival`].
     pub(super) fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<String> {
         loop {
             if let Some(block) = SseBlock::take(&mut self.unread) {
@@ -189,24 +192,26 @@ impl CellEventStream {
         }
     }
 
-    /// Goes on behind the arrival at which the stream stands.
+    /// Continues after the arrival mark at which the stream is paused.
     pub(super) fn pass_arrival(&mut self) {
         if let Some(arrival) = self.arrival.take() {
             (self.position, self.is_current) = (arrival.id.to_string(), true);
         }
     }
 
-    /// Has the observer had all that it will get of this cell up to an id?
+    /// Whether the observer has received all that it will get from this cell up to `id`.
     pub(super) fn has_passed(&self, id: EventId) -> bool {
         let kept = id.kept.unwrap_or_default();
-        // Kept events are sent ahead of the ring's. A site that went and came back would have two streams wait for each other.
+        // Kept events are sent ahead of the ring's, so a stream that is paused at a later mark counts as past `id`.
+        // Otherwise a site that moved away and back would make two streams wait for each other.
         let stands_behind = self.arrival.and_then(|arrival| arrival.id.kept);
         if stands_behind.is_some_and(|mark| mark.life == kept.life && mark.no > kept.no) {
             return true;
         }
         let Ok(EventId { start, number, kept: Some(had) }) = self.position.parse() else { return false };
         if had.life != kept.life {
-            // The cluster was restored. Once the cell has answered, its `reset` has said that events are missing.
+            // The cluster was restored. Once the cell has responded, its `reset` has told the observer that events are
+            // missing.
             return self.is_current;
         }
         had.no >= kept.no && (start != id.start || number >= id.number)

@@ -1,7 +1,8 @@
 //! Merges the event streams of all cells into one.
 //!
-//! **Invariant:** the events of a site that has moved keep their order. The new cell's stream stands at the site's [arrival](twin_cluster::arrival)
-//! until the old cell's has passed the id that the mark names. That id is older than the mark, so no two streams wait for each other.
+//! **Invariant:** the events of a site that has moved keep their order. The new cell's stream pauses at the site's
+//! [arrival](twin_cluster::arrival) mark until the old cell's stream has passed the id that the mark names. That id is
+//! older than the mark, so no two streams wait for each other.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -20,13 +21,14 @@ use super::positions::write_id;
 use crate::limits::{EVENTS_CHUNK_BYTES, EVENTS_KEEP_ALIVE};
 use crate::routing::access::reset_event;
 
-/// The body of the answer. Reads the cells only as fast as the client reads, so that a slow observer lags at the cells, and is told so by them.
+/// The response body. It reads the cells only as fast as the client reads, so a slow observer falls behind at the
+/// cells, which send it `lagged`.
 pub(super) struct MergedEventStream {
     source: Rc<EventStreamRequest>,
     streams: Vec<CellEventStream>,
     /// The next chunk.
     chunk: String,
-    /// The observer has had a `reset` for a cell that is gone, and no event since.
+    /// Whether the observer has been sent a `reset` for a removed cell, and no event since.
     knows_of_removal: bool,
     keep_alive: Interval,
     closing: Pin<Box<WaitForCancellationFutureOwned>>,
@@ -34,7 +36,8 @@ pub(super) struct MergedEventStream {
 }
 
 impl MergedEventStream {
-    /// `lacks_removed_cell`: the observer has not had all events of a cell that is no more.
+    /// Creates the stream. With `lacks_removed_cell`, the observer may have missed events of a removed cell, and first
+    /// gets a `reset`.
     pub(super) fn new(
         source: Rc<EventStreamRequest>,
         streams: Vec<CellEventStream>,
@@ -54,19 +57,19 @@ impl MergedEventStream {
         merged
     }
 
-    /// Writes the present id, and the rest of its block.
+    /// Writes a block: the current merged id, followed by `event`.
     fn write(&mut self, event: &str) {
         write_id(&mut self.chunk, self.streams.iter().map(|stream| (stream.cell, stream.position.as_str())));
         self.chunk.push_str(event);
     }
 
-    /// Says that a cell is gone with its kept events, of which the observer may lack some.
+    /// Writes a `reset`, because a cell was removed with its kept events and the observer may have missed some.
     fn write_removal(&mut self) {
         self.knows_of_removal = true;
         self.write(&reset_event(StreamResetReason::Unknown, false));
     }
 
-    /// Follows the cells that this node's copy of the registry has now.
+    /// Adds and removes streams to match the cells in this node's replica of the registry.
     fn look_for_cells(&mut self) {
         let Some(cells) = self.source.rest.cluster.cell_ids().ok().filter(|cells| !cells.is_empty()) else { return };
         for cell in &cells {
@@ -90,7 +93,7 @@ impl MergedEventStream {
         self.write("\n");
     }
 
-    /// Writes about a chunk of what one stream has. Returns whether it got further.
+    /// Writes up to about one chunk of one stream's available events. Returns whether the stream made progress.
     fn take_turn(&mut self, at: usize, context: &mut Context<'_>) -> bool {
         let until = self.chunk.len() + EVENTS_CHUNK_BYTES;
         let mut got_further = false;
@@ -109,7 +112,7 @@ impl MergedEventStream {
             let Poll::Ready(event) = self.streams[at].poll_event(context) else { break };
             got_further = true;
             if self.streams[at].arrival.is_some() {
-                // The old cell may be one that is not followed yet, which is seen to between the turns.
+                // The site's old cell may have no stream yet. `poll_next` adds it before the next round.
                 break;
             }
             if !event.is_empty() {
@@ -120,7 +123,7 @@ impl MergedEventStream {
         got_further
     }
 
-    /// Does a stream stand at the arrival of a site from a cell that is not followed?
+    /// Whether a stream is paused at the arrival of a site from a cell that has no stream.
     fn lacks_old_cell(&self) -> bool {
         let mut arrivals = self.streams.iter().filter_map(|stream| stream.arrival);
         arrivals.any(|arrival| self.streams.iter().all(|stream| stream.cell != arrival.from))

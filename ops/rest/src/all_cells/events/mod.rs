@@ -1,12 +1,13 @@
-//! The events of all cells in one stream. The node that is asked observes each cell's leader with the client's token and filters, and passes the
-//! events on under ids that name a position in each cell.
+//! Merges the events of all cells into one stream. The receiving node subscribes at each cell's leader with the
+//! client's token and filters, and relays the events with ids that hold a position in each cell.
 //!
-//! - [`positions`] reads and writes those ids;
-//! - [`cell_stream`] follows one cell, over changes of its leader;
-//! - [`merge`] makes one stream of them.
+//! - [`positions`] parses and writes those ids;
+//! - [`cell_stream`] follows one cell across changes of its leader;
+//! - [`merge`] combines the cells' streams.
 //!
-//! **Invariant:** the observer misses nothing that a single cell's would hear. Each cell is resumed at its own position, and its `reset` is passed on.
-//! A cell that an id does not name is newer than the id, and is observed from its beginning.
+//! **Invariant:** the observer misses nothing that an observer of a single cell would receive. Each cell is resumed at
+//! its own position, and its `reset` is relayed. A cell that an id does not name is newer than the id, and is observed
+//! from its beginning.
 
 mod cell_stream;
 mod merge;
@@ -27,16 +28,19 @@ use crate::request::problem::HttpProblem;
 use crate::routes::twins::events::{head, place_among};
 use crate::routing::forward::{CellFailure, ask_cell, unavailable};
 
-/// Form of a part: the cell's events with its marks of arrivals, whether the site or twin that is asked for is in the cell or not.
+/// Value of the part header that asks for a cell's events and its marks of site arrivals, whether or not the requested
+/// site or twin is in that cell.
 pub(crate) const EVENTS: &str = "events";
 
-/// Form of a part: no events, only whether the site or twin that is asked for exists.
+/// Value of the part header that asks only whether the requested site or twin exists, without events.
 pub(crate) const EXISTENCE: &str = "existence";
 
-/// Answers an observer of all cells. `home`: the cell that has the site or twin that it asks for. The other cells are observed too, as sites move.
+/// Serves an observer of all cells. `home` is the cell of the requested site or twin. The other cells are observed too,
+/// because sites can move.
 ///
 /// # Errors
-/// 404: there is no such site or twin. 429: there are too many observers. 503: a cell does not answer where a new observer begins.
+/// 404: there is no such site or twin. 429: there are too many observers. 503: a cell that a new observer needs is
+/// unavailable, or all cells are.
 pub(crate) async fn observe(
     request: &HttpRequest,
     rest: &RestState,
@@ -57,7 +61,7 @@ pub(crate) async fn observe(
     let open = async |cell: CellId| match &resumed {
         Some(positions) => resume(&source, cell, positions.of(cell)).await,
         None if home.is_none_or(|home| home == cell) => begin(&source, cell).await,
-        // The observer does not wait for a cell that has nothing for it yet.
+        // The requested site or twin is in another cell, so do not wait for this one.
         None => match source.connect(cell, None).await {
             Ok(body) => CellEventStream::begun(&source, cell, body).await,
             Err(CellFailure::Refused(problem)) => Err(problem),
@@ -68,19 +72,20 @@ pub(crate) async fn observe(
     if let Some(first) = streams.first().filter(|_| !streams.iter().any(CellEventStream::is_connected)) {
         return Err(unavailable(rest, first.cell, "no other cell is available either"));
     }
-    // After observing began: whatever is committed after this look is seen.
+    // Check after subscribing, so that the observer sees everything that is committed after the check.
     check_existence().await?;
     let lacks_removed_cell = resumed.is_some_and(|positions| positions.lacks_removed_cell(&cells));
     Ok(head().streaming(MergedEventStream::new(source, streams, lacks_removed_cell, place)))
 }
 
-/// Observes a cell from now on. Waits some seconds for a leader.
+/// Observes a cell from now on. Waits a few seconds for a leader.
 async fn begin(source: &Rc<EventStreamRequest>, cell: CellId) -> Result<CellEventStream, HttpProblem> {
     let answer = ask_cell(&source.rest, &source.request, cell, &source.asked(EVENTS, None)).await?;
     CellEventStream::begun(source, cell, answer.body).await
 }
 
-/// Observes a cell from a position on. A cell without a leader does not hold up the others: its events come when it has one.
+/// Observes a cell from a position on. A cell without a leader does not delay the others: its events follow once it has
+/// a leader.
 async fn resume(
     source: &Rc<EventStreamRequest>,
     cell: CellId,

@@ -1,4 +1,5 @@
-//! Ids of events of all cells: `1:ID,2:ID`, with each cell's number and the last id of its own that the observer has passed.
+//! Event ids of the merged stream: `1:ID,2:ID`, with each cell's number and the last of that cell's ids that the
+//! observer has passed.
 
 use std::collections::BTreeMap;
 
@@ -6,14 +7,14 @@ use twin_cluster::FIRST_CELL;
 use twin_cluster::event_ring::EventId;
 use twin_core::numbers::CellId;
 
-/// Position in a cell of which it is not known what the observer has. The cell answers it with a `reset`.
+/// The position in a cell when it is unknown which events the observer has. The cell responds to it with a `reset`.
 pub(super) const UNKNOWN: &str = "unknown";
 
-/// The position in each cell that an observer's `Last-Event-ID` names. `None`: it is no id.
+/// The position in each cell that an observer's `Last-Event-ID` names. `None` if the id is malformed.
 pub(super) struct CellEventPositions(Option<BTreeMap<CellId, String>>);
 
 impl CellEventPositions {
-    /// Reads an id. One without numbers of cells is from the time when the first cell was the only one.
+    /// Parses an id. An id without cell numbers dates from when the first cell was the only one.
     pub(super) fn read(id: &str) -> Self {
         if id.parse::<EventId>().is_ok() {
             return Self(Some([(FIRST_CELL, id.to_owned())].into()));
@@ -32,7 +33,8 @@ impl CellEventPositions {
         positions.get(&cell).cloned().unwrap_or_else(|| EventId::BEGINNING.to_string())
     }
 
-    /// Is a cell gone that the id names, or one that was made after it? `cells`: those there are. Cells are numbered as they are made.
+    /// Whether a cell has been removed that the id names, or that was created after the id. `cells` are the existing
+    /// cells, which are numbered in order of creation.
     pub(super) fn lacks_removed_cell(&self, cells: &[CellId]) -> bool {
         let Some(named) = &self.0 else { return false };
         let newest_named = named.keys().max();
@@ -42,7 +44,7 @@ impl CellEventPositions {
     }
 }
 
-/// Appends the line with the id of these positions.
+/// Appends the `id:` line for these positions.
 pub(super) fn write_id<'a>(chunk: &mut String, positions: impl Iterator<Item = (CellId, &'a str)>) {
     use std::fmt::Write as _;
 

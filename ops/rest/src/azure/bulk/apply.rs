@@ -14,7 +14,8 @@ use crate::limits::REQUEST_BYTES;
 use crate::request::problem::HttpProblem;
 use crate::routes::twins::history::author;
 
-/// Does what the route for a single device does. A new device gets its credentials, tags and desired properties in one commit.
+/// Applies an item like the route for a single device. A new device gets its credentials, tags and desired properties
+/// in one commit.
 pub(super) async fn apply(request: &HttpRequest, rest: &RestState, item: BulkItem) -> Result<(), HttpProblem> {
     let BulkItem { device, operation, json } = item;
     let bytes = REQUEST_BYTES + json.len();

@@ -50,7 +50,7 @@ pub(super) fn read_items(body: Value) -> Result<Vec<BulkItem>, HttpProblem> {
     let mut items = Vec::new();
     let mut devices = BTreeSet::new();
     for (at, value) in values.into_iter().enumerate() {
-        // Azure's form of an error has no pointer.
+        // Name the item in the detail, since Azure's error format has no pointer.
         let invalid = |why: &str| HttpProblem::rule("bad-item", format!("/{at}"), format!("item {at}: {why}"));
         let item = read_item(value).map_err(|problem| invalid(problem.detail()))?;
         if !devices.insert(item.device.clone()) {

@@ -1,4 +1,4 @@
-//! Divides a bulk request among the cells, and answers with the items that failed.
+//! Divides a bulk request among the cells, and responds with the items that failed.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ use crate::request::query::QueryParameters;
 use crate::routing::forward::{CellFailure, CellRequest, PART_HEADER, ask_cell_once, unavailable, wanted_part};
 use crate::routing::guard::audit_detail;
 
-/// The failure of one item, as a hub reports it.
+/// The failure of one item, in Azure IoT Hub's format.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct ItemError {
@@ -107,7 +107,7 @@ async fn apply_in_all_cells(
         parts.entry(cell).or_default().push(item);
     }
     let outcomes = parts.into_iter().map(|(cell, items)| async move {
-        // A cell that fails takes only its own items with it.
+        // If a cell fails, only its own items fail.
         apply_in_cell(request, rest, cell, &items)
             .await
             .unwrap_or_else(|problem| items.iter().map(|item| ItemError::new(&item.device, &problem)).collect())
@@ -115,7 +115,7 @@ async fn apply_in_all_cells(
     Ok(join_all(outcomes).await.into_iter().flatten().collect())
 }
 
-/// Sends items to a cell once: they have no idempotency keys.
+/// Sends items to a cell without retries, since they have no idempotency keys.
 async fn apply_in_cell(
     request: &HttpRequest,
     rest: &RestState,

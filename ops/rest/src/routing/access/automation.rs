@@ -25,7 +25,7 @@ use twin_people::People;
 use super::ClusterAccess;
 use crate::request::problem::HttpProblem;
 
-/// Automation within the site limit of a request. Each method is [`Automation`]'s of the same name.
+/// Automation within the site limit of a request. Most methods wrap [`Automation`]'s method of the same name.
 pub(crate) struct AutomationAccess<'a> {
     access: &'a ClusterAccess,
     automation: Automation,
@@ -87,7 +87,7 @@ impl AutomationAccess<'_> {
         self.automation.act_on_site_alarm(site, action, note).await
     }
 
-    /// The notification of the request's cell, for use with this site only.
+    /// The notification feature of the request's cell, to be used for this site only.
     pub(crate) fn notification(&self, site: &SiteId) -> Result<Notification, Refusal> {
         self.access.check(site).map(|()| self.access.cell.feature())
     }
@@ -178,7 +178,7 @@ impl AutomationAccess<'_> {
         self.access.cell.feature::<Calls>().call(twin, self.limit_of_addressee(twin).await?.as_ref(), call).await
     }
 
-    /// The limit for a request that may create its twin.
+    /// The site limit for a request that may create its twin.
     async fn limit_of_addressee(&self, twin: &TwinId) -> Result<Option<SiteId>, Refusal> {
         if let Some(group) = self.access.group()
             && let Some(site) = self.automation.site_to_create_in(twin)?.filter(|site| group.contains(site))
@@ -201,7 +201,8 @@ impl AutomationAccess<'_> {
         self.automation.series(twin, self.access.limit_of(twin).await?.as_ref(), name, range).await
     }
 
-    /// Takes messages by a template. A token for one site reaches only that site's twins; none of this scope has a group.
+    /// Ingests devices' messages through a template. A token for one site reaches only that site's twins; tokens of
+    /// scope `report` cannot have a group.
     pub(crate) async fn ingest(&self, template: &DefinitionName, body: &[u8]) -> Result<Tally, IngestError> {
         let limit = self.access.limit(None).map_err(IngestError::Undecided)?;
         self.access.cell.feature::<Ingest>().take(template, limit.as_ref(), body).await

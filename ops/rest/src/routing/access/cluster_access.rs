@@ -59,14 +59,14 @@ impl ClusterAccess {
     }
 }
 
-/// The limit.
+/// The caller's site limit.
 impl ClusterAccess {
     /// Creates access to all sites of a cell.
     pub(crate) const fn new(cell: CellHandle) -> Self {
         Self { cell, reach: SiteReach::All }
     }
 
-    /// Limits the access to some sites, for which twins of other sites do not exist.
+    /// Limits the access to some sites. Twins of other sites then appear not to exist.
     pub(in crate::routing) fn limited_to(&self, reach: SiteReach) -> Self {
         Self { cell: self.cell.clone(), reach }
     }
@@ -84,13 +84,14 @@ impl ClusterAccess {
         !matches!(self.reach, SiteReach::All)
     }
 
-    /// Has the only site of the request moved to another cell?
+    /// Whether the caller is limited to one site, and that site has moved to another cell.
     pub(crate) fn has_limit_moved(&self) -> bool {
         let SiteReach::Site(site) = &self.reach else { return false };
         matches!(self.cell.registry().cell_of_site(site), Ok(Some(cell)) if cell != self.id())
     }
 
-    /// The site to read, where a request asks for one site or for all. With `None`, the reader must still apply [`Self::group`].
+    /// The site to read, for a request that asks for one site or for all (`None`). If the result is `None`, the reader
+    /// must still apply [`Self::group`].
     pub(super) fn limit(&self, wanted: Option<SiteId>) -> Result<Option<SiteId>, Refusal> {
         match (wanted, &self.reach) {
             (Some(site), _) => self.check(&site).map(|()| Some(site)),
@@ -112,7 +113,8 @@ impl ClusterAccess {
         if let Ok(limit) = self.limit_of_copy(twin) {
             return Ok(limit);
         }
-        // Only the twin's owner can say that it does not exist. This node may be behind, or the site may just have left.
+        // Only the twin's leader can confirm that it does not exist: this node's replica may be behind, or the site may
+        // just have moved away.
         Box::pin(self.cell.call(twin, TwinCommand::ReadAlarms, REQUEST_BYTES)).await?;
         self.limit_of_copy(twin)
     }
@@ -124,7 +126,8 @@ impl ClusterAccess {
     }
 }
 
-/// Twins and sites within the limit. Each method is the cell's, the sites' or the query engine's of the same name.
+/// Twins and sites within the limit. Each method wraps the method of the same name of the cell, its sites or the query
+/// engine.
 impl ClusterAccess {
     pub(crate) async fn call(
         &self,
@@ -190,7 +193,7 @@ impl ClusterAccess {
         self.queries().query_part(self.limit_query(request)?, is_stale).await
     }
 
-    /// Refused for a group.
+    /// Queries `devices.jobs`. Refused for a caller with a group of sites.
     pub(crate) async fn device_jobs(
         &self,
         request: &QueryRequest,
@@ -216,7 +219,7 @@ impl ClusterAccess {
         self.queries().export_on(ExportQuery { site: self.limit(query.site)?, ..query }).await
     }
 
-    /// Might a condition hold for the twin of an event? Never for another site's. Blocks.
+    /// Whether a condition may hold for an event's twin; always false outside the caller's sites. Blocks.
     pub(crate) fn may_concern(&self, condition: &ParsedQuery, twin: &TwinId, site: &SiteId) -> bool {
         self.check(site).is_ok() && self.queries().may_concern(condition, twin, site)
     }
@@ -264,7 +267,8 @@ impl ClusterAccess {
         self.check(&gateway.site).is_ok() && self.cell.is_connected_through(gateway, twin)
     }
 
-    /// A follower is only woken: it learns what happened by reading the twin, within the limit.
+    /// Subscribes to a twin's changes. No site check is needed: a follower is only woken, and must read the twin within
+    /// the limit.
     pub(crate) fn follow(&self, twin: &TwinId) -> Option<TwinFollower> {
         self.cell.follow(twin)
     }
@@ -278,7 +282,7 @@ impl ClusterAccess {
     }
 }
 
-/// Facts about cells, and about the cell that has an id.
+/// Information about cells, and about which cell has a site or twin.
 impl ClusterAccess {
     pub(crate) fn id(&self) -> CellId {
         self.cell.id()
@@ -311,7 +315,7 @@ impl ClusterAccess {
         sites.iter().map(|site| Ok(usize::from(self.cell_of_site(site)? == Some(cell)))).sum()
     }
 
-    /// `None` also for a site that is not the caller's.
+    /// The cell of a site; `None` if the site does not exist or is not the caller's.
     pub(crate) fn cell_of_site(&self, site: &SiteId) -> Result<Option<CellId>, Refusal> {
         if self.reach.contains(site) { self.cell.registry().cell_of_site(site) } else { Ok(None) }
     }

@@ -1,11 +1,13 @@
 //! The stream sent to an observer: the events that it missed, then live ones.
 //!
-//! **Invariant:** an observer that reads its stream, and comes back with the last id that it read, is sent each event and alarm of a device that
-//! was committed, or hears that some are missing. Wherever the live stream has a gap, because the observer was away or too slow, the
-//! [kept events](twin_cluster::replay) behind the last one that it has come first.
+//! **Invariant:** an observer that reads its stream, and reconnects with the last id that it read, receives every
+//! committed event and alarm of a device, or is told that some are missing. Wherever the live stream has a gap, because
+//! the observer was disconnected or too slow, the [kept events](twin_cluster::replay) after the last one that it has
+//! are replayed first.
 //!
-//! **Invariant:** a stream of some sites has no event of a deleted site with one of their ids. Kept events carry their site's incarnation. Those in the
-//! ring do not, so such a stream is not resumed from the ring across the site's departure.
+//! **Invariant:** a stream for certain sites has no event of a deleted site that had the same id. Kept events carry
+//! their site's incarnation. Events in the ring do not, so such a stream is not resumed from the ring across the site's
+//! departure.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -58,7 +60,7 @@ impl ClusterAccess {
 }
 
 impl FilteredSubscription {
-    /// The response to an observer.
+    /// Builds the streaming response for the observer.
     pub(crate) fn stream(self, rest: &RestState, request: &HttpRequest, place: OwnedSemaphorePermit) -> HttpResponse {
         let Self { observation, filter } = self;
         let mut silence = interval(EVENTS_KEEP_ALIVE);
@@ -84,7 +86,8 @@ impl FilteredSubscription {
         let mut at = begun_at;
         let mut catching_up = None;
         if let Some(reset) = reset {
-            // The ring gives nothing after number 0: an observer that is cut off before it has the kept events has to read anew again.
+            // The ring cannot resume from number 0, so an observer that disconnects before the replay ends gets another
+            // `reset`.
             let life = begun_at.kept.map(|kept| kept.life).unwrap_or_default();
             at = EventId {
                 number: 0,
@@ -94,7 +97,7 @@ impl FilteredSubscription {
             let replay = replay_after(&rest.cluster.cell, heard, &filter);
             catching_up = Some(ReplayState { replay, reset: Some(reset), then: begun_at });
         } else if missed.is_empty() {
-            // Also who hears nothing for long, or nothing of what it filters, knows where it was.
+            // Send an id at once, so that an observer can resume even if no event reaches it for a long time.
             write_id(&mut greeting, begun_at);
         }
         let observer = EventObserver {
@@ -123,29 +126,30 @@ struct EventObserver {
     catching_up: Option<ReplayState>,
     /// The observer was sent the kept events up to this number; some of them arrive again live.
     replayed_up_to: EventNo,
-    /// The next few of the events that it missed while it was away. The others stay in the ring, so that a slow observer keeps none in memory.
+    /// The next few events that the observer missed while disconnected. The others stay in the ring, so that a slow
+    /// observer does not hold them in memory.
     missed: VecDeque<Arc<EventWithId>>,
-    /// Number in the ring of the last event that it missed; 0: it has them all.
+    /// The ring number of the last event that the observer missed; 0 once it has caught up.
     missed_up_to: u64,
-    /// Live events, since before the kept events were read, so that nothing lies between the two.
+    /// Live events. The subscription began before the kept events were read, so that there is no gap between the two.
     events: EventStream,
-    /// The last event that it passed, sent or filtered out.
+    /// The id of the last event that was sent or filtered out.
     at: EventId,
     filter: Arc<EventFilter>,
     silence: Interval,
-    /// The observer is a node that merges all cells, and is sent the marks of sites' arrivals.
+    /// Whether the observer is a node that merges all cells, and so is sent the marks of sites' arrivals.
     is_part: bool,
-    /// The observer named no cell, as there was only one.
+    /// Whether the stream began without a cell, because the cluster had only one.
     is_of_only_cell: bool,
     cluster: CellHandle,
     closing: CancellationToken,
     _place: OwnedSemaphorePermit,
 }
 
-/// An observer is sent kept events.
+/// The state of a replay of kept events to an observer.
 struct ReplayState {
     replay: EventReplay,
-    /// The reason why the observer must read anew, if it has not been told yet.
+    /// The reason for a `reset` that has not been sent yet.
     reset: Option<StreamResetReason>,
     /// The observer's position in the ring once it has caught up.
     then: EventId,
@@ -159,7 +163,8 @@ impl EventObserver {
         })
     }
 
-    /// Waits for something to say. `None`: the node is stopping, cannot read what it keeps, or is not the one to observe any more.
+    /// Waits for the next chunk. Returns `None` to end the stream: the node is stopping, cannot read its kept events,
+    /// or no longer serves this observer.
     async fn next_chunk(&mut self) -> Option<String> {
         let mut chunk = std::mem::take(&mut self.greeting);
         while let Some(mut catching_up) = self.catching_up.take() {
@@ -178,7 +183,8 @@ impl EventObserver {
         }
         loop {
             if self.is_of_only_cell && self.cluster.registry().has_further_cells() {
-                // The observer comes back with its id, and then hears of all cells.
+                // The cluster now has several cells. End the stream, so that the observer reconnects with its id and
+                // gets the events of all cells.
                 return None;
             }
             while chunk.len() < EVENTS_CHUNK_BYTES
@@ -192,7 +198,8 @@ impl EventObserver {
             tokio::select! {
                 () = self.closing.cancelled() => return None,
                 _ = self.silence.tick() => {
-                    // An observation that began just after the lead was lost is not ended by that loss.
+                    // A subscription that began just after leadership was lost is not ended by that loss, so check
+                    // here.
                     if another_leads(&self.cluster) {
                         return None;
                     }
@@ -206,7 +213,7 @@ impl EventObserver {
                     Err(RecvError::Closed) => return None,
                 },
             }
-            // What else is there goes into the same chunk.
+            // Add further available events to the same chunk.
             let mut is_drained = false;
             for _ in 1..EVENTS_PER_CHUNK {
                 if chunk.len() >= EVENTS_CHUNK_BYTES || self.catching_up.is_some() {
@@ -226,13 +233,14 @@ impl EventObserver {
                 return Some(chunk);
             }
             if is_drained {
-                // Waiting for the next event at once would have the committer wake this thread for each one that is filtered out.
+                // Pause, or the committer would wake this thread for every event that is filtered out.
                 sleep_until(Instant::now() + EVENTS_FILTERED_PAUSE).await;
             }
         }
     }
 
-    /// The next event that the observer missed while it was away. Where the ring has given it up since, the observer has lagged.
+    /// Returns the next event that the observer missed while disconnected. If the ring has dropped it meanwhile, writes
+    /// `lagged` instead.
     fn next_missed(&mut self, chunk: &mut String) -> Option<Arc<EventWithId>> {
         if self.missed.is_empty() && self.missed_up_to > 0 {
             let left = self.missed_up_to.saturating_sub(self.at.number);
@@ -256,8 +264,8 @@ impl EventObserver {
         }
     }
 
-    /// Writes an event that has passed the filter. A site's arrival ends a gap, since the site's events before it are in another cell: a
-    /// node that merges all cells fills the gap, and any other observer gets a `reset`.
+    /// Writes an event that has passed the filter. A site's arrival means a gap, since the site's earlier events are in
+    /// another cell: a node that merges all cells fills the gap, and any other observer gets a `reset`.
     fn write_passed(&self, chunk: &mut String, observed: &EventWithId) {
         if !self.is_part && matches!(observed.event, ObserverEvent::Arrival(_)) {
             write_reset(chunk, observed.id, StreamResetReason::Unknown, false);
@@ -266,7 +274,8 @@ impl EventObserver {
         }
     }
 
-    /// Does the observer's condition hold for the event's twin? It is read off this thread, which has other clients.
+    /// Whether the observer's condition holds for the event's twin. The twin is read on a blocking thread, since this
+    /// thread serves other clients too.
     async fn holds(&self, observed: &Arc<EventWithId>) -> bool {
         if !self.filter.has_condition() {
             return true;
@@ -296,7 +305,7 @@ impl EventObserver {
         }
         match catching_up.reset.take() {
             Some(reset) => write_reset(chunk, self.at, reset, !page.lacks_some),
-            // They were deleted while it was sent those before them.
+            // Some kept events were deleted while the earlier ones were being replayed.
             None if page.lacks_some => write_reset(chunk, self.at, StreamResetReason::TooOld, false),
             None => {}
         }
@@ -338,7 +347,7 @@ fn at_kept(id: EventId, no: EventNo) -> EventId {
     EventId { kept: Some(StoredEventCursor { no: kept.no.max(no), ..kept }), ..id }
 }
 
-/// An id by itself: no event, but where a stream that ends here is to be taken up.
+/// Writes an id without an event: the position from which the observer can resume.
 fn write_id(chunk: &mut String, id: EventId) {
     let _ = write!(chunk, "id: {id}\n\n");
 }
@@ -347,7 +356,7 @@ fn write_reset(chunk: &mut String, id: EventId, reset: StreamResetReason, events
     let _ = write!(chunk, "id: {id}\n{}", reset_event(reset, events_follow));
 }
 
-/// The lines of a `reset` behind its id.
+/// The lines of a `reset` event that follow its `id:` line.
 pub(crate) fn reset_event(reset: StreamResetReason, events_follow: bool) -> String {
     format!("event: reset\ndata: {{\"reason\":\"{}\",\"eventsFollow\":{events_follow}}}\n\n", reset.code())
 }

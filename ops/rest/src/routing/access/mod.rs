@@ -1,8 +1,11 @@
-//! The only way from a handler to the cluster, limited to the sites of the request's caller.
+//! The handlers' only access to the cluster, limited to the sites of the request's caller.
 //!
-//! **Invariant:** whatever a handler asks for, a caller reaches their own sites only. The handles that reach all sites are private to routing.
-//! `cluster_access` applies the limit to commands and reads, `people` concerns the caller, `automation` to alarms, reminders and series, `event_stream` to events,
-//! and `summaries` to the summary of sites.
+//! **Invariant:** whatever a handler asks for, a caller reaches their own sites only. The handles that reach all sites
+//! are private to routing.
+//!
+//! `cluster_access` applies the limit to commands and reads, `automation` to alarms, reminders and series,
+//! `event_stream` to events, and `summaries` to the summary of sites. `people` handles the caller's own token or
+//! session.
 
 mod automation;
 mod cluster_access;

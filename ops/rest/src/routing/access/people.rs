@@ -10,7 +10,7 @@ use crate::request::problem::HttpProblem;
 use crate::routing::caller::{Caller, Credential};
 
 impl ClusterAccess {
-    /// Refused for a limited caller.
+    /// The feature that manages people and their roles. Refused for a limited caller.
     pub(crate) fn people(&self) -> Result<People, HttpProblem> {
         Ok(People::of(&self.cell()?.feature_context()))
     }
@@ -19,7 +19,8 @@ impl ClusterAccess {
         Author { may_operate: caller.scope() >= TokenScope::Operate, ..self.cell.registry().author(caller.name()) }
     }
 
-    /// The name for people to read. That of a console token would mean nothing after its session, so its parent's stands for it.
+    /// The caller's name for display. A console token's name would mean nothing after its session, so its parent
+    /// token's name is used.
     pub(crate) fn name_of(&self, caller: &Caller) -> String {
         self.author(caller).parent.as_deref().unwrap_or(caller.name()).to_owned()
     }

@@ -1,4 +1,4 @@
-//! The summary of a cell's sites, computed once for all who look, and only while they do.
+//! The summary of a cell's sites, computed on demand and cached for all callers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,9 +22,9 @@ use crate::routes::sites::summary::{SiteSummaryBody, SummaryBody};
 /// The summary that was computed last.
 #[derive(Default)]
 struct CachedSummary {
-    /// The time of the counts of twins in `sites`.
+    /// When the twins in `sites` were counted.
     counted_at: Option<WallTime>,
-    /// When the sites were looked at, by the monotonic clock.
+    /// When the summary was computed, by the monotonic clock.
     made: Option<Duration>,
     at: WallTime,
     sites: Vec<SiteSummaryBody>,
@@ -32,7 +32,7 @@ struct CachedSummary {
     body: Bytes,
 }
 
-/// The summary of a cell's sites, which all who look share.
+/// The cached summary of a cell's sites, shared by all callers.
 #[derive(Clone, Default)]
 struct SiteSummary(Arc<Mutex<CachedSummary>>);
 
@@ -47,7 +47,7 @@ impl SiteSummaries {
 }
 
 impl CachedSummary {
-    /// Summarizes the sites anew, unless that was done lately with these counts.
+    /// Recomputes the summary, unless it is recent and was computed from the same counts.
     async fn renew(&mut self, rest: &RestState, counts: Option<&CellCounts>) -> Result<(), HttpProblem> {
         let now = rest.clock.monotonic();
         let counted_at = counts.map(|counts| counts.at);
@@ -78,7 +78,8 @@ fn render_summary(at: WallTime, counts: Option<&CellCounts>, sites: &[SiteSummar
     Ok(render(&SummaryBody { at: time(at), counted_at: counted_at.as_deref(), sites, missing: Vec::new() })?.into())
 }
 
-/// Answers with the summary of `only` one site or of all, within the site limit. `sought`: only sites with a gateway whose title has this text.
+/// Responds with the summary of the site `only`, or of all sites within the caller's limit. With `sought`, includes
+/// only sites with a gateway whose title contains that text.
 pub(crate) async fn summarize(
     rest: &Data<RestState>,
     only: Option<SiteId>,
@@ -92,7 +93,7 @@ pub(crate) async fn summarize(
         sites.iter().filter_map(|site| site.with_gateways_found(&folded)).take(SITES_FOUND_MAX).collect()
     };
     let body = if let Some(only) = only {
-        // Only the counts of twins are shared: a store's page shows its gateways and alarms as they are now.
+        // Only the counts of twins come from a cache: a store's page shows its current gateways and alarms.
         let site = [rest.cluster.site(&only).await?];
         if counts.as_ref().is_some_and(|counts| counts.of(&site[0]).is_none()) {
             counts = health.recount().await;

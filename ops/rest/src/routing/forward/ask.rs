@@ -1,4 +1,4 @@
-//! Asking another node for what only that node knows.
+//! Requests data from another node that only that node has.
 
 use actix_web::HttpRequest;
 use actix_web::dev::Payload;
@@ -14,7 +14,7 @@ use super::connect::connect;
 use crate::RestState;
 use crate::limits::{ASK_BYTES_MAX, ASK_TIMEOUT};
 
-/// The other node's answer to a GET of `target`, if it is 200.
+/// Sends a GET of `target` to another node, and returns the body. Any status other than 200 is an error.
 pub(crate) async fn ask(
     rest: &RestState,
     request: &HttpRequest,
@@ -27,7 +27,8 @@ pub(crate) async fn ask(
     }
 }
 
-/// The other node's answer to a GET of `target`, whatever it is. The node checks the client's token and scope itself, as for any request.
+/// Sends a GET of `target` to another node, and returns the status and body. That node checks the client's token and
+/// scope itself, as for any request.
 pub(crate) async fn look(
     rest: &RestState,
     request: &HttpRequest,

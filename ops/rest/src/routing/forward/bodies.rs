@@ -1,4 +1,5 @@
-//! Bodies on their way through a standby: each chunk is taken when the next side has room for it.
+//! Bodies that are streamed through a standby, with backpressure: each chunk is read only when the receiving side is
+//! ready for it.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -15,7 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 /// The body of a client's request.
 pub(super) struct ForwardedRequestBody {
     payload: Payload,
-    /// `None`: it shows at the end.
+    /// The `Content-Length`; `None` if the length is not known in advance.
     length: Option<u64>,
 }
 
@@ -43,12 +44,12 @@ impl Body for ForwardedRequestBody {
     }
 }
 
-/// The body of the active node's answer. Dropping it ends the stream on that node.
+/// The body of the active node's response. Dropping it ends the stream on that node.
 pub(crate) struct ForwardedResponseBody {
     body: Incoming,
-    /// Carries both bodies.
+    /// The task that drives the connection for both bodies.
     _connection: AbortOnDropHandle<()>,
-    /// Ends an answer that has no end of its own.
+    /// Ends an endless response, such as an event stream, when this node stops.
     closing: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
 }
 
@@ -75,7 +76,7 @@ impl Stream for ForwardedResponseBody {
             match ready!(Pin::new(&mut self.body).poll_frame(cx)?) {
                 None => return Poll::Ready(None),
                 Some(frame) => {
-                    // Anything else would be trailers, which this REST has none of.
+                    // Any other frame would be trailers, which this API never sends.
                     if let Ok(data) = frame.into_data() {
                         return Poll::Ready(Some(Ok(data)));
                     }

@@ -1,4 +1,5 @@
-//! Asking the node that leads a cell for that cell's part of an answer. It may be this one, which is asked in the same way.
+//! Requests a cell's part of a response from the cell's leader. If that is this node, the request goes through an
+//! in-memory stream.
 
 use actix_web::HttpRequest;
 use actix_web::dev::Payload;
@@ -30,17 +31,17 @@ use crate::request::problem::HttpProblem;
 pub(crate) struct CellRequest {
     /// Path and query.
     pub(crate) target: String,
-    /// `None`: it is a GET.
+    /// The body of a POST; `None` for a GET.
     pub(crate) body: Option<Bytes>,
-    /// Headers besides those that every such request has. A body is JSON unless they say otherwise.
+    /// Headers besides those that every request to a cell has. A body is JSON unless they include a content type.
     pub(crate) headers: Vec<(&'static str, String)>,
-    /// Whether this node's own copy answers, where it has one.
+    /// Whether this is a stale read, which this node's own replica serves if it has one.
     pub(crate) is_stale: bool,
-    /// An export, of which more is under way at a time.
+    /// Whether the response is a bulk download: an export or a backup.
     pub(crate) is_download: bool,
 }
 
-/// Value of [`PART_HEADER`] that asks a cell for its part of a query's answer.
+/// Value of [`PART_HEADER`] that asks a cell for its partial result of a query.
 pub(crate) const QUESTION: &str = "question";
 
 impl CellRequest {
@@ -49,16 +50,16 @@ impl CellRequest {
     }
 }
 
-/// A cell's answer with status 200.
+/// A cell's response with status 200.
 pub(crate) struct CellAnswer {
-    /// Age of the copy that was read, if it was one.
+    /// The replica's staleness, for a stale read.
     pub(crate) staleness_ms: Option<u64>,
     pub(crate) content_type: String,
     pub(crate) body: ForwardedResponseBody,
 }
 
 impl CellAnswer {
-    /// The whole body.
+    /// Reads the whole body, up to the size limit.
     pub(crate) async fn bytes(mut self) -> Result<Vec<u8>, String> {
         let mut bytes = Vec::new();
         while let Some(chunk) = self.body.next().await {
@@ -73,13 +74,13 @@ impl CellAnswer {
     }
 }
 
-/// Why a cell gave no answer with status 200.
+/// Why a cell gave no response with status 200.
 pub(crate) enum CellFailure {
-    /// No node that leads the cell took the request.
+    /// The cell's leader was not reached, or did not serve the request.
     Unreached(String),
-    /// The cell may have got the request.
+    /// The connection was lost, and the cell may have received the request.
     Lost(String),
-    /// The cell's refusal, which holds for the client's request as well.
+    /// The cell refused the request with an error that applies to the client's request as well.
     Refused(HttpProblem),
 }
 
@@ -89,7 +90,7 @@ impl From<String> for CellFailure {
     }
 }
 
-/// A refusal of another node.
+/// The error body of another node's response.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct RemoteRefusal {
@@ -99,7 +100,8 @@ struct RemoteRefusal {
     retry_after_ms: Option<u64>,
 }
 
-/// Refusals that say the same of the merged answer as of a cell's part. All others mean that the cell does not answer.
+/// Error codes of a cell that are passed on to the client, since they also apply to the merged response. Any other code
+/// counts as an unavailable cell.
 const PASSED_ON: [&str; 12] = [
     "answer-too-large",
     "bad-cursor",
@@ -115,11 +117,11 @@ const PASSED_ON: [&str; 12] = [
     "unauthorized",
 ];
 
-/// Asks a cell for what changes nothing, and again for some seconds while none leads it or the answer gets lost. A query is not resent
-/// once the cell may have got it.
+/// Sends a cell a request that is safe to repeat, and retries for a few seconds while the cell has no leader or the
+/// response is lost. A query is not retried once the cell may have received it.
 ///
 /// # Errors
-/// 503 `unavailable`, with the name of the cell; or what the cell refuses.
+/// 503 `unavailable`, with the name of the cell; or the cell's own refusal.
 pub(crate) async fn ask_cell(
     rest: &RestState,
     request: &HttpRequest,
@@ -145,14 +147,14 @@ pub(crate) async fn ask_cell(
     }
 }
 
-/// A cell gives no part of an answer, and so there is none.
+/// The 503 for a response that cannot be completed, because a cell's part is missing.
 pub(crate) fn unavailable(rest: &RestState, cell: CellId, why: &str) -> HttpProblem {
     let name = rest.cluster.name_of_cell(cell).unwrap_or_else(|_| cell.to_string());
     let detail = format!("failed to read from cell {name} (Raft group), so the response would be incomplete: {why}");
     HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail).retry_after(FORWARD_RETRY_AFTER)
 }
 
-/// The node that leads a cell was lost while it ran its part of a query.
+/// The error for a query during which the connection to a cell's leader was lost.
 pub(crate) fn cell_query_interrupted(rest: &RestState, cell: CellId, why: &str) -> HttpProblem {
     query_interrupted(unavailable(rest, cell, why).detail())
 }
@@ -223,13 +225,15 @@ pub(crate) async fn ask_cell_once(
     Err(CellFailure::Refused(after.into_iter().fold(problem, HttpProblem::retry_after)))
 }
 
-/// The site to which another node limits this one's part. The cell then refuses unless it serves that site.
+/// The site to which the merging node limits this cell's part. The cell then refuses the request unless it serves that
+/// site.
 pub(crate) fn wanted_site(request: &HttpRequest) -> Option<SiteId> {
     wanted_part(request)?;
     SiteId::new(request.headers().get(PART_SITE_HEADER)?.to_str().ok()?).ok()
 }
 
-/// The form in which another node wants this one's part of an answer; `None`: a client wants an answer.
+/// The value of the part header, if another node requests this cell's part of a response; `None` for a client's
+/// request.
 pub(crate) fn wanted_part(request: &HttpRequest) -> Option<&str> {
     request.conn_data::<crate::connections::forwarded::FromStandbyMarker>()?;
     request.headers().get(PART_HEADER)?.to_str().ok()

@@ -12,8 +12,8 @@ use super::nodes::ByteStream;
 use crate::RestState;
 use crate::limits::FORWARD_OPEN_TIMEOUT;
 
-/// Connects to a node, and returns the request sender and the task that carries both bodies. `is_download` marks a request for a backup or
-/// an export. The node received nothing if this fails.
+/// Connects to a node, and returns the request sender and the task that drives the connection. `is_download` marks a
+/// request for a backup or an export. If this fails, the node has received nothing.
 pub(super) async fn connect(
     rest: &RestState,
     to: &ClusterMember,

@@ -1,4 +1,4 @@
-//! Heads of requests and answers on their way through a standby. What concerns one connection alone stays there (RFC 9110, 7.6.1).
+//! Converts the heads of forwarded requests and responses. Hop-by-hop headers are not forwarded (RFC 9110, 7.6.1).
 
 use actix_web::HttpResponse;
 use actix_web::body::{self, BodyStream, SizedStream};
@@ -15,12 +15,13 @@ use super::bodies::{ForwardedRequestBody, ForwardedResponseBody};
 /// The header with the number of the cell that a request is for, if there are several. Only the forwarding node sets it.
 pub(crate) const CELL_HEADER: &str = "twinmesh-cell";
 
-/// The form in which a node wants a cell's part of an answer that it merges. Nobody else says so.
+/// The header with which a merging node requests a cell's part of a response, and names its form. It is ignored in
+/// clients' requests.
 pub(crate) const PART_HEADER: &str = "twinmesh-part";
 /// Beside [`PART_HEADER`]: the only site that a query is about.
 pub(crate) const PART_SITE_HEADER: &str = "twinmesh-part-site";
 
-/// Headers that each connection makes for itself. `expect` was answered when the first byte of the body was asked for.
+/// Hop-by-hop headers, which are not forwarded. `expect` has been answered by the time the body's first byte is read.
 const OF_CONNECTION: [&str; 11] = [
     CELL_HEADER,
     PART_HEADER,
@@ -35,12 +36,13 @@ const OF_CONNECTION: [&str; 11] = [
     "upgrade",
 ];
 
-/// The headers that go on. `named` are those that Connection names.
+/// Whether a header is forwarded. `named` is the value of `Connection`, which lists further hop-by-hop headers.
 fn passes(name: &str, named: &str) -> bool {
     !OF_CONNECTION.contains(&name) && !named.split(',').any(|named| named.trim().eq_ignore_ascii_case(name))
 }
 
-/// A client's request as it is sent on. The two sides have different versions of the `http` crate, so each part is read anew.
+/// Converts a client's request for forwarding. actix and hyper use different versions of the `http` crate, so each part
+/// is parsed again.
 pub(super) fn request_of(
     request: &ServiceRequest,
     body: ForwardedRequestBody,
@@ -55,14 +57,14 @@ pub(super) fn request_of(
         headers.append(HeaderName::from_bytes(name.as_str().as_bytes())?, HeaderValue::from_bytes(value.as_bytes())?);
     }
     if !headers.contains_key(HOST) {
-        // HTTP/2 has it in the address.
+        // HTTP/2 has the host in the URI's authority.
         let authority = request.uri().authority().map_or("", |authority| authority.as_str());
         headers.insert(HOST, HeaderValue::from_str(authority)?);
     }
     Ok(sent)
 }
 
-/// The active node's answer as the client gets it.
+/// Converts the active node's response for the client.
 pub(super) fn answer_of(
     answer: http::Response<Incoming>,
     connection: AbortOnDropHandle<()>,
@@ -78,7 +80,7 @@ pub(super) fn answer_of(
     if matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) {
         return response.body(body::None::new());
     }
-    // Event streams go on for ever: they end when this node stops, as its own do.
+    // Event streams are endless, so end them when this node stops, like the streams that it serves itself.
     let is_endless = text(&head.headers, &CONTENT_TYPE).is_some_and(|kind| kind.starts_with("text/event-stream"));
     let body = ForwardedResponseBody::new(body, connection, is_endless.then(|| closing.clone().cancelled_owned()));
     match text(&head.headers, &CONTENT_LENGTH).and_then(|length| length.parse().ok()) {
@@ -100,7 +102,7 @@ mod tests {
 
     #[test]
     fn what_concerns_the_clients_connection_stays_there() {
-        // As HTTP/2 has it: the host in the address.
+        // The host is in the URI, as with HTTP/2.
         let request = TestRequest::with_uri("https://n2:8080/api/v1/twins?site=a%2Eb")
             .insert_header(("connection", "keep-alive, X-Mine"))
             .append_header(("connection", "te"))

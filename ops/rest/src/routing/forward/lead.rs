@@ -1,4 +1,4 @@
-//! Tells requests under way here that another node has taken the lead, as this node can do no more for them.
+//! Notifies requests in flight that another node has become the leader, since this node can no longer serve them.
 
 use tokio::time::timeout;
 use twin_cluster::CellHandle;
@@ -8,7 +8,7 @@ use twin_cluster::membership::role::NodeRole;
 use crate::ClusterAccess;
 use crate::limits::LEAD_PATIENCE;
 
-/// The node that leads, if that is known to be another one.
+/// The leader, if it is known to be another node.
 fn other(role: &NodeRole) -> Option<&ClusterMember> {
     match role {
         NodeRole::Standby { active } => active.as_ref(),
@@ -23,11 +23,12 @@ pub(crate) fn another_leads(cluster: &CellHandle) -> bool {
 
 /// Resolves once another node is known to lead.
 pub(crate) async fn until_another_leads(cluster: &CellHandle) {
-    // The sender lives as long as the cluster's handle.
+    // The wait cannot fail, since the sender lives as long as the cluster's handle.
     let _ = cluster.roles().wait_for(|role| other(role).is_some()).await;
 }
 
-/// Resolves once this node has lost the lead, with the node that has it. `None`: after [`LEAD_PATIENCE`] none is known to have it.
+/// Resolves once this node has lost leadership, with the new leader. Returns `None` if no leader is known after
+/// [`LEAD_PATIENCE`].
 pub(crate) async fn lead_lost(cluster: &ClusterAccess) -> Option<ClusterMember> {
     let mut roles = cluster.cell.roles();
     loop {

@@ -1,13 +1,19 @@
-//! Makes any node's address serve all requests: a standby forwards a request to the active node, and the answer back. Both bodies flow
-//! while they arrive, as fast as the slower side takes them, so batches, exports, backups and event streams work through any node.
+//! Lets any node serve all requests: a standby forwards a request to the active node, and relays the response. Both
+//! bodies are streamed with backpressure, so batches, exports, backups and event streams work through any node.
 //!
-//! [`nodes`] is what this asks of the links between nodes, [`send`] the standby's side with [`connect`], [`heads`] and [`bodies`], and
-//! [`forwarded`](crate::connections::forwarded) the active node's. [`ask`] asks any node for what only that one knows, and [`cell`] the node that leads a cell for its part of an answer. [`lead`] tells what is under way when the lead moves.
+//! - [`nodes`] is the interface to the links between nodes;
+//! - [`send`] is the standby's side, with [`connect`], [`heads`] and [`bodies`];
+//! - [`forwarded`](crate::connections::forwarded) is the active node's side;
+//! - [`ask`] requests data that only one particular node has, and [`cell`] requests a cell's part of a response from
+//!   its leader;
+//! - [`lead`] notifies requests in flight when leadership moves.
 //!
-//! **Invariant:** a change without an idempotency key is sent on once. If its answer is lost, this node cannot know whether it took effect, and
-//! says so. A request takes one hop: what a standby sent on is answered or refused, never sent on again.
+//! **Invariant:** a write without an idempotency key is forwarded once. If its response is lost, this node cannot know
+//! whether it took effect, and tells the client so. A request takes one hop: a forwarded request is served or refused,
+//! never forwarded again.
 //!
-//! **Invariant:** a query, preview or list file whose answer was lost is not resent, to the active node or to a cell. If it ended that node, it would end the next one.
+//! **Invariant:** a query, preview or list file whose response was lost is not retried, at the active node or at a
+//! cell. If it crashed that node, it would crash the next one.
 
 mod ask;
 mod bodies;

@@ -1,4 +1,5 @@
-//! The active node, the other nodes, and the way to them. The REST asks for this with each request; the links between nodes answer.
+//! Finds the active node and opens streams to other nodes. The REST server consults this for each request; the cluster
+//! and its links implement it.
 
 use std::future::ready;
 use std::io;
@@ -24,24 +25,26 @@ pub enum ActiveNode {
     There(ClusterMember),
     /// No node is active at the moment.
     Nowhere {
-        /// When there may be one again.
+        /// When to retry, since a node may be active again by then.
         retry_after: Duration,
     },
 }
 
-/// The way to the other nodes.
+/// Finds the active node, and opens streams to other nodes.
 pub trait NodeRouting: Send + Sync {
-    /// Asked for each request: must neither wait nor allocate where the answer is [`ActiveNode::Here`].
+    /// Returns the active node. Called for each request, so it must neither wait nor allocate if the result is
+    /// [`ActiveNode::Here`].
     fn active(&self) -> ActiveNode;
 
-    /// How old this node's copy may be: it has all that was committed before. `None`: it cannot know.
+    /// The staleness of this node's replica: it has everything that was committed longer ago than this. `None` if
+    /// unknown.
     fn staleness(&self) -> Option<Duration>;
 
-    /// All nodes of the cluster but this one, whether they run or not.
+    /// All other nodes of the cluster, whether they are running or not.
     fn all(&self) -> Vec<ClusterMember>;
 
-    /// Opens a stream to the REST of one of them, on behalf of a client at this address. What is sent over it arrives at
-    /// [`ForwardedStreams::serve`](crate::ForwardedStreams::serve) there. `is_download`: for a backup or an export.
+    /// Opens a stream to another node's REST server, on behalf of the client at the given address. The stream arrives
+    /// at [`ForwardedStreams::serve`](crate::ForwardedStreams::serve) there. `is_download` marks a backup or an export.
     fn open(
         &self,
         to: &ClusterMember,
@@ -60,7 +63,7 @@ fn active(role: &NodeRole) -> ActiveNode {
     }
 }
 
-/// The routing of a node in a cluster: the cluster says which node is active, and its links lead there.
+/// The routing of a node in a cluster, which uses the cell's Raft role and the links between nodes.
 pub struct ClusterRouting(pub CellHandle);
 
 impl NodeRouting for ClusterRouting {
@@ -94,7 +97,8 @@ pub(crate) struct RemoteCellRouting(pub(crate) CellHandle, pub(crate) CellId);
 impl NodeRouting for RemoteCellRouting {
     fn active(&self) -> ActiveNode {
         match active(&self.0.node().role_in(self.1)) {
-            // It has got a part only now, which this request does not know.
+            // This node has got a replica of the cell since the request was routed, and the request's state has no
+            // handle of it.
             ActiveNode::Here => ActiveNode::Nowhere { retry_after: ELECTION_RETRY_AFTER },
             active => active,
         }
@@ -118,7 +122,7 @@ impl NodeRouting for RemoteCellRouting {
     }
 }
 
-/// The routing for a request to all cells: the node that was asked merges their answers.
+/// The routing for a request to all cells: the receiving node merges their responses itself.
 pub(crate) struct AllCellsRouting(pub(crate) CellHandle);
 
 impl NodeRouting for AllCellsRouting {
@@ -144,7 +148,7 @@ impl NodeRouting for AllCellsRouting {
     }
 }
 
-/// A node by itself.
+/// The routing of a single node without a cluster.
 #[derive(Debug)]
 pub struct SingleNodeRouting;
 

@@ -1,4 +1,4 @@
-//! The standby's side: what becomes of a request that the active node has to answer.
+//! The standby's side of forwarding: sends a request to the active node, and retries it where that is safe.
 
 use actix_web::HttpMessage as _;
 use actix_web::HttpResponse;
@@ -25,7 +25,7 @@ use crate::request::problem::HttpProblem;
 use crate::request::segments::node_name;
 use crate::route::{API, Route, RouteTrait};
 
-/// Why there is no answer of the active node.
+/// Why there is no response from the active node.
 enum ForwardFailure {
     /// The node received nothing of the request.
     Unreached(String),
@@ -35,16 +35,17 @@ enum ForwardFailure {
     Broken(String),
 }
 
-/// The part of a request that can be forwarded more than once.
+/// The body of a request that is safe to forward more than once.
 enum ResendableBody {
-    /// No body, since the request only reads: what a GET may carry is looked at by nobody, here or there.
+    /// No body, since the request only reads. Both nodes would ignore the body of a GET.
     Nothing,
-    /// The body of a change with an idempotency key, by which the active node knows it again.
+    /// The buffered body of a write with an idempotency key, by which the active node recognises a retry.
     Kept(Bytes),
 }
 
 impl ResendableBody {
-    /// `None`: it may be sent on once, and its body stays with it.
+    /// Buffers the body if the request may be retried. Returns `None` if it may be forwarded only once; the body then
+    /// stays in the request.
     async fn of(traits: &[RouteTrait], request: &mut ServiceRequest) -> Result<Option<Self>, HttpProblem> {
         if matches!(*request.method(), Method::GET | Method::HEAD) {
             return Ok(Some(Self::Nothing));
@@ -73,7 +74,8 @@ impl ResendableBody {
     }
 }
 
-/// The active node's answer to a request. `None`: this node is the active one, and the request is as it was.
+/// Forwards a request to the active node, and returns the response. Returns `None` if this node is the active one, and
+/// must serve the request itself.
 pub(crate) async fn forward(
     rest: &RestState,
     route: Option<&Route>,
@@ -127,7 +129,8 @@ pub(crate) async fn forward(
     Some(refuse(rest, request, problem))
 }
 
-/// Responds with a problem that names the request's cell. Only the REST API checks the token before it finds the cell.
+/// Responds with a problem that names the request's cell. The cell is not named for Azure's API, which has not checked
+/// the token yet.
 fn refuse(rest: &RestState, request: &ServiceRequest, problem: HttpProblem) -> HttpResponse {
     HttpResponse::from_error(match rest.cell {
         Some(cell) if request.match_info().as_str().starts_with(API) => rest.cluster.blame_cell(cell, problem),
@@ -135,7 +138,8 @@ fn refuse(rest: &RestState, request: &ServiceRequest, problem: HttpProblem) -> H
     })
 }
 
-/// Sends a request again whose answer was lost, once, as soon as there is an active node that takes it. `None`: that is this one.
+/// Retries a request whose response was lost, as soon as an active node accepts it. Gives up after a second loss or a
+/// timeout. Returns `None` if this node has become the active one.
 async fn repeat(
     rest: &RestState,
     traits: &[RouteTrait],
@@ -157,7 +161,8 @@ async fn repeat(
             }
             ActiveNode::Nowhere { .. } => {}
             ActiveNode::There(node) => match send(rest, &node, traits, request, content.payload()).await {
-                // It says that nothing was changed, which is true of this time only.
+                // The refusal says that nothing was changed, but the first attempt may have taken effect. Keep
+                // retrying.
                 Ok(answer) if !reads && is_for_now(answer.status()) => {}
                 Ok(answer) => return Some(answer),
                 Err(ForwardFailure::Unreached(_)) => {}
@@ -169,18 +174,19 @@ async fn repeat(
     Some(refuse(rest, request, lost(reads)))
 }
 
-/// Is this the status of a node that has no room, or does not lead yet?
+/// Whether the status is a temporary refusal, from a node that is overloaded or does not lead yet.
 fn is_for_now(status: StatusCode) -> bool {
     matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE)
 }
 
-/// The answer of the node that the path names, to a client whose token holds. `None`: it is this one, or nobody; the request is as it was.
+/// Forwards an authenticated request to the node that the path names. Returns `None`, and leaves the request unchanged,
+/// if that is this node or an unknown one, or if the request was already forwarded.
 pub(crate) async fn forward_to_named(rest: &RestState, request: &mut ServiceRequest) -> Option<HttpResponse> {
     let name = node_name(request.request()).ok()?;
     if request.conn_data::<FromStandbyMarker>().is_some() || name == rest.cluster.cell.node().this_node().name {
         return None;
     }
-    // Names are unique but for a node that is being replaced, which is the older one.
+    // Names are unique, except while a node is being replaced. The last match is the replacement.
     let node = rest.nodes.all().into_iter().rfind(|node| node.name == name)?;
     let payload = request.take_payload();
     let problem = match send(rest, &node, &[], request, payload).await {
@@ -203,12 +209,12 @@ pub(crate) async fn forward_to_named(rest: &RestState, request: &mut ServiceRequ
     Some(problem.response())
 }
 
-/// Names no node: it may answer a client whose token was not checked.
+/// The 503 for a missing active node. `detail` must name no node, since the client's token may not have been checked.
 fn no_active_node(detail: &str) -> HttpProblem {
     HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "no-active-node", detail)
 }
 
-/// The problem of a query whose node was lost. Clients do not retry it.
+/// The error for a query whose node was lost. Clients do not retry it.
 pub(super) fn query_interrupted(loss: &str) -> HttpProblem {
     let detail = format!(
         "{loss}. Nothing was changed. The request may have caused the loss: check that node's log before you retry"
@@ -226,7 +232,7 @@ fn lost(reads: bool) -> HttpProblem {
     HttpProblem::new(StatusCode::GATEWAY_TIMEOUT, "outcome-unknown", detail)
 }
 
-/// Sends the request over a stream of its own.
+/// Sends the request over a new stream.
 async fn send(
     rest: &RestState,
     node: &ClusterMember,
@@ -254,7 +260,7 @@ async fn send(
     if answer.status().is_success()
         && let Some(client) = request.conn_data::<AnonymousConnection>()
     {
-        // Only a token leads there.
+        // Treat a successful response as proof that the client has a valid token.
         client.known();
         if answer.headers().get("content-type").is_some_and(|kind| kind == MEDIA_TYPE) {
             client.takes_backup();
