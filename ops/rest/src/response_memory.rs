@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_full_queue_refuses_until_a_slot_is_free_and_delays_no_other() {
+    async fn full_queue_refuses_requests_without_blocking_other_queues() {
         let memory = AnswerMemory::default();
         let stores = Queue { cell: Some(FIRST_CELL), is_stale: false, is_site_token: true };
         let mut held = Vec::new();

@@ -327,7 +327,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_taken_whole_however_their_bytes_come() {
+    fn export_lines_are_reassembled_from_chunks_of_any_size() {
         let text = "{\"id\":\"a\",\"site\":\"s\",\"tags\":{\"id\":1}}\n{\"id\":\"b\",\"site\":\"s\"}\n{\"end\":true,\"twins\":2}\n";
         for size in 1..text.len() {
             let mut lines = CellExportLines {

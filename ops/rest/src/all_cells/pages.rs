@@ -38,7 +38,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_of_all_cells_have_each_item_once_and_in_order() {
+    fn merged_pages_have_each_item_once_and_in_order() {
         let cells: [&[u32]; 4] = [&[1, 2, 3, 4, 5, 20], &[6, 7, 21, 22], &[], &[0, 8, 9, 30]];
         let mut expected: Vec<u32> = cells.concat();
         expected.sort_unstable();
@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn what_moved_from_one_cell_to_another_is_there_once() {
+    fn item_in_two_cells_pages_appears_once() {
         let one = CellPage { items: vec![(1, 'a'), (2, 'a')], next: None };
         let other = CellPage { items: vec![(2, 'b'), (3, 'b')], next: None };
         let keys: Vec<i32> = merge(vec![one, other], 10).items.into_iter().map(|(key, _)| key).collect();

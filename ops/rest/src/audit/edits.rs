@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flood_of_edits_is_counted_and_leaves_other_gateways_their_lines() {
+    fn edit_flood_is_aggregated_without_affecting_other_gateways() {
         let gateway = |name: &str| GatewayId { site: SiteId::default_site(), name: GatewayName::new(name).unwrap() };
         let counts = |records: Vec<Record>| records.iter().filter_map(|record| record.count).collect::<Vec<_>>();
         let mut budgets = EditLineBudgets::default();

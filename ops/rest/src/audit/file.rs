@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_torn_line_is_cut_off_and_numbers_go_on() {
+    fn torn_line_is_truncated_on_open_and_numbering_continues() {
         let dir = tempfile::tempdir().unwrap();
         let (mut series, last) = AuditSeriesFile::open(dir.path(), Kind::Changes, FILES_MAX).unwrap();
         assert_eq!(last, 0);
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_series_has_a_bound_and_keeps_the_newest() {
+    fn rotation_bounds_the_series_and_keeps_the_newest_files() {
         let dir = tempfile::tempdir().unwrap();
         let (mut series, _) = AuditSeriesFile::open(dir.path(), Kind::Changes, FILES_MAX).unwrap();
         let per_file = AUDIT_FILE_BYTES_MAX / line(1).len() as u64;
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn on_a_full_disk_a_line_is_refused_and_none_is_torn() {
+    fn append_on_full_disk_fails_without_a_torn_line() {
         let dir = tempfile::tempdir().unwrap();
         let (mut series, _) = AuditSeriesFile::open(dir.path(), Kind::Changes, FILES_MAX).unwrap();
         series.append(&line(1)).unwrap();

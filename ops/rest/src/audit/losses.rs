@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_is_told_at_once_and_all_others_by_their_number_once_a_second() {
+    fn first_loss_is_reported_at_once_and_later_ones_once_a_second() {
         let mut losses = LostAuditLines::default();
         let mut told = Vec::new();
         for ms in 0..3_500_u64 {

@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_reads_a_few_files_however_old_it_is_and_knows_answers_in_those_that_it_skips() {
+    fn old_pages_read_few_files_and_still_see_outcomes_in_skipped_files() {
         let dir = tempfile::tempdir().unwrap();
         write_series(dir.path());
         // Add a newer file, so that the file with the outcome counts as full.

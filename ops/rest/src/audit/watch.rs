@@ -238,7 +238,7 @@ mod tests {
     use twin_core::clock::SystemClock;
 
     #[tokio::test]
-    async fn a_flood_leaves_few_lines_and_all_is_counted() {
+    async fn event_flood_writes_few_lines_and_counts_every_event() {
         let dir = tempfile::tempdir().unwrap();
         let audit =
             AuditLog::open(dir.path(), crate::limits::AUDIT_BYTES_DEFAULT, Arc::new(SystemClock::new())).unwrap();
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_reason_behind_a_proxy_gets_a_line_within_a_bound() {
+    async fn each_reason_of_one_source_gets_a_line_up_to_the_limit() {
         let dir = tempfile::tempdir().unwrap();
         let audit =
             AuditLog::open(dir.path(), crate::limits::AUDIT_BYTES_DEFAULT, Arc::new(SystemClock::new())).unwrap();
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_fleet_whose_messages_are_refused_leaves_room_for_others() {
+    async fn refused_messages_of_many_devices_do_not_crowd_out_other_events() {
         let dir = tempfile::tempdir().unwrap();
         let audit =
             AuditLog::open(dir.path(), crate::limits::AUDIT_BYTES_DEFAULT, Arc::new(SystemClock::new())).unwrap();
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_came_after_the_first_says_who_it_was_and_what_was_tried() {
+    async fn aggregated_line_names_the_caller_and_the_targets() {
         let dir = tempfile::tempdir().unwrap();
         let audit =
             AuditLog::open(dir.path(), crate::limits::AUDIT_BYTES_DEFAULT, Arc::new(SystemClock::new())).unwrap();

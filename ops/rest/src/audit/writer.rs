@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn of_a_change_that_was_answered_its_beginning_is_not_shown() {
+    async fn start_line_is_hidden_once_the_change_has_an_outcome() {
         let dir = tempfile::tempdir().unwrap();
         let audit = open(dir.path());
         let begun = audit.write(Record::new(Kind::Changes, "a")).await.unwrap();

@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_provisioning_service_is_known_by_its_addresses() {
+    fn provisioning_service_is_recognised_by_its_paths() {
         for path in ["/0ne0000/registrations/lamp/register", "/enrollments/lamp", "/enrollmentGroups/hall"] {
             assert!(other_service(path).is_some(), "{path}");
         }

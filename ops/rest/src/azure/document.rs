@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_fit_32_bits_wherever_they_stand_and_properties_stay() {
+    fn nested_versions_are_shortened_and_properties_are_unchanged() {
         let long = CounterRaise::past(1).unwrap().number(7);
         let mut desired = json!({ "version": long, "a": { "b": [long] }, "$version": long,
             "$metadata": { "a": { "$lastUpdatedVersion": long } } });

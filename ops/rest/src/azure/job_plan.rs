@@ -172,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_job_is_read_as_a_hub_reads_it_and_what_is_wrong_is_named() {
+    fn job_ignores_null_members_and_errors_name_the_invalid_member() {
         let plan = |member: &str, value: serde_json::Value| {
             let mut job =
                 json!({"type": UPDATE_TWIN, "queryCondition": "*", "updateTwin": {"etag": "*", "tags": {"a": null}}});

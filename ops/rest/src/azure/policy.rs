@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_is_one_of_ours_with_or_without_its_port() {
+    fn host_matches_with_or_without_a_port() {
         for host in ["hub.example", "HUB.example", "hub.example:8444"] {
             assert!(is_host(host, "hub.example"), "{host}");
         }

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_unknown_or_unset_is_passed_over_and_what_is_removed_is_not() {
+    fn unknown_and_null_members_are_dropped_but_removals_are_kept() {
         for (sent, read) in [
             (
                 r#"{"deviceId":"a","moduleId":null,"tags":null,"properties":{"desired":{"x":null},"reported":null},"x":1}"#,

@@ -125,7 +125,7 @@ mod tests {
     use crate::limits::STRANGERS_MAX;
 
     #[tokio::test]
-    async fn whoever_says_nothing_and_has_to_go_is_disconnected_at_once() {
+    async fn evicted_idle_connection_is_closed_at_once() {
         const SOON: Duration = Duration::from_secs(60);
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();

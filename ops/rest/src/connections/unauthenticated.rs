@@ -270,7 +270,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_of_a_crowd_goes_and_whoever_is_known_or_from_elsewhere_stays() {
+    fn flood_evicts_its_oldest_connection_and_spares_authenticated_and_other_sources() {
         let strangers = AnonymousConnections::default();
         let mut places = Vec::new();
         for number in 0..STRANGERS_MAX + 3 {
@@ -306,7 +306,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_left_before_it_was_heard_was_not_cut() {
+    fn connection_reset_before_first_read_is_not_counted_as_evicted() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let strangers = AnonymousConnections::default();
         let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();

@@ -41,7 +41,7 @@ mod tests {
     use crate::limits::WORKERS;
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_thread_that_is_stuck_is_seen_and_one_that_goes_on_again_too() {
+    async fn progress_waits_for_a_stuck_worker_until_it_resumes() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let dir = tempfile::tempdir().unwrap();
         let storage = twin_storage::Storage::open(twin_storage::StorageOptions::in_directory(dir.path())).unwrap();

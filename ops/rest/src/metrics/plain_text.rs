@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn counters_are_named_after_their_samples_and_the_end_is_not_marked() {
+    fn counter_families_get_the_total_suffix_and_eof_is_dropped() {
         let open = "# HELP a Of \\\\ all.\n# TYPE a counter\na_total{x=\"# HELP\"} 1\n# HELP b B.\n# TYPE b gauge\nb -2\n\
                     # TYPE c histogram\nc_sum 0.5\nc_count 1\nc_bucket{le=\"1.0\"} 1\nc_bucket{le=\"+Inf\"} 1\n# EOF\n";
         let plain = "# HELP a_total Of \\\\ all.\n# TYPE a_total counter\na_total{x=\"# HELP\"} 1\n# HELP b B.\n# TYPE b gauge\n\

@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn only_json_is_taken_and_a_merge_patch_by_patch() {
+    fn only_the_routes_content_types_are_accepted() {
         assert_eq!(content_type(Some("application/json"), AcceptedContentType::Json), Ok(()));
         assert_eq!(content_type(Some("Application/JSON; charset=\"UTF-8\""), AcceptedContentType::Json), Ok(()));
         assert_eq!(content_type(Some(MERGE_PATCH), AcceptedContentType::MergePatch), Ok(()));
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_byte_order_mark_is_named() {
+    async fn error_names_the_byte_order_mark() {
         for (body, mark) in
             [(&b"\xef\xbb\xbf{}"[..], "UTF-8"), (b"\xff\xfe{\0}\0", "UTF-16"), (b"\xfe\xff\0{\0}", "UTF-16")]
         {
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn malformed_bodies_are_400_and_unfit_values_422() {
+    async fn malformed_json_is_400_and_rule_violations_are_422() {
         assert!(parsed(b"{\"a\": 1}").await.is_ok());
         for bad in [&b"{"[..], b"", b"{\"a\": 1e999}", b"\xff", b"{} x", b"NaN", b"01"] {
             assert_eq!(parsed(bad).await, Err(400), "{bad:?}");
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_the_node_writes_is_ignored_at_any_depth() {
+    fn reserved_members_are_removed_at_any_depth() {
         let value =
             json::parse(br#"{"$version": 3, "a": {"$metadata": {}, "b": [{"$version": 1, "c": 2}]}}"#, "x").unwrap();
         assert_eq!(without_reserved(value), json::parse(br#"{"a": {"b": [{"c": 2}]}}"#, "x").unwrap());

@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_payload_is_taken_as_it_was_written_or_there_is_none() {
+    fn payload_is_kept_verbatim_and_may_be_absent() {
         for (body, expected) in [
             (r#"{"methodName": "x", "payload": {"foo": 41, "bar": 1.10}}"#, r#"{"foo":41,"bar":1.10}"#),
             (r#"{"payload":null,"methodName":"x"}"#, "null"),
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_object_of_different_members_is_refused() {
+    fn malformed_non_object_or_duplicate_member_bodies_are_refused() {
         for (body, code) in [
             (&b"{"[..], "malformed-json"),
             (b"[]", "document-rule"),

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn if_match_takes_the_header_and_the_body_form() {
+    fn if_match_accepts_the_etag_header_and_the_bodys_etag() {
         let header = etag("s1", b"{}");
         assert_eq!(written(&[("if-match", &header)]), Some(tags(&["s1"])));
         assert_eq!(written(&[("if-match", "\"s1\"")]), Some(tags(&["s1"])));
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn stars_ask_for_existence_or_absence() {
+    fn wildcard_conditions_require_existence_or_absence() {
         assert_eq!(written(&[]), Some(Precondition::None));
         assert_eq!(written(&[("if-match", "*")]), Some(Precondition::Exists));
         assert_eq!(written(&[("if-none-match", "*")]), Some(Precondition::Absent));
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn in_a_body_if_match_is_as_in_a_header() {
+    fn if_match_in_a_body_parses_like_the_header() {
         for text in ["*", "\"s1\"", "s1", "\"a\", W/\"b\" ,\"c,d\"", "W/\"a\"", "", " ", "\"a", "*, \"a\"", "a b"] {
             assert_eq!(precondition_of_text(text).ok(), written(&[("if-match", text)]), "{text:?}");
         }

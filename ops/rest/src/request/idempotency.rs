@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_taken_with_and_without_quotes_and_bounded() {
+    fn key_is_accepted_with_or_without_quotes_and_validated() {
         assert_eq!(read(&[]), Ok(None));
         assert_eq!(read(&["\"8e03978e-40d5\""]), Ok(Some("8e03978e-40d5".to_owned())));
         assert_eq!(read(&["!a:b/c~"]), Ok(Some("!a:b/c~".to_owned())));
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fingerprint_tells_changes_apart_and_not_their_spelling() {
+    fn fingerprint_distinguishes_changes_but_ignores_json_formatting() {
         let json = |text: &str| parse(text.as_bytes(), "x").unwrap();
         let steer = |at: &str, kind, precondition| {
             let desired = Some(SectionChange { at: Path::from_pointer(at).unwrap(), kind });

@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_rule_names_pointer_limit_and_rule() {
+    fn rule_violation_reports_pointer_limit_and_rule() {
         let problem = HttpProblem::from(Refusal::Rule(RuleViolation {
             code: "depth".into(),
             pointer: "/desired/a".into(),
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn busy_and_unavailable_say_when_to_come_back() {
+    fn busy_and_unavailable_set_retry_after() {
         for (refusal, status) in [
             (Refusal::Busy { what: "the budget".into(), retry_after_ms: 1500 }, 429),
             (Refusal::Unavailable { message: "no leader".into(), retry_after_ms: 20 }, 503),
@@ -424,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_text_is_cut_for_an_item_and_never_within_a_character() {
+    fn long_item_text_is_truncated_at_a_character_boundary() {
         let problem = HttpProblem::bad_request("bad-id", "\u{20ac}".repeat(1000)).at("/a".repeat(1000)).shortened();
         let item = problem.of_item();
         assert_eq!((item.detail.len(), item.detail.len() % 3, item.pointer.unwrap().len()), (510, 0, 512));

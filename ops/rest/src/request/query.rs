@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_repeated_and_malformed_ones_are_refused() {
+    fn unknown_repeated_and_malformed_parameters_are_refused() {
         assert!(read("sit=a", &["site"]).is_err());
         assert!(read("site=a&site=b", &["site"]).is_err());
         assert!(read("site=%zz", &["site"]).is_err());

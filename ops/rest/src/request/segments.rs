@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_id_is_400() {
+    fn invalid_twin_id_is_400() {
         for path in ["a%2Fb", "%2E", "..", "%zz", "%2", "%", "%FF", "a%20b", "%C3%A9", &"x".repeat(129)] {
             assert_eq!(id(&format!("/api/v1/twins/{path}")), Err(400), "{path}");
         }

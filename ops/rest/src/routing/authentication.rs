@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_and_thumbprints_are_read_as_a_hub_writes_them() {
+    fn keys_and_thumbprints_are_parsed_in_azures_format() {
         let key = DeviceKey::from_base64("Zmlyc3Qga2V5IG9mIGEgaHVi").unwrap();
         let sas = r#"{"type":"sas","symmetricKey":{"primaryKey":"Zmlyc3Qga2V5IG9mIGEgaHVi","secondaryKey":""},
             "x509Thumbprint":{"primaryThumbprint":null,"secondaryThumbprint":null}}"#;
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_let_nobody_in_is_refused_at_its_place() {
+    fn unusable_credentials_are_refused_with_their_pointer() {
         let at = |place: &str| Err(Some(format!("/authentication/{place}")));
         assert_eq!(read(r#"{"type":"certificateAuthority"}"#), at("type"));
         assert_eq!(read(r#"{"symmetricKey":{"secondaryKey":"AAAA"}}"#), at("symmetricKey/secondaryKey"));

@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn no_write_ignores_an_idempotency_key_and_no_site_token_operates() {
+    fn writes_never_ignore_idempotency_keys_and_operate_routes_refuse_site_tokens() {
         for route in ROUTES.iter() {
             let is_write = route.method != Method::GET && matches!(route.scope, Scope::Steer | Scope::Operate);
             let ignores_key = route.idempotency == Idempotency::Ignored;

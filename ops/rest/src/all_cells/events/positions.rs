@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_says_where_each_cell_is_resumed() {
+    fn event_id_gives_each_cells_resume_position() {
         let (id, beginning) = ("000000000000001a-7-00000000000000ff-2-9", EventId::BEGINNING.to_string());
         let resumed = |text: &str| [1, 2, 3].map(|cell| CellEventPositions::read(text).of(CellId::new(cell)));
         let mut line = String::new();
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cell_is_missed_that_the_id_names_or_that_came_and_went_since() {
+    fn removed_cell_is_detected_if_named_by_the_id_or_created_after_it() {
         let lacks = |id: &str| CellEventPositions::read(id).lacks_removed_cell(&[1, 3, 4].map(CellId::new));
         assert!(lacks("1:x,2:x,3:x") && lacks("1:x,3:x,4:x,5:x") && lacks("1:x"));
         assert!(!lacks("1:x,3:x") && !lacks("1:x,3:x,4:x"));

@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_concerns_the_clients_connection_stays_there() {
+    fn hop_by_hop_headers_are_not_forwarded() {
         // The host is in the URI, as with HTTP/2.
         let request = TestRequest::with_uri("https://n2:8080/api/v1/twins?site=a%2Eb")
             .insert_header(("connection", "keep-alive, X-Mine"))
