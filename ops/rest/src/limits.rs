@@ -18,7 +18,7 @@ pub const READY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long startup may take before a temporary server answers requests with 503. A typical startup takes a tenth of
 /// this.
-pub const STARTING_QUIETLY: Duration = Duration::from_millis(300);
+pub const STARTUP_SERVER_DELAY: Duration = Duration::from_millis(300);
 
 /// Largest request body. The largest twin that a client may send, with `tags` and `desired` at their limits, has 40
 /// KiB; the rest allows for white space and escapes.
@@ -44,7 +44,7 @@ pub const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 pub const KEEP_ALIVE: Duration = Duration::from_secs(75);
 /// Maximum open connections; further ones wait to be accepted. Each costs at most about 100 KiB of buffers. The margin
 /// lets new connections in even when the limits for unauthenticated and authenticated connections are both reached.
-pub const CONNECTIONS_MAX: usize = STRANGERS_MAX + ACQUAINTED_MAX + 64;
+pub const CONNECTIONS_MAX: usize = STRANGERS_MAX + AUTHENTICATED_MAX + 64;
 /// Length of the listener's accept queue: the connections that arrive in a tenth of a second of a connection flood.
 pub const BACKLOG: i32 = 1_024;
 /// Maximum unauthenticated connections, including those in the TLS handshake. Beyond it, the oldest connection of the
@@ -56,11 +56,11 @@ pub const BACKLOG: i32 = 1_024;
 pub const STRANGERS_MAX: usize = 1_024;
 /// The lower limit of unauthenticated connections that applies when a new connection takes one of the process's last
 /// file descriptors. Storage and the links to other nodes need the remaining ones.
-pub const STRANGERS_SHORT_OF_FILES_MAX: usize = 64;
+pub const UNAUTHENTICATED_SHORT_OF_FILES_MAX: usize = 64;
 /// Maximum authenticated connections that are exempt from eviction; further ones can be evicted like unauthenticated
 /// ones. So a new connection can always be accepted, and one token's holder cannot lock all others out. Enough for all
 /// observers of single cells and of all cells, and 960 other clients.
-pub const ACQUAINTED_MAX: usize = 2 * OBSERVERS_MAX + 960;
+pub const AUTHENTICATED_MAX: usize = 2 * OBSERVERS_MAX + 960;
 /// Timeout of the TLS handshake and, separately, of the wait for the connection's first byte.
 pub const TLS_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long requests in flight may take to finish when the node stops.
@@ -169,7 +169,7 @@ pub const HUB_METHOD_TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 
 /// Interval at which a waiting method call checks whether its device has connected, unless a change of the twin wakes
 /// it earlier.
-pub const CONNECT_LOOK_INTERVAL: Duration = Duration::from_secs(1);
+pub const CONNECT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum attempts to delete a device whose twin keeps changing; each attempt reads the twin again.
 pub const DELETE_ATTEMPTS_MAX: usize = 8;
@@ -250,7 +250,7 @@ pub const AUDIT_TEXT_BYTES_MAX: usize = 512;
 /// Maximum audit lines queued for writing: usually more than the requests in flight, and 2 MB.
 pub const AUDIT_QUEUE_MAX: usize = 4_096;
 /// Maximum audit lines that are written in one batch.
-pub const AUDIT_WRITTEN_TOGETHER_MAX: usize = 256;
+pub const AUDIT_WRITE_BATCH_MAX: usize = 256;
 /// How long a request waits for its audit line to be written. A slower disk counts as failed.
 pub const AUDIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// `Retry-After` of a request that was refused because its audit line could not be written.
@@ -258,7 +258,7 @@ pub const AUDIT_RETRY_AFTER: Duration = Duration::from_secs(2);
 /// Interval at which steering and security lines are synced to disk.
 pub const AUDIT_SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which the number of lost audit lines is logged.
-pub const AUDIT_LOSSES_TOLD_EVERY: Duration = Duration::from_secs(1);
+pub const AUDIT_LOSS_REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum sources of security events that are tracked separately within an audit window.
 pub const AUDIT_SOURCES_MAX: usize = 32;
 /// Maximum tracked sources within an audit window that are gateways or devices whose messages were refused, so that a
@@ -315,7 +315,7 @@ pub const GET_VIEW_BYTES_MAX: usize = 160 * 1024;
 
 /// How long a query or other long request continues after its client has closed its sending side. Some clients
 /// half-close and keep reading.
-pub const UNHEARD_MAX: Duration = Duration::from_secs(5);
+pub const HALF_CLOSE_GRACE: Duration = Duration::from_secs(5);
 
 /// Maximum responses to queries and lists that are built concurrently, for each cell and for all cells together;
 /// further requests wait. Each takes up to 40 MiB. Scans of all twins have their own limit.

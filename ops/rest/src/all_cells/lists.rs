@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 use twin_api::MissingCell;
 
 use super::pages::{CellPage, merge};
-use super::{OldestCopyAge, ask_each, not_read, query};
+use super::{OldestCopyAge, ask_each, query, unparsable_response};
 use crate::RestState;
 use crate::limits::SITES_PART;
 use crate::request::body::JSON;
@@ -112,7 +112,7 @@ pub(crate) async fn list_twins(
                 next: next.flatten(),
             })
         };
-        pages.push(read().map_err(|error| not_read(rest, cell, error))?);
+        pages.push(read().map_err(|error| unparsable_response(rest, cell, error))?);
     }
     let CellPage { items, next } = merge(pages, limit as usize);
     let twins = items.into_iter().map(|(_, twin)| twin).collect();
@@ -154,7 +154,7 @@ async fn site_page(
             let CellSitePage { sites, next } = serde_json::from_slice(&answer)?;
             Ok(CellPage { items: by_id(sites)?, next })
         };
-        pages.push(read().map_err(|error: serde_json::Error| not_read(rest, cell, error))?);
+        pages.push(read().map_err(|error: serde_json::Error| unparsable_response(rest, cell, error))?);
     }
     Ok((merge(pages, limit), staleness, missing))
 }
@@ -226,7 +226,8 @@ pub(crate) async fn summarize_sites(
             let items = by_id(summary.sites)?;
             Ok((summary.at, summary.counted_at, CellPage { items, next: None }))
         };
-        let (looked, counted, page) = read().map_err(|error: serde_json::Error| not_read(rest, cell, error))?;
+        let (looked, counted, page) =
+            read().map_err(|error: serde_json::Error| unparsable_response(rest, cell, error))?;
         at.push(looked);
         counted_at.push(counted);
         pages.push(page);

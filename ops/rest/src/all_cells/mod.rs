@@ -61,7 +61,7 @@ impl OldestCopyAge {
 
 /// Runs `ask`, a read of all cells, and repeats it if a site moved between cells meanwhile: each of the two cells may
 /// have been read while the other had the site. Stale reads are not repeated.
-async fn whole<T>(
+async fn read_across_moves<T>(
     rest: &RestState,
     is_stale: bool,
     omissions: &Omissions,
@@ -82,7 +82,7 @@ pub(crate) async fn ask_each(
 ) -> Result<(Vec<(CellId, Vec<u8>)>, OldestCopyAge, Vec<MissingCell>), HttpProblem> {
     let omissions = Omissions::of(request);
     let ask = async || ask_each_once(rest, request, asked, &omissions).await;
-    let (answers, staleness) = whole(rest, asked.is_stale, &omissions, ask).await?;
+    let (answers, staleness) = read_across_moves(rest, asked.is_stale, &omissions, ask).await?;
     Ok((answers, staleness, omissions.into_missing(rest)?))
 }
 
@@ -115,7 +115,7 @@ async fn ask_each_once(
 }
 
 /// The error for a cell's response that this release cannot parse.
-fn not_read(rest: &RestState, cell: CellId, error: impl std::fmt::Display) -> HttpProblem {
+fn unparsable_response(rest: &RestState, cell: CellId, error: impl std::fmt::Display) -> HttpProblem {
     unavailable(
         rest,
         cell,

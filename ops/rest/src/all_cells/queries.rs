@@ -12,7 +12,7 @@ use twin_query::{QueriedCollection, QueryResultError, ScanScope};
 use twin_query_engine::{MergedAnswer, MergedRow, PartialAnswer, QueryError, QueryRequest, QueryRow};
 
 use super::partial::Omissions;
-use super::{OldestCopyAge, not_read, whole};
+use super::{OldestCopyAge, read_across_moves, unparsable_response};
 use crate::RestState;
 use crate::request::document::render;
 use crate::request::problem::HttpProblem;
@@ -138,7 +138,7 @@ pub(crate) async fn ask_all_cells(
         let parts = cells.into_iter().map(|cell| omissions.part(rest, (cell, asked.is_stale), part(cell)));
         merge_parts(rest, ask, parts.collect::<FuturesUnordered<_>>()).await
     };
-    let page = whole(rest, asking.is_stale, &omissions, ask_once).await?;
+    let page = read_across_moves(rest, asking.is_stale, &omissions, ask_once).await?;
     Ok(MergedQueryPage { missing: omissions.into_missing(rest)?, ..page })
 }
 
@@ -180,14 +180,18 @@ async fn merge_parts(
     while let Some(part) = parts.next().await {
         let Some((cell, answer)) = part? else { continue };
         if answer.content_type != PART {
-            return Err(not_read(rest, cell, format_args!("unexpected content type {}", answer.content_type)));
+            return Err(unparsable_response(
+                rest,
+                cell,
+                format_args!("unexpected content type {}", answer.content_type),
+            ));
         }
         staleness.add(answer.staleness_ms);
         has_parts = true;
         // Read one body at a time; the others stay buffered on their cells' nodes.
         let part = answer.bytes().await.map_err(|error| unavailable(rest, cell, &error))?;
         merged.add(&part).map_err(|error| match error {
-            QueryError::Answer(error @ QueryResultError::Part) => not_read(rest, cell, error),
+            QueryError::Answer(error @ QueryResultError::Part) => unparsable_response(rest, cell, error),
             error => unanswered(error),
         })?;
     }

@@ -2,34 +2,35 @@
 
 use std::time::Duration;
 
-use crate::limits::AUDIT_LOSSES_TOLD_EVERY;
+use crate::limits::AUDIT_LOSS_REPORT_INTERVAL;
 
 /// The number of lost lines that have not been reported yet, and the time of the last report.
 #[derive(Debug, Default)]
 pub(super) struct LostAuditLines {
-    untold: u64,
-    told_at: Option<Duration>,
+    unreported: u64,
+    reported_at: Option<Duration>,
 }
 
 impl LostAuditLines {
     /// Counts one more lost line.
     pub(super) fn add(&mut self) {
-        self.untold += 1;
+        self.unreported += 1;
     }
 
     /// Returns the number of lost lines to report at the monotonic time `now`; `None` if there are none, or it is too
     /// early. The first loss is reported at once.
     pub(super) fn due(&mut self, now: Duration) -> Option<u64> {
-        let is_time = self.told_at.is_none_or(|told_at| now.saturating_sub(told_at) >= AUDIT_LOSSES_TOLD_EVERY);
-        (self.untold > 0 && is_time).then(|| {
-            self.told_at = Some(now);
-            std::mem::take(&mut self.untold)
+        let is_time =
+            self.reported_at.is_none_or(|reported_at| now.saturating_sub(reported_at) >= AUDIT_LOSS_REPORT_INTERVAL);
+        (self.unreported > 0 && is_time).then(|| {
+            self.reported_at = Some(now);
+            std::mem::take(&mut self.unreported)
         })
     }
 
     /// Takes the number of lost lines that are still unreported, for the final report at shutdown.
     pub(super) fn rest(&mut self) -> Option<u64> {
-        Some(std::mem::take(&mut self.untold)).filter(|untold| *untold > 0)
+        Some(std::mem::take(&mut self.unreported)).filter(|unreported| *unreported > 0)
     }
 }
 

@@ -23,9 +23,7 @@ use super::line::{Kind, Line, Record};
 use super::losses::LostAuditLines;
 use super::read::{AuditPage, AuditReader};
 use crate::bidi::escape_bidi_controls;
-use crate::limits::{
-    AUDIT_FILE_BYTES_MAX, AUDIT_QUEUE_MAX, AUDIT_SYNC_INTERVAL, AUDIT_TIMEOUT, AUDIT_WRITTEN_TOGETHER_MAX,
-};
+use crate::limits::{AUDIT_FILE_BYTES_MAX, AUDIT_QUEUE_MAX, AUDIT_SYNC_INTERVAL, AUDIT_TIMEOUT, AUDIT_WRITE_BATCH_MAX};
 
 /// A line was not written, and is lost.
 #[derive(Debug, thiserror::Error)]
@@ -182,8 +180,8 @@ impl AuditWriter {
                 Err(RecvTimeoutError::Timeout) => None,
                 Err(RecvTimeoutError::Disconnected) => return,
             };
-            let more = std::iter::from_fn(|| queue.try_recv().ok()).take(AUDIT_WRITTEN_TOGETHER_MAX);
-            let mut told = Vec::new();
+            let more = std::iter::from_fn(|| queue.try_recv().ok()).take(AUDIT_WRITE_BATCH_MAX);
+            let mut appended = Vec::new();
             let mut stop = false;
             for job in first.into_iter().chain(more) {
                 match job {
@@ -191,11 +189,11 @@ impl AuditWriter {
                     AuditWriterCommand::Write(record, written) => {
                         let kind = record.kind;
                         let outcome = self.append(record);
-                        told.push((kind, outcome, written));
+                        appended.push((kind, outcome, written));
                     }
                 }
             }
-            self.tell(told);
+            self.sync_and_reply(appended);
             let now = self.clock.monotonic();
             let lost = if stop { self.losses.rest() } else { self.losses.due(now) };
             if let Some(lines) = lost {
@@ -231,10 +229,10 @@ impl AuditWriter {
         Ok(line.n)
     }
 
-    fn tell(&mut self, told: Vec<(Kind, io::Result<u64>, Option<AuditWriteReply>)>) {
-        let wants_sync = told.iter().any(|(kind, outcome, _)| *kind == Kind::Changes && outcome.is_ok());
+    fn sync_and_reply(&mut self, appended: Vec<(Kind, io::Result<u64>, Option<AuditWriteReply>)>) {
+        let wants_sync = appended.iter().any(|(kind, outcome, _)| *kind == Kind::Changes && outcome.is_ok());
         let synced = if wants_sync { self.series[Kind::Changes as usize].sync() } else { Ok(()) };
-        for (kind, outcome, written) in told {
+        for (kind, outcome, written) in appended {
             let outcome = match (&synced, outcome) {
                 (Err(error), Ok(_)) if kind == Kind::Changes => Err(io::Error::new(error.kind(), error.to_string())),
                 (_, outcome) => outcome,

@@ -12,7 +12,7 @@ use crate::RestState;
 use crate::request::problem::HttpProblem;
 use crate::request::segments::percent_decode;
 use crate::route::{CellOf, Route};
-use crate::routing::of_cell::{on_cell, sent_on_for};
+use crate::routing::of_cell::{forwarded_cell, on_cell};
 
 /// Selects the cell that the handlers work on: the device's cell; the cell of the policy's site for a registration; all
 /// cells for queries and for the whole registry; and the first cell for jobs.
@@ -21,7 +21,7 @@ pub(super) async fn of_cell(
     route: &Route,
     request: &mut ServiceRequest,
 ) -> Result<Data<RestState>, HttpProblem> {
-    let cell = match sent_on_for(request) {
+    let cell = match forwarded_cell(request) {
         Some(cell) => Some(cell),
         None if route.cell == CellOf::List => None,
         None if route.cell == CellOf::First => Some(FIRST_CELL),

@@ -30,7 +30,7 @@ use crate::request::query::QueryParameters;
 use crate::request::segments::twin_id;
 use crate::routes::twins::documents::document_of;
 use crate::routes::twins::history::author;
-use crate::routing::authentication::{self, DeviceAuthentication, in_both_places};
+use crate::routing::authentication::{self, DeviceAuthentication, as_key_pair};
 use crate::routing::guard::{audit_detail, unaudited};
 
 pub(super) fn gateway_name() -> Result<GatewayName, HttpProblem> {
@@ -40,7 +40,7 @@ pub(super) fn gateway_name() -> Result<GatewayName, HttpProblem> {
 /// Computes the etag of the device, not of its twin: it stays the same as long as the device is registered and has the
 /// same credentials.
 fn etag(rest: &RestState, document: &TwinDocument) -> Result<String, HttpProblem> {
-    let life = document.incarnation.get();
+    let incarnation = document.incarnation.get();
     let DeviceCredentials { proof, is_disabled } = rest.cluster.mqtt_devices()?.device_credentials(&document.id)?;
     let (kind, own) = match proof {
         AuthenticationMethod::DerivedKey => (&b""[..], Vec::new()),
@@ -50,7 +50,7 @@ fn etag(rest: &RestState, document: &TwinDocument) -> Result<String, HttpProblem
     };
     let has_own = !own.is_empty() || is_disabled;
     let Some(master_key) = rest.cluster.registry()?.device_master_key()?.filter(|_| has_own) else {
-        return Ok(life.to_string());
+        return Ok(incarnation.to_string());
     };
     // Use an HMAC, so that the etag reveals nothing about the keys.
     let mut mark = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, &master_key));
@@ -60,7 +60,7 @@ fn etag(rest: &RestState, document: &TwinDocument) -> Result<String, HttpProblem
         mark.update(part);
     }
     let mark = mark.sign().as_ref().first_chunk().map_or(0, |first| u64::from_be_bytes(*first));
-    Ok(format!("{life}-{mark:016x}"))
+    Ok(format!("{incarnation}-{mark:016x}"))
 }
 
 /// Returns a device, with its keys if the policy may register devices.
@@ -106,7 +106,7 @@ pub(super) async fn put(
     let precondition = precondition(&request)?;
     let body = read_json(&request, payload, AcceptedContentType::Json).await?;
     let wanted = DevicePutFields::read(&device, object(&Path::root(), body.value, "a device")?)?;
-    audit_detail(&request, format!("MQTT device {device}{}", wanted.said()));
+    audit_detail(&request, format!("MQTT device {device}{}", wanted.audit_suffix()));
     if !matches!(precondition, Precondition::None | Precondition::Absent) {
         let document = update_credentials(&rest, &device, &precondition, &wanted).await?;
         return wanted.registered(&rest, document).await;
@@ -149,7 +149,7 @@ pub(super) async fn update_credentials(
         rest.cluster.mqtt_devices()?.serve_mqtt_devices(&document.site, &gateway_name()?, PRODUCT_KEY).await?;
     let present = rest.cluster.mqtt_devices()?.device_credentials(device)?;
     let keys = MasterKey::new(&master_key).keys_of(device, &present.proof);
-    let changed = wanted.in_place_of(&present, keys)?;
+    let changed = wanted.credentials_replacing(&present, keys)?;
     if changed != present {
         rest.cluster.mqtt_devices()?.set_device_credentials(device, changed).await?;
     }
@@ -221,7 +221,7 @@ pub(super) fn identity(
     let DeviceCredentials { proof, is_disabled } = rest.cluster.mqtt_devices()?.device_credentials(&document.id)?;
     let master_key = rest.cluster.mqtt_devices()?.master_key_of_site(&document.site, &gateway_name()?, PRODUCT_KEY)?;
     // `None` if the device has no keys, like a device behind a gateway.
-    let keys = master_key.map(|key| in_both_places(MasterKey::new(&key).keys_of(&document.id, &proof)));
+    let keys = master_key.map(|key| as_key_pair(MasterKey::new(&key).keys_of(&document.id, &proof)));
     let key = |at: usize| keys.as_ref()?.get(at).filter(|_| shows_keys).map(DeviceKey::to_base64);
     let connected = rest.cluster.is_connected(document);
     Ok(json!({
@@ -327,12 +327,12 @@ impl DevicePutFields {
         let was_disabled = rest.cluster.mqtt_devices()?.device_credentials(device)?.is_disabled;
         Ok(DeviceCredentials {
             is_disabled: self.is_disabled.unwrap_or(was_disabled),
-            ..self.in_place_of(&DeviceCredentials::default(), Vec::new())?
+            ..self.credentials_replacing(&DeviceCredentials::default(), Vec::new())?
         })
     }
 
     /// Describes the request for the audit log.
-    fn said(&self) -> String {
+    fn audit_suffix(&self) -> String {
         let by = match &self.authentication {
             Some(DeviceAuthentication::Sas(keys)) if !keys.is_empty() => ", with its own keys",
             Some(DeviceAuthentication::SelfSigned(thumbprints)) if !thumbprints.is_empty() => {
@@ -344,7 +344,11 @@ impl DevicePutFields {
     }
 
     /// The credentials that replace `present`, for a device whose current keys are `keys`.
-    fn in_place_of(&self, present: &DeviceCredentials, keys: Vec<DeviceKey>) -> Result<DeviceCredentials, HttpProblem> {
+    fn credentials_replacing(
+        &self,
+        present: &DeviceCredentials,
+        keys: Vec<DeviceKey>,
+    ) -> Result<DeviceCredentials, HttpProblem> {
         let proof = match &self.authentication {
             None => present.proof.clone(),
             // Empty keys ask the service to generate some, so a device that already has keys keeps them.
@@ -353,7 +357,7 @@ impl DevicePutFields {
             }
             // The client sent back the keys that it had read, so nothing changes.
             Some(DeviceAuthentication::Sas(given))
-                if !given.is_empty() && in_both_places(given.clone()) == in_both_places(keys) =>
+                if !given.is_empty() && as_key_pair(given.clone()) == as_key_pair(keys) =>
             {
                 present.proof.clone()
             }

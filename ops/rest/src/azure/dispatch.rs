@@ -17,7 +17,7 @@ use actix_web::{Error, HttpMessage as _};
 use futures_util::future::LocalBoxFuture;
 
 use super::cells::of_cell;
-use super::policy::{admit, made_for_this};
+use super::policy::{admit, check_token_host};
 use super::problem::in_azures_form;
 use crate::RestState;
 use crate::connections::forwarded::FromStandbyMarker;
@@ -45,7 +45,7 @@ pub(crate) struct AzureRouterFactory(Data<RestState>);
 pub(crate) struct AzureRouter {
     rest: Data<RestState>,
     table: RouteTable,
-    nowhere: Rc<RouteMetrics>,
+    unmatched: Rc<RouteMetrics>,
 }
 
 impl AzureRouterFactory {
@@ -70,8 +70,8 @@ impl ServiceFactory<ServiceRequest> for AzureRouterFactory {
 impl AzureRouter {
     pub(crate) fn new(rest: Data<RestState>) -> Self {
         let table = RouteTable::new(&rest.metrics.requests, "", ROUTES.iter());
-        let nowhere = Rc::new(RouteMetrics::new(&rest.metrics.requests, "unmatched"));
-        Self { rest, table, nowhere }
+        let unmatched = Rc::new(RouteMetrics::new(&rest.metrics.requests, "unmatched"));
+        Self { rest, table, unmatched }
     }
 }
 
@@ -85,9 +85,9 @@ impl Service<ServiceRequest> for AzureRouter {
     fn call(&self, request: ServiceRequest) -> Self::Future {
         let found = self.table.find(request.match_info().unprocessed());
         let rest = self.rest.clone();
-        let nowhere = Rc::clone(&self.nowhere);
+        let unmatched = Rc::clone(&self.unmatched);
         Box::pin(async move {
-            let metrics = found.as_ref().map_or(&*nowhere, |place| &place.metrics);
+            let metrics = found.as_ref().map_or(&*unmatched, |place| &place.metrics);
             let answered = |request| async { in_azures_form(answer(&rest, found.as_deref(), request).await) };
             Ok(observe(&rest, metrics, request, answered).await)
         })
@@ -111,7 +111,7 @@ async fn answer(rest: &Data<RestState>, place: Option<&RoutedPath>, mut request:
         request.head_mut().method = Method::PATCH;
     }
     if request.conn_data::<FromStandbyMarker>().is_none()
-        && let Err(problem) = made_for_this(rest, &request)
+        && let Err(problem) = check_token_host(rest, &request)
     {
         return request.error_response(problem);
     }
@@ -139,7 +139,7 @@ async fn answer(rest: &Data<RestState>, place: Option<&RoutedPath>, mut request:
     }
     let admitted = admit(rest, &request).await.and_then(|(caller, policy)| {
         let place = place.ok_or_else(|| not_found(&request))?;
-        Ok((caller, policy, place.route(request.method())?, in_our_form(&request)?))
+        Ok((caller, policy, place.route(request.method())?, admin_api_uri(&request)?))
     });
     match admitted {
         Ok((caller, policy, route, target)) => {
@@ -155,7 +155,7 @@ async fn answer(rest: &Data<RestState>, place: Option<&RoutedPath>, mut request:
 }
 
 /// Rewrites the URI for the admin API's handlers: below [`API`], and without Azure's `api-version`.
-fn in_our_form(request: &ServiceRequest) -> Result<Uri, HttpProblem> {
+fn admin_api_uri(request: &ServiceRequest) -> Result<Uri, HttpProblem> {
     let given = request.query_string().split('&').filter(|pair| !pair.is_empty() && !pair.starts_with(API_VERSION));
     let path = request.uri().path();
     // Azure IoT Hub sends desired values again, with a new version, even if they are unchanged.

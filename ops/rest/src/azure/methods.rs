@@ -12,7 +12,7 @@ use twin_core::value::Value;
 
 use crate::RestState;
 use crate::limits::{
-    CONNECT_LOOK_INTERVAL, HUB_METHOD_TIMEOUT_MAX, METHOD_TIMEOUT_DEFAULT, METHOD_TIMEOUT_MAX, METHOD_TIMEOUT_MIN,
+    CONNECT_POLL_INTERVAL, HUB_METHOD_TIMEOUT_MAX, METHOD_TIMEOUT_DEFAULT, METHOD_TIMEOUT_MAX, METHOD_TIMEOUT_MIN,
 };
 use crate::request::body::{AcceptedContentType, read_text};
 use crate::request::call_body::split;
@@ -68,7 +68,7 @@ pub(super) async fn call(
         match answer {
             Err(problem) if problem.code() == "not-connected" && Instant::now() < until => {
                 // Also poll, because a device may become callable some time after its twin shows it as connected.
-                let look = until.min(Instant::now() + CONNECT_LOOK_INTERVAL);
+                let look = until.min(Instant::now() + CONNECT_POLL_INTERVAL);
                 let _late = timeout_at(look, follower.stirred()).await;
             }
             answer => return answer,

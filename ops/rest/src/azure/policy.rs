@@ -41,7 +41,12 @@ fn token(request: &ServiceRequest) -> Result<SasToken<'_>, HttpProblem> {
     })
 }
 
-fn tell(rest: &RestState, request: &ServiceRequest, event: SecurityEventKind, details: impl FnOnce(&mut Record)) {
+fn record_security_event(
+    rest: &RestState,
+    request: &ServiceRequest,
+    event: SecurityEventKind,
+    details: impl FnOnce(&mut Record),
+) {
     let from = source(request);
     rest.watch.seen(event, from.clone(), |record| {
         record.from = Some(from);
@@ -52,14 +57,14 @@ fn tell(rest: &RestState, request: &ServiceRequest, event: SecurityEventKind, de
 
 /// Checks that the token was issued for one of this node's host names, so that a token for another service cannot be
 /// used here.
-pub(super) fn made_for_this(rest: &RestState, request: &ServiceRequest) -> Result<(), HttpProblem> {
+pub(super) fn check_token_host(rest: &RestState, request: &ServiceRequest) -> Result<(), HttpProblem> {
     let token = token(request)?;
     let host = token.resource();
     if rest.names.iter().any(|name| is_host(host, name)) {
         return Ok(());
     }
     let why = format!("the token is for host {host:?}, which is not a name of this node; add the name with --tls-name");
-    tell(rest, request, SecurityEventKind::TokenRefused, |record| record.detail = Some(why.clone()));
+    record_security_event(rest, request, SecurityEventKind::TokenRefused, |record| record.detail = Some(why.clone()));
     Err(unauthorized(why))
 }
 
@@ -81,11 +86,15 @@ pub(super) async fn admit(
     let named = token.policy().unwrap_or_default();
     let unknown = || {
         let why = format!("policy {named:?} does not exist, or the token is signed with a different key");
-        tell(rest, request, SecurityEventKind::TokenRefused, |record| record.detail = Some(why.clone()));
+        record_security_event(rest, request, SecurityEventKind::TokenRefused, |record| {
+            record.detail = Some(why.clone());
+        });
         unauthorized(why)
     };
     let ended = |name: &str, what: &str| {
-        tell(rest, request, SecurityEventKind::TokenExpired, |record| record.who = Some(name.to_owned()));
+        record_security_event(rest, request, SecurityEventKind::TokenExpired, |record| {
+            record.who = Some(name.to_owned());
+        });
         HttpProblem::new(
             StatusCode::UNAUTHORIZED,
             "token-expired",
@@ -102,7 +111,7 @@ pub(super) async fn admit(
     if token.has_ended(rest.clock.wall()) {
         return Err(ended(admin.name.as_str(), "the token"));
     }
-    request.conn_data::<AnonymousConnection>().inspect(|stranger| stranger.known());
+    request.conn_data::<AnonymousConnection>().inspect(|tracker| tracker.mark_authenticated());
     let sees_keys = admin.scope >= TokenScope::Operate;
     let name = admin.name.clone();
     Ok((Caller::of_token(rest.cluster.cell()?, admin)?, AzureAccessPolicy { name, site, sees_keys }))

@@ -31,9 +31,10 @@ pub(super) async fn patch(
     payload: Payload,
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
-    let any = is_for_any(&request);
+    let any = has_wildcard_if_match(&request);
     let body = read(&request, payload, AcceptedContentType::MergePatch).await?;
-    let answer = documents::patch_with(request, body, &rest).await.map_err(|problem| of_none(problem, any))?;
+    let answer =
+        documents::patch_with(request, body, &rest).await.map_err(|problem| missing_twin_as_not_found(problem, any))?;
     answered(&rest, answer).await
 }
 
@@ -43,11 +44,12 @@ pub(super) async fn put(
     payload: Payload,
     rest: Data<RestState>,
 ) -> Result<HttpResponse, HttpProblem> {
-    let any = is_for_any(&request);
+    let any = has_wildcard_if_match(&request);
     // Check that the twin exists, since the admin API's PUT would create it.
     document_of(&rest, &twin_id(&request)?, TwinCommand::Read, 0).await?;
     let body = read(&request, payload, AcceptedContentType::Json).await?;
-    let answer = documents::put_with(request, body, &rest).await.map_err(|problem| of_none(problem, any))?;
+    let answer =
+        documents::put_with(request, body, &rest).await.map_err(|problem| missing_twin_as_not_found(problem, any))?;
     answered(&rest, answer).await
 }
 
@@ -57,12 +59,12 @@ const KNOWN: [&str; 7] = ["deviceId", "etag", "tags", "properties", "desired", "
 
 async fn read(request: &HttpRequest, payload: Payload, accepts: AcceptedContentType) -> Result<JsonBody, HttpProblem> {
     let JsonBody { value, bytes } = read_json(request, payload, accepts).await?;
-    Ok(JsonBody { value: as_read_by_a_hub(value), bytes })
+    Ok(JsonBody { value: without_ignored_members(value), bytes })
 }
 
 /// Removes unknown and null members, as Azure IoT Hub does: some SDKs send every field of their classes. The exception
 /// is `properties.desired`, where null removes all properties.
-fn as_read_by_a_hub(mut value: Value) -> Value {
+fn without_ignored_members(mut value: Value) -> Value {
     if let Value::Object(members) = &mut value {
         members.retain(|name, member| KNOWN.contains(&&**name) && *member != Value::Null);
         if let Some(Value::Object(properties)) = members.get_mut("properties") {
@@ -72,13 +74,13 @@ fn as_read_by_a_hub(mut value: Value) -> Value {
     value
 }
 
-fn is_for_any(request: &HttpRequest) -> bool {
+fn has_wildcard_if_match(request: &HttpRequest) -> bool {
     request.headers().get(IF_MATCH).is_some_and(|given| given == "*")
 }
 
 /// Turns a failed `If-Match: *` (`any`) into a 404, as Azure does: that condition fails only if the twin does not
 /// exist.
-fn of_none(problem: HttpProblem, any: bool) -> HttpProblem {
+fn missing_twin_as_not_found(problem: HttpProblem, any: bool) -> HttpProblem {
     if any && problem.code() == "precondition-failed" {
         return HttpProblem::new(StatusCode::NOT_FOUND, "twin-not-found", "device not found");
     }
@@ -102,7 +104,7 @@ mod tests {
             (r#"{"tags":null,"properties":{"desired":null}}"#, r#"{"properties":{"desired":null}}"#),
             ("[1]", "[1]"),
         ] {
-            assert_eq!(to_compact(&as_read_by_a_hub(parse(sent.as_bytes(), "test").unwrap())), read);
+            assert_eq!(to_compact(&without_ignored_members(parse(sent.as_bytes(), "test").unwrap())), read);
         }
     }
 }

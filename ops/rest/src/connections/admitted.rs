@@ -18,12 +18,12 @@ use crate::limits::BACKUP_UNREAD_TIMEOUT;
 #[derive(Debug)]
 pub(crate) struct TrackedStream {
     stream: TcpStream,
-    stranger: AnonymousConnection,
+    tracker: AnonymousConnection,
 }
 
 impl TrackedStream {
-    pub(crate) fn new(stream: TcpStream, stranger: AnonymousConnection) -> Self {
-        Self { stream, stranger }
+    pub(crate) fn new(stream: TcpStream, tracker: AnonymousConnection) -> Self {
+        Self { stream, tracker }
     }
 
     /// Returns the bare stream, which no longer counts as a connection of the REST server.
@@ -35,18 +35,18 @@ impl TrackedStream {
         self.stream.peer_addr().ok()
     }
 
-    pub(crate) fn stranger(&self) -> AnonymousConnection {
-        self.stranger.clone()
+    pub(crate) fn tracker(&self) -> AnonymousConnection {
+        self.tracker.clone()
     }
 
     /// Counts the connection as unauthenticated, and waits for its first byte without consuming it.
     ///
     /// # Errors
     /// The connection was evicted, failed, or was closed before it sent anything.
-    pub(crate) async fn speaks(self) -> io::Result<Self> {
-        self.stranger.is_heard(|| self.stream.peer_addr())?;
+    pub(crate) async fn first_byte(self) -> io::Result<Self> {
+        self.tracker.note_read(|| self.stream.peer_addr())?;
         let first = poll_fn(|cx| {
-            self.stranger.may_stay(cx)?;
+            self.tracker.check_not_evicted(cx)?;
             self.stream.poll_peek(cx, &mut ReadBuf::new(&mut [0]))
         });
         match first.await? {
@@ -58,9 +58,9 @@ impl TrackedStream {
     /// Returns the stream, or an error if the connection was evicted. Extends the timeout for unread data when a backup
     /// begins.
     fn stream(self: Pin<&mut Self>, cx: &Context<'_>) -> io::Result<Pin<&mut TcpStream>> {
-        let Self { stream, stranger } = self.get_mut();
-        stranger.may_stay(cx)?;
-        if stranger.begins_backup() {
+        let Self { stream, tracker } = self.get_mut();
+        tracker.check_not_evicted(cx)?;
+        if tracker.begins_backup() {
             SockRef::from(&*stream).set_tcp_user_timeout(Some(BACKUP_UNREAD_TIMEOUT))?;
         }
         Ok(Pin::new(stream))
@@ -69,11 +69,11 @@ impl TrackedStream {
 
 impl AsyncRead for TrackedStream {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        self.stranger.is_heard(|| self.stream.peer_addr())?;
+        self.tracker.note_read(|| self.stream.peer_addr())?;
         let before = buf.filled().len();
         let read = ready!(self.as_mut().stream(cx)?.poll_read(cx, buf));
         if read.is_err() || (buf.filled().len() == before && buf.remaining() > 0) {
-            self.stranger.leaves();
+            self.tracker.note_half_close();
         }
         Poll::Ready(read)
     }
@@ -132,16 +132,16 @@ mod tests {
         client.set_read_timeout(Some(SOON)).unwrap();
         let (accepted, _) = listener.accept().unwrap();
         accepted.set_nonblocking(true).unwrap();
-        let strangers = AnonymousConnections::default();
-        let entered = strangers.enter(tokio::net::TcpStream::from_std(accepted).unwrap());
-        let speaks = tokio::spawn(entered.speaks());
+        let unauthenticated = AnonymousConnections::default();
+        let entered = unauthenticated.enter(tokio::net::TcpStream::from_std(accepted).unwrap());
+        let first_byte = tokio::spawn(entered.first_byte());
         // Let the connection start waiting for its first byte, so that it is the oldest.
         tokio::task::yield_now().await;
-        let crowd: Vec<_> = (0..STRANGERS_MAX).map(|_| strangers.stranger()).collect();
+        let crowd: Vec<_> = (0..STRANGERS_MAX).map(|_| unauthenticated.new_tracker()).collect();
         for place in &crowd {
-            place.is_heard(|| Ok(([127, 0, 0, 1], 1).into())).unwrap();
+            place.note_read(|| Ok(([127, 0, 0, 1], 1).into())).unwrap();
         }
-        let ended = tokio::time::timeout(SOON, speaks).await.expect("nobody told it").unwrap();
+        let ended = tokio::time::timeout(SOON, first_byte).await.expect("nobody told it").unwrap();
         assert_eq!(ended.unwrap_err().kind(), ErrorKind::ConnectionAborted);
         assert_eq!(client.read(&mut [0]).unwrap(), 0);
     }

@@ -62,7 +62,7 @@ pub(crate) async fn serve<const BY_STANDBY: bool>(
     stopping: GracefulShutdownSignal,
     workers: HttpWorkers,
 ) {
-    let strangers = serves.strangers();
+    let unauthenticated = serves.unauthenticated();
     let connections = TaskTracker::new();
     // Created lazily, since a single node may never need it.
     let mut service = None;
@@ -82,7 +82,7 @@ pub(crate) async fn serve<const BY_STANDBY: bool>(
             tracing::error!("failed to start the HTTP service for forwarded requests");
             return;
         };
-        let connection = ForwardedConnection::<BY_STANDBY> { stream, client, stranger: strangers.stranger() };
+        let connection = ForwardedConnection::<BY_STANDBY> { stream, client, tracker: unauthenticated.new_tracker() };
         let served = service.call((connection, Protocol::Http1, client));
         connections.spawn_local(async move {
             if let Err(error) = served.await {
@@ -100,22 +100,22 @@ pub(crate) async fn serve<const BY_STANDBY: bool>(
 struct ForwardedConnection<const BY_STANDBY: bool> {
     stream: Box<dyn ByteStream>,
     client: Option<SocketAddr>,
-    stranger: AnonymousConnection,
+    tracker: AnonymousConnection,
 }
 
 impl<const BY_STANDBY: bool> HttpConnection for ForwardedConnection<BY_STANDBY> {
     const IS_FORWARDED: bool = BY_STANDBY;
 
-    fn stranger(&self) -> AnonymousConnection {
-        self.stranger.clone()
+    fn tracker(&self) -> AnonymousConnection {
+        self.tracker.clone()
     }
 }
 
 impl<const BY_STANDBY: bool> ForwardedConnection<BY_STANDBY> {
     /// Returns the stream, or an error if the connection was evicted.
     fn stream(self: Pin<&mut Self>, cx: &Context<'_>) -> io::Result<Pin<&mut dyn ByteStream>> {
-        let Self { stream, stranger, .. } = self.get_mut();
-        stranger.may_stay(cx)?;
+        let Self { stream, tracker, .. } = self.get_mut();
+        tracker.check_not_evicted(cx)?;
         Ok(Pin::new(&mut **stream))
     }
 }
@@ -124,7 +124,7 @@ impl<const BY_STANDBY: bool> AsyncRead for ForwardedConnection<BY_STANDBY> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         // Clients with an unknown address all count as one source.
         let client = self.client.unwrap_or_else(|| (Ipv4Addr::UNSPECIFIED, 0).into());
-        self.stranger.is_heard(|| Ok(client))?;
+        self.tracker.note_read(|| Ok(client))?;
         self.stream(cx)?.poll_read(cx, buf)
     }
 }

@@ -77,10 +77,10 @@ pub(crate) enum ServiceKind {
 }
 
 impl ServiceKind {
-    pub(crate) fn strangers(&self) -> AnonymousConnections {
+    pub(crate) fn unauthenticated(&self) -> AnonymousConnections {
         match self {
-            Self::Node(rest) | Self::Azure(rest) => rest.metrics.strangers.clone(),
-            Self::Starting(starting) => starting.strangers.clone(),
+            Self::Node(rest) | Self::Azure(rest) => rest.metrics.unauthenticated.clone(),
+            Self::Starting(starting) => starting.unauthenticated.clone(),
         }
     }
 
@@ -215,9 +215,9 @@ fn plain(
     serves: &ServiceKind,
     stopping: GracefulShutdownSignal,
 ) -> impl ServiceFactory<TcpStream, Config = (), Response = (), Error = DispatchError, InitError = ()> + use<> {
-    let strangers = serves.strangers();
+    let unauthenticated = serves.unauthenticated();
     fn_service(move |stream: TcpStream| {
-        let stream = strangers.enter(stream);
+        let stream = unauthenticated.enter(stream);
         let peer = stream.peer();
         ready(Ok((stream, Protocol::Http1, peer)))
     })
@@ -235,13 +235,13 @@ fn over_tls(
     tls: RestTls,
 ) -> impl ServiceFactory<TcpStream, Config = (), Response = (), Error = TlsError<io::Error, DispatchError>, InitError = ()>
 + use<> {
-    let strangers = serves.strangers();
+    let unauthenticated = serves.unauthenticated();
     fn_service(move |stream: TcpStream| {
-        let speaks = timeout(TLS_TIMEOUT, strangers.enter(stream).speaks());
+        let first_byte = timeout(TLS_TIMEOUT, unauthenticated.enter(stream).first_byte());
         let tls = tls.clone();
         async move {
-            let entered = speaks.await.map_err(|_| TlsError::Timeout)?.map_err(TlsError::Tls)?;
-            let agreed = timeout(TLS_TIMEOUT, agree(entered, tls)).await;
+            let entered = first_byte.await.map_err(|_| TlsError::Timeout)?.map_err(TlsError::Tls)?;
+            let agreed = timeout(TLS_TIMEOUT, handshake(entered, tls)).await;
             agreed.map_err(|_| TlsError::Timeout)?.map_err(TlsError::Tls)
         }
     })
@@ -258,7 +258,7 @@ fn over_tls(
 ///
 /// # Errors
 /// The handshake failed, or the client is a gateway, whose connection has been handed over to the gateway server.
-async fn agree(entered: TrackedStream, tls: RestTls) -> io::Result<TlsStream<TrackedStream>> {
+async fn handshake(entered: TrackedStream, tls: RestTls) -> io::Result<TlsStream<TrackedStream>> {
     let hello = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), entered).await?;
     if let Some(gateways) = tls.gateways.filter(|_| is_for_gateways(&hello.client_hello())) {
         let stream = hello.io.into_stream().into_std()?;
@@ -275,18 +275,18 @@ pub(crate) trait HttpConnection: AsyncRead + AsyncWrite + Unpin + 'static {
     const IS_FORWARDED: bool = false;
 
     /// The client's entry among the unauthenticated connections.
-    fn stranger(&self) -> AnonymousConnection;
+    fn tracker(&self) -> AnonymousConnection;
 }
 
 impl HttpConnection for TrackedStream {
-    fn stranger(&self) -> AnonymousConnection {
-        self.stranger()
+    fn tracker(&self) -> AnonymousConnection {
+        self.tracker()
     }
 }
 
 impl HttpConnection for TlsStream<TrackedStream> {
-    fn stranger(&self) -> AnonymousConnection {
-        self.get_ref().0.stranger()
+    fn tracker(&self) -> AnonymousConnection {
+        self.get_ref().0.tracker()
     }
 }
 
@@ -307,7 +307,7 @@ pub(crate) fn http<T: HttpConnection>(
         .client_disconnect_timeout(BODY_TIMEOUT)
         .h1_allow_half_closed(!T::IS_FORWARDED)
         .on_connect_ext(move |connection: &T, extensions| {
-            extensions.insert(connection.stranger());
+            extensions.insert(connection.tracker());
             if T::IS_FORWARDED {
                 extensions.insert(FromStandbyMarker);
             }

@@ -14,17 +14,17 @@ use twin_storage::StorageBudgets;
 
 use super::server::{RestServer, RestTls, ServiceKind};
 use super::unauthenticated::AnonymousConnections;
-use crate::limits::STARTING_QUIETLY;
+use crate::limits::STARTUP_SERVER_DELAY;
 
 /// The state available while a node starts.
 pub(crate) struct StartupState {
     pub(crate) budgets: Arc<StorageBudgets>,
-    pub(crate) strangers: AnonymousConnections,
+    pub(crate) unauthenticated: AnonymousConnections,
     /// The detail of the 503.
     pub(crate) detail: String,
 }
 
-/// Runs the startup `work`. Once that has taken longer than [`STARTING_QUIETLY`], requests get a 503 with `detail`.
+/// Runs the startup `work`. Once that has taken longer than [`STARTUP_SERVER_DELAY`], requests get a 503 with `detail`.
 pub async fn answering<T>(
     detail: &str,
     budgets: Arc<StorageBudgets>,
@@ -33,11 +33,12 @@ pub async fn answering<T>(
     work: impl Future<Output = T>,
 ) -> T {
     tokio::pin!(work);
-    if let Ok(done) = tokio::time::timeout(STARTING_QUIETLY, &mut work).await {
+    if let Ok(done) = tokio::time::timeout(STARTUP_SERVER_DELAY, &mut work).await {
         return done;
     }
-    let strangers = AnonymousConnections::default();
-    let starting = Data::new(StartupState { budgets: Arc::clone(&budgets), strangers, detail: detail.to_owned() });
+    let unauthenticated = AnonymousConnections::default();
+    let starting =
+        Data::new(StartupState { budgets: Arc::clone(&budgets), unauthenticated, detail: detail.to_owned() });
     let server = async { RestServer::start_service(ServiceKind::Starting(starting), listener.try_clone()?, tls).await };
     // Startup continues if the temporary server fails; only its responses are lost.
     let server = server

@@ -7,9 +7,9 @@
 //! first read of it, however fast others arrive. So a client that presents its token at once is served, and a slower
 //! client, as with TLS over a slow link, is evicted only if no source has more connections than its own.
 //!
-//! An authenticated connection is never evicted, unless there already were [`ACQUAINTED_MAX`] of them: it then keeps
+//! An authenticated connection is never evicted, unless there already were [`AUTHENTICATED_MAX`] of them: it then keeps
 //! counting as unauthenticated. When the process runs short of file descriptors, the limit is
-//! [`STRANGERS_SHORT_OF_FILES_MAX`].
+//! [`UNAUTHENTICATED_SHORT_OF_FILES_MAX`].
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -29,7 +29,7 @@ use twin_transports::open_files;
 use twin_transports::source::source;
 
 use super::admitted::TrackedStream;
-use crate::limits::{ACQUAINTED_MAX, STRANGERS_MAX, STRANGERS_SHORT_OF_FILES_MAX};
+use crate::limits::{AUTHENTICATED_MAX, STRANGERS_MAX, UNAUTHENTICATED_SHORT_OF_FILES_MAX};
 
 /// The table of all unauthenticated connections. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -39,7 +39,7 @@ pub(crate) struct AnonymousConnections(Arc<AnonymousConnectionsInner>);
 struct AnonymousConnectionsInner {
     kept: Mutex<AnonymousConnectionIndex>,
     open: Gauge,
-    cut: Counter,
+    evicted: Counter,
 }
 
 #[derive(Debug, Default)]
@@ -48,7 +48,7 @@ struct AnonymousConnectionIndex {
     by_age: BTreeMap<u64, AnonymousConnectionEntry>,
     by_source: HashMap<IpAddr, usize>,
     /// The number of authenticated connections, which have left the table.
-    acquainted: usize,
+    authenticated: usize,
 }
 
 #[derive(Debug)]
@@ -60,20 +60,20 @@ struct AnonymousConnectionEntry {
 /// Signals an eviction to the connection's task, which alone can close the connection.
 #[derive(Debug, Default)]
 struct CloseSignal {
-    is_told: AtomicBool,
+    is_set: AtomicBool,
     task: AtomicWaker,
 }
 
 impl CloseSignal {
-    fn tell(&self) {
-        self.is_told.store(true, Ordering::Release);
+    fn set(&self) {
+        self.is_set.store(true, Ordering::Release);
         self.task.wake();
     }
 
     /// Returns whether the signal is set, and registers the task of `cx` to be woken when it is.
-    fn was_told(&self, cx: &Context<'_>) -> bool {
+    fn poll_is_set(&self, cx: &Context<'_>) -> bool {
         self.task.register(cx.waker());
-        self.is_told.load(Ordering::Acquire)
+        self.is_set.load(Ordering::Acquire)
     }
 }
 
@@ -98,7 +98,7 @@ impl AnonymousConnectionIndex {
     }
 
     /// The connection to evict: the oldest among those of the sources that have the most connections.
-    fn next_to_go(&self) -> Option<u64> {
+    fn next_to_evict(&self) -> Option<u64> {
         let most = self.by_source.values().max();
         self.by_age.iter().find(|(_, of)| self.by_source.get(&of.source) == most).map(|(number, _)| *number)
     }
@@ -116,7 +116,7 @@ struct AnonymousConnectionSlot {
     all: AnonymousConnections,
     /// Whether the connection has authenticated and left the table. Cached here because every request checks it, and
     /// the table is behind a shared lock.
-    is_known: AtomicBool,
+    is_authenticated: AtomicBool,
     /// Whether the connection took one of the process's last file descriptors.
     is_short_of_files: bool,
     /// Set when a backup starts on the connection, until the socket's timeout has been extended.
@@ -127,35 +127,35 @@ struct AnonymousConnectionSlot {
 
 impl AnonymousConnections {
     pub(crate) fn register(registry: &mut Registry) -> Self {
-        let strangers = Self::default();
-        let open = strangers.0.open.clone();
-        let cut = strangers.0.cut.clone();
+        let unauthenticated = Self::default();
+        let open = unauthenticated.0.open.clone();
+        let evicted = unauthenticated.0.evicted.clone();
         registry.register("twinmesh_http_strangers", "Open REST connections that have not authenticated yet", open);
         registry.register(
             "twinmesh_http_strangers_cut",
             "Unauthenticated REST connections closed because there were too many",
-            cut,
+            evicted,
         );
-        strangers
+        unauthenticated
     }
 
     /// Wraps a new connection for tracking. Call it before the first read.
     pub(crate) fn enter(&self, stream: TcpStream) -> TrackedStream {
-        let stranger = self.stranger_among(!open_files::may_keep(&stream));
-        TrackedStream::new(stream, stranger)
+        let tracker = self.new_tracker_with(!open_files::may_keep(&stream));
+        TrackedStream::new(stream, tracker)
     }
 
-    pub(crate) fn stranger(&self) -> AnonymousConnection {
-        self.stranger_among(false)
+    pub(crate) fn new_tracker(&self) -> AnonymousConnection {
+        self.new_tracker_with(false)
     }
 
-    fn stranger_among(&self, is_short_of_files: bool) -> AnonymousConnection {
+    fn new_tracker_with(&self, is_short_of_files: bool) -> AnonymousConnection {
         AnonymousConnection(Arc::new(AnonymousConnectionSlot {
             is_short_of_files,
             number: AtomicU64::new(0),
             end: Arc::default(),
             all: self.clone(),
-            is_known: AtomicBool::new(false),
+            is_authenticated: AtomicBool::new(false),
             takes_backup: AtomicBool::new(false),
             left: CancellationToken::new(),
         }))
@@ -172,9 +172,9 @@ impl AnonymousConnection {
     ///
     /// # Errors
     /// [`io::ErrorKind::ConnectionAborted`]: the connection was evicted.
-    pub(crate) fn may_stay(&self, cx: &Context<'_>) -> io::Result<()> {
-        let AnonymousConnectionSlot { end, is_known, .. } = &*self.0;
-        if !is_known.load(Ordering::Relaxed) && end.was_told(cx) {
+    pub(crate) fn check_not_evicted(&self, cx: &Context<'_>) -> io::Result<()> {
+        let AnonymousConnectionSlot { end, is_authenticated, .. } = &*self.0;
+        if !is_authenticated.load(Ordering::Relaxed) && end.poll_is_set(cx) {
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
         Ok(())
@@ -185,28 +185,29 @@ impl AnonymousConnection {
     ///
     /// # Errors
     /// The error of `peer`, if the connection is already closed.
-    pub(crate) fn is_heard(&self, peer: impl FnOnce() -> io::Result<SocketAddr>) -> io::Result<()> {
-        let AnonymousConnectionSlot { number, end, all, is_known, .. } = &*self.0;
-        if is_known.load(Ordering::Relaxed) || number.load(Ordering::Relaxed) > 0 {
+    pub(crate) fn note_read(&self, peer: impl FnOnce() -> io::Result<SocketAddr>) -> io::Result<()> {
+        let AnonymousConnectionSlot { number, end, all, is_authenticated, .. } = &*self.0;
+        if is_authenticated.load(Ordering::Relaxed) || number.load(Ordering::Relaxed) > 0 {
             return Ok(());
         }
         let source = source(peer()?.ip());
         let mut kept = all.0.kept.lock();
-        let strangers_max = if self.0.is_short_of_files { STRANGERS_SHORT_OF_FILES_MAX } else { STRANGERS_MAX };
-        let is_full = kept.by_age.len() >= strangers_max;
-        let gone = if is_full { kept.next_to_go().and_then(|number| kept.leave(number)) } else { None };
+        let unauthenticated_max =
+            if self.0.is_short_of_files { UNAUTHENTICATED_SHORT_OF_FILES_MAX } else { STRANGERS_MAX };
+        let is_full = kept.by_age.len() >= unauthenticated_max;
+        let gone = if is_full { kept.next_to_evict().and_then(|number| kept.leave(number)) } else { None };
         number.store(kept.enter(AnonymousConnectionEntry { source, end: end.clone() }), Ordering::Relaxed);
         all.0.open.set(count(kept.by_age.len()));
         drop(kept);
         if let Some(gone) = gone {
-            gone.end.tell();
-            all.0.cut.inc();
+            gone.end.set();
+            all.0.evicted.inc();
         }
         Ok(())
     }
 
     /// Notes that the client has closed its sending side.
-    pub(crate) fn leaves(&self) {
+    pub(crate) fn note_half_close(&self) {
         self.0.left.cancel();
     }
 
@@ -227,15 +228,15 @@ impl AnonymousConnection {
     }
 
     /// Notes that the client presented a valid token.
-    pub(crate) fn known(&self) {
-        let AnonymousConnectionSlot { number, all, is_known, .. } = &*self.0;
-        if is_known.load(Ordering::Relaxed) {
+    pub(crate) fn mark_authenticated(&self) {
+        let AnonymousConnectionSlot { number, all, is_authenticated, .. } = &*self.0;
+        if is_authenticated.load(Ordering::Relaxed) {
             return;
         }
         let mut kept = all.0.kept.lock();
         // Another request on the same connection may have authenticated it meanwhile.
-        if kept.acquainted < ACQUAINTED_MAX && !is_known.swap(true, Ordering::Relaxed) {
-            kept.acquainted += 1;
+        if kept.authenticated < AUTHENTICATED_MAX && !is_authenticated.swap(true, Ordering::Relaxed) {
+            kept.authenticated += 1;
             all.forget(&mut kept, number.load(Ordering::Relaxed));
         }
     }
@@ -252,8 +253,8 @@ impl AnonymousConnections {
 impl Drop for AnonymousConnectionSlot {
     fn drop(&mut self) {
         let mut kept = self.all.0.kept.lock();
-        if *self.is_known.get_mut() {
-            kept.acquainted -= 1;
+        if *self.is_authenticated.get_mut() {
+            kept.authenticated -= 1;
         }
         self.all.forget(&mut kept, *self.number.get_mut());
     }
@@ -271,51 +272,51 @@ mod tests {
 
     #[test]
     fn flood_evicts_its_oldest_connection_and_spares_authenticated_and_other_sources() {
-        let strangers = AnonymousConnections::default();
+        let unauthenticated = AnonymousConnections::default();
         let mut places = Vec::new();
         for number in 0..STRANGERS_MAX + 3 {
             // The first connection authenticates, the second is a slow one from another source, and all others are a
             // flood. The last but one has not been read yet.
             let from = if number == 1 { [127, 0, 0, 2] } else { [127, 0, 0, 1] };
-            let place = strangers.stranger();
+            let place = unauthenticated.new_tracker();
             if number != STRANGERS_MAX + 1 {
-                place.is_heard(|| Ok((from, 1).into())).unwrap();
+                place.note_read(|| Ok((from, 1).into())).unwrap();
             }
             if number == 0 {
-                place.known();
+                place.mark_authenticated();
             }
             places.push(place);
         }
-        assert_eq!((strangers.0.open.get(), strangers.0.cut.get()), (count(STRANGERS_MAX), 1));
-        let may_stay = |at: usize| places[at].may_stay(&Context::from_waker(Waker::noop()));
-        assert_eq!(may_stay(2).unwrap_err().kind(), ErrorKind::ConnectionAborted);
+        assert_eq!((unauthenticated.0.open.get(), unauthenticated.0.evicted.get()), (count(STRANGERS_MAX), 1));
+        let check_not_evicted = |at: usize| places[at].check_not_evicted(&Context::from_waker(Waker::noop()));
+        assert_eq!(check_not_evicted(2).unwrap_err().kind(), ErrorKind::ConnectionAborted);
         for at in (0..places.len()).filter(|at| *at != 2) {
-            may_stay(at).unwrap();
+            check_not_evicted(at).unwrap();
         }
         // At the limit of authenticated connections, one more keeps counting as unauthenticated.
-        strangers.0.kept.lock().acquainted += ACQUAINTED_MAX - 1;
-        places[3].known();
-        assert_eq!(strangers.0.open.get(), count(STRANGERS_MAX));
-        strangers.0.kept.lock().acquainted -= 1;
-        places[3].known();
-        assert_eq!(strangers.0.open.get(), count(STRANGERS_MAX - 1));
-        strangers.0.kept.lock().acquainted -= ACQUAINTED_MAX - 2;
+        unauthenticated.0.kept.lock().authenticated += AUTHENTICATED_MAX - 1;
+        places[3].mark_authenticated();
+        assert_eq!(unauthenticated.0.open.get(), count(STRANGERS_MAX));
+        unauthenticated.0.kept.lock().authenticated -= 1;
+        places[3].mark_authenticated();
+        assert_eq!(unauthenticated.0.open.get(), count(STRANGERS_MAX - 1));
+        unauthenticated.0.kept.lock().authenticated -= AUTHENTICATED_MAX - 2;
         drop(places);
-        let kept = strangers.0.kept.lock();
-        assert_eq!((strangers.0.open.get(), kept.acquainted, kept.by_source.len()), (0, 0, 0));
+        let kept = unauthenticated.0.kept.lock();
+        assert_eq!((unauthenticated.0.open.get(), kept.authenticated, kept.by_source.len()), (0, 0, 0));
     }
 
     #[test]
     fn connection_reset_before_first_read_is_not_counted_as_evicted() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let strangers = AnonymousConnections::default();
+        let unauthenticated = AnonymousConnections::default();
         let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (mut accepted, _) = listener.accept().unwrap();
         // The client closes with a reset, as a load balancer's health check does.
         SockRef::from(&client).set_linger(Some(std::time::Duration::ZERO)).unwrap();
         drop(client);
         assert_eq!(accepted.read(&mut [0]).unwrap_err().kind(), ErrorKind::ConnectionReset);
-        strangers.stranger().is_heard(|| accepted.peer_addr()).unwrap_err();
-        assert_eq!((strangers.0.open.get(), strangers.0.cut.get()), (0, 0));
+        unauthenticated.new_tracker().note_read(|| accepted.peer_addr()).unwrap_err();
+        assert_eq!((unauthenticated.0.open.get(), unauthenticated.0.evicted.get()), (0, 0));
     }
 }

@@ -48,7 +48,7 @@ mod tests {
         let starting = StartupState {
             detail: String::new(),
             budgets: storage.budgets(),
-            strangers: AnonymousConnections::default(),
+            unauthenticated: AnonymousConnections::default(),
         };
         let serves = ServiceKind::Starting(actix_web::web::Data::new(starting));
         let server = RestServer::start_service(serves, listener, None).await.unwrap();

@@ -31,7 +31,7 @@ pub(crate) struct Metrics {
     pub(crate) requests: RequestMetrics,
     pub(crate) forwarding: ForwardingMetrics,
     pub(crate) batches: BatchMetrics,
-    pub(crate) strangers: AnonymousConnections,
+    pub(crate) unauthenticated: AnonymousConnections,
 }
 
 impl Metrics {
@@ -40,11 +40,11 @@ impl Metrics {
         let requests = RequestMetrics::register(&mut registry);
         let forwarding = ForwardingMetrics::register(&mut registry);
         let batches = BatchMetrics::register(&mut registry);
-        let strangers = AnonymousConnections::register(&mut registry);
+        let unauthenticated = AnonymousConnections::register(&mut registry);
         audit::register(&mut registry, audit, watch);
         let collector = Arc::new(NodeCollector::new(sources));
         registry.register_collector(Box::new(Arc::clone(&collector)));
-        Self { registry, collector, requests, forwarding, batches, strangers }
+        Self { registry, collector, requests, forwarding, batches, unauthenticated }
     }
 
     /// Renders the current values of all metrics.

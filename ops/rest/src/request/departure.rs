@@ -5,17 +5,17 @@ use actix_web::http::StatusCode;
 use tokio::time::{Instant, sleep_until};
 
 use crate::connections::unauthenticated::AnonymousConnection;
-use crate::limits::UNHEARD_MAX;
+use crate::limits::HALF_CLOSE_GRACE;
 use crate::request::problem::HttpProblem;
 
 /// Resolves once the client is considered gone: a grace period after it has closed its sending side, since it may still
 /// be reading.
 pub(crate) async fn has_gone(request: &HttpRequest) {
     match request.conn_data::<AnonymousConnection>() {
-        Some(stranger) => stranger.left().await,
+        Some(tracker) => tracker.left().await,
         None => std::future::pending().await,
     }
-    sleep_until(Instant::now() + UNHEARD_MAX).await;
+    sleep_until(Instant::now() + HALF_CLOSE_GRACE).await;
 }
 
 /// The response for a client that has only closed its sending side.

@@ -35,14 +35,14 @@ pub(crate) async fn admit(rest: &RestState, request: &ServiceRequest) -> Result<
     let token = shown(request.headers())?;
     let admitted = match Caller::identify(&rest.cluster.cell, token) {
         // Boxed, so that other requests do not carry the size of this future.
-        Err(rejection) if rejection.is_unknown() => Box::pin(look_for(rest, token)).await?,
+        Err(rejection) if rejection.is_unknown() => Box::pin(identify_when_current(rest, token)).await?,
         admitted => admitted,
     };
     let caller = admitted.map_err(|rejection| match rejection {
         Rejection::Token(not) => refuse(rest, request, not),
         Rejection::Session(error) => refuse_session(rest, request, error),
     })?;
-    request.conn_data::<AnonymousConnection>().inspect(|stranger| stranger.known());
+    request.conn_data::<AnonymousConnection>().inspect(|tracker| tracker.mark_authenticated());
     Ok(caller)
 }
 
@@ -51,7 +51,7 @@ pub(crate) async fn admit(rest: &RestState, request: &ServiceRequest) -> Result<
 ///
 /// # Errors
 /// 503: the replica did not catch up in time, and may lack the token.
-async fn look_for(rest: &RestState, token: &str) -> Result<Result<Caller, Rejection>, HttpProblem> {
+async fn identify_when_current(rest: &RestState, token: &str) -> Result<Result<Caller, Rejection>, HttpProblem> {
     if rest.nodes.active() == ActiveNode::Here {
         return Ok(Caller::identify_proven(&rest.cluster.cell, token).await);
     }
@@ -59,9 +59,9 @@ async fn look_for(rest: &RestState, token: &str) -> Result<Result<Caller, Reject
     let mut looks = tokio::time::interval(COPY_LOOK_INTERVAL);
     loop {
         let waited = rest.clock.monotonic().saturating_sub(came);
-        let is_whole = rest.nodes.staleness().is_some_and(|age| age <= waited);
+        let is_caught_up = rest.nodes.staleness().is_some_and(|age| age <= waited);
         let admitted = Caller::identify(&rest.cluster.cell, token);
-        if is_whole || !admitted.as_ref().is_err_and(Rejection::is_unknown) {
+        if is_caught_up || !admitted.as_ref().is_err_and(Rejection::is_unknown) {
             return Ok(admitted);
         }
         if waited > COPY_PATIENCE {

@@ -73,7 +73,7 @@ impl DeviceAuthentication {
     pub(crate) fn proof(self) -> Option<AuthenticationMethod> {
         match self {
             Self::Sas(keys) if !keys.is_empty() => {
-                Some(AuthenticationMethod::Keys(in_both_places(keys).into_iter().map(DeviceKey::into_bytes).collect()))
+                Some(AuthenticationMethod::Keys(as_key_pair(keys).into_iter().map(DeviceKey::into_bytes).collect()))
             }
             Self::SelfSigned(thumbprints) if !thumbprints.is_empty() => {
                 Some(AuthenticationMethod::Thumbprints(thumbprints))
@@ -113,7 +113,7 @@ fn texts<'a>(given: &'a Members, name: &str) -> Vec<(&'static str, &'a str)> {
 }
 
 /// Duplicates a single key, since Azure shows both a primary and a secondary key.
-pub(crate) fn in_both_places(mut keys: Vec<DeviceKey>) -> Vec<DeviceKey> {
+pub(crate) fn as_key_pair(mut keys: Vec<DeviceKey>) -> Vec<DeviceKey> {
     if let [only] = &keys[..] {
         keys.push(only.clone());
     }

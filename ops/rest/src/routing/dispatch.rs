@@ -38,7 +38,7 @@ pub(crate) struct Router {
     /// The routes below [`API`], which need a token.
     api: RouteTable,
     public: RouteTable,
-    nowhere: Rc<RouteMetrics>,
+    unmatched: Rc<RouteMetrics>,
     azure: AzureRouter,
 }
 
@@ -62,7 +62,7 @@ impl ServiceFactory<ServiceRequest> for RouterFactory {
             rest: self.0.clone(),
             api: RouteTable::new(metrics, API, ROUTES.iter().filter(|route| route.scope != Scope::Public)),
             public: RouteTable::new(metrics, "", ROUTES.iter().filter(|route| route.scope == Scope::Public)),
-            nowhere: Rc::new(RouteMetrics::new(metrics, "unmatched")),
+            unmatched: Rc::new(RouteMetrics::new(metrics, "unmatched")),
             azure: AzureRouter::new(self.0.clone()),
         }))
     }
@@ -90,11 +90,11 @@ impl Service<ServiceRequest> for Router {
             return self.azure.call(request);
         }
         let rest = self.rest.clone();
-        let nowhere = Rc::clone(&self.nowhere);
+        let unmatched = Rc::clone(&self.unmatched);
         let needs_token = below.is_some();
         // The only boxed future of a typical request, besides its handler's.
         Box::pin(async move {
-            let metrics = found.as_ref().map_or(&*nowhere, |path| &path.metrics);
+            let metrics = found.as_ref().map_or(&*unmatched, |path| &path.metrics);
             let mut response =
                 observe(&rest, metrics, request, |request| answer(&rest, found.as_deref(), needs_token, request)).await;
             if has_proxy_credentials {

@@ -56,13 +56,13 @@ pub(crate) async fn of_cell(
     route: &Route,
     request: &mut ServiceRequest,
 ) -> Result<Data<RestState>, HttpProblem> {
-    if sent_on_for(request).is_none()
+    if forwarded_cell(request).is_none()
         && route.scope != Scope::Public
         && let Some(cell) = cell_of_token(rest, route, request).await?
     {
         return Ok(on_cell(rest, Some(cell), request));
     }
-    let cell = match sent_on_for(request) {
+    let cell = match forwarded_cell(request) {
         Some(cell) => Some(cell),
         None if is_for_all(rest, route, request)? => None,
         None => Some(find(rest, route, request).await?),
@@ -103,7 +103,7 @@ fn is_for_all(rest: &RestState, route: &Route, request: &ServiceRequest) -> Resu
 }
 
 /// The cell that the forwarding node has chosen, if the request was forwarded.
-pub(crate) fn sent_on_for(request: &ServiceRequest) -> Option<CellId> {
+pub(crate) fn forwarded_cell(request: &ServiceRequest) -> Option<CellId> {
     request.conn_data::<FromStandbyMarker>()?;
     request.headers().get(CELL_HEADER)?.to_str().ok()?.parse().ok().map(CellId::new)
 }

@@ -204,8 +204,8 @@ impl CellEventStream {
         let kept = id.kept.unwrap_or_default();
         // Kept events are sent ahead of the ring's, so a stream that is paused at a later mark counts as past `id`.
         // Otherwise a site that moved away and back would make two streams wait for each other.
-        let stands_behind = self.arrival.and_then(|arrival| arrival.id.kept);
-        if stands_behind.is_some_and(|mark| mark.life == kept.life && mark.no > kept.no) {
+        let paused_at = self.arrival.and_then(|arrival| arrival.id.kept);
+        if paused_at.is_some_and(|mark| mark.life == kept.life && mark.no > kept.no) {
             return true;
         }
         let Ok(EventId { start, number, kept: Some(had) }) = self.position.parse() else { return false };

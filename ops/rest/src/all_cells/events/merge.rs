@@ -70,7 +70,7 @@ impl MergedEventStream {
     }
 
     /// Adds and removes streams to match the cells in this node's replica of the registry.
-    fn look_for_cells(&mut self) {
+    fn sync_cells(&mut self) {
         let Some(cells) = self.source.rest.cluster.cell_ids().ok().filter(|cells| !cells.is_empty()) else { return };
         for cell in &cells {
             if self.streams.iter().all(|stream| stream.cell != *cell) {
@@ -96,7 +96,7 @@ impl MergedEventStream {
     /// Writes up to about one chunk of one stream's available events. Returns whether the stream made progress.
     fn take_turn(&mut self, at: usize, context: &mut Context<'_>) -> bool {
         let until = self.chunk.len() + EVENTS_CHUNK_BYTES;
-        let mut got_further = false;
+        let mut made_progress = false;
         while self.chunk.len() < until {
             if let Some(arrival) = self.streams[at].arrival {
                 let old = self.streams.iter().find(|stream| stream.cell == arrival.from);
@@ -107,10 +107,10 @@ impl MergedEventStream {
                     self.write_removal();
                 }
                 self.streams[at].pass_arrival();
-                got_further = true;
+                made_progress = true;
             }
             let Poll::Ready(event) = self.streams[at].poll_event(context) else { break };
-            got_further = true;
+            made_progress = true;
             if self.streams[at].arrival.is_some() {
                 // The site's old cell may have no stream yet. `poll_next` adds it before the next round.
                 break;
@@ -120,7 +120,7 @@ impl MergedEventStream {
                 self.knows_of_removal = false;
             }
         }
-        got_further
+        made_progress
     }
 
     /// Whether a stream is paused at the arrival of a site from a cell that has no stream.
@@ -139,21 +139,21 @@ impl Stream for MergedEventStream {
             return Poll::Ready(None);
         }
         if merged.keep_alive.poll_tick(context).is_ready() {
-            merged.look_for_cells();
+            merged.sync_cells();
             merged.write_keep_alive();
         }
         loop {
             if merged.lacks_old_cell() {
-                merged.look_for_cells();
+                merged.sync_cells();
             }
-            let mut got_further = false;
+            let mut made_progress = false;
             for at in 0..merged.streams.len() {
-                got_further |= merged.take_turn(at, context);
+                made_progress |= merged.take_turn(at, context);
             }
             if !merged.chunk.is_empty() {
                 return Poll::Ready(Some(Ok(std::mem::take(&mut merged.chunk).into())));
             }
-            if !got_further {
+            if !made_progress {
                 return Poll::Pending;
             }
         }

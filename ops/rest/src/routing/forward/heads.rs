@@ -22,7 +22,7 @@ pub(crate) const PART_HEADER: &str = "twinmesh-part";
 pub(crate) const PART_SITE_HEADER: &str = "twinmesh-part-site";
 
 /// Hop-by-hop headers, which are not forwarded. `expect` has been answered by the time the body's first byte is read.
-const OF_CONNECTION: [&str; 11] = [
+const HOP_BY_HOP: [&str; 11] = [
     CELL_HEADER,
     PART_HEADER,
     "connection",
@@ -38,7 +38,7 @@ const OF_CONNECTION: [&str; 11] = [
 
 /// Whether a header is forwarded. `named` is the value of `Connection`, which lists further hop-by-hop headers.
 fn passes(name: &str, named: &str) -> bool {
-    !OF_CONNECTION.contains(&name) && !named.split(',').any(|named| named.trim().eq_ignore_ascii_case(name))
+    !HOP_BY_HOP.contains(&name) && !named.split(',').any(|named| named.trim().eq_ignore_ascii_case(name))
 }
 
 /// Converts a client's request for forwarding. actix and hyper use different versions of the `http` crate, so each part

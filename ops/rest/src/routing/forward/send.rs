@@ -163,7 +163,7 @@ async fn repeat(
             ActiveNode::There(node) => match send(rest, &node, traits, request, content.payload()).await {
                 // The refusal says that nothing was changed, but the first attempt may have taken effect. Keep
                 // retrying.
-                Ok(answer) if !reads && is_for_now(answer.status()) => {}
+                Ok(answer) if !reads && is_temporary_refusal(answer.status()) => {}
                 Ok(answer) => return Some(answer),
                 Err(ForwardFailure::Unreached(_)) => {}
                 Err(ForwardFailure::Lost(_) | ForwardFailure::Broken(_)) => break,
@@ -175,7 +175,7 @@ async fn repeat(
 }
 
 /// Whether the status is a temporary refusal, from a node that is overloaded or does not lead yet.
-fn is_for_now(status: StatusCode) -> bool {
+fn is_temporary_refusal(status: StatusCode) -> bool {
     matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE)
 }
 
@@ -261,7 +261,7 @@ async fn send(
         && let Some(client) = request.conn_data::<AnonymousConnection>()
     {
         // Treat a successful response as proof that the client has a valid token.
-        client.known();
+        client.mark_authenticated();
         if answer.headers().get("content-type").is_some_and(|kind| kind == MEDIA_TYPE) {
             client.takes_backup();
         }
