@@ -1,9 +1,32 @@
-//! The logic of twin automation: rules, filters, series, reminders, alarms, behaviours and sink items. It uses no I/O and no clock.
+//! The logic of twin automation: rules, filters, series, reminders, alarms, behaviours and sink items. It uses no I/O
+//! and no clock.
 //!
-//! [`DefinitionSet`] holds the users' definitions, and compiles to [`Definitions`]. [`TwinAutomation::take_turn`] runs them around a twin's
-//! command. It keeps the twin's state in an [`Agenda`], and returns the [`Effects`] to commit with the twin's rows.
-//! `twin-automation-engine` stores those, wakes twins and feeds sinks.
-//! [`store`] has the edits and rules of a store's box.
+//! [`DefinitionSet`] holds the users' definitions, and compiles to [`Definitions`]. [`TwinAutomation::take_turn`] runs
+//! them around a twin's command. It keeps the twin's state in an [`Agenda`], and returns the [`Effects`] to commit with
+//! the twin's rows. `twin-automation-engine` stores those, wakes twins and feeds sinks. [`store`] has the edits and
+//! rules of a store's box.
+//!
+//! `twin-automation-engine` describes the paths of an alarm and of a behaviour's turn, and `twin-agent` the path of an
+//! edit.
+//!
+//! # The path of a new device
+//!
+//! 1. The device's attach finds no twin. A hook names a template that admits the id, and the cell checks other sites'
+//!    claims and the template's bound (`cell::session_backend::new_devices` in `twin-cluster`).
+//! 2. The attach is repeated with the right to create the twin. The same turn adds the templates' values
+//!    (`turn::templates`).
+//!
+//! # Invariants
+//!
+//! - **Each cause of a behaviour has one effect.** The output and the removal of the mailbox item share one entry, and
+//!   no code runs under a grain's lock (`turn::behaviour`).
+//! - **A call's effect and its kept reply share one entry**, and a call without an effect is a read (`turn::calls`). An
+//!   invoked method is sent only by the leader that committed its turn (`turn::invocations`).
+//! - **An unknown value neither resets a rule's timer nor ends the rule** (`phase`).
+//! - **No all-clear is false.** A rule's alarm ends as recovered only under the limits under which the rule last held
+//!   (`evaluator::limits`).
+//! - **The past stays as it was.** A deletion, replacement or retag stores a departure in the same entry (`departures`
+//!   in `twin-automation-engine`), and each moment of a twin id belongs to one place (`places`).
 
 mod agenda;
 mod alarm;

@@ -1,7 +1,14 @@
 //! Takes devices' messages that arrive by HTTP, from a LoRaWAN network server or a vendor's cloud, to their twins.
 //!
-//! Any node takes a request: it splits the body by the template's `messages`, and asks the leader of each twin's cell. The twin's turn reads the
-//! values (`twin-automation`). The feature has no rows; the first cell's leader remembers the latest `problems` for people.
+//! Any node takes a request: it splits the body by the template's `messages`, and asks the leader of each twin's cell.
+//! The twin's turn reads the values (`twin-automation`). The feature has no rows; the first cell's leader remembers the
+//! latest `problems` for people.
+//!
+//! # The path of a device's message
+//!
+//! A message is an event of its twin, whether it arrives here or over MQTT. The twin's turn also maps it to reports, in
+//! the same entry (`turn::messages` in `twin-automation`). Late readings take another path through the turn, which
+//! leaves the twin's values alone (`turn::history`).
 
 mod feature;
 pub mod limits;
