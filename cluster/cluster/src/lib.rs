@@ -52,7 +52,8 @@ pub use registry::directory::backups::{BackupHistory, Restore};
 pub use registry::directory::moves::PlacedBy;
 pub use registry::directory::{CellChangeError, FIRST_CELL_NAME};
 pub use registry::directory::{
-    ConflictPolicy, EnrolmentPolicy, SiteChange, SiteChangeOutcome, is_founder_of_others, is_of_member, tokens,
+    ConflictPolicy, EnrolmentPolicy, SiteChange, SiteChangeOutcome, is_founder_of_others, is_storage_of_non_founder,
+    tokens,
 };
 pub use registry::fleet::{
     Acceptance, Fleet, FleetRequest, FleetResponse, FleetState, NewInvitation, WaitReason, WaitingBox,

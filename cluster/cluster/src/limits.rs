@@ -85,19 +85,19 @@ pub const MOVE_PART_ROWS_SEEN_MAX: usize = 32_768;
 /// series.
 pub const MOVE_WATCHED_BLOCKS_MAX: usize = 100_000;
 /// How long a cell copies parts of a moving site before it reports its progress.
-pub const MOVE_COPY_TURN: Duration = Duration::from_secs(1);
+pub const MOVE_PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the number of sites per cell is cached for placing new sites. Counting them reads every site.
 pub const PLACING_COUNT_LIFE: Duration = Duration::from_secs(5);
 /// A site move that makes no progress for this long is cancelled, if it can still be cancelled.
-pub const MOVE_PATIENCE: Duration = Duration::from_secs(10);
+pub const MOVE_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time after which a hold on site moves expires unless it is renewed. Limits the delay that a dead holder causes.
 pub const SITE_HOLD_LIFE: Duration = Duration::from_secs(30);
 /// How long the old cell keeps a moved site's rows while some replicas of the new cell lack them. The wait is bounded
 /// because a node may be offline for days.
-pub const MOVE_SPREAD_PATIENCE: Duration = Duration::from_secs(5);
+pub const MOVE_REPLICATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest time that a step of a site move waits for the local registry replica to catch up. It usually lags by a round
 /// trip.
-pub const MOVE_CATCH_UP_PATIENCE: Duration = Duration::from_secs(2);
+pub const MOVE_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay before a step of a site move is retried.
 pub const MOVE_RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Interval between checks of a grain that is to be evicted: a turn takes microseconds, a commit some milliseconds.
@@ -105,7 +105,7 @@ pub const GRAIN_LOOK_INTERVAL: Duration = Duration::from_millis(1);
 /// Interval at which a node checks for cells that it should replicate, and asks for the leaders of the other cells.
 pub const CELLS_LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout of a request to another node: the commit deadline plus a round trip.
-pub const QUESTION_TIMEOUT: Duration = Duration::from_secs(12);
+pub const PEER_REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
 /// How long the node list waits for a cell's leader to report the cell's health. Short, because the leader answers from
 /// memory, and the list is often requested precisely when a node is down.
 pub const CELL_HEALTH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -128,7 +128,7 @@ pub const VOTERS_MAX: usize = 3;
 /// Most nodes in a cluster. Each has a full replica of the first cell.
 pub const NODES_MAX: usize = 16;
 /// A node that has answered no heartbeat for this long counts as offline.
-pub const AWAY_AFTER: Duration = Duration::from_secs(2);
+pub const NODE_OFFLINE_AFTER: Duration = Duration::from_secs(2);
 /// A node from which nothing has been received for this long is logged as silent by the others. Every node sends a
 /// message once a second.
 pub const SILENT_AFTER: Duration = Duration::from_secs(3);
@@ -168,7 +168,7 @@ pub const CONDITION_INTERVAL: Duration = Duration::from_secs(1);
 /// seconds, and the delay gives recently deleted files time to free their space.
 pub const FULL_DISK_AFTER: Duration = Duration::from_secs(1);
 /// A node whose disk was full within this time is the last choice as leader, since the disk may soon be full again.
-pub const ROOM_AGAIN_AFTER: Duration = Duration::from_secs(60);
+pub const FULL_DISK_PENALTY: Duration = Duration::from_secs(60);
 /// A disk counts as hung once one round of log writes has taken this long. The slowest working disks take a tenth of
 /// this.
 pub const ROUND_HANGS_AFTER: Duration = Duration::from_secs(10);
@@ -182,7 +182,7 @@ pub const FURTHER_CELL_PROBE_PAUSE: Duration = Duration::from_secs(2);
 pub const STANDSTILL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// A node transfers its leadership because of a local fault at most once in this time. If all nodes are faulty, further
 /// transfers would only force gateways to reconnect.
-pub const LEAD_LEFT_INTERVAL: Duration = Duration::from_secs(10);
+pub const STEP_DOWN_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// How long an election counts as recent: long enough to show a series, and short enough to show soon that a remedy worked.
 pub const ELECTIONS_COUNTED_FOR: Duration = Duration::from_secs(5 * 60);
 /// A disk can count as slow only if the median round of log writes takes this long: a hundred times as long as on
@@ -197,10 +197,10 @@ pub const ROUNDS_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// half of it, because every move makes gateways reconnect.
 pub const ROUNDS_WINDOW: Duration = Duration::from_secs(30);
 /// Fewest samples in [`ROUNDS_WINDOW`] from which a median is computed.
-pub const ROUNDS_LOOKS_MIN: usize = 15;
+pub const ROUNDS_SAMPLES_MIN: usize = 15;
 /// A slow disk counts as fast again only after it has been fast for this long, so that two slow nodes do not pass the
 /// leadership back and forth.
-pub const QUICK_AGAIN_AFTER: Duration = Duration::from_secs(60);
+pub const SLOW_DISK_PENALTY: Duration = Duration::from_secs(60);
 /// Upper bound of the timeout of a join request, which grows with each unanswered attempt.
 pub const JOIN_ANSWER_TIMEOUT_MAX: Duration = Duration::from_secs(20);
 /// Lifetime of a node's invitation. An operator usually starts the node right away.
@@ -305,10 +305,10 @@ pub const DRIVER_RESTART_PAUSE: Duration = Duration::from_millis(twin_consensus:
 /// Interval at which a feature that waits for another node checks whether that node still leads the cell.
 pub const FEATURE_LEADER_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a query waits for a permit to run.
-pub const QUESTION_WAIT: Duration = Duration::from_secs(10);
+pub const SCAN_PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Twins whose rows a query reads at a time: about 100 KiB. Each twin also needs an in-memory lookup under the writers'
 /// lock, which takes tens of microseconds per page.
-pub const QUESTION_PAGE_TWINS: usize = 256;
+pub const QUERY_PAGE_TWINS: usize = 256;
 /// A page of sites ends with the site that brings its number of gateways to this limit: about 3 MB as JSON.
 pub const PAGE_GATEWAYS_MAX: usize = 4096;
 /// A device that has not applied a desired value after this time counts as late. Even sleeping radio labels apply one
@@ -387,7 +387,7 @@ pub const SURVEY_TIMEOUT: Duration = Duration::from_secs(15);
 pub const FIRST_SURVEY_ATTEMPTS: u32 = 4;
 /// Number of recent samples of the round-trip time to another voter. The minimum is used, since a busy machine inflates
 /// some samples.
-pub const VOTER_LOOKS: usize = 15;
+pub const VOTER_ROUND_TRIP_SAMPLES: usize = 15;
 /// Consecutive surveys that must find the same cell nearer before a new site moves there. After twice as many surveys,
 /// the placement is settled in any case.
 pub const NEW_SITE_SURVEYS: u32 = 3;

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use twin_node::limits::STRANGERS_MAX;
+use twin_node::limits::UNAUTHENTICATED_HTTP_MAX;
 
 use super::SiegeSize;
 use super::clients::LegitimateClients;
@@ -60,7 +60,7 @@ pub(super) fn kept(node: &BesiegedNode) -> anyhow::Result<(f64, f64)> {
 }
 
 pub(super) fn tell(bench: &mut BenchmarkContext, siege: &'static str, (kept, cut): (f64, f64)) {
-    let most = FigureTarget::AtMost(STRANGERS_MAX as f64);
+    let most = FigureTarget::AtMost(UNAUTHENTICATED_HTTP_MAX as f64);
     bench.figures.push(MeasuredFigure::once(siege, "strangers that are kept", "", kept).target(most));
     bench
         .figures

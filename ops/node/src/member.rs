@@ -10,7 +10,7 @@ use twin_cluster::membership::invitations::{InvalidJoinToken, JoinToken};
 use twin_cluster::membership::joining::{JoinError, JoinRequest, SharedFiles, join};
 use twin_cluster::membership::{JoinedCluster, NODE_NAME_DEFAULT};
 use twin_cluster::peers::PeersOptions;
-use twin_cluster::{is_founder_of_others, is_of_member};
+use twin_cluster::{is_founder_of_others, is_storage_of_non_founder};
 use twin_small_file::read_small_file;
 use twin_storage::{FORMAT_READ, Storage};
 use twin_transports::private_file;
@@ -152,7 +152,7 @@ pub(crate) async fn joined(
     if is_used {
         let key = NodeKey::load_or_create(&options.data_dir, seal)?.sha256();
         // Another one has the founder's number.
-        if is_of_member(storage, &key) {
+        if is_storage_of_non_founder(storage, &key) {
             return Err(MemberError::FileLost { path });
         }
         // The founder of a cluster may have been given what the others have.

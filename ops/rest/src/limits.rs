@@ -44,7 +44,7 @@ pub const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 pub const KEEP_ALIVE: Duration = Duration::from_secs(75);
 /// Maximum open connections; further ones wait to be accepted. Each costs at most about 100 KiB of buffers. The margin
 /// lets new connections in even when the limits for unauthenticated and authenticated connections are both reached.
-pub const CONNECTIONS_MAX: usize = STRANGERS_MAX + AUTHENTICATED_MAX + 64;
+pub const CONNECTIONS_MAX: usize = UNAUTHENTICATED_HTTP_MAX + AUTHENTICATED_MAX + 64;
 /// Length of the listener's accept queue: the connections that arrive in a tenth of a second of a connection flood.
 pub const BACKLOG: i32 = 1_024;
 /// Maximum unauthenticated connections, including those in the TLS handshake. Beyond it, the oldest connection of the
@@ -53,7 +53,7 @@ pub const BACKLOG: i32 = 1_024;
 /// With a round-trip time of 100 ms, a client can present its token before it is evicted, even during a flood from its
 /// own address: of 3,000 new connections a second with TLS, whose handshake takes two round trips first, and of 10,000
 /// without.
-pub const STRANGERS_MAX: usize = 1_024;
+pub const UNAUTHENTICATED_HTTP_MAX: usize = 1_024;
 /// The lower limit of unauthenticated connections that applies when a new connection takes one of the process's last
 /// file descriptors. Storage and the links to other nodes need the remaining ones.
 pub const UNAUTHENTICATED_SHORT_OF_FILES_MAX: usize = 64;
@@ -76,7 +76,7 @@ pub const FORWARDED_QUEUE_MAX: usize = 64;
 pub const FORWARD_OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a request waits for this node's replica of the registry to receive a token or a new site's cell. A standby
 /// learns how far behind it is about once a second.
-pub const COPY_PATIENCE: Duration = Duration::from_secs(4);
+pub const REPLICA_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(4);
 /// Interval at which a waiting request checks this node's replica of the registry again for a token or a new site's
 /// cell.
 pub const COPY_LOOK_INTERVAL: Duration = Duration::from_millis(50);
@@ -95,13 +95,13 @@ pub const FORWARD_RETRY_AFTER: Duration = Duration::from_secs(1);
 pub const FORWARD_KEPT_BYTES_MAX: usize = 64 * 1024;
 /// How long a forwarded request is retried after its response was lost, or while its cell has no leader: several times
 /// the duration of a failover.
-pub const FORWARD_REPEAT_PATIENCE: Duration = Duration::from_secs(10);
+pub const FORWARD_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between the retries of a forwarded request.
 pub const FORWARD_REPEAT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long a request in flight on a node that lost leadership waits to learn the new leader: several times the
 /// duration of an election.
-pub const LEAD_PATIENCE: Duration = Duration::from_secs(5);
+pub const NEW_LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout of a request to another node on behalf of a client, who waits for all nodes: as long as a client waits for a
 /// slow disk.
@@ -227,10 +227,10 @@ pub const BATCH_SHARE_STEP: usize = 16;
 /// Interval at which commit latency is probed while batches are open.
 pub const BATCH_PROBE_INTERVAL: Duration = Duration::from_millis(10);
 /// Commit latency up to which a probe counts as low: a few log flushes on a fast disk.
-pub const BATCH_QUICK: Duration = Duration::from_millis(8);
+pub const BATCH_LATENCY_TARGET: Duration = Duration::from_millis(8);
 /// How long a batch or export waits without a single success, while the node is overloaded or no node leads. A batch
 /// then reports the error for each item. A batch does not wait for space on a full disk.
-pub const BATCH_PATIENCE: Duration = Duration::from_secs(30);
+pub const BATCH_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a batch waits for more of its body.
 pub const BATCH_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Longest detail or pointer in an item's error, since both may echo the input.

@@ -13,7 +13,7 @@ use futures_util::stream;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
-use twin_cluster::limits::QUESTION_WAIT;
+use twin_cluster::limits::SCAN_PERMIT_TIMEOUT;
 use twin_core::numbers::CellId;
 
 use crate::RestState;
@@ -51,7 +51,7 @@ impl AnswerMemory {
     async fn slot(&self, queue: Queue) -> Result<OwnedSemaphorePermit, HttpProblem> {
         let count = if queue.is_site_token { ANSWERS_BUILT_MAX / SITE_TOKENS_SHARE } else { ANSWERS_BUILT_MAX };
         let slots = self.slots.lock().entry(queue).or_insert_with(|| Arc::new(Semaphore::new(count))).clone();
-        let slot = timeout(QUESTION_WAIT, slots.acquire_owned()).await.ok().and_then(Result::ok);
+        let slot = timeout(SCAN_PERMIT_TIMEOUT, slots.acquire_owned()).await.ok().and_then(Result::ok);
         slot.ok_or_else(|| busy(format!("the limit of {count} concurrent queries and list requests is reached"), count))
     }
 }
@@ -59,7 +59,7 @@ impl AnswerMemory {
 /// Waits for a slot in which to build a response from one cell, or from all cells if `cell` is `None`.
 ///
 /// # Errors
-/// 429 after [`QUESTION_WAIT`].
+/// 429 after [`SCAN_PERMIT_TIMEOUT`].
 pub(crate) async fn answer_slot(
     rest: &RestState,
     cell: Option<CellId>,

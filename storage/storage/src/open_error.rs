@@ -151,7 +151,7 @@ pub enum OpenError {
     #[error(
         "{path} belongs to node {node}, but {other} belongs to node {other_node}: use data files from a single node, or {RESTORE_A_BACKUP}"
     )]
-    Strangers {
+    MixedNodes {
         /// The path of the first file.
         path: PathBuf,
         /// The node that the first file belongs to.

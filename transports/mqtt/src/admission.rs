@@ -93,7 +93,7 @@ mod tests {
             None
         }
 
-        fn may_touch(&self, _: &[u8; 32], _: &TwinId) -> bool {
+        fn may_access_thing(&self, _: &[u8; 32], _: &TwinId) -> bool {
             false
         }
     }

@@ -162,7 +162,7 @@ mod tests {
             now: WallTime::new(0),
             floor: Floor::new(0),
             observed: false,
-            gateway_away: false,
+            holder_is_offline: false,
             open_changes: OpenChanges::NONE,
         };
         twin.lock().step(command, context).answer

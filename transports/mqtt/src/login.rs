@@ -235,7 +235,7 @@ mod tests {
             None
         }
 
-        fn may_touch(&self, _: &[u8; 32], _: &TwinId) -> bool {
+        fn may_access_thing(&self, _: &[u8; 32], _: &TwinId) -> bool {
             false
         }
     }

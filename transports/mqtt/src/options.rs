@@ -63,7 +63,7 @@ pub trait CredentialLookup: Send + Sync {
     fn site_of_client(&self, certificate: &[u8; 32]) -> Option<SiteId>;
 
     /// May that client read and change this thing?
-    fn may_touch(&self, certificate: &[u8; 32], thing: &TwinId) -> bool;
+    fn may_access_thing(&self, certificate: &[u8; 32], thing: &TwinId) -> bool;
 
     /// The only thing that the client's certificate names; `None` if it names none or several, or covers its whole site.
     fn only_thing(&self, _certificate: &[u8; 32]) -> Option<TwinId> {

@@ -9,7 +9,7 @@ use rustls::pki_types::CertificateDer;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use twin_transports::peers::refusal_of_tls;
+use twin_transports::peers::describe_tls_failure;
 use twin_transports::server::SessionBackend;
 
 use crate::limits::{CONNECT_TIMEOUT, LEAVE_TIMEOUT};
@@ -82,7 +82,7 @@ impl<B: SessionBackend> MqttServerState<B> {
             Ok(Err(error)) => {
                 tracing::debug!(%peer, %error, "MQTT connection closed during the QUIC handshake");
                 let distrusts = matches!(error, quinn::ConnectionError::ConnectionClosed(_));
-                return self.tls_failed(peer, refusal_of_tls(&error).map(|why| TlsFailure { distrusts, why }));
+                return self.tls_failed(peer, describe_tls_failure(&error).map(|why| TlsFailure { distrusts, why }));
             }
             Err(_) => return,
         };

@@ -19,7 +19,7 @@ use crate::limits::{
     KEEP_ALIVE_INTERVAL, PACKET_BYTES_MAX, PACKET_PROBE_STEP_BYTES, SEND_WINDOW_BYTES, SOCKET_BUFFER_BYTES,
     STREAM_WINDOW_BYTES, STREAMS_MAX,
 };
-use crate::refuse::{is_certificate_alert, is_of_standby};
+use crate::refuse::{is_certificate_alert, is_standby_refusal};
 use crate::server::{GuardedSocket, TransportStats};
 use crate::tls::{TlsError, client_config_as};
 
@@ -60,13 +60,13 @@ pub enum EndpointError {
 
 impl EndpointError {
     /// Whether the node refused the gateway protocol in ALPN, as a standby does. See [`crate::tls::STANDBY_ALPN`].
-    pub fn is_of_standby(&self) -> bool {
+    pub fn is_standby_refusal(&self) -> bool {
         let Self::Connection { source: ConnectionError::ConnectionClosed(close), .. } = self else { return false };
-        is_of_standby(close.error_code)
+        is_standby_refusal(close.error_code)
     }
 
     /// Whether this side refused the peer's certificate, usually because another CA issued it.
-    pub fn is_of_other_ca(&self) -> bool {
+    pub fn is_untrusted_certificate(&self) -> bool {
         let Self::Connection { source: ConnectionError::TransportError(failed), .. } = self else { return false };
         is_certificate_alert(failed.code)
     }

@@ -181,14 +181,14 @@ pub const PACKET_PROBE_STEP_BYTES: u16 = 100;
 pub const SOCKET_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 /// Streams of a link over a byte stream: as many as a QUIC connection has, the link's own stream, and one for each
 /// proxied gateway. Each may have [`STREAM_WINDOW_BYTES`] unread.
-pub const MULTIPLEXED_STREAMS_MAX: usize = (STREAMS_MAX + PASSENGERS_MAX) as usize + 1;
+pub const MULTIPLEXED_STREAMS_MAX: usize = (STREAMS_MAX + PROXIED_GATEWAYS_MAX) as usize + 1;
 /// Largest frame of the multiplexer. An alarm waits for one such frame from each stream that has a backlog.
 pub const MULTIPLEXED_BYTES_MAX: usize = 4 * 1024;
 /// Most unsent bytes in a TCP socket's buffer. An alarm waits behind them: 26 ms at 10 Mbit/s.
 pub const UNSENT_BYTES_MAX: u32 = 32 * 1024;
 /// Most gateways that connect through one proxy gateway: several times the number in a store. Each takes one stream of
 /// the proxy's link.
-pub const PASSENGERS_MAX: u32 = 32;
+pub const PROXIED_GATEWAYS_MAX: u32 = 32;
 /// Most gateways of a site that learn each other's addresses.
 pub const NEIGHBOURS_MAX: usize = 64;
 /// Longest address of a gateway in its LAN: a host name has at most 253 bytes, and a port 5.

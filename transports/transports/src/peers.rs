@@ -62,7 +62,7 @@ pub async fn connect_peer(endpoint: &Endpoint, addr: SocketAddr) -> Result<Conne
 
 /// Describes why an incoming TLS handshake on the peer port failed. `None` if the error is not a TLS alert, as when the
 /// peer disconnected.
-pub fn refusal_of_tls(error: &ConnectionError) -> Option<String> {
+pub fn describe_tls_failure(error: &ConnectionError) -> Option<String> {
     match error {
         ConnectionError::TransportError(ours) if TLS_ALERTS.contains(&ours.code.into()) => {
             Some(format!("the peer's TLS handshake is not compatible with this port: {}", ours.reason))
@@ -121,7 +121,7 @@ impl SideChannelConfig {
     }
 
     /// Whether the incoming connection belongs to this channel.
-    pub fn are_begun(&self, incoming: &Incoming) -> bool {
+    pub fn matches_incoming(&self, incoming: &Incoming) -> bool {
         incoming.orig_dst_cid().starts_with(&self.mark)
     }
 

@@ -169,7 +169,7 @@ pub(crate) const CERTIFICATE_ALERTS: [u8; 7] = [42, 43, 44, 45, 46, 48, 51];
 const NO_APPLICATION_PROTOCOL: u8 = 120;
 
 /// Whether the code is the ALPN refusal with which a standby sends gateways on to the next node.
-pub(crate) fn is_of_standby(code: quinn::TransportErrorCode) -> bool {
+pub(crate) fn is_standby_refusal(code: quinn::TransportErrorCode) -> bool {
     code == quinn::TransportErrorCode::crypto(NO_APPLICATION_PROTOCOL)
 }
 

@@ -216,7 +216,7 @@ impl Departure {
             now: *at,
             floor: Floor::default(),
             observed: false,
-            gateway_away: false,
+            holder_is_offline: false,
             open_changes: OpenChanges::NONE,
         };
         twin.step(

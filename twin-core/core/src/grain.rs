@@ -37,7 +37,7 @@ pub use queued_command::QueuedCommand;
 pub use reply::{AnswerReceiver, ReplyHandle};
 pub use state::{Grain, GrainGuard};
 pub use transaction::{TransactionOutcome, TransactionRefusal, TransactionResult, transact};
-pub use turns::{LockedCommands, SEATED_MAX, TurnBatch};
+pub use turns::{LOCKED_GRAINS_MAX, LockedCommands, TurnBatch};
 
 #[cfg(test)]
 mod tests;

@@ -64,7 +64,7 @@ pub struct StepContext {
     pub observed: bool,
     /// The attached gateway has had no session for [`TAKEOVER_AFTER`](crate::limits::TAKEOVER_AFTER), or its current
     /// session does not serve the device. Set only for an attach.
-    pub gateway_away: bool,
+    pub holder_is_offline: bool,
     /// The open changes of many twins. Needed only where `tags` or `desired` are written.
     pub open_changes: OpenChanges,
 }

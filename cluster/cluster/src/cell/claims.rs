@@ -318,7 +318,7 @@ impl CellHandle {
         let lead = registry.lead()?;
         let _no_backup_fixes_its_point = self.transfer_locks.claims.read().await;
         // From here on, commands that may create a twin check for claims.
-        registry.look_for_cells();
+        registry.refresh_has_further_cells();
         let granted = IdGrantGuard::begin(&self.node.granting, &wanted);
         let mut claimed: Vec<Result<ClaimRow, Refusal>> = Vec::with_capacity(wanted.len());
         let mut held: BTreeMap<CellId, Vec<(usize, Option<u64>)>> = BTreeMap::new();
@@ -335,7 +335,7 @@ impl CellHandle {
                     Err(is_being_granted(twin))
                 } else {
                     let holder = before.as_ref().map(|claim| registry.placed(&claim.site)).transpose()?.flatten();
-                    if let Some(freeing) = claim_rules::who_frees(site, before.as_ref(), holder.as_ref()) {
+                    if let Some(freeing) = claim_rules::cell_that_must_free(site, before.as_ref(), holder.as_ref()) {
                         held.entry(freeing.cell).or_default().push((at, freeing.void_up_to));
                         if let Some(before) = before.filter(|_| freeing.cell != FIRST_CELL) {
                             let latest_move = registry.latest_move(&before.site)?;

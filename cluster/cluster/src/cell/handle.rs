@@ -1,4 +1,4 @@
-//! [`CellHandle`], the handle to this node's replica of a cell, and [`CellState`], the data behind it.
+//! [`CellHandle`], the handle to this node's replica of a cell, and [`CellReplica`], the data behind it.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -21,27 +21,27 @@ use crate::cell::counters::ClusterCounters;
 use crate::cell::events::{EventBroadcaster, SecurityEvent};
 use crate::cell::gateways::{CellGateways, GatewaySessions, MethodCalls, UplinkArbiter};
 use crate::cell::sites::RunningDeletions;
-use crate::cell::store::Cell;
+use crate::cell::store::CellStore;
 use crate::feature::FeatureStates;
 use crate::node::routing::LeaderRoute;
 use crate::node::{NodeHandle, SharedNodeState};
 use crate::registry::RegistryHandle;
 use crate::registry::auto_placement::DistanceMeasurements;
-use crate::registry::directory::{Directory, SiteGates};
+use crate::registry::directory::{CellDirectory, SiteGates};
 use crate::registry::moves::SiteMoveLocks;
 
 /// All components of this node's replica of one cell: its Raft group, directory, twin store, gateway sessions and
 /// locks.
 ///
 /// There is one per replica, shared by all clones of the [`CellHandle`], which dereferences to it and has the cell's
-/// operations. The type `Cell` is only the twin store, in the field `store`.
-pub struct CellState {
+/// operations. The type `CellStore` is only the twin store, in the field `store`.
+pub struct CellReplica {
     pub(crate) id: CellId,
     pub(crate) node: Arc<SharedNodeState>,
     /// The directory of the cell's sites. In the first cell it is also the registry.
-    pub(crate) directory: Arc<Directory>,
+    pub(crate) directory: Arc<CellDirectory>,
     /// The twin store.
-    pub(crate) store: Arc<Cell>,
+    pub(crate) store: Arc<CellStore>,
     pub(crate) gateways: CellGateways,
     pub(crate) sessions: Arc<GatewaySessions>,
     pub(crate) methods: Arc<MethodCalls>,
@@ -78,24 +78,24 @@ pub struct CellState {
 /// The handle to this node's replica of one cell, through which callers reach its twins, sites, gateways and events.
 /// Cheap to clone.
 ///
-/// It pairs the replica's shared data, a `CellState`, with access to the node and the registry. It exists on leaders
-/// and followers alike. The internal type `Cell` is only the twin store within that data.
+/// It pairs the replica's shared data, a `CellReplica`, with access to the node and the registry. It exists on leaders
+/// and followers alike. The internal type `CellStore` is only the twin store within that data.
 #[derive(Clone)]
 pub struct CellHandle {
-    state: Arc<CellState>,
+    state: Arc<CellReplica>,
     registry: RegistryHandle,
 }
 
 impl Deref for CellHandle {
-    type Target = CellState;
+    type Target = CellReplica;
 
-    fn deref(&self) -> &CellState {
+    fn deref(&self) -> &CellReplica {
         &self.state
     }
 }
 
 impl CellHandle {
-    pub(crate) const fn new(state: Arc<CellState>, node: NodeHandle) -> Self {
+    pub(crate) const fn new(state: Arc<CellReplica>, node: NodeHandle) -> Self {
         Self { state, registry: RegistryHandle { node } }
     }
 

@@ -33,7 +33,7 @@ impl CellHandle {
     }
 
     /// Like [`CellHandle::history`], but reads the local replica, which may be stale. Works on any node.
-    pub async fn history_of_copy(&self, twin: &TwinId, limit: Option<&SiteId>) -> Result<Vec<HistoryEntry>, Refusal> {
+    pub async fn history_stale(&self, twin: &TwinId, limit: Option<&SiteId>) -> Result<Vec<HistoryEntry>, Refusal> {
         entries(twin, self.stored_history(twin, limit).await?)
     }
 
@@ -65,7 +65,7 @@ pub(crate) fn read_histories<'a>(
     let found = twins.zip(rows.chunks(2)).map(|(twin, rows)| {
         let [Some(home), history] = rows else { return Ok(None) };
         let home: HomeRow = decode(RowKind::Home, home).map_err(|error| unreadable(twin, error))?;
-        let history = History::of_life(home.incarnation, history.as_deref());
+        let history = History::of_incarnation(home.incarnation, history.as_deref());
         Ok(Some((home.site, history.map_err(|error| unreadable(twin, error))?)))
     });
     found.collect()

@@ -9,14 +9,14 @@ use twin_core::event::TwinEvent;
 
 use crate::cell::events::EventBroadcaster;
 use crate::cell::gateways::{GatewaySessions, MethodCalls};
-use crate::cell::store::Cell;
-use crate::registry::directory::Directory;
+use crate::cell::store::CellStore;
+use crate::registry::directory::CellDirectory;
 
 /// The components that run on a cell's leader. The directory and the twin store share one Raft group, so a site's gate,
 /// its row and its twins always have the same leader.
 pub(crate) struct GroupHosts {
-    pub(crate) directory: Arc<Directory>,
-    pub(crate) cell: Arc<Cell>,
+    pub(crate) directory: Arc<CellDirectory>,
+    pub(crate) cell: Arc<CellStore>,
     pub(crate) sessions: Arc<GatewaySessions>,
     pub(crate) methods: Arc<MethodCalls>,
     pub(crate) observers: Arc<EventBroadcaster>,
@@ -33,8 +33,8 @@ type NextLeaderAddress = Box<dyn Fn() -> Option<String> + Send + Sync>;
 
 impl GroupHosts {
     pub(crate) fn new(
-        directory: Arc<Directory>,
-        cell: Arc<Cell>,
+        directory: Arc<CellDirectory>,
+        cell: Arc<CellStore>,
         sessions: Arc<GatewaySessions>,
         methods: Arc<MethodCalls>,
         observers: Arc<EventBroadcaster>,
@@ -83,7 +83,7 @@ impl LeadershipHooks for GroupHosts {
         if before != 0 && before != lead.term {
             self.end_previous_leadership();
         }
-        if let Err(refusal) = self.directory.learn_sealed() {
+        if let Err(refusal) = self.directory.load_sealed_sites() {
             // Without the list of sealed sites, a moving site could be changed in two cells. So the cell does not start
             // serving.
             tracing::error!(%refusal, "failed to load the data of a cell (Raft group) on this node");

@@ -22,7 +22,7 @@ use super::claims::{FreedIdFloors, is_being_granted};
 use super::handle::CellHandle;
 use crate::limits::RETRY_CELL_MS;
 use crate::node::{MemberRequest, NodeHandle};
-use crate::registry::directory::Directory;
+use crate::registry::directory::CellDirectory;
 
 /// A request to a cell's leader about twin ids, each with the site that wants it.
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -53,7 +53,7 @@ pub(crate) async fn answer_id_check(
     tokio::task::spawn_blocking(move || wanted.iter().map(one).collect()).await.map_err(|_| owner_changed())
 }
 
-fn is_reserved(directory: &Directory, twin: &TwinId, site: &SiteId) -> Result<bool, Refusal> {
+fn is_reserved(directory: &CellDirectory, twin: &TwinId, site: &SiteId) -> Result<bool, Refusal> {
     match directory.home(twin)? {
         Some(home) if home.site == *site => Ok(false),
         // Refuse here instead of leaving it to the claim, since the twin could be deleted in between.

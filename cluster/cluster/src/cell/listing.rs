@@ -8,7 +8,7 @@ use twin_query::value_bytes;
 use twin_storage::families::{Family, site_twin};
 
 use crate::cell::grains::load_many;
-use crate::cell::store::Cell;
+use crate::cell::store::CellStore;
 use crate::limits::{LIST_LOADED_TWINS, LIST_PAGE_BYTES, PAGE_TWINS_MAX};
 
 /// Selects the twins to list.
@@ -33,7 +33,7 @@ pub struct TwinPage {
 
 /// Reads a page of twins. It shows the state committed when the read began, or a later one. Twins that are created or
 /// deleted during pagination may or may not appear.
-pub(crate) fn page(cell: &Cell, query: &TwinQuery, group: Option<&SiteGroup>) -> Result<TwinPage, Refusal> {
+pub(crate) fn page(cell: &CellStore, query: &TwinQuery, group: Option<&SiteGroup>) -> Result<TwinPage, Refusal> {
     let limit = query.limit.clamp(1, PAGE_TWINS_MAX);
     let after = query.after.as_deref().map(|cursor| parse_cursor(cursor, query.site.as_ref())).transpose()?;
     let prefix = query.site.as_ref().map_or_else(bytes::Bytes::new, site_twin::prefix);

@@ -3,9 +3,9 @@
 //! Three types have similar names:
 //!
 //! - [`CellHandle`] is the cloneable handle that callers use, and has the cell's operations as its methods;
-//! - [`CellState`] is the data behind that handle: every component of the replica, such as its Raft group, directory
+//! - [`CellReplica`] is the data behind that handle: every component of the replica, such as its Raft group, directory
 //!   and gateway sessions;
-//! - [`store::Cell`] is only one of those components, the twin store: admission control, grains, version floors and
+//! - [`store::CellStore`] is only one of those components, the twin store: admission control, grains, version floors and
 //!   stored events.
 //!
 //! The main submodules:
@@ -44,7 +44,7 @@ mod twins;
 pub(crate) use claim_queue::SubmittedCommand;
 pub(crate) use claims::{FreedIdFloors, IdsBeingGranted};
 pub use handle::CellHandle;
-pub(crate) use handle::CellState;
+pub(crate) use handle::CellReplica;
 pub(crate) use history::read_histories;
 pub(crate) use id_checks::{IdCheck, answer_id_check, check_lists};
 pub use listing::{TwinPage, TwinQuery};

@@ -14,7 +14,7 @@ use twin_storage::consensus::ReplicaId;
 use twin_storage::{GroupStores as GroupFiles, Storage, StorageBudgets};
 
 use super::claim_queue::ClaimQueue;
-use super::handle::CellState;
+use super::handle::CellReplica;
 use super::hosts::GroupHosts;
 use super::transfers::TransferLocks;
 use crate::cell::counters::ClusterCounters;
@@ -22,13 +22,13 @@ use crate::cell::events::EventBroadcaster;
 use crate::cell::gateways::{CellGateways, GatewaySessions, MethodCalls, UplinkArbiter};
 use crate::cell::grains::GrainTable;
 use crate::cell::sites::RunningDeletions;
-use crate::cell::store::{AdmissionControl, Cell};
+use crate::cell::store::{AdmissionControl, CellStore};
 use crate::feature::FeatureStates;
 use crate::feature::HookContext;
 use crate::node::routing::LeaderRoute;
 use crate::node::{ClusterOptions, SharedNodeState, StartError, leading_bytes, random_bytes};
 use crate::registry::auto_placement::DistanceMeasurements;
-use crate::registry::directory::{Directory, MemberRoster, SiteGates, gateway_address};
+use crate::registry::directory::{CellDirectory, MemberRoster, SiteGates, gateway_address};
 use crate::registry::moves::{BlockWatches, SiteMoveLocks};
 
 /// A cell on this node whose replica does not run yet.
@@ -65,7 +65,7 @@ impl OpenedCell {
         storage: &Storage,
         options: &ClusterOptions,
         clock: &Arc<dyn Clock>,
-        registry: Option<Arc<Directory>>,
+        registry: Option<Arc<CellDirectory>>,
     ) -> Result<Self, StartError> {
         let counters = Arc::<ClusterCounters>::default();
         let sessions = Arc::new(GatewaySessions::new(clock.clone()));
@@ -82,7 +82,7 @@ impl OpenedCell {
             .map_err(|error| StartError::group("cell", error))?;
         let files = storage.group(id);
         let reader = storage.reader().group(id).map_err(|error| StartError::group("storage", error))?;
-        let cell = Cell::new(
+        let cell = CellStore::new(
             reader.clone(),
             &runtime,
             grains,
@@ -100,13 +100,13 @@ impl OpenedCell {
             sessions: sessions.clone(),
             mqtt_gateway: options.mqtt_gateway.as_ref().map(|(name, _)| name.clone()),
         });
-        let directory = Directory::of_cell(id, reader, clock.clone(), registry);
+        let directory = CellDirectory::of_cell(id, reader, clock.clone(), registry);
         let hosts = Arc::new(GroupHosts::new(directory, cell, sessions, Arc::<MethodCalls>::default(), observers));
         Ok(Self { id, files, hosts, counters })
     }
 
     /// The cell's directory, which can be read already.
-    pub(crate) fn directory(&self) -> &Arc<Directory> {
+    pub(crate) fn directory(&self) -> &Arc<CellDirectory> {
         &self.hosts.directory
     }
 
@@ -144,11 +144,11 @@ impl OpenedCell {
 }
 
 impl RunningCell {
-    /// Assembles the [`CellState`] that requests and sessions use.
-    pub(crate) fn on(self, node: Arc<SharedNodeState>, route: Arc<LeaderRoute>) -> Arc<CellState> {
+    /// Assembles the [`CellReplica`] that requests and sessions use.
+    pub(crate) fn on(self, node: Arc<SharedNodeState>, route: Arc<LeaderRoute>) -> Arc<CellReplica> {
         let Self { id, hosts, counters, commits, group } = self;
         let cell = hosts.cell.clone();
-        Arc::new(CellState {
+        Arc::new(CellReplica {
             id,
             stop: node.stop.child_token(),
             node,

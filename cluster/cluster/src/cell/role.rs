@@ -30,7 +30,7 @@ impl CellHandle {
     }
 
     /// The cluster's nodes according to the local replica, and which of them respond right now. Works without a leader.
-    pub async fn overview_of_copy(&self) -> Result<ClusterView, Refusal> {
+    pub async fn overview_stale(&self) -> Result<ClusterView, Refusal> {
         if self.is_ready() {
             return self.overview();
         }

@@ -20,7 +20,7 @@ impl CellHandle {
     ///
     /// # Errors
     /// [`Refusal::Invalid`] for a command that changes anything; otherwise those of the command.
-    pub async fn read_copy(&self, twin: &TwinId, command: TwinCommand) -> Result<CommandAnswer, Refusal> {
+    pub async fn read_stale(&self, twin: &TwinId, command: TwinCommand) -> Result<CommandAnswer, Refusal> {
         if !command.is_read() {
             return Err(Refusal::Invalid {
                 message: "a write cannot be served from a node's local replica: send it without `consistency=stale`"
@@ -33,7 +33,7 @@ impl CellHandle {
             now,
             floor: Floor::default(),
             observed: false,
-            gateway_away: false,
+            holder_is_offline: false,
             open_changes: OpenChanges::NONE,
         };
         loaded.step(command, context).answer
@@ -43,7 +43,7 @@ impl CellHandle {
     ///
     /// # Errors
     /// As for [`CellHandle::list_twins`].
-    pub async fn list_copy(&self, query: TwinQuery, group: Option<SiteGroup>) -> Result<TwinPage, Refusal> {
+    pub async fn list_twins_stale(&self, query: TwinQuery, group: Option<SiteGroup>) -> Result<TwinPage, Refusal> {
         query.site.iter().try_for_each(|site| self.directory.check_readable(site))?;
         let cell = self.store.clone();
         run_blocking(move || listing::page(&cell, &query, group.as_ref())).await

@@ -20,7 +20,7 @@ use super::handle::CellHandle;
 use crate::cell::grains::load_many;
 use crate::limits::{
     ALARM_SHOWN_FOR, COUNT_PAUSE_TIMES, DAMAGED_TWINS_MAX, LATE_AFTER, LOAD_TWINS_MAX, LOST_DEVICES_MAX,
-    OFFLINE_CAUSES_MAX, QUESTION_PAGE_TWINS,
+    OFFLINE_CAUSES_MAX, QUERY_PAGE_TWINS,
 };
 use crate::refusals::unreadable;
 
@@ -195,7 +195,7 @@ fn count_twins(
     now: WallTime,
 ) -> Result<Option<Bytes>, Refusal> {
     let reader = cell.store.reader();
-    let page = reader.join(&[Family::TwinHead, Family::TwinHot, Family::TwinDesired], &[], after, QUESTION_PAGE_TWINS);
+    let page = reader.join(&[Family::TwinHead, Family::TwinHot, Family::TwinDesired], &[], after, QUERY_PAGE_TWINS);
     let page = page.map_err(|error| unreadable("twins", error))?;
     for rows in &page.rows {
         if count_twin(cell, counts, rows, now).is_err() {
@@ -257,7 +257,7 @@ fn find_twins_without_home(
     after: Option<&[u8]>,
     _: WallTime,
 ) -> Result<Option<Bytes>, Refusal> {
-    let page = cell.store.reader().join(&[Family::TwinHead, Family::Home], &[], after, QUESTION_PAGE_TWINS);
+    let page = cell.store.reader().join(&[Family::TwinHead, Family::Home], &[], after, QUERY_PAGE_TWINS);
     let page = page.map_err(|error| unreadable("twins", error))?;
     for rows in page.rows.iter().filter(|rows| home(rows.value(1)).is_none()) {
         add_damaged(counts, site_in_head(rows.value(0)), &rows.key);
@@ -272,7 +272,7 @@ fn find_twins_without_head(
     after: Option<&[u8]>,
     _: WallTime,
 ) -> Result<Option<Bytes>, Refusal> {
-    let page = cell.store.reader().join(&[Family::Home, Family::TwinHead], &[], after, QUESTION_PAGE_TWINS);
+    let page = cell.store.reader().join(&[Family::Home, Family::TwinHead], &[], after, QUERY_PAGE_TWINS);
     let page = page.map_err(|error| unreadable("twins", error))?;
     for rows in &page.rows {
         let incarnation = StoredTwin { head: rows.value(1), ..StoredTwin::default() }.incarnation().ok();

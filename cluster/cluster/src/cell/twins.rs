@@ -109,7 +109,7 @@ impl CellHandle {
         match entered.map(|(inside, lead)| (inside, lead, self.directory.open_site(site))) {
             Ok((inside, _, Ok(_))) => return Some(inside.until_answered(reply)),
             // Confirm the leadership before refusing, as
-            // [`Directory::proven`](crate::registry::directory::Directory::proven) does.
+            // [`CellDirectory::proven`](crate::registry::directory::Directory::proven) does.
             Ok((_, lead, Err(refusal))) => {
                 lead.prove(CommitCallback::call(move |led| reply.send(Err(led.err().unwrap_or(refusal)))));
             }

@@ -34,7 +34,7 @@ use crate::FIRST_CELL;
 use crate::cell::events::SecurityEvent;
 use crate::cell::grains::load_many;
 use crate::cell::{CellHandle, read_histories};
-use crate::limits::{QUESTION_WAIT, RETRY_SCAN_MS, SCANS_MAX};
+use crate::limits::{RETRY_SCAN_MS, SCAN_PERMIT_TIMEOUT, SCANS_MAX};
 use crate::registry::FeatureError;
 use crate::registry::directory::in_another_cell;
 use crate::registry::directory::unreadable;
@@ -171,9 +171,9 @@ impl FeatureContext {
     /// Waits for one of the node's permits to scan all twins.
     ///
     /// # Errors
-    /// [`Refusal::Busy`] if none is free within [`QUESTION_WAIT`].
+    /// [`Refusal::Busy`] if none is free within [`SCAN_PERMIT_TIMEOUT`].
     pub async fn scan_permit(&self) -> Result<OwnedSemaphorePermit, Refusal> {
-        let permit = timeout(QUESTION_WAIT, self.cell.node.scans.clone().acquire_owned()).await;
+        let permit = timeout(SCAN_PERMIT_TIMEOUT, self.cell.node.scans.clone().acquire_owned()).await;
         permit.ok().and_then(Result::ok).ok_or_else(|| Refusal::Busy {
             what: format!("the limit of {SCANS_MAX} concurrent scans of all twins is reached"),
             retry_after_ms: RETRY_SCAN_MS,

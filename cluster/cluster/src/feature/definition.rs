@@ -21,7 +21,7 @@ use twin_storage::families::RowType;
 use super::context::FeatureContext;
 use super::hook::{CellHook, HookContext};
 use super::requests::answer_encoded;
-use crate::limits::QUESTION_TIMEOUT;
+use crate::limits::PEER_REQUEST_TIMEOUT;
 use crate::rows::RowError;
 
 /// A capability that lives in a crate of its own, and sees a cell through a [`FeatureContext`].
@@ -37,7 +37,7 @@ pub trait Feature: Sized + Send + 'static {
     /// The name under which [`Self::Request`] travels between nodes. Unique, and never changed.
     const REQUEST_NAME: &'static str;
     /// Longest wait for the response of another node.
-    const REQUEST_TIMEOUT: Duration = QUESTION_TIMEOUT;
+    const REQUEST_TIMEOUT: Duration = PEER_REQUEST_TIMEOUT;
 
     /// In-memory state, one for each cell on a node.
     type State: Default + Send + Sync + 'static;

@@ -49,7 +49,7 @@ impl NodeHandle {
                 _ = looks.tick() => {}
             }
             let registry = &self.registry;
-            registry.look_for_cells();
+            registry.refresh_has_further_cells();
             if !registry.has_further_cells() {
                 continue;
             }

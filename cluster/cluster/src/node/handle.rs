@@ -18,11 +18,11 @@ use twin_storage::{Storage, StorageBudgets};
 
 use super::options::ClusterOptions;
 use crate::FIRST_CELL;
-use crate::cell::{CellHandle, CellState, IdsBeingGranted};
+use crate::cell::{CellHandle, CellReplica, IdsBeingGranted};
 use crate::node::membership::Membership;
 use crate::node::routing::NodeRole;
 use crate::registry::RegistryHandle;
-use crate::registry::directory::Directory;
+use crate::registry::directory::CellDirectory;
 use crate::registry::moves::MoveSignals;
 
 /// Node-wide state: storage, links to other nodes, and cluster metadata. Sites, twins and sessions belong to a cell
@@ -31,7 +31,7 @@ pub struct SharedNodeState {
     pub(crate) options: ClusterOptions,
     pub(crate) clock: Arc<dyn Clock>,
     /// The local replica of the registry (nodes, tokens, cells), whose rows belong to the first cell's Raft group.
-    pub(crate) registry: Arc<Directory>,
+    pub(crate) registry: Arc<CellDirectory>,
     pub(crate) membership: Arc<Membership>,
     /// Links to other nodes; `None` on a standalone node.
     pub(crate) peers: Option<PeerLinks>,
@@ -64,7 +64,7 @@ pub struct SharedNodeState {
 #[derive(Clone)]
 pub struct NodeHandle {
     /// Every node has a replica of the first cell, which holds the registry.
-    pub(crate) first: Arc<CellState>,
+    pub(crate) first: Arc<CellReplica>,
 }
 
 impl Deref for NodeHandle {

@@ -88,8 +88,8 @@ impl NodeHandle {
     }
 
     /// Whether another node is receiving a snapshot from this node, or catching up after one.
-    pub fn has_copied(&self) -> bool {
-        self.peers.as_ref().is_some_and(PeerLinks::has_copied)
+    pub fn is_sending_snapshot(&self) -> bool {
+        self.peers.as_ref().is_some_and(PeerLinks::is_sending_snapshot)
     }
 
     /// Watches for the reason that this node must stop, because its cluster continues without it.

@@ -20,7 +20,7 @@ use super::options::StartError;
 use super::start::retry_while_disk_is_full;
 use crate::OLD_DIRECTORY;
 use crate::refusals::unreadable;
-use crate::registry::directory::Directory;
+use crate::registry::directory::CellDirectory;
 
 /// Rows read per page.
 const PAGE_ROWS: usize = 512;
@@ -29,7 +29,7 @@ const PAGE_ROWS: usize = 512;
 #[boxed_future]
 pub(crate) async fn migrate(
     storage: &Storage,
-    directory: &Directory,
+    directory: &CellDirectory,
     clock: Arc<dyn Clock>,
     counters: Arc<CommitCounters>,
 ) -> Result<(), StartError> {
@@ -37,7 +37,7 @@ pub(crate) async fn migrate(
         return Ok(());
     }
     let reader = storage.reader().group(OLD_DIRECTORY).map_err(|error| StartError::group("storage", error))?;
-    let old = Directory::new(reader.clone(), clock);
+    let old = CellDirectory::new(reader.clone(), clock);
     let files = storage.group(OLD_DIRECTORY);
     let group = RaftGroup::start(GroupOptions {
         files,
@@ -59,7 +59,7 @@ pub(crate) async fn migrate(
     copied.map_err(StartError::Founding)
 }
 
-async fn copy(old: &GroupReader, directory: &Directory) -> Result<(), Refusal> {
+async fn copy(old: &GroupReader, directory: &CellDirectory) -> Result<(), Refusal> {
     let mut rows = 0;
     for family in Family::ALL.into_iter().filter(|family| *family != Family::Cluster) {
         let mut after = None;

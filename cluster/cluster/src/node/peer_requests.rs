@@ -16,9 +16,9 @@ use super::handle::NodeHandle;
 use super::relay::RelayRequest;
 use crate::cell::gateways::GatewayRow;
 use crate::cell::sites::SiteRelease;
-use crate::cell::{CellState, FreedIdFloors, IdCheck, answer_id_check};
+use crate::cell::{CellReplica, FreedIdFloors, IdCheck, answer_id_check};
 use crate::feature::answer_feature_request;
-use crate::limits::QUESTION_TIMEOUT;
+use crate::limits::PEER_REQUEST_TIMEOUT;
 use crate::node::routing::NodeRole;
 use crate::registry::auto_placement::AutoMoveRequest;
 use crate::registry::directory::ClaimRow;
@@ -126,7 +126,7 @@ impl NodeHandle {
         question: &(impl Serialize + Sync),
     ) -> Result<A, Refusal> {
         let peers = self.peers.as_ref().ok_or_else(owner_changed)?;
-        match timeout(QUESTION_TIMEOUT, peers.ask(node, question)).await {
+        match timeout(PEER_REQUEST_TIMEOUT, peers.ask(node, question)).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(error)) => {
                 tracing::debug!(%error, node, "request to a replica of a cell (Raft group) on another node failed");
@@ -213,7 +213,7 @@ impl NodeHandle {
 }
 
 /// Answers an encoded request of another node.
-pub(super) async fn answer_peer(first: Weak<CellState>, request: Vec<u8>) -> Vec<u8> {
+pub(super) async fn answer_peer(first: Weak<CellReplica>, request: Vec<u8>) -> Vec<u8> {
     let Some(node) = first.upgrade().map(|first| NodeHandle { first }) else {
         return encode_response::<()>(&Err(owner_changed()));
     };

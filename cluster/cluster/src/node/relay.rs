@@ -12,7 +12,7 @@ use twin_storage::consensus::ReplicaId;
 
 use super::handle::NodeHandle;
 use super::peer_requests::{MemberRequest, encode_response};
-use crate::limits::{QUESTION_TIMEOUT, SILENT_AFTER};
+use crate::limits::{PEER_REQUEST_TIMEOUT, SILENT_AFTER};
 use crate::node::routing::NodeRole;
 
 /// Encoded like a variant of [`MemberRequest`], but a type of its own so that it cannot nest. Earlier releases answer [`Refusal::Invalid`].
@@ -57,7 +57,10 @@ impl NodeHandle {
         let response = match (self.role_in(cell), &self.peers) {
             (NodeRole::Active, _) => return self.answer(request).await,
             (NodeRole::Standby { active: Some(leader) }, Some(peers)) if !self.is_cell_down(cell) => {
-                timeout(QUESTION_TIMEOUT, peers.ask_encoded(leader.replica, &request)).await.ok().and_then(Result::ok)
+                timeout(PEER_REQUEST_TIMEOUT, peers.ask_encoded(leader.replica, &request))
+                    .await
+                    .ok()
+                    .and_then(Result::ok)
             }
             _ => None,
         };

@@ -9,7 +9,7 @@ use twin_core::refusal::Refusal;
 
 use super::handle::NodeHandle;
 use super::peer_requests::MemberRequest;
-use crate::limits::{AWAY_AFTER, CELL_HEALTH_TIMEOUT};
+use crate::limits::{CELL_HEALTH_TIMEOUT, NODE_OFFLINE_AFTER};
 
 /// The round-trip time from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ impl NodeHandle {
         let mut asked = Vec::new();
         for member in &members {
             let is_here = member.replica == peers.replica();
-            let is_heard = silences.get(&member.replica).is_some_and(|silence| *silence < AWAY_AFTER);
+            let is_heard = silences.get(&member.replica).is_some_and(|silence| *silence < NODE_OFFLINE_AFTER);
             asked.push(async move {
                 if is_here {
                     self.round_trips_from_here().ok()
@@ -60,7 +60,7 @@ impl NodeHandle {
         let Some(peers) = &self.peers else { return Ok(Vec::new()) };
         let members = self.registry.node_table().members()?;
         let silences = peers.silences();
-        let is_online = |replica: &_| silences.get(replica).is_some_and(|silence| *silence < AWAY_AFTER);
+        let is_online = |replica: &_| silences.get(replica).is_some_and(|silence| *silence < NODE_OFFLINE_AFTER);
         let others = members.iter().map(|member| member.replica).filter(|replica| *replica != peers.replica());
         let ask = async |replica| {
             timeout(CELL_HEALTH_TIMEOUT, self.ask_node(replica, &MemberRequest::WallClock)).await.ok()?.ok()
@@ -77,7 +77,7 @@ impl NodeHandle {
         let silences = peers.silences();
         let heard = members
             .into_iter()
-            .filter(|member| silences.get(&member.replica).is_some_and(|silence| *silence < AWAY_AFTER));
+            .filter(|member| silences.get(&member.replica).is_some_and(|silence| *silence < NODE_OFFLINE_AFTER));
         Ok(heard.filter_map(|member| Some((member.name, peers.round_trip(member.replica)?))).collect())
     }
 }

@@ -25,7 +25,7 @@ use super::old_directory;
 use super::options::{ClusterOptions, StartError};
 use super::peer_requests::answer_peer;
 use crate::cell::events::SecurityEvent;
-use crate::cell::store::Cell;
+use crate::cell::store::CellStore;
 use crate::cell::{CellHandle, IdsBeingGranted, OpenedCell, ReplicaOptions};
 use crate::limits::{GRAIN_TRIM_INTERVAL, SCANS_MAX};
 use crate::node::membership::joining::JoinHandler;
@@ -34,7 +34,7 @@ use crate::node::membership::{LocalNodeInfo, Membership, NODE_NAME_DEFAULT};
 use crate::node::routing::{LeaderRoute, NodeRole};
 use crate::node::zones::{Zone, is_within};
 use crate::registry::controller::{ControllerState, run_controller};
-use crate::registry::directory::{ClusterRow, Directory, MemberRoster};
+use crate::registry::directory::{CellDirectory, ClusterRow, MemberRoster};
 use crate::registry::moves::{MoveSignals, drive_moves};
 use crate::{FIRST_CELL, OLD_DIRECTORY};
 
@@ -232,7 +232,7 @@ impl NodeHandle {
                 }));
             }
             let asked = Arc::downgrade(&self.first);
-            peers.on_question(Arc::new(move |question| Box::pin(answer_peer(asked.clone(), question))));
+            peers.on_peer_request(Arc::new(move |question| Box::pin(answer_peer(asked.clone(), question))));
             let first = self.first_cell();
             tasks.spawn(membership.clone().keep(raft.clone(), move || first.is_ready()));
             tasks.spawn(membership.clone().enforce_drain(raft.clone(), self.first.route.clone()));
@@ -268,7 +268,7 @@ impl NodeHandle {
 }
 
 /// Refuses to start in a zone outside the one that any of this node's cells must stay within.
-fn check_zone(registry: &Directory, replica: ReplicaId, zone: Option<&Zone>) -> Result<(), StartError> {
+fn check_zone(registry: &CellDirectory, replica: ReplicaId, zone: Option<&Zone>) -> Result<(), StartError> {
     let zone = zone.map_or("", Zone::as_str);
     let cells = registry.cells().map_err(|error| StartError::group("registry", error))?;
     let left = cells.into_iter().find(|row| row.voters.contains(&replica) && !is_within(zone, &row.within));
@@ -291,7 +291,7 @@ fn bind_peers(
 /// checked.
 async fn start_peer_links(
     peers: &PeerLinks,
-    registry: &Directory,
+    registry: &CellDirectory,
     tasks: &TaskTracker,
     stop: &CancellationToken,
 ) -> Result<bool, StartError> {
@@ -370,7 +370,7 @@ pub(crate) fn leading_bytes<const N: usize>(bytes: &[u8]) -> [u8; N] {
     std::array::from_fn(|at| bytes.get(at).copied().unwrap_or_default())
 }
 
-async fn trim_grains(cell: Arc<Cell>, stop: CancellationToken) {
+async fn trim_grains(cell: Arc<CellStore>, stop: CancellationToken) {
     let mut ticks = tokio::time::interval(GRAIN_TRIM_INTERVAL);
     loop {
         tokio::select! {

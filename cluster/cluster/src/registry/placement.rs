@@ -9,7 +9,7 @@ use twin_core::refusal::Refusal;
 
 use super::handle::RegistryHandle;
 use crate::FIRST_CELL;
-use crate::limits::{MOVE_CATCH_UP_PATIENCE, PLACING_COUNT_LIFE, QUESTION_TIMEOUT, REGISTRY_LOOK_INTERVAL};
+use crate::limits::{MOVE_CATCH_UP_TIMEOUT, PEER_REQUEST_TIMEOUT, PLACING_COUNT_LIFE, REGISTRY_LOOK_INTERVAL};
 use crate::node::MemberRequest;
 use crate::registry::directory::{CellRow, ClaimRow, FIRST_CELL_NAME};
 
@@ -31,7 +31,7 @@ impl RegistryHandle {
         }
         let begun = Instant::now();
         while first.staleness().is_none_or(|age| age > begun.elapsed()) {
-            if begun.elapsed() > QUESTION_TIMEOUT {
+            if begun.elapsed() > PEER_REQUEST_TIMEOUT {
                 return Err(owner_changed());
             }
             sleep_until(Instant::now() + REGISTRY_LOOK_INTERVAL).await;
@@ -135,7 +135,7 @@ impl RegistryHandle {
     pub(crate) async fn catch_up(&self) {
         let first = self.node.first_cell();
         let Ok(raft) = first.raft() else { return };
-        let _ = tokio::time::timeout(MOVE_CATCH_UP_PATIENCE, first.route.catch_up(&raft)).await;
+        let _ = tokio::time::timeout(MOVE_CATCH_UP_TIMEOUT, first.route.catch_up(&raft)).await;
     }
 
     /// Places a new site in a further cell, through the first cell's leader.

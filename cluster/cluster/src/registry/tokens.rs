@@ -102,7 +102,7 @@ impl RegistryHandle {
 
     /// Imports the token from a data directory's file as [`FIRST_TOKEN`](crate::tokens::FIRST_TOKEN), unless it was
     /// imported before. Waits while the disk is full.
-    pub async fn hand_over_token(&self, text: &str) -> Result<(), Refusal> {
+    pub async fn import_token(&self, text: &str) -> Result<(), Refusal> {
         retry_while_disk_is_full(&self.node.budgets, || {
             self.node.registry.token_store().hand_over(text, self.node.clock.wall())
         })

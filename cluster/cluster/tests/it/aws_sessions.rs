@@ -19,7 +19,7 @@ async fn with_certificate() -> World {
     world
         .cluster
         .mqtt_devices()
-        .let_touch(&SiteId::default_site(), &CERTIFICATE, ThingAccess::Thing(&twin("lamp")))
+        .grant_thing_access(&SiteId::default_site(), &CERTIFICATE, ThingAccess::Thing(&twin("lamp")))
         .await
         .unwrap();
     world

@@ -66,7 +66,7 @@ async fn recover(first: &[CellHandle], from: &str) -> Result<(), CellChangeError
 
 /// Waits until a replica has the twin with this value.
 async fn has(part: &CellHandle, id: &str, number: i64) {
-    let read = async || part.read_copy(&twin(id), TwinCommand::Read).await.ok().and_then(|answer| value(Ok(answer)));
+    let read = async || part.read_stale(&twin(id), TwinCommand::Read).await.ok().and_then(|answer| value(Ok(answer)));
     wait_for(&format!("the replica has {id}"), read, |value| *value == Some(number.into())).await;
 }
 

@@ -22,12 +22,13 @@ async fn both_cells_accept_writes_while_the_first_cells_leader_is_partitioned() 
     let (ours, theirs) = (("ours", &default), ("theirs", &site));
     put(&first, |_| true, ours, 1).await;
     put(&second, |_| true, theirs, 2).await;
-    let read =
-        async |cells: &[CellHandle], at: usize, id: &str| match cells[at].read_copy(&twin(id), TwinCommand::Read).await
-        {
-            Err(Refusal::NotFound { .. }) => None,
-            answer => value(answer),
-        };
+    let read = async |cells: &[CellHandle], at: usize, id: &str| match cells[at]
+        .read_stale(&twin(id), TwinCommand::Read)
+        .await
+    {
+        Err(Refusal::NotFound { .. }) => None,
+        answer => value(answer),
+    };
 
     // Partition the first cell's leader. Both cells still have a majority without that node.
     let cut = leader(&first, |_| true).await;

@@ -163,7 +163,7 @@ async fn partitioned_leader_answers_unavailable_instead_of_stale_refusals() {
     let (client, lamp, no_lamp) = ([7; 32], twin("l-0"), twin("l-1"));
     surely(async || {
         let cluster = &three.nodes[three.active(|_| true).await].cluster;
-        cluster.mqtt_devices().let_touch(&store, &client, ThingAccess::Thing(&lamp)).await
+        cluster.mqtt_devices().grant_thing_access(&store, &client, ThingAccess::Thing(&lamp)).await
     })
     .await;
 
@@ -204,9 +204,9 @@ async fn partitioned_leader_answers_unavailable_instead_of_stale_refusals() {
             Box::pin(async { cluster.sites().devices(&nowhere, None, 1).await.map(drop) }),
             Box::pin(async { cluster.sites().change_devices(&nowhere, &[twin("t")], &[]).await.map(drop) }),
             Box::pin(async { cluster.sites().remove_site(&nowhere, false).await.map(drop) }),
-            Box::pin(devices.check_touch(&nowhere, &client, &lamp)),
-            Box::pin(devices.let_touch(&nowhere, &client, ThingAccess::AllThings)),
-            Box::pin(devices.let_touch(&store, &client, ThingAccess::Thing(&no_lamp))),
+            Box::pin(devices.check_thing_access(&nowhere, &client, &lamp)),
+            Box::pin(devices.grant_thing_access(&nowhere, &client, ThingAccess::AllThings)),
+            Box::pin(devices.grant_thing_access(&store, &client, ThingAccess::Thing(&no_lamp))),
             Box::pin(async {
                 let invited = cluster.registry().invite_node(String::new(), Some("n9".to_owned())).await;
                 invited.map(drop).map_err(Refusal::from)

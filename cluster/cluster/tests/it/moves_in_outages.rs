@@ -70,7 +70,7 @@ async fn leave_alone(three: &mut Three, survivor: usize, site: &SiteId) {
     alone.registry().hold_moves(None);
     let has_site = alone.registry().cell_of_site(site).unwrap().and_then(|cell| alone.node().cell(cell)).unwrap();
     let all = || twin_cluster::TwinQuery { site: Some(site.clone()), after: None, limit: 10 };
-    has_site.list_copy(all(), None).await.expect("a site in mid-move can be read from a replica");
+    has_site.list_twins_stale(all(), None).await.expect("a site in mid-move can be read from a replica");
     let id = twin("unheard");
     for (name, part) in alone.node().replicas() {
         let (tags, desired) = (Value::empty_object(), Value::empty_object());

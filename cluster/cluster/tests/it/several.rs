@@ -97,7 +97,7 @@ async fn replica_has_every_write_older_than_its_reported_staleness() {
     let leads = three.active(|_| true).await;
     let aside = (leads + 1) % 3;
     let standby = &three.nodes[aside];
-    let copied = async || value(standby.cluster.read_copy(&twin("t"), TwinCommand::Read).await);
+    let copied = async || value(standby.cluster.read_stale(&twin("t"), TwinCommand::Read).await);
     // Read the elapsed time first: a pause between the two reads then only makes the replica look older.
     let covers = |written: Instant| {
         let since = written.elapsed();
@@ -223,7 +223,7 @@ async fn log_is_retained_while_a_node_installs_a_snapshot() {
     }
     wires.set_weather(NetworkImpairment { delay: Duration::from_millis(50), lost_every: None });
     let (second, _) = first.join("n2", &wires).await;
-    until("the second one is sent a copy", || first.cluster.node().has_copied()).await;
+    until("the second one is sent a copy", || first.cluster.node().is_sending_snapshot()).await;
     wires.set_weather(NetworkImpairment { delay: Duration::from_millis(50), lost_every: Some(4) });
     for (id, text) in more_than(2 * LOG_BYTES, "t") {
         first.put_surely(&id, &text).await;

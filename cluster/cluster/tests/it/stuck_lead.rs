@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use twin_cluster::DiskView;
-use twin_cluster::limits::LEAD_LEFT_INTERVAL;
+use twin_cluster::limits::STEP_DOWN_INTERVAL_MIN;
 use twin_cluster_harness::cells::{add_cell, leader, make_site, put};
 use twin_cluster_harness::nodes::{Member, Three};
 use twin_core::clock::SystemClock;
@@ -79,11 +79,11 @@ async fn faulty_node_steps_down_at_most_once_in_ten_seconds() {
             three.whole().await;
         }
         lasted.push(begun.elapsed());
-        if begun.elapsed() >= LEAD_LEFT_INTERVAL {
+        if begun.elapsed() >= STEP_DOWN_INTERVAL_MIN {
             break;
         }
     }
-    assert!(lasted.last() >= Some(&LEAD_LEFT_INTERVAL), "each gave it away twice within {lasted:?}");
+    assert!(lasted.last() >= Some(&STEP_DOWN_INTERVAL_MIN), "each gave it away twice within {lasted:?}");
     three.stop().await;
 }
 

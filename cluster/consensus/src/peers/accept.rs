@@ -22,7 +22,7 @@ use twin_core::numbers::CellId;
 use twin_storage::SnapshotReceiver;
 use twin_storage::consensus::{LogId, Raft, ReplicaId, Snapshot, TypeConfig, Vote};
 use twin_transports::auth::export;
-use twin_transports::peers::{distrusts_certificate, peer_certificate, peer_key, refusal_of_tls};
+use twin_transports::peers::{describe_tls_failure, distrusts_certificate, peer_certificate, peer_key};
 
 use super::links::{ByteStream, PeerLinks, TrafficKind};
 use super::network::SnapshotHead;
@@ -69,7 +69,7 @@ impl PeerLinks {
         }
         let side = [TrafficKind::Requests, TrafficKind::Downloads, TrafficKind::Devices].into_iter().find(|carries| {
             let links = self.side_links(*carries);
-            links.is_some_and(|links| links.are_begun(&incoming))
+            links.is_some_and(|links| links.matches_incoming(&incoming))
         });
         let peers = self.clone();
         let remote = incoming.remote_address();
@@ -90,7 +90,7 @@ impl PeerLinks {
                     if distrusts_certificate(&error) {
                         peers.inner.foreign_nodes.called_from(remote.ip());
                     }
-                    if let Some(why) = refusal_of_tls(&error) {
+                    if let Some(why) = describe_tls_failure(&error) {
                         peers.refused(remote, why);
                     }
                 }

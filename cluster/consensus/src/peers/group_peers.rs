@@ -61,7 +61,7 @@ impl PeerLinks {
     }
 
     /// Whether any group is sending another node a snapshot, or waiting for a node to catch up after one.
-    pub fn has_copied(&self) -> bool {
+    pub fn is_sending_snapshot(&self) -> bool {
         self.inner.groups.read().values().any(|replication| !replication.copies.are_none())
     }
 }

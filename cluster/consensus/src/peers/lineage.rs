@@ -33,7 +33,7 @@ impl PeerLinks {
 
     /// Whether another process answers at `peer` with `key`, which is this node's key. Reaching this process itself
     /// does not count.
-    pub async fn is_doubled_at(&self, peer: &str, key: [u8; 32]) -> io::Result<bool> {
+    pub async fn is_cloned_at(&self, peer: &str, key: [u8; 32]) -> io::Result<bool> {
         // If the peer is this process, it has recorded the connection in `to_itself` before it responds.
         let is_double = move |peers: &Self, connection: &Connection| {
             let is_own = export(connection).map_or(true, |binding| peers.inner.to_itself.lock().contains(&binding));
@@ -53,7 +53,7 @@ impl PeerLinks {
         let asking = self.on_threads(async move {
             let connection = peers.connect_to(&peer).await?;
             let (mut send, mut recv) = connection.open_bi().await?;
-            wire::write(&mut send, &PeerStreamHeader::to_stranger(peers.inner.me, PeerRequest::Presence)).await?;
+            wire::write(&mut send, &PeerStreamHeader::to_unknown_node(peers.inner.me, PeerRequest::Presence)).await?;
             let answer = wire::read_at_most(&mut recv, PEER_HEADER_BYTES_MAX).await?;
             let seen = look(&peers, &connection);
             connection.close(0_u32.into(), b"thanks");

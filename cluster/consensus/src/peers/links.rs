@@ -66,7 +66,7 @@ pub(super) struct PeerLinksInner {
     pub(super) on_forwarded: OnceLock<OnForwarded>,
     pub(super) on_device: OnceLock<OnForwardedDevice>,
     pub(super) on_join: OnceLock<OnJoin>,
-    pub(super) on_question: OnceLock<OnPeerRequest>,
+    pub(super) on_peer_request: OnceLock<OnPeerRequest>,
     pub(super) on_refused: OnceLock<OnRefused>,
     /// Channel bindings of the open incoming connections that presented this node's own key. They come from this node
     /// or from a clone of it.
@@ -126,7 +126,7 @@ impl PeerLinks {
             on_forwarded: OnceLock::new(),
             on_device: OnceLock::new(),
             on_join: OnceLock::new(),
-            on_question: OnceLock::new(),
+            on_peer_request: OnceLock::new(),
             on_refused: OnceLock::new(),
             to_itself: Mutex::default(),
             foreign_nodes: ForeignNodes::default(),
@@ -301,7 +301,7 @@ impl PeerLinks {
         for addr in tokio::net::lookup_host(&member.peer).await? {
             let connected = match self.side_links(carries) {
                 None => connect_peer(&self.inner.endpoint, addr).await.map_err(|error| {
-                    if error.is_of_other_ca() {
+                    if error.is_untrusted_certificate() {
                         self.inner.foreign_nodes.record_displaced(to);
                     }
                     io::Error::other(error)

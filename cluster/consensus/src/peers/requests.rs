@@ -19,8 +19,8 @@ pub type OnPeerRequest = Arc<dyn Fn(Vec<u8>) -> BoxFuture<'static, Vec<u8>> + Se
 
 impl PeerLinks {
     /// Sets the handler for requests from other members.
-    pub fn on_question(&self, answer: OnPeerRequest) {
-        let _ = self.inner.on_question.set(answer);
+    pub fn on_peer_request(&self, answer: OnPeerRequest) {
+        let _ = self.inner.on_peer_request.set(answer);
     }
 
     /// Sends a request to a node and decodes the response. The caller must apply its own timeout.
@@ -59,7 +59,7 @@ impl PeerLinks {
     }
 
     pub(super) async fn answer_question(&self, send: &mut SendStream, recv: &mut RecvStream) -> io::Result<()> {
-        let answer = self.inner.on_question.get().ok_or(io::ErrorKind::NotConnected)?;
+        let answer = self.inner.on_peer_request.get().ok_or(io::ErrorKind::NotConnected)?;
         let question = wire::read_bytes(recv, PEER_FRAME_BYTES_MAX).await?.ok_or(io::ErrorKind::UnexpectedEof)?;
         let answer = self.inner.node.spawn(answer(question)).await.map_err(io::Error::other)?;
         wire::write_bytes(send, &answer).await

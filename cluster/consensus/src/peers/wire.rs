@@ -28,7 +28,7 @@ pub struct PeerStreamHeader {
 impl PeerStreamHeader {
     /// Creates the header for a request to a node that may belong to another cluster, or from a node that is not a
     /// member yet. The incarnation and the target replica are unknown, and left zero.
-    pub fn to_stranger(from: ReplicaId, ask: PeerRequest) -> Self {
+    pub fn to_unknown_node(from: ReplicaId, ask: PeerRequest) -> Self {
         Self { life: [0; 16], group: 0, from, to: 0, ask }
     }
 }

@@ -112,7 +112,7 @@ fn affected_twins(
 ) -> Result<(Vec<TwinId>, Option<Bytes>), Refusal> {
     let page =
         cell.reader().scan(Family::SiteTwin, &site_twin::prefix(site), after.as_deref(), PAGE).map_err(broken)?;
-    let gateways = cell.sites().site_of_copy(site)?.gateways;
+    let gateways = cell.sites().site_stale(site)?.gateways;
     let has_direct = gateways.iter().any(|gateway| gateway.name.as_str() == MQTT_GATEWAY);
     let mut twins = Vec::new();
     for (key, _) in &page.rows {

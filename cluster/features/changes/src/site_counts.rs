@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use twin_cluster::limits::QUESTION_PAGE_TWINS;
+use twin_cluster::limits::QUERY_PAGE_TWINS;
 use twin_cluster::rows::unreadable;
 use twin_consensus::LeaderHandle;
 use twin_consensus::boxed_future;
@@ -67,7 +67,7 @@ impl Changes {
         lead.confirmed_committed().await?;
         let count = move |this: &Self| {
             let limit =
-                (CHANGE_PASS_WINDOW_TWINS / sites.len().max(1)).clamp(CHANGE_COUNT_PAGE_TWINS_MIN, QUESTION_PAGE_TWINS);
+                (CHANGE_PASS_WINDOW_TWINS / sites.len().max(1)).clamp(CHANGE_COUNT_PAGE_TWINS_MIN, QUERY_PAGE_TWINS);
             let mut cursors = SiteCursors::new(number, PassOrder::ByTwinId, sites.iter().cloned());
             let mut tallies = BTreeMap::new();
             let mut late = Vec::new();

@@ -120,7 +120,7 @@ impl Health {
         let mut sites = Sites::new();
         let mut after = None;
         loop {
-            let page = self.cell.sites().sites_of_copy(after, SITES_PAGE).await?;
+            let page = self.cell.sites().sites_stale(after, SITES_PAGE).await?;
             sites.extend(page.sites.into_iter().map(|site| (site.id.clone(), site)));
             after = page.next;
             if after.is_none() {

@@ -154,7 +154,7 @@ impl Health {
         let mut totals = ProblemTotals::new();
         let mut after = None;
         loop {
-            let page = self.cell.sites().sites_of_copy(after, SITES_PAGE).await?;
+            let page = self.cell.sites().sites_stale(after, SITES_PAGE).await?;
             for problems in self.assess(&page.sites, Some(counts), alarms.as_ref()).await? {
                 for of_kind in problems.chunk_by(|one, other| one.kind == other.kind) {
                     let (sites, count) = totals.entry(of_kind[0].kind).or_default();

@@ -49,7 +49,7 @@ async fn review(cell: &FeatureContext, is_settled: bool) -> Result<(), Refusal> 
 async fn mqtt_gateway(cell: &FeatureContext) -> Result<Option<GatewayName>, Refusal> {
     let mut after = None;
     loop {
-        let page = cell.sites().sites_of_copy(after, SITES_PAGE).await?;
+        let page = cell.sites().sites_stale(after, SITES_PAGE).await?;
         let mut names = page.sites.iter().flat_map(|site| &site.gateways).map(|gateway| &gateway.name);
         let found = names.find(|name| name.as_str() == MQTT_GATEWAY).cloned();
         after = page.next;

@@ -100,7 +100,7 @@ impl Follower<'_> {
         let own = (cell.clone(), site.clone());
         let read = move || {
             Ok::<_, Refusal>((
-                own.0.sites().site_of_copy(&own.1).ok(),
+                own.0.sites().site_stale(&own.1).ok(),
                 read_timers(&own.0, &own.1)?,
                 open_alarms(&own.0, &own.1)?,
             ))

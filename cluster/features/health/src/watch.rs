@@ -69,7 +69,7 @@ impl Watch {
         let mut after = None;
         let mut is_prepared = false;
         loop {
-            let page = cell.sites().sites_of_copy(after, SITES_PAGE).await?;
+            let page = cell.sites().sites_stale(after, SITES_PAGE).await?;
             for (site, box_faults) in page.sites.iter().zip(self.health.box_faults(&page.sites).await?) {
                 let offline = offline_finding(&site.gateways, |gateway| self.offline_for(site, gateway));
                 let findings = [(GATEWAY_ALARM, offline), (BOX_ALARM, box_finding(&site.gateways, box_faults))];

@@ -120,7 +120,7 @@ impl Wording {
         let mut properties = described.unwrap_or_default().properties;
         properties.retain(|name, _| alarm.details.as_object().is_some_and(|details| details.contains_key(name)));
         Ok(Self {
-            site: cell.sites().site_of_copy(site).map(|site| site.title).unwrap_or_default(),
+            site: cell.sites().site_stale(site).map(|site| site.title).unwrap_or_default(),
             twin: tags.get("title").and_then(Value::as_str).unwrap_or_default().to_owned(),
             unwatched: unwatched_devices(cell, site, alarm)?,
             alarm: alarm_words(definitions, alarm, style.language),

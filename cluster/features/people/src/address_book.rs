@@ -9,7 +9,7 @@ use twin_core::ids::{DefinitionName, SiteId};
 use twin_core::refusal::Refusal;
 use twin_core::site::{SiteProfile, SiteReach};
 
-use crate::directory::Directory;
+use crate::directory::PeopleDirectory;
 use crate::feature::People;
 use crate::limits::INDEXED_SITES_MAX;
 use crate::person::Person;
@@ -17,7 +17,7 @@ use crate::person::Person;
 /// The addresses of one moment: the listed ones, and those of people who have signed in.
 pub struct AddressBook {
     /// The roles and sites that the addresses follow from.
-    pub directory: Arc<Directory>,
+    pub directory: Arc<PeopleDirectory>,
     roles: HashMap<DefinitionName, Members>,
 }
 
@@ -45,11 +45,11 @@ impl Members {
 impl AddressBook {
     /// The addresses that would follow from other roles and sites. Blocks.
     pub fn of_draft(people: &People, set: &DefinitionSet, sites: Vec<(SiteId, SiteProfile)>) -> Result<Self, Refusal> {
-        Self::read(people, Arc::new(Directory::new(set, sites)?))
+        Self::read(people, Arc::new(PeopleDirectory::new(set, sites)?))
     }
 
     /// Blocks.
-    pub(crate) fn read(people: &People, directory: Arc<Directory>) -> Result<Self, Refusal> {
+    pub(crate) fn read(people: &People, directory: Arc<PeopleDirectory>) -> Result<Self, Refusal> {
         let mut members: Vec<Members> = directory.roles.iter().map(|_| Members::default()).collect();
         for (role, members) in directory.roles.iter().zip(&mut members) {
             role.addresses().for_each(|(address, reach)| members.add(address, reach));

@@ -11,7 +11,7 @@ use twin_storage::KeyWatch;
 use twin_storage::families::{Family, person, site};
 
 use crate::address_book::AddressBook;
-use crate::directory::Directory;
+use crate::directory::PeopleDirectory;
 use crate::feature::People;
 use crate::limits::{SITES_LAG_MAX, WATCHED_KEYS_MAX};
 
@@ -23,7 +23,7 @@ pub(crate) struct Cache {
 }
 
 struct CachedDirectory {
-    directory: Arc<Directory>,
+    directory: Arc<PeopleDirectory>,
     /// The revision of the definitions, which an edit of a site's tags also raises.
     revision: u64,
     /// The monotonic time at which the expansion ended.
@@ -36,12 +36,12 @@ struct CachedDirectory {
 impl People {
     /// The roles and sites in this node's copy of the registry. While sites are being created or deleted, they may lag by three seconds, so
     /// that not every request expands the roles. Blocks.
-    pub fn directory(&self) -> Result<Arc<Directory>, Refusal> {
+    pub fn directory(&self) -> Result<Arc<PeopleDirectory>, Refusal> {
         self.directory_within(SITES_LAG_MAX)
     }
 
     /// Like [`Self::directory`], without any lag. For decisions that last.
-    pub fn current_directory(&self) -> Result<Arc<Directory>, Refusal> {
+    pub fn current_directory(&self) -> Result<Arc<PeopleDirectory>, Refusal> {
         self.directory_within(Duration::ZERO)
     }
 
@@ -63,7 +63,7 @@ impl People {
         Ok(book)
     }
 
-    fn directory_within(&self, lag: Duration) -> Result<Arc<Directory>, Refusal> {
+    fn directory_within(&self, lag: Duration) -> Result<Arc<PeopleDirectory>, Refusal> {
         let mut cached = self.state.cache.directory.lock();
         // Read first: the definitions that follow are at least as new.
         let revision = self.automation.stored_revision()?;
@@ -76,14 +76,14 @@ impl People {
         }
         let sites = self.watch(Family::Site);
         let directory =
-            Arc::new(Directory::new(&self.automation.stored_definitions()?, self.cell.site_profiles().all()?)?);
+            Arc::new(PeopleDirectory::new(&self.automation.stored_definitions()?, self.cell.site_profiles().all()?)?);
         let built_at = self.cell.clock().monotonic();
         *cached = Some(CachedDirectory { directory: directory.clone(), revision, built_at, sites, is_outdated: false });
         Ok(directory)
     }
 
     /// Is a site whose row has changed still as the directory has it? Most changes, such as a move, do not affect roles.
-    fn has_same_site(&self, directory: &Directory, key: &Bytes) -> Result<bool, Refusal> {
+    fn has_same_site(&self, directory: &PeopleDirectory, key: &Bytes) -> Result<bool, Refusal> {
         let id = site::decode(key).map_err(|error| unreadable("sites", error))?;
         let exists = self.cell.reader().get(Family::Site, key).map_err(|error| unreadable("sites", error))?.is_some();
         let profile = exists.then(|| self.cell.site_profiles().of(&id)).transpose()?;

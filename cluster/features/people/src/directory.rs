@@ -48,7 +48,7 @@ impl Rights {
 
 /// An immutable view, which caches what is computed from it.
 #[derive(Default)]
-pub struct Directory {
+pub struct PeopleDirectory {
     /// The settings of sign-in.
     pub sign_in: Option<SignIn>,
     pub(crate) roles: Vec<Role>,
@@ -58,7 +58,7 @@ pub struct Directory {
     pub(crate) known: Mutex<HashMap<String, (Bytes, Arc<KnownPerson>)>>,
 }
 
-impl Directory {
+impl PeopleDirectory {
     pub(crate) fn new(set: &DefinitionSet, sites: Vec<(SiteId, SiteProfile)>) -> Result<Self, Refusal> {
         let of_kind = |kind| set.all.iter().filter(move |definition| definition.kind == kind);
         let roles = of_kind(DefinitionKind::Role)
@@ -137,7 +137,7 @@ mod tests {
         twin_core::json::parse(json.to_string().as_bytes(), "a test").unwrap()
     }
 
-    fn directory(roles: &[Value]) -> Result<Directory, Refusal> {
+    fn directory(roles: &[Value]) -> Result<PeopleDirectory, Refusal> {
         let site = |id: &str, tags| {
             (
                 id.parse().unwrap(),
@@ -153,7 +153,7 @@ mod tests {
         for (role, at) in roles.iter().zip(0..) {
             set.put(DefinitionKind::Role, format!("role-{at}").parse().unwrap(), value(role), None)?;
         }
-        Directory::new(&set, sites)
+        PeopleDirectory::new(&set, sites)
     }
 
     /// The sites that a person may read and steer.

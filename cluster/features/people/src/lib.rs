@@ -22,7 +22,7 @@ mod settings;
 mod withdrawal;
 
 pub use address_book::AddressBook;
-pub use directory::{Directory, Rights};
+pub use directory::{PeopleDirectory, Rights};
 pub use feature::People;
 pub use person::Secret;
 pub use provider::{SignInError, SignInStart};

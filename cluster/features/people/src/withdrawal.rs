@@ -11,7 +11,7 @@ use twin_core::refusal::Refusal;
 use twin_storage::RowChange;
 use twin_storage::families::person::FAMILY;
 
-use crate::directory::Directory;
+use crate::directory::PeopleDirectory;
 use crate::feature::People;
 use crate::limits::REWRITTEN_PEOPLE_MAX;
 use crate::person::Person;
@@ -19,7 +19,7 @@ use crate::sessions::parse;
 
 impl Person {
     /// Deletes the sessions and codes that the current settings refuse. `ends_trust`: also those of 0.2.0, which may rest on `trustAddresses`.
-    pub(crate) fn drop_refused(&mut self, directory: &Directory, ends_trust: bool) {
+    pub(crate) fn drop_refused(&mut self, directory: &PeopleDirectory, ends_trust: bool) {
         let may_need_trust = self.identity.needs_trust.is_none() && !self.identity.issuer.is_empty();
         if !directory.accepts(&self.identity) || ends_trust && may_need_trust {
             self.sessions.clear();

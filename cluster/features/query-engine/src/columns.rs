@@ -12,7 +12,7 @@ use indexmap::IndexSet;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use twin_cluster::feature::FeatureContext;
-use twin_cluster::limits::QUESTION_PAGE_TWINS;
+use twin_cluster::limits::QUERY_PAGE_TWINS;
 use twin_core::grain::MemoryCharge;
 use twin_query::{ColumnFilter, FieldSource as _, TwinField, fingerprint};
 use twin_storage::{KeyWatch, SameKeyRows};
@@ -120,7 +120,7 @@ impl Columns {
     fn fill(&mut self, cell: &FeatureContext, cancel: &CancellationToken) -> Option<()> {
         let mut after = None;
         while !cancel.is_cancelled() {
-            let page = cell.reader().join(&self.needs.families(), &[], after.as_deref(), QUESTION_PAGE_TWINS).ok()?;
+            let page = cell.reader().join(&self.needs.families(), &[], after.as_deref(), QUERY_PAGE_TWINS).ok()?;
             self.update(cell, &page.rows)?;
             self.refresh(cell)?;
             after = page.next;
@@ -133,7 +133,7 @@ impl Columns {
 
     /// Reads the twins that have changed. `None`: the columns are of no use any more.
     fn refresh(&mut self, cell: &FeatureContext) -> Option<()> {
-        for keys in self.watch.drain()?.chunks(QUESTION_PAGE_TWINS) {
+        for keys in self.watch.drain()?.chunks(QUERY_PAGE_TWINS) {
             self.update(cell, &cell.reader().join_keys(&self.needs.families(), keys).ok()?)?;
         }
         Some(())

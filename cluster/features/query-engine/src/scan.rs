@@ -11,7 +11,7 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread::Scope;
 
 use bytes::Bytes;
-use twin_cluster::limits::QUESTION_PAGE_TWINS;
+use twin_cluster::limits::QUERY_PAGE_TWINS;
 use twin_cluster::rows::unreadable;
 use twin_core::ids::SiteId;
 use twin_core::refusal::Refusal;
@@ -151,7 +151,7 @@ impl<'a> TwinScan<'a> {
         let (sender, pages) = sync_channel(READ_AHEAD_PAGES);
         let read = move || {
             loop {
-                let page = reader.join(&families, prefix.as_bytes(), after.as_deref(), QUESTION_PAGE_TWINS);
+                let page = reader.join(&families, prefix.as_bytes(), after.as_deref(), QUERY_PAGE_TWINS);
                 after = page.as_ref().ok().and_then(|page| page.next.clone());
                 if sender.send(page).is_err() || after.is_none() {
                     return;
@@ -178,8 +178,7 @@ impl<'a> TwinScan<'a> {
         let failed = |error| unreadable("twins", error);
         let (keys, next) = match &self.way {
             ScanStrategy::Ids(prefix) => {
-                let page =
-                    self.reader.join(&self.families, prefix.as_bytes(), self.after.as_deref(), QUESTION_PAGE_TWINS);
+                let page = self.reader.join(&self.families, prefix.as_bytes(), self.after.as_deref(), QUERY_PAGE_TWINS);
                 return Ok(self.pass(page.map_err(failed)?));
             }
             ScanStrategy::Ahead(pages) => {
@@ -189,7 +188,7 @@ impl<'a> TwinScan<'a> {
             ScanStrategy::Site(site) => {
                 let prefix = site_twin::prefix(site);
                 let after = self.after.as_ref().map(|after| Bytes::from([&prefix[..], &after[..]].concat()));
-                let listed = self.reader.scan(Family::SiteTwin, &prefix, after.as_deref(), QUESTION_PAGE_TWINS);
+                let listed = self.reader.scan(Family::SiteTwin, &prefix, after.as_deref(), QUERY_PAGE_TWINS);
                 let listed = listed.map_err(failed)?;
                 let keys: Vec<Bytes> = listed.rows.iter().map(|(key, _)| key.slice(prefix.len()..)).collect();
                 let next = keys.last().filter(|_| listed.more).cloned();
@@ -200,7 +199,7 @@ impl<'a> TwinScan<'a> {
                 let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
                 let mut left = ids.range::<str, _>((from, Bound::Unbounded));
                 let keys: Vec<Bytes> =
-                    left.by_ref().take(QUESTION_PAGE_TWINS).map(|id| Bytes::copy_from_slice(id.as_bytes())).collect();
+                    left.by_ref().take(QUERY_PAGE_TWINS).map(|id| Bytes::copy_from_slice(id.as_bytes())).collect();
                 let next = keys.last().filter(|_| left.next().is_some()).cloned();
                 (keys, next)
             }

@@ -30,7 +30,7 @@ use twin_transports::auth::{CertificateKey, Thumbprints};
 use twin_transports::tls::NodeCertificates;
 
 use crate::error::NodeError;
-use crate::limits::{STRANGERS_MAX, UNREAD_TIMEOUT};
+use crate::limits::{UNAUTHENTICATED_HTTP_MAX, UNREAD_TIMEOUT};
 use client_sessions::StoredClientSessions;
 
 /// The addresses to listen on.
@@ -160,8 +160,8 @@ impl CredentialLookup for RegisteredCredentials {
         self.0.site_of_aws_client(certificate).ok().flatten()
     }
 
-    fn may_touch(&self, certificate: &[u8; 32], thing: &TwinId) -> bool {
-        self.0.may_touch(certificate, thing).unwrap_or(false)
+    fn may_access_thing(&self, certificate: &[u8; 32], thing: &TwinId) -> bool {
+        self.0.may_access_thing(certificate, thing).unwrap_or(false)
     }
 
     fn only_thing(&self, certificate: &[u8; 32]) -> Option<TwinId> {
@@ -176,7 +176,7 @@ impl CredentialLookup for RegisteredCredentials {
 /// Serves HTTP by the REST.
 fn by_rest(rest: ForwardedStreams) -> ServeHttp {
     // Those that wait until the REST looks at them, and then are among its own strangers.
-    let waiting = Arc::new(Semaphore::new(STRANGERS_MAX));
+    let waiting = Arc::new(Semaphore::new(UNAUTHENTICATED_HTTP_MAX));
     Arc::new(move |stream: ReadAhead<TlsStream<TcpStream>>, peer| {
         // Nobody waits for ever for a client that reads nothing.
         let bounded = SockRef::from(stream.get_ref().get_ref().0).set_tcp_user_timeout(Some(UNREAD_TIMEOUT));

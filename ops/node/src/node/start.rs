@@ -210,7 +210,7 @@ async fn hand_over(
             None => TokenFile::create(&options.data_dir)?,
         },
     };
-    cluster.registry().hand_over_token(file.as_str()).await?;
+    cluster.registry().import_token(file.as_str()).await?;
     Ok(Some(file))
 }
 

@@ -24,7 +24,7 @@ use crate::request::call_body::split_member;
 use crate::request::problem::HttpProblem;
 use crate::request::segments::parse_method;
 use crate::routes::twins::methods::seconds;
-use crate::routes::twins::queries::not_understood;
+use crate::routes::twins::queries::bad_query_problem;
 
 /// Type of the jobs that change twins.
 pub(super) const UPDATE_TWIN: &str = "scheduleUpdateTwin";
@@ -93,7 +93,7 @@ fn read_condition(given: &str) -> Result<String, HttpProblem> {
         return Err(HttpProblem::rule("missing-member", "/queryCondition", detail));
     }
     let condition = if given.trim() == "*" { "IS_DEFINED(deviceId)" } else { given };
-    ParsedQuery::parse_condition(condition).map_err(|error| not_understood(&error).at("/queryCondition"))?;
+    ParsedQuery::parse_condition(condition).map_err(|error| bad_query_problem(&error).at("/queryCondition"))?;
     Ok(condition.to_owned())
 }
 

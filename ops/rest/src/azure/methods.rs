@@ -69,7 +69,7 @@ pub(super) async fn call(
             Err(problem) if problem.code() == "not-connected" && Instant::now() < until => {
                 // Also poll, because a device may become callable some time after its twin shows it as connected.
                 let look = until.min(Instant::now() + CONNECT_POLL_INTERVAL);
-                let _late = timeout_at(look, follower.stirred()).await;
+                let _late = timeout_at(look, follower.changed()).await;
             }
             answer => return answer,
         }

@@ -18,7 +18,7 @@ use crate::request::document::render;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
 use crate::response_memory::counted_response;
-use crate::routes::twins::queries::{ask_fleet, not_understood, part_of_answer, write_rows, write_twin};
+use crate::routes::twins::queries::{bad_query_problem, part_of_answer, run_query, write_rows, write_twin};
 use crate::routing::forward::wanted_part;
 
 pub(super) const CONTINUATION: HeaderName = HeaderName::from_static("x-ms-continuation");
@@ -34,7 +34,7 @@ pub(super) async fn query(
     QueryParameters::read(&request, &[])?;
     let given = members(read_json(&request, payload, AcceptedContentType::Json).await?.value, &["query"], "a query")?;
     let text = given.get("query").and_then(Value::as_str).unwrap_or_default();
-    let question = Arc::new(ParsedQuery::parse(text).map_err(|error| not_understood(&error))?);
+    let question = Arc::new(ParsedQuery::parse(text).map_err(|error| bad_query_problem(&error))?);
     let limit = page_limit(&request)?;
     let after = text_of(request.headers(), &CONTINUATION)?.map(str::to_owned);
     let ask =
@@ -55,7 +55,7 @@ pub(super) async fn query(
         answer.write_rows(&mut body)?;
         answer.next
     } else {
-        let answer = ask_fleet(&request, &rest, None, ask.clone()).await?;
+        let answer = run_query(&request, &rest, None, ask.clone()).await?;
         write_rows(&ask, answer, render_row, &mut body)?
     };
     let kind = match (question.collection(), question.wants()) {

@@ -122,7 +122,7 @@ mod tests {
     use std::time::Duration;
 
     use crate::connections::unauthenticated::AnonymousConnections;
-    use crate::limits::STRANGERS_MAX;
+    use crate::limits::UNAUTHENTICATED_HTTP_MAX;
 
     #[tokio::test]
     async fn evicted_idle_connection_is_closed_at_once() {
@@ -137,7 +137,7 @@ mod tests {
         let first_byte = tokio::spawn(entered.first_byte());
         // Let the connection start waiting for its first byte, so that it is the oldest.
         tokio::task::yield_now().await;
-        let crowd: Vec<_> = (0..STRANGERS_MAX).map(|_| unauthenticated.new_tracker()).collect();
+        let crowd: Vec<_> = (0..UNAUTHENTICATED_HTTP_MAX).map(|_| unauthenticated.new_tracker()).collect();
         for place in &crowd {
             place.note_read(|| Ok(([127, 0, 0, 1], 1).into())).unwrap();
         }

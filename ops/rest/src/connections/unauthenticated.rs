@@ -2,7 +2,7 @@
 //!
 //! Any host can open a connection, and then send nothing, half of a TLS handshake, or a byte now and then.
 //!
-//! **Invariant:** at most [`STRANGERS_MAX`] unauthenticated connections stay open. Beyond that, the new connection is
+//! **Invariant:** at most [`UNAUTHENTICATED_HTTP_MAX`] unauthenticated connections stay open. Beyond that, the new connection is
 //! admitted, and the oldest connection of the source that has the most is evicted. A connection counts from the node's
 //! first read of it, however fast others arrive. So a client that presents its token at once is served, and a slower
 //! client, as with TLS over a slow link, is evicted only if no source has more connections than its own.
@@ -29,7 +29,7 @@ use twin_transports::open_files;
 use twin_transports::source::source;
 
 use super::admitted::TrackedStream;
-use crate::limits::{AUTHENTICATED_MAX, STRANGERS_MAX, UNAUTHENTICATED_SHORT_OF_FILES_MAX};
+use crate::limits::{AUTHENTICATED_MAX, UNAUTHENTICATED_HTTP_MAX, UNAUTHENTICATED_SHORT_OF_FILES_MAX};
 
 /// The table of all unauthenticated connections. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -193,7 +193,7 @@ impl AnonymousConnection {
         let source = source(peer()?.ip());
         let mut kept = all.0.kept.lock();
         let unauthenticated_max =
-            if self.0.is_short_of_files { UNAUTHENTICATED_SHORT_OF_FILES_MAX } else { STRANGERS_MAX };
+            if self.0.is_short_of_files { UNAUTHENTICATED_SHORT_OF_FILES_MAX } else { UNAUTHENTICATED_HTTP_MAX };
         let is_full = kept.by_age.len() >= unauthenticated_max;
         let gone = if is_full { kept.next_to_evict().and_then(|number| kept.leave(number)) } else { None };
         number.store(kept.enter(AnonymousConnectionEntry { source, end: end.clone() }), Ordering::Relaxed);
@@ -274,12 +274,12 @@ mod tests {
     fn flood_evicts_its_oldest_connection_and_spares_authenticated_and_other_sources() {
         let unauthenticated = AnonymousConnections::default();
         let mut places = Vec::new();
-        for number in 0..STRANGERS_MAX + 3 {
+        for number in 0..UNAUTHENTICATED_HTTP_MAX + 3 {
             // The first connection authenticates, the second is a slow one from another source, and all others are a
             // flood. The last but one has not been read yet.
             let from = if number == 1 { [127, 0, 0, 2] } else { [127, 0, 0, 1] };
             let place = unauthenticated.new_tracker();
-            if number != STRANGERS_MAX + 1 {
+            if number != UNAUTHENTICATED_HTTP_MAX + 1 {
                 place.note_read(|| Ok((from, 1).into())).unwrap();
             }
             if number == 0 {
@@ -287,7 +287,10 @@ mod tests {
             }
             places.push(place);
         }
-        assert_eq!((unauthenticated.0.open.get(), unauthenticated.0.evicted.get()), (count(STRANGERS_MAX), 1));
+        assert_eq!(
+            (unauthenticated.0.open.get(), unauthenticated.0.evicted.get()),
+            (count(UNAUTHENTICATED_HTTP_MAX), 1)
+        );
         let check_not_evicted = |at: usize| places[at].check_not_evicted(&Context::from_waker(Waker::noop()));
         assert_eq!(check_not_evicted(2).unwrap_err().kind(), ErrorKind::ConnectionAborted);
         for at in (0..places.len()).filter(|at| *at != 2) {
@@ -296,10 +299,10 @@ mod tests {
         // At the limit of authenticated connections, one more keeps counting as unauthenticated.
         unauthenticated.0.kept.lock().authenticated += AUTHENTICATED_MAX - 1;
         places[3].mark_authenticated();
-        assert_eq!(unauthenticated.0.open.get(), count(STRANGERS_MAX));
+        assert_eq!(unauthenticated.0.open.get(), count(UNAUTHENTICATED_HTTP_MAX));
         unauthenticated.0.kept.lock().authenticated -= 1;
         places[3].mark_authenticated();
-        assert_eq!(unauthenticated.0.open.get(), count(STRANGERS_MAX - 1));
+        assert_eq!(unauthenticated.0.open.get(), count(UNAUTHENTICATED_HTTP_MAX - 1));
         unauthenticated.0.kept.lock().authenticated -= AUTHENTICATED_MAX - 2;
         drop(places);
         let kept = unauthenticated.0.kept.lock();

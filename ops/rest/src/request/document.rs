@@ -313,7 +313,7 @@ mod tests {
                 now: WallTime::new(now),
                 floor: Floor::new(3),
                 observed: false,
-                gateway_away: false,
+                holder_is_offline: false,
                 open_changes: OpenChanges::NONE,
             };
             twin.step(command, context).answer.unwrap();

@@ -60,7 +60,7 @@ impl<'a> StaleReadSource<'a> {
 
     /// Runs a read command on the node's replica.
     pub(crate) async fn read(&self, twin: &TwinId, command: TwinCommand) -> Result<CommandAnswer, Refusal> {
-        self.rest.cluster.read_copy(twin, command).await
+        self.rest.cluster.read_stale(twin, command).await
     }
 
     pub(crate) async fn twin(&self, twin: &TwinId) -> Result<Box<TwinDocument>, HttpProblem> {
@@ -73,7 +73,7 @@ impl<'a> StaleReadSource<'a> {
     }
 
     pub(crate) async fn twins(&self, query: TwinQuery) -> Result<TwinPage, Refusal> {
-        self.rest.cluster.list_copy(query).await
+        self.rest.cluster.list_twins_stale(query).await
     }
 
     /// The response body for a twin that was read from this replica.

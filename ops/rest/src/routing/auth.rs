@@ -14,7 +14,7 @@ use super::forward::ActiveNode;
 use crate::RestState;
 use crate::audit::SecurityEventKind;
 use crate::connections::unauthenticated::AnonymousConnection;
-use crate::limits::{COPY_LOOK_INTERVAL, COPY_PATIENCE};
+use crate::limits::{COPY_LOOK_INTERVAL, REPLICA_CATCH_UP_TIMEOUT};
 use crate::request::problem::HttpProblem;
 use crate::request::stale;
 
@@ -64,7 +64,7 @@ async fn identify_when_current(rest: &RestState, token: &str) -> Result<Result<C
         if is_caught_up || !admitted.as_ref().is_err_and(Rejection::is_unknown) {
             return Ok(admitted);
         }
-        if waited > COPY_PATIENCE {
+        if waited > REPLICA_CATCH_UP_TIMEOUT {
             return Err(stale::unknown());
         }
         looks.tick().await;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use twin_client::{ApiPath, Method, Request};
-use twin_node::limits::BATCH_PATIENCE;
+use twin_node::limits::BATCH_STALL_TIMEOUT;
 use twin_node_harness::http;
 use twin_testkit::blocking::until;
 use twin_testkit::ports::free_local;
@@ -258,7 +258,7 @@ fn a_batch_on_a_full_disk_is_answered_item_by_item_as_soon_as_a_single_change() 
     for path in ["twins:batchUpdate", "imports"] {
         let begun = Instant::now();
         let results = batch(&node, path, &changes(2));
-        assert!(begun.elapsed() < BATCH_PATIENCE, "{path}: it waits for room");
+        assert!(begun.elapsed() < BATCH_STALL_TIMEOUT, "{path}: it waits for room");
         assert_eq!(results.len(), ids.len());
         let (status, single) = put(&node, "t7", 3);
         for (result, id) in results.iter().zip(&ids) {
@@ -300,7 +300,7 @@ fn a_batch_that_meets_the_full_disk_is_answered_soon_and_to_its_end() {
         }
     }
     println!("the slowest batch took {slowest:?}");
-    assert!(slowest < BATCH_PATIENCE, "{slowest:?}: it waits for room");
+    assert!(slowest < BATCH_STALL_TIMEOUT, "{slowest:?}: it waits for room");
     disk.make_room();
     until("a write", || put(&node, "t7", 9).0 == 200);
     node.kill();

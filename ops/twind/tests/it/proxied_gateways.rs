@@ -11,7 +11,7 @@ use twin_gateway::{Credentials, Gateway, Lan, Members, Options, Report, Severity
 use twin_transports::codec::{Frame, FrameReader, FrameWriter};
 use twin_transports::frames::session::{Proof, StreamClass};
 use twin_transports::frames::uplink::{NeighbourAnswer, NeighbourAsked};
-use twin_transports::limits::{LAN_FRAME_BYTES_MAX, PASSENGERS_MAX};
+use twin_transports::limits::{LAN_FRAME_BYTES_MAX, PROXIED_GATEWAYS_MAX};
 use twin_transports::link::Link;
 
 use crate::one_uplink::{PATIENCE, Store, device, free_address, lan};
@@ -225,7 +225,7 @@ async fn a_proxy_that_carries_as_many_as_it_can_says_so() {
         assert!(begun.elapsed() < PATIENCE, "it never has enough");
         carried.push(stream);
     }
-    assert!(carried.len() >= PASSENGERS_MAX as usize);
+    assert!(carried.len() >= PROXIED_GATEWAYS_MAX as usize);
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]

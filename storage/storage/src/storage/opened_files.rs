@@ -119,7 +119,7 @@ impl OpenedFiles {
         {
             let path = disk.path(*file);
             let other = disk.path(other);
-            return Err(OpenError::Strangers { path, node: node.clone(), other, other_node });
+            return Err(OpenError::MixedNodes { path, node: node.clone(), other, other_node });
         }
         drop(claims);
         let log_seal = ValueCipher::open(&log_file, disk, DataFileKind::Log, seal)?;

@@ -262,7 +262,7 @@ async fn restored_files_are_claimed_by_their_node() {
         let kept = std::fs::read(one.path().join(file)).expect("it is there");
         std::fs::copy(two.path().join(file), one.path().join(file)).expect("it is there");
         let refused = OpenedFiles::open(StorageOptions::in_directory(one.path())).expect_err("of two nodes");
-        assert!(matches!(refused, OpenError::Strangers { .. }), "{file}: {refused}");
+        assert!(matches!(refused, OpenError::MixedNodes { .. }), "{file}: {refused}");
         std::fs::write(one.path().join(file), kept).expect("written");
     }
 }

@@ -198,7 +198,7 @@ mod tests {
             now: WallTime::new(at),
             floor: Floor::new(0),
             observed: false,
-            gateway_away: false,
+            holder_is_offline: false,
             open_changes: OpenChanges::NONE,
         };
         let (desired, reported) = (Some(change(&json(desired))), Some(change(&json(reported))));
@@ -224,7 +224,7 @@ mod tests {
                 now: WallTime::new(0),
                 floor: Floor::new(0),
                 observed: false,
-                gateway_away: false,
+                holder_is_offline: false,
                 open_changes: OpenChanges::NONE,
             },
         );

@@ -172,7 +172,7 @@ mod tests {
             Some(SiteId::default_site())
         }
 
-        fn may_touch(&self, _: &[u8; 32], _: &TwinId) -> bool {
+        fn may_access_thing(&self, _: &[u8; 32], _: &TwinId) -> bool {
             true
         }
     }

@@ -54,7 +54,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         topic: &str,
         body: &[u8],
     ) -> Result<Result<(), Refusal>, DisconnectReason> {
-        if !self.may_touch(thing).await? {
+        if !self.may_access_thing(thing).await? {
             return Err(not_its_own(thing));
         }
         let payload = message_event(body, &[("topic", JsonText::from(&Value::from(topic)))]);

@@ -59,7 +59,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         let Some((id, rest)) = known else {
             return Ok(Err("not a topic of a classic (unnamed) device shadow".to_owned()));
         };
-        if !self.may_touch(&id).await? {
+        if !self.may_access_thing(&id).await? {
             return Ok(Err(format!("the client's certificate is not authorized for thing {id}")));
         }
         let mut thing = self.things.remove(&id).unwrap_or_default();

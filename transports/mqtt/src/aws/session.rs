@@ -181,7 +181,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
 
     /// May the client read and change this thing? **Invariant:** "no" is said only by what was registered when it asked: this node may have lost
     /// the lead without knowing it.
-    pub(super) async fn may_touch(&mut self, thing: &TwinId) -> Result<bool, DisconnectReason> {
+    pub(super) async fn may_access_thing(&mut self, thing: &TwinId) -> Result<bool, DisconnectReason> {
         if self.touches(thing) {
             return Ok(true);
         }
@@ -189,7 +189,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         Ok(self.touches(thing))
     }
 
-    /// The only thing that the client's certificate names. As in [`Self::may_touch`], `None` rests on what was registered when the client asked.
+    /// The only thing that the client's certificate names. As in [`Self::may_access_thing`], `None` rests on what was registered when the client asked.
     /// A certificate that has lost all access ends the connection.
     pub(super) async fn only_thing(&mut self) -> Result<Option<TwinId>, DisconnectReason> {
         let certificate = self.client.key.certificate;
@@ -205,7 +205,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
 
     /// Whether the client's certificate may access the thing, according to this node's current state.
     pub(super) fn touches(&self, thing: &TwinId) -> bool {
-        self.certificates.may_touch(&self.client.key.certificate, thing)
+        self.certificates.may_access_thing(&self.client.key.certificate, thing)
     }
 
     pub(super) fn may_touch_anything(&self) -> bool {
@@ -302,7 +302,7 @@ mod tests {
             None
         }
 
-        fn may_touch(&self, _: &[u8; 32], _: &TwinId) -> bool {
+        fn may_access_thing(&self, _: &[u8; 32], _: &TwinId) -> bool {
             self.touches.load(Ordering::Relaxed)
         }
     }

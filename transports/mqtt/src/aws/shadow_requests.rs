@@ -45,7 +45,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: SessionBackend> AwsClientSession<S, B
         let Some((thing, request)) = topic::request(&topic) else {
             return self.publish_custom(qos_pid.pid(), &topic, payload).await;
         };
-        if !self.may_touch(&thing).await? {
+        if !self.may_access_thing(&thing).await? {
             return Err(not_its_own(&thing));
         }
         let (token, answer) = match payload {

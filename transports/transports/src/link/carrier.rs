@@ -8,10 +8,11 @@ use tokio::time::timeout;
 
 use super::Link;
 use crate::limits::{
-    CONNECTION_WINDOW_BYTES, PASSENGERS_MAX, PROXY_LINGER_MAX, SEND_WINDOW_BYTES, STREAM_WINDOW_BYTES, STREAMS_MAX,
+    CONNECTION_WINDOW_BYTES, PROXIED_GATEWAYS_MAX, PROXY_LINGER_MAX, SEND_WINDOW_BYTES, STREAM_WINDOW_BYTES,
+    STREAMS_MAX,
 };
 
-/// A link that carries up to [`PASSENGERS_MAX`] proxied links. Its windows grow with their number, so that one link
+/// A link that carries up to [`PROXIED_GATEWAYS_MAX`] proxied links. Its windows grow with their number, so that one link
 /// whose data is not read blocks no other. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct ProxyUplink(Arc<ProxyUplinkInner>);
@@ -35,7 +36,7 @@ impl ProxyUplink {
     /// Wraps the link on the node's side, and raises its stream limit for the proxied links.
     pub(crate) fn of_node(link: Link) -> Self {
         if let Link::Quic(connection) = &link {
-            connection.set_max_concurrent_bi_streams(VarInt::from_u32(STREAMS_MAX + PASSENGERS_MAX));
+            connection.set_max_concurrent_bi_streams(VarInt::from_u32(STREAMS_MAX + PROXIED_GATEWAYS_MAX));
         }
         Self::of_gateway(link)
     }
@@ -53,7 +54,7 @@ impl ProxyUplink {
     /// Reserves a slot for one more relayed session; `None` if all are taken.
     pub fn board(&self) -> Option<ProxyUplinkPermit> {
         let has_place = self.0.passengers.send_if_modified(|passengers| {
-            let has_place = *passengers < PASSENGERS_MAX;
+            let has_place = *passengers < PROXIED_GATEWAYS_MAX;
             if has_place {
                 *passengers += 1;
                 self.0.resize_windows(*passengers);

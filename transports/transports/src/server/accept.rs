@@ -36,7 +36,7 @@ use crate::limits::{
     SHUTDOWN_TIMEOUT, SILENCE_CHECK_INTERVAL,
 };
 use crate::link::{Link, LinkError};
-use crate::refuse::{RefusalCode, SessionRefusal, is_certificate_alert, is_of_standby};
+use crate::refuse::{RefusalCode, SessionRefusal, is_certificate_alert, is_standby_refusal};
 
 /// Why a server did not start.
 #[derive(Debug, thiserror::Error)]
@@ -259,7 +259,7 @@ impl<B: SessionBackend> GatewayServer<B> {
                     tracing::info!(%error, "connection refused: client certificate not accepted");
                     return stats.count_refusal(RefusalCode::BadCertificate);
                 }
-                Err(ConnectionError::TransportError(error)) if is_of_standby(error.code) => {
+                Err(ConnectionError::TransportError(error)) if is_standby_refusal(error.code) => {
                     return stats.standby_refusals.add(1);
                 }
                 Err(ConnectionError::ConnectionClosed(close)) if is_certificate_alert(close.error_code) => {

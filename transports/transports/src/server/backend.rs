@@ -34,7 +34,7 @@ pub struct GatewayCredential {
     /// The gateway's public key or certificate fingerprint.
     pub key: GatewayKey,
     /// The previous key, while it is still accepted after a rotation.
-    pub ending_key: Option<GatewayKey>,
+    pub previous_key: Option<GatewayKey>,
     /// The time of the lookup. A certificate that had expired by then is refused. (As with tokens, the wall clock
     /// decides only whether a credential has expired.)
     pub now: WallTime,

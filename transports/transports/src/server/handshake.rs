@@ -165,7 +165,7 @@ impl ProofVerifier {
         }
         let credential = backend.credential(gateway).await.map_err(session_refusal)?;
         let current = signed(credential.as_ref().map(|credential| credential.key));
-        let before = signed(credential.as_ref().and_then(|credential| credential.ending_key));
+        let before = signed(credential.as_ref().and_then(|credential| credential.previous_key));
         if let Some(key) = current.or(before).filter(|_| is_of_product(credential.as_ref())) {
             return Ok(key);
         }
@@ -210,7 +210,7 @@ async fn by_certificate<B: SessionBackend>(
         Some(local) => local,
         None => backend.credential(gateway).await.map_err(session_refusal)?.ok_or_else(unknown)?,
     };
-    if credential.key != key && credential.ending_key != Some(key) {
+    if credential.key != key && credential.previous_key != Some(key) {
         return Err(unknown());
     }
     if credential.product_key != hello.product_key {

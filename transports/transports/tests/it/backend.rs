@@ -97,7 +97,7 @@ impl Recorder {
     /// before then has expired.
     pub(crate) fn register(&self, id: &GatewayId, product_key: &str, key: GatewayKey) {
         let (product_key, now) = (product_key.to_owned(), WallTime::new(1000));
-        let credential = GatewayCredential { product_key, key, ending_key: None, now };
+        let credential = GatewayCredential { product_key, key, previous_key: None, now };
         self.credentials.lock().insert(id.clone(), credential);
     }
 

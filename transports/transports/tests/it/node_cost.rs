@@ -33,7 +33,7 @@ fn context(round: u64) -> StepContext {
         now: WallTime::new(1_800_000_000_000 + round as i64 * 250),
         floor: Floor::default(),
         observed: false,
-        gateway_away: false,
+        holder_is_offline: false,
         open_changes: OpenChanges::NONE,
     }
 }

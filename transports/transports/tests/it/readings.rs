@@ -39,7 +39,7 @@ fn server() -> TestServer {
             now: WallTime::new(1),
             floor: twin_core::numbers::Floor::default(),
             observed: false,
-            gateway_away: false,
+            holder_is_offline: false,
             open_changes: OpenChanges::NONE,
         };
         twin.step(put, context).answer.unwrap();

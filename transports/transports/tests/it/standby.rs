@@ -24,7 +24,7 @@ async fn is_refused(server: &TestServer, credentials: &Credentials) -> bool {
     let connected = tokio::time::timeout(WAIT, connect(&endpoint, server.addr(), credentials)).await;
     match connected.expect("an answer at once") {
         Ok(_) => false,
-        Err(error) => error.is_of_standby(),
+        Err(error) => error.is_standby_refusal(),
     }
 }
 

@@ -171,7 +171,7 @@ fn draft_with(id: &TwinId, site: &SiteId, tags: &Members, desired: Option<Value>
         now: WallTime::default(),
         floor: Floor::default(),
         observed: false,
-        gateway_away: false,
+        holder_is_offline: false,
         open_changes: OpenChanges::NONE,
     };
     let mut twin = Twin::absent(id.clone());

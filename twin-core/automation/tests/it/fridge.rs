@@ -214,7 +214,7 @@ impl Fridge {
             now,
             floor: Floor::new(0),
             observed: true,
-            gateway_away: false,
+            holder_is_offline: false,
             open_changes: self.open_changes,
         };
         let time = || OwnerTime { owner: <_>::default(), begun: Duration::ZERO, now: Duration::ZERO };

@@ -60,12 +60,12 @@ impl Grain {
 
     /// Locks the grain if it is loaded, unlocked and not broken. Call this only while no command is queued, so that
     /// none is overtaken.
-    pub fn try_sit(&self) -> Option<GrainGuard> {
+    pub fn try_lock(&self) -> Option<GrainGuard> {
         self.0.try_lock_arc().filter(|guard| guard.twin.is_some() && !guard.is_broken)
     }
 
     /// Locks the grain, blocking if needed. The lock is only ever held for a few turns, and never across an await.
-    pub fn sit(&self) -> GrainGuard {
+    pub fn lock(&self) -> GrainGuard {
         self.0.lock_arc()
     }
 
@@ -74,8 +74,8 @@ impl Grain {
     /// Closes the method calls that were open when the twin was last active. No caller waits for them here and they are
     /// never resent, so they would only use up the twin's limit of open calls. If that commit fails, the grain is
     /// discarded and the next one closes them.
-    pub fn settle_in(&self, owner: &impl OwningCell, loaded: Twin, now: WallTime) -> GrainGuard {
-        let mut guard = self.sit();
+    pub fn install_twin(&self, owner: &impl OwningCell, loaded: Twin, now: WallTime) -> GrainGuard {
+        let mut guard = self.lock();
         if owner.closed(loaded.id(), loaded.site()).is_some() {
             guard.twin = Some(loaded);
             return guard;
@@ -116,7 +116,7 @@ fn close_stale_calls(twin: &mut Twin, now: WallTime) -> Vec<TwinCommit> {
             now,
             floor: Floor::default(),
             observed: false,
-            gateway_away: false,
+            holder_is_offline: false,
             open_changes: OpenChanges::NONE,
         };
         let step = twin.step(TwinCommand::CloseCall { call, end: MethodCallOutcome::Unknown }, context);
@@ -272,11 +272,16 @@ impl GrainState {
         let floor = if command.may_create_or_delete() { owner.floor(twin.id()) } else { Floor::default() };
         // `observed` is read with the grain locked. So an observer that subscribes and then reads the twin either gets
         // this turn's report, or reads after this turn.
-        let gateway_away = matches!(command, TwinCommand::Attach { .. })
+        let holder_is_offline = matches!(command, TwinCommand::Attach { .. })
             && twin.gateway().is_some_and(|gateway| owner.is_away(gateway, twin.id()));
         let open_changes = if command.may_steer() { owner.open_changes() } else { OpenChanges::NONE };
-        let context =
-            StepContext { now, floor, observed: owner.observed(twin.id(), twin.site()), gateway_away, open_changes };
+        let context = StepContext {
+            now,
+            floor,
+            observed: owner.observed(twin.id(), twin.site()),
+            holder_is_offline,
+            open_changes,
+        };
         let time = || owner.time();
         let hooks = owner.hooks();
         let (mut step, mut history, hook_effects) = if hooks.iter().any(|hook| hook.takes(&command)) {

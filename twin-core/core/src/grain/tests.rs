@@ -96,8 +96,8 @@ fn put() -> TwinCommand {
 /// Creates a loaded grain, whose twin does not exist yet.
 fn grain(owner: &Arc<ManualOwner>, id: &str) -> Grain {
     let grain = Grain::new(&Arc::default());
-    assert!(!grain.is_loaded() && grain.try_sit().is_none());
-    drop(grain.settle_in(&**owner, Twin::absent(TwinId::new(id).unwrap()), WallTime::new(1)));
+    assert!(!grain.is_loaded() && grain.try_lock().is_none());
+    drop(grain.install_twin(&**owner, Twin::absent(TwinId::new(id).unwrap()), WallTime::new(1)));
     assert!(grain.is_loaded());
     grain
 }
@@ -107,7 +107,7 @@ fn turns(owner: &Arc<ManualOwner>) -> TurnBatch<'_, ManualOwner> {
 }
 
 fn take(turns: &mut TurnBatch<'_, ManualOwner>, grain: &Grain, command: TwinCommand, reply: ReplyHandle) {
-    turns.take(grain.try_sit().unwrap(), command, reply, &Span::none());
+    turns.take(grain.try_lock().unwrap(), command, reply, &Span::none());
 }
 
 #[tokio::test]
@@ -120,7 +120,7 @@ async fn an_in_flight_change_delays_reads_and_prevents_eviction() {
 
     let mut batch = turns(&owner);
     take(&mut batch, &grain, put(), ReplyHandle::shared(told.clone(), 1));
-    assert!(grain.try_sit().is_none(), "held until the change is given to the owner");
+    assert!(grain.try_lock().is_none(), "held until the change is given to the owner");
     assert!(!is_quiet());
     batch.give();
     take(&mut batch, &grain, TwinCommand::Read, ReplyHandle::shared(told, 2));
@@ -175,10 +175,10 @@ async fn queued_commands_run_in_order_and_see_earlier_changes() {
     let mut batch = turns(&owner);
     take(&mut batch, &door, put(), ReplyHandle::shared(told.clone(), 0));
     batch.take_all(
-        lamp.sit(),
+        lamp.lock(),
         [ask(1, put()), ask(2, TwinCommand::Read), ask(3, delete()), ask(4, TwinCommand::Read), ask(5, put())],
     );
-    assert!(lamp.try_sit().is_none(), "held until the last change is given to the owner");
+    assert!(lamp.try_lock().is_none(), "held until the last change is given to the owner");
     batch.give();
     // Three commits: the first put together with the other twin's, the delete, and the last put.
     assert_eq!(owner.given.load(Ordering::SeqCst), 3);
@@ -205,13 +205,13 @@ async fn a_panicking_turn_breaks_only_its_own_grain() {
     owner.apply();
     assert!(matches!(answered.recv().await, Some((1, Err(Refusal::Unavailable { .. })))));
     assert!(matches!(answered.recv().await, Some((2, Ok(_)))));
-    assert!(faulty.is_broken() && faulty.try_sit().is_none());
+    assert!(faulty.is_broken() && faulty.try_lock().is_none());
     assert!(!sound.is_broken());
 
     // A command that was queued for the broken grain must not run on its state.
     let reply = ReplyHandle::shared(told, 3);
     turns(&owner).take_all(
-        faulty.sit(),
+        faulty.lock(),
         [QueuedCommand { command: TwinCommand::Read, reply, admission: (), span: Span::none() }],
     );
     assert!(matches!(answered.recv().await, Some((3, Err(Refusal::Unavailable { .. })))));
@@ -225,7 +225,7 @@ fn trying_a_grain_locked_by_another_batch_does_not_block() {
     let (told, _answered) = answers();
     let mut batch = turns(&owner);
     take(&mut batch, &one, put(), ReplyHandle::shared(told, 1));
-    std::thread::scope(|scope| assert!(scope.spawn(|| one.try_sit().is_none()).join().unwrap()));
+    std::thread::scope(|scope| assert!(scope.spawn(|| one.try_lock().is_none()).join().unwrap()));
     drop(batch);
     owner.apply();
 }

@@ -17,12 +17,12 @@ use crate::numbers::WallTime;
 use crate::refusal::Refusal;
 
 /// Commands whose grains are locked, and whose turns have not run yet.
-pub type LockedCommands = SmallVec<[(GrainGuard, TwinCommand, ReplyHandle); SEATED_MAX]>;
+pub type LockedCommands = SmallVec<[(GrainGuard, TwinCommand, ReplyHandle); LOCKED_GRAINS_MAX]>;
 
 /// Most grains that a caller locks ahead of running their commands.
-pub const SEATED_MAX: usize = 16;
+pub const LOCKED_GRAINS_MAX: usize = 16;
 
-/// The turns of a batch. A batch only ever *tries* to lock further grains ([`Grain::try_sit`](super::Grain::try_sit)),
+/// The turns of a batch. A batch only ever *tries* to lock further grains ([`Grain::try_lock`](super::Grain::try_sit)),
 /// so two batches cannot deadlock. All locks are held until the changes are submitted to the owner, which keeps each
 /// twin's changes in order.
 pub struct TurnBatch<'a, O: OwningCell> {
@@ -50,7 +50,7 @@ impl<'a, O: OwningCell> TurnBatch<'a, O> {
 
     /// Runs commands whose grains are already locked, in order. All of their twins are prefetched first, so that the
     /// cache misses overlap instead of being paid one after another.
-    pub fn take_seated(&mut self, locked: &mut LockedCommands, admission: &O::Admission, span: &Span) {
+    pub fn run_locked(&mut self, locked: &mut LockedCommands, admission: &O::Admission, span: &Span) {
         if locked.len() > 1 {
             let twins: usize = locked.iter().map(|(guard, ..)| guard.touch()).sum();
             let documents: usize = locked.iter().map(|(guard, ..)| guard.touch_reported()).sum();

@@ -45,7 +45,7 @@ fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, HistoryErro
 impl History {
     /// Reads an incarnation's history from its row. The history is empty if there is no row, or the row belongs to
     /// another incarnation.
-    pub fn of_life(incarnation: Incarnation, row: Option<&[u8]>) -> Result<Self, HistoryError> {
+    pub fn of_incarnation(incarnation: Incarnation, row: Option<&[u8]>) -> Result<Self, HistoryError> {
         let stored: Option<Self> = row.map(decode).transpose()?;
         Ok(stored.filter(|stored| stored.incarnation == incarnation).unwrap_or_default())
     }

@@ -177,7 +177,7 @@ impl ExistingTwin {
             // The holder is the same gateway. Stays of one outbox arrive in order, so they need no number. Nor does a
             // new stay of another outbox: a gateway has one outbox at a time, so the marked one is obsolete.
             Some(mark) if mark.gateway == sender.gateway => saw_last || *is_new || mark.outbox == sender.outbox,
-            _ => *is_new && (saw_last || !self.hot.attached || context.gateway_away),
+            _ => *is_new && (saw_last || !self.hot.attached || context.holder_is_offline),
         }
     }
 

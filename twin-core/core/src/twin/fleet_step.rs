@@ -104,7 +104,7 @@ mod tests {
         now: WallTime::new(1),
         floor: Floor::new(0),
         observed: false,
-        gateway_away: false,
+        holder_is_offline: false,
         open_changes: OpenChanges::NONE,
     };
 

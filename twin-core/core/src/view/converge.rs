@@ -266,7 +266,7 @@ mod tests {
                 now: WallTime::new(at),
                 floor: Floor::default(),
                 observed: false,
-                gateway_away: false,
+                holder_is_offline: false,
                 open_changes: OpenChanges::NONE,
             };
             twin.step(put, context).answer.unwrap();

@@ -21,7 +21,7 @@ const CONTEXT: StepContext = StepContext {
     now: WallTime::new(7),
     floor: Floor::new(0),
     observed: false,
-    gateway_away: false,
+    holder_is_offline: false,
     open_changes: OpenChanges::NONE,
 };
 const LIFE: Incarnation = Incarnation::new(1);
@@ -50,7 +50,7 @@ impl Recorded {
         let author = Arc::new(Author { token: Some("ci".into()), ..Author::default() });
         let command = TwinCommand::SteerBriefly { tags: None, desired, precondition: Precondition::None };
         let new = *self.twin.step(command.by(author), CONTEXT).history?;
-        let row = History::of_life(LIFE, self.row.as_deref()).unwrap().append(new.clone());
+        let row = History::of_incarnation(LIFE, self.row.as_deref()).unwrap().append(new.clone());
         assert!(row.len() <= HISTORY_BYTES_MAX, "{} bytes", row.len());
         self.row = Some(row);
         Some(new)
@@ -61,7 +61,7 @@ impl Recorded {
     }
 
     fn entries(&self) -> Vec<HistoryEntry> {
-        History::of_life(LIFE, self.row.as_deref()).unwrap().entries().unwrap()
+        History::of_incarnation(LIFE, self.row.as_deref()).unwrap().entries().unwrap()
     }
 
     fn desired(&self) -> Value {
@@ -145,6 +145,6 @@ fn a_change_of_any_size_around_the_bound_is_kept() {
 fn a_history_row_of_an_earlier_incarnation_is_ignored() {
     let mut twin = Recorded::new();
     twin.merge(r#"{"price":1}"#);
-    assert_eq!(History::of_life(LIFE.next(), twin.row.as_deref()).unwrap(), History::default());
-    assert!(History::of_life(LIFE, Some(&[9, 9])).is_err());
+    assert_eq!(History::of_incarnation(LIFE.next(), twin.row.as_deref()).unwrap(), History::default());
+    assert!(History::of_incarnation(LIFE, Some(&[9, 9])).is_err());
 }

@@ -62,7 +62,7 @@ impl Bench {
             now: WallTime::new(7),
             floor: self.floor,
             observed: true,
-            gateway_away: false,
+            holder_is_offline: false,
             open_changes: OpenChanges::NONE,
         }
     }

@@ -68,7 +68,7 @@ pub struct TwinFollower {
 impl TwinFollower {
     /// Resolves once the twin has changed since the previous call, or since following began. Several changes cause one
     /// wake-up.
-    pub async fn stirred(&mut self) {
+    pub async fn changed(&mut self) {
         // The sender stays as long as there is a follower.
         let _ = self.woken.changed().await;
     }
@@ -97,14 +97,14 @@ mod tests {
         let (mut first, mut second) = (followers.follow(&one).unwrap(), followers.follow(&one).unwrap());
         assert!(followers.is_followed(&one) && !followers.is_followed(&other));
         followers.wake(&other);
-        assert!(first.stirred().now_or_never().is_none());
+        assert!(first.changed().now_or_never().is_none());
         followers.wake(&one);
         followers.wake(&one);
-        assert!(first.stirred().now_or_never().is_some() && second.stirred().now_or_never().is_some());
-        assert!(first.stirred().now_or_never().is_none(), "told once");
+        assert!(first.changed().now_or_never().is_some() && second.changed().now_or_never().is_some());
+        assert!(first.changed().now_or_never().is_none(), "told once");
         drop(first);
         followers.wake(&one);
-        assert!(second.stirred().now_or_never().is_some());
+        assert!(second.changed().now_or_never().is_some());
         drop(second);
         assert!(!followers.is_followed(&one) && followers.twins.lock().is_empty() && followers.count() == 0);
     }

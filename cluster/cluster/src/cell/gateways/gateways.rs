@@ -18,7 +18,7 @@ use twin_transports::auth::GatewayKey;
 use twin_transports::server::VerifiedHello;
 
 use super::rows::{GatewayRow, ReplacedGatewayKey};
-use crate::cell::store::Cell;
+use crate::cell::store::CellStore;
 use crate::limits::{GATEWAY_KEYS_MAX, SITE_GATEWAYS_MAX};
 use crate::refusals::newest;
 use crate::registry::directory::ConflictPolicy;
@@ -32,7 +32,7 @@ const LOCKS: usize = 512;
 
 /// The gateways of a cell.
 pub(crate) struct CellGateways {
-    pub(super) cell: Arc<Cell>,
+    pub(super) cell: Arc<CellStore>,
     /// Serializes the creation of gateways, since a new one may evict a removed gateway's row. Lock it before any lock
     /// in `writing`.
     adding: tokio::sync::Mutex<()>,
@@ -41,7 +41,7 @@ pub(crate) struct CellGateways {
 
 impl CellGateways {
     /// Creates the accessor for the gateway rows of `cell`.
-    pub(crate) fn new(cell: Arc<Cell>) -> Self {
+    pub(crate) fn new(cell: Arc<CellStore>) -> Self {
         Self {
             cell,
             adding: tokio::sync::Mutex::default(),

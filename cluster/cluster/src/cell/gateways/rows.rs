@@ -100,8 +100,8 @@ impl GatewayRow {
     /// The credential against which a hello is verified.
     pub(crate) fn credential(self, now: WallTime) -> GatewayCredential {
         let key = self.key();
-        let ending_key = self.previous_key_at(now).map(|ending| ending.key());
-        GatewayCredential { product_key: self.product_key, key, ending_key, now }
+        let previous_key = self.previous_key_at(now).map(|ending| ending.key());
+        GatewayCredential { product_key: self.product_key, key, previous_key, now }
     }
 
     /// Whether `key` is valid at `now`, as the current key or the unexpired previous one.

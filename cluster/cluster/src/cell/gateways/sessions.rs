@@ -191,7 +191,7 @@ impl GatewaySessions {
 
     /// Ends the sessions of a site that has moved to another cell, and redirects them to `next` if it is known. Returns
     /// their gateways.
-    pub(crate) fn hand_on_site(&self, site: &SiteId, next: Option<&str>) -> Vec<GatewayId> {
+    pub(crate) fn redirect_site(&self, site: &SiteId, next: Option<&str>) -> Vec<GatewayId> {
         let ended: Vec<(GatewayId, GatewaySession)> = {
             let mut table = self.table.write();
             table.heard.retain(|gateway, _| gateway.site != *site);

@@ -133,8 +133,8 @@ impl<O: GrainOwner> ActivationWorker<O> {
         let mut loaded = loaded.into_iter();
         for pending in &self.grains {
             let guard = match loaded.next() {
-                Some(twin) => pending.grain.settle_in(&*owner, twin, now),
-                None => pending.grain.sit(),
+                Some(twin) => pending.grain.install_twin(&*owner, twin, now),
+                None => pending.grain.lock(),
             };
             turns.take_all(guard, table.take_waiting(pending));
         }

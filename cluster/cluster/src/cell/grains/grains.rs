@@ -25,7 +25,7 @@ use twin_consensus::refusals::owner_changed;
 use twin_core::clock::Clock;
 use twin_core::command::TwinCommand;
 use twin_core::grain::{
-    Grain, GrainGuard, GrainMemory, LockedCommands, QueuedCommand, ReplyHandle, SEATED_MAX, TurnBatch,
+    Grain, GrainGuard, GrainMemory, LOCKED_GRAINS_MAX, LockedCommands, QueuedCommand, ReplyHandle, TurnBatch,
 };
 use twin_core::ids::TwinId;
 use twin_core::refusal::Refusal;
@@ -163,12 +163,12 @@ impl<O: GrainOwner> GrainTable<O> {
             let shard = &self.shards[hash % GRAIN_SHARDS];
             // Lock the grain under the shard's lock. This orders the commands of one twin, and keeps the grain in the
             // table.
-            let mut tried = shard.lock().try_sit(&twin, &is_current);
+            let mut tried = shard.lock().try_lock(&twin, &is_current);
             if matches!(tried, TryLockOutcome::Held) && !(locked.is_empty() && turns.is_empty()) {
                 // This batch may hold the grain's lock itself. Finish its turns so far, and try again.
-                turns.take_seated(&mut locked, &admission, &span);
+                turns.run_locked(&mut locked, &admission, &span);
                 turns.give();
-                tried = shard.lock().try_sit(&twin, &is_current);
+                tried = shard.lock().try_lock(&twin, &is_current);
             }
             if matches!(tried, TryLockOutcome::Behind)
                 && let Some(guard) = self.activate_in_place(owner, &is_current, &twin)
@@ -178,8 +178,8 @@ impl<O: GrainOwner> GrainTable<O> {
             }
             if let TryLockOutcome::Taken(guard) = tried {
                 locked.push((guard, command, reply));
-                if locked.len() == SEATED_MAX {
-                    turns.take_seated(&mut locked, &admission, &span);
+                if locked.len() == LOCKED_GRAINS_MAX {
+                    turns.run_locked(&mut locked, &admission, &span);
                 }
                 continue;
             }
@@ -194,7 +194,7 @@ impl<O: GrainOwner> GrainTable<O> {
                 }
             }
         }
-        turns.take_seated(&mut locked, &admission, &span);
+        turns.run_locked(&mut locked, &admission, &span);
         drop(turns);
         self.activate(owner, pending);
         self.counters.commands.fetch_add(count, Ordering::Relaxed);
@@ -212,7 +212,7 @@ impl<O: GrainOwner> GrainTable<O> {
         // an activator.
         let loaded = unpack(owner.reader(), twin).filter(|loaded| loaded.stale_calls().is_empty())?;
         let active = self.activated(&mut shard, owner, is_current, twin).ok()?;
-        Some(active.grain.settle_in(owner, loaded, self.clock.wall()))
+        Some(active.grain.install_twin(owner, loaded, self.clock.wall()))
     }
 
     /// Locks the grains of distinct twins without waiting: all of them, or none. The error lists the twins that must be loaded first, and is
@@ -227,7 +227,7 @@ impl<O: GrainOwner> GrainTable<O> {
         let mut has_all = true;
         for twin in twins {
             let mut shard = self.shard(twin).lock();
-            if let TryLockOutcome::Taken(guard) = shard.try_sit(twin, &is_current) {
+            if let TryLockOutcome::Taken(guard) = shard.try_lock(twin, &is_current) {
                 guards.push(guard);
                 continue;
             }
@@ -373,11 +373,11 @@ impl<O: GrainOwner> Drop for GrainTable<O> {
 }
 
 impl GrainShard {
-    fn try_sit(&mut self, twin: &TwinId, is_current: impl Fn() -> bool) -> TryLockOutcome {
+    fn try_lock(&mut self, twin: &TwinId, is_current: impl Fn() -> bool) -> TryLockOutcome {
         let Some(active) = self.grains.get_mut(twin).filter(|active| active.waiting.is_none() && is_current()) else {
             return TryLockOutcome::Behind;
         };
-        active.grain.try_sit().map_or(TryLockOutcome::Held, TryLockOutcome::Taken)
+        active.grain.try_lock().map_or(TryLockOutcome::Held, TryLockOutcome::Taken)
     }
 }
 

@@ -84,10 +84,10 @@ impl DeviceCells {
     }
 
     /// Whether the AWS client with this certificate may read and change the thing.
-    pub fn may_touch(&self, sha256: &[u8; 32], thing: &TwinId) -> Result<bool, Refusal> {
+    pub fn may_access_thing(&self, sha256: &[u8; 32], thing: &TwinId) -> Result<bool, Refusal> {
         let site = self.own.registry().registered_site_of_certificate(sha256)?;
         let part = site.and_then(|site| self.of_site(&site));
-        part.as_ref().unwrap_or(&self.own).mqtt_devices().may_touch(sha256, thing)
+        part.as_ref().unwrap_or(&self.own).mqtt_devices().may_access_thing(sha256, thing)
     }
 
     /// The only thing that a client's certificate names; `None` if it names none or several, or covers its whole site.

@@ -88,19 +88,24 @@ impl MqttDevices {
     }
 
     /// Whether the AWS client with this certificate may read and change the thing, according to the local replica.
-    pub fn may_touch(&self, sha256: &[u8; 32], thing: &TwinId) -> Result<bool, Refusal> {
-        self.cell.directory.aws_clients().may_touch(sha256, thing)
+    pub fn may_access_thing(&self, sha256: &[u8; 32], thing: &TwinId) -> Result<bool, Refusal> {
+        self.cell.directory.aws_clients().may_access_thing(sha256, thing)
     }
 
-    /// Checks whether [`Self::let_touch`] would refuse this certificate, so that the caller can fail before it
+    /// Checks whether [`Self::grant_thing_access`] would refuse this certificate, so that the caller can fail before it
     /// registers the thing.
-    pub async fn check_touch(&self, site: &SiteId, sha256: &[u8; 32], thing: &TwinId) -> Result<(), Refusal> {
+    pub async fn check_thing_access(&self, site: &SiteId, sha256: &[u8; 32], thing: &TwinId) -> Result<(), Refusal> {
         let directory = &self.cell.directory;
-        directory.proven(|| directory.aws_clients().check_touch(site, sha256, thing)).await
+        directory.proven(|| directory.aws_clients().check_thing_access(site, sha256, thing)).await
     }
 
     /// Grants an AWS client access to one registered thing, or to all things of a site. Idempotent.
-    pub async fn let_touch(&self, site: &SiteId, sha256: &[u8; 32], touch: ThingAccess<'_>) -> Result<(), Refusal> {
+    pub async fn grant_thing_access(
+        &self,
+        site: &SiteId,
+        sha256: &[u8; 32],
+        touch: ThingAccess<'_>,
+    ) -> Result<(), Refusal> {
         // Record the certificate in the registry first. Nodes find the client's cell there, and a certificate belongs
         // to one site in the whole cluster.
         if self.cell.id != FIRST_CELL {
@@ -113,7 +118,7 @@ impl MqttDevices {
             }
         }
         let _inside = self.cell.gates.enter(site)?;
-        self.cell.directory.aws_clients().let_touch(site, sha256, touch).await
+        self.cell.directory.aws_clients().grant_thing_access(site, sha256, touch).await
     }
 
     /// Revokes an AWS client's certificate. Returns `false` if it had no access to anything in this site.

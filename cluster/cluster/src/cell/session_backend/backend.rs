@@ -474,7 +474,7 @@ impl SessionBackend for GatewayBackend {
     }
 
     fn survey_answered(&self, gateway: &GatewayId, answer: SurveyAnswer) {
-        self.cell.auto_placement().take_survey(gateway, &answer);
+        self.cell.auto_placement().record_survey_answer(gateway, &answer);
     }
 
     fn load(&self) -> NodeLoad {

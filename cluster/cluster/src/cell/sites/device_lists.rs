@@ -170,11 +170,11 @@ impl Sites {
         limit: usize,
     ) -> Result<(Vec<TwinId>, Option<TwinId>), Refusal> {
         self.cell.store.confirm_committed().await?;
-        self.devices_of_copy(site, after, limit)
+        self.devices_stale(site, after, limit)
     }
 
     /// Returns a page of a site's device list as applied here, which may be stale.
-    pub fn devices_of_copy(
+    pub fn devices_stale(
         &self,
         site: &SiteId,
         after: Option<&TwinId>,

@@ -84,7 +84,7 @@ impl Sites {
                 }
                 // Refuse a moving site before anything of it is erased.
                 directory.sealed.check(site)?;
-                directory.check_stays(site)?;
+                directory.check_not_moving(site)?;
                 // The site has no gateways left, so these are the rows of removed gateways.
                 for (name, _) in self.cell.gateways.rows_of_site(site)? {
                     self.cell.gateways.erase(&lead, &GatewayId { site: site.clone(), name }).await?;

@@ -175,24 +175,24 @@ impl Sites {
     pub async fn site(&self, site: &SiteId) -> Result<SiteView, Refusal> {
         self.cell.directory.confirm_committed().await?;
         self.cell.store.confirm_committed().await?;
-        self.site_of_copy(site)
+        self.site_stale(site)
     }
 
     /// Returns at most `limit` sites after `after`.
     pub async fn sites(&self, after: Option<SiteId>, limit: usize) -> Result<SitePage, Refusal> {
         self.cell.directory.confirm_committed().await?;
         self.cell.store.confirm_committed().await?;
-        self.sites_of_copy(after, limit).await
+        self.sites_stale(after, limit).await
     }
 
     /// Reads a site from the local replica, which may be stale.
-    pub fn site_of_copy(&self, site: &SiteId) -> Result<SiteView, Refusal> {
+    pub fn site_stale(&self, site: &SiteId) -> Result<SiteView, Refusal> {
         let row = self.cell.directory.site(site)?.ok_or_else(|| Refusal::SiteNotFound { site: site.clone() })?;
         self.site_view(site, &row)
     }
 
     /// Returns a page of this cell's sites from the local replica. Each page is at least as new as the previous one.
-    pub async fn sites_of_copy(&self, after: Option<SiteId>, limit: usize) -> Result<SitePage, Refusal> {
+    pub async fn sites_stale(&self, after: Option<SiteId>, limit: usize) -> Result<SitePage, Refusal> {
         let this = self.clone();
         let read = move || this.site_page(after.as_ref(), limit);
         run_blocking(read).await

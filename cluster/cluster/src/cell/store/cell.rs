@@ -1,4 +1,4 @@
-//! [`Cell`], the twin store of one cell: admits commands, and passes them to the grains while this node leads.
+//! [`CellStore`], the twin store of one cell: admits commands, and passes them to the grains while this node leads.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -36,15 +36,15 @@ use crate::cell::grains::{BatchContext, GrainOwner, GrainTable, sampled_span};
 use crate::feature::{CellHooks, HookContext};
 use crate::limits::{GRAIN_LOOK_INTERVAL, REPLAYS_READ_MAX, RETRY_BUSY_MS};
 use crate::refusals::unreadable;
-use crate::registry::directory::{CellRow, Directory};
+use crate::registry::directory::{CellDirectory, CellRow};
 use crate::rows::{decode, encode};
 
 /// The twin store of one cell on this node: admission control, the grain table, version floors and stored events.
 ///
-/// Despite its name, this is not the whole cell. It is the field `store` of `CellState`, which also has the Raft group,
+/// Despite its name, this is not the whole cell. It is the field `store` of `CellReplica`, which also has the Raft group,
 /// the directory and the gateway sessions, and which callers reach through `CellHandle`. It outlives leaderships; the
 /// state of one leadership is a [`CellLeadership`].
-pub(crate) struct Cell {
+pub(crate) struct CellStore {
     me: Weak<Self>,
     pub(super) reader: GroupReader,
     /// The number of the current leadership epoch; 0 if this node does not lead. An atomic, since it is checked under
@@ -53,7 +53,7 @@ pub(crate) struct Cell {
     term: AtomicU64,
     leadership: RwLock<Option<Arc<CellLeadership>>>,
     /// The directory of the sites that the cell serves.
-    pub(super) directory: OnceLock<Arc<Directory>>,
+    pub(super) directory: OnceLock<Arc<CellDirectory>>,
     hook_context: OnceLock<HookContext>,
     pub(super) grains: GrainTable<CellLeadership>,
     pub(super) floors: VersionFloors,
@@ -67,7 +67,7 @@ pub(crate) struct Cell {
     ready: tokio::sync::watch::Sender<bool>,
 }
 
-impl Cell {
+impl CellStore {
     /// Creates a twin store that does not lead yet. It stores up to `kept_events_bytes_max` of events for reconnecting
     /// observers.
     pub(crate) fn new(
@@ -122,7 +122,7 @@ impl Cell {
     }
 
     /// Sets the directory of the cell's sites. Called once, before the cell has a leader.
-    pub(crate) fn set_directory(&self, directory: Arc<Directory>) {
+    pub(crate) fn set_directory(&self, directory: Arc<CellDirectory>) {
         let _ = self.directory.set(directory);
     }
 
@@ -393,7 +393,7 @@ impl Cell {
     }
 }
 
-impl Cell {
+impl CellStore {
     /// The cell's lineage according to the local replica; 1 if the cell has no row yet.
     pub(super) fn lineage(&self) -> Result<u64, Refusal> {
         let row = self.reader.get(Family::Cell, &cell_family::key(self.reader.cell()));
@@ -457,7 +457,7 @@ impl BudgetClass {
 /// The bytes charged for a command in addition to its payload: its queue slot, closures and row overhead.
 const COMMAND_OVERHEAD_BYTES: usize = 512;
 
-impl LeadershipHooks for Cell {
+impl LeadershipHooks for CellStore {
     fn begin(&self, lead: LeaderHandle) {
         let hooks = || self.hook_context.get().map_or(Ok(CellHooks::default()), |context| context.hooks(&lead));
         let (floors, lineage, hooks) =

@@ -49,7 +49,7 @@ async fn read(
         now: leadership.now(),
         floor: Floor::default(),
         observed: false,
-        gateway_away: false,
+        holder_is_offline: false,
         open_changes: OpenChanges::NONE,
     };
     let step = loaded.step(command, context);

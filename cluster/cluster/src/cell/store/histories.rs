@@ -43,7 +43,7 @@ impl HistoryWriteCache {
             let Some(new) = entries.next() else { continue };
             let key = cluster_family::history(&change.twin);
             let stored = if new.is_first { Ok(None) } else { self.latest(reader, lead, &key) };
-            let history = stored.and_then(|row| Ok(History::of_life(new.incarnation, row.as_deref())?));
+            let history = stored.and_then(|row| Ok(History::of_incarnation(new.incarnation, row.as_deref())?));
             // The twin has already changed, so the turn cannot be refused. If the disk caused the error, the storage
             // has failed and commits nothing more.
             let history = history.unwrap_or_else(|error| {
@@ -51,7 +51,7 @@ impl HistoryWriteCache {
                 History::default()
             });
             let row = entries.fold(history.append(new), |row, next| {
-                History::of_life(next.incarnation, Some(&row)).unwrap_or_default().append(next)
+                History::of_incarnation(next.incarnation, Some(&row)).unwrap_or_default().append(next)
             });
             rows.push(RowChange::put(Family::Cluster, key, row));
         }

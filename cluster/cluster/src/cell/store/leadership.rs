@@ -27,7 +27,7 @@ use twin_storage::families::{
 use twin_storage::families::{RowOwner, RowType};
 use twin_storage::{GroupReader, RowChange};
 
-use super::cell::Cell;
+use super::cell::CellStore;
 use super::histories::HistoryWriteCache;
 use super::wills::WillRow;
 use crate::cell::events::replay::{kept_row, kind_of};
@@ -39,7 +39,7 @@ use crate::rows::encode;
 /// The owner of a cell's grains for one leadership epoch, which lasts while this node leads with an unbroken commit
 /// chain. A grain from an earlier epoch refers to that epoch's owner, so nothing that it submits is ever committed.
 pub(crate) struct CellLeadership {
-    pub(super) cell: Arc<Cell>,
+    pub(super) cell: Arc<CellStore>,
     pub(super) lead: LeaderHandle,
     /// Identifies this leader's monotonic clock in rows that store times.
     pub(super) clock: OwnerClock,

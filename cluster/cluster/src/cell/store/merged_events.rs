@@ -14,13 +14,13 @@ use twin_core::refusal::Refusal;
 use twin_storage::families::Family;
 use twin_storage::families::cluster::EventKind;
 
-use super::cell::Cell;
+use super::cell::CellStore;
 use crate::FIRST_CELL;
 use crate::cell::events::arrival::SiteArrival;
 use crate::cell::events::event_ring::{EventId, StoredEventCursor};
 use crate::cell::events::replay::KeptEventsBookkeeping;
 
-impl Cell {
+impl CellStore {
     /// The identifier in this cell's event ids: half of the cluster's random id, mixed with the number and lineage of a
     /// further cell. So no cell mistakes another cell's event id for its own.
     pub(crate) fn event_id_scope(&self) -> u64 {

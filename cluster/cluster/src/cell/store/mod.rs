@@ -1,4 +1,4 @@
-//! A cell's twin store, [`Cell`]: admission control, the commits of turns, version floors, histories, stored events and
+//! A cell's twin store, [`CellStore`]: admission control, the commits of turns, version floors, histories, stored events and
 //! wills.
 
 mod admission;
@@ -13,9 +13,9 @@ mod transactions;
 mod wills;
 
 pub(crate) use admission::AdmissionControl;
-pub(crate) use cell::Cell;
+pub(crate) use cell::CellStore;
 pub(crate) use slots::HomeSlotRow;
 #[cfg(test)]
 pub(crate) use slots::VersionFloors;
 pub use wills::WillPage;
-pub(crate) use wills::left_by_other_cell;
+pub(crate) use wills::will_row_for_move;

@@ -16,12 +16,12 @@ use twin_core::grain::{ReplyHandle, TransactionResult, transact};
 use twin_core::ids::TwinId;
 use twin_core::refusal::Refusal;
 
-use super::cell::Cell;
+use super::cell::CellStore;
 use super::leadership::CellLeadership;
 use crate::cell::grains::BatchContext;
 use crate::limits::{GRAIN_LOOK_INTERVAL, RETRY_BUSY_MS, TRANSACTION_LOADS_MAX, TRANSACTION_TRIES_MAX};
 
-impl Cell {
+impl CellStore {
     /// Runs commands on distinct twins atomically. `read` is a command that loads a twin and changes nothing.
     pub(crate) async fn transact(
         &self,

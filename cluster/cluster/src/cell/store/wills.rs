@@ -8,7 +8,7 @@ use twin_core::will::Will;
 use twin_storage::families::Family;
 use twin_storage::families::cluster::{self as cluster_family, ClusterRowKind};
 
-use super::cell::Cell;
+use super::cell::CellStore;
 use crate::limits::WILLS_PAGE;
 use crate::refusals::unreadable;
 use crate::rows::{decode, encode};
@@ -34,12 +34,12 @@ pub struct WillPage {
 
 /// Converts a will's row for a move to another cell. Its term becomes 0, so that any leader there treats it as left
 /// over.
-pub(crate) fn left_by_other_cell(row: &Bytes) -> Result<Bytes, Refusal> {
+pub(crate) fn will_row_for_move(row: &Bytes) -> Result<Bytes, Refusal> {
     let row: WillRow = decode("will", row).map_err(|error| unreadable("an MQTT will message", error))?;
     Ok(encode(&WillRow { term: 0, ..row }))
 }
 
-impl Cell {
+impl CellStore {
     /// A device's stored will.
     pub(crate) fn will(&self, device: &TwinId) -> Result<Option<WillRow>, Refusal> {
         let row = self.reader().get(Family::Cluster, &cluster_family::will(device));

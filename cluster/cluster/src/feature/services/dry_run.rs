@@ -54,7 +54,7 @@ impl DryRun<'_> {
             now: self.0.clock().wall(),
             floor: Floor::new(0),
             observed: false,
-            gateway_away: false,
+            holder_is_offline: false,
             open_changes: OpenChanges::NONE,
         }
     }

@@ -14,7 +14,7 @@ use crate::FIRST_CELL;
 use crate::feature::Feature;
 use crate::feature::FeatureContext;
 use crate::feature::requests::{answer_to_completion, envelope};
-use crate::limits::QUESTION_TIMEOUT;
+use crate::limits::PEER_REQUEST_TIMEOUT;
 use crate::node::membership::is_majority;
 
 /// The cluster's nodes.
@@ -53,7 +53,7 @@ impl Nodes<'_> {
             return first.committed_before().await;
         }
         let raft = first.raft()?;
-        let caught_up = timeout(QUESTION_TIMEOUT, first.route.catch_up(&raft)).await;
+        let caught_up = timeout(PEER_REQUEST_TIMEOUT, first.route.catch_up(&raft)).await;
         caught_up.ok().and_then(Result::ok).ok_or_else(owner_changed)
     }
 

@@ -6,7 +6,7 @@ use twin_core::refusal::Refusal;
 use twin_storage::RowChange;
 
 use crate::feature::FeatureContext;
-use crate::registry::directory::{ClusterRow, Directory};
+use crate::registry::directory::{CellDirectory, ClusterRow};
 
 /// The registry's range of open changes of many twins.
 #[derive(Clone, Copy)]
@@ -26,7 +26,7 @@ impl OpenChangeRange<'_> {
         mut rows: Vec<RowChange>,
     ) -> Result<(), Refusal> {
         let writing = self.0.cell.directory.writing_under(lead).await?;
-        rows.push(Directory::cluster_change(&ClusterRow { open_changes, ..self.0.cell.directory.cluster()? }));
+        rows.push(CellDirectory::cluster_change(&ClusterRow { open_changes, ..self.0.cell.directory.cluster()? }));
         writing.commit(rows).await
     }
 }

@@ -12,7 +12,7 @@ use super::changes::NodeChangeError;
 use super::invitations::hash;
 use super::joining::{JoinRequest, RenewedIdentity};
 use crate::limits::NODES_MAX;
-use crate::registry::directory::{Directory, NodeRow, NodeTable};
+use crate::registry::directory::{CellDirectory, NodeRow, NodeTable};
 use crate::rows::encode;
 
 /// The decision on a node that asked to join.
@@ -132,7 +132,7 @@ impl NodeTable<'_> {
             features,
         };
         let member = RowChange::put(Family::Node, node_family::key(node), encode(&row));
-        Ok((JoinDecision::New, vec![member, Directory::cluster_change(&cluster)]))
+        Ok((JoinDecision::New, vec![member, CellDirectory::cluster_change(&cluster)]))
     }
 
     /// Admits a member whose disk was rolled back as a new node, which takes over the old node's place and vote once it
@@ -170,7 +170,7 @@ impl NodeTable<'_> {
         cluster.last_node += 1;
         let row = NodeRow { replica: renewed.replica, key: renewed.key, replaces: Some(old.get()), ..row.clone() };
         changes.push(RowChange::put(Family::Node, node_family::key(NodeId::new(cluster.last_node)), encode(&row)));
-        changes.push(Directory::cluster_change(&cluster));
+        changes.push(CellDirectory::cluster_change(&cluster));
         Ok((JoinDecision::New, changes))
     }
 }

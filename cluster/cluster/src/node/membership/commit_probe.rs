@@ -8,7 +8,7 @@ use tokio::task::JoinHandle;
 use twin_core::refusal::Refusal;
 
 use crate::limits::DISK_LOOK_INTERVAL;
-use crate::registry::directory::Directory;
+use crate::registry::directory::CellDirectory;
 
 /// Repeatedly asks for confirmation that everything submitted to the committer is committed. The probe runs on the
 /// committer's runtime, so it also detects blocked threads.
@@ -31,7 +31,7 @@ impl CommitProbe {
 
     /// Returns how long commits have been stalled. Call periodically. `leads` is whether Raft considers this node the
     /// leader.
-    pub(super) async fn look(&mut self, leads: bool, directory: &Arc<Directory>, now: Duration) -> Duration {
+    pub(super) async fn look(&mut self, leads: bool, directory: &Arc<CellDirectory>, now: Duration) -> Duration {
         let passed = now.saturating_sub(std::mem::replace(&mut self.looked_at, now));
         self.unconfirmed_for =
             if leads { self.unconfirmed_for + passed.min(2 * DISK_LOOK_INTERVAL) } else { Duration::ZERO };

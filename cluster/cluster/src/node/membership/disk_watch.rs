@@ -5,7 +5,7 @@
 //! hands over to a healthier node. If there is none, it keeps leading.
 //!
 //! **Invariant:** leadership does not flap between nodes that are all unhealthy: each hands over at most once per
-//! [`LEAD_LEFT_INTERVAL`].
+//! [`STEP_DOWN_INTERVAL_MIN`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,10 +28,10 @@ use super::handover::{SuccessorRequirement, check_voters_settled};
 use super::participant::Membership;
 use super::slow_disk::LogWriteLatencies;
 use crate::limits::{
-    DISK_LOOK_INTERVAL, FURTHER_CELL_PROBE_PAUSE, LEAD_LEFT_INTERVAL, ROUND_HANGS_AFTER, ROUNDS_LOOK_INTERVAL,
-    SLOW_ROUND_MIN, STANDSTILL_AFTER, STANDSTILL_LOG_INTERVAL,
+    DISK_LOOK_INTERVAL, FURTHER_CELL_PROBE_PAUSE, ROUND_HANGS_AFTER, ROUNDS_LOOK_INTERVAL, SLOW_ROUND_MIN,
+    STANDSTILL_AFTER, STANDSTILL_LOG_INTERVAL, STEP_DOWN_INTERVAL_MIN,
 };
-use crate::registry::directory::Directory;
+use crate::registry::directory::CellDirectory;
 
 /// Why this node should not lead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -89,7 +89,7 @@ impl FreeSpaceProbe {
 }
 
 /// Returns this node's replicas of further cells.
-pub(crate) type FurtherCellReplicas = Arc<dyn Fn() -> Vec<(CellId, Raft, Arc<Directory>)> + Send + Sync>;
+pub(crate) type FurtherCellReplicas = Arc<dyn Fn() -> Vec<(CellId, Raft, Arc<CellDirectory>)> + Send + Sync>;
 
 /// The monitoring state for this node's replica of a further cell.
 #[derive(Debug)]
@@ -212,7 +212,7 @@ impl Membership {
         now: Duration,
         left_at: &mut Option<Duration>,
     ) -> bool {
-        if left_at.is_some_and(|at| now.saturating_sub(at) < LEAD_LEFT_INTERVAL) {
+        if left_at.is_some_and(|at| now.saturating_sub(at) < STEP_DOWN_INTERVAL_MIN) {
             return false;
         }
         if let Err(refusal) = check_voters_settled(raft).and_then(|()| self.successor(raft, trouble.wanted())) {

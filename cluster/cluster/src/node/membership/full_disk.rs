@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::limits::{FULL_DISK_AFTER, ROOM_AGAIN_AFTER};
+use crate::limits::{FULL_DISK_AFTER, FULL_DISK_PENALTY};
 
 /// A disk's recent fullness, in monotonic time.
 #[derive(Clone, Copy, Debug, Default)]
@@ -36,9 +36,9 @@ impl DiskState {
         self.full_since.is_some_and(|since| now.saturating_sub(since) >= FULL_DISK_AFTER)
     }
 
-    /// Whether the disk has not been full within the last `ROOM_AGAIN_AFTER`.
+    /// Whether the disk has not been full within the last `FULL_DISK_PENALTY`.
     pub(super) fn has_room(&self, now: Duration) -> bool {
-        self.last_full.is_none_or(|last| now.saturating_sub(last) >= ROOM_AGAIN_AFTER)
+        self.last_full.is_none_or(|last| now.saturating_sub(last) >= FULL_DISK_PENALTY)
     }
 }
 

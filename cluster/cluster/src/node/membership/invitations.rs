@@ -13,7 +13,7 @@ use super::changes::NodeChangeError;
 use super::participant::Membership;
 use crate::limits::{INVITATION_LIFE, INVITATIONS_MAX};
 use crate::refusals::newest;
-use crate::registry::directory::{ClusterRow, Directory, InvitationRow};
+use crate::registry::directory::{CellDirectory, ClusterRow, InvitationRow};
 
 /// The prefix of a join token.
 const PREFIX: &str = "twj.";
@@ -77,7 +77,7 @@ impl Membership {
         })?;
         let until = now.plus(INVITATION_LIFE);
         cluster.invitations.push(InvitationRow { hash: hash(&secret), until, used_by: None, replaces });
-        writing.commit(vec![Directory::cluster_change(&cluster)]).await?;
+        writing.commit(vec![CellDirectory::cluster_change(&cluster)]).await?;
         Ok((JoinToken { secret, ca }, until))
     }
 

@@ -301,8 +301,8 @@ pub(super) async fn ask(
         let addr: SocketAddr = found.ok_or_else(|| unreachable(no_address()))?;
         let endpoint = guest_endpoint(addr, tls).map_err(|error| unreachable(io::Error::other(error)))?;
         let connection = connect_peer(&endpoint, addr).await.map_err(|error| match error {
-            error if error.is_of_other_ca() => JoinError::OtherCluster { peer: peer.to_owned() },
-            error if error.is_of_standby() => JoinError::NotForNodes { peer: peer.to_owned() },
+            error if error.is_untrusted_certificate() => JoinError::OtherCluster { peer: peer.to_owned() },
+            error if error.is_standby_refusal() => JoinError::NotForNodes { peer: peer.to_owned() },
             error => unreachable(io::Error::other(error)),
         })?;
         let answer = send_request(&connection, request).await.map_err(unreachable)?;
@@ -313,7 +313,7 @@ pub(super) async fn ask(
 
 async fn send_request(connection: &Connection, request: &JoinRequest) -> io::Result<JoinAnswer> {
     let (mut send, mut recv) = connection.open_bi().await?;
-    wire::write(&mut send, &PeerStreamHeader::to_stranger(request.replica, PeerRequest::Join)).await?;
+    wire::write(&mut send, &PeerStreamHeader::to_unknown_node(request.replica, PeerRequest::Join)).await?;
     wire::write_named(&mut send, request).await?;
     send.finish().map_err(io::Error::other)?;
     let answer = wire::read(&mut recv).await?.ok_or_else(|| io::Error::from(io::ErrorKind::UnexpectedEof));

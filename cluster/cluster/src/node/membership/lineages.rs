@@ -22,7 +22,7 @@ use twin_storage::consensus::Raft;
 use super::participant::Membership;
 use crate::FIRST_CELL;
 use crate::limits::{LINEAGE_ASK_INTERVAL, VOTERS_MAX};
-use crate::registry::directory::Directory;
+use crate::registry::directory::CellDirectory;
 
 /// Why a node stops instead of taking part: its cluster has another lineage.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -115,7 +115,7 @@ impl LineageAnswers {
 
 /// Checks this node's lineage against all nodes in the registry, which are those of the old cluster if it was just
 /// recovered. Returns `true` if the result is final, and `false` if a node that did not respond must be asked again.
-pub(crate) async fn check_lineage(peers: &PeerLinks, directory: &Directory) -> Result<bool, LineageMismatch> {
+pub(crate) async fn check_lineage(peers: &PeerLinks, directory: &CellDirectory) -> Result<bool, LineageMismatch> {
     // A node that has no rows yet has no vote either.
     let Ok(cell) = directory.cell() else { return Ok(true) };
     let is_recovered = directory.is_new_lineage();

@@ -16,7 +16,7 @@ use super::lags::has_caught_up;
 use super::participant::Membership;
 use super::voters::VoterSets;
 use crate::cell::gateways::GatewaysSummary;
-use crate::limits::{AWAY_AFTER, CAUGHT_UP_ENTRIES};
+use crate::limits::{CAUGHT_UP_ENTRIES, NODE_OFFLINE_AFTER};
 
 /// A node's current state in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -154,7 +154,7 @@ pub struct ClusterView {
 /// Whether the replica has recently acknowledged a heartbeat of this leader.
 pub(crate) fn answers(metrics: &RaftMetrics, replica: ReplicaId) -> bool {
     let acked = metrics.heartbeat.as_ref().and_then(|heartbeat| heartbeat.get(&replica)).and_then(Option::as_ref);
-    acked.is_some_and(|acked| acked.elapsed() < AWAY_AFTER)
+    acked.is_some_and(|acked| acked.elapsed() < NODE_OFFLINE_AFTER)
 }
 
 impl Membership {

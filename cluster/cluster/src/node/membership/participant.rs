@@ -17,12 +17,12 @@ use super::lags::ReplicaLags;
 use super::own_node::LocalNodeInfo;
 use super::stop_reason::NodeStopReason;
 use crate::node::routing::LeaderRoute;
-use crate::registry::directory::{Directory, MemberRoster};
+use crate::registry::directory::{CellDirectory, MemberRoster};
 
 /// This node's view of the cluster's members, and its state for changing the membership.
 pub(crate) struct Membership {
     pub(crate) own: LocalNodeInfo,
-    pub(super) directory: Arc<Directory>,
+    pub(super) directory: Arc<CellDirectory>,
     pub(super) roster: Arc<MemberRoster>,
     pub(super) route: Arc<LeaderRoute>,
     pub(super) clock: Arc<dyn Clock>,
@@ -49,7 +49,7 @@ impl Membership {
     /// Creates the membership state, whose tasks run until `stop` is cancelled.
     pub(crate) fn new(
         own: LocalNodeInfo,
-        directory: Arc<Directory>,
+        directory: Arc<CellDirectory>,
         roster: Arc<MemberRoster>,
         route: Arc<LeaderRoute>,
         clock: Arc<dyn Clock>,

@@ -10,7 +10,7 @@ use twin_storage::consensus::{Raft, ReplicaId};
 use super::changes::NodeChangeError;
 use super::overview::answers;
 use super::participant::Membership;
-use crate::limits::AWAY_AFTER;
+use crate::limits::NODE_OFFLINE_AFTER;
 
 impl Membership {
     /// Fails unless the node with this name and replica id is lost, as far as the leader can tell.
@@ -24,7 +24,7 @@ impl Membership {
             )));
         }
         let time = self.directory.time()?;
-        if time.now.saturating_sub(time.begun) < AWAY_AFTER {
+        if time.now.saturating_sub(time.begun) < NODE_OFFLINE_AFTER {
             let message = format!("the leader changed recently, and cannot tell yet whether node {name} is offline");
             return Err(Refusal::Unavailable { message, retry_after_ms: 1000 }.into());
         }

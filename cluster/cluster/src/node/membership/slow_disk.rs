@@ -11,10 +11,10 @@ use std::iter::repeat_n;
 use std::time::Duration;
 
 use crate::limits::{
-    QUICK_AGAIN_AFTER, ROUNDS_LOOK_INTERVAL, ROUNDS_LOOKS_MIN, ROUNDS_WINDOW, SLOW_ROUND_MIN, SLOWER_TIMES,
+    ROUNDS_LOOK_INTERVAL, ROUNDS_SAMPLES_MIN, ROUNDS_WINDOW, SLOW_DISK_PENALTY, SLOW_ROUND_MIN, SLOWER_TIMES,
 };
 
-/// A long write counts as one sample for each interval that it lasted, up to `ROUNDS_LOOKS_MIN` divided by this number.
+/// A long write counts as one sample for each interval that it lasted, up to `ROUNDS_SAMPLES_MIN` divided by this number.
 const LONG_ROUND_PART: usize = 3;
 
 /// Whether a disk with the typical write latency `own` is too slow to lead, compared with another node's latency
@@ -43,12 +43,12 @@ impl LogWriteLatencies {
         let new = u32::try_from(rounds.saturating_sub(self.rounds)).unwrap_or(u32::MAX);
         if let Some(round) = took.saturating_sub(self.took).checked_div(new) {
             let lasted = 1 + (round.as_millis() / ROUNDS_LOOK_INTERVAL.as_millis()) as usize;
-            self.looks.extend(repeat_n((now, round), lasted.min(ROUNDS_LOOKS_MIN / LONG_ROUND_PART)));
+            self.looks.extend(repeat_n((now, round), lasted.min(ROUNDS_SAMPLES_MIN / LONG_ROUND_PART)));
             (self.rounds, self.took) = (rounds, took);
         }
         self.looks.retain(|(at, _)| now.saturating_sub(*at) < ROUNDS_WINDOW);
         self.usual = self.median();
-        let is_over = |at| now.saturating_sub(at) >= QUICK_AGAIN_AFTER;
+        let is_over = |at| now.saturating_sub(at) >= SLOW_DISK_PENALTY;
         if let Some(usual) = self.usual
             && self.slowest.is_none_or(|(at, slowest)| usual >= slowest || is_over(at))
         {
@@ -59,7 +59,7 @@ impl LogWriteLatencies {
     fn median(&self) -> Option<Duration> {
         let mut rounds: Vec<Duration> = self.looks.iter().map(|(_, round)| *round).collect();
         rounds.sort_unstable();
-        rounds.get(rounds.len() / 2).copied().filter(|_| rounds.len() >= ROUNDS_LOOKS_MIN)
+        rounds.get(rounds.len() / 2).copied().filter(|_| rounds.len() >= ROUNDS_SAMPLES_MIN)
     }
 
     /// The current median write latency; `None` if there are too few samples.
@@ -159,6 +159,6 @@ mod tests {
             second.pass(1, 8, SLOW);
             kept += 1;
         }
-        assert!(kept >= QUICK_AGAIN_AFTER.as_secs(), "{kept} s");
+        assert!(kept >= SLOW_DISK_PENALTY.as_secs(), "{kept} s");
     }
 }

@@ -63,7 +63,7 @@ impl Membership {
             && !before.peer.is_empty()
             && before.peer != me.peer
             && before.key == me.key
-            && matches!(peers.is_doubled_at(&before.peer, me.key).await, Ok(true))
+            && matches!(peers.is_cloned_at(&before.peer, me.key).await, Ok(true))
         {
             return Some(before.peer);
         }

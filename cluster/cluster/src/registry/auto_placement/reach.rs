@@ -14,7 +14,7 @@ use twin_core::refusal::Refusal;
 
 use super::measurements::AutoPlacement;
 use crate::cell::CellHandle;
-use crate::limits::{CELL_HEALTH_TIMEOUT, VOTER_LOOKS};
+use crate::limits::{CELL_HEALTH_TIMEOUT, VOTER_ROUND_TRIP_SAMPLES};
 use crate::node::MemberRequest;
 use crate::node::membership::overview::answers;
 use crate::registry::directory::gateway_address;
@@ -43,7 +43,7 @@ impl AutoPlacement {
             Some(nearest) => looks.push_front(nearest),
             None => looks.clear(),
         }
-        looks.truncate(VOTER_LOOKS);
+        looks.truncate(VOTER_ROUND_TRIP_SAMPLES);
     }
 
     /// Returns the leader information of a cell that this node leads.

@@ -148,7 +148,7 @@ impl AutoPlacement {
     }
 
     /// Records a gateway's answer to a survey. Ignores an answer that is not awaited from that gateway.
-    pub(crate) fn take_survey(&self, gateway: &GatewayId, answer: &SurveyAnswer) {
+    pub(crate) fn record_survey_answer(&self, gateway: &GatewayId, answer: &SurveyAnswer) {
         let mut sites = self.cell.nearness.sites.lock();
         let Some(surveys) = sites.get_mut(&gateway.site) else { return };
         let is_awaited =

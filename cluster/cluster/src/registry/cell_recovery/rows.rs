@@ -24,13 +24,13 @@ use crate::limits::{MOVE_PART_BYTES, MOVE_PART_ROWS};
 use crate::node::stored::recovery::{LineageRecovery, RecoveryError};
 use crate::node::stored::stored_copy::{OfflineCellCopy, OwnerId};
 use crate::refusals::unreadable;
-use crate::registry::directory::{Directory, SiteRow};
+use crate::registry::directory::{CellDirectory, SiteRow};
 use crate::rows::encode;
 
 /// A node's surviving replica of a lost cell.
 pub(super) struct SurvivingCopy {
     pub(super) copy: OfflineCellCopy,
-    pub(super) registry: Arc<Directory>,
+    pub(super) registry: Arc<CellDirectory>,
     pub(super) features: Features,
     /// The registry's rows of the cell's sites.
     pub(super) placed: BTreeMap<SiteId, SiteRow>,

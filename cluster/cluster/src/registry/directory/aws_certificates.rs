@@ -112,7 +112,7 @@ impl AwsClients<'_> {
 
     /// Whether a client may access this thing. A certificate for all things of its site may also access a thing that
     /// does not exist, or is disabled.
-    pub(crate) fn may_touch(self, sha256: &[u8; 32], thing: &TwinId) -> Result<bool, Refusal> {
+    pub(crate) fn may_access_thing(self, sha256: &[u8; 32], thing: &TwinId) -> Result<bool, Refusal> {
         let Some(row) = self.aws_certificate(sha256)? else { return Ok(false) };
         let home = self.directory.home(thing)?;
         if row.all_things {
@@ -142,8 +142,8 @@ impl AwsClients<'_> {
         Ok(only)
     }
 
-    /// Runs the certificate checks of [`Self::let_touch`] in advance, before the thing is registered.
-    pub(crate) fn check_touch(self, site: &SiteId, sha256: &[u8; 32], thing: &TwinId) -> Result<(), Refusal> {
+    /// Runs the certificate checks of [`Self::grant_thing_access`] in advance, before the thing is registered.
+    pub(crate) fn check_thing_access(self, site: &SiteId, sha256: &[u8; 32], thing: &TwinId) -> Result<(), Refusal> {
         let Some(row) = self.aws_certificate(sha256)? else { return Ok(()) };
         check_site(&row, site)?;
         if row.all_things { Ok(()) } else { self.others(row.things, thing).map(drop) }
@@ -168,7 +168,7 @@ impl AwsClients<'_> {
     }
 
     /// Grants a certificate access to a thing, or to all things of a site. Idempotent.
-    pub(crate) async fn let_touch(
+    pub(crate) async fn grant_thing_access(
         self,
         site: &SiteId,
         sha256: &[u8; 32],

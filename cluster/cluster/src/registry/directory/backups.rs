@@ -4,7 +4,7 @@ use twin_core::numbers::WallTime;
 use twin_core::record;
 use twin_core::refusal::Refusal;
 
-use super::directory::Directory;
+use super::directory::CellDirectory;
 use crate::RegistryHandle;
 
 record! {
@@ -64,6 +64,6 @@ impl RegistryHandle {
         let writing = self.node.registry.writing().await?;
         let mut cluster = self.node.registry.cluster()?;
         cluster.backups.last_backup_at = Some(at);
-        writing.commit(vec![Directory::cluster_change(&cluster)]).await
+        writing.commit(vec![CellDirectory::cluster_change(&cluster)]).await
     }
 }

@@ -11,7 +11,7 @@ use twin_storage::RowChange;
 use twin_storage::consensus::ReplicaId;
 use twin_storage::families::{Family, cell as cell_family, site as site_family};
 
-use super::directory::Directory;
+use super::directory::CellDirectory;
 use super::rows::{CellRow, ClusterRow, RecoveryRow, SiteRow};
 use crate::limits::{MOVE_PART_ROWS, RETRY_RECOVERY_MS};
 use crate::refusals::newest;
@@ -36,7 +36,7 @@ impl SiteRow {
     }
 }
 
-impl Directory {
+impl CellDirectory {
     /// Returns a retryable refusal while the cell is being recovered.
     pub(crate) fn check_not_recovering(&self, cell: CellId) -> Result<(), Refusal> {
         let row = self.cell_row(cell)?.filter(|row| row.recovery.is_some() || row.follows.is_some());

@@ -14,7 +14,7 @@ use twin_storage::RowChange;
 use twin_storage::families::{Family, cell as cell_family};
 
 use super::cells::FIRST_CELL_NAME;
-use super::directory::Directory;
+use super::directory::CellDirectory;
 use super::rows::{CellRow, ClusterRow};
 use crate::FIRST_CELL;
 use crate::limits::CELL_SITES_SHOWN_MAX;
@@ -42,7 +42,7 @@ pub enum CellChangeError {
     Refused(#[from] Refusal),
 }
 
-impl Directory {
+impl CellDirectory {
     /// Removes a further cell that has no sites.
     pub(crate) async fn remove_cell(&self, name: &str) -> Result<(), CellChangeError> {
         let writing = self.writing().await?;

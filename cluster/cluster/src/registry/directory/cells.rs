@@ -14,7 +14,7 @@ use twin_storage::consensus::ReplicaId;
 use twin_storage::families::{Family, cell as cell_family, cluster as cluster_family, site as site_family};
 use twin_storage::{ClusterFeature, RowChange};
 
-use super::directory::{Directory, unreadable};
+use super::directory::{CellDirectory, unreadable};
 use super::rows::{CellRow, ClusterRow, SiteRow};
 use super::sites::EnrolmentPolicy;
 use crate::FIRST_CELL;
@@ -44,7 +44,7 @@ pub(crate) fn in_another_cell(what: impl std::fmt::Display) -> Refusal {
     Refusal::Unavailable { message, retry_after_ms: RETRY_CELL_MS }
 }
 
-impl Directory {
+impl CellDirectory {
     /// All cells, by number.
     pub(crate) fn cells(&self) -> Result<Vec<CellRow>, Refusal> {
         let scan = self.reader().scan(Family::Cell, &[], None, CELLS_MAX).map_err(unreadable)?;
@@ -62,14 +62,14 @@ impl Directory {
         self.get(Family::Cell, &cell_family::key(cell), "cell")
     }
 
-    /// Whether the cluster has or ever had further cells, as of the last [`Self::look_for_cells`]. A leader refreshes
+    /// Whether the cluster has or ever had further cells, as of the last [`Self::refresh_has_further_cells`]. A leader refreshes
     /// this before it serves.
     pub(crate) fn has_further_cells(&self) -> bool {
         self.has_further_cells.load(Ordering::Acquire)
     }
 
     /// Refreshes `has_further_cells`. It stays true after all further cells are removed, because claims outlive them.
-    pub(crate) fn look_for_cells(&self) {
+    pub(crate) fn refresh_has_further_cells(&self) {
         if !self.has_further_cells() && self.last_cell().is_ok_and(|last| last != FIRST_CELL) {
             self.has_further_cells.store(true, Ordering::Release);
         }
@@ -87,7 +87,7 @@ impl Directory {
         let row = CellRow { within, ..newest(&writing, self.new_cell(name, voters)).await? };
         let cluster = ClusterRow { last_cell: row.cell.get(), ..self.cluster()? };
         writing.commit(vec![Self::cell_change(&row), Self::cluster_change(&cluster)]).await?;
-        self.look_for_cells();
+        self.refresh_has_further_cells();
         Ok(row)
     }
 

@@ -24,7 +24,7 @@ use twin_core::rows::{HomeRow, RowKind, decode as decode_twin};
 use twin_storage::RowChange;
 use twin_storage::families::{Family, cluster as cluster_family, home};
 
-use super::directory::{Directory, unreadable};
+use super::directory::{CellDirectory, unreadable};
 use crate::limits::CERTIFICATES_PER_ENTRY;
 use crate::rows::{decode, encode};
 
@@ -105,7 +105,7 @@ impl DeviceCertificateRow {
     }
 }
 
-impl Directory {
+impl CellDirectory {
     /// A twin's site and incarnation, as committed and applied here.
     pub(crate) fn home(&self, twin: &TwinId) -> Result<Option<HomeRow>, Refusal> {
         let row = self.reader().get(Family::Home, &home::key(twin)).map_err(unreadable)?;

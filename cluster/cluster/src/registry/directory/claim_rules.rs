@@ -75,7 +75,11 @@ pub(crate) fn check_may_ask(cell: CellId, site: &SiteId, placed: Option<&SiteRow
 
 /// Finds the cell that must free an id for `site`; `None` if the site already holds the id. `before` is the id's
 /// current claim, and `holder` is the row of that claim's site.
-pub(crate) fn who_frees(site: &SiteId, before: Option<&ClaimRow>, holder: Option<&SiteRow>) -> Option<FreeingCell> {
+pub(crate) fn cell_that_must_free(
+    site: &SiteId,
+    before: Option<&ClaimRow>,
+    holder: Option<&SiteRow>,
+) -> Option<FreeingCell> {
     let void_up_to = before.map(|claim| claim.number);
     match before.zip(holder).filter(|(claim, row)| !is_of_earlier_site(claim, row)) {
         Some((claim, _)) if claim.site == *site => None,

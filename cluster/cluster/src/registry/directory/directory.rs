@@ -1,4 +1,4 @@
-//! Access to one cell's metadata rows. The first cell's `Directory` is the registry.
+//! Access to one cell's metadata rows. The first cell's `CellDirectory` is the registry.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -37,7 +37,7 @@ use crate::rows::{decode, encode};
 
 /// Reads and commits one cell's metadata, such as its sites. In the first cell it also holds the registry's nodes,
 /// cells and tokens.
-pub(crate) struct Directory {
+pub(crate) struct CellDirectory {
     /// The cell that this directory belongs to.
     pub(super) id: CellId,
     /// In a further cell, the local registry, which says which sites belong here. `None` in the first cell.
@@ -64,7 +64,7 @@ pub(crate) struct Directory {
     pub(super) token_counts: CachedTokenCounts,
 }
 
-impl Directory {
+impl CellDirectory {
     /// Creates the first cell's directory, without a leader yet.
     pub(crate) fn new(reader: GroupReader, clock: Arc<dyn Clock>) -> Arc<Self> {
         Self::of_cell(FIRST_CELL, reader, clock, None)
@@ -283,7 +283,7 @@ impl Directory {
     /// Marks a site as being deleted. This cannot be undone.
     pub(crate) async fn mark_deleting(&self, lead: &LeaderHandle, site: &SiteId) -> Result<(), Refusal> {
         let writing = self.writing_under(lead).await?;
-        self.check_stays(site)?;
+        self.check_not_moving(site)?;
         let row = SiteRow { deleting: true, ..newest(&writing, self.open_site(site)).await? };
         writing.commit(vec![RowChange::put(Family::Site, site_family::key(site), encode(&row))]).await
     }
@@ -297,7 +297,7 @@ impl Directory {
         let writing = self.writing_under(lead).await?;
         let Some(row) = self.placed(site)? else { return writing.confirm().await };
         self.sealed.check(site)?;
-        self.check_stays(site)?;
+        self.check_not_moving(site)?;
         let cluster = self.cluster()?;
         let cluster = ClusterRow { site_epoch_floor: cluster.site_epoch_floor.max(row.epoch), ..cluster };
         let counted = self.site_count.take(lead);
@@ -405,10 +405,10 @@ pub(crate) fn unreadable(error: impl std::fmt::Display) -> Refusal {
     Refusal::Unavailable { message: format!("failed to read cluster metadata: {error}"), retry_after_ms: 10_000 }
 }
 
-impl LeadershipHooks for Directory {
+impl LeadershipHooks for CellDirectory {
     fn begin(&self, lead: LeaderHandle) {
         self.cache_lineage();
-        self.look_for_cells();
+        self.refresh_has_further_cells();
         *self.begun.write() = self.clock.monotonic();
         *self.lead.write() = Some(lead);
         self.ready.send_replace(true);

@@ -6,14 +6,14 @@ use twin_core::refusal::Refusal;
 use twin_storage::RowChange;
 use twin_storage::families::{Family, cluster as cluster_family};
 
-use super::directory::Directory;
+use super::directory::CellDirectory;
 use super::moves::{MoveRow, PlacedBy};
 use super::rows::ClusterRow;
 use super::site_moves::move_change;
 use crate::refusals::newest;
 use crate::rows::encode;
 
-impl Directory {
+impl CellDirectory {
     /// Begins to move a site `from` its cell `to` another, or marks it as settled if both are the same. `seen` is the
     /// move row on which the decision was based. Returns `false`, and changes nothing, if that row has changed, or if
     /// either cell is busy with a move.

@@ -10,7 +10,7 @@ use twin_storage::consensus::{NodeId, ReplicaId};
 use twin_storage::families::{Family, cell as cell_family, cluster as cluster_family, node as node_family};
 use twin_storage::{FORMAT_CELLS, FORMAT_READ, FORMAT_VERSION, RowChange, Storage};
 
-use super::directory::Directory;
+use super::directory::CellDirectory;
 use super::directory::unreadable;
 use super::rows::{CellRow, ClusterRow, NodeRow};
 use super::views::NodeTable;
@@ -129,7 +129,7 @@ impl NodeTable<'_> {
             if let Some(restore) = cluster.backups.restores.last_mut().filter(|restore| restore.lineage == lineage) {
                 restore.at = restore.at.max(now);
             }
-            changes.push(Directory::cluster_change(&cluster));
+            changes.push(CellDirectory::cluster_change(&cluster));
         }
         let own = nodes
             .iter()
@@ -208,7 +208,7 @@ fn is_founder_among(nodes: &[NodeRow], key: &[u8; 32]) -> bool {
 
 /// Whether a stopped node's storage belongs to a cluster that the node with this key did not found: the node joined it,
 /// or is not a member. `false` for a restored or recovered storage, which any node may start.
-pub fn is_of_member(storage: &Storage, key: &[u8; 32]) -> bool {
+pub fn is_storage_of_non_founder(storage: &Storage, key: &[u8; 32]) -> bool {
     let Ok(reader) = storage.reader().group(FIRST_CELL) else { return false };
     let cluster = reader.get(Family::Cluster, &cluster_family::key()).ok().flatten();
     let cell = reader.get(Family::Cell, &cell_family::key(FIRST_CELL)).ok().flatten();

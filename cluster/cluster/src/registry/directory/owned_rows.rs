@@ -7,7 +7,7 @@ use twin_core::refusal::Refusal;
 use twin_storage::families::{RowOwner, RowType, SiteLocator, site_twin};
 use twin_storage::{GroupReader, RowChange};
 
-use super::directory::{Directory, unreadable};
+use super::directory::{CellDirectory, unreadable};
 use crate::rows::{RowError, decode};
 use crate::run_blocking;
 
@@ -67,7 +67,7 @@ pub(crate) struct SiteRowsPage {
     pub(crate) next: Option<Bytes>,
 }
 
-impl Directory {
+impl CellDirectory {
     /// Reads a page of a site's rows of one of the [`site_row_types`], scanning at most `limit` rows. Returns a
     /// device's rows only if the device has no twin. Blocks.
     pub(crate) fn site_rows(

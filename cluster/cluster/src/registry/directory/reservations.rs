@@ -10,11 +10,11 @@ use twin_core::refusal::Refusal;
 use twin_storage::families::{Family, cluster as cluster_family, gateway, site_device};
 
 use super::certificates::DeviceCertificateRow;
-use super::directory::{Directory, unreadable};
+use super::directory::{CellDirectory, unreadable};
 
 pub(crate) use twin_core::ids::MQTT_GATEWAY;
 
-impl Directory {
+impl CellDirectory {
     /// A device's credentials row. `latest` is the grain's most recent registration, which takes precedence because it
     /// may not be applied yet.
     pub(crate) fn credential_row(

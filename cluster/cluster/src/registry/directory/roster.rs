@@ -9,7 +9,7 @@ use twin_consensus::peers::wire::ClusterIncarnation;
 use twin_consensus::peers::{ClusterMember, MemberLookup};
 use twin_storage::consensus::ReplicaId;
 
-use super::directory::Directory;
+use super::directory::CellDirectory;
 
 /// The cluster's state as a new node learns it when it joins, before it has any rows. Stored in the node's data
 /// directory.
@@ -29,7 +29,7 @@ pub struct JoinedCluster {
 /// older, from when the founder was alone, and had no key or peer address. With only those rows, it would refuse the
 /// leader that sends the newer ones. The same applies to a member that was offline while the current leader joined.
 pub(crate) struct MemberRoster {
-    directory: Arc<Directory>,
+    directory: Arc<CellDirectory>,
     /// The active node's last response to this node's join request or announcement.
     told: RwLock<Option<JoinedCluster>>,
     /// Members that were seen at another address than their rows have, by key.
@@ -44,7 +44,7 @@ struct AddressChange {
 }
 
 impl MemberRoster {
-    pub(crate) fn new(directory: Arc<Directory>, joined: Option<JoinedCluster>) -> Self {
+    pub(crate) fn new(directory: Arc<CellDirectory>, joined: Option<JoinedCluster>) -> Self {
         Self { directory, told: RwLock::new(joined), moved: RwLock::default() }
     }
 

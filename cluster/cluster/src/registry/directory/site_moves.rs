@@ -12,7 +12,7 @@ use twin_storage::families::{Family, cluster as cluster_family, site as site_fam
 
 use super::cells::{FIRST_CELL_NAME, in_another_cell};
 use super::claim_rules;
-use super::directory::{Directory, unreadable};
+use super::directory::{CellDirectory, unreadable};
 use super::moves::{MarkRow, MoveRow, MoveStep, PlacedBy, SiteMoveMark};
 use super::rows::{ClusterRow, SiteRow};
 use super::sealed_sites::{moves, without_site_name};
@@ -30,7 +30,7 @@ pub(crate) enum MoveRequestOutcome {
     UnderWay,
 }
 
-impl Directory {
+impl CellDirectory {
     /// The local registry, which is `self` in the first cell.
     pub(crate) fn registry(&self) -> &Self {
         self.registry.as_deref().unwrap_or(self)
@@ -73,7 +73,7 @@ impl Directory {
     }
 
     /// Loads the sealed sites from their marks. A new leader must call this before it serves requests.
-    pub(crate) fn learn_sealed(&self) -> Result<(), Refusal> {
+    pub(crate) fn load_sealed_sites(&self) -> Result<(), Refusal> {
         let mut sealed = HashSet::new();
         self.each_in_cluster(&cluster_family::site_marks(), |about, value| {
             let row: MarkRow = decode("mark", value).map_err(unreadable)?;
@@ -192,7 +192,7 @@ impl Directory {
 }
 
 /// Operations on moves that the registry's leader carries out.
-impl Directory {
+impl CellDirectory {
     /// Begins to move a site to a cell. If the site is already there, only records the reason and who placed it. If it
     /// is being copied away from that cell, cancels that move.
     ///
@@ -261,7 +261,7 @@ impl Directory {
 
     /// Returns a retryable refusal while the site is moving. Checks only in the registry, and must be called under its
     /// write lock.
-    pub(crate) fn check_stays(&self, site: &SiteId) -> Result<(), Refusal> {
+    pub(crate) fn check_not_moving(&self, site: &SiteId) -> Result<(), Refusal> {
         let is_registry = self.registry.is_none() && self.has_further_cells();
         if is_registry && self.latest_move(site)?.is_some_and(|row| row.is_under_way()) {
             return Err(moves(site));
@@ -329,7 +329,7 @@ impl Directory {
 }
 
 /// Operations of the cells between which a site moves.
-impl Directory {
+impl CellDirectory {
     /// Opens a site that has arrived from another cell, by committing the last of its rows. `gone` deletes the staged
     /// part that held those rows.
     pub(crate) async fn open_moved(

@@ -9,7 +9,7 @@ use twin_core::numbers::CellId;
 use twin_core::refusal::Refusal;
 use twin_storage::families::{Family, site as site_family};
 
-use super::directory::{Directory, unreadable};
+use super::directory::{CellDirectory, unreadable};
 use super::rows::SiteRow;
 use crate::limits::SITES_MAX;
 use crate::rows::decode;
@@ -47,7 +47,7 @@ impl SiteCount {
     }
 }
 
-impl Directory {
+impl CellDirectory {
     /// Returns at most `limit` sites after `after`, as applied locally.
     pub(crate) fn site_page(&self, after: Option<&SiteId>, limit: usize) -> Result<SiteRowPage, Refusal> {
         let after = after.map(site_family::key);

@@ -8,7 +8,7 @@ use twin_storage::RowChange;
 use twin_storage::families::{Family, site as site_family};
 use twin_transports::frames::uplink::Uplink;
 
-use super::Directory;
+use super::CellDirectory;
 use super::rows::SiteRow;
 use crate::rows::encode;
 
@@ -52,7 +52,7 @@ impl UplinkRow {
     }
 }
 
-impl Directory {
+impl CellDirectory {
     /// Passes the uplink to `holder`, if its epoch still equals `epoch`. Returns `false` otherwise.
     pub(crate) async fn pass_uplink(
         &self,

@@ -1,26 +1,26 @@
 //! Borrowed views of the directory, each for one group of rows.
 
-use super::directory::Directory;
+use super::directory::CellDirectory;
 
 /// The certificates and persistent sessions of a cell's AWS clients.
 #[derive(Clone, Copy)]
 pub(crate) struct AwsClients<'a> {
-    pub(super) directory: &'a Directory,
+    pub(super) directory: &'a CellDirectory,
 }
 
 /// The registry's tokens and policies.
 #[derive(Clone, Copy)]
 pub(crate) struct TokenStore<'a> {
-    pub(super) directory: &'a Directory,
+    pub(super) directory: &'a CellDirectory,
 }
 
 /// The registry's nodes, and the features that they support and use.
 #[derive(Clone, Copy)]
 pub(crate) struct NodeTable<'a> {
-    pub(crate) directory: &'a Directory,
+    pub(crate) directory: &'a CellDirectory,
 }
 
-impl Directory {
+impl CellDirectory {
     /// The AWS clients of this cell.
     pub(crate) fn aws_clients(&self) -> AwsClients<'_> {
         AwsClients { directory: self }

@@ -15,7 +15,7 @@ use super::tasks::{MoveTask, MoveTaskOutcome};
 use crate::FIRST_CELL;
 use crate::cell::CellHandle;
 use crate::feature::{Driver, async_trait, supervise};
-use crate::limits::{MOVE_PART_ROWS, MOVE_PATIENCE, MOVE_RETRY_PAUSE};
+use crate::limits::{MOVE_PART_ROWS, MOVE_RETRY_PAUSE, MOVE_STALL_TIMEOUT};
 use crate::registry::directory::moves::{MoveRow, MoveStep};
 use crate::registry::directory::{ClaimRow, claim_rules};
 use crate::run_blocking;
@@ -99,7 +99,7 @@ impl Driver for MoveDriver {
                 (drive.progressed_at, refused_before) = (Instant::now(), false);
                 continue;
             };
-            let is_hopeless = refusal.retry_after().is_none() || drive.progressed_at.elapsed() >= MOVE_PATIENCE;
+            let is_hopeless = refusal.retry_after().is_none() || drive.progressed_at.elapsed() >= MOVE_STALL_TIMEOUT;
             if !std::mem::replace(&mut refused_before, true) {
                 tracing::info!(%site, number = row.number, step = ?row.step, %refusal, "the move of a site to another cell (Raft group) is stalled");
             }
@@ -134,7 +134,7 @@ impl MoveDriver {
             drive.permit = Some((row.number, permit));
         }
         let sealed =
-            timeout(MOVE_PATIENCE, self.cell.site_moves().run_task_in(row.from, site, row.number, MoveTask::Seal))
+            timeout(MOVE_STALL_TIMEOUT, self.cell.site_moves().run_task_in(row.from, site, row.number, MoveTask::Seal))
                 .await;
         let MoveTaskOutcome::Sealed(epoch) = sealed.unwrap_or_else(|_| Err(owner_changed()))? else {
             return Err(owner_changed());

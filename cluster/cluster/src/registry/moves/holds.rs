@@ -16,7 +16,7 @@ use twin_consensus::boxed_future;
 use twin_core::refusal::Refusal;
 
 use crate::FIRST_CELL;
-use crate::limits::{MOVE_PATIENCE, REGISTRY_LOOK_INTERVAL, RETRY_SLOW_MOVE_MS, SITE_HOLD_LIFE};
+use crate::limits::{MOVE_STALL_TIMEOUT, REGISTRY_LOOK_INTERVAL, RETRY_SLOW_MOVE_MS, SITE_HOLD_LIFE};
 use crate::node::{MemberRequest, leading_bytes, random_bytes};
 use crate::registry::RegistryHandle;
 
@@ -110,14 +110,14 @@ impl RegistryHandle {
     /// Pauses new moves, and waits for those in progress. The local registry then knows every site's cell.
     ///
     /// # Errors
-    /// [`Refusal::Busy`]: a site stays between two cells for [`MOVE_PATIENCE`].
+    /// [`Refusal::Busy`]: a site stays between two cells for [`MOVE_STALL_TIMEOUT`].
     #[boxed_future]
     pub async fn hold_sites(&self) -> Result<SiteHold, Refusal> {
         let id = u64::from_be_bytes(leading_bytes(&random_bytes(&*self.node.options.random)));
         let released = self.node.stop.child_token();
         self.node.tasks.spawn(self.clone().renew_hold(id, released.clone()));
         let renewal = released.drop_guard();
-        let deadline = Instant::now() + MOVE_PATIENCE;
+        let deadline = Instant::now() + MOVE_STALL_TIMEOUT;
         loop {
             let is_late = Instant::now() >= deadline;
             let has_no_moves = match self.set_hold(id, true).await {

@@ -18,12 +18,12 @@ use twin_storage::{ClusterFeature, RowChange};
 use super::tasks::{MoveTask, MoveTaskOutcome, SiteCopyCursor, SiteMoves, SiteRowsPart, outdated};
 use crate::cell::events::EventId;
 use crate::cell::store::HomeSlotRow;
-use crate::limits::{MOVE_COPY_TURN, MOVE_PART_ROWS, MOVE_RETRY_PAUSE, MOVE_SPREAD_PATIENCE};
+use crate::limits::{MOVE_PART_ROWS, MOVE_PROGRESS_INTERVAL, MOVE_REPLICATION_TIMEOUT, MOVE_RETRY_PAUSE};
 use crate::node::MemberRequest;
 use crate::node::membership::overview::answers;
 use crate::refusals::unreadable;
 use crate::registry::directory::moves::{MarkRow, MoveStep, SiteMoveMark};
-use crate::registry::directory::{Directory, twins_of_rows};
+use crate::registry::directory::{CellDirectory, twins_of_rows};
 use crate::rows::{decode, encode};
 
 impl SiteMoves {
@@ -35,7 +35,7 @@ impl SiteMoves {
         let has_site = directory.placed(site)?.is_some_and(|row| row.cell == self.cell.id);
         if let Some(mark) = MarkRow::begin_copying(directory.mark(site)?, number, has_site).map_err(outdated(site))? {
             self.drop_parts(&lead, site).await?;
-            lead.commit_rows(vec![Directory::mark_change(site, &mark)]).await?;
+            lead.commit_rows(vec![CellDirectory::mark_change(site, &mark)]).await?;
         }
         Ok(lead)
     }
@@ -55,7 +55,7 @@ impl SiteMoves {
             let after = part.next.clone();
             count += 1;
             let ahead = async {
-                if after.is_none() || begun.elapsed() > MOVE_COPY_TURN {
+                if after.is_none() || begun.elapsed() > MOVE_PROGRESS_INTERVAL {
                     return None;
                 }
                 Some(self.fetch(site, number, from, after.clone()).await)
@@ -191,7 +191,7 @@ impl SiteMoves {
         lead.confirmed().await?;
         self.check_move_is_committed(site, number).await?;
         if let Some(mark) = MarkRow::begin_opening(directory.mark(site)?, number).map_err(outdated(site))? {
-            lead.commit_rows(vec![Directory::mark_change(site, &mark)]).await?;
+            lead.commit_rows(vec![CellDirectory::mark_change(site, &mark)]).await?;
         }
         let Some(mark) = MarkRow::open(directory.mark(site)?, number).map_err(outdated(site))? else {
             return Ok(());
@@ -241,7 +241,7 @@ impl SiteMoves {
             (matched, index(&metrics.cluster_committed))
         };
         let (_, wanted) = look();
-        while look().0.is_some_and(|matched| matched < wanted) && begun.elapsed() < MOVE_SPREAD_PATIENCE {
+        while look().0.is_some_and(|matched| matched < wanted) && begun.elapsed() < MOVE_REPLICATION_TIMEOUT {
             if !self.cell.pause(MOVE_RETRY_PAUSE).await {
                 break;
             }
@@ -259,7 +259,7 @@ impl SiteMoves {
                 self.delete_blocks(&lead, site, (Bytes::new(), None), |_| false).await?;
             }
             self.drop_parts(&lead, site).await?;
-            lead.commit_rows(vec![Directory::mark_change(site, &mark)]).await?;
+            lead.commit_rows(vec![CellDirectory::mark_change(site, &mark)]).await?;
         }
         Ok(())
     }

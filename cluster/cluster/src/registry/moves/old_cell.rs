@@ -17,7 +17,7 @@ use crate::limits::MOVE_PART_ROWS;
 use crate::node::routing::NodeRole;
 use crate::registry::directory::aws_certificates::AwsCertificateRow;
 use crate::registry::directory::moves::{MarkRow, SiteMoveMark};
-use crate::registry::directory::{Directory, gateway_address, site_row_types, twin_row_types, twins_of_rows};
+use crate::registry::directory::{CellDirectory, gateway_address, site_row_types, twin_row_types, twins_of_rows};
 use crate::rows::encode;
 use crate::run_blocking;
 
@@ -45,7 +45,7 @@ impl SiteMoves {
         let writing = directory.writing_under(&lead).await?;
         match known() {
             Ok((row, mark)) => {
-                let change = mark.map(|mark| Directory::mark_change(site, &mark));
+                let change = mark.map(|mark| CellDirectory::mark_change(site, &mark));
                 writing.commit(change.into_iter().collect()).await?;
                 Ok(row.epoch)
             }
@@ -129,7 +129,7 @@ impl SiteMoves {
             NodeRole::Standby { active } => active,
             NodeRole::TakingOver => None,
         };
-        for gateway in self.cell.sessions.hand_on_site(site, next.and_then(gateway_address).as_deref()) {
+        for gateway in self.cell.sessions.redirect_site(site, next.and_then(gateway_address).as_deref()) {
             self.cell.methods.link_lost(&gateway);
         }
         self.cell.uplinks.forget(site);
@@ -213,7 +213,7 @@ impl SiteMoves {
         lead.confirmed().await?;
         let writing = directory.writing_under(&lead).await?;
         if let Some(mark) = MarkRow::reopen(directory.mark(site)?, number).map_err(outdated(site))? {
-            writing.commit(vec![Directory::mark_change(site, &mark)]).await?;
+            writing.commit(vec![CellDirectory::mark_change(site, &mark)]).await?;
         }
         directory.sealed.remove(site);
         self.cell.block_watches.end(site);

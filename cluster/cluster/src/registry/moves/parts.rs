@@ -7,15 +7,15 @@ use twin_storage::RowChange;
 use twin_storage::families::{Family, RowOwner, RowType, site as site_family, site_twin};
 
 use super::tasks::{SiteCopyCursor, SiteRowsPart};
-use crate::cell::store::left_by_other_cell;
+use crate::cell::store::will_row_for_move;
 use crate::limits::{LOAD_TWINS_MAX, MOVE_PART_BYTES, MOVE_PART_ROWS, MOVE_PART_ROWS_SEEN_MAX};
 use crate::refusals::unreadable;
-use crate::registry::directory::{Directory, site_row_types, twin_row_types};
+use crate::registry::directory::{CellDirectory, site_row_types, twin_row_types};
 
 /// Reads the part that begins at a cursor. The first part is the site's own row alone: parts are installed in reverse order, and that row
 /// makes the new cell serve the site. Blocks.
 pub(super) fn read_site_part(
-    directory: &Directory,
+    directory: &CellDirectory,
     site: &SiteId,
     cursor: Option<SiteCopyCursor>,
 ) -> Result<SiteRowsPart, Refusal> {
@@ -69,7 +69,7 @@ pub(super) fn read_site_part(
 }
 
 /// Reads the rows of each twin in a page of a site's index. Blocks.
-fn read_twins(directory: &Directory, index: &[(Bytes, Bytes)]) -> Result<Vec<Vec<RowChange>>, Refusal> {
+fn read_twins(directory: &CellDirectory, index: &[(Bytes, Bytes)]) -> Result<Vec<Vec<RowChange>>, Refusal> {
     let row_types: Vec<&RowType> = twin_row_types().collect();
     let mut keys = Vec::with_capacity(index.len() * row_types.len());
     for (key, _) in index {
@@ -81,7 +81,7 @@ fn read_twins(directory: &Directory, index: &[(Bytes, Bytes)]) -> Result<Vec<Vec
     for (at, ((family, key), value)) in keys.into_iter().zip(values).enumerate() {
         let Some(value) = value else { continue };
         let is_will = *row_types[at % row_types.len()] == RowType::WILL;
-        let value = if is_will { left_by_other_cell(&value)? } else { value };
+        let value = if is_will { will_row_for_move(&value)? } else { value };
         twins[at / row_types.len()].push(RowChange::put(family, key, value));
     }
     Ok(twins)

@@ -25,7 +25,7 @@ use self::merge::MergedEventStream;
 use self::positions::{CellEventPositions, UNKNOWN};
 use crate::RestState;
 use crate::request::problem::HttpProblem;
-use crate::routes::twins::events::{head, place_among};
+use crate::routes::twins::events::{head, try_acquire_observer_permit};
 use crate::routing::forward::{CellFailure, ask_cell, unavailable};
 
 /// Value of the part header that asks for a cell's events and its marks of site arrivals, whether or not the requested
@@ -54,7 +54,7 @@ pub(crate) async fn observe(
     if request.method() == Method::HEAD {
         return check_existence().await.map(|()| head().finish());
     }
-    let place = place_among(&rest.observers_of_all_cells, rest.observers_max)?;
+    let place = try_acquire_observer_permit(&rest.observers_of_all_cells, rest.observers_max)?;
     let resumed = request.headers().get("Last-Event-ID").filter(|id| !id.is_empty());
     let resumed = resumed.map(|id| CellEventPositions::read(id.to_str().unwrap_or_default()));
     let cells = rest.cluster.cell_ids()?;

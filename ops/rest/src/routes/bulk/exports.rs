@@ -26,7 +26,7 @@ use utoipa::ToSchema;
 
 use super::batch::streamed;
 use crate::limits::{
-    BATCH_CHUNKS_MAX, BATCH_PATIENCE, BATCH_RESULT_BYTES, BATCH_RETRY_AFTER, CURSOR_BYTES_MAX, EXPORT_PAGE_TWINS,
+    BATCH_CHUNKS_MAX, BATCH_RESULT_BYTES, BATCH_RETRY_AFTER, BATCH_STALL_TIMEOUT, CURSOR_BYTES_MAX, EXPORT_PAGE_TWINS,
     EXPORTS_MAX, PREFIX_BYTES_MAX,
 };
 use crate::metrics::BatchMetrics;
@@ -38,7 +38,7 @@ use crate::request::stale::{CONSISTENCY, StaleReadSource};
 use crate::route::routes;
 use crate::routes::monitoring::health::storage_failed;
 use crate::routes::twins::history::EntryBody;
-use crate::routes::twins::queries::not_understood;
+use crate::routes::twins::queries::bad_query_problem;
 use crate::{ClusterAccess, RestState, all_cells};
 
 routes! {
@@ -142,14 +142,14 @@ async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
     let site = query.get("site").map(parse_site).transpose()?;
     let prefix = query.get("prefix").map(parse_prefix).transpose()?.unwrap_or_default();
     let condition = query.get("where").map(ParsedQuery::parse_condition).transpose();
-    let condition = condition.map_err(|error| not_understood(&error))?.map(Arc::new);
+    let condition = condition.map_err(|error| bad_query_problem(&error))?.map(Arc::new);
     let cursor = query.get("cursor").map(|cursor| parse_cursor(cursor, site.as_ref())).transpose()?;
     if rest.is_for_all_cells {
         return all_cells::export(&request, &rest, &query, copy.is_some()).await;
     }
     let (cursor_site, after) = cursor.unzip();
     let find_site = async |site: &SiteId| match &copy {
-        Some(_) => rest.cluster.site_of_copy(site),
+        Some(_) => rest.cluster.site_stale(site),
         None => rest.cluster.site(site).await,
     };
     if let Some(site) = &site {
@@ -297,9 +297,9 @@ impl RunningExport {
         self.end(&ExportEnd { end: true, twins, cursor_site_missing }).await
     }
 
-    /// Reads the next page. Retries temporary refusals for up to `BATCH_PATIENCE`.
+    /// Reads the next page. Retries temporary refusals for up to `BATCH_STALL_TIMEOUT`.
     async fn read(&self) -> Result<ExportPage, HttpProblem> {
-        let give_up_at = Instant::now() + BATCH_PATIENCE;
+        let give_up_at = Instant::now() + BATCH_STALL_TIMEOUT;
         loop {
             if self.closing.is_cancelled() {
                 let stopping = HttpProblem::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", "the node is stopping");

@@ -15,7 +15,7 @@ use crate::limits::{CHANGE_SETTLE_MAX, CHANGE_WAVE_SITES_MAX, CHANGE_WAVES_MAX, 
 use crate::openapi::section_schema::SectionInput;
 use crate::request::body::{members, members_at, without_reserved};
 use crate::request::problem::HttpProblem;
-use crate::routes::twins::queries::not_understood;
+use crate::routes::twins::queries::bad_query_problem;
 
 /// A change of many twins.
 #[derive(ToSchema)]
@@ -258,7 +258,7 @@ fn condition(given: &mut Members, member: &str) -> Result<Option<String>, HttpPr
         let detail = format!("`{member}` exceeds the limit of {CHANGE_WHERE_CHARACTERS_MAX} characters");
         return Err(HttpProblem::rule("string-length", pointer, detail).with_limit(CHANGE_WHERE_CHARACTERS_MAX as u64));
     }
-    ParsedQuery::parse_condition(&condition).map_err(|error| not_understood(&error).at(pointer))?;
+    ParsedQuery::parse_condition(&condition).map_err(|error| bad_query_problem(&error).at(pointer))?;
     Ok(Some(condition))
 }
 

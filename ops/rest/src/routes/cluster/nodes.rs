@@ -138,7 +138,7 @@ fn nodes_body(ClusterView { nodes, active, losses_survived }: ClusterView) -> ap
 async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     // Accept a replica of any age: after a power cut, it is the only source until a majority of the nodes is back.
     if let Some(copy) = StaleReadSource::asked_of_any_age(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)? {
-        return Ok(copy.tell(json(StatusCode::OK, &nodes_body(rest.cluster.cell()?.overview_of_copy().await?))?));
+        return Ok(copy.tell(json(StatusCode::OK, &nodes_body(rest.cluster.cell()?.overview_stale().await?))?));
     }
     json(StatusCode::OK, &nodes_body(rest.cluster.registry()?.overview_of_all_cells().await?))
 }

@@ -93,11 +93,11 @@ async fn post(request: HttpRequest, payload: Payload, rest: Data<RestState>) -> 
     };
     let what = if all_things { "and all things of its site" } else { "for AWS shadows" };
     audit_detail(&request, format!("thing {thing} {what}{}", audit_suffix(key)));
-    rest.cluster.mqtt_devices()?.check_touch(&site, &sha256, &thing).await?;
+    rest.cluster.mqtt_devices()?.check_thing_access(&site, &sha256, &thing).await?;
     register(&rest, &site, &thing).await?;
-    rest.cluster.mqtt_devices()?.let_touch(&site, &sha256, ThingAccess::Thing(&thing)).await?;
+    rest.cluster.mqtt_devices()?.grant_thing_access(&site, &sha256, ThingAccess::Thing(&thing)).await?;
     if all_things {
-        rest.cluster.mqtt_devices()?.let_touch(&site, &sha256, ThingAccess::AllThings).await?;
+        rest.cluster.mqtt_devices()?.grant_thing_access(&site, &sha256, ThingAccess::AllThings).await?;
     }
     let certificate_sha256 = GatewayKey::Certificate(sha256).certificate_sha256().unwrap_or_default();
     json(StatusCode::OK, &api::AwsThing { id: thing.to_string(), site: site.to_string(), certificate_sha256 })

@@ -72,7 +72,7 @@ async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespons
     let after = query.get("after").map(parse).transpose()?;
     let site = site_id(&request)?;
     let (devices, next) = match &copy {
-        Some(_) => rest.cluster.devices_of_copy(&site, after.as_ref(), limit)?,
+        Some(_) => rest.cluster.devices_stale(&site, after.as_ref(), limit)?,
         None => rest.cluster.devices(&site, after.as_ref(), limit).await?,
     };
     let devices = devices.iter().map(ToString::to_string).collect();

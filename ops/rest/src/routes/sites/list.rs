@@ -56,7 +56,7 @@ async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespons
     }
     let sites_max = limit.map_or(SITES_PART, |limit| limit as usize);
     let page = match &copy {
-        Some(_) => rest.cluster.sites()?.sites_of_copy(after, sites_max).await?,
+        Some(_) => rest.cluster.sites()?.sites_stale(after, sites_max).await?,
         None => rest.cluster.sites()?.sites(after, sites_max).await?,
     };
     let answer = if limit.is_some() || page.next.is_none() {
@@ -106,7 +106,7 @@ fn parts(rest: Data<RestState>, sites: Sites, is_copy: bool, first: SitePage) ->
             let (mut out, page) = match next {
                 NextSitePage::First(page) => (br#"{"sites":["#.to_vec(), page),
                 NextSitePage::After(site) => {
-                    (Vec::new(), sites.sites_of_copy(Some(site), SITES_PART).await.map_err(io::Error::other)?)
+                    (Vec::new(), sites.sites_stale(Some(site), SITES_PART).await.map_err(io::Error::other)?)
                 }
                 NextSitePage::Nothing => return Ok(None),
             };

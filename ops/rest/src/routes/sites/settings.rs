@@ -17,7 +17,7 @@ use utoipa::ToSchema;
 use super::bodies::{PutBody, site_body, site_copy_body};
 use super::place::{apply_placement, place};
 use crate::RestState;
-use crate::limits::{COPY_LOOK_INTERVAL, COPY_PATIENCE, FORWARD_RETRY_AFTER, REMOVAL_WAIT, TITLE_CHARS_MAX};
+use crate::limits::{COPY_LOOK_INTERVAL, FORWARD_RETRY_AFTER, REMOVAL_WAIT, REPLICA_CATCH_UP_TIMEOUT, TITLE_CHARS_MAX};
 use crate::request::body::{AcceptedContentType, members, members_at, read_json};
 use crate::request::conditional::unconditional;
 use crate::request::document::json;
@@ -88,7 +88,7 @@ const KEYS: &str = "A client-chosen key that makes this write safe to retry. A r
 async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse, HttpProblem> {
     let id = site_id(&request)?;
     if let Some(copy) = StaleReadSource::asked(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)? {
-        return Ok(copy.tell(json(StatusCode::OK, &site_copy_body(&rest, rest.cluster.site_of_copy(&id)?)?)?));
+        return Ok(copy.tell(json(StatusCode::OK, &site_copy_body(&rest, rest.cluster.site_stale(&id)?)?)?));
     }
     json(StatusCode::OK, &site_body(&rest, rest.cluster.site(&id).await?)?)
 }
@@ -208,7 +208,7 @@ async fn assign_new_site(rest: &RestState, site: &SiteId, asked: Option<CellId>)
     let begun = rest.clock.monotonic();
     let mut looks = tokio::time::interval(COPY_LOOK_INTERVAL);
     while rest.cluster.registry()?.cell_of_site(site)? != Some(asked) {
-        if rest.clock.monotonic().saturating_sub(begun) > COPY_PATIENCE {
+        if rest.clock.monotonic().saturating_sub(begun) > REPLICA_CATCH_UP_TIMEOUT {
             let detail = format!(
                 "node {} has not yet replicated the new site's assignment to a cell (Raft group); try again",
                 rest.cluster.node()?.this_node().name

@@ -18,9 +18,9 @@ use twin_query::ParsedQuery;
 use twin_query_engine::QueryRequest;
 use utoipa::ToSchema;
 
-use super::queries::{ask_fleet, not_understood, write_page};
+use super::queries::{bad_query_problem, run_query, write_page};
 use super::steer::{WriteOptions, steer};
-use super::twin_formats::{TwinRequestBody, as_patch, in_our_form, of_twin, tell_ignored};
+use super::twin_formats::{TwinRequestBody, as_patch, normalize_twin, of_twin, tell_ignored};
 use super::wait::describe_wait;
 use crate::RestState;
 use crate::all_cells::PARTIAL;
@@ -190,7 +190,7 @@ async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespons
     let limit = query.number("limit", 1..=PAGE_LIMIT_MAX)?.unwrap_or(PAGE_LIMIT_DEFAULT);
     let after = query.get("cursor").map(str::to_owned);
     if let Some(condition) = query.get("where") {
-        let question = ParsedQuery::parse_condition(condition).map_err(|error| not_understood(&error))?;
+        let question = ParsedQuery::parse_condition(condition).map_err(|error| bad_query_problem(&error))?;
         let ask =
             QueryRequest { question: Arc::new(question), site, after, is_azure_form: false, limit: limit as usize };
         if rest.is_for_all_cells {
@@ -201,7 +201,7 @@ async fn list(request: HttpRequest, rest: Data<RestState>) -> Result<HttpRespons
             return Ok(answer.staleness.tell(counted_response(&rest, page)?));
         }
         // Box this large future, so that it does not enlarge the future of every list request.
-        let answer = Box::pin(ask_fleet(&request, &rest, copy.as_ref(), ask.clone())).await?;
+        let answer = Box::pin(run_query(&request, &rest, copy.as_ref(), ask.clone())).await?;
         let mut page = vec![b'{'];
         write_page(&rest, copy.as_ref(), "twins", &ask, answer, &mut page)?;
         let answer = counted_response(&rest, page)?;
@@ -285,7 +285,7 @@ pub(crate) async fn put_with(
     let how = WriteOptions::read(&request)?;
     let twin = twin_id(&request)?;
     let precondition = precondition(&request)?;
-    let written = in_our_form(without_reserved(body.value));
+    let written = normalize_twin(without_reserved(body.value));
     let TwinRequestBody { value, precondition, ignored } = of_twin(&twin, written, precondition)?;
     let mut given = members(value, &["site", "tags", "desired"], "the body of a twin PUT")?;
     let site = match given.remove("site") {

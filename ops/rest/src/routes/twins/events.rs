@@ -254,14 +254,17 @@ fn acquire_observer_permit(
     if request.method() == Method::HEAD || wanted_part(request) == Some(EXISTENCE) {
         return Ok(None);
     }
-    place_among(&rest.observers, rest.observers_max).map(Some)
+    try_acquire_observer_permit(&rest.observers, rest.observers_max).map(Some)
 }
 
 /// Acquires one of the permits that limit the number of open event streams.
 ///
 /// # Errors
 /// 429 if no permit is free.
-pub(crate) fn place_among(places: &Arc<Semaphore>, observers_max: usize) -> Result<OwnedSemaphorePermit, HttpProblem> {
+pub(crate) fn try_acquire_observer_permit(
+    places: &Arc<Semaphore>,
+    observers_max: usize,
+) -> Result<OwnedSemaphorePermit, HttpProblem> {
     let Ok(permit) = Arc::clone(places).try_acquire_owned() else {
         let detail =
             format!("the limit of {observers_max} open event streams is reached; close a stream, or try again later");

@@ -13,7 +13,7 @@ use twin_core::section::SectionKind;
 use twin_core::site::SiteGroup;
 use twin_query::{ParsedQuery, TwinField};
 
-use super::queries::not_understood;
+use super::queries::bad_query_problem;
 use crate::ClusterAccess;
 use crate::request::problem::HttpProblem;
 use crate::request::query::QueryParameters;
@@ -79,7 +79,7 @@ impl EventFilter {
     /// Parses the query parameters of a request for all twins' events, including `where`.
     pub(crate) fn of_all_with_condition(query: &QueryParameters, cluster: &ClusterAccess) -> Result<Self, HttpProblem> {
         let question = query.get("where").map(ParsedQuery::parse_condition).transpose();
-        let question = question.map_err(|error| not_understood(&error))?;
+        let question = question.map_err(|error| bad_query_problem(&error))?;
         let is_supported = |field: &TwinField| {
             matches!(
                 field,
@@ -147,7 +147,7 @@ impl EventFilter {
 
     /// Whether this twin's `event` and `alarm` events pass, regardless of their content. They never match a `path`
     /// filter. Blocks if the filter has a condition.
-    pub(crate) fn passes_what_happened_to(&self, twin: &TwinId, site: &SiteId) -> bool {
+    pub(crate) fn passes_events_and_alarms_of(&self, twin: &TwinId, site: &SiteId) -> bool {
         self.place.is_none() && self.names(twin, site) && self.concerns(twin, site)
     }
 
@@ -297,7 +297,7 @@ mod tests {
         let button = TwinEventKind::Event { name: "button".into(), payload: "pressed".into() };
         assert!(!passes("path=/reported", "t", button));
         let (twin, site) = (TwinId::new("t").unwrap(), SiteId::new("s").unwrap());
-        let happened = |query| filter(query).unwrap().passes_what_happened_to(&twin, &site);
+        let happened = |query| filter(query).unwrap().passes_events_and_alarms_of(&twin, &site);
         assert!(
             happened("site=s&prefix=t") && !happened("path=/reported") && !happened("site=t") && !happened("prefix=u")
         );

@@ -129,7 +129,7 @@ async fn get(request: HttpRequest, rest: Data<RestState>) -> Result<HttpResponse
     let copy = StaleReadSource::asked(&QueryParameters::read(&request, &[CONSISTENCY])?, &rest)?;
     let twin = twin_id(&request)?;
     let entries = match &copy {
-        Some(_) => rest.cluster.history_of_copy(&twin).await?,
+        Some(_) => rest.cluster.history_stale(&twin).await?,
         None => rest.cluster.history(&twin).await?,
     };
     let answer = json(StatusCode::OK, &HistoryBody { history: entries.iter().map(EntryBody::from).collect() })?;

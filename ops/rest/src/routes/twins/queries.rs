@@ -114,7 +114,7 @@ async fn query(request: HttpRequest, payload: Payload, rest: Data<RestState>) ->
         Some(CONDITION) => ParsedQuery::parse_condition(&text),
         _ => ParsedQuery::parse(&text),
     };
-    let question = question.map_err(|error| not_understood(&error).at("/query"))?;
+    let question = question.map_err(|error| bad_query_problem(&error).at("/query"))?;
     let limit = match given.remove("limit") {
         None | Some(Value::Null) => PAGE_LIMIT_MAX,
         Some(Value::Number(Number::Integer(limit))) if (1..=PAGE_LIMIT_MAX.cast_signed()).contains(&limit) => {
@@ -160,14 +160,14 @@ async fn query(request: HttpRequest, payload: Payload, rest: Data<RestState>) ->
         answer.write_page("items", &mut body)?;
         return Ok(answer.staleness.tell(no_store(body)?));
     }
-    let answer = ask_fleet(&request, &rest, copy.as_ref(), ask.clone()).await?;
+    let answer = run_query(&request, &rest, copy.as_ref(), ask.clone()).await?;
     write_page(&rest, copy.as_ref(), "items", &ask, answer, &mut body)?;
     let response = no_store(body)?;
     Ok(if let Some(copy) = copy { copy.tell(response) } else { response })
 }
 
 /// The problem for a query that is invalid or unsupported.
-pub(crate) fn not_understood(error: &QueryParseError) -> HttpProblem {
+pub(crate) fn bad_query_problem(error: &QueryParseError) -> HttpProblem {
     let problem = HttpProblem::bad_request("bad-question", error.to_string());
     match error.limit {
         Some(limit) => problem.with_limit(limit as u64),
@@ -177,7 +177,7 @@ pub(crate) fn not_understood(error: &QueryParseError) -> HttpProblem {
 
 /// Runs a query in this cell. With `copy`, it reads this node's replica, which may be stale; otherwise it sees
 /// everything committed.
-pub(crate) async fn ask_fleet(
+pub(crate) async fn run_query(
     request: &HttpRequest,
     rest: &RestState,
     copy: Option<&StaleReadSource<'_>>,

@@ -86,7 +86,7 @@ pub(crate) struct NormalizedTwin {
 }
 
 /// Converts a document in one of the other formats. Any other value is returned unchanged.
-pub(crate) fn in_our_form(value: Value) -> NormalizedTwin {
+pub(crate) fn normalize_twin(value: Value) -> NormalizedTwin {
     let mut members = match value {
         Value::Object(members) if needs_conversion(&members) => members,
         value => return NormalizedTwin { value, etag: None, identity: None, ignored: Vec::new() },
@@ -137,7 +137,7 @@ pub(crate) fn as_patch(mut value: Value) -> NormalizedTwin {
     if let Value::Object(members) = &mut value {
         passed_over.retain(|name| members.remove(*name).is_some());
     }
-    let mut written = in_our_form(value);
+    let mut written = normalize_twin(value);
     written.ignored.extend(passed_over);
     written
 }
@@ -208,7 +208,7 @@ mod tests {
     use twin_core::json::{parse, to_compact};
 
     fn read(text: &str) -> (String, Option<String>) {
-        let NormalizedTwin { value, etag, .. } = in_our_form(parse(text.as_bytes(), "x").unwrap());
+        let NormalizedTwin { value, etag, .. } = normalize_twin(parse(text.as_bytes(), "x").unwrap());
         (to_compact(&value), etag)
     }
 
@@ -226,7 +226,7 @@ mod tests {
 
     #[test]
     fn credentials_are_read_from_azure_exports_and_twins() {
-        let written = |text: &str| in_our_form(parse(text.as_bytes(), "x").unwrap());
+        let written = |text: &str| normalize_twin(parse(text.as_bytes(), "x").unwrap());
         let exported = r#"{"id":"v","eTag":"MQ==","status":"disabled","authentication":{"type":"sas","symmetricKey":
             {"primaryKey":"Zmlyc3Qga2V5IG9mIGEgaHVi"}},"properties":{"desired":{},"reported":{}}}"#;
         let NormalizedTwin { identity, ignored, .. } = written(exported);
@@ -282,7 +282,7 @@ mod tests {
     #[test]
     fn document_with_another_twins_id_is_refused() {
         let twin = TwinId::new("a").unwrap();
-        let of = |text: &str| of_twin(&twin, in_our_form(parse(text.as_bytes(), "x").unwrap()), Precondition::None);
+        let of = |text: &str| of_twin(&twin, normalize_twin(parse(text.as_bytes(), "x").unwrap()), Precondition::None);
         assert_eq!(of(r#"{"deviceId":"b","properties":{}}"#).err().unwrap().code(), "document-rule");
         assert_eq!(of(r#"{"deviceId":"a","properties":{}}"#).unwrap().precondition, Precondition::None);
     }

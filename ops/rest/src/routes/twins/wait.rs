@@ -27,7 +27,7 @@ use utoipa::openapi::{RefOr, Required};
 use super::steer::AGAIN;
 use crate::RestState;
 use crate::limits::{
-    ELECTION_RETRY_AFTER, LEAD_PATIENCE, REQUEST_BYTES, WAIT_DEFAULT, WAIT_READ_RETRY, WAIT_RETRY_AFTER,
+    ELECTION_RETRY_AFTER, NEW_LEADER_TIMEOUT, REQUEST_BYTES, WAIT_DEFAULT, WAIT_READ_RETRY, WAIT_RETRY_AFTER,
     WAIT_SECONDS_MAX,
 };
 use crate::request::document::{answer_write, answer_written};
@@ -184,7 +184,7 @@ impl ConvergenceWaiter {
                 return Ok(reached);
             }
             tokio::select! {
-                stirred = timeout_at(deadline, self.follower.stirred()) => if stirred.is_err() {
+                changed = timeout_at(deadline, self.follower.changed()) => if changed.is_err() {
                     return Ok(WaitOutcome::Pending);
                 },
                 () = rest.closing.cancelled() => return Ok(WaitOutcome::Pending),
@@ -226,7 +226,7 @@ impl ConvergenceWaiter {
             }
         };
         let answer = tokio::select! {
-            answer = timeout(LEAD_PATIENCE, asked) => answer.ok().flatten(),
+            answer = timeout(NEW_LEADER_TIMEOUT, asked) => answer.ok().flatten(),
             () = rest.closing.cancelled() => None,
         };
         let twin = match answer {

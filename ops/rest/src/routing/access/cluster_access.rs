@@ -148,8 +148,8 @@ impl ClusterAccess {
         self.cell.transact(commands, bytes, limit.as_ref()).await
     }
 
-    pub(crate) async fn read_copy(&self, twin: &TwinId, command: TwinCommand) -> Result<CommandAnswer, Refusal> {
-        self.cell.read_copy(twin, self.cell.confine(command, self.limit_of_copy(twin)?.as_ref())?).await
+    pub(crate) async fn read_stale(&self, twin: &TwinId, command: TwinCommand) -> Result<CommandAnswer, Refusal> {
+        self.cell.read_stale(twin, self.cell.confine(command, self.limit_of_copy(twin)?.as_ref())?).await
     }
 
     pub(crate) async fn call_method(&self, twin: &TwinId, call: MethodCall) -> Result<MethodAnswer, Refusal> {
@@ -169,16 +169,16 @@ impl ClusterAccess {
         self.cell.history(twin, self.limit_of(twin).await?.as_ref()).await
     }
 
-    pub(crate) async fn history_of_copy(&self, twin: &TwinId) -> Result<Vec<HistoryEntry>, Refusal> {
-        self.cell.history_of_copy(twin, self.limit_of_copy(twin)?.as_ref()).await
+    pub(crate) async fn history_stale(&self, twin: &TwinId) -> Result<Vec<HistoryEntry>, Refusal> {
+        self.cell.history_stale(twin, self.limit_of_copy(twin)?.as_ref()).await
     }
 
     pub(crate) async fn list_twins(&self, query: TwinQuery) -> Result<TwinPage, Refusal> {
         self.cell.list_twins_of(TwinQuery { site: self.limit(query.site)?, ..query }, self.group().cloned()).await
     }
 
-    pub(crate) async fn list_copy(&self, query: TwinQuery) -> Result<TwinPage, Refusal> {
-        self.cell.list_copy(TwinQuery { site: self.limit(query.site)?, ..query }, self.group().cloned()).await
+    pub(crate) async fn list_twins_stale(&self, query: TwinQuery) -> Result<TwinPage, Refusal> {
+        self.cell.list_twins_stale(TwinQuery { site: self.limit(query.site)?, ..query }, self.group().cloned()).await
     }
 
     pub(crate) async fn query(&self, request: QueryRequest) -> Result<QueryPage, QueryError> {
@@ -229,9 +229,9 @@ impl ClusterAccess {
         self.cell.sites().site(site).await
     }
 
-    pub(crate) fn site_of_copy(&self, site: &SiteId) -> Result<SiteView, Refusal> {
+    pub(crate) fn site_stale(&self, site: &SiteId) -> Result<SiteView, Refusal> {
         self.check(site)?;
-        self.cell.sites().site_of_copy(site)
+        self.cell.sites().site_stale(site)
     }
 
     pub(crate) fn site_profile(&self, site: &SiteId) -> Result<SiteProfile, Refusal> {
@@ -249,14 +249,14 @@ impl ClusterAccess {
         self.cell.sites().devices(site, after, limit).await
     }
 
-    pub(crate) fn devices_of_copy(
+    pub(crate) fn devices_stale(
         &self,
         site: &SiteId,
         after: Option<&TwinId>,
         limit: usize,
     ) -> Result<(Vec<TwinId>, Option<TwinId>), Refusal> {
         self.check(site)?;
-        self.cell.sites().devices_of_copy(site, after, limit)
+        self.cell.sites().devices_stale(site, after, limit)
     }
 
     pub(crate) fn is_connected(&self, document: &TwinDocument) -> bool {

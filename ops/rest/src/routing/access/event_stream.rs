@@ -337,7 +337,7 @@ impl EventObserver {
 /// Replays the kept events after `heard` that pass a filter.
 fn replay_after(cell: &CellHandle, heard: Option<EventNo>, filter: &Arc<EventFilter>) -> EventReplay {
     let wanted = Arc::clone(filter);
-    let wants: EventPredicate = Arc::new(move |twin, site| wanted.passes_what_happened_to(twin, site));
+    let wants: EventPredicate = Arc::new(move |twin, site| wanted.passes_events_and_alarms_of(twin, site));
     cell.replay(heard, wants).of_site_incarnations(filter.site_incarnations.clone())
 }
 

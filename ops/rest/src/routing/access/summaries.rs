@@ -65,7 +65,7 @@ impl CachedSummary {
                 page.sites.iter().zip(problems).map(|(site, problems)| SiteSummaryBody::new(site, counts, problems)),
             );
             let Some(last) = page.next else { break };
-            page = rest.cluster.cell.sites().sites_of_copy(Some(last), SITES_PART).await?;
+            page = rest.cluster.cell.sites().sites_stale(Some(last), SITES_PART).await?;
         }
         self.body = render_summary(at, counts, &sites)?;
         (self.made, self.at, self.counted_at, self.sites) = (Some(now), at, counted_at, sites);

@@ -21,7 +21,7 @@ use super::heads::{CELL_HEADER, PART_HEADER, PART_SITE_HEADER};
 use super::send::query_interrupted;
 use crate::RestState;
 use crate::limits::{
-    CELL_ANSWER_BYTES_MAX, CELL_STREAM_BYTES, FORWARD_REPEAT_INTERVAL, FORWARD_REPEAT_PATIENCE, FORWARD_RETRY_AFTER,
+    CELL_ANSWER_BYTES_MAX, CELL_STREAM_BYTES, FORWARD_REPEAT_INTERVAL, FORWARD_RETRY_AFTER, FORWARD_RETRY_TIMEOUT,
 };
 use crate::request::body::JSON;
 use crate::request::problem::HttpProblem;
@@ -129,10 +129,10 @@ pub(crate) async fn ask_cell(
     asked: &CellRequest,
 ) -> Result<CellAnswer, HttpProblem> {
     let silence = if asked.is_stale { std::time::Duration::ZERO } else { rest.cluster.cell.node().cell_silence(cell) };
-    if silence >= FORWARD_REPEAT_PATIENCE {
+    if silence >= FORWARD_RETRY_TIMEOUT {
         return Err(unavailable(rest, cell, &format!("no contact with the cell's leader for {} s", silence.as_secs())));
     }
-    let give_up_at = Instant::now() + FORWARD_REPEAT_PATIENCE;
+    let give_up_at = Instant::now() + FORWARD_RETRY_TIMEOUT;
     loop {
         let why = match ask_cell_once(rest, request, cell, asked).await {
             Ok(answer) => return Ok(answer),

@@ -6,7 +6,7 @@ use twin_cluster::membership::ClusterMember;
 use twin_cluster::membership::role::NodeRole;
 
 use crate::ClusterAccess;
-use crate::limits::LEAD_PATIENCE;
+use crate::limits::NEW_LEADER_TIMEOUT;
 
 /// The leader, if it is known to be another node.
 fn other(role: &NodeRole) -> Option<&ClusterMember> {
@@ -28,13 +28,13 @@ pub(crate) async fn until_another_leads(cluster: &CellHandle) {
 }
 
 /// Resolves once this node has lost leadership, with the new leader. Returns `None` if no leader is known after
-/// [`LEAD_PATIENCE`].
+/// [`NEW_LEADER_TIMEOUT`].
 pub(crate) async fn lead_lost(cluster: &ClusterAccess) -> Option<ClusterMember> {
     let mut roles = cluster.cell.roles();
     loop {
         let _ = roles.wait_for(|role| !role.is_active()).await;
         let is_settled = |role: &NodeRole| role.is_active() || other(role).is_some();
-        let settled = timeout(LEAD_PATIENCE, roles.wait_for(is_settled)).await;
+        let settled = timeout(NEW_LEADER_TIMEOUT, roles.wait_for(is_settled)).await;
         let Ok(Ok(role)) = settled else { return None };
         if let Some(member) = other(&role) {
             return Some(member.clone());

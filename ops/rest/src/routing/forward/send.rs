@@ -17,7 +17,7 @@ use super::nodes::ActiveNode;
 use crate::RestState;
 use crate::connections::forwarded::FromStandbyMarker;
 use crate::connections::unauthenticated::AnonymousConnection;
-use crate::limits::{FORWARD_KEPT_BYTES_MAX, FORWARD_REPEAT_INTERVAL, FORWARD_REPEAT_PATIENCE, FORWARD_RETRY_AFTER};
+use crate::limits::{FORWARD_KEPT_BYTES_MAX, FORWARD_REPEAT_INTERVAL, FORWARD_RETRY_AFTER, FORWARD_RETRY_TIMEOUT};
 use crate::request::body::read_bytes;
 use crate::request::departure::{client_left, has_gone};
 use crate::request::idempotency::{KEY, RETRY};
@@ -150,7 +150,7 @@ async fn repeat(
     if !reads {
         request.headers_mut().insert(RETRY, HeaderValue::from_static("true"));
     }
-    let deadline = Instant::now() + FORWARD_REPEAT_PATIENCE;
+    let deadline = Instant::now() + FORWARD_RETRY_TIMEOUT;
     while Instant::now() < deadline {
         match rest.nodes.active() {
             ActiveNode::Here => {

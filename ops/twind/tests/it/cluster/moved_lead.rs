@@ -14,7 +14,7 @@ use crate::process::Twind;
 /// Longer than anything takes here.
 const PATIENCE: Duration = Duration::from_secs(300);
 /// How long a batch waits for a lead that nobody has.
-const BATCH_PATIENCE: Duration = Duration::from_secs(30);
+const BATCH_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long a change waits for a device which there is not.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(100);
@@ -84,7 +84,7 @@ fn what_is_under_way_does_not_wait_for_the_node_that_gave_the_lead_away() {
         };
         let ((first, mut batch), since) = drained(&three, open);
         let rest: Vec<Value> = (2..5).map(|value| batch.change(value)).collect();
-        (first == 200 && rest.iter().all(|status| *status == 503)) && since.elapsed() < BATCH_PATIENCE
+        (first == 200 && rest.iter().all(|status| *status == 503)) && since.elapsed() < BATCH_STALL_TIMEOUT
     };
     assert!((0..3).any(|_| is_refused_at_once()), "the batch stood still");
 

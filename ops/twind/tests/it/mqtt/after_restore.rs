@@ -40,7 +40,7 @@ fn versions_still_fit_after_a_restore_and_go_on_above_those_that_clients_have_se
     let [lamp, app] = ["lamp", "app"].map(|name| Certificate::new(dir.path(), name));
     let node = Node::start(&first);
     node.register_x509("lamp-7", &lamp);
-    node.let_touch("lamp-7", &app, false);
+    node.grant_thing_access("lamp-7", &app, false);
     node.desire("lamp-7", json!({ "price": 1 }));
     back_up(&node.twind, file.path());
     for price in 2..10 {

@@ -18,7 +18,7 @@ use crate::raw_gateway::{credentials, quic_addr};
 /// A node with a thing `lamp-8`, and its certificate.
 pub fn node(dir: &tempfile::TempDir) -> (Node, Certificate) {
     let (node, certificate) = (Node::start(&dir.path().join("data")), Certificate::new(dir.path(), "lamp-8"));
-    node.let_touch("lamp-8", &certificate, false);
+    node.grant_thing_access("lamp-8", &certificate, false);
     (node, certificate)
 }
 
@@ -38,7 +38,7 @@ fn a_shadow_is_updated_read_and_deleted_and_its_version_goes_on() {
     let https = format!("{host}:443");
     let node = Node::start_at(&dir.path().join("data"), host, &["--mqtt-https", &https]);
     let certificate = Certificate::new(dir.path(), "lamp-8");
-    node.let_touch("lamp-8", &certificate, false);
+    node.grant_thing_access("lamp-8", &certificate, false);
     let Some(mut client) = Device::start_aws(&node, 3, None, "any", &certificate) else { return };
     client.do_(json!(["connect"]));
     let none = Err("404 No shadow exists with name: 'lamp-8'".to_owned());
@@ -187,8 +187,8 @@ fn a_certificate_touches_its_own_things_until_it_is_revoked_or_they_are_deleted(
     let dir = tempfile::tempdir().unwrap();
     let (node, lamp) = node(&dir);
     let [other, app] = ["lamp-9", "app"].map(|name| Certificate::new(dir.path(), name));
-    node.let_touch("lamp-9", &other, false);
-    let sha256 = node.let_touch("lamp-9", &app, true);
+    node.grant_thing_access("lamp-9", &other, false);
+    let sha256 = node.grant_thing_access("lamp-9", &app, true);
     let sign_in = |shown: &Certificate| {
         let mut client = Client::connect_as(&node, shown);
         (client.sign_in("?SDK=test", "", true), client)
@@ -233,7 +233,7 @@ fn a_certificate_touches_its_own_things_until_it_is_revoked_or_they_are_deleted(
 fn an_update_makes_the_thing_where_its_site_takes_things_that_nobody_registered() {
     let dir = tempfile::tempdir().unwrap();
     let (node, app) = (Node::start(&dir.path().join("data")), Certificate::new(dir.path(), "app"));
-    node.let_touch("first", &app, true);
+    node.grant_thing_access("first", &app, true);
     let mut client = Client::connect_as(&node, &app);
     assert_eq!(client.sign_in("", "", true), [0, 0]);
     client.subscribe(&topic("new", "update/+"));
@@ -314,7 +314,7 @@ fn a_message_to_a_custom_topic_is_an_event_of_the_certificates_only_thing_or_is_
             (&json!("lamp-8"), &json!({ "body": body, "topic": topic }))
         );
     }
-    node.let_touch("lamp-9", &certificate, false);
+    node.grant_thing_access("lamp-9", &certificate, false);
     for topic in ["dt/ambiguous", "$aws/things/lamp-8/jobs/get"] {
         assert_eq!(publish5(&mut clients[0], topic, "{}").0, PubackReasonCode::NotAuthorized, "{topic}");
     }
@@ -394,7 +394,7 @@ fn what_clients_listen_to_has_a_bound_in_memory() {
     let (node, app) = (Node::start(&dir.path().join("data")), Certificate::new(dir.path(), "app"));
     let large = json!({ "a": vec!["x".repeat(4000); 8] });
     for thing in 0..50 {
-        node.let_touch(&format!("t{thing}"), &app, thing == 0);
+        node.grant_thing_access(&format!("t{thing}"), &app, thing == 0);
         node.desire(&format!("t{thing}"), large.clone());
     }
     let listens = |id: usize| {
@@ -421,7 +421,7 @@ fn what_clients_listen_to_has_a_bound_in_memory() {
 fn a_client_stays_until_the_last_thing_that_it_may_touch_is_deleted() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
-    node.let_touch("lamp-9", &certificate, false);
+    node.grant_thing_access("lamp-9", &certificate, false);
     let mut client = Client::connect_as(&node, &certificate);
     assert_eq!(client.sign_in("", "", true), [0, 0]);
     for thing in ["lamp-8", "lamp-9"] {

@@ -64,13 +64,13 @@ fn a_client_goes_on_with_its_subscriptions_also_after_the_node_was_killed() {
 fn a_session_goes_with_its_certificate() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
-    let sha256 = node.let_touch("lamp-8", &certificate, false);
+    let sha256 = node.grant_thing_access("lamp-8", &certificate, false);
     let (_, mut client) = comes(&node, &certificate, false);
     client.subscribe(&topic("lamp-8", "update/delta"));
     drop(client);
     assert!(comes(&node, &certificate, false).0);
     assert_eq!(node.twind.request("DELETE", &format!("sites/default/aws-certificates/{sha256}"), None).0, 204);
-    node.let_touch("lamp-8", &certificate, false);
+    node.grant_thing_access("lamp-8", &certificate, false);
     assert!(!comes(&node, &certificate, false).0);
 }
 
@@ -95,7 +95,7 @@ fn a_session_goes_with_its_site() {
 fn a_client_that_may_not_have_all_that_it_had_begins_anew() {
     let dir = tempfile::tempdir().unwrap();
     let (node, certificate) = node(&dir);
-    node.let_touch("lamp-9", &certificate, false);
+    node.grant_thing_access("lamp-9", &certificate, false);
     let (_, mut client) = comes(&node, &certificate, false);
     for thing in ["lamp-8", "lamp-9"] {
         client.subscribe(&topic(thing, "update/delta"));
@@ -117,7 +117,7 @@ fn another_node_goes_on_with_a_clients_session() {
     let dir = tempfile::tempdir().unwrap();
     let (first, second) = two(&dir);
     let certificate = Certificate::new(dir.path(), "lamp-8");
-    first.let_touch("lamp-8", &certificate, false);
+    first.grant_thing_access("lamp-8", &certificate, false);
     let (_, mut client) = comes(&second, &certificate, false);
     client.subscribe(&topic("lamp-8", "update/delta"));
     wait_for("the lead moves", || first.twind.request("POST", "nodes/n2/prefer", None), |(status, _)| *status < 300);

@@ -90,7 +90,7 @@ impl Node {
     }
 
     /// Lets a certificate touch a thing, and maybe all of the site.
-    pub fn let_touch(&self, thing: &str, certificate: &Certificate, all_things: bool) -> String {
+    pub fn grant_thing_access(&self, thing: &str, certificate: &Certificate, all_things: bool) -> String {
         let body = json!({ "id": thing, "certificate": certificate.pem, "allThings": all_things });
         let (status, body) = self.twind.request("POST", "sites/default/aws-things", Some(body));
         assert_eq!(status, 200, "{body}");

@@ -50,7 +50,7 @@ async fn a_change_through_any_way_is_seen_by_all_others() {
     let key = policy(&node, "office", json!({ "scope": "operate" }));
     let certificate = Certificate::new(dir.path(), "app");
     let device_key = node.register("lamp");
-    node.let_touch("lamp", &certificate, false);
+    node.grant_thing_access("lamp", &certificate, false);
     let Some(office) = BackOffice::start(&node, "office", &key) else { return };
     let Some(mut aws) = Device::start_aws(&node, 3, Some(8883), "app", &certificate) else { return };
     block_in_place(|| {

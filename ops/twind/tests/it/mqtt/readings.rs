@@ -58,7 +58,7 @@ fn a_device_of_awss_sdk_is_watched() {
     let dir = tempfile::tempdir().unwrap();
     let node = fridges(&dir);
     let certificate = Certificate::new(dir.path(), "fridge");
-    node.let_touch("fridge", &certificate, false);
+    node.grant_thing_access("fridge", &certificate, false);
     let Some(mut device) = super::aws::connected(&node, "any", &certificate) else { return };
     assert_eq!(node.twin("fridge")["connectionState"], "Connected");
     device.do_(json!(["publish", "stores/1/fridge", r#"{"temperature": 13.5}"#]));
@@ -92,12 +92,12 @@ fn aws_clients_share_a_certificate_and_one_for_all_things_attaches_none() {
         client
     };
     let office = Certificate::new(dir.path(), "office");
-    node.let_touch("fridge", &office, true);
+    node.grant_thing_access("fridge", &office, true);
     let _office = connect(&office, "fridge");
     assert_eq!(node.twin("fridge")["connectionState"], "Disconnected");
 
     let own = Certificate::new(dir.path(), "fridge");
-    node.let_touch("fridge", &own, false);
+    node.grant_thing_access("fridge", &own, false);
     let mut older = connect(&own, "firmware");
     connect(&own, "updater").send(0xe0, &[]);
     wait_for(

@@ -22,7 +22,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use twin_gateway::{Gateway, Lan, Options};
 use twin_testkit::ports::free_port;
-use twin_transports::limits::PASSENGERS_MAX;
+use twin_transports::limits::PROXIED_GATEWAYS_MAX;
 
 pub use self::store::{PATIENCE, Store, device, lan};
 use crate::process::Twind;
@@ -111,7 +111,7 @@ async fn those_who_take_all_places_of_a_proxy_and_say_nothing_lose_them() {
     // The question of the first release that had it: it does not say who asks.
     const CARRY_ME: [u8; 8] = [0, 0, 0, 4, 0x92, 44, 0x91, 0xc3];
     let mut idle = Vec::new();
-    for _ in 0..PASSENGERS_MAX {
+    for _ in 0..PROXIED_GATEWAYS_MAX {
         let mut stream = TcpStream::connect(address).await.unwrap();
         stream.write_all(&CARRY_ME).await.unwrap();
         idle.push(stream);

@@ -192,7 +192,7 @@ const NOT_TRUSTED: [u8; 3] = [42, 48, 51];
 /// Classifies a failed QUIC connection. A node at its connection limit refuses with a QUIC error code, and a standby
 /// refuses in the TLS handshake.
 fn not_connected(address: SocketAddr, error: EndpointError) -> ConnectFailure {
-    if error.is_of_standby() {
+    if error.is_standby_refusal() {
         return ConnectFailure::Answered(standby(address));
     }
     ConnectFailure::Answered(match &error {

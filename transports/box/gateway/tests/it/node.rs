@@ -93,7 +93,7 @@ impl World {
                 now: SystemClock::new().wall(),
                 floor: Floor::new(0),
                 observed: true,
-                gateway_away: false,
+                holder_is_offline: false,
                 open_changes: OpenChanges::NONE,
             },
         );
@@ -225,7 +225,7 @@ pub fn gateway_id(name: &str) -> GatewayId {
 impl SessionBackend for World {
     async fn credential(&self, _: &GatewayId) -> Result<Option<GatewayCredential>, Refusal> {
         let (key, now) = (GatewayKey::Secret(self.secret.public_key()), WallTime::default());
-        Ok(Some(GatewayCredential { product_key: "pk".into(), key, ending_key: None, now }))
+        Ok(Some(GatewayCredential { product_key: "pk".into(), key, previous_key: None, now }))
     }
 
     async fn open_session(&self, hello: VerifiedHello, downlink: Arc<dyn Downlink>) -> Result<SessionGrant, Refusal> {

@@ -157,7 +157,7 @@ fn alarm_numbers_are_not_reused_in_a_later_incarnation_or_lineage() {
     }
     let restored = Twin::load(twin.twin.id().clone(), rows.clone()).unwrap();
     let mut restored =
-        Stored { twin: restored, rows, floor: raise.floor(twin.floor), now: twin.now, gateway_away: false };
+        Stored { twin: restored, rows, floor: raise.floor(twin.floor), now: twin.now, holder_is_offline: false };
     restored.raise(&bs1, 10, warm(Value::Null)).answer.unwrap();
     let numbers = restored.alarms().iter().map(|taken| taken.number.get()).collect::<Vec<_>>();
     assert_eq!((numbers[0], numbers[9]), (1, LINEAGE_SPAN + 10));

@@ -96,9 +96,9 @@ fn another_gateway_takes_over_if_the_holder_is_offline_or_has_detached() {
     let (bs1, bs2, bs3) = (sender("bs1", 1, 1), sender("bs2", 1, 1), sender("bs3", 1, 1));
     twin.attach(&bs1, 0).unwrap();
     assert_eq!(twin.attach(&bs2, 0), Err(Refusal::Conflict { last: AttachmentNo::new(1) }), "it has a gateway");
-    twin.gateway_away = true;
+    twin.holder_is_offline = true;
     assert_eq!(twin.attach(&bs2, 0), Ok(2));
-    twin.gateway_away = false;
+    twin.holder_is_offline = false;
     assert_eq!(twin.attach(&bs3, 1), Err(Refusal::Conflict { last: AttachmentNo::new(2) }));
     twin.step(TwinCommand::Detach { sender: bs2 }).answer.unwrap();
     assert_eq!(twin.attach(&bs3, 1), Ok(3), "its gateway let go of it");
@@ -109,7 +109,7 @@ fn a_stay_of_an_earlier_boot_cannot_take_over_from_another_gateway() {
     let mut twin = Stored::registered();
     let (bs1, bs2) = (sender("bs1", 1, 1), sender("bs2", 1, 1));
     twin.attach(&bs1, 0).unwrap();
-    twin.gateway_away = true;
+    twin.holder_is_offline = true;
     for saw in [0, 1] {
         assert_eq!(twin.attach_as(&bs2, saw, false), Err(Refusal::Superseded), "what it holds may be weeks old");
     }

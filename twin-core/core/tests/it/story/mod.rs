@@ -52,7 +52,7 @@ pub(crate) struct Stored {
     pub(crate) floor: Floor,
     pub(crate) now: i64,
     /// The gateway that serves the device has been offline long enough for a takeover.
-    pub(crate) gateway_away: bool,
+    pub(crate) holder_is_offline: bool,
 }
 
 impl Stored {
@@ -62,7 +62,7 @@ impl Stored {
             rows: TwinRows::default(),
             floor: Floor::new(0),
             now: 1_700_000_000_000,
-            gateway_away: false,
+            holder_is_offline: false,
         }
     }
 
@@ -75,10 +75,10 @@ impl Stored {
     pub(crate) fn step(&mut self, command: TwinCommand) -> StepResult {
         self.now += 1000;
         let before = self.twin.clone();
-        let (now, gateway_away) = (WallTime::new(self.now), self.gateway_away);
+        let (now, holder_is_offline) = (WallTime::new(self.now), self.holder_is_offline);
         let step = self.twin.step(
             command,
-            StepContext { now, floor: self.floor, observed: true, gateway_away, open_changes: OpenChanges::NONE },
+            StepContext { now, floor: self.floor, observed: true, holder_is_offline, open_changes: OpenChanges::NONE },
         );
         if step.changed.is_empty() {
             assert_eq!(self.twin, before);

@@ -18,11 +18,11 @@ fn restored(backup: &Stored) -> Stored {
         rows.set(kind, backup.rows.get(kind).map(|row| raise.row(kind, row).unwrap()));
     }
     let twin = Twin::load(backup.twin.id().clone(), rows.clone()).unwrap();
-    Stored { twin, rows, floor: raise.floor(backup.floor), now: backup.now, gateway_away: false }
+    Stored { twin, rows, floor: raise.floor(backup.floor), now: backup.now, holder_is_offline: false }
 }
 
 fn copy(of: &Stored) -> Stored {
-    Stored { twin: of.twin.clone(), rows: of.rows.clone(), floor: of.floor, now: of.now, gateway_away: false }
+    Stored { twin: of.twin.clone(), rows: of.rows.clone(), floor: of.floor, now: of.now, holder_is_offline: false }
 }
 
 fn merge(text: &str) -> ChangeKind {

@@ -27,7 +27,7 @@ const CONTEXT: StepContext = StepContext {
     now: WallTime::new(0),
     floor: Floor::new(0),
     observed: false,
-    gateway_away: false,
+    holder_is_offline: false,
     open_changes: OpenChanges::NONE,
 };
 
@@ -243,7 +243,7 @@ impl Bench {
             now: WallTime::new(self.now),
             floor: Floor::new(self.floor),
             observed: self.now % 3 == 0,
-            gateway_away: matches!(act, Act::Attach { away: true, .. }),
+            holder_is_offline: matches!(act, Act::Attach { away: true, .. }),
         };
         let step = self.twin.step(command, context);
         assert_eq!(outcome(&step.answer), expected, "{act:?}");

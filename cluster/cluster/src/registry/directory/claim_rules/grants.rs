@@ -4,8 +4,8 @@ use twin_core::numbers::Floor;
 
 use super::model::{Case, FIRST, Model, Omission, cell_id, cell_index};
 use super::{
-    FreeingCell, check_may_ask, first_may_make, first_may_use_grant, floor_of_new_claim, freed, further_may_make,
-    is_of_earlier_site, may_pass_on, settled_epoch, who_frees,
+    FreeingCell, cell_that_must_free, check_may_ask, first_may_make, first_may_use_grant, floor_of_new_claim, freed,
+    further_may_make, is_of_earlier_site, may_pass_on, settled_epoch,
 };
 use crate::registry::directory::ClaimRow;
 
@@ -151,7 +151,7 @@ impl Model {
             self.reached.insert(Case::ClaimOfEarlierSite);
         }
         let grant = Grant { claim, lead: Some(self.cells[FIRST].lead), holder: None };
-        Some(match who_frees(&self.site_ids[site], before, row) {
+        Some(match cell_that_must_free(&self.site_ids[site], before, row) {
             None => Stage::Freed(grant),
             // The grantor is this cell's leader, and needs no message.
             Some(freeing) if freeing.cell == cell_id(FIRST) => self.void(grant, freeing, id),

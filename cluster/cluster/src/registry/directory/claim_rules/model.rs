@@ -120,7 +120,7 @@ pub(super) struct Twin {
 }
 
 #[derive(Default)]
-pub(super) struct Cell {
+pub(super) struct ClaimModelCell {
     /// Identifies the current leadership; incremented for each new leader.
     pub(super) lead: u64,
     /// The index of the last registry entry that the leader has applied.
@@ -134,7 +134,7 @@ pub(super) struct Cell {
     pub(super) twins: [Option<Twin>; IDS],
 }
 
-impl Cell {
+impl ClaimModelCell {
     pub(super) fn raise_slots(&mut self, at_least: &[(HomeSlot, HomeSlotRow)]) {
         self.floors.raise_all(at_least, |raised| self.committed_slots.extend(raised));
     }
@@ -156,7 +156,7 @@ pub(super) struct Model {
     pub(super) entries: Vec<Rc<Registry>>,
     pub(super) last_number: u64,
     pub(super) epoch_floor: u64,
-    pub(super) cells: [Cell; CELLS],
+    pub(super) cells: [ClaimModelCell; CELLS],
     pub(super) requests: Vec<Request>,
     pub(super) move_stages: [MoveStage; SITES],
     pub(super) releases: [Option<Release>; SITES],
@@ -256,7 +256,7 @@ impl Model {
         self.site_ids.iter().position(|site| *site == claim.site).unwrap()
     }
 
-    /// Mirrors `Directory::check_here`: whether the cell treats a site for which it has no row as being elsewhere, or
+    /// Mirrors `CellDirectory::check_here`: whether the cell treats a site for which it has no row as being elsewhere, or
     /// still moving.
     pub(super) fn is_elsewhere(&self, cell: usize, site: usize) -> bool {
         let copy = self.copy(cell);
@@ -266,13 +266,13 @@ impl Model {
         own.sites[site].is_none() && copy.sites[site].as_ref().is_some_and(is_elsewhere)
     }
 
-    /// Mirrors `Directory::open_site`.
+    /// Mirrors `CellDirectory::open_site`.
     pub(super) fn is_open(&self, cell: usize, site: usize) -> bool {
         let cell = &self.cells[cell];
         !cell.sealed[site] && cell.sites[site].as_ref().is_some_and(|row| !row.deleting)
     }
 
-    /// Mirrors `Directory::closed_to`, for an id of which the cell has no twin.
+    /// Mirrors `CellDirectory::closed_to`, for an id of which the cell has no twin.
     pub(super) fn is_closed_to(&self, cell: usize, id: usize) -> bool {
         let copy = self.copy(cell);
         let Some(claim) = &copy.claims[id] else { return false };

@@ -81,7 +81,7 @@ impl Model {
         for cell in 0..CELLS {
             match &self.cells[cell].sites[site] {
                 Some(row) if row.deleting => self.advance_deletion(cell, site, row.epoch),
-                // Mirrors `Directory::new_site`.
+                // Mirrors `CellDirectory::new_site`.
                 None if !self.is_elsewhere(cell, site) => {
                     let placed = self.copy(cell).sites[site].clone();
                     self.cells[cell].sites[site] = placed.map(|row| SiteRow { claims_from: 0, ..row });

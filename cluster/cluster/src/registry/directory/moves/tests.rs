@@ -5,14 +5,14 @@ use super::*;
 
 /// One cell's state for the site.
 #[derive(Clone, Copy, Debug, Default)]
-struct Cell {
+struct MoveModelCell {
     mark: Option<MarkRow>,
     /// The epoch of the cell's site row, if it has one.
     site: Option<u64>,
     has_copy: bool,
 }
 
-impl Cell {
+impl MoveModelCell {
     fn serves(&self) -> bool {
         self.site.is_some() && self.mark.is_none_or(|row| row.mark == SiteMoveMark::Here)
     }
@@ -30,7 +30,7 @@ enum Ask {
 }
 
 struct World {
-    cells: [Cell; 3],
+    cells: [MoveModelCell; 3],
     row: Option<MoveRow>,
     last: u64,
     placed: (usize, u64),
@@ -153,7 +153,7 @@ impl World {
 fn site_has_one_owner_despite_lost_late_and_duplicate_messages() {
     let (mut moved, mut cancelled) = (0, 0);
     for seed in 1..=300_u64 {
-        let mut cells = [Cell::default(); 3];
+        let mut cells = [MoveModelCell::default(); 3];
         cells[0].site = Some(1);
         let random = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let mut world =

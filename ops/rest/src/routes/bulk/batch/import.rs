@@ -32,7 +32,7 @@ use crate::request::segments::parse_site;
 use crate::route::routes;
 use crate::routes::twins::documents::at_site;
 use crate::routes::twins::history::author;
-use crate::routes::twins::twin_formats::{IdentityMembers, NormalizedTwin, in_our_form};
+use crate::routes::twins::twin_formats::{IdentityMembers, NormalizedTwin, normalize_twin};
 use crate::routing::authentication::DeviceAuthentication;
 use crate::routing::caller::Caller;
 
@@ -218,7 +218,7 @@ fn read(
     if let Some(end) = value.as_object().and_then(|members| members.get("end")) {
         return end_mark(end);
     }
-    let NormalizedTwin { value, identity, mut ignored, .. } = in_our_form(value);
+    let NormalizedTwin { value, identity, mut ignored, .. } = normalize_twin(value);
     let (twin, mut given) = of_twin(value, &MEMBERS, "an item")?;
     ignored.extend(given.remove("history").map(|_| "history"));
     let key = key_of(&twin, &mut given)?;

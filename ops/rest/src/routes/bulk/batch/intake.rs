@@ -16,7 +16,7 @@ use super::job::{BadItem, BatchOperation};
 use super::lines::{BodyLine, LineSplitter};
 use super::run::BatchFraming;
 use super::window::ResultSubject;
-use crate::limits::{BATCH_IDLE_TIMEOUT, BATCH_ITEM_BYTES, BATCH_PATIENCE, BATCH_WINDOW_BYTES_MAX};
+use crate::limits::{BATCH_IDLE_TIMEOUT, BATCH_ITEM_BYTES, BATCH_STALL_TIMEOUT, BATCH_WINDOW_BYTES_MAX};
 use crate::request::problem::HttpProblem;
 
 /// A request line that is waiting for its result.
@@ -121,6 +121,6 @@ pub(super) fn line_timeout() -> HttpProblem {
 /// The problem for a line that was partly received when the node began to stop.
 pub(super) fn stopping() -> HttpProblem {
     let message = "the node is stopping".to_owned();
-    let retry_after_ms = BATCH_PATIENCE.as_millis() as u64;
+    let retry_after_ms = BATCH_STALL_TIMEOUT.as_millis() as u64;
     Refusal::Unavailable { message, retry_after_ms }.into()
 }

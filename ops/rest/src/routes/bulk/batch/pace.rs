@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep_until};
 use twin_cluster::CellHandle;
 
 use crate::limits::{
-    BATCH_CHUNK_ITEMS_MAX, BATCH_PROBE_INTERVAL, BATCH_QUICK, BATCH_SHARE_ITEMS_MAX, BATCH_SHARE_ITEMS_MIN,
+    BATCH_CHUNK_ITEMS_MAX, BATCH_LATENCY_TARGET, BATCH_PROBE_INTERVAL, BATCH_SHARE_ITEMS_MAX, BATCH_SHARE_ITEMS_MIN,
     BATCH_SHARE_STEP,
 };
 
@@ -65,7 +65,7 @@ impl BatchPacer {
     async fn probe(self: Arc<Self>, cluster: CellHandle) {
         loop {
             let asked = Instant::now();
-            let is_quick = cluster.committed().await.is_ok() && asked.elapsed() <= BATCH_QUICK;
+            let is_quick = cluster.committed().await.is_ok() && asked.elapsed() <= BATCH_LATENCY_TARGET;
             if !self.record_probe(is_quick) {
                 return;
             }

@@ -31,7 +31,7 @@ use super::window::ResultSubject;
 use crate::RestState;
 use crate::limits::{
     BATCH_PART_RESULT_BYTES_MAX, BATCH_RESULT_BYTES, BATCH_WINDOW_ITEMS_MAX, FORWARD_REPEAT_INTERVAL,
-    FORWARD_REPEAT_PATIENCE, FORWARD_RETRY_AFTER,
+    FORWARD_RETRY_AFTER, FORWARD_RETRY_TIMEOUT,
 };
 use crate::metrics::ItemCounts;
 use crate::request::body::NDJSON;
@@ -137,7 +137,7 @@ impl MultiCellBatch {
         self.flush().await
     }
 
-    /// Sends a part to its cell. Retries for up to `FORWARD_REPEAT_PATIENCE` while the cell is unreachable or busy.
+    /// Sends a part to its cell. Retries for up to `FORWARD_RETRY_TIMEOUT` while the cell is unreachable or busy.
     async fn send(&self, cell: CellId, body: Bytes) -> Result<CellBatchResponse, HttpProblem> {
         let asked = CellRequest {
             target: self.request.path().to_owned(),
@@ -146,7 +146,7 @@ impl MultiCellBatch {
             is_stale: false,
             is_download: false,
         };
-        let give_up_at = Instant::now() + FORWARD_REPEAT_PATIENCE;
+        let give_up_at = Instant::now() + FORWARD_RETRY_TIMEOUT;
         loop {
             let problem = match ask_cell_once(&self.rest, &self.request, cell, &asked).await {
                 Ok(answer) => {

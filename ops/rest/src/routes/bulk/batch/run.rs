@@ -30,7 +30,9 @@ use super::tally::BatchTally;
 use super::window::{BatchWindow, ResultSubject};
 use super::{item, result};
 use crate::RestState;
-use crate::limits::{BATCH_CHUNK_ITEMS_MAX, BATCH_IDLE_TIMEOUT, BATCH_PATIENCE, BATCH_RESULT_BYTES, REQUEST_BYTES};
+use crate::limits::{
+    BATCH_CHUNK_ITEMS_MAX, BATCH_IDLE_TIMEOUT, BATCH_RESULT_BYTES, BATCH_STALL_TIMEOUT, REQUEST_BYTES,
+};
 use crate::metrics::{BatchMetrics, ItemCounts};
 use crate::request::problem::HttpProblem;
 use crate::routing::forward::{another_leads, until_another_leads};
@@ -219,7 +221,7 @@ impl<J: BatchOperation> BatchRun<J> {
                 // A full disk needs an operator, so do not wait: a batch gets that refusal immediately, as a single
                 // write does.
                 let will_pass = !self.closing.is_cancelled() && !self.budgets.disk_is_full();
-                let waits = is_pressed && will_pass && self.stall.may_wait(now, BATCH_PATIENCE);
+                let waits = is_pressed && will_pass && self.stall.may_wait(now, BATCH_STALL_TIMEOUT);
                 match (&refusal, refusal.retry_after()) {
                     // `Busy` guarantees that the item had no effect, so it is safe to retry.
                     (Refusal::Busy { .. }, Some(after)) if waits && !self.window.is_overtaken(item) => {
@@ -233,7 +235,7 @@ impl<J: BatchOperation> BatchRun<J> {
                     // leader, unless another node already leads: they are then refused, so that the client's retry
                     // reaches that node.
                     (Refusal::Unavailable { .. }, _) if waits && !another_leads(&self.cluster) => {
-                        self.hold_until = Some(now + BATCH_PATIENCE);
+                        self.hold_until = Some(now + BATCH_STALL_TIMEOUT);
                     }
                     _ => {}
                 }

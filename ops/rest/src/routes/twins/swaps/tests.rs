@@ -89,7 +89,7 @@ impl Memory {
             now: WallTime::new(1),
             floor: Floor::new(self.floor.replace(self.floor.get() + 100)),
             observed: false,
-            gateway_away: false,
+            holder_is_offline: false,
             open_changes: OpenChanges::NONE,
         };
         let mut twins = self.twins.borrow_mut();

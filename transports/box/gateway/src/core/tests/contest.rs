@@ -54,7 +54,7 @@ impl Site {
             now: self.now,
             floor: Floor::new(0),
             observed: false,
-            gateway_away: false,
+            holder_is_offline: false,
             open_changes: OpenChanges::NONE,
         };
         let StepResult { answer, events, .. } = self.twin.step(command, context);
