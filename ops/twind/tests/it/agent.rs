@@ -1,4 +1,4 @@
-//! An agent's process beside a node's, with one device, `fridge`.
+//! Test helpers for an agent process that connects to a node and serves one device, `fridge`.
 
 use std::os::unix::net::UnixStream;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! The flags that decide whether a box enrols, and which contents reach it.
+//! Tests the flags that decide whether a box enrols, and which contents it downloads.
 
 use std::fs::{self, File};
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! A box whose twins were restored from an older backup, or have left during an outage.
+//! Tests an agent whose twins were restored from an older backup, or were replaced or deleted while it was offline.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -114,7 +114,7 @@ fn a_waiting_reading_is_no_value_of_the_twin_that_the_box_creates_again() {
     replace_during_an_outage("open");
 }
 
-/// Starts a node that watches these fridges, and writes the credentials of their box.
+/// Starts a node with an alarm rule, a series and a twin for each of these fridges, and writes their box's credentials.
 fn start_with_fridges(folder: &Path, quic: &str, enrolment: &str, ids: &[String]) -> Twind {
     let node = Twind::start_program(program(), &folder.join("data"), quic, &[], Stdio::null());
     let put = |route: &str, body| assert_eq!(node.request("PUT", route, Some(body)).0, 201);

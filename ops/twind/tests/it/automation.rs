@@ -50,7 +50,8 @@ impl WarmFridge {
         Self { node, receiver, dir }
     }
 
-    /// Runs `twinctl`, and returns its exit code and all its output. The words are split at spaces, apart from the body.
+    /// Runs `twinctl`, and returns its exit code and all its output. `words` is split at spaces; `body` is one
+    /// argument.
     fn twinctl(&self, words: &str, body: Option<&str>) -> (i32, String) {
         let mut command = Command::new(built("twinctl"));
         command
@@ -164,7 +165,7 @@ fn twinctl_tries_runs_and_rolls_back_the_example_behaviours() {
     fridge.says("behaviour put store --from-sites hq,lyon", None, 0, "replaced");
     fridge.says("--json behaviour get store", None, 0, r#""fromSites":["hq","lyon"]"#);
 
-    // New code keeps the selector, so it does not take over the store's twin.
+    // Replacing only the code keeps the selector, so the behaviour does not take over the store's twin.
     fridge.says("behaviour put fridge", Some(&store_js), 0, "fridge: replaced");
     fridge.says("behaviour show fridge", None, 0, "deviceId='fridge-3'");
     fridge.says("behaviour show --twin store-17", None, 0, "warm");

@@ -1,4 +1,4 @@
-//! A backup that is restored for a try beside the running node, and met by a gateway.
+//! Tests a gateway that has connected to a test restore of a backup, and then returns to the original node.
 
 use std::path::Path;
 
@@ -51,7 +51,7 @@ async fn a_gateway_that_has_met_a_backup_on_trial_is_named_with_the_cause_and_th
         |why| why.as_ref().is_some_and(|why| why.contains("lineage")),
     );
     assert!(gateway.shutdown().await);
-    // The way out.
+    // The remedy: start the gateway with an empty state directory.
     reports(&node, &credentials, &dir.path().join("anew")).await;
     wait_for("nothing is wrong with it any more", doctor, |said| !said.contains("a test restore of a backup"));
 }

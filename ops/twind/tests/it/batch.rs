@@ -1,4 +1,4 @@
-//! `POST /api/v1/twins:batchUpdate` on the real process.
+//! Tests `POST /api/v1/twins:batchUpdate` on a node process that is killed.
 
 use serde_json::{Value, json};
 use twin_node_harness::http::{Incoming, Request, tcp, write_chunk};
@@ -7,7 +7,8 @@ use crate::process::{TIMEOUT, Twind};
 
 const TWINS: u64 = 100;
 
-/// Sends items without end, each with a higher `n`, until the connection breaks; returns the results that came.
+/// Streams batch items with increasing `n`, starting at `from`, and kills the node after `after_results` results.
+/// Returns the results that arrived.
 fn items_until_killed(node: Twind, after_results: usize, from: u64) -> Vec<Value> {
     let request = Request::api("POST", "twins:batchUpdate", &node.token).chunked("application/x-ndjson").keep_alive();
     let mut to = request.write(tcp(node.door.addr, TIMEOUT).unwrap()).unwrap();
@@ -43,7 +44,7 @@ fn killed_in_the_middle_of_a_batch_every_item_with_a_result_is_there() {
     for n in 0..TWINS {
         assert_eq!(node.request("PUT", &format!("twins/t-{n}"), Some(json!({}))).0, 201);
     }
-    // The highest `n` that was acknowledged.
+    // The highest acknowledged `n` of each twin.
     let mut acknowledged = vec![None; TWINS as usize];
     for round in 0..4 {
         let from = round * 10_000_000;

@@ -1,4 +1,4 @@
-//! Imports and the deletion of sites on the real process, killed in the middle.
+//! Tests imports, exports and site deletions on a node process that is killed midway.
 
 use std::io::Write as _;
 use std::time::{Duration, Instant};
@@ -13,13 +13,14 @@ fn item(site: &str, n: usize) -> String {
     format!("{}\n", json!({"id": format!("l-{n:05}"), "site": site, "tags": {"row": n % 9}, "desired": {"n": n}}))
 }
 
-/// Sends `items` to the import and reads results; kills the node after so many. The results that came.
+/// Imports `items`, and kills the node after `kill_after` results, if given. Returns the node, unless it was killed,
+/// and the results that arrived.
 fn import(node: Twind, items: &[String], kill_after: Option<usize>) -> (Option<Twind>, Vec<Value>) {
     let request = Request::api("POST", "imports", &node.token).chunked("application/x-ndjson");
     let mut to = request.write(tcp(node.door.addr, TIMEOUT).unwrap()).unwrap();
     let reader = to.try_clone().unwrap();
     let mut parts: Vec<String> = items.chunks(100).map(<[String]>::concat).collect();
-    // The node waits for the last of them when it is killed, so that is in the middle.
+    // Holding back the last chunk ensures that the import is still running when the node is killed.
     let held_back = kill_after.and_then(|_| parts.pop());
     let sender = std::thread::spawn(move || {
         for part in parts {
@@ -75,7 +76,7 @@ fn killed_in_an_import_it_goes_on_from_the_first_item_without_a_result() {
     let twins = exported(&node, "?site=store-1");
     assert_eq!(twins.len(), ITEMS);
     for (n, twin) in twins.iter().enumerate() {
-        // Made once: what was done without a result and sent again changed nothing.
+        // Each twin is still at version 1: retrying an item that was applied without a result changed nothing.
         let wanted = json!({"id": format!("l-{n:05}"), "site": "store-1", "version": 1, "etag": "1-1-1",
                             "tags": {"row": n % 9}, "desired": {"n": n}, "reported": {}});
         assert_eq!(*twin, wanted);
@@ -88,7 +89,7 @@ fn killed_while_a_site_goes_it_goes_on_by_itself_and_no_version_goes_back() {
     assert!((0..5).any(|_| a_site_goes_through_kills()), "it was always quicker than the kills");
 }
 
-/// Whether a kill came while some of its twins were left.
+/// Deletes a site while killing the node three times. Returns whether a kill happened while some of its twins remained.
 fn a_site_goes_through_kills() -> bool {
     const TWINS: usize = 4_000;
     let dir = tempfile::tempdir().unwrap();
@@ -110,7 +111,7 @@ fn a_site_goes_through_kills() -> bool {
     let delete = Request::api("DELETE", "sites/store-1?cascade=true", &node.token);
     let _unanswered = delete.write(node.door.connect(TIMEOUT).unwrap()).unwrap();
     let marked = Instant::now();
-    // It may be gone before this thread looks.
+    // The deletion may complete before this thread polls.
     let is_begun = |(status, site): (u16, Value)| status == 404 || site["deleting"] == true;
     while !is_begun(node.request("GET", "sites/store-1", None)) {
         assert!(marked.elapsed() < Duration::from_secs(60), "it is not marked");
@@ -131,7 +132,7 @@ fn a_site_goes_through_kills() -> bool {
         }
         before = now;
     }
-    // Nobody asked again: a node that starts goes on.
+    // The request is not repeated: a restarted node resumes the deletion by itself.
     until("the restarted node completes the deletion", || node.request("GET", "sites/store-1", None).0 == 404);
     assert_eq!((left(&node), exported(&node, "").len()), (0, 1), "the other site is as it was");
     let (status, made) = node.request("PUT", "sites/store-1", Some(json!({})));
@@ -146,8 +147,8 @@ fn a_site_goes_through_kills() -> bool {
     killed_in_between
 }
 
-/// Reads an export from behind a cursor until so many twins came, and kills the node (or only the reader goes). The twins that came
-/// as whole lines; and the node, unless it was killed.
+/// Reads an export from `cursor`. After `after` twins it kills the node or, without `kill`, disconnects. Returns the
+/// node unless it was killed, the twins that arrived as complete lines, and whether the export reached its end.
 fn broken_export(node: Twind, cursor: Option<&str>, after: usize, kill: bool) -> (Option<Twind>, Vec<Value>, bool) {
     let path = cursor.map_or("exports".to_owned(), |cursor| format!("exports?cursor={cursor}"));
     let export = Request::api("GET", &path, &node.token).open(node.door.connect(TIMEOUT).unwrap()).unwrap();
@@ -177,7 +178,7 @@ fn an_export_cut_off_by_its_reader_and_by_kills_gives_every_twin_once_when_it_go
     for site in ["store-1", "store-2"] {
         assert_eq!(node.request("PUT", &format!("sites/{site}"), Some(json!({}))).0, 201);
     }
-    // Far more than what the buffers between the two take, so that a kill is in the middle.
+    // The export must be far larger than the socket buffers, so that a kill interrupts it.
     let filler = "x".repeat(3_000);
     let items: Vec<String> = (0..TWINS)
         .map(|n| {
@@ -201,7 +202,8 @@ fn an_export_cut_off_by_its_reader_and_by_kills_gives_every_twin_once_when_it_go
             break;
         }
     }
-    // What stands in the buffers between the two arrives all the same: the second kill may come too late.
+    // Data in the socket buffers still arrives after a kill, so the second kill may come too late to interrupt the
+    // export.
     assert!(cut_in_the_middle > 0, "no kill was in the middle");
     let ids: Vec<&str> = twins.iter().map(|twin| twin["id"].as_str().unwrap()).collect();
     let wanted: Vec<String> =

@@ -1,4 +1,4 @@
-//! A store whose firewall lets no UDP through.
+//! Tests the fallback to TCP at a store whose firewall blocks UDP.
 
 use std::net::TcpStream;
 use std::time::Duration;
@@ -29,7 +29,7 @@ impl Store {
         Self::of(Twind::start(dirs[0].path()), dirs)
     }
 
-    /// Of a gateway that no UDP passes to this node.
+    /// Opens a gateway that reaches `node` through a proxy that blocks UDP.
     fn of(node: Twind, dirs: [tempfile::TempDir; 2]) -> Self {
         let way = WayIn::to(quic_addr(&node));
         let credentials = credentials(&node, "s", "g");
@@ -80,13 +80,13 @@ async fn where_udp_is_blocked_a_store_goes_by_tcp_and_returns_to_quic_when_that_
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn by_tcp_an_alarm_passes_a_backlog() {
     const REPORTS: usize = 3_000;
-    /// More than lies before an alarm, and a small part of the backlog.
+    /// Bytes that the proxy lets through: more than is in flight ahead of an alarm, but a small part of the backlog.
     const CARRIED_MEANWHILE: u64 = 400 * 1024;
     let store = Store::open();
     let shelf = device("shelf");
     store.gateway.attach(&shelf).unwrap();
     store.reports(&shelf, 0).await;
-    // So that its stream is open.
+    // The first alarm opens the alarm stream.
     let first = store.gateway.alarm(&shelf, "door", Severity::Warning, &json!({})).await.unwrap();
     tokio::time::timeout(PATIENCE, first.acked()).await.expect("an ack in time").unwrap();
     store.way.allow(0);
@@ -114,7 +114,7 @@ async fn a_gateway_that_is_removed_loses_its_session_by_tcp() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_crowd_that_says_nothing_is_bounded_and_keeps_nobody_out() {
-    /// The connection slots that one host may take.
+    /// The number of unauthenticated connections allowed for one host.
     const SHARE: usize = SOURCE_UNAUTHENTICATED;
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let node = Twind::start(dirs[0].path());

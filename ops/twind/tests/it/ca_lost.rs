@@ -1,4 +1,4 @@
-//! A directory that was a node's and has lost the CA that its gateways trust, or has another one.
+//! Tests starting a node whose CA files are missing, corrupt, or those of another node.
 
 use std::fs::File;
 use std::os::unix::fs::PermissionsExt as _;
@@ -42,7 +42,7 @@ fn a_ca_that_is_gone_is_not_silently_replaced() {
     let before = read(dir.path());
     lose(dir.path());
     for round in 0..3 {
-        // Also where a crash, or a full disk, left them empty.
+        // Empty files, as left by a crash or a full disk, also count as missing.
         if round == 2 {
             write(dir.path(), &[String::new(), String::new()]);
         }
@@ -52,7 +52,7 @@ fn a_ca_that_is_gone_is_not_silently_replaced() {
         }
         assert_eq!(dir.path().join("ca.key").exists(), round == 2, "round {round}: nothing was made");
     }
-    // Put back, they are the ones that gateways trust.
+    // With the original files put back, the node starts and keeps the CA that its gateways trust.
     write(dir.path(), &before);
     Twind::start(dir.path()).kill();
     assert_eq!(read(dir.path()), before);
@@ -61,7 +61,8 @@ fn a_ca_that_is_gone_is_not_silently_replaced() {
     Twind::start_with(dir.path(), &["--new-ca"]).kill();
     let made = read(dir.path());
     assert!(made[0] != before[0] && made[1] != before[1]);
-    // The option is for one start: left where it is, it must not wait for the next loss.
+    // `--new-ca` is for one start only. If it could stay in the configuration, it would silently replace a CA that is
+    // lost later.
     let said = refused(dir.path(), &["--new-ca"]);
     assert!(said.contains("ca.pem exists") && said.contains("start without --new-ca"), "{said}");
     Twind::start(dir.path()).kill();
@@ -80,14 +81,14 @@ fn a_key_that_is_gone_is_refused_and_a_certificate_that_is_gone_is_made_of_its_k
         assert!(said.contains(text), "{text} in {said}");
     }
     let said = refused(&data, &["--new-ca"]);
-    // Without the option it would not start either.
+    // The node would not start without the flag either, so the message must advise moving the certificate away.
     assert!(
         said.contains("ca.pem exists") && said.contains("only its key") && said.contains("move ca.pem away"),
         "{said}"
     );
     write(&data, &before);
 
-    // Whom it locks out: nobody, see `a_restarted_node_keeps_its_ca_and_old_credentials_hold`.
+    // A certificate that is recreated from the key locks out no gateway.
     std::fs::remove_file(data.join("ca.pem")).unwrap();
     let log = dir.path().join("log");
     Twind::start_logging(&data, File::create(&log).unwrap()).kill();
@@ -114,7 +115,7 @@ fn a_backup_without_keys_is_restored_and_started_with_its_ca_or_an_explicit_new_
         assert!(said.contains(text), "{text} in {said}");
     }
     assert!(refused(&second, &[]).contains("--new-ca"));
-    // Its gateways trust none of another node.
+    // Another node's CA is refused, because the gateways would not trust it.
     let another = folder.path().join("another");
     Twind::start(&another).kill();
     write(&second, &read(&another));
@@ -147,7 +148,7 @@ fn a_key_that_others_can_read_is_said_with_what_mends_it_and_one_that_is_elsewhe
     let said = said_at_start();
     assert!(said.contains(&format!("run `chmod 600 {}`", key.display())), "{said}");
 
-    // On a disk that is not mounted.
+    // The key is a symlink to a disk that is not mounted.
     let before = read(&data);
     std::fs::rename(&key, dir.path().join("elsewhere")).unwrap();
     let target = dir.path().join("unmounted").join("ca.key");
@@ -165,7 +166,7 @@ fn a_key_that_others_can_read_is_said_with_what_mends_it_and_one_that_is_elsewhe
     assert_eq!(read(&data)[1], before[1]);
 }
 
-/// As the directory knows it.
+/// The CA fingerprint that is recorded in `node.json`.
 fn fingerprint(dir: &Path) -> String {
     let identity: serde_json::Value = serde_json::from_slice(&std::fs::read(dir.join("node.json")).unwrap()).unwrap();
     identity["ca"].as_str().unwrap().to_owned()
@@ -188,14 +189,14 @@ fn another_nodes_ca_is_refused_with_both_fingerprints_unless_it_is_said_to_be_th
     };
     write(&data, &others);
     refusal();
-    // Nor is a certificate made of its key.
+    // A missing certificate is not recreated from the other node's key.
     std::fs::remove_file(data.join("ca.pem")).unwrap();
     refusal();
     assert!(!data.join("ca.pem").exists());
     write(&data, &own);
     Twind::start(&data).kill();
 
-    // A directory of an earlier release learns its own at the first start.
+    // A data directory of an earlier release has no fingerprint, and records it at the next start.
     let identity = data.join("node.json");
     let known = std::fs::read_to_string(&identity).unwrap();
     let unknowing = known.replace(&format!(",\"ca\":\"{}\"", fingerprint(&data)), "");
@@ -204,7 +205,7 @@ fn another_nodes_ca_is_refused_with_both_fingerprints_unless_it_is_said_to_be_th
     Twind::start(&data).kill();
     assert_eq!(std::fs::read_to_string(&identity).unwrap(), known);
 
-    // On purpose, and for one start.
+    // With `--new-ca`, the node adopts the other CA. The flag is refused at the next start.
     write(&data, &others);
     Twind::start_with(&data, &["--new-ca"]).kill();
     assert_eq!((read(&data), fingerprint(&data)), (others, fingerprint(&other)));
@@ -241,13 +242,13 @@ fn a_damaged_ca_is_named_with_what_is_wrong_and_the_way_out() {
             assert!(said.contains(text), "{text} in {said}");
         }
     }
-    // The way out of the last one.
+    // The remedy for the last case: remove the certificate.
     std::fs::remove_file(dir.path().join("ca.pem")).unwrap();
     Twind::start(dir.path()).kill();
     assert_eq!(&read(dir.path())[1], key);
 }
 
-/// A certificate of the CA's key with one wrong letter in its name.
+/// A CA certificate for `key`, with one wrong letter in its common name.
 fn misnamed(key: &str) -> String {
     let mut params = rcgen::CertificateParams::default();
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Constrained(0));

@@ -1,4 +1,4 @@
-//! SIGHUP reads the certificate files again.
+//! Tests the node's TLS certificates: reloading on SIGHUP, advertised names, and the warning about REST without TLS.
 
 use serde_json::{Value, json};
 use twin_testkit::blocking::until;
@@ -17,7 +17,7 @@ fn a_hangup_reloads_certificates_which_is_audited_and_bad_ones_leave_the_node_as
     std::fs::remove_file(data.join("ca.key")).unwrap();
     node.signal("-HUP");
     said("failed to reload certificates");
-    // Both are in the audit log, as changes that nobody asked for over the REST.
+    // Both reloads are in the audit log, as changes made by `signal`.
     let (status, audit) = node.request("GET", "audit?kind=changes&limit=2", None);
     let lines: Vec<Value> = audit["entries"]
         .as_array()

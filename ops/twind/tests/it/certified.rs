@@ -1,4 +1,4 @@
-//! Gateways with certificates, through kills of the node and of themselves.
+//! Tests a gateway that authenticates with a certificate, across kills of the node and of the gateway.
 
 use std::fmt::Write as _;
 
@@ -12,13 +12,13 @@ fn version(node: &Twind) -> u64 {
     twin["properties"]["reported"]["$version"].as_u64().unwrap_or(0)
 }
 
-/// Waits until the device has reported more than before.
+/// Waits until the version of the device's `reported` increases.
 fn until_it_reports(node: &Twind) {
     let before = version(node);
     wait_for("a new report", || version(node), |now| *now > before);
 }
 
-/// Waits until a session was refused or ended for this.
+/// Waits until the node has refused or ended a session with `code`.
 fn until_refused(node: &Twind, code: &str) {
     let metric = format!("twinmesh_sessions_refused_total{{code=\"{code}\"}}");
     wait_for(&metric, || node.metric(&metric), |refused| *refused > 0);
@@ -40,14 +40,14 @@ fn a_gateway_with_a_certificate_comes_back_after_the_node_and_itself_were_killed
         node.kill();
         node = Twind::start_at(dir.path(), simulator.quic(), &[]);
         until_it_reports(&node);
-        // Killed when it is dropped.
+        // Dropping the simulator kills it.
         drop(running);
         running = simulator.start("20", &["s.csv"]);
         until_it_reports(&node);
     }
     let (status, site) = node.request("GET", "sites/store-1", None);
     assert_eq!((status, site["gateways"][0]["certificateSha256"].as_str().map(str::len)), (200, Some(64)), "{site}");
-    // Revoked, it is out at once, and stays out when either of them comes again.
+    // A revoked gateway is disconnected at once, and is still refused after both have restarted.
     assert_eq!(node.request("DELETE", "sites/store-1/gateways/gw-1", None).0, 204);
     until_refused(&node, "revoked");
     node.kill();

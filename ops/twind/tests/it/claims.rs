@@ -1,4 +1,5 @@
-//! Lengths that are claimed: 4 GB of a frame, of a body, of a chunk. Nothing is set aside for what did not come.
+//! Tests frames, bodies and chunks that announce a length of 4 GB. The node must not allocate memory for data that has
+//! not arrived.
 
 use std::io::Write as _;
 use std::time::Duration;
@@ -9,12 +10,12 @@ use twin_transports::frames::session::{Open, StreamClass};
 use crate::process::Twind;
 use crate::raw_gateway::{ByHand, bytes_of, credentials, hello};
 
-/// How many claim it at the same time.
+/// The number of concurrent connections that announce 4 GB.
 const CLAIMS: usize = 100;
-/// The length of 4 GB, and the first byte of what shall have it.
+/// A length prefix of 4 GB, followed by the first byte of the frame.
 const FRAME: [u8; 5] = [0xff, 0xff, 0xff, 0xff, 0x92];
 const WAIT: Duration = Duration::from_secs(60);
-/// The most that the node's memory may grow by.
+/// The maximum growth of the node's resident memory.
 const LITTLE_BYTES: u64 = 64 * 1024 * 1024;
 
 #[test]
@@ -37,7 +38,7 @@ fn frames_that_claim_4_gb_are_refused_at_their_length_and_take_no_memory() {
             assert_eq!(stranger.control.refused().await.code, "frame-too-long");
         }
         assert_eq!(node.metric(counted), CLAIMS as u64);
-        // With credentials it is no different, on any stream.
+        // An authenticated gateway is refused too, on every stream.
         for class in [StreamClass::State, StreamClass::Alarms, StreamClass::Telemetry] {
             let (mut gateway, _) = ByHand::open(&node, &known, &hello(&known, 1)).await;
             let _stream = gateway.stream_of(&[&bytes_of(Open { class })[..], &FRAME].concat()).await;
@@ -59,14 +60,15 @@ fn bodies_that_claim_4_gb_are_refused_and_take_no_memory() {
     let node = Twind::start(dir.path());
     let (before, mut most) = (node.resident_bytes(), 0);
     let known = format!("Authorization: Bearer {}\r\n", node.token);
-    // A length that is given beforehand, and a chunk's. A client without a token is not asked for the body.
+    // The length is announced by `Content-Length` or by a chunk header. Without a token, the node does not wait for the
+    // body.
     let long = ("Content-Length: 4294967295\r\n", "{");
     let chunk = ("Transfer-Encoding: chunked\r\n", "ffffffff\r\n{");
     for (who, (framing, body), statuses) in [
         ("", long, &[401][..]),
         ("", chunk, &[401]),
         (&known, long, &[413]),
-        // It may be sent: the node reads as far as a body may go, and waits no longer than for any other.
+        // The node reads a chunked body up to the size limit, with the usual body timeout.
         (&known, chunk, &[408, 413, 400]),
     ] {
         let mut clients = Vec::new();

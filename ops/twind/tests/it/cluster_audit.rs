@@ -1,4 +1,4 @@
-//! The audit logs of three nodes, each a process.
+//! Tests reading the audit logs of a cluster of three node processes.
 
 use std::process::Command;
 
@@ -9,7 +9,7 @@ use crate::cluster::three::{Three, answer};
 use crate::process::Twind;
 use crate::simulator::built;
 
-/// The nodes that wrote of this site, and those that did not answer.
+/// Returns the nodes whose audit logs have an entry for `site`, and the nodes that did not respond.
 fn wrote(node: &Twind, site: &str) -> (Vec<String>, Value) {
     let (status, page) = answer(node, "GET", "audit?node=all&kind=changes&limit=1000", None);
     assert_eq!(status, 200, "{page}");
@@ -22,7 +22,8 @@ fn wrote(node: &Twind, site: &str) -> (Vec<String>, Value) {
 fn any_node_shows_what_was_changed_under_each_lead_and_names_those_that_are_gone() {
     let mut three = Three::start();
     let put = |node: &Twind, site: &str| node.request("PUT", &format!("sites/{site}"), Some(json!({}))).0;
-    // Each time another site, until one is made under one lead: a busy machine has elections of its own.
+    // Retries with a new site until one is created without a change of leader, since a busy machine causes spurious
+    // elections.
     let mut attempts = 0;
     let make = || {
         attempts += 1;
@@ -48,7 +49,7 @@ fn any_node_shows_what_was_changed_under_each_lead_and_names_those_that_are_gone
     );
     assert_eq!(wrote(survivor, &before).0, [""; 0], "the node that wrote of it is gone");
 
-    // Nobody leads, and what is left is read all the same.
+    // Without a leader, the surviving node's audit log is still readable.
     three.members[(first + 2) % 3].kill();
     let survivor = three.members[second].process();
     wait_for("nobody leads", || put(survivor, "never"), |status| *status == 503);

@@ -1,4 +1,4 @@
-//! `twinctl backup` through a node that is not active.
+//! Tests `twinctl backup` through a standby.
 
 use std::process::Command;
 
@@ -18,7 +18,7 @@ fn a_backup_that_a_standby_hands_on_is_whole() {
     let (token, backups) = (three.folder.path().join("token"), three.folder.path().join("backups"));
     std::fs::write(&token, &three.token).unwrap();
     std::fs::create_dir(&backups).unwrap();
-    // An election refuses a backup, or breaks it off.
+    // Retried, because an election makes a backup fail.
     let take = || {
         let standby = three.members[(three.active() + 1) % 3].process();
         let mut twinctl = Command::new(built("twinctl"));

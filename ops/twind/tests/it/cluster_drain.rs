@@ -1,4 +1,4 @@
-//! Nodes that leave the lead to the others, and those that get it back.
+//! Tests draining a node, resuming it, and preferring it as leader.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use twin_testkit::blocking::wait_for;
 use crate::cluster::three::{Three, answer, invitation_of};
 use crate::process::Twind;
 
-/// Has a node's drain begin or end, or has it lead.
+/// Posts the action `what` (`drain`, `resume` or `prefer`) for the node `name`, and returns the status.
 fn tell(node: &Twind, name: &str, what: &str) -> u16 {
     node.request("POST", &format!("nodes/{name}/{what}"), None).0
 }
@@ -17,7 +17,7 @@ fn put(node: &Twind, value: u64) -> u16 {
     node.request("PUT", "twins/t", Some(json!({"desired": {"v": value}}))).0
 }
 
-/// Names of the nodes that are drained.
+/// The names of the drained nodes.
 fn draining(node: &Twind) -> Vec<String> {
     let nodes = || node.request("GET", "nodes", None).1["nodes"].as_array().cloned();
     let nodes = wait_for("the nodes are listed", nodes, Option::is_some).unwrap();
@@ -30,10 +30,10 @@ fn a_drained_node_leaves_the_lead_to_others_until_it_is_resumed_or_starts_again(
     let mut three = Three::start();
     let drained = three.active();
     let name = three.members[drained].name.clone();
-    // Each again, as a busy machine has elections of its own.
+    // Every step is retried, since a busy machine causes spurious elections.
     wait_for("it gives the lead away", || tell(three.any(), &name, "drain"), |status| *status == 204);
     wait_for("all see that it is drained", || draining(three.any()), |names| *names == [name.clone()]);
-    // Without the drain it would be elected in every second of these.
+    // Without the drain, the node would win about half of these elections.
     for round in 0..4 {
         let node = three.members[drained].process();
         let killed = wait_for("another one leads", || three.active_of(node), |active| *active != drained);
@@ -73,13 +73,13 @@ fn a_drained_node_leads_while_no_other_can() {
     wait_for("two go on", || put(node, 7), |status| *status < 300);
     three.members[active].kill();
     three.start_again(behind);
-    // The one that was away lacks what was acknowledged, and cannot be elected.
+    // The node that was down lacks an acknowledged write and cannot be elected, so the drained node must lead.
     let node = three.members[drained].process();
     wait_for("writes go on", || put(node, 8), |status| *status < 300);
     wait_for("the other one leads once it has caught up", || three.active_of(node), |active| *active == behind);
 }
 
-/// A second node of a cluster.
+/// Starts the node `n2`, which joins the cluster of `first`.
 fn join(first: &Twind, folder: &Path) -> Twind {
     let (at, token) = invitation_of(first, folder);
     let args = ["--node-name", "n2", "--peer", "127.0.0.1:0", "--join", &at, "--join-token-file", &token];

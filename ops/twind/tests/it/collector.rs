@@ -1,4 +1,4 @@
-//! A collector of traces, as far as an exporter looks at it.
+//! A mock OTLP collector that records the requests of a trace exporter.
 
 use std::io::Write as _;
 use std::sync::Arc;
@@ -7,12 +7,12 @@ use std::sync::mpsc::{self, Receiver};
 use rustls::ServerConfig;
 use twin_node_harness::http::{Listener, Received, response_text};
 
-/// Takes exports, one for each connection.
+/// Accepts one export request per connection.
 pub struct Collector {
     pub url: String,
     /// The certificate that a client must trust to reach the collector; empty without TLS.
     pub ca_pem: String,
-    /// Each request as it came.
+    /// The raw bytes of each request, head and body.
     pub exports: Receiver<Vec<u8>>,
 }
 
@@ -21,7 +21,7 @@ impl Collector {
         Self::run(None, 0)
     }
 
-    /// Refuses the first so many exports for good.
+    /// Starts a collector that answers the first `exports` requests with 400, a permanent failure.
     pub fn refusing(exports: usize) -> Self {
         Self::run(None, exports)
     }

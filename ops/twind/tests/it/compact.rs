@@ -1,4 +1,4 @@
-//! `twind compact`.
+//! Tests `twind compact`.
 
 use std::path::Path;
 use std::process::Output;

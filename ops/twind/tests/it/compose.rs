@@ -1,5 +1,7 @@
-//! `ops/deploy/compose.yml` says what the Dockerfile beside it and this program's options say. It is YAML of the plainest kind, and this
-//! reads no more than that kind, with what services share in an `x-` section: what it does not understand is a mistake.
+//! Checks that `ops/deploy/compose.yml` agrees with the Dockerfile and with `twind`'s options.
+//!
+//! The parser here reads only a small subset of YAML, plus anchors on top-level `x-` sections. It panics on anything
+//! else.
 
 use std::path::Path;
 
@@ -11,12 +13,12 @@ const DOCKERFILE: &str = include_str!("../../../deploy/Dockerfile");
 /// Seconds that a stopping node allows itself for the handover and a last checkpoint.
 pub const NODE_STOPS_WITHIN_S: u64 = 30;
 
-/// The scalars of a YAML file by their key paths, with one for each item of a list.
+/// A parsed YAML file: its scalars by key path, with one entry for each item of a list.
 #[derive(Debug, Default)]
 pub struct Plain(Vec<(String, String)>);
 
 impl Plain {
-    /// With no variable set in the environment.
+    /// Parses `text` as if no environment variable were set.
     pub fn read(text: &str) -> Self {
         let text = &defaults(text);
         let mut found: Vec<(String, String)> = Vec::new();
@@ -38,7 +40,7 @@ impl Plain {
                 found.extend(shared);
                 continue;
             }
-            // `x-name: &name` at the top.
+            // An anchor is allowed only as `x-name: &name` at the top level.
             let shared =
                 said.split_once(": &").filter(|(key, name)| depth == 0 && key.strip_prefix("x-") == Some(name));
             let said = shared.map_or(said, |(key, _)| &said[..=key.len()]);
@@ -67,7 +69,7 @@ impl Plain {
         self.0.iter().filter_map(move |(at, value)| Some((at.strip_prefix(&path)?, value.as_str())))
     }
 
-    /// The scalars there, without those that only hold others.
+    /// The non-empty scalars at `path`. A key that only holds other keys has none.
     pub fn at(&self, path: &str) -> Vec<&str> {
         self.0.iter().filter(|(at, value)| at == path && !value.is_empty()).map(|(_, value)| value.as_str()).collect()
     }
@@ -80,7 +82,7 @@ impl Plain {
     }
 }
 
-/// `${NAME:-value}` is the value.
+/// Replaces each `${NAME:-value}` with its default value.
 fn defaults(text: &str) -> String {
     let mut parts = text.split("${");
     let mut whole = parts.next().unwrap_or_default().to_owned();
@@ -96,7 +98,7 @@ fn unquoted(text: &str) -> String {
     text.strip_prefix('"').and_then(|text| text.strip_suffix('"')).unwrap_or(text).to_owned()
 }
 
-/// The arguments of each such instruction in the Dockerfile's last stage, with continuation lines joined.
+/// The arguments of each instruction called `name` in the Dockerfile's last stage, with continuation lines joined.
 pub fn instructions(name: &str) -> Vec<String> {
     let whole = DOCKERFILE.replace("\\\n", " ");
     let last = whole.rsplit_once("\nFROM ").unwrap().1.to_owned();
@@ -114,7 +116,7 @@ pub fn variable(name: &str) -> String {
     value.unwrap_or_else(|| panic!("no {name} in {said:?}")).to_owned()
 }
 
-/// A port as the Dockerfile exposes it.
+/// Formats a port as `EXPOSE` lists it, with `/tcp` as the default protocol.
 pub fn exposed(port: &str) -> String {
     if port.contains('/') { port.to_owned() } else { format!("{port}/tcp") }
 }
@@ -131,20 +133,20 @@ fn compose_has_the_dockerfiles_paths_ports_and_volume() {
     assert!(context.join("Cargo.lock").is_file(), "{} is the repository", context.display());
     let dockerfile = context.join(compose.one("services/node/build/dockerfile"));
     assert_eq!(std::fs::read_to_string(&dockerfile).unwrap(), DOCKERFILE);
-    // `host:inside`, of tcp unless said otherwise; the image exposes each, and no other.
+    // Ports are `host:container`, TCP by default. They must match the ports that the image exposes.
     let published: Vec<String> = compose
         .at("services/node/ports")
         .iter()
         .map(|published| exposed(published.split_once(':').unwrap().1))
         .collect();
-    // The last port is for other nodes, of which there are none here.
+    // The last exposed port is for peers, which a single node does not have.
     assert_eq!(published, instruction("EXPOSE")[..3]);
-    // The node listens there, on all addresses of its container.
+    // The node listens on these ports, on all addresses of its container.
     let (http, quic) = (variable("TWIND_HTTP"), variable("TWIND_QUIC"));
     let (rest, gateways) = (port(&http), port(&quic));
     assert_eq!(published, [format!("{rest}/tcp"), format!("{gateways}/udp"), format!("{gateways}/tcp")]);
     assert!(http.starts_with("0.0.0.0:") && quic.starts_with("0.0.0.0:"), "{http} {quic}");
-    // It writes to a volume that is declared, and to nothing else.
+    // The node can write only to a declared volume.
     let (volume, inside) = compose.one("services/node/volumes").split_once(':').unwrap();
     assert_eq!([inside.to_owned()], instruction("VOLUME")[..]);
     assert_eq!(inside, variable("TWIND_DATA_DIR"));
@@ -152,7 +154,7 @@ fn compose_has_the_dockerfiles_paths_ports_and_volume() {
     assert_eq!(compose.one("services/node/read_only"), "true");
     assert_eq!(compose.at("services/node/cap_drop"), ["ALL"]);
     assert_eq!(compose.at("services/node/security_opt"), ["no-new-privileges:true"]);
-    // What twinctl's variables name is where the node puts it.
+    // twinctl's variables point at the node's address, token and CA.
     assert_eq!(variable("TWINMESH_URL"), format!("https://127.0.0.1:{}", port(&http)));
     assert_eq!(variable("TWINMESH_TOKEN_FILE"), format!("{inside}/admin.token"));
     assert_eq!(variable("TWINMESH_CA"), format!("{inside}/ca.pem"));
@@ -175,7 +177,7 @@ fn the_image_starts_this_program_with_options_that_it_has() {
         variable(name);
         assert!(help.contains(&format!("[env: {name}=")), "{name} is no variable of twind {}:\n{help}", command[0]);
     }
-    // Values as well: with an option of which there is none it says so before all else.
+    // Checks the values too: with an unknown option appended, the error must name that option and no invalid value.
     let args: Vec<&str> = command.iter().map(String::as_str).collect();
     let refused = twind(&[&args[..], &["--no-such-option"]].concat()).output().unwrap();
     let said = String::from_utf8(refused.stderr).unwrap();

@@ -1,5 +1,5 @@
-//! `ops/deploy/compose-cluster.yml` makes a cluster: what it starts in containers is started here as processes, with folders for its
-//! volumes and free ports of this machine for those of its network.
+//! Checks that `ops/deploy/compose-cluster.yml` forms a cluster. Its containers run as local processes, with folders in
+//! place of volumes and free local ports in place of container ports.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ const NODES: [&str; 3] = ["n1", "n2", "n3"];
 struct Host {
     compose: Plain,
     folder: tempfile::TempDir,
-    /// This machine's ports, by container and port there.
+    /// Maps a container and its port to a local port.
     ports: RefCell<BTreeMap<(String, String), u16>>,
 }
 
@@ -35,7 +35,7 @@ impl Host {
         *ports.entry((container.to_owned(), port.to_owned())).or_insert_with(free_port)
     }
 
-    /// The folder in the place of a path in a container.
+    /// Maps a path in a container's volume to a local path. Returns `None` if no volume contains it.
     fn path(&self, container: &str, inside: &str) -> Option<PathBuf> {
         self.compose.at(&format!("services/{container}/volumes")).into_iter().find_map(|mounted| {
             let mut parts = mounted.split(':');
@@ -45,7 +45,7 @@ impl Host {
         })
     }
 
-    /// An argument of a container, as it is here.
+    /// Translates a container's argument or variable: volume paths and addresses become local ones.
     fn here(&self, container: &str, told: &str) -> String {
         if let Some(path) = self.path(container, told) {
             return path.to_str().unwrap().to_owned();
@@ -59,7 +59,7 @@ impl Host {
         }
     }
 
-    /// The image's variables, and over them the service's own.
+    /// The image's environment variables, overridden by the service's, and translated for this machine.
     fn variables(&self, container: &str) -> BTreeMap<String, String> {
         let image = instruction("ENV").into_iter();
         let image = image.map(|pair| pair.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned())));
@@ -69,7 +69,7 @@ impl Host {
         all.into_iter().map(|(name, value)| (name, self.here(container, &value))).collect()
     }
 
-    /// The node of a container.
+    /// The command that runs a container's node.
     fn node(&self, container: &str) -> Command {
         let command: Vec<String> = serde_json::from_str(&instructions("CMD")[0]).unwrap();
         let command: Vec<&str> = command.iter().map(String::as_str).collect();
@@ -115,12 +115,12 @@ fn what_compose_starts_becomes_a_cluster_of_three() {
     let nodes = wait_for("all three vote, and say where they are", nodes, is_whole);
     let names: Vec<&Value> = nodes["nodes"].as_array().unwrap().iter().map(|node| &node["name"]).collect();
     assert_eq!(names, NODES);
-    // Clients outside the network can use the addresses that they get.
+    // The advertised addresses are usable from outside the compose network.
     for node in nodes["nodes"].as_array().unwrap() {
         assert!(node["http"].as_str().unwrap().starts_with("https://127.0.0.1:"), "{node}");
         assert!(node["quic"].as_str().unwrap().starts_with("127.0.0.1:"), "{node}");
     }
-    // `up` starts all containers again.
+    // A repeated `docker compose up` runs the invite containers again, which must succeed.
     let again = wait_for("an active node answers", || host.invite("n2"), |again| again.status.success());
     assert!(String::from_utf8_lossy(&again.stdout).contains("is already a member"), "{again:?}");
 }
@@ -143,7 +143,7 @@ fn each_node_of_the_cluster_has_a_volume_ports_and_time_to_hand_over() {
             let address = variable(variable_name).unwrap_or_else(|| image(variable_name));
             format!("{}/{protocol}", port(&address))
         });
-        // The host has the same ports, as others get those at which the node listens.
+        // Host and container ports must be equal, because the node advertises the ports that it listens on.
         let outside: Vec<String> = at("ports")
             .iter()
             .map(|ports| {
@@ -166,7 +166,7 @@ fn each_node_of_the_cluster_has_a_volume_ports_and_time_to_hand_over() {
     published.sort();
     published.dedup();
     assert_eq!(published.len(), 3 * NODES.len(), "no port of the host is there twice");
-    // A node's certificate has the names that others get, by which the invitations ask.
+    // The invite containers must reach n1 by its advertised peer name, which is in its certificate.
     let told = compose.one("services/n1/environment/TWIND_ADVERTISE_PEER").split(':').next().unwrap();
     for name in &NODES[1..] {
         let url = compose.one(&format!("services/invite-{name}/environment/TWINMESH_URL"));

@@ -73,7 +73,8 @@ fn arguments(help: &str) -> Vec<Argument> {
     found.into_iter().map(argument).collect()
 }
 
-/// Appends a command and those below it. `inherited` are the program's global flags, which every command shows.
+/// Appends the help of a command and its subcommands. `inherited` are the program's global flags, which every command
+/// shows.
 fn describe(program: &Path, words: &[&str], inherited: &[Argument], page: &mut String) {
     let help = help(program, words);
     let name = [&[program.file_name().unwrap().to_str().unwrap()], words].concat().join(" ");

@@ -1,4 +1,4 @@
-//! The dead letters of a gateway in the hands of its owner, with the real program.
+//! Tests listing, replaying and discarding a gateway's dead letters with `twin-sim dead-letters`.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -24,7 +24,7 @@ fn stdout(output: &Output) -> String {
     String::from_utf8(output.stdout.clone()).unwrap()
 }
 
-/// The folder of a gateway of the store.
+/// A gateway's credentials and state directory, for the site `store`.
 struct Store {
     folder: tempfile::TempDir,
     quic: String,
@@ -65,7 +65,7 @@ async fn the_owner_lists_replays_and_discards_what_was_refused_for_good() {
     assert!(report(&gateway, &label, "ours").await);
     gateway.shutdown().await;
     drop(gateway);
-    // What it hears without a link, while the device comes to the other.
+    // The gateway queues two reports offline, while the device roams to the other gateway.
     let offline = Gateway::open_outbox(ours.state()).unwrap();
     for by in ["late", "later"] {
         offline.report(&label, &json!({ "by": by })).await.unwrap();
@@ -100,7 +100,7 @@ async fn the_owner_lists_replays_and_discards_what_was_refused_for_good() {
     assert!(stdout(&dead_letters(&["list"], &ours.state())).contains("\tlabel-1\tstate\toutdated\tsuperseded\t"));
     assert_eq!(stdout(&dead_letters(&["replay", "--all"], &ours.state())), "replayed=0 outdated=2 useless=0\n");
     assert_eq!(stdout(&dead_letters(&["discard", &id(0)], &ours.state())), "discarded=1\n");
-    // The device comes back; its owner knows that the letter is right all the same.
+    // The device roams back. The operator knows that the outdated letter is still correct, and replays it by its id.
     let gateway = ours.open();
     assert!(report(&gateway, &label, "ours").await);
     gateway.shutdown().await;
@@ -112,13 +112,13 @@ async fn the_owner_lists_replays_and_discards_what_was_refused_for_good() {
     );
     assert!(stdout(&dead_letters(&["list"], &ours.state())).is_empty());
 
-    // Counted without a link, over which it could be gone before the look.
+    // The outbox is opened offline, because a connected gateway could send the message before it is counted.
     let offline = Gateway::open_outbox(ours.state()).unwrap();
     assert_eq!(offline.status().backlog_messages, 1);
     offline.shutdown().await;
     drop(offline);
 
-    // The gateway runs again: what is replayed goes.
+    // Once the gateway connects again, it sends the replayed message.
     let gateway = ours.open();
     let drained = async {
         while gateway.status().backlog_messages > 0 {

@@ -1,4 +1,4 @@
-//! `twind demo`: the first thing that a newcomer sees.
+//! Tests `twind demo`.
 
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::collector::Collector;
 use crate::process::twind;
 use crate::spans::spans;
 
-/// Runs the demo, small and short; returns what stood on stdout.
+/// Runs a small, short demo, and returns its stdout.
 fn demo(more: &[&str]) -> String {
     twin_testkit::acquire_cluster_slot();
     let seconds = if more.contains(&"--seconds") { &[][..] } else { &["--seconds", "6"] };
@@ -25,7 +25,7 @@ fn demo(more: &[&str]) -> String {
     stdout
 }
 
-/// A figure of the last line.
+/// The value of `name=` in the summary, which is the last line.
 fn figure(stdout: &str, name: &str) -> f64 {
     let summary = stdout.lines().last().unwrap();
     let word = summary.split(' ').find_map(|word| word.strip_prefix(&format!("{name}=")));
@@ -34,7 +34,7 @@ fn figure(stdout: &str, name: &str) -> f64 {
 
 #[test]
 fn the_demo_reports_steers_and_tells_how_to_look() {
-    // Again and longer where the machine does so much else that no price or ack came back.
+    // Retries with a longer run if the machine was too busy for a price to be applied and a report acknowledged.
     let mut runs = ["6", "60"].into_iter().map(|seconds| demo(&["--seconds", seconds]));
     let stdout = runs
         .find(|stdout| figure(stdout, "applied") >= 1.0 && figure(stdout, "acked") > 0.0)
@@ -51,7 +51,7 @@ fn the_store_goes_on_without_the_node_that_is_killed_and_with_all_of_them_the_ne
     let dir = tempfile::tempdir().unwrap();
     let lasting = |seconds: &str| demo(&["--seconds", seconds, "--data-dir", dir.path().to_str().unwrap()]);
     for _ in 0..2 {
-        // Again and longer where the machine does so much else that no node was elected until the end.
+        // Retries with a longer run if the machine was too busy to elect a leader before the end.
         let mut runs = ["12", "60"].into_iter().map(lasting);
         let went_on = |stdout: &String| stdout.contains(" kills=1 ") && !stdout.contains(" back_after_ms=none ");
         let stdout = runs.find(went_on).expect("the store goes on within 40 s");
@@ -77,12 +77,12 @@ fn a_demo_with_a_directory_goes_on_from_it() {
 
 #[test]
 fn the_store_of_the_demo_goes_through_one_gateway_and_a_rule_cools_its_fridge() {
-    // It ends by itself where that never happens.
+    // `--seconds` ends the demo if the expected lines never appear.
     let arguments = "demo --nodes 1 --stores 1 --gateways 2 --devices 40 --http 127.0.0.1:0 --seconds 120";
     let mut command = twind(&arguments.split(' ').collect::<Vec<_>>());
     let mut running = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(running.stdout.take().unwrap()).lines().map_while(Result::ok);
-    // Where all devices are attached both gateways have sessions.
+    // Once all devices are attached, both gateways have sessions.
     let is_shared = lines.any(|line| line.contains(" attached=40/40 ") && line.contains(" proxy=gw-0"));
     assert!(is_shared, "neither gateway goes through the other");
     for state in [" fan=on alarm=open ", " fan=off alarm=none "] {
@@ -185,7 +185,7 @@ fn traces_of_the_demo_lead_into_its_nodes() {
     let Collector { url, exports, .. } = Collector::start();
     demo(&["--otlp-endpoint", &url, "--trace-ratio", "1"]);
     let names: Vec<String> = exports.try_iter().flat_map(|export| spans(&export)).map(|span| span.name).collect();
-    // Of the gateways in the demo's own process, and of the nodes' processes.
+    // `send` comes from the gateways in the demo's own process, `commit` from the node processes.
     for name in ["send", "commit"] {
         assert!(names.iter().any(|found| found == name), "no span {name:?} in {names:?}");
     }
@@ -197,7 +197,8 @@ fn the_demo_of_two_places_times_a_far_store_and_leaves_it_to_the_rule() {
     let output = twind(&["demo", "--places"]).stdin(Stdio::null()).output().unwrap();
     let stdout = String::from_utf8(output.stdout).unwrap();
     assert!(output.status.success(), "{stdout}{}", String::from_utf8_lossy(&output.stderr));
-    // On a busy machine any node may lead by now, and so any cell may be the nearest. Berlin's voters are far in any case.
+    // On a busy machine any node may be leader by now, so any cell may be the nearest. Berlin's voters are always far
+    // away.
     assert!(figure(&stdout, "before_ms") >= 40.0 && figure(&stdout, "after_ms") > 0.0, "{stdout}");
     assert_eq!(stdout.matches(" ms to its leader").count(), 3, "{stdout}");
     let distance_ms = |cell: &str| {
@@ -206,7 +207,8 @@ fn the_demo_of_two_places_times_a_far_store_and_leaves_it_to_the_rule() {
         let ways: Vec<f64> = line.unwrap().split_whitespace().filter_map(|word| word.parse().ok()).collect();
         (ways.len() == 2).then(|| ways.iter().sum::<f64>())
     };
-    // Holds unless an election has taken the lead of the cell in Tokyo to Berlin, where it stays for ten minutes.
+    // The condition is true unless an election has moved the Tokyo cell's leadership to Berlin, where it then stays for
+    // ten minutes.
     if distance_ms("tokyo").zip(distance_ms("berlin")).is_some_and(|(tokyo, berlin)| tokyo + 25.0 < berlin) {
         assert!(stdout.lines().last().unwrap().starts_with("cell=tokyo "), "{stdout}");
     }

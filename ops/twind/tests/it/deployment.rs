@@ -1,4 +1,4 @@
-//! The files in `ops/deploy` start this program, with options that it has.
+//! Checks that the systemd unit and the container image in `ops/deploy` can start `twind`.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixDatagram;
@@ -11,14 +11,15 @@ use twin_visible_skip::skipped;
 const UNIT: &str = include_str!("../../../deploy/twind.service");
 const DOCKERFILE: &str = include_str!("../../../deploy/Dockerfile");
 
-/// Highest exposure that `systemd-analyze security` may find, in tenths: what is left is the network, which the node is for.
+/// The highest exposure score allowed from `systemd-analyze security`, in tenths. The remaining exposure is network
+/// access, which the node needs.
 const EXPOSURE_MAX: u32 = 15;
 
 fn deploy(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy").join(name)
 }
 
-/// Values of a key of the unit.
+/// The values of `key` in the unit file.
 fn values(key: &str) -> Vec<&'static str> {
     UNIT.lines().filter_map(|line| line.strip_prefix(key)?.strip_prefix('=')).collect()
 }
@@ -31,7 +32,7 @@ fn what_the_unit_starts_says_ready_to_the_unit() {
     let started = values("ExecStart")[0].replace("%S", dir.path().to_str().unwrap());
     let mut words = started.split(' ');
     assert_eq!(words.next(), Some("/usr/bin/twind"));
-    // The unit's own variables, but for the ports, which others may have here.
+    // Uses the unit's address variables with free ports, since the default ports may be in use.
     let names: Vec<&str> = values("Environment")[0].split(' ').map(|pair| pair.split_once('=').unwrap().0).collect();
     assert_eq!(names, ["TWIND_HTTP", "TWIND_QUIC", "TWIND_LOG_FORMAT"]);
     let mut child = Command::new(env!("CARGO_BIN_EXE_twind"))
@@ -65,7 +66,7 @@ fn the_unit_is_as_closed_as_it_can_be() {
                 return;
             }
             assert!(output.status.success(), "{said}");
-            // A misspelt option would be passed over with a warning.
+            // systemd would ignore a misspelt option, with only a warning.
             let verified = String::from_utf8(analyze(&["verify"]).unwrap().stderr).unwrap();
             for word in ["Unknown", "Failed to parse", "Invalid"] {
                 assert!(!verified.contains(word), "{verified}");
@@ -104,7 +105,7 @@ fn the_images_root_holds_what_the_program_needs() {
         return;
     }
     assert!(output.status.success(), "{said}");
-    // As the image has it: not root, and TLS because it listens beyond loopback.
+    // Runs the node as the image does: not as root, and with TLS because it listens beyond loopback.
     Command::new("chown").arg("65532:65532").arg(root.join("data")).status().unwrap();
     let port = twin_testkit::ports::free_port();
     let http = format!("0.0.0.0:{port}");

@@ -1,4 +1,4 @@
-//! `twind dev`: ready, killed, stopped.
+//! Tests starting, killing and stopping `twind dev`.
 
 use serde_json::json;
 
@@ -14,7 +14,7 @@ fn the_ready_line_is_all_that_stands_on_stdout() {
     let quic: std::net::SocketAddr = node.ready["quic"].as_str().unwrap().parse().unwrap();
     assert_ne!(quic.port(), 0);
     assert!(dir.path().join("ca.pem").exists());
-    // Ready means ready: no write has to wait or be tried again.
+    // After the ready line, a write succeeds without a retry.
     assert_eq!(node.request("PUT", "twins/t", Some(json!({}))).0, 201);
     node.signal("-TERM");
     let (status, rest) = node.wait();
@@ -27,7 +27,7 @@ fn ctrl_c_stops_gracefully_too() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     node.signal("-INT");
-    // A stop that does not come to its end in time is a failure.
+    // A shutdown that times out would exit with a failure.
     assert!(node.wait().0.success());
 }
 
@@ -36,7 +36,7 @@ fn two_signals_at_once_are_one_wish() {
     for _ in 0..5 {
         let dir = tempfile::tempdir().unwrap();
         let node = Twind::start(dir.path());
-        // Of both kinds, so that the second one is not lost in the first.
+        // Two different signals, because two identical ones could be coalesced.
         node.signals(&["-INT", "-TERM"]);
         let (status, _) = node.wait();
         assert!(status.success(), "{status}");
@@ -90,7 +90,7 @@ fn an_idle_node_is_lean() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     assert_eq!(node.request("PUT", "twins/t", Some(json!({}))).0, 201);
-    // The pages of the executable are left out: how many the kernel maps depends on its page cache, and not on the node.
+    // File-backed pages are excluded: how much of the executable is mapped depends on the page cache, not on the node.
     let own = node.memory_bytes("RssAnon");
     assert!(own < 24 * 1024 * 1024, "{own} bytes of heap and stacks");
     node.kill();

@@ -1,4 +1,4 @@
-//! A gateway that waits for a node it does not trust.
+//! Tests a gateway whose credentials do not trust the node's CA.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ fn a_node_that_is_not_trusted_is_told_in_the_replays_progress() {
     simulator.trust(&Simulator::new(&other, "store-1", "gw-1"));
     simulator.recording("s.csv", "timestamp,value\nt1,1\n");
     let told = ["waiting for the node: ", "the CA in the credentials does not match the node"];
-    // If it was stopped before it had come so far, it is given longer.
+    // Retries with a longer wait if the replay was stopped before it logged the reason.
     for seconds in [3, 10, 30, 100] {
         let mut replay = simulator.start("max", &["s.csv"]);
         std::thread::sleep(Duration::from_secs(seconds));

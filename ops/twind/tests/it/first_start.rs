@@ -1,4 +1,4 @@
-//! A first start that is cut short anywhere is no more than a first start that has yet to be made.
+//! Tests that a first start can be interrupted at any point, and the next start still succeeds.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -7,11 +7,11 @@ use crate::process::{Twind, twind};
 
 #[test]
 fn killed_at_any_time_the_next_start_begins_anew() {
-    // It is all made within some 40 ms.
+    // Initialising the data directory takes about 40 ms.
     for step in (0..40_u64).step_by(3) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().to_str().unwrap();
-        // The second start is cut short as well: it meets what the first one left.
+        // The second start is killed too, while it works on the files that the first one left.
         for delay_us in [3_000 + 1_000 * step, 5_000 + 500 * step] {
             let mut child = twind(&["dev", "--data-dir", path, "--http", "127.0.0.1:0", "--quic", "127.0.0.1:0"])
                 .stdout(Stdio::null())

@@ -1,4 +1,5 @@
-//! A directory that never served, on a disk without room: the disk is what it says, with how much it needs, and nothing else.
+//! Tests the first start of a data directory on a full disk. The error must report the lack of space and the amount
+//! needed, and no other cause.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -11,7 +12,8 @@ use crate::full_disk::{Disk, ask_at};
 use crate::process::{Twind, twind};
 use crate::restored::{back_up, restore};
 
-/// Starts a node, which is refused or runs; what it says of the disk, and whether it runs.
+/// Starts a node on a full disk. Returns its error message, and whether it kept running (`/readyz` reports `disk-full`)
+/// instead of exiting.
 fn started(data_dir: &Path) -> (String, bool) {
     let dir = data_dir.to_str().unwrap();
     let addr = free_local();
@@ -33,7 +35,7 @@ fn started(data_dir: &Path) -> (String, bool) {
     (String::from_utf8(output.stderr).unwrap(), false)
 }
 
-/// Checks that the message names a path on the disk, the free and the needed space, and the remedy.
+/// Checks that the message names the data directory, a byte count and the remedy, and blames no other cause.
 fn is_told(said: &str, data_dir: &Path, when: &str) {
     for word in ["busy", "damaged", "corrupt", "panicked"] {
         assert!(!said.contains(word), "{when}: {said}");
@@ -64,7 +66,7 @@ fn a_restored_directory_on_a_disk_without_room_says_so_and_starts_once_there_is_
         assert_eq!(node.request("GET", "sites", None).0, 200);
         node.kill();
     }
-    // Nor is there room for the restore itself.
+    // The restore itself runs out of space.
     for left in [0, 8 << 10, 40 << 10] {
         let Some(disk) = Disk::new("200m") else { return };
         std::fs::create_dir(disk.data_dir()).unwrap();

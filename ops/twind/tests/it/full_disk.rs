@@ -1,4 +1,4 @@
-//! A node on a disk of which others have taken everything.
+//! Tests a node on a disk that other programs have filled.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -17,11 +17,11 @@ use twin_visible_skip::skipped;
 
 use crate::process::{TIMEOUT, Twind, twind};
 
-/// A file system of its own, of this size; gone at the end.
+/// A tmpfs of a fixed size, which is unmounted on drop.
 pub struct Disk(tempfile::TempDir);
 
 impl Disk {
-    /// `None`, and said so: not permitted here.
+    /// Mounts the tmpfs. If mounting is not permitted, reports the test as skipped and returns `None`.
     pub fn new(size: &str) -> Option<Self> {
         let dir = tempfile::tempdir().unwrap();
         let mounted = Command::new("mount")
@@ -40,7 +40,7 @@ impl Disk {
         self.0.path().join("data")
     }
 
-    /// Others take all there is, to the last byte.
+    /// Fills the disk to the last byte, as another program might.
     pub fn fill(&self) {
         let mut others = File::create(self.0.path().join("others")).unwrap();
         while others.write_all(&[7; 4096]).is_ok() {}
@@ -51,7 +51,7 @@ impl Disk {
         std::fs::remove_file(self.0.path().join("others")).unwrap();
     }
 
-    /// Others take all but so much.
+    /// Fills the disk except for `bytes`.
     pub fn leave(&self, bytes: u64) {
         self.fill();
         let others = File::options().write(true).open(self.0.path().join("others")).unwrap();
@@ -61,7 +61,7 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // If it fails, the folder stays behind and says so.
+        // If unmounting fails, the folder that is left behind shows it.
         drop(Command::new("umount").arg(self.0.path()).status());
     }
 }
@@ -113,7 +113,7 @@ fn a_node_starts_and_reads_on_a_disk_without_a_byte_and_takes_writes_once_there_
         let (status, refused) = put(&node, "t7", 8);
         assert_eq!(status, 429, "{refused}");
         assert!(refused["retryAfterMs"].as_u64().is_some_and(|ms| ms >= 1000), "{refused}");
-        // A start may leave a page or two that it needed for a moment.
+        // Startup may free a page or two that it used temporarily.
         assert!(node.metric("twinmesh_disk_free_bytes") < 64 * 1024);
         disk.make_room();
         assert!(node.metric("twinmesh_disk_free_bytes") > 100_000_000, "looked at when it is asked for");
@@ -125,26 +125,27 @@ fn a_node_starts_and_reads_on_a_disk_without_a_byte_and_takes_writes_once_there_
     }
 }
 
-/// Whether the page that the log ends in has no room for what a start writes. That page is no hole, whatever becomes of the others.
+/// Whether the journal's last written page has too little space left for the records that a start writes. That page
+/// stays allocated when holes are punched in the rest of the file.
 fn ends_with_its_page(data_dir: &Path) -> bool {
     let Ok(journal) = std::fs::read(data_dir.join("log.journal")) else { return false };
     let end = (journal.iter().rposition(|byte| *byte != 0).unwrap() + 1).next_multiple_of(512);
     end.next_multiple_of(4096) - end <= 512
 }
 
-/// The log's file is one whose slots have no blocks of their own, as after a restore by a tool that leaves holes.
+/// The journal is a sparse file whose unused slots have no disk blocks, as after a copy by a tool that leaves holes.
 #[test]
 fn a_start_whose_log_finds_no_room_says_so_and_goes_on_by_itself() {
     let Some(disk) = Disk::new("200m") else { return };
     let data_dir = disk.data_dir();
     let mut value_now = 0;
-    // A node may write once more after it was looked at, so what counts is what it left behind.
+    // The node may write again between the check and the kill, so the file is checked again afterwards.
     while !ends_with_its_page(&data_dir) {
         let node = Twind::start(&data_dir);
         loop {
             value_now += 1;
             assert!(put(&node, "t", value_now).0 < 300 && value_now < 300);
-            // What is known to be committed is written in the next quiet moment.
+            // Waits for the node to write its commit index, which it does once it is idle.
             std::thread::sleep(Duration::from_millis(300));
             if ends_with_its_page(&data_dir) {
                 break;
@@ -169,7 +170,7 @@ fn a_start_whose_log_finds_no_room_says_so_and_goes_on_by_itself() {
     assert!(said["detail"].as_str().unwrap().contains(data_dir.to_str().unwrap()), "{said}");
     let (status, said) = ask_at(addr, "/api/v1/twins/t").unwrap();
     assert!(status == 503 && said["retryAfterMs"].as_u64().is_some(), "{said}");
-    // That it may wait for minutes is shown where time can be paused.
+    // Waits of several minutes are tested elsewhere, with a paused clock.
     assert_eq!(ask_at(addr, "/healthz").unwrap().0, 200);
     disk.make_room();
     let node = starting.join().unwrap();
@@ -190,7 +191,7 @@ fn what_meets_the_full_disk_is_answered_and_the_node_stops_and_keeps_what_it_ack
         let (status, answer) = put(&node, "t", value);
         match status {
             200 => acked = value,
-            // For want of room, and not because it took too long.
+            // The refusal must name the disk as its cause, not a timeout.
             429 | 503 => {
                 assert!(answer["retryAfterMs"].as_u64().is_some(), "{answer}");
                 assert!(answer["detail"].as_str().unwrap().contains("disk"), "{answer}");
@@ -207,8 +208,8 @@ fn what_meets_the_full_disk_is_answered_and_the_node_stops_and_keeps_what_it_ack
     node.kill();
 }
 
-/// The refusal is right, as a backup is a change that must be seen, and it says what is wrong. Of lines that are lost the log has the
-/// number.
+/// A backup must be audited, so it is refused with the cause while the audit log cannot be written. Warnings about lost
+/// audit entries are rate-limited.
 #[test]
 fn what_the_audit_log_has_no_room_for_is_told_as_the_disk_and_not_a_thousand_times() {
     let Some(disk) = Disk::new("200m") else { return };
@@ -217,7 +218,7 @@ fn what_the_audit_log_has_no_room_for_is_told_as_the_disk_and_not_a_thousand_tim
     assert_eq!(put(&node, "t", 1).0, 201);
     disk.fill();
     let (mut lost, begun) = (0, Instant::now());
-    // What the newest files have of their pages is still written.
+    // Audit entries are still written until the last pages of the newest files are full.
     until("a backup is refused", || node.request("POST", "backup", None).0 == 503);
     while lost < 300 {
         let before = node.metric("twinmesh_audit_lost_total");
@@ -274,7 +275,7 @@ fn a_batch_on_a_full_disk_is_answered_item_by_item_as_soon_as_a_single_change() 
     node.kill();
 }
 
-/// Others take the last byte while a batch is under way: what was given to the log waits there, and what comes behind it is refused.
+/// The disk fills up during a batch. Items already handed to the log wait for space, and later items are refused.
 #[test]
 fn a_batch_that_meets_the_full_disk_is_answered_soon_and_to_its_end() {
     let Some(disk) = Disk::new("200m") else { return };
@@ -287,7 +288,7 @@ fn a_batch_that_meets_the_full_disk_is_answered_soon_and_to_its_end() {
     assert!(batch(&node, "imports", &changes(0)).iter().all(|result| result["status"] == 201));
     disk.fill();
     let mut slowest = Duration::ZERO;
-    // The first of them find what is left in the log's slots.
+    // The first batches still fit into the free space of the log's slots.
     for value in 1..200 {
         let begun = Instant::now();
         let results = batch(&node, "twins:batchUpdate", &changes(value));
@@ -318,7 +319,7 @@ fn a_first_start_on_a_disk_that_is_too_small_says_how_much_it_needs() {
     let free = said.split(" bytes free").next().unwrap().rsplit(' ').next().unwrap().parse::<u64>().unwrap();
     let needed = said.split("needs ").nth(1).unwrap().split(':').next().unwrap().parse::<u64>().unwrap();
     assert!(free <= 48 << 20 && needed > 64 << 20 && needed < 128 << 20, "{said}");
-    // And with that much it starts, and takes a write.
+    // With the stated amount of space, the node starts and accepts a write.
     let Some(disk) = Disk::new(&(needed + (1 << 20)).to_string()) else { return };
     let node = Twind::start(&disk.data_dir());
     assert_eq!(put(&node, "t", 1).0, 201);

@@ -1,4 +1,4 @@
-//! `twind health`, beside nodes that are served in the clear, over TLS, or not at all.
+//! Tests `twind health` against a plain HTTP node, a TLS node, and no node.
 
 use twin_testkit::blocking::until;
 use twin_testkit::ports::free_local;

@@ -1,4 +1,4 @@
-//! Requests that arrive byte by byte.
+//! Tests the timeouts for HTTP requests that arrive byte by byte.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -8,7 +8,8 @@ use twin_node_harness::http::Request;
 
 use crate::process::Twind;
 
-/// Sends a beginning, and then a space now and then until the node gives up: how long that took, and whether it said why.
+/// Sends `beginning`, then a space every 200 ms until the node closes the connection. Returns the elapsed time, and
+/// whether the node sent a response.
 fn dawdle(addr: SocketAddr, beginning: &[u8]) -> (Duration, bool) {
     let (begun, mut is_told) = (Instant::now(), false);
     let mut stream = TcpStream::connect(addr).unwrap();
@@ -16,7 +17,7 @@ fn dawdle(addr: SocketAddr, beginning: &[u8]) -> (Duration, bool) {
     stream.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
     loop {
         assert!(begun.elapsed() < Duration::from_secs(90), "it waits for ever");
-        // The other side may have closed it.
+        // The node may already have closed the connection.
         let _ = stream.write_all(b" ");
         match stream.read(&mut [0; 1024]) {
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}

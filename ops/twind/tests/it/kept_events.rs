@@ -1,4 +1,4 @@
-//! Events and alarms that were acknowledged reach an observer that comes back, whatever became of the node.
+//! Tests that acknowledged events and alarms reach a reconnecting observer, even after the node was killed.
 
 use std::io::BufRead as _;
 use std::time::Duration;
@@ -17,15 +17,16 @@ use crate::mqtt::client::Client;
 use crate::process::{Twind, twind};
 use crate::restored::{back_up, restore};
 
-/// An observer that notes where it is, as browsers do.
+/// An event stream client that tracks the last event id, as browsers do.
 struct Observer {
     lines: Box<dyn Iterator<Item = String>>,
-    /// The last id that it read.
+    /// The last event id received.
     id: String,
 }
 
 impl Observer {
-    /// Comes back to a node that serves, behind the event with this id; an empty one is none.
+    /// Connects with `id` as `Last-Event-ID`, retrying until the node responds with 200. An empty id starts a new
+    /// stream.
     fn back(node: &Twind, path: &str, id: &str) -> Self {
         let request = Request::api("GET", path, &node.token).header("Last-Event-ID", id).keep_alive();
         let connect = || request.open(node.door.connect(Duration::from_secs(120)).unwrap());
@@ -35,12 +36,12 @@ impl Observer {
         Self { lines: Box::new(served.unwrap().lines().map_while(Result::ok)), id: id.to_owned() }
     }
 
-    /// The next event, and what it says.
+    /// The kind and data of the next event.
     fn next(&mut self) -> (String, Value) {
         self.next_unless_over().expect("the stream goes on")
     }
 
-    /// `None`: the stream has ended, maybe within a line.
+    /// Like `next`, but returns `None` if the stream has ended, possibly in the middle of a line.
     fn next_unless_over(&mut self) -> Option<(String, Value)> {
         let mut kind = String::new();
         loop {
@@ -55,12 +56,12 @@ impl Observer {
         }
     }
 
-    /// Waits until it knows where it is.
+    /// Waits for the first event id, and returns it.
     fn place(self) -> String {
         self.place_unless_over().expect("the stream goes on")
     }
 
-    /// Waits until it knows where it is; `None` if the stream ends before.
+    /// Waits for the first event id. Returns `None` if the stream ends first.
     fn place_unless_over(mut self) -> Option<String> {
         while self.id.is_empty() {
             let line = self.lines.next()?;
@@ -69,7 +70,7 @@ impl Observer {
         Some(self.id)
     }
 
-    /// Checks that the observer is told to read anew, and is sent all events that it missed.
+    /// Checks that the next event is a `reset` with this reason, which announces that the missed events follow.
     fn is_reset(&mut self, reason: &str) {
         self.is_reset_and(reason, true);
     }
@@ -78,7 +79,7 @@ impl Observer {
         assert_eq!(self.next(), ("reset".to_owned(), json!({ "reason": reason, "eventsFollow": events_follow })));
     }
 
-    /// Payloads of the next events, and of alarms.
+    /// The kinds and payloads of the next `count` events or alarms.
     fn payloads(&mut self, count: usize) -> Vec<(String, Value)> {
         let heard = (0..count).map(|_| self.next());
         heard.map(|(kind, mut data)| (kind, data["payload"].take())).collect()
@@ -111,11 +112,11 @@ fn events_that_had_their_ack_when_the_node_was_killed_are_told_to_those_who_come
     let mut all = Observer::back(&node.twind, "events?site=default", &place);
     all.is_reset("restarted");
     assert_eq!(all.payloads(3), ticks(1..=3));
-    // Cut off in the middle, and again behind the end.
+    // An observer that was disconnected during the replay resumes from its last id.
     let mut rest = Observer::back(&node.twind, "events", &all.id);
     rest.is_reset("too-old");
     assert_eq!(rest.payloads(5), ticks(4..=8));
-    // What it asked for and may see holds for these as for others.
+    // Filters and authentication apply to replayed events as they do to live ones.
     let mut of_door = Observer::back(&node.twind, "events?prefix=door-", &place);
     of_door.is_reset("restarted");
     assert_eq!(of_door.payloads(4), ticks([2, 4, 6, 8]));
@@ -126,7 +127,7 @@ fn events_that_had_their_ack_when_the_node_was_killed_are_told_to_those_who_come
     of_place.is_reset("restarted");
     node.twind.send(Request::new("GET /api/v1/events").header("Last-Event-ID", &place)).expect(401);
 
-    // Then they hear what happens, each event once.
+    // After the replay, the observers receive live events, each once.
     tell(&node, 9..=10);
     let of = |observer: &mut Observer, numbers: &[u64]| {
         let mut heard = Vec::new();
@@ -141,7 +142,7 @@ fn events_that_had_their_ack_when_the_node_was_killed_are_told_to_those_who_come
     of(&mut rest, &[9, 10]);
     of(&mut of_door, &[10]);
     of(&mut of_lamp, &[9]);
-    // Who comes back to the same node soon gets what it missed and no reset.
+    // An observer that soon reconnects to the same node gets the missed event without a reset.
     tell(&node, 11..=11);
     of(&mut Observer::back(&node.twind, "events", &rest.id), &[11]);
 }
@@ -163,7 +164,7 @@ fn a_cluster_that_was_restored_or_recovered_begins_without_events_and_says_so() 
     for new in ["restored", "recovered"] {
         let node = Node::start(&dir.path().join(new));
         let mut lamp = Client::signed_in(&node, "lamp-7", &key, true);
-        // Nobody observed this cluster yet.
+        // This event is not kept, because the new cluster has had no observer yet.
         lamp.publish("twins/lamp-7/events/tick", "2");
         let mut observer = Observer::back(&node.twind, "twins/lamp-7/events", &place);
         observer.is_reset_and("restarted", false);
@@ -197,14 +198,14 @@ async fn whichever_node_is_killed_each_acked_event_and_alarm_reaches_an_observer
         if number % 2 == 0 {
             let active = three.active();
             three.members[active].kill();
-            // The next are acknowledged by another one.
+            // The next events are acknowledged by another node.
             wait_for("another one is active", || three.active(), |now| *now != active);
             three.start_again(active);
             three.whole();
         }
     }
     for member in &three.members {
-        // The lead may move once more, which ends a stream.
+        // Retried, because another change of leader ends the stream.
         let hear = || {
             let mut observer = Observer::back(member.process(), "twins/shelf/events", &place);
             let (reset, mut rest) = (observer.next_unless_over()?, Vec::new());

@@ -1,4 +1,4 @@
-//! A change with an idempotency key, and a node that is killed before it answers.
+//! Tests idempotency keys when the node is killed before it responds.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ fn request(node: &Twind, round: u64) -> Request {
     request.header("Idempotency-Key", format!("\"round-{round}\""))
 }
 
-/// Sends the change again: was it carried out before? And what came of it.
+/// Retries the change. Returns whether the node had already applied it, and the `Idempotency-Outcome` header.
 fn send_again(node: &Twind, round: u64) -> (bool, String) {
     let answer = node.send(request(node, round)).expect(200);
     (answer.header("idempotency-replayed") == Some("true"), answer.header("idempotency-outcome").unwrap().to_owned())
@@ -31,11 +31,11 @@ fn killed_between_a_change_and_its_answer_the_change_takes_effect_once_however_o
     let mut node = Twind::start(dir.path());
     assert_eq!(node.request("PUT", "twins/t", Some(json!({"desired": {"n": 0}}))).0, 201);
     let mut survived = 0;
-    // A twin remembers eight.
+    // A twin remembers eight idempotency keys.
     for round in 1..=8 {
         let (_, before) = desired(&node);
         let _unanswered = request(&node, round).write(node.door.connect(TIMEOUT).unwrap()).unwrap();
-        // Between at once, and after a commit takes here.
+        // The delay before the kill ranges from zero to longer than a commit.
         let until = Instant::now() + Duration::from_micros(700 * (round - 1));
         while Instant::now() < until {
             std::hint::spin_loop();
@@ -45,7 +45,7 @@ fn killed_between_a_change_and_its_answer_the_change_takes_effect_once_however_o
         let (replayed, outcome) = send_again(&node, round);
         survived += u64::from(replayed);
         assert_eq!(desired(&node), (round, before + 1), "once, whether the node was killed before or after it");
-        // Another client writes; the change sent again, also over another death, must not undo that.
+        // Another client writes. Retrying the change must not undo that write, even after another kill.
         assert_eq!(node.request("PATCH", "twins/t", Some(json!({"desired": {"n": OTHER + round}}))).0, 200);
         assert_eq!(send_again(&node, round), (true, outcome.clone()));
         node.kill();

@@ -1,4 +1,4 @@
-//! A directory that was a node's and has lost its state.
+//! Tests starting a node whose data directory has lost its log and state files.
 
 use std::path::Path;
 
@@ -36,12 +36,12 @@ fn state_that_is_gone_is_not_silently_begun_anew() {
             assert!(said.contains(text), "{text} in {said}");
         }
         assert!(!dir.path().join("log.redb").exists(), "round {round}: nothing was made");
-        // The CA shows it as well.
+        // Without `node.json`, the CA files still show that the directory belonged to a node.
         if round == 0 {
             std::fs::remove_file(dir.path().join("node.json")).unwrap();
         }
     }
-    // As after a copy that found no room.
+    // Empty files, as left by a copy to a full disk.
     let files = ["log.redb", "state.redb", "log.journal"].map(|name| dir.path().join(name));
     for file in &files {
         std::fs::write(file, "").unwrap();
@@ -56,7 +56,8 @@ fn state_that_is_gone_is_not_silently_begun_anew() {
     assert_eq!(node.token, token);
     node.kill();
     assert_ne!(identity(), before, "another life");
-    // The option is for one start: left where it is, it must not wait for the next loss.
+    // `--begin-empty` is for one start only. If it could stay in the configuration, it would hide a later loss of
+    // state.
     let said = refused(dir.path(), &["--begin-empty"]);
     assert!(said.contains("log.redb") && said.contains("start without the flag"), "{said}");
     Twind::start(dir.path()).kill();

@@ -1,4 +1,4 @@
-//! The real process.
+//! Integration tests that run `twind` and the other programs as real processes.
 #![allow(missing_docs, unreachable_pub, clippy::disallowed_methods, reason = "tests")]
 
 mod agent;

@@ -1,4 +1,4 @@
-//! Data files of two nodes in one directory.
+//! Tests a data directory that mixes the files of two nodes.
 
 use std::path::Path;
 
@@ -36,7 +36,7 @@ fn log_and_state_of_two_nodes_are_not_taken_for_one() {
     for text in ["log.redb", "state.redb", &id_one, &id_two, "twind restore --from FILE"] {
         assert!(said.contains(text), "{text} in {said}");
     }
-    // All of the other node, in this one's directory.
+    // All data files come from the other node, and only `node.json` disagrees.
     let logs = ["log.redb", "log.journal"].map(|file| (file, std::fs::read(one.path().join(file)).unwrap()));
     copy("log.redb");
     assert!(refused(one.path()).contains("log.journal"));
@@ -45,7 +45,7 @@ fn log_and_state_of_two_nodes_are_not_taken_for_one() {
     for text in ["state.redb", &id_one, &id_two, "node.json"] {
         assert!(said.contains(text), "{text} in {said}");
     }
-    // Its own again.
+    // With its own files back, the node starts.
     std::fs::write(one.path().join("state.redb"), whole).unwrap();
     for (file, log) in logs {
         std::fs::write(one.path().join(file), log).unwrap();
@@ -53,7 +53,7 @@ fn log_and_state_of_two_nodes_are_not_taken_for_one() {
     let node = Twind::start(one.path());
     assert_eq!(node.request("GET", "twins/t", None).0, 200);
     node.kill();
-    // An identity that was lost is read from the files.
+    // A lost `node.json` is recreated with the node id from the data files.
     std::fs::remove_file(one.path().join("node.json")).unwrap();
     Twind::start(one.path()).kill();
     assert_eq!(id_of(one.path()), id_one);

@@ -1,4 +1,4 @@
-//! If something other than a file has a data file's name, startup says so at once and does not block on it.
+//! Tests that startup fails at once, instead of blocking, if a data file is a pipe, a directory or a device.
 
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use crate::process::{Twind, twind};
 
-/// Far more than a start takes, or a refusal.
+/// Far longer than a start takes, whether it succeeds or fails.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Runs `twind` with these arguments, which must be refused; what it says.
+/// Runs `twind` with these arguments, expects it to fail, and returns its one-line error message.
 fn refused(what: &str, args: &[&str]) -> String {
     let mut child = twind(args).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     let began = Instant::now();
@@ -61,7 +61,7 @@ fn no_file_of_the_data_directory_is_waited_for() {
             make(kind, &file);
             let said = refused(&format!("{name} is a {kind}"), &start);
             assert!(said.contains(name.rsplit('/').next().unwrap()), "{name}: {said}");
-            // A directory that is opened to be written says so itself.
+            // Opening a directory for writing fails with the operating system's own message.
             assert!(said.contains(&format!("is a {kind}")) || said.contains("Is a directory"), "{name}: {said}");
             unmake(&file);
         }

@@ -1,4 +1,4 @@
-//! A node that open file limit is low.
+//! Tests a node with a low limit on open files.
 
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
@@ -12,7 +12,7 @@ use twin_testkit::blocking::wait_for;
 
 use crate::process::Twind;
 
-/// Starts a node that may have so many files open.
+/// Starts a node with a limit of `files` open files.
 fn start(files: u32, dir: &Path, log: &NamedTempFile) -> Twind {
     let mut command = Command::new("sh");
     command.args(["-c", &format!(r#"ulimit -n {files} && exec "$@""#), "sh", env!("CARGO_BIN_EXE_twind"), "serve"]);
@@ -29,7 +29,8 @@ fn a_crowd_of_devices_or_gateways_leaves_files_for_operators_and_the_disk() {
         let (dir, log) = (tempfile::tempdir().unwrap(), NamedTempFile::new().unwrap());
         let node = start(200, dir.path(), &log);
         let addr: SocketAddr = node.ready[port].as_str().unwrap().parse().unwrap();
-        // More than the node has files. Again on a slow machine, where the first are closed for their silence before the last have come.
+        // Opens more connections than the file limit. Retried, because on a slow machine the first connections time out
+        // before the last are opened.
         let come = || {
             let crowd: Vec<TcpStream> = (0..220).map(|_| TcpStream::connect(addr).unwrap()).collect();
             let status = node.request("PUT", "twins/t", Some(json!({}))).0;
@@ -49,7 +50,7 @@ fn a_crowd_at_the_rest_port_leaves_files_for_operators_and_the_disk() {
     wait_for("the low limit is said", said, |said| {
         said.contains("open file limit is low") && said.contains("files=512")
     });
-    // Each is answered and stays connected, without ever showing a token.
+    // Each connection gets a response and stays open, without ever authenticating.
     let stays = |number| {
         let stream = tcp(node.door.addr, Duration::from_secs(60)).unwrap();
         let response = Request::new("GET /healthz").keep_alive().open(stream);

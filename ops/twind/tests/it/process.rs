@@ -1,4 +1,4 @@
-//! A `twind serve` process: a real one, or in a simulated test a simulated one.
+//! Runs `twind serve` for a test: as a real process, or as a simulated one in a simulated test.
 
 use std::ffi::OsStr;
 use std::io::{Read as _, Write as _};
@@ -17,7 +17,7 @@ use twin_visible_skip::skipped;
 
 use crate::simulated_node::SimulatedNode;
 
-/// Longest wait for anything.
+/// The timeout for every wait and request.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The `twind` of this build.
@@ -39,7 +39,8 @@ pub fn twind(args: &[&str]) -> Command {
     command_of(program(), args)
 }
 
-/// A command of this or another `twind`, which the test's own environment does not configure.
+/// Builds a command for `program` without the environment variables that would configure it, and with a fixed memory
+/// budget.
 fn command_of(program: &Path, args: &[&str]) -> Command {
     let mut command = Command::new(program);
     command.args(args).env_remove("RUST_LOG").env("TWIND_MEMORY", "320MiB");
@@ -53,7 +54,7 @@ fn command_of(program: &Path, args: &[&str]) -> Command {
     command
 }
 
-/// Takes the `OTEL_` variables of the test's own environment away.
+/// Removes the inherited `OTEL_` variables from the command's environment.
 pub fn without_traces(command: &mut Command) {
     for (name, _) in std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"OTEL_")) {
         command.env_remove(name);
@@ -74,7 +75,7 @@ pub struct Twind {
 }
 
 impl Twind {
-    /// The events that observers receive from now on.
+    /// Subscribes to the node's event stream.
     pub fn events(&self) -> impl Iterator<Item = Value> + use<> {
         let client = self.client_with_timeout(2 * TIMEOUT);
         let mut connection = EventConnection::open(&client, ApiPath::new("events"), None).unwrap();
@@ -124,12 +125,12 @@ impl Twind {
         Self::run(Self::serve(program, data_dir, quic, more, log.into()), data_dir)
     }
 
-    /// With a log that nobody reads.
+    /// Starts a node whose log goes to a pipe that is never read.
     pub fn start_unread(data_dir: &Path, more: &[&str]) -> Self {
         Self::spawn(data_dir, more, Stdio::piped(), &[])
     }
 
-    /// With its log in a file.
+    /// Starts a node that logs to `log`.
     pub fn start_logging(data_dir: &Path, log: std::fs::File) -> Self {
         Self::start_logging_among(data_dir, log, &[])
     }
@@ -139,12 +140,12 @@ impl Twind {
         Self::spawn(data_dir, &[], log.into(), variables)
     }
 
-    /// With more in its environment.
+    /// Starts a node with additional environment variables.
     pub fn start_among(data_dir: &Path, variables: &[(&str, &OsStr)]) -> Self {
         Self::spawn(data_dir, &[], Stdio::null(), variables)
     }
 
-    /// Sealed, with the key in the environment.
+    /// Starts a node with `--encrypt-state`, whose key comes from the environment variable `name`.
     pub fn start_sealed_by(data_dir: &Path, name: &str, value: &OsStr) -> Self {
         Self::spawn(data_dir, &["--encrypt-state"], Stdio::null(), &[(name, value)])
     }
@@ -163,7 +164,7 @@ impl Twind {
         command
     }
 
-    /// Runs a node's command, which names this directory, and waits for its ready line.
+    /// Runs a node's command, and waits for its ready line. `data_dir` must be the command's data directory.
     pub fn run(mut command: Command, data_dir: &Path) -> Self {
         let (child, ready) = if twin_sim_kernel::is_simulated() {
             let (node, ready) = SimulatedNode::start(&command, data_dir);
@@ -173,7 +174,7 @@ impl Twind {
             let ready = child.ready_line(Duration::MAX).unwrap();
             (Child::Real(child), ready)
         };
-        // A node that joined another has none.
+        // A node that joined a cluster has no `admin.token`.
         let token = std::fs::read_to_string(data_dir.join("admin.token")).unwrap_or_default().trim().to_owned();
         let ca_pem = std::fs::read_to_string(data_dir.join("ca.pem")).unwrap();
         let door = Endpoint::new(ready["http"].as_str().unwrap(), &ca_pem).unwrap();
@@ -187,7 +188,7 @@ impl Twind {
         }
     }
 
-    /// Several signals in one go.
+    /// Sends several signals in quick succession.
     pub fn signals(&self, signals: &[&str]) {
         let script: Vec<String> = signals.iter().map(|signal| format!("kill {signal} {}", self.pid())).collect();
         assert!(Command::new("sh").args(["-c", &script.join(";")]).status().unwrap().success());
@@ -203,7 +204,7 @@ impl Twind {
         self.send(Request::new(format!("GET {path}")))
     }
 
-    /// Sends something that may be no request; the answer.
+    /// Sends arbitrary text, which need not be valid HTTP, and returns the response.
     pub fn raw(&self, request: &str) -> String {
         let mut stream = self.door.connect(TIMEOUT).unwrap();
         stream.write_all(request.as_bytes()).unwrap();
@@ -212,7 +213,7 @@ impl Twind {
         answer
     }
 
-    /// Waits for the end. Also: what else stood on stdout.
+    /// Waits for the process to exit. Returns its status, and its stdout after the ready line.
     pub fn wait(mut self) -> (ExitStatus, String) {
         let child = match &mut self.child {
             Child::Real(child) => child,
@@ -236,7 +237,7 @@ impl Twind {
         }
     }
 
-    /// The value in `/metrics` of a name, labels included.
+    /// The value of a metric in `/metrics`. `name` includes the labels.
     pub fn metric(&self, name: &str) -> u64 {
         self.get("/metrics").metric(name)
     }
@@ -245,19 +246,19 @@ impl Twind {
         self.memory_bytes("VmRSS")
     }
 
-    /// A size from the process's status in `/proc`.
+    /// The size `name`, such as `VmRSS`, from `/proc/PID/status`, in bytes.
     pub fn memory_bytes(&self, name: &str) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid())).unwrap();
         let line = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).unwrap();
         line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() * 1024
     }
 
-    /// Status and JSON body of a request below `/api/v1/`.
+    /// Sends a request to a path below `/api/v1/`, and returns the status and the JSON body.
     pub fn request(&self, method: &str, path: &str, body: Option<Value>) -> (u16, Value) {
         self.request_with(method, path, body, "Accept: application/json")
     }
 
-    /// With one more header.
+    /// Like `request`, with an additional header in the form `Name: value`.
     pub fn request_with(&self, method: &str, path: &str, body: Option<Value>, header: &str) -> (u16, Value) {
         let method: Method = method.parse().unwrap();
         let body = body.filter(|_| method != Method::GET).map(|body| body.to_string()).unwrap_or_default();

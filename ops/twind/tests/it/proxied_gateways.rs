@@ -1,4 +1,4 @@
-//! Gateways that go through the holder of their store's uplink, and what may happen to them on the way.
+//! Tests gateways that reach the node through a proxy, the gateway that holds their store's uplink.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -20,10 +20,10 @@ use crate::relay::{Relay, Wrong};
 use crate::simulator::Simulator;
 use crate::tcp_proxy::WayIn;
 
-/// Pause between two questions to a gateway.
+/// The interval at which a gateway's LAN port is polled.
 const ASK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// A store that no UDP leaves: its first gateway holds the uplink by TCP, and the second one has no way out of its own.
+/// A store where UDP is blocked: g1 holds the uplink over TCP, and g2 has no route of its own to the node.
 async fn by_tcp() -> (Store, WayIn) {
     let mut store = Store::open(0);
     let way = WayIn::to(quic_addr(&store.node));
@@ -53,12 +53,13 @@ async fn where_udp_is_blocked_the_holder_carries_the_others_by_tcp_and_takes_the
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn an_alarm_passes_a_backlog_of_its_own_gateway_on_the_way_through_another() {
     const REPORTS: usize = 3_000;
-    /// More than lies before an alarm, and less than a stream's window.
+    /// Bytes that the TCP proxy lets through: more than is in flight ahead of an alarm, but less than a stream's
+    /// window.
     const CARRIED_MEANWHILE: u64 = 160 * 1024;
     let (store, way) = by_tcp().await;
     let (gateway, shelf) = (&store.gateways[1], device(2));
     store.report(2, 1).await;
-    // So that its stream is open.
+    // The first alarm opens the alarm stream.
     let first = gateway.alarm(&shelf, "door", Severity::Warning, &json!({})).await.unwrap();
     timeout(PATIENCE, first.acked()).await.expect("an ack in time").unwrap();
     way.allow(0);
@@ -68,7 +69,7 @@ async fn an_alarm_passes_a_backlog_of_its_own_gateway_on_the_way_through_another
         Report::new(shelf.clone(), Value::Object(Members::from([("long".into(), text)])))
     };
     gateway.report_many((0..REPORTS).map(report).collect()).await.unwrap();
-    // What may go has gone when the backlog is older than the next alarm.
+    // The alarm is raised after the backlog was queued, so it has to overtake the backlog.
     let alarm = gateway.alarm(&shelf, "fire", Severity::Critical, &json!({})).await.unwrap();
     way.allow(CARRIED_MEANWHILE);
     timeout(PATIENCE, alarm.acked()).await.expect("the alarm waits for the backlog").unwrap();
@@ -88,7 +89,7 @@ async fn a_proxy_that_changes_drops_or_repeats_bytes_ends_the_session_and_change
     let mut number = 1;
     for wrong in [Wrong::Changed, Wrong::Dropped, Wrong::Repeated] {
         let (session, begun) = (store.gateways[1].status().session, Instant::now());
-        // What is left of an earlier link may come first.
+        // Retried, because the tampering may hit leftover bytes of an earlier link.
         while store.gateways[1].status().session == session {
             assert!(begun.elapsed() < PATIENCE, "the session goes on where bytes are {wrong:?}");
             relay.does(wrong);
@@ -127,7 +128,7 @@ async fn what_the_node_took_takes_effect_once_when_the_proxy_is_killed_before_th
     store.link_is(1, &json!("via g2")).await;
 }
 
-/// Asks the gateway that listens there, if one does.
+/// Sends `asked` to the gateway at `proxy`. Returns the connection and the answer, or `None` if no gateway answers.
 async fn ask_any(proxy: SocketAddr, asked: NeighbourAsked) -> Option<(TcpStream, NeighbourAnswer)> {
     let (recv, send) = TcpStream::connect(proxy).await.ok()?.into_split();
     let mut reader = FrameReader::new(recv, LAN_FRAME_BYTES_MAX);
@@ -138,38 +139,38 @@ async fn ask_any(proxy: SocketAddr, asked: NeighbourAsked) -> Option<(TcpStream,
     Some((reader.into_inner().reunite(writer.into_inner()).unwrap(), answer))
 }
 
-/// Asks the gateway that listens there.
+/// Sends `asked` to the gateway at `proxy`, which must answer.
 async fn ask(proxy: SocketAddr, asked: NeighbourAsked) -> (TcpStream, NeighbourAnswer) {
     ask_any(proxy, asked).await.expect("an answer")
 }
 
-/// Asks it to carry a link to the node.
+/// Asks the gateway at `proxy` to relay a link to the node.
 async fn ask_to_carry(proxy: SocketAddr) -> (TcpStream, NeighbourAnswer) {
     let (stream, answer) = ask(proxy, NeighbourAsked { carry: true, ..NeighbourAsked::default() }).await;
     assert_eq!(answer.away_ms, None, "{answer:?}");
     (stream, answer)
 }
 
-/// A link to the node through that gateway.
+/// Opens a link to the node through the gateway at `proxy`.
 async fn link_through(proxy: SocketAddr, credentials: &Credentials) -> Link {
     let (stream, answer) = ask_to_carry(proxy).await;
     assert!(!answer.is_full, "{answer:?}");
     Link::connect_on(stream, proxy, credentials).await.unwrap()
 }
 
-/// The node's answer to a first hello on this link; `None` if the link is gone.
+/// Sends a `Hello` on the link, and returns the node's response. Returns `None` if the link is closed.
 async fn greeted_if_there(link: &Link, credentials: &Credentials) -> Option<Frame> {
     let (mut writer, mut reader) = link.open(StreamClass::Control).await.ok()?;
     writer.send(hello(credentials, 1)).await.ok()?;
     timeout(PATIENCE, reader.next()).await.expect("an answer in time").ok()?
 }
 
-/// The node's answer to a first hello on this link.
+/// Sends a `Hello` on the link, and returns the node's response.
 async fn greeted(link: &Link, credentials: &Credentials) -> Frame {
     greeted_if_there(link, credentials).await.expect("an answer")
 }
 
-/// A gateway that holds the uplink of its store, and another one that may go through it.
+/// A gateway that holds its store's uplink, with its credentials and those of a second gateway of the site.
 struct Held {
     store: Store,
     holder: Gateway,
@@ -191,7 +192,8 @@ impl Held {
         Self { store, holder, address, its, others, _dir: dir }
     }
 
-    /// Waits until the holder's session has ended for this, and sees that the link on it has not.
+    /// Waits until the holder's session has ended with `code`, and checks that `link`, which the holder relays, still
+    /// works.
     async fn outlived_by(&self, link: &Link, code: &str) {
         let refusal = || self.holder.status().refusal.map(|(code, _)| code).unwrap_or_default();
         self.store.until("its session has ended", |_| refusal() == code).await;
@@ -220,7 +222,7 @@ async fn who_goes_through_a_gateway_must_be_of_its_site_and_outlives_a_session_t
 async fn a_proxy_that_carries_as_many_as_it_can_says_so() {
     let held = Held::open().await;
     let (begun, mut carried) = (Instant::now(), Vec::new());
-    // The node ends those that say nothing, after a while.
+    // The number of links is not fixed, because the node closes idle ones after a while.
     while let (stream, NeighbourAnswer { is_full: false, .. }) = ask_to_carry(held.address).await {
         assert!(begun.elapsed() < PATIENCE, "it never has enough");
         carried.push(stream);
@@ -264,7 +266,8 @@ async fn a_gateway_that_goes_through_the_holder_passes_others_on_and_when_it_sto
             assert!(matches!(answer, Frame::Challenge(_)), "{answer:?}");
             break;
         }
-        // It waits for some seconds only: on a busy machine the greeting may come later.
+        // A stopping gateway relays for a few seconds only, and on a busy machine the `Hello` may come too late. So
+        // retry.
         assert!(begun.elapsed() < PATIENCE, "it does not carry others while it stops");
         store.restart(2, Lan::new(address.to_string())).await;
         timeout(PATIENCE, async { while !passes_on().await {} }).await.expect("it goes through the holder again");

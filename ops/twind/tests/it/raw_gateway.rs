@@ -1,5 +1,5 @@
-//! A gateway by hand. What it sends are bytes, so that they can be kept and sent again, by itself or by others; and they need not be what
-//! the protocol says.
+//! A gateway that speaks the wire protocol directly. It sends raw bytes, so tests can record them, replay them on any
+//! connection, and violate the protocol.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -21,10 +21,10 @@ use twin_transports::limits::FRAME_BYTES_MAX;
 
 use crate::process::Twind;
 
-/// Longest wait for an answer.
+/// The timeout for receiving a frame.
 const WAIT: Duration = Duration::from_secs(60);
 
-/// Credentials of a new gateway.
+/// Creates the site with open enrolment, adds a gateway to it, and returns the gateway's credentials.
 pub fn credentials(node: &Twind, site: &str, name: &str) -> Credentials {
     assert!(node.request("PUT", &format!("sites/{site}"), Some(json!({"enrolment": "open"}))).0 < 300);
     let (status, made) = node.request("POST", &format!("sites/{site}/gateways"), Some(json!({"name": name})));
@@ -32,7 +32,7 @@ pub fn credentials(node: &Twind, site: &str, name: &str) -> Credentials {
     Credentials::from_json(&made.to_string()).unwrap()
 }
 
-/// As a frame goes over the wire.
+/// Encodes a frame as it is sent on the wire.
 pub fn bytes_of(frame: impl Into<Frame>) -> Vec<u8> {
     let mut out = BytesMut::new();
     encode(&frame.into(), FRAME_BYTES_MAX, &mut out).unwrap();
@@ -43,7 +43,7 @@ pub fn quic_addr(node: &Twind) -> SocketAddr {
     node.ready["quic"].as_str().unwrap().parse().unwrap()
 }
 
-/// A stream to the node and back.
+/// A bidirectional QUIC stream to the node.
 pub struct Stream {
     send: SendStream,
     reader: FrameReader<RecvStream>,
@@ -63,7 +63,7 @@ impl Stream {
         timeout(WAIT, self.reader.next()).await.expect("a frame in time").unwrap().expect("a frame before the end")
     }
 
-    /// The next acknowledgement.
+    /// Waits for the next acknowledgement, skipping credit frames.
     pub async fn ack(&mut self) -> BatchAck {
         loop {
             match self.next().await {
@@ -74,7 +74,7 @@ impl Stream {
         }
     }
 
-    /// Why the session ends.
+    /// Skips frames until the `Refused` that ends the session, and returns it.
     pub async fn refused(&mut self) -> Refused {
         loop {
             if let Frame::Refused(refused) = self.next().await {
@@ -84,14 +84,14 @@ impl Stream {
     }
 }
 
-/// A connection with its control stream.
+/// A gateway's QUIC connection and its control stream.
 pub struct ByHand {
     pub connection: Connection,
     pub control: Stream,
     _endpoint: Endpoint,
 }
 
-/// A first hello of this outbox.
+/// The `Hello` of a gateway's first boot, with an outbox id derived from `outbox`.
 pub fn hello(credentials: &Credentials, outbox: u8) -> Hello {
     Hello {
         protocol: PROTOCOL_VERSION,
@@ -112,7 +112,7 @@ pub fn hello(credentials: &Credentials, outbox: u8) -> Hello {
 }
 
 impl ByHand {
-    /// Connects; says nothing yet.
+    /// Connects and opens the control stream, without sending a frame.
     pub async fn connect(node: &Twind, credentials: &Credentials) -> Self {
         let addr = quic_addr(node);
         let endpoint = client_endpoint(addr).unwrap();
@@ -121,7 +121,7 @@ impl ByHand {
         Self { connection, control, _endpoint: endpoint }
     }
 
-    /// Opens a session. Also: all that it sent for that.
+    /// Opens an authenticated session. Also returns the bytes that it sent in the handshake.
     pub async fn open(node: &Twind, credentials: &Credentials, hello: &Hello) -> (Self, Vec<u8>) {
         let mut gateway = Self::connect(node, credentials).await;
         let mut sent = [bytes_of(Open { class: StreamClass::Control }), bytes_of(hello.clone())].concat();
@@ -146,7 +146,7 @@ impl ByHand {
         }
     }
 
-    /// Sends these bytes on a stream of its own.
+    /// Opens a new stream and sends `bytes` on it.
     pub async fn stream_of(&self, bytes: &[u8]) -> Stream {
         let mut stream = Stream::open(&self.connection).await;
         stream.send(bytes).await;

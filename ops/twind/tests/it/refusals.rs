@@ -1,10 +1,10 @@
-//! A node that cannot start gives the reason in one line.
+//! Tests that a node that cannot start prints the reason in one line.
 
 use std::os::unix::fs::PermissionsExt as _;
 
 use crate::process::{Twind, twind};
 
-/// Starts a node that must not start; what it says.
+/// Starts a node, expects it to fail, and returns its one-line error message.
 fn refused(args: &[&str]) -> String {
     let output = twind(&[&["dev", "--http", "127.0.0.1:0", "--quic", "127.0.0.1:0", "--log", "error"], args].concat())
         .output()
@@ -89,7 +89,7 @@ fn a_damaged_file() {
         assert!(refused(&["--data-dir", dir.path().to_str().unwrap()]).contains("log.redb"));
     }
     std::fs::write(&log, &whole).unwrap();
-    // And the journal beside it: its header, which is there twice, and its end.
+    // Corrupts the journal: flips a byte in both copies of its header, or truncates the file.
     let journal = dir.path().join("log.journal");
     let whole = std::fs::read(&journal).unwrap();
     let flipped = (0..96).step_by(8).map(|at| {
@@ -116,7 +116,7 @@ fn a_log_that_is_gone() {
     assert!(said.contains("log.redb is missing") && said.contains("node.json"), "{said}");
 }
 
-/// Of the small file beside the log a start reads all, and a stop nothing.
+/// A node reads all of `log.redb` when it starts, and none of it when it stops.
 #[test]
 fn damaged_pages_of_log_redb_keep_a_node_from_starting_and_not_from_stopping() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! A way in the LAN to a gateway that others go through, for tests that have it do wrong.
+//! A TCP relay in front of a proxy gateway's LAN port, which can tamper with the traffic.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -22,12 +22,12 @@ pub enum Wrong {
 pub struct Relay {
     pub address: SocketAddr,
     wrong: Arc<Mutex<Option<Wrong>>>,
-    /// Nothing comes down.
+    /// Whether bytes from the proxy gateway are held back.
     held: watch::Sender<bool>,
 }
 
 impl Relay {
-    /// To the gateway that listens there.
+    /// Starts a relay to the proxy gateway at `gateway`.
     pub async fn to(gateway: SocketAddr) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (address, wrong) = (listener.local_addr().unwrap(), Arc::<Mutex<Option<Wrong>>>::default());
@@ -42,7 +42,7 @@ impl Relay {
         Self { address, wrong, held }
     }
 
-    /// Does this once, to what comes next.
+    /// Applies `wrong` once, to the next bytes that a link sends towards the node.
     pub fn does(&self, wrong: Wrong) {
         *self.wrong.lock() = Some(wrong);
     }
@@ -52,7 +52,7 @@ impl Relay {
         self.wrong.lock().is_none()
     }
 
-    /// Nothing comes down any more. What is held is lost with the gateway.
+    /// Stops forwarding bytes from the proxy gateway. The held bytes are never delivered.
     pub fn hold_answers(&self) {
         self.held.send_replace(true);
     }
@@ -64,7 +64,8 @@ async fn carry(
     wrong: Arc<Mutex<Option<Wrong>>>,
     mut held: watch::Receiver<bool>,
 ) {
-    /// A question to a neighbour is shorter; what goes on a link is not.
+    /// A `NeighbourAsked` frame is no longer than this, and is left intact. Only longer reads, which are link traffic,
+    /// are tampered with.
     const QUESTION_BYTES_MAX: usize = 32;
     let ((mut from_other, mut to_other), (mut from_gateway, mut to_gateway)) =
         (other.into_split(), gateway.into_split());

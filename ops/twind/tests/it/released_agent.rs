@@ -1,4 +1,5 @@
-//! Released agents with this build's node, and this build's agent with released nodes. Each is then upgraded with a backlog.
+//! Tests released agents with this build's node, and this build's agent with released nodes. Each is then upgraded with
+//! a backlog.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -65,7 +66,7 @@ fn a_released_agent_works_with_this_node_and_keeps_its_twins_and_outbox_in_an_up
 fn this_agent_works_with_a_released_node_although_it_declares_availability_and_has_history() {
     let declare = |agent: &Agent<'_>| {
         agent.ask("PUT /v1/twins/fridge/availability", r#"{"state": "online"}"#);
-        // Such a node would take history for a current value.
+        // A released node would treat a historical reading as the current value, so the report becomes a dead letter.
         agent.ask("PATCH /v1/twins/fridge/reported?at=2026-01-01T00:00:00Z", r#"{"temperature": 4}"#);
         wait_for("the dead letter", || agent.ask("GET /v1/status", "").json(), |status| status["deadLetters"] == 1);
     };

@@ -1,4 +1,5 @@
-//! A chain that a release without coverage has stored, with some blind stores.
+//! Tests upgrading a chain of stores from a release without coverage. In some stores (`BLIND`), the alarm rule cannot
+//! be evaluated.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -14,10 +15,10 @@ use crate::process::{Twind, program, released_programs};
 use crate::simulator::built;
 
 const STORES: usize = 500;
-/// The stores that have a running gateway. The others are still being installed.
+/// The number of stores that have a running gateway. The others are still being installed.
 const RUNNING: usize = 40;
 const BLIND: usize = 13;
-/// Three audits, of which two would open an alarm.
+/// Long enough for three coverage audits, of which two would open an alarm.
 const SILENCE: Duration = Duration::from_secs(30);
 
 #[test]

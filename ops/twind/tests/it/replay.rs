@@ -9,7 +9,7 @@ use twin_testkit::blocking::{until, wait_for};
 use crate::process::Twind;
 use crate::simulator::Simulator;
 
-/// Chance that is the same in each run.
+/// A seeded pseudo-random number generator, so that runs are reproducible.
 struct Chance(u64);
 
 impl Chance {
@@ -19,14 +19,14 @@ impl Chance {
     }
 }
 
-/// A recording, what its last row reports, and how many rows change anything.
+/// A CSV recording, the values of its last row, and the number of rows that change the twin.
 struct Recorded {
     text: String,
     last: Value,
     changes: u64,
 }
 
-/// Rows like those of a sensor: values repeat, and now and then a whole row does.
+/// Generates sensor-like rows: values often repeat, and occasionally a whole row does.
 fn recorded(rows: u64, chance: &mut Chance) -> Recorded {
     let mut text = "timestamp,value\n".to_owned();
     let (mut last, mut changes, mut minute) = (Value::Null, 0, 0);
@@ -168,7 +168,7 @@ fn rows_that_no_node_will_take_are_counted_and_told_and_hold_up_nobody() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     let simulator = Simulator::new(&node, "store-1", "gw-1");
-    // A device of another store.
+    // The twin `foreign` belongs to another site.
     assert_eq!(node.request("PUT", "sites/store-2", Some(json!({}))).0, 201);
     assert_eq!(node.request("PUT", "twins/foreign", Some(json!({"site": "store-2"}))).0, 201);
     let (good, foreign) = (recorded(40, &mut Chance(5)), recorded(30, &mut Chance(6)));
@@ -209,7 +209,7 @@ fn a_refused_recording_is_not_held_against_later_ones_of_its_device() {
     }
     let (_, twin) = node.request("GET", "twins/s", None);
     assert_eq!(twin["properties"]["reported"]["value"], json!(5));
-    // The first one again, longer by a row: its own refusals are still reported.
+    // The first recording again, with one more row: its earlier refusals are still reported.
     simulator.recording("s.csv", &format!("{refused}t6,6\n"));
     let ended = simulator.replay(&["s.csv"]);
     assert_eq!((ended.code, ended.stdout.as_str()), (Some(1), "rows=3 acked=1\n"), "{}", ended.stderr);
@@ -263,7 +263,7 @@ fn rows_whose_dead_letters_were_discarded_stay_refused_and_those_replayed_do_not
     replayed(0, 0);
     simulator.dead_letters(&["discard", "1"]);
     replayed(0, 1);
-    // The device comes to this store, and two of its rows are said again.
+    // With the other site's twin deleted, two of the dead letters are replayed successfully.
     assert_eq!(node.request("DELETE", "twins/s", None).0, 204);
     simulator.dead_letters(&["replay", "2", "3"]);
     replayed(2, 1);
@@ -312,7 +312,8 @@ fn a_gateway_that_has_gone_is_shown_as_it_left() {
     let node = Twind::start(dir.path());
     let simulator = Simulator::new(&node, "store-1", "gw-1");
     simulator.recording("s.csv", "timestamp,value\nt1,1\nt2,2\n");
-    // Over long before its second heartbeat would be due; the first had the rows in the outbox and no device attached.
+    // The replay ends long before its second heartbeat is due. The first heartbeat showed a backlog and no attached
+    // device.
     assert_eq!(simulator.replay(&["s.csv"]).code, Some(0));
     let read = || node.request("GET", "sites/store-1", None).1["gateways"][0].clone();
     let as_it_left = wait_for("the gateway's last status", read, |gateway| {
@@ -338,7 +339,7 @@ fn a_twin_deleted_under_a_replay_is_there_again() {
     let reported = || node.request("GET", "twins/s", None).1["properties"]["reported"]["$version"].as_u64();
     until("it reports", || reported() > Some(1));
     assert_eq!(node.request("DELETE", "twins/s", None).0, 204);
-    // The site's enrolment is open, so the next report's attach makes it again.
+    // The site's enrolment is open, so the next report's attach recreates the twin.
     until("it is there again", || reported().is_some());
     let made_again = reported();
     until("and reports", || reported() > made_again);
@@ -356,7 +357,7 @@ fn rows_promised_before_the_node_lost_its_ca_arrive_with_new_credentials() {
     assert_eq!(simulator.replay(&["s.csv"]).stdout, "rows=150 acked=150\n");
     node.kill();
     simulator.recording("s.csv", &recorded.text);
-    // The rest goes into the outbox while there is no node.
+    // The remaining rows are queued in the outbox while the node is down.
     let promised = "stopped at 150 of 300 rows acked (300 queued or sent";
     let is_promised = |wait_ms: &u64| {
         let replay = simulator.start("max", &["s.csv"]);
@@ -364,7 +365,7 @@ fn rows_promised_before_the_node_lost_its_ca_arrive_with_new_credentials() {
         replay.signal("-TERM");
         replay.ended().stderr.contains(promised)
     };
-    // If it was stopped before it had come so far, it is given longer.
+    // Retries with a longer wait if the replay was stopped before it had queued all rows.
     assert!([300, 1_000, 5_000, 30_000].iter().any(is_promised), "the outbox never had all of it");
     for file in ["ca.pem", "ca.key"] {
         std::fs::remove_file(dir.path().join(file)).unwrap();
@@ -376,7 +377,7 @@ fn rows_promised_before_the_node_lost_its_ca_arrive_with_new_credentials() {
     assert_replayed(&node, "s", &recorded);
     node.kill();
 
-    // Another node has nothing of what this one got.
+    // A different node has none of the acknowledged rows, so the replay refuses to resume there.
     let other = tempfile::tempdir().unwrap();
     let node = Twind::start_at(other.path(), simulator.quic(), &[]);
     let namesake = Simulator::new(&node, "store-1", "gw-1");

@@ -1,5 +1,5 @@
-//! Replays a gateway's earlier traffic: by itself, by another gateway, by an eavesdropper. It takes effect once, and the node reports what
-//! it refused.
+//! Tests replay attacks: a gateway's recorded traffic is resent by the same gateway, by another gateway, and by an
+//! eavesdropper. Each message takes effect once, and the node reports its refusals.
 
 use serde_json::Value;
 use twin_core::alarm::{Alarm, Severity};
@@ -21,7 +21,7 @@ fn label() -> TwinId {
     TwinId::new("label").unwrap()
 }
 
-/// A gateway's recorded traffic on its three streams: two batches of a report each, an alarm, an event.
+/// A gateway's recorded traffic on its three streams: two batches with one report each, one alarm and one event.
 struct Recorded {
     state: Vec<u8>,
     alarms: Vec<u8>,
@@ -60,7 +60,7 @@ impl Recorded {
         }
     }
 
-    /// Sends all of it; what the node refused of it, in this order.
+    /// Sends the state, alarm and telemetry streams, and returns the node's refusals in that order.
     async fn send(&self, gateway: &ByHand) -> Vec<Refusal> {
         let mut refused = Vec::new();
         for (bytes, batches) in [(&self.state, 2), (&self.alarms, 1), (&self.telemetry, 1)] {
@@ -73,7 +73,7 @@ impl Recorded {
     }
 }
 
-/// All that the REST shows of the twin, but for its connection.
+/// The twin's properties and alarms, from the REST API.
 fn told(node: &Twind) -> (Value, Value) {
     let (status, twin) = node.request("GET", "twins/label", None);
     assert_eq!(status, 200, "{twin}");
@@ -88,7 +88,7 @@ fn security_events(node: &Twind, event: &str) -> u64 {
     node.metric(&format!("twinmesh_security_events_total{{event=\"{event}\"}}"))
 }
 
-/// Looks until the audit log has a line of this kind about this target; its words.
+/// Waits for a security audit entry with this `what` and `target`, and returns its detail.
 fn logged(node: &Twind, what: &str, target: &str) -> String {
     until(&format!("an audit entry {what} for {target}"), || {
         let page = node.request("GET", "audit?kind=security", None).1;
@@ -98,7 +98,7 @@ fn logged(node: &Twind, what: &str, target: &str) -> String {
     })
 }
 
-/// A node with a twin that a gateway has reported for; the gateway's session is open.
+/// A node with one twin, and the open session of the gateway that has sent the recorded traffic for it.
 struct Scene {
     node: Twind,
     _dir: tempfile::TempDir,
@@ -139,7 +139,7 @@ async fn streams_that_are_sent_again_in_their_session_are_counted_as_duplicates_
         assert_eq!(duplicates(&scene.node), round * Recorded::MESSAGES);
     }
     scene.nothing_changed();
-    // On the stream that has had them, a batch cannot come twice.
+    // Repeating a batch number on the same stream is a protocol error.
     let before = scene.node.metric("twinmesh_sessions_refused_total{code=\"bad-frame\"}");
     let mut stream = scene.gateway.stream_of(&scene.recorded.alarms).await;
     assert_eq!(stream.ack().await.refused, []);
@@ -161,7 +161,7 @@ async fn streams_of_an_earlier_session_take_no_effect_in_a_later_one_nor_after_a
     assert_eq!(scene.recorded.send(&again).await, []);
     assert_eq!(duplicates(&scene.node), Recorded::MESSAGES);
     scene.nothing_changed();
-    // A thief who has the credentials and the recording, but not the outbox, has attached nothing.
+    // An attacker with the credentials and the recording, but with another outbox, has no attachment to the device.
     let (thief, _) = ByHand::open(&scene.node, &scene.credentials, &hello(&scene.credentials, 9)).await;
     let refused = scene.recorded.send(&thief).await;
     assert_eq!(refused[..3], [Refusal::NotAttached, Refusal::NotAttached, Refusal::NotAttached], "{refused:?}");
@@ -182,15 +182,16 @@ async fn another_gateways_streams_are_refused_counted_and_logged() {
     let scene = Scene::set().await;
     let node = &scene.node;
     let refused_before = node.metric("twinmesh_messages_refused_total");
-    // Of the same site, without the device.
+    // A gateway of the same site that has not attached the device.
     let neighbour = credentials(node, "store", "neighbour");
     let (gateway, _) = ByHand::open(node, &neighbour, &hello(&neighbour, 2)).await;
     let refused = scene.recorded.send(&gateway).await;
-    // The event is its own: those need no attach, and this gateway may speak for its site's devices.
+    // The event is accepted as this gateway's own: events need no attach, and a gateway may send them for any device of
+    // its site.
     assert_eq!(refused, [Refusal::NotAttached, Refusal::NotAttached, Refusal::NotAttached]);
     scene.nothing_changed();
     assert!(logged(node, "messages-refused", "store/neighbour").contains("attach it first"));
-    // Of another site.
+    // A gateway of another site.
     let foreign = credentials(node, "elsewhere", "gw");
     let (mut gateway, _) = ByHand::open(node, &foreign, &hello(&foreign, 3)).await;
     let refused = scene.recorded.send(&gateway).await;
@@ -205,7 +206,7 @@ async fn another_gateways_streams_are_refused_counted_and_logged() {
     assert_eq!(node.metric("twinmesh_messages_refused_total"), refused_before + 7);
     assert_eq!(security_events(node, "messages-refused"), 7, "one a batch");
     assert_eq!((security_events(node, "device-refused"), duplicates(node)), (1, 0));
-    // Whose device it is goes on.
+    // The device's own gateway is unaffected.
     assert_eq!(scene.recorded.send(&scene.gateway).await, []);
     scene.node.kill();
 }

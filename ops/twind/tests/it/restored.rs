@@ -1,4 +1,4 @@
-//! A backup of a node that works, and a node made of it.
+//! Tests backing up a running node, and restoring a node from the backup.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ pub fn back_up(node: &Twind, to: &Path) -> Vec<u8> {
     try_back_up(node, to).unwrap()
 }
 
-/// Takes a backup into a file, unless it is refused or breaks off, as during an election.
+/// Takes a backup into a file. Fails if the backup is refused or interrupted, as during an election.
 pub fn try_back_up(node: &Twind, to: &Path) -> Result<Vec<u8>, String> {
     let answer = node.client().send(&Request::new(Method::POST, ApiPath::new("backup")));
     let answer = answer.map_err(|error| error.to_string())?;
@@ -48,14 +48,14 @@ pub fn restore(from: &Path, to: &Path, more: &[&str]) -> Result<Value, String> {
     Err(said)
 }
 
-/// A gateway that reports a rising `n` of its devices, and takes over whatever is desired.
+/// A gateway under load: it keeps reporting an increasing `n` for its devices, and acknowledges their desired changes.
 struct Loaded {
     gateway: Gateway,
     quic: String,
     credentials: String,
     state: tempfile::TempDir,
     devices: Vec<TwinId>,
-    /// Of all its devices: what was reported, and what of it was acknowledged.
+    /// The highest `n` reported for all devices. `acked` is the highest that was acknowledged.
     reported: Arc<AtomicU64>,
     acked: Arc<AtomicU64>,
     stop: Arc<AtomicBool>,
@@ -97,7 +97,8 @@ impl Loaded {
                 gateway.event(&devices[0], "tick", &json!({ "n": n })).await.unwrap();
                 let acked = acked.clone();
                 tokio::spawn(async move {
-                    // Otherwise the gateway was shut down; what is refused for good is counted as dead letters.
+                    // An error means that the gateway was shut down, or that a report became a dead letter, which the
+                    // test checks separately.
                     if receipts.acked().await.is_ok() {
                         acked.fetch_max(n, Ordering::Relaxed);
                     }
@@ -110,16 +111,17 @@ impl Loaded {
         let (gateway, changes, devices) = (self.gateway.clone(), self.gateway.desired(), self.devices.clone());
         async move {
             while let Some(change) = changes.recv().await {
-                // An acknowledgement for a device that has roamed would count as hearing it, and take it back.
+                // Acknowledging for a device that has roamed away would count as contact with it, and attach it to this
+                // gateway again.
                 if devices.contains(&change.twin) && gateway.ack_desired(&change.twin, change.version).await.is_err() {
-                    // Shut down meanwhile.
+                    // The gateway was shut down.
                     return;
                 }
             }
         }
     }
 
-    /// The process ends and another begins on the same outbox.
+    /// Restarts the gateway on the same outbox.
     async fn again(mut self) -> Self {
         self.stop.store(true, Ordering::Relaxed);
         self.tasks.remove(0).await.unwrap();
@@ -129,7 +131,7 @@ impl Loaded {
         Self::open(&self.quic, self.credentials, self.state, self.devices, from)
     }
 
-    /// Reports no more, and waits until all is taken.
+    /// Stops reporting, and waits until the outbox is empty.
     async fn drain(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         self.tasks.remove(0).await.unwrap();
@@ -138,11 +140,11 @@ impl Loaded {
     }
 }
 
-/// Hears a device until its gateway has it.
+/// Reports `n` for the device, repeatedly, until the gateway has attached it and a report is acknowledged.
 async fn insist(gateway: &Loaded, twin: &TwinId, n: u64) {
     for _ in 0..60 {
         let receipt = gateway.gateway.report(twin, &json!({ "n": n })).await.unwrap();
-        // Once the device is attached, hearing it again would only queue another report behind the load.
+        // Once the device is attached, another report would only queue behind the load, so wait for this one.
         let is_attached = matches!(gateway.gateway.link(twin), twin_gateway::TwinLink::Attached(_));
         let wait = if is_attached { TIMEOUT } else { Duration::from_secs(1) };
         if let Ok(acked) = tokio::time::timeout(wait, receipt.acked()).await {
@@ -152,7 +154,7 @@ async fn insist(gateway: &Loaded, twin: &TwinId, n: u64) {
     panic!("{twin} is not taken: {:?}", gateway.gateway.link(twin));
 }
 
-/// The twin's counters that must never go back.
+/// The twin's counters that must never decrease.
 fn versions(twin: &Value) -> [u64; 4] {
     let properties = &twin["properties"];
     let incarnation = twin["etag"].as_str().unwrap().split('-').next().unwrap().trim_start_matches('"');
@@ -191,14 +193,14 @@ async fn a_node_restored_from_a_backup_under_load_goes_on_with_gateways_that_kno
     let (roamer, made_later) = (TwinId::new("roamer").unwrap(), TwinId::new("made-later").unwrap());
     insist(&gateways[1], &roamer, 1).await;
 
-    // What was acknowledged before is in it; the gateways go on meanwhile.
+    // The backup must contain all reports acknowledged before it began. The gateways keep reporting meanwhile.
     let acked_before: Vec<u64> = gateways.iter().map(|gateway| gateway.acked.load(Ordering::Relaxed)).collect();
     let file = folder.path().join("a.twinbackup");
     let bytes = tokio::task::block_in_place(|| back_up(&node, &file));
     println!("a backup of {} bytes", bytes.len());
 
-    // All that the backup does not know: more reports and desired changes, a device that roams, one that is new, a gateway that
-    // was started again.
+    // Changes after the backup: more reports and desired changes, a restarted gateway, a roaming device and a new
+    // device.
     let acked = |gateways: &[Loaded]| gateways.iter().map(|g| g.acked.load(Ordering::Relaxed)).min().unwrap();
     let goal = acked(&gateways) + 30;
     until("more was reported", || acked(&gateways) > goal);
@@ -218,7 +220,7 @@ async fn a_node_restored_from_a_backup_under_load_goes_on_with_gateways_that_kno
 
     let restored = restore(&file, &second, &[]).unwrap();
     assert_eq!((&restored["lineage"], &restored["keys"]), (&json!(2), &json!(true)));
-    // First alone: what is there is from the backup.
+    // First start on a new address, without gateways, to see exactly what the backup contains.
     let node = Twind::start(&second);
     let backup = all_twins(&node);
     for (gateway, acked) in gateways.iter().zip(acked_before) {
@@ -235,19 +237,20 @@ async fn a_node_restored_from_a_backup_under_load_goes_on_with_gateways_that_kno
     }
     node.kill();
 
-    // Now the gateways find it where the first one was.
+    // Then start on the original address, so that the gateways reconnect.
     let node = Twind::start_at(&second, &quic, &[]);
     let goal = acked(&gateways) + 10;
     until("all are acked again", || acked(&gateways) > goal);
     gateways[2].gateway.report(&made_later, &json!({"n": 2})).await.unwrap().acked().await.unwrap();
-    // The one that served it last serves it still, though the backup says another: nothing of its is thrown away.
+    // The roamer stays with its latest gateway, although the backup records an earlier one, so the report is accepted.
     gateways[2].gateway.report(&roamer, &json!({"n": 7})).await.unwrap().acked().await.unwrap();
     for (at, gateway) in gateways.iter_mut().enumerate() {
         gateway.drain().await;
         let status = gateway.gateway.status();
-        // The first gateway of the device that roams knows that another one serves it.
+        // Only g1, which the device roamed away from, may have a conflict.
         assert!(status.conflicts <= u64::from(at == 1), "{status:?}");
-        // What its first gateway, which the backup took for the current one, had to say of it meanwhile.
+        // Only the roamer may have dead letters: messages of its earlier gateway, which the backup records as the
+        // current one.
         assert!(gateway.gateway.dead_letters().iter().all(|letter| letter.twin == roamer), "{status:?}");
         assert!(status.counters.numbers_lost > 0, "what was lost is counted: {:?}", status.counters);
         println!("numbers lost: {}", status.counters.numbers_lost);
@@ -263,7 +266,7 @@ async fn a_node_restored_from_a_backup_under_load_goes_on_with_gateways_that_kno
         let before = lost.get(id).map(versions).unwrap_or_default();
         assert!(versions(twin).iter().zip(before).all(|(now, before)| *now > before), "{id}");
     }
-    // The price of the backup is what is desired now, and the device gets it.
+    // The desired price is the backup's again, and the device receives it.
     let converged = || node.request("GET", "twins/g0-d0", None).1["convergence"]["/price"]["state"].clone();
     until("the restored price was taken over", || converged() == "applied");
     assert_eq!(node.request("PATCH", "twins/g0-d0", Some(json!({"desired": {"price": 10}}))).0, 200);
@@ -274,7 +277,7 @@ async fn a_node_restored_from_a_backup_under_load_goes_on_with_gateways_that_kno
     node.kill();
 }
 
-/// A node with a few twins, and a backup of it.
+/// Creates a node with 20 twins, backs it up and kills it. Returns the folder, and the backup's path and bytes.
 fn small() -> (tempfile::TempDir, PathBuf, Vec<u8>) {
     let folder = tempfile::tempdir().unwrap();
     let node = Twind::start(&folder.path().join("node"));
@@ -351,12 +354,12 @@ fn each_restore_is_a_lineage_of_its_own_and_one_that_goes_back_is_refused() {
     restore(&file, &once, &[]).unwrap();
     let first = desired(&once);
     assert!(first > 1 << 32);
-    // The same backup a second time: the operator says which time it is.
+    // To restore the same backup a second time, the operator passes a higher lineage.
     assert_eq!(restore(&file, &again, &["--lineage", "3"]).unwrap()["lineage"], 3);
     assert!(desired(&again) > first);
     let said = restore(&file, &more, &["--lineage", "1"]).unwrap_err();
     assert!(said.contains("lineage 1 cannot follow the backup's lineage 1"), "{said}");
-    // A backup of what was restored.
+    // Restoring a backup of the restored node gives the next lineage.
     let node = Twind::start(&once);
     let next = folder.path().join("b.twinbackup");
     back_up(&node, &next);

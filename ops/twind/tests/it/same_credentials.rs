@@ -1,4 +1,4 @@
-//! An old box that is plugged in again beside its replacement.
+//! Tests two boxes with the same credentials, such as an old box that is plugged in beside its replacement.
 
 use twin_gateway::{Gateway, Options};
 use twin_testkit::until;
@@ -6,7 +6,7 @@ use twin_testkit::until;
 use crate::process::Twind;
 use crate::raw_gateway::{credentials, quic_addr};
 
-/// Why the gateway has no session, if another one has taken its place, and for how many seconds it stays away.
+/// If another gateway has displaced this one, returns the failure message and the reconnect delay in seconds.
 fn displaced(gateway: &Gateway) -> Option<(String, u64)> {
     let why = gateway.status().failure?;
     let (_, seconds) = why.split_once("reconnects in ")?;

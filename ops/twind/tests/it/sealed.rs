@@ -1,4 +1,5 @@
-//! A node that has a key: its secrets are sealed on the disk, and all its values where that is wanted.
+//! Tests encryption at rest. With a state key, a node seals its secrets on disk; with `--encrypt-state`, also all twin
+//! values.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -27,7 +28,7 @@ fn refused(dir: &Path, more: &[&str]) -> String {
 }
 
 fn shows_a_value(dir: &Path) -> bool {
-    // What was restored has a journal from its first start on.
+    // A restored directory has no journal until its first start.
     let files = ["log.redb", "log.journal", "state.redb"].map(|file| std::fs::read(dir.join(file)));
     assert!(files[0].is_ok() && files[2].is_ok());
     files.into_iter().flatten().any(|bytes| contains(&bytes, VALUE))
@@ -56,7 +57,7 @@ fn what_a_sealed_node_holds_is_read_with_its_key_only_and_so_is_its_backup() {
     let bytes = back_up(&node, &backup);
     node.kill();
     assert!(!shows_a_value(&dir) && !contains(&bytes, VALUE) && !contains(&bytes, "PRIVATE KEY"));
-    // After a kill, from the log; then by the environment, from a clean stop.
+    // After the kill, the value is recovered from the log. A clean stop leaves no plaintext either.
     let node = Twind::start_with(&dir, &with_key);
     assert_eq!(value_of(&node), VALUE);
     node.signal("-TERM");
@@ -70,14 +71,14 @@ fn what_a_sealed_node_holds_is_read_with_its_key_only_and_so_is_its_backup() {
     std::fs::set_permissions(&other, std::fs::Permissions::from_mode(0o644)).unwrap();
     assert!(refused(&dir, &wrong.each_ref().map(String::as_str)).contains("chmod 600"));
     std::fs::set_permissions(&other, std::fs::Permissions::from_mode(0o600)).unwrap();
-    // As it began, so it goes on, whether that is said again or not.
+    // An encrypted directory stays encrypted when the node starts without `--encrypt-state`.
     let node = Twind::start_with(&dir, &with_key[1..]);
     assert_eq!(node.request("PUT", "twins/another", Some(json!({"desired": {"price": VALUE}}))).0, 201);
     assert!(!contains(&back_up(&node, &backup), VALUE));
     node.kill();
     assert!(!shows_a_value(&dir));
 
-    // The backup: not without the key, nor with another; and sealed again, also where nobody says so.
+    // Restoring needs the right key. The restored state is encrypted, even without `--encrypt-state`.
     let [sealed, unsaid, plain] = ["sealed", "unsaid", "plain"].map(|name| folder.path().join(name));
     let said = restore(&backup, &sealed, &[]).unwrap_err();
     assert!(said.contains("is sealed (encrypted): provide the state key"), "{said}");
@@ -94,7 +95,7 @@ fn what_a_sealed_node_holds_is_read_with_its_key_only_and_so_is_its_backup() {
     assert!(refused(&unsaid, &[]).contains("without its state key: provide the key"));
     let node = Twind::start(&plain);
     assert_eq!(node.request("PUT", "twins/label", Some(json!({"desired": {"price": VALUE}}))).0, 201);
-    // And the way there: a plain node's backup restored with a key.
+    // To encrypt an existing node, restore its backup with a key and `--encrypt-state`.
     let (plain_backup, moved) = (folder.path().join("b.twinbackup"), folder.path().join("moved"));
     assert!(contains(&back_up(&node, &plain_backup), VALUE));
     node.kill();
@@ -126,14 +127,14 @@ fn the_cas_key_is_sealed_with_the_state_and_gateways_trust_it_as_before() {
     Twind::start_with(&dir, &with_key).kill();
     assert_eq!(ca_key(&dir), sealed, "it is sealed once");
 
-    // What a restore makes of it: the same CA, sealed anew.
+    // A restore keeps the CA, and seals its key again.
     let restored = folder.path().join("restored");
     restore(&backup, &restored, &with_key).unwrap();
     assert!(ca_key(&restored).starts_with("twinmesh-sealed-key 1 ") && ca_key(&restored) != sealed);
     Twind::start_with(&restored, &with_key).kill();
     assert_eq!(ca(&restored), before);
 
-    // Of a node with another key, or with none; damaged; of a later release.
+    // The node refuses a `ca.key` that is sealed with another state key, is corrupt, or has a newer format.
     let strange = folder.path().join("strange");
     Twind::start_with(&strange, &with_other).kill();
     std::fs::copy(dir.join("ca.pem"), strange.join("ca.pem")).unwrap();
@@ -162,7 +163,7 @@ fn a_key_alone_seals_the_cas_key_and_leaves_twin_values_as_they_are() {
     let ca_key = |dir: &Path| std::fs::read_to_string(dir.join("ca.key")).unwrap();
     let is_sealed = |dir: &Path| ca_key(dir).starts_with("twinmesh-sealed-key 1 ") && !ca_key(dir).contains("PRIVATE");
 
-    // A node that had none, and is given one.
+    // A node starts without a state key, and is given one later.
     let node = Twind::start(&dir);
     assert_eq!(node.request("PUT", "twins/label", Some(json!({"desired": {"price": VALUE}}))).0, 201);
     let plain_backup = folder.path().join("plain.twinbackup");
@@ -191,7 +192,7 @@ fn a_key_alone_seals_the_cas_key_and_leaves_twin_values_as_they_are() {
     assert!(refused(&dir, &with_other).contains("ca.key is encrypted with a different state key: provide"));
     assert!(refused(&dir, &all).contains("twind restore --encrypt-state"));
 
-    // Restored without a key it is as sealed as it was, and with one it is sealed whatever it was.
+    // A restore without a state key leaves a sealed CA key sealed. A restore with a state key always seals it.
     let restored = |backup: &Path, name: &str, more: &[&str]| {
         let to = folder.path().join(name);
         restore(backup, &to, more).map(|_| to)
@@ -215,7 +216,7 @@ fn a_key_alone_seals_the_cas_key_and_leaves_twin_values_as_they_are() {
     assert!(said.contains("a.twinbackup the CA's key is encrypted with a different state key"), "{said}");
 }
 
-/// For the length of the test.
+/// Leaks the path as a `'static` string, for use in argument arrays.
 fn leaked(path: &Path) -> &'static str {
     path.to_str().unwrap().to_owned().leak()
 }

@@ -38,7 +38,7 @@ fn a_running_store_ends_with_the_hint_when_another_site_has_one_of_its_ids() {
     let folder = tempfile::tempdir().unwrap();
     let node = Twind::start(&folder.path().join("node"));
     std::fs::write(folder.path().join("token"), &node.token).unwrap();
-    // The check at the start sees only the first id, and passes, as it does for two stores that start together.
+    // The startup check looks only at the first id, so it passes, as it would for two stores that start together.
     assert_eq!(node.request("PUT", "twins/label-0002", Some(json!({"desired": {}}))).0, 201);
     let (quic, http) = (node.ready["quic"].as_str().unwrap(), node.ready["http"].as_str().unwrap());
     let mut store = Command::new(simulator::program());

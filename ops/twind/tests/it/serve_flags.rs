@@ -1,4 +1,4 @@
-//! The effects of the flags of `twind` that occur in no other test.
+//! Tests the flags of `twind` that no other test covers.
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt as _;

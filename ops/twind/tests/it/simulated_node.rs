@@ -67,7 +67,7 @@ impl SimulatedNode {
         }
     }
 
-    /// Returns the exit status, once the node has ended by itself.
+    /// Returns the exit status, once the node has exited without being killed.
     pub fn status(&self) -> Option<ExitStatus> {
         self.status.get().copied().filter(|_| !self.process.is_running())
     }

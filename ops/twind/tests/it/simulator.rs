@@ -1,4 +1,4 @@
-//! The real `twin-sim`, and recordings made for it.
+//! Runs the real `twin-sim` program on recordings that tests write.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
@@ -10,13 +10,13 @@ use twin_testkit::blocking::until;
 
 use crate::process::{Twind, without_traces};
 
-/// The simulator.
+/// The path of `twin-sim`.
 pub fn program() -> &'static Path {
     static PROGRAM: OnceLock<PathBuf> = OnceLock::new();
     PROGRAM.get_or_init(|| built("twin-sim"))
 }
 
-/// A program beside ours, built if it is missing.
+/// The path of the workspace program `name`, in the same directory as `twind`. Builds the program if it is missing.
 pub fn built(name: &str) -> PathBuf {
     let ours = Path::new(env!("CARGO_BIN_EXE_twind"));
     let program = ours.with_file_name(format!("{name}{}", std::env::consts::EXE_SUFFIX));
@@ -34,7 +34,7 @@ pub fn built(name: &str) -> PathBuf {
     program
 }
 
-/// A gateway of a store, with a folder for its recordings.
+/// A gateway for `twin-sim replay`, with a folder for its credentials and recordings.
 pub struct Simulator {
     /// The `twin-sim` that is run.
     pub program: PathBuf,
@@ -44,7 +44,7 @@ pub struct Simulator {
 }
 
 impl Simulator {
-    /// Makes the site (open) if need be, and a gateway in it.
+    /// Creates the site with open enrolment if necessary, and adds a gateway to it.
     pub fn new(node: &Twind, site: &str, gateway: &str) -> Self {
         assert!(node.request("PUT", &format!("sites/{site}"), Some(json!({"enrolment": "open"}))).0 < 300);
         let (status, credentials) =
@@ -82,7 +82,7 @@ impl Simulator {
         }
     }
 
-    /// A gateway that has credentials, and reaches its node there.
+    /// Prepares a simulator that uses existing credentials, and connects to `nodes`.
     pub fn of(credentials: &Credentials, nodes: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
         credentials.save(folder.path().join("gw.json")).unwrap();
@@ -116,14 +116,14 @@ impl Simulator {
         Running(Some(self.command(rate, files).spawn().unwrap()))
     }
 
-    /// A replay of which this share of the batches is traced.
+    /// Starts a replay that traces the share `ratio` of its batches, and exports the spans to `collector`.
     pub fn traced(&self, ratio: &str, collector: &str, files: &[&str]) -> Running {
         let mut command = self.command("max", files);
         command.args(["--trace-ratio", ratio]).env("OTEL_EXPORTER_OTLP_ENDPOINT", collector);
         Running(Some(command.spawn().unwrap()))
     }
 
-    /// Gives the gateway the CA of another node.
+    /// Replaces the CA in this gateway's credentials with the CA that `other` trusts.
     pub fn trust(&self, other: &Self) {
         let read = |simulator: &Self| -> Value {
             serde_json::from_slice(&std::fs::read(simulator.folder.path().join("gw.json")).unwrap()).unwrap()
@@ -133,12 +133,12 @@ impl Simulator {
         std::fs::write(self.folder.path().join("gw.json"), credentials.to_string()).unwrap();
     }
 
-    /// Speaks as another one from now on.
+    /// Replaces this gateway's credentials with those of `of`.
     pub fn take_credentials(&self, of: &Self) {
         std::fs::copy(of.folder.path().join("gw.json"), self.folder.path().join("gw.json")).unwrap();
     }
 
-    /// Gets new credentials of the node, which carry its present CA.
+    /// Rotates the gateway's key, and saves the new credentials, which contain the node's current CA.
     pub fn renew(&self, node: &Twind, gateway: &str) {
         let keys = format!("sites/{}/gateways/{gateway}/keys", self.site);
         let (status, credentials) = node.request("POST", &keys, Some(json!({"overlapSeconds": 0})));
@@ -146,7 +146,7 @@ impl Simulator {
         std::fs::write(self.folder.path().join("gw.json"), credentials.to_string()).unwrap();
     }
 
-    /// Does something with the dead letters of the replays.
+    /// Runs `twin-sim dead-letters` with these arguments on the replay's outbox.
     pub fn dead_letters(&self, arguments: &[&str]) {
         let mut command = Command::new(&self.program);
         command.current_dir(self.folder.path()).arg("dead-letters").args(arguments).args(["--state", "gw.replay"]);
@@ -160,7 +160,7 @@ impl Simulator {
     }
 }
 
-/// A replay that runs; killed when it is dropped.
+/// A running replay process, which is killed on drop.
 pub struct Running(Option<Child>);
 
 impl Running {
@@ -188,7 +188,7 @@ impl Drop for Running {
     }
 }
 
-/// How a replay ended.
+/// The exit code and output of a replay.
 #[derive(Debug)]
 pub struct Ended {
     pub code: Option<i32>,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// A span, as far as tests look at it.
+/// The fields of a span that tests check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Span {
     pub service: String,
@@ -12,12 +12,12 @@ pub struct Span {
     pub name: String,
     /// The span's attributes that have string values.
     pub attributes: BTreeMap<String, String>,
-    /// When it began and ended, nanoseconds since 1970.
+    /// The start time, in nanoseconds since the Unix epoch.
     pub begun_ns: u64,
     pub ended_ns: u64,
 }
 
-/// The length-delimited fields of a message and those of 8 bytes, with their numbers; others are skipped.
+/// The length-delimited and 64-bit fields of a message, with their field numbers. Other wire types are skipped.
 fn fields(mut message: &[u8]) -> Vec<(u64, &[u8])> {
     let mut fields = Vec::new();
     while !message.is_empty() {
@@ -62,7 +62,7 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// The attributes of a message whose values are texts.
+/// The string-valued attributes in the field `number` of a message.
 fn attributes(message: &[u8], number: u64) -> BTreeMap<String, String> {
     let pair = |attribute: &[u8]| {
         let value = all(attribute, 2).next()?;
@@ -71,7 +71,7 @@ fn attributes(message: &[u8], number: u64) -> BTreeMap<String, String> {
     all(message, number).filter_map(pair).collect()
 }
 
-/// The spans of a request as it came, head and all.
+/// Parses the spans of a raw HTTP export request, which includes the head.
 pub fn spans(request: &[u8]) -> Vec<Span> {
     let head = request.windows(4).position(|window| window == b"\r\n\r\n").expect("a head");
     let mut spans = Vec::new();

@@ -1,5 +1,5 @@
-//! Stalls parts of a process from outside: a library, loaded before the C library, holds up what waits for the disk, or for
-//! events, while a file exists. So the program that is tested has no way in for tests.
+//! Stalls parts of a process from outside. An `LD_PRELOAD` library blocks `fsync` and `fdatasync`, or `epoll_wait`,
+//! while a marker file exists. So the program under test needs no test hooks.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -32,7 +32,7 @@ int epoll_wait(int epoll, struct epoll_event *events, int max, int timeout_ms) {
 }
 "#;
 
-/// The library, and the files that say what is stalled.
+/// The preload library, and the marker files that select what is stalled.
 pub struct Stall {
     folder: tempfile::TempDir,
 }
@@ -45,7 +45,7 @@ pub enum Part {
 }
 
 impl Stall {
-    /// A machine that builds Rust programs has a C compiler, for its linker.
+    /// Compiles the library with `cc`, which is present because Rust needs it for linking.
     pub fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let source = folder.path().join("stall.c");
@@ -68,7 +68,7 @@ impl Stall {
         std::fs::remove_file(self.file(part)).unwrap();
     }
 
-    /// Runs `with` with the environment of a process that can be stalled.
+    /// Calls `with` with the environment variables that make a process stallable and enable its systemd watchdog.
     pub fn environment<T>(&self, notify: &Path, watchdog_us: &str, with: impl FnOnce(&[(&str, &OsStr)]) -> T) -> T {
         let (library, commit, reactor) =
             (self.folder.path().join("stall.so"), self.file(Part::Commit), self.file(Part::Reactor));

@@ -1,4 +1,4 @@
-//! `twind dev` under a supervisor that speaks systemd's protocol.
+//! Tests a node under a mock supervisor that speaks systemd's notification protocol.
 
 use std::ffi::OsStr;
 use std::io::ErrorKind;
@@ -14,9 +14,9 @@ use twin_testkit::blocking::wait_for;
 use crate::process::Twind;
 use crate::stall::{Part, Stall};
 
-/// Longest wait for a message that must come.
+/// The timeout for an expected message.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// After this long without a ping the supervisor gives up. Pings come three times as often.
+/// The watchdog timeout. The node pings three times per timeout.
 const WATCHDOG: Duration = Duration::from_secs(3);
 const WATCHDOG_US: &str = "3000000";
 
@@ -35,12 +35,12 @@ impl Supervisor {
         Self { _folder: folder, path, socket }
     }
 
-    /// The next message within this time.
+    /// Receives the next message, or `None` if none arrives in time.
     fn hears(&self, within: Duration) -> Option<String> {
         hears(&self.socket, within)
     }
 
-    /// Waits for a message with this line, whatever comes before it.
+    /// Waits for a message that contains `line`, skipping others.
     fn waits_for(&self, line: &str) {
         let begun = Instant::now();
         while begun.elapsed() < TIMEOUT {
@@ -51,7 +51,7 @@ impl Supervisor {
         panic!("{line} was not said");
     }
 
-    /// Whether there is a time as long as the watchdog's without a ping.
+    /// Whether the watchdog would fire: waits up to `TIMEOUT` for a gap of `WATCHDOG` between messages.
     fn gives_up(&self) -> bool {
         let begun = Instant::now();
         while begun.elapsed() < TIMEOUT {
@@ -119,7 +119,7 @@ fn a_supervisor_that_has_gone_stops_nothing() {
     assert!(node.wait().0.success());
 }
 
-/// A node that is stuck is not pinged for, and comes up again with everything when its supervisor restarts it.
+/// Checks that a stalled node stops pinging the watchdog, and has its data after the supervisor restarts it.
 fn stuck_is_seen_and_a_restart_mends_it(part: Part) {
     let dir = tempfile::tempdir().unwrap();
     let (supervisor, stall) = (Supervisor::new(), Stall::new());
@@ -132,16 +132,16 @@ fn stuck_is_seen_and_a_restart_mends_it(part: Part) {
     }
 
     stall.begin(part);
-    // Something to commit; nobody waits for its answer.
+    // Gives the node something to commit. The response is never read.
     let request = Request::api("PUT", "twins/stuck", &node.token).json(&json!({})).keep_alive();
     let _unanswered = request.write(node.door.connect(TIMEOUT).unwrap()).unwrap();
     assert!(supervisor.gives_up(), "{part:?} is stuck and yet it is pinged for");
-    // A stuck reactor answers nothing at all.
+    // With a stalled reactor, even `/readyz` gets no response.
     if matches!(part, Part::Commit) {
         wait_for("it is not ready", || node.get("/readyz"), |answer| answer.status == 503);
     }
 
-    // As systemd does.
+    // systemd sends SIGABRT on a watchdog timeout.
     node.signal("-ABRT");
     assert!(!node.wait().0.success());
     stall.end(part);

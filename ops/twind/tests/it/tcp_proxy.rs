@@ -1,4 +1,4 @@
-//! A way to a node's port that lets no UDP through, or does, and that can hold up TCP.
+//! A proxy in front of a node's gateway port, which can block UDP, and throttle or cut TCP.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -9,28 +9,28 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::watch;
 use twin_wires::{PartitionKind, TestNetwork};
 
-/// The node sees gateways that come by TCP from here: another host than the tests' own.
+/// The source address of proxied TCP connections, so that the node counts them as another host than the test's own.
 const FROM: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2)), 0);
 
 pub struct WayIn {
     pub addr: SocketAddr,
     node: SocketAddr,
     udp: TestNetwork,
-    /// How TCP is cut.
+    /// The current partition of TCP traffic, if any.
     tcp: watch::Sender<Option<PartitionKind>>,
-    /// Bytes that may have gone up by TCP.
+    /// The limit on the total bytes forwarded to the node over TCP.
     allowed: watch::Sender<u64>,
     carried: Arc<AtomicU64>,
 }
 
 impl WayIn {
-    /// To this node, with UDP blocked.
+    /// Starts a proxy to `node`, with UDP blocked.
     pub fn to(node: SocketAddr) -> Self {
         let udp = TestNetwork::new().unwrap();
         udp.cut(node, PartitionKind::BothWays);
         let (addr, listener) = loop {
             let addr = udp.to(node).unwrap();
-            // The port may be taken for TCP.
+            // Retries if the same port number is in use for TCP.
             if let Ok(listener) = listen(addr) {
                 break (addr, listener);
             }
@@ -50,12 +50,12 @@ impl WayIn {
         self.udp.heal();
     }
 
-    /// UDP packets that came so far, in both directions.
+    /// The number of UDP packets so far, in both directions.
     pub fn packets(&self) -> u64 {
         self.udp.packets()
     }
 
-    /// Cuts the node off on this way, by UDP and TCP.
+    /// Partitions the node from this proxy's clients, for both UDP and TCP.
     pub fn cut(&self, how: PartitionKind) {
         self.udp.cut(self.node, how);
         self.tcp.send_replace(Some(how));
@@ -66,7 +66,7 @@ impl WayIn {
         self.tcp.send_replace(None);
     }
 
-    /// So much more may go up by TCP from now on.
+    /// Lets about `bytes` more through to the node over TCP, and then blocks.
     pub fn allow(&self, bytes: u64) {
         self.allowed.send_replace(self.carried.load(Ordering::SeqCst).saturating_add(bytes));
     }
@@ -74,7 +74,7 @@ impl WayIn {
 
 fn listen(addr: SocketAddr) -> std::io::Result<TcpListener> {
     let socket = TcpSocket::new_v4()?;
-    // What the way itself holds is not the gateway's doing.
+    // A small buffer, so that bytes queued in the proxy are not mistaken for the gateway's own queueing.
     socket.set_recv_buffer_size(8 * 1024)?;
     socket.bind(addr)?;
     socket.listen(16)

@@ -1,4 +1,4 @@
-//! Traces reach a collector, and the last ones are not lost at the stop.
+//! Tests that traces reach a collector, and that the last spans are exported at shutdown.
 
 use std::ffi::OsStr;
 use std::time::Duration;
@@ -10,14 +10,14 @@ use crate::process::Twind;
 use crate::simulator::Simulator;
 use crate::spans::{Span, spans};
 
-/// Longest wait for anything.
+/// The timeout for an export to arrive.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
 fn a_request_continues_its_callers_trace_and_the_stop_exports_it() {
     let Collector { url, exports, .. } = Collector::start();
     let dir = tempfile::tempdir().unwrap();
-    // Nothing that begins here is sampled: only the caller's decision counts.
+    // With a ratio of 0 the node samples no trace of its own, so only the caller's decision counts.
     let node = Twind::start_with(dir.path(), &["--otlp-endpoint", &url, "--trace-ratio", "0"]);
     let trace: [u8; 16] = *b"\x4b\xf9\x2f\x35\x77\xb3\x4d\xa6\xa3\xce\x92\x9d\x0e\x0e\x47\x36";
     let header = "traceparent: 00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
@@ -46,7 +46,7 @@ fn a_read_has_a_span_where_traces_are_exported_also_if_its_caller_traces_nothing
     assert!(exported.windows(route.len()).any(|window| window == route), "the route of the span");
 }
 
-/// The span of this name, which there is.
+/// The spans called `name`. Panics if there is none.
 fn named<'a>(spans: &'a [Span], name: &str) -> Vec<&'a Span> {
     let found: Vec<&Span> = spans.iter().filter(|span| span.name == name).collect();
     assert!(!found.is_empty(), "no span {name:?} in {spans:?}");
@@ -79,7 +79,7 @@ fn one_trace_leads_from_the_gateway_over_session_and_grain_to_the_commit_and_bac
         ("twin-sim", "twind", "twind")
     );
     assert_eq!(batch.attributes.get("gateway").map(String::as_str), Some("store-1/gw-1"), "{batch:?}");
-    // And back: what waits for the commit's answer ends after it, at last the gateway's.
+    // Spans start in call order. Those that wait for the commit end after it.
     let begun = [send, batch, grain, commit].map(|span| span.begun_ns);
     assert!(begun.is_sorted(), "{begun:?}");
     assert!(commit.ended_ns > commit.begun_ns, "{commit:?}");
@@ -95,7 +95,7 @@ fn the_specifications_variables_name_service_and_collector_which_may_be_asked_ov
     let ca = dir.path().join("collector.pem");
     std::fs::write(&ca, &collector.ca_pem).unwrap();
     let endpoint = format!("{}/own/path", collector.url);
-    // An empty variable is none. That of traces comes before that of all signals.
+    // An empty variable counts as unset. The endpoint for traces takes precedence over the general one.
     let node = Twind::start_among(
         &dir.path().join("data"),
         &[

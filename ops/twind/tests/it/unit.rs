@@ -1,4 +1,4 @@
-//! `ops/deploy/twind.service` keeps a node running: systemd hears from it in time, and starts it again when it does not.
+//! Checks `ops/deploy/twind.service`: its options, its watchdog and restart settings, and joining a cluster.
 
 use std::os::unix::net::UnixDatagram;
 use std::process::Stdio;
@@ -13,7 +13,7 @@ use crate::process::{Twind, twind};
 
 const UNIT: &str = include_str!("../../../deploy/twind.service");
 
-/// Sections, keys and values, in their order. What is no unit is a mistake.
+/// Parses a unit file into (section, key, value) triples, in order. Panics on invalid syntax.
 fn read(text: &str) -> Vec<(&str, &str, &str)> {
     let (mut found, mut section) = (Vec::new(), None);
     for (number, line) in text.lines().enumerate() {
@@ -34,19 +34,19 @@ fn read(text: &str) -> Vec<(&str, &str, &str)> {
     found
 }
 
-/// All values of a key.
+/// All values of a key in the `[Service]` section.
 fn services(wanted: &str) -> Vec<&'static str> {
     let unit = read(UNIT);
     unit.iter().filter(|(section, key, _)| (*section, *key) == ("Service", wanted)).map(|found| found.2).collect()
 }
 
-/// The one value of a key.
+/// The only value of a key in the `[Service]` section.
 fn service(wanted: &str) -> &'static str {
     let [value] = services(wanted)[..] else { panic!("{wanted} is {:?}", services(wanted)) };
     value
 }
 
-/// The unit's own variables.
+/// The variables of the unit's `Environment` lines.
 fn variables() -> Vec<(&'static str, &'static str)> {
     services("Environment")
         .iter()
@@ -68,7 +68,7 @@ fn what_is_no_unit_is_a_mistake() {
 #[test]
 fn a_node_that_is_stuck_is_started_again_and_one_that_gets_on_is_not() {
     assert_eq!(service("Type"), "notify");
-    // With each of these an end by the watchdog is a reason to start it again.
+    // Each of these policies restarts the service after a watchdog timeout.
     assert!(["always", "on-failure", "on-abnormal", "on-watchdog"].contains(&service("Restart")));
     let watchdog = Duration::from_secs(service("WatchdogSec").parse().unwrap());
     let dir = tempfile::tempdir().unwrap();
@@ -77,7 +77,7 @@ fn a_node_that_is_stuck_is_started_again_and_one_that_gets_on_is_not() {
     let watchdog_us = watchdog.as_micros().to_string();
     let variables = [("NOTIFY_SOCKET", path.as_os_str()), ("WATCHDOG_USEC", watchdog_us.as_ref())];
     let node = Twind::start_among(&dir.path().join("data"), &variables);
-    // That they go on, and how often they come, is shown with a shorter time.
+    // One ping is enough here. `supervisor.rs` tests repeated pings, with a shorter timeout.
     socket.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     let mut message = [0; 4096];
     while !message.starts_with(b"WATCHDOG=1") {
@@ -91,7 +91,7 @@ fn a_node_that_is_stuck_is_started_again_and_one_that_gets_on_is_not() {
 fn the_unit_starts_this_program_with_options_that_it_has() {
     let words: Vec<&str> = service("ExecStart").split(' ').collect();
     assert_eq!(words[..2], ["/usr/bin/twind", "serve"]);
-    // Also what its comments say to add.
+    // Also checks the options that the unit's comments suggest.
     let said = UNIT.split(|c: char| !(c.is_ascii_alphanumeric() || c == '-')).filter(|word| word.starts_with("--"));
     let own = said.filter(|word| *word != "--now" && *word != "--name");
     let help = String::from_utf8(twind(&["serve", "--help"]).output().unwrap().stdout).unwrap();
@@ -102,7 +102,7 @@ fn the_unit_starts_this_program_with_options_that_it_has() {
     for name in variables().iter().map(|(name, _)| *name).chain(said) {
         assert!(help.contains(&format!("[env: {name}=")), "{name} is no variable of twind serve:\n{help}");
     }
-    // Values as well: with an option of which there is none it says so before all else.
+    // Checks the values too: with an unknown option appended, the error must name that option and no invalid value.
     let refused = twind(&[&words[1..], &["--no-such-option"]].concat()).output().unwrap();
     let said = String::from_utf8(refused.stderr).unwrap();
     assert!(said.contains("--no-such-option") && !said.contains("invalid value"), "{said}");
@@ -122,11 +122,12 @@ fn a_unit_joins_a_cluster_with_the_token_that_systemd_hands_over() {
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let mut unit = twind(&words);
     unit.envs(variables().into_iter().map(|(name, value)| (name, here(value))));
-    // What /etc/twinmesh/twind.env says.
+    // The variables that an operator would set in `/etc/twinmesh/twind.env`.
     let any = ["TWIND_HTTP", "TWIND_QUIC", "TWIND_PEER"].map(|name| (name, "127.0.0.1:0"));
     unit.envs(any).env("TWIND_NODE_NAME", "n2").env("TWIND_JOIN", peer["nodes"][0]["peer"].as_str().unwrap());
 
-    // As systemd does without /etc/credstore/join.token, and then with it.
+    // Passes the credential as systemd does: first the placeholder, as if `/etc/credstore/join.token` were missing,
+    // then the real token.
     let (name, placeholder) = service("SetCredential").split_once(':').unwrap();
     assert_eq!(service("LoadCredential"), format!("{name}:/etc/credstore/{name}"));
     let credentials = dir.path().join("credentials/twind.service");
@@ -164,7 +165,7 @@ fn both_units_use_only_what_systemd_249_has() {
 fn a_unit_that_is_stopped_has_time_to_hand_over() {
     let seconds: u64 = service("TimeoutStopSec").parse().unwrap();
     assert!(seconds > NODE_STOPS_WITHIN_S, "{seconds}");
-    // systemd's own are SIGTERM first, and SIGKILL at the end of that time.
+    // The unit keeps systemd's defaults: SIGTERM first, and SIGKILL after the timeout.
     for key in ["KillSignal", "SendSIGKILL", "ExecStop"] {
         assert_eq!(services(key), [""; 0], "{key}");
     }

@@ -26,7 +26,7 @@ fn expand<'a>(groups: &'a str, name: &'a str) -> Vec<&'a str> {
 fn the_units_let_a_runner_start_and_outlive_its_end() {
     for unit in UNITS {
         assert_eq!([values(unit, "KillMode"), values(unit, "OOMPolicy")], [["mixed"], ["continue"]]);
-        // Each could prevent the start of a process from /proc/self/exe.
+        // Each of these settings could prevent starting a process from `/proc/self/exe`.
         for key in ["TasksMax", "LimitNPROC", "NoExecPaths", "InaccessiblePaths", "RootDirectory"] {
             assert_eq!(values(unit, key), [""; 0], "{key}");
         }

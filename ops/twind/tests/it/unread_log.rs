@@ -1,4 +1,4 @@
-//! A node whose log nobody reads.
+//! Tests a node whose stderr is a pipe that is never read.
 
 use serde_json::json;
 
@@ -7,7 +7,7 @@ use crate::process::Twind;
 #[test]
 fn a_log_that_nobody_reads_holds_up_neither_writes_nor_a_stop() {
     let dir = tempfile::tempdir().unwrap();
-    // Its pipe and its queue are full after some hundred changes.
+    // At trace level, the pipe and the log queue fill up after a few hundred changes.
     let node = Twind::start_unread(dir.path(), &["--log", "trace"]);
     let mut value = 0;
     while value < 20 || node.metric("twinmesh_log_lines_dropped_total") == 0 {

@@ -1,4 +1,4 @@
-//! Workbooks are parsed in a child process, which takes the damage.
+//! Tests that workbooks are parsed in a child process, so that a malicious one cannot harm the node.
 
 use std::fs;
 use std::io::{Cursor, Write as _};
@@ -103,6 +103,7 @@ fn the_reader_has_a_time_limit_and_ends_when_the_client_leaves() {
     let status = r#"twinmesh_http_requests_total{method="POST",route="/api/v1/lists:preview",status="408"}"#;
     drop(stream);
     until("the reader has ended", || limits_of_children(&node).is_empty());
-    // At its time limit, the response would have been a report.
+    // The 408 shows that the disconnect ended the reader. At the CPU limit, the node would have responded with a list
+    // of problems.
     assert_eq!(node.metric(status), 1);
 }

@@ -131,7 +131,8 @@ fn form_a_cluster_and_wipe_nodes(flags: &[&str]) {
     let _waiting = (pods.start(0), pods.start(1));
     pods.first_waits(&["n0 is empty", "n1 is empty"]);
 
-    // An empty node with another list may be meant for another cluster.
+    // An empty node with a different `--cluster-urls` may be meant for another cluster, so the first node keeps
+    // waiting.
     pods.wipe(2);
     let _third = pods.start_with(2, &format!("http://{},http://{}", pods.http[1], pods.http[2]), "token");
     pods.first_waits(&["its --cluster-urls differ"]);

@@ -1,4 +1,4 @@
-//! Nodes that the others cannot reach, or that cannot reach them. Their clients still can.
+//! Tests nodes that are partitioned from their peers, in one or both directions, while clients can still reach them.
 
 use std::time::Duration;
 
@@ -110,7 +110,7 @@ fn a_standby_through_which_nobody_would_answer_is_not_ready() {
     becomes(200);
     three.wires.cut(three.members[at].peer, PartitionKind::BothWays);
     becomes(503);
-    // It knows no active node, and finds those that do.
+    // The node knows no leader, but `doctor` finds that the other nodes have one.
     let doctor = || twinctl(three.folder.path(), three.members[at].process(), &["doctor"]);
     let found = wait_for("the others are seen to work", doctor, |found| {
         found.contains("is cut off from the other nodes, which are working")
@@ -118,15 +118,16 @@ fn a_standby_through_which_nobody_would_answer_is_not_ready() {
     assert!(!found.contains("twind recover"), "{found}");
     three.wires.heal();
     becomes(200);
-    // A node that has just joined is ready as soon as a leader answers, and learns the age of its own copy a moment later.
+    // A node that has just rejoined is ready as soon as a leader responds, but learns the staleness of its replica a
+    // moment later.
     let stale = || three.members[at].process().request("GET", "sites?consistency=stale", None).0;
     wait_for("it knows how old its copy is", stale, |status| *status == 200);
-    // The last one goes on naming the active node that it had.
+    // The last surviving node still remembers the old leader, but must not report itself ready.
     for other in [(at + 1) % 3, (at + 2) % 3] {
         three.members[other].kill();
     }
     becomes(503);
-    // Operators see what is left.
+    // Operators can still inspect the cluster through the surviving node.
     let (left, gone) = (&three.members[at], &three.members[(at + 1) % 3].name);
     let ask = |arguments: &[&str]| twinctl(three.folder.path(), left.process(), arguments);
     let is_alone = |listed: &String| listed.contains("NO LEADER") && listed.matches("away").count() == 2;

@@ -1,4 +1,4 @@
-//! Changes of many twins while nodes are killed.
+//! Tests a change of many twins while its leader is killed.
 
 use std::fmt::Write as _;
 
@@ -30,7 +30,7 @@ fn a_change_goes_on_where_it_was_when_its_leader_is_killed_and_takes_effect_once
     let (status, begun) = answer(three.any(), "POST", "changes", Some(change.clone()));
     assert!(matches!(status, 200 | 201), "{begun}");
     for _ in 0..2 {
-        // Killed in the midst of it, unless this machine is too busy to see that.
+        // Kills the leader in the middle of the change, unless the machine is so busy that the change finishes first.
         let look = || answer(three.any(), "GET", "changes/prices", None).1;
         wait_for("it is on its way", look, |change| change["counts"]["pending"].as_u64() > Some(0));
         let active = three.active();
@@ -41,7 +41,7 @@ fn a_change_goes_on_where_it_was_when_its_leader_is_killed_and_takes_effect_once
         three.whole();
     }
     let look = || answer(three.any(), "GET", "changes/prices?by=site", None).1;
-    // The counts may be some seconds older than the state.
+    // The counts may lag a few seconds behind the state.
     let is_over = |change: &Value| change["state"] == "completed" && change["counts"]["pending"] == TWINS;
     let change = wait_for("all are changed", look, is_over);
     assert_eq!(change["sites"].as_array().map(Vec::len), Some(2));

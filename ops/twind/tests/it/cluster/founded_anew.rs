@@ -1,4 +1,4 @@
-//! The first node of three starts on an empty disk with its usual command, and so founds another cluster.
+//! Tests the first of three nodes restarting on an empty disk with its usual command, which founds a second cluster.
 
 use serde_json::Value;
 use twin_testkit::blocking::wait_for;
@@ -14,7 +14,7 @@ fn a_first_node_that_begins_anew_on_an_empty_disk_is_noticed_by_both_clusters_an
     let (at, data_dir) = (free_udp().to_string(), dir.path().join("n1"));
     let command = ["--node-name", "n1", "--peer", &at];
     let first = Node::start_with(&data_dir, &command);
-    // While it is alone, and has no elections.
+    // Registers the device while the node is still alone, so that no election can interfere.
     let key = first.register("lamp-7");
     let others = ["n2", "n3"].map(|name| {
         let own = free_udp().to_string();
@@ -50,7 +50,7 @@ fn a_first_node_that_begins_anew_on_an_empty_disk_is_noticed_by_both_clusters_an
     for other in others {
         other.twind.kill();
     }
-    // Nobody speaks against it any more.
+    // With the old cluster's nodes gone, nothing reports the address conflict any more.
     wait_for("it is a cluster of its own", || stranger.twind.get("/readyz"), |said| said.status == 200);
     assert_eq!(sign_in(), [0, 5]);
 }

@@ -1,4 +1,4 @@
-//! A full disk on one node of several.
+//! Tests a full disk on one node of a cluster.
 
 use serde_json::json;
 use twin_testkit::blocking::wait_for;
@@ -15,7 +15,7 @@ fn put(node: &Twind, value: u64) -> u16 {
 fn an_active_node_whose_disk_is_full_gives_the_lead_to_one_that_has_room() {
     let Some(disk) = Disk::new("400m") else { return };
     let mut three = Three::start_on(Some(disk.data_dir()));
-    // First less is left than a node takes writes with, then nothing.
+    // First the free space is below the minimum for accepting writes, then it is zero.
     for (round, left) in [(1, 1 << 20), (2, 0)] {
         let prefer = || (three.any().request("POST", "nodes/n1/prefer", None).0, three.active());
         wait_for("the one with the small disk leads", prefer, |now| *now == (204, 0));

@@ -1,4 +1,4 @@
-//! Nodes that are killed or paused.
+//! Tests killing and pausing the nodes of a cluster.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -32,7 +32,7 @@ async fn whichever_node_is_killed_the_store_goes_on_and_nothing_acknowledged_is_
         three.start_again(active);
         three.whole();
     }
-    // All at once: what was acknowledged is on their disks.
+    // Kills all nodes at once: acknowledged reports must be on their disks.
     for member in &mut three.members {
         member.kill();
     }
@@ -47,7 +47,7 @@ async fn whichever_node_is_killed_the_store_goes_on_and_nothing_acknowledged_is_
     for member in &three.members {
         let (status, twin) = answer(member.process(), "GET", "twins/shelf", None);
         assert_eq!((status, &twin["properties"]["reported"]["n"]), (200, &json!(last)), "through {}", member.name);
-        // One for each report: nothing took effect twice, and no version went back.
+        // One version per report: none was applied twice, and the version never went back.
         assert_eq!(twin["properties"]["reported"]["$version"], last + 1);
     }
 }
@@ -64,7 +64,7 @@ async fn an_active_node_that_is_paused_stops_no_gateway_and_tells_nobody_old_sta
     let other = three.members[(old + 1) % 3].process();
     wait_for("another one takes over", || put(other, 2), |status| *status == 200);
     reporting.goes_on();
-    // Each time with another name, as a busy machine may lose the answer of one that was made.
+    // Each attempt uses a new name, because on a busy machine a token may be created and the response lost.
     let attempts = Cell::new(0);
     let made = || {
         let name = format!("since-{}", attempts.replace(attempts.get() + 1));
@@ -73,7 +73,7 @@ async fn an_active_node_that_is_paused_stops_no_gateway_and_tells_nobody_old_sta
     let made = wait_for("a token is made", made, |(status, _)| *status == 201).1;
     let token = made["token"].as_str().unwrap();
     let read_with_it = || three.members[old].process().send(Request::api("GET", "twins/t", token)).status;
-    // Requests that wait at its door are the first thing that it sees when it wakes.
+    // These requests queue at the paused node, so it handles them as soon as it resumes.
     let paused = three.members[old].process();
     std::thread::scope(|scope| {
         let asked: Vec<_> = (0..8).map(|_| scope.spawn(|| paused.request("GET", "twins/t", None))).collect();

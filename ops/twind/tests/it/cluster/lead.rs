@@ -11,7 +11,7 @@ fn the_lead_goes_where_operators_want_it() {
     let lead = |node: &Twind, name: &str, how: &str| node.request("POST", &format!("nodes/{name}/{how}"), None).0;
     let names: Vec<String> = three.members.iter().map(|member| member.name.clone()).collect();
     let next = (three.active() + 1) % 3;
-    // Each again, as a busy machine has elections of its own.
+    // Every step is retried, since a busy machine causes spurious elections.
     let preferred = || (lead(three.any(), &names[next], "prefer"), three.active());
     wait_for("the preferred one is active", preferred, |now| *now == (204, next));
     let drained = || (lead(three.any(), &names[next], "drain"), three.active());
@@ -43,7 +43,7 @@ fn the_lead_stays_where_the_preferred_node_is_not_ready_for_it() {
         assert_ne!(status, 204, "{} leads though it stood still", next.name);
         (answer.to_string(), stays)
     };
-    // Retried, as a busy machine has elections of its own.
+    // Retried, since a busy machine causes spurious elections.
     wait_for("the request is refused and the lead stays", prefer, |(answer, stays)| {
         *stays && answer.contains("or is still starting")
     });

@@ -1,4 +1,4 @@
-//! Clusters that came from another: of a survivor's disk, and of a backup.
+//! Tests clusters that were recovered from a surviving node's disk, or restored from a backup.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
@@ -17,10 +17,10 @@ async fn a_cluster_that_lost_its_majority_goes_on_from_one_disk() {
     let reporting = Reporting::start(&three, "shelf");
     reporting.goes_on();
     let survivor = three.active();
-    // Nobody says it again, and no checkpoint has it yet.
+    // This write is only in the log: no gateway will resend it, and no checkpoint has it yet.
     let said = answer(three.any(), "PUT", "twins/sign", Some(json!({"desired": {"text": "closed"}})));
     assert!(matches!(said.0, 200 | 201));
-    // Another node may lead by now.
+    // Waits for replication, because the survivor may have lost leadership by now.
     three.members[survivor].has_copied("twins/sign/desired/text", &json!("closed"));
     for member in three.members.iter_mut().filter(|member| *member.name != format!("n{}", survivor + 1)) {
         member.kill();
@@ -32,7 +32,7 @@ async fn a_cluster_that_lost_its_majority_goes_on_from_one_disk() {
     let name = three.members[survivor].name.clone();
     let output = recover(&name);
     assert!(output.status.success(), "{output:?}");
-    // To a script as well.
+    // The warning is printed even when the output is not a terminal.
     let warned = String::from_utf8_lossy(&output.stderr);
     assert!(warned.contains("Never start a node of the old cluster") && warned.contains("majority"), "{warned}");
     let said: Value = serde_json::from_slice(&output.stdout).unwrap();
@@ -44,7 +44,7 @@ async fn a_cluster_that_lost_its_majority_goes_on_from_one_disk() {
     assert!(String::from_utf8_lossy(&nowhere.stderr).contains("does not exist"), "{nowhere:?}");
     assert!(!folder.join("n9").exists());
 
-    // Where the store's gateway looks for it.
+    // Starts the recovered node on the survivor's addresses, which the gateway already knows.
     let member = &three.members[survivor];
     let args = ["--node-name", "new", "--peer", "127.0.0.1:0", "--http", &member.http];
     let node = Twind::start_at(&to, &member.quic, &args);
@@ -65,14 +65,14 @@ async fn a_backup_that_is_restored_beside_its_cluster_takes_nothing_from_it() {
     let reporting = Reporting::start(&three, "shelf");
     reporting.goes_on();
     let backup = three.folder.path().join("old.backup");
-    // Through a standby.
+    // Takes the backup through a standby.
     let standby = (three.active() + 1) % 3;
     let take = || try_back_up(three.members[standby].process(), &backup).err();
     wait_for("a backup is taken", take, Option::is_none);
     let put = |node: &Twind, text: &str| answer(node, "PUT", "twins/sign", Some(json!({"desired": {"text": text}}))).0;
     assert!(matches!(put(three.any(), "open"), 200 | 201));
 
-    // It comes to where the cluster looks for one of its nodes.
+    // The restored node takes the peer address of one of the cluster's nodes.
     three.members[standby].kill();
     let to = three.folder.path().join("restored");
     restore(&backup, &to, &[]).unwrap();
@@ -116,7 +116,7 @@ fn nodes_join_a_restored_backup_and_have_everything_in_it() {
     restore(&file, &restored, &[]).unwrap();
 
     let mut three = Three::start_on(Some(restored));
-    // Nothing of it is left to the restored node alone.
+    // Kills the restored node, to show that the other nodes have all its data.
     three.members[0].kill();
     let other = three.members[1].process();
     wait_for("another one leads", || three.active_of(other), |active| *active != 0);
@@ -138,7 +138,8 @@ fn of_a_recovered_node_and_its_old_cluster_only_one_goes_on() {
 
     let (peer, wire) = (three.members[at].peer.to_string(), three.members[at].wire.to_string());
     let args = ["--node-name", "new", "--peer", &peer, "--advertise-peer", &wire];
-    // The others are a majority, whether one leads or they elect. On a busy machine they may not answer in time, and count as gone.
+    // The other two nodes are a majority, with or without a leader, so the recovered node must refuse to start.
+    // Retried, because on a busy machine they may respond too late and count as gone.
     let is_refused = || {
         let recovered = twind(&["recover", "--data-dir"]).arg(&from).arg("--to").arg(&to).output().unwrap();
         assert!(recovered.status.success(), "{recovered:?}");
@@ -159,7 +160,7 @@ fn of_a_recovered_node_and_its_old_cluster_only_one_goes_on() {
     assert!(said.contains("the cluster that this disk was recovered from"), "{said}");
     assert_eq!(put(three.members[(at + 1) % 3].process()), 200);
 
-    // Once they are gone it takes their place, and they find it there when they come back.
+    // With the old nodes down, the recovered node starts. When they restart, they find it and exit.
     let others = [(at + 1) % 3, (at + 2) % 3];
     for other in others {
         three.members[other].kill();

@@ -1,4 +1,4 @@
-//! A crowd of gateways that loses its node.
+//! Tests a failover with many connected gateways.
 
 use serde_json::json;
 use tokio::task::JoinSet;
@@ -10,7 +10,7 @@ use super::reporting::addresses;
 use super::three::{Three, answer};
 
 const GATEWAYS: usize = 200;
-/// On a machine that does much else, nodes miss each other's heartbeats whatever gateways do.
+/// Several attempts are allowed, because on a busy machine nodes miss heartbeats regardless of the gateways.
 const ATTEMPTS: usize = 5;
 
 /// Gateways with one device each.
@@ -33,7 +33,7 @@ impl Crowd {
         Self { gateways: (0..GATEWAYS).map(open).collect(), _state: state }
     }
 
-    /// Each reports, and hears that it is kept.
+    /// Sends a report from every gateway, and waits for all acknowledgements.
     async fn report(&self, value: usize) {
         let mut reports = JoinSet::new();
         for (gateway, device) in self.gateways.clone() {

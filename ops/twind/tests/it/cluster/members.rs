@@ -1,4 +1,4 @@
-//! Nodes that take the place of others, and nodes that are removed.
+//! Tests replacing and removing nodes.
 
 use std::process::Stdio;
 
@@ -12,7 +12,7 @@ fn nodes(three: &Three) -> Value {
     answer(three.any(), "GET", "nodes", None).1
 }
 
-/// Names of the nodes of which this is true.
+/// The names of the nodes for which `holds` is true.
 fn named(nodes: &Value, holds: impl Fn(&Value) -> bool) -> Vec<String> {
     let nodes = nodes["nodes"].as_array().unwrap().iter().filter(|node| holds(node));
     nodes.map(|node| node["name"].as_str().unwrap().to_owned()).collect()
@@ -29,7 +29,8 @@ fn a_lost_node_is_replaced_a_living_one_is_not_and_who_is_removed_is_told() {
         (status, made["code"].clone(), made["token"].clone())
     };
     for member in &three.members {
-        // One that stands still for a moment counts as lost, and the cluster keeps only so many invitations.
+        // Retried, because a node that stalls briefly counts as lost. Each attempt first waits for a healthy cluster,
+        // since the number of open invitations is limited.
         let ask = || {
             three.whole();
             replace(&three, &member.name)
@@ -40,11 +41,11 @@ fn a_lost_node_is_replaced_a_living_one_is_not_and_who_is_removed_is_told() {
 
     let lost = (three.active() + 1) % 3;
     three.members[lost].kill();
-    // Those that are left are needed, and the lost one is not.
+    // The surviving nodes are `needed`, and the lost node is not.
     let are_needed = |nodes: &Value| named(nodes, |node| node["needed"] == (node["name"] != *three.members[lost].name));
     let is_seen = |nodes: &Value| nodes["lossesSurvived"] == 0 && are_needed(nodes).len() == 3;
     wait_for("its loss is seen", || nodes(&three), is_seen);
-    // What is left is just a majority.
+    // The two survivors are a bare majority, so neither can be removed.
     let remove_other = || {
         let other = &three.members[3 - lost - three.active()].name;
         three.any().request("DELETE", &format!("nodes/{other}"), None)
@@ -55,7 +56,7 @@ fn a_lost_node_is_replaced_a_living_one_is_not_and_who_is_removed_is_told() {
     let said = wait_for("the cluster needs the other one", remove_other, is_about_standby);
     assert!(said.0 == 409 && said.1["detail"].as_str().unwrap().contains("not a majority"), "{said:?}");
 
-    // The new node dies as soon as the cluster has let it in, before it has noted that.
+    // The new node fails after the cluster has admitted it, but before it can write `member.json`.
     let name = three.members[lost].name.clone();
     let (at, file) = three.invitation("n4");
     let token = wait_for("a lost node is replaced", || replace(&three, &name), |answer| answer.0 == 201).2;
@@ -82,7 +83,7 @@ fn a_lost_node_is_replaced_a_living_one_is_not_and_who_is_removed_is_told() {
     let votes = named(&whole, |node| node["voter"] == true);
     assert!(votes.len() == 3 && votes.contains(&"n4".to_owned()), "{whole}");
 
-    // The lost one turns up again.
+    // The replaced node starts again, and is refused.
     let said = gives_up(old.spawn_again());
     assert!(said.contains("is not a cluster member"), "{said}");
     let audit = || answer(three.any(), "GET", "audit?node=all&kind=security&limit=1000", None).1;
@@ -93,18 +94,18 @@ fn a_lost_node_is_replaced_a_living_one_is_not_and_who_is_removed_is_told() {
     let audit = wait_for("its refusal is in the audit log", audit, |audit| refusals(audit) > 0);
     assert_eq!(refusals(&audit), 1, "{audit}");
 
-    // One that runs when it is removed.
+    // Removes a node that is still running.
     let gone = (three.active() + 1) % 3;
     let stays = &three.members[(gone + 1) % 3];
     let remove = || {
         let status = stays.process().request("DELETE", &format!("nodes/{}", three.members[gone].name), None).0;
         if status == 409 {
-            // It may have been elected since.
+            // The node may have become leader, so move the leadership away from it.
             stays.process().request("POST", &format!("nodes/{}/prefer", stays.name), None);
         }
         status
     };
-    // 404: it was removed, and the answer was lost.
+    // 404 means that an earlier attempt removed the node, and its response was lost.
     wait_for("a standby is removed", remove, |status| matches!(status, 204 | 404));
     let gone = three.members.remove(gone);
     assert_eq!(gone.ends(), Some(1), "it stops by itself");

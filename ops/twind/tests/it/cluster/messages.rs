@@ -1,4 +1,4 @@
-//! Messages by HTTP during a failover.
+//! Tests device messages that arrive by HTTP during a failover.
 
 use serde_json::json;
 
@@ -21,7 +21,7 @@ fn a_request_is_held_through_a_failover_and_its_reading_is_kept() {
     };
     assert_eq!(post(&three, 4).1["taken"], 1);
     three.members[active].kill();
-    // On a busy machine an election may outlast the hold, but no request is refused before its end.
+    // On a busy machine an election may outlast the 8 s for which a request is held, but no request may fail earlier.
     let is_taken = |(status, body): &(u16, serde_json::Value)| {
         assert!(*status == 200 || body["detail"].as_str().unwrap().contains("no leader for 8 s"), "{status} {body}");
         body["taken"] == 1

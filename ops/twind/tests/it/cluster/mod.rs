@@ -1,4 +1,4 @@
-//! Three nodes, each a process, with wires between them that can be cut.
+//! Tests of a cluster of three node processes, on a test network that can be partitioned.
 
 mod bootstrap;
 mod cut_off;

@@ -1,4 +1,4 @@
-//! Requests that are under way at a node that gives the lead away.
+//! Tests requests that are in progress on a node while it hands over leadership.
 
 use std::io::{BufRead as _, BufReader};
 use std::thread::JoinHandle;
@@ -11,15 +11,15 @@ use twin_testkit::blocking::wait_for;
 use super::three::{Three, answer};
 use crate::process::Twind;
 
-/// Longer than anything takes here.
+/// A timeout that no step of these tests should reach.
 const PATIENCE: Duration = Duration::from_secs(300);
-/// How long a batch waits for a lead that nobody has.
-const BATCH_STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a batch waits while there is no leader.
+const BATCH_PATIENCE: Duration = Duration::from_secs(30);
 
-/// How long a change waits for a device which there is not.
+/// The timeout of a `wait=applied` request, whose device does not exist.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(100);
 
-/// A batch of changes of one twin that stays open.
+/// An open `twins:batchUpdate` stream that changes one twin.
 struct Batch(BufReader<Box<dyn Duplex>>);
 
 impl Batch {
@@ -29,7 +29,7 @@ impl Batch {
         Self(BufReader::new(request.write(node.door.connect(PATIENCE).unwrap()).unwrap()))
     }
 
-    /// Sends an item; the status of its result, or null where the batch has ended.
+    /// Sends an item, and returns the status of its result, or null if the batch has ended.
     fn change(&mut self, value: u64) -> Value {
         let item = json!({"id": "t", "desired": {"v": value}}).to_string() + "\n";
         if write_chunk(self.0.get_mut(), item).is_err() {
@@ -40,7 +40,7 @@ impl Batch {
             if !matches!(self.0.read_line(&mut line), Ok(1..)) {
                 return Value::Null;
             }
-            // Others are the head and sizes of chunks.
+            // Lines that are not JSON objects are the response head and chunk sizes.
             if let Ok(Value::Object(mut result)) = serde_json::from_str(&line) {
                 return result.remove("status").unwrap();
             }
@@ -48,7 +48,8 @@ impl Batch {
     }
 }
 
-/// Sends a change to a price that waits for its device. The thread gives the answer.
+/// Changes a price with `wait=applied`, and returns once the change is committed or refused. The thread yields the
+/// response.
 fn waiting(node: &Twind, price: u64) -> JoinHandle<Response> {
     let path = format!("twins/t?wait=applied&timeout={}", WAIT_TIMEOUT.as_secs());
     let request = Request::api("PATCH", &path, &node.token).json(&json!({"desired": {"price": price}}));
@@ -59,7 +60,8 @@ fn waiting(node: &Twind, price: u64) -> JoinHandle<Response> {
     asking
 }
 
-/// Has the active node give the lead away while something is under way there that was begun before. Also: since when another one leads.
+/// Calls `begin` on the active node, and then drains that node. Returns the result of `begin`, and the time at which
+/// another node was seen to lead.
 fn drained<T>(three: &Three, begin: impl FnOnce(&Twind) -> T) -> (T, Instant) {
     let active = three.active();
     let (name, node) = (&three.members[active].name, three.members[active].process());
@@ -76,7 +78,7 @@ fn drained<T>(three: &Three, begin: impl FnOnce(&Twind) -> T) -> (T, Instant) {
 fn what_is_under_way_does_not_wait_for_the_node_that_gave_the_lead_away() {
     let three = Three::start();
     assert!(matches!(answer(three.any(), "PUT", "twins/t", Some(json!({}))).0, 200 | 201));
-    // Several times, as a busy machine may take long for anything once.
+    // Up to three attempts, because any single one can be slow on a busy machine.
     let is_refused_at_once = || {
         let open = |node: &Twind| {
             let mut batch = Batch::open(node);
@@ -88,7 +90,7 @@ fn what_is_under_way_does_not_wait_for_the_node_that_gave_the_lead_away() {
     };
     assert!((0..3).any(|_| is_refused_at_once()), "the batch stood still");
 
-    // An election just before the change has it refused, or has it wait at another node than the one that is drained.
+    // Retried, because an election just before the change makes it fail, or wait on a node other than the drained one.
     let is_answered_in_time = |price: u64| {
         let begun = Instant::now();
         let answer = drained(&three, |node| waiting(node, price)).0.join().unwrap();

@@ -1,4 +1,4 @@
-//! A site that moves between cells while nodes are killed.
+//! Tests moving a site between cells while nodes are killed.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use twin_testkit::blocking::wait_for;
 use super::reporting::Reporting;
 use super::three::Three;
 
-/// The site's place once it is on its way no more.
+/// Waits until the site's move has ended, and returns its place.
 fn settled(three: &Three) -> Value {
     let site = || three.any().request("GET", "sites/store", None);
     let site = wait_for("the move is over", site, |(status, site)| *status == 200 && site["place"]["moving"].is_null());
@@ -21,7 +21,7 @@ async fn a_site_moves_whichever_node_is_killed_and_each_of_its_reports_takes_eff
     let reporting = Reporting::start(&three, "shelf");
     reporting.goes_on();
     let berlin = json!({"name": "berlin"});
-    // 400: it was added, and the answer was lost.
+    // 400 means that an earlier attempt added the cell, and its response was lost.
     let add = || three.any().request("POST", "cells", Some(berlin.clone()));
     wait_for("there is a second cell", add, |(status, _)| matches!(status, 201 | 400));
     let mut moved = 0;
@@ -30,7 +30,7 @@ async fn a_site_moves_whichever_node_is_killed_and_each_of_its_reports_takes_eff
         let place = json!({"place": {"cell": to, "reason": "a test"}});
         let begin = || three.any().request("PUT", "sites/store", Some(place.clone()));
         wait_for("the move begins", begin, |(status, _)| *status == 200);
-        // At another step each time.
+        // The delay grows, so that each round kills a node at a different step of the move.
         std::thread::sleep(Duration::from_millis(15 * round as u64));
         let killed = round % 3;
         three.members[killed].kill();
@@ -38,7 +38,7 @@ async fn a_site_moves_whichever_node_is_killed_and_each_of_its_reports_takes_eff
         three.start_again(killed);
         three.whole();
         let place = settled(&three);
-        // A machine that does much else may have done nothing for the move in ten seconds.
+        // On a busy machine the move may be cancelled after ten seconds without progress.
         let stayed = place["reason"].as_str().is_some_and(|reason| reason.starts_with("stayed: "));
         assert!(place["cell"] == to || stayed, "{place}");
         moved += usize::from(place["cell"] == to);
@@ -52,7 +52,7 @@ async fn a_site_moves_whichever_node_is_killed_and_each_of_its_reports_takes_eff
         assert_eq!((&reported["n"], &reported["$version"]), (&json!(last), &json!(last + 1)), "{}", member.name);
     }
 
-    // The failover of a further cell is in the log too.
+    // The failover of a further cell is logged too.
     let leader = || three.any().request("GET", "cells", None).1["cells"][1]["leader"].clone();
     let leader = wait_for("a node leads the second cell", leader, Value::is_string);
     three.members.iter_mut().find(|member| leader.as_str() == Some(&*member.name)).unwrap().kill();

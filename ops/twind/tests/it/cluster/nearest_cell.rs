@@ -1,4 +1,4 @@
-//! A store whose lines to the nodes differ in length.
+//! Tests the placement of a store whose latency differs from node to node.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -10,12 +10,12 @@ use twin_wires::{NetworkImpairment, TestNetwork};
 use super::reporting::Reporting;
 use super::three::{Three, answer, twinctl};
 
-/// Address of this machine that the nodes advertise to gateways, and at which the store's lines end.
+/// The local address that the nodes advertise to gateways. The test network forwards from it to the nodes.
 const FRONT: [u8; 4] = [127, 0, 0, 2];
-/// Latency of a long line, one way: more than a busy machine adds to the shortest of several probes.
+/// The one-way latency to a distant node. It exceeds what a busy machine adds to the fastest of several probes.
 const FAR: Duration = Duration::from_millis(150);
 
-/// Leaders of the cells `east` and `west`, once they are different nodes.
+/// Waits until different nodes lead the cells `east` and `west`, and returns their names.
 fn leaders(three: &Three) -> [String; 2] {
     let ask = || {
         let (_, cells) = answer(three.any(), "GET", "cells", None);
@@ -24,7 +24,7 @@ fn leaders(three: &Three) -> [String; 2] {
         if leaders[0] != leaders[1] {
             return Some(leaders);
         }
-        // A busy machine has elections of its own.
+        // A spurious election has given both cells the same leader, so drain that node briefly.
         for step in ["drain", "resume"] {
             three.any().request("POST", &format!("nodes/{}/{step}", leaders[0]), None);
         }
@@ -33,7 +33,8 @@ fn leaders(three: &Three) -> [String; 2] {
     wait_for("two nodes lead the two cells", ask, Option::is_some).unwrap()
 }
 
-/// Makes the line to the leader of one cell short and all others long, and gives the store's explanation.
+/// Gives the store a low latency to the leader of `cell` (0 is `east`, 1 is `west`) and a high one to the other nodes.
+/// Returns the explanation of the store's placement.
 fn explain_near(three: &Three, lines: &[TestNetwork], cell: usize) -> Value {
     let near = &leaders(three)[cell];
     for (member, line) in three.members.iter().zip(lines) {
@@ -45,7 +46,7 @@ fn explain_near(three: &Three, lines: &[TestNetwork], cell: usize) -> Value {
     three.any().request("GET", "sites/store/place", None).1
 }
 
-/// Starts three nodes with the cells `east` and `west`, and the store's line to each node.
+/// Starts three nodes with the cells `east` and `west`, and one test network between the store and each node.
 fn start_with_lines() -> (Three, Vec<TestNetwork>) {
     let three = Three::start_with(None, &["--advertise", "127.0.0.2"]);
     let lines: Vec<TestNetwork> = three.members.iter().map(|_| TestNetwork::new().unwrap()).collect();
@@ -54,7 +55,7 @@ fn start_with_lines() -> (Three, Vec<TestNetwork>) {
         line.between((FRONT, node.port()).into(), node).unwrap();
     }
     for (name, near) in [("east", "n2"), ("west", "n3")] {
-        // 400: it was added, and the answer was lost.
+        // 400 means that an earlier attempt added the cell, and its response was lost.
         let add = || three.any().request("POST", "cells", Some(json!({"name": name, "near": near})));
         wait_for("the cell is added", add, |(status, _)| matches!(status, 201 | 400));
     }
@@ -70,7 +71,8 @@ fn put_place(three: &Three, place: &Value) -> Value {
 async fn a_store_leaves_a_cell_that_its_firewall_blocks_unless_it_is_pinned() {
     let (three, lines) = start_with_lines();
     let front = |quic: &str| SocketAddr::from((FRONT, quic.parse::<SocketAddr>().unwrap().port())).to_string();
-    // Called at each look, as the lead may move. Returns the blocked member.
+    // Blocks the route to the leader of `east`, and returns that member's index. Called on every poll, because
+    // leadership may move.
     let block_east = || {
         let [east, _] = leaders(&three);
         for (member, line) in three.members.iter().zip(&lines) {
@@ -97,14 +99,14 @@ async fn a_store_leaves_a_cell_that_its_firewall_blocks_unless_it_is_pinned() {
     let place = || {
         block_east();
         let place = three.any().request("GET", "sites/store", None).1["place"].clone();
-        // The store got through while the lead moved, and settled.
+        // The store reached `east` during a change of leader and settled there, so restart the placement.
         if place["cell"] == "east" && place["why"] == "nearest" && place["moving"].is_null() {
             put_place(&three, &json!({"auto": true}));
         }
         place
     };
     wait_for("the store has left", place, |place| place["cell"].is_string() && place["cell"] != "east");
-    // The new cell's lead may move to the blocked node.
+    // Unblocks all routes, because the new cell's leadership may move to the blocked node.
     for line in &lines {
         line.set_weather(NetworkImpairment::default());
     }
@@ -125,7 +127,8 @@ async fn a_store_goes_to_its_nearest_cell_unless_an_operator_has_named_one() {
     let pinned = wait_for("the store is measured", || explain_near(&three, &lines, 1), is_measured);
     assert_eq!((&pinned["place"]["cell"], pinned["cells"].as_array().unwrap().len()), (&json!("east"), 3));
 
-    // There and back again. Where a lead moved in between, the rule has judged by other lines, and is asked anew.
+    // Moves the store to `west` and back. If a leader changed meanwhile, the rule saw other latencies, so the placement
+    // is restarted.
     for (at, cell) in [(1, "west"), (0, "east")] {
         explain_near(&three, &lines, at);
         assert_eq!(place(json!({"auto": true}))["why"], "default");

@@ -1,4 +1,4 @@
-//! Nodes that come back otherwise than they went.
+//! Tests nodes that restart with a rolled-back disk, a new address, or a missing membership file.
 
 use std::path::Path;
 use std::process::Command;
@@ -21,7 +21,8 @@ fn a_standby_whose_disk_is_set_back_joins_anew_by_itself_and_votes_again() {
     copy(&data_dir, &image);
     three.start_again(at);
     three.whole();
-    // Others know what a node has confirmed to them as a follower, and a busy machine has elections of its own.
+    // A rollback is detected only from entries that the node acknowledged as a follower. So drain it, or a spurious
+    // election might make it leader.
     let drain = || three.any().request("POST", &format!("nodes/{}/drain", three.members[at].name), None);
     wait_for("it does not lead", drain, |(status, _)| *status == 204);
     for value in 0..50 {
@@ -44,13 +45,13 @@ fn a_standby_whose_disk_is_set_back_joins_anew_by_itself_and_votes_again() {
         nodes["lossesSurvived"] == 1 && all.len() == 3 && all.iter().any(votes)
     };
     wait_for("it votes under its new number, and the old one is gone", nodes, took_its_place);
-    // It is needed for this.
+    // With another node killed, this read needs the rejoined node's vote.
     three.members[(at + 1) % 3].kill();
     let (status, twin) = answer(three.members[at].process(), "GET", "twins/t", None);
     assert_eq!((status, &twin["properties"]["desired"]["v"]), (200, &json!(49)));
 }
 
-/// Nodes without which some cell would take no writes, and how many may be lost.
+/// Whether the cluster has three nodes, and would survive the loss of any one.
 fn is_whole(nodes: &Value) -> bool {
     nodes["lossesSurvived"] == 1 && nodes["nodes"].as_array().is_some_and(|nodes| nodes.len() == 3)
 }
@@ -58,7 +59,7 @@ fn is_whole(nodes: &Value) -> bool {
 #[test]
 fn a_node_whose_disk_is_set_back_in_a_further_cell_alone_joins_anew_and_votes_in_it_again() {
     let mut three = Three::start();
-    // 400: it was added, and the answer was lost.
+    // 400 means that an earlier attempt added the cell, and its response was lost.
     let berlin = json!({"name": "berlin"});
     wait_for(
         "the cell is added",
@@ -93,11 +94,12 @@ fn a_node_whose_disk_is_set_back_in_a_further_cell_alone_joins_anew_and_votes_in
     copy(&data_dir, &image);
     three.start_again(at);
     wait_for("all cells survive a loss", || nodes(&three), is_whole);
-    // Others know what a node has confirmed to them as a follower, and a busy machine has elections of its own.
+    // A rollback is detected only from entries that the node acknowledged as a follower. So drain it, or a spurious
+    // election might make it leader.
     let name = three.members[at].name.clone();
     let drain = || three.members[at].process().request("POST", &format!("nodes/{name}/drain"), None);
     wait_for("it leads no cell", drain, |(status, _)| *status < 300);
-    // Only the further cell knows of these.
+    // These writes go only to the further cell's log.
     for value in 1..50 {
         put(&three, value);
         if value >= 47 {
@@ -110,7 +112,7 @@ fn a_node_whose_disk_is_set_back_in_a_further_cell_alone_joins_anew_and_votes_in
     three.start_again(at);
     wait_for("it begins anew", || three.members[at].log(), |log| log.contains("discarding its data and replicating"));
     wait_for("it votes again in all cells", || nodes(&three), is_whole);
-    // It is needed for this.
+    // With another node killed, this read needs the rejoined node's vote.
     three.members[(at + 1) % 3].kill();
     let read = || three.members[at].process().request("GET", "twins/t/desired/v", None);
     wait_for("its vote counts", read, |(status, value)| *status == 200 && *value == 49);
@@ -125,7 +127,7 @@ fn nodes_that_all_come_back_at_new_addresses_find_each_other_by_one_that_each_is
         member.moves(&three.wires);
     }
     let wires: Vec<String> = three.members.iter().map(|member| member.wire.to_string()).collect();
-    // The founder is told as well.
+    // Each node gets one peer's new address with `--join`, even the founder.
     let token = three.folder.path().join("n2.token");
     for (member, join) in three.members.iter_mut().zip([&wires[1], &wires[0], &wires[0]]) {
         member.start_again_with(&three.token, &["--join", join, "--join-token-file", token.to_str().unwrap()]);

@@ -1,7 +1,9 @@
-//! The data directory of a node of format 3, whose directory (sites, gateways, tokens) was a Raft group of its own.
+//! Tests upgrading a data directory of format 3, in which the directory (sites, gateways, tokens) was a separate Raft
+//! group.
 //!
-//! `format-3.tar.gz` was written by a node of commit 9180401, which was killed: its last changes are in its log only. They are a new text of the
-//! twin `sign`, the site `late`, and the end of the token `gone`. Beside its files lie two tokens and the credentials of a gateway.
+//! `format-3.tar.gz` was written by a node of commit 9180401 that was then killed, so its last changes are only in its
+//! log: a new text for the twin `sign`, the site `late`, and the revocation of the token `gone`. The archive also holds
+//! two tokens and a gateway's credentials.
 
 use std::path::Path;
 use std::process::Command;
@@ -17,7 +19,7 @@ use super::three::{Member, Three, answer};
 
 const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/format-3.tar.gz");
 
-/// The status with which a node answers a request that bears the token in this file.
+/// The status of a request that is authenticated with the token in the file `token`.
 fn status_with(token: &Path, node: &Member) -> u16 {
     let token = std::fs::read_to_string(token).unwrap();
     let ask = || node.process().send(Request::api("GET", "twins/sign", token.trim())).status;
@@ -32,7 +34,7 @@ async fn a_killed_node_of_format_3_becomes_a_cluster_with_everything_in_it() {
     let unpacked = Command::new("tar").args(["-xzf", DATA, "-C"]).arg(&old).status().unwrap();
     assert!(unpacked.success());
     let mut three = Three::start_on(Some(old.clone()));
-    // Nothing of it is left to the first node alone.
+    // Kills the upgraded node, to show that the other nodes have all its data.
     three.members[0].kill();
     let other = &three.members[1];
     wait_for("another one leads", || three.active_of(other.process()), |active| *active != 0);

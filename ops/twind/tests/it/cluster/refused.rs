@@ -1,4 +1,4 @@
-//! Nodes that are not let in, and those that may not go.
+//! Tests nodes that may not join a cluster, and nodes that may not be removed.
 
 use std::io::Read as _;
 use std::path::Path;
@@ -23,7 +23,7 @@ fn refused(name: &str, dir: &Path, at: &str, file: &str, more: &[&str]) -> Strin
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_without_a_good_invitation_is_refused_with_words() {
     let mut three = Three::start();
-    // A gateway that was given the wrong port.
+    // A gateway that connects to the peer port by mistake.
     let (credentials, outbox) = (three.admit_gateway("lost"), three.folder.path().join("outbox"));
     let at_nodes_port = three.members[0].peer.to_string();
     let gateway = Gateway::open(Options::new(at_nodes_port, credentials, outbox)).unwrap();
@@ -46,16 +46,16 @@ async fn a_node_without_a_good_invitation_is_refused_with_words() {
     assert!(refused("n2", "b", &at, &unused).contains("node n2 already exists"));
     std::fs::write(&unused, "twm.admin.x").unwrap();
     assert!(refused("n4", "c", &at, &unused).contains("not a join token"));
-    // In the log of the node that led then, and a moment after the answer.
+    // The entry is in the audit log of the node that was leader then, and is written shortly after the response.
     let is_named = |entry: &Value| entry["what"] == "node-refused" && entry["target"].is_string();
     let audit = wait_for("a node is in the audit log", lines, |lines| lines.iter().any(is_named));
     let said: Vec<&Value> = audit.iter().filter(|entry| entry["what"] == "node-refused").collect();
-    // Where it speaks from, not the address that it gives.
+    // The entry records the connection's source address, not the advertised one.
     let from = |entry: &&Value| entry["from"].as_str().is_some_and(|from| from == "127.0.0.1");
     assert!(!said.is_empty() && said.iter().all(from), "{audit:?}");
 
-    // The only one that leads, and one that is gone.
-    // Without a third node neither of the others may go, so an election just before the request removes nobody.
+    // The active node cannot be removed. One standby is killed first: then neither remaining node may be removed, so an
+    // election just before the request cannot cause a removal.
     let lost = (three.active() + 1) % 3;
     three.members[lost].kill();
     let nodes = || three.any().request("GET", "nodes", None).1;
@@ -100,7 +100,8 @@ fn a_node_with_a_copy_of_anothers_data_directory_stops() {
     three.whole();
     let mut serve = twind(&["serve", "--node-name", &name, "--http", "127.0.0.1:0", "--quic", "127.0.0.1:0"]);
     serve.args(["--peer", "127.0.0.1:0", "--data-dir"]).arg(&copy);
-    // The copy learns that it lacks an acknowledged entry before the original answers it.
+    // The original is paused, so that the copy learns that it lacks an acknowledged entry before the original responds
+    // to it.
     answer(three.any(), "PUT", "twins/later", Some(json!({"desired": {"n": 1}})));
     three.members[standby].has_copied("twins/later/desired/n", &json!(1));
     three.members[standby].process().signal("-STOP");
@@ -132,7 +133,7 @@ fn a_node_that_is_reached_at_its_old_address_as_well_as_at_a_new_one_is_not_take
         nodes.iter().any(|node| node["name"] == *name && node["peer"] == *at)
     });
     three.whole();
-    // One that had given up would have ended with an error by itself.
+    // `stop` asserts a successful exit. A node that took itself for a copy would have exited with an error.
     three.members[standby].stop();
 }
 

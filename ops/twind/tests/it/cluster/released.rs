@@ -1,4 +1,5 @@
-//! Programs of earlier releases beside those of this build: their nodes are upgraded, and their gateways meet cells.
+//! Tests earlier releases together with this build: rolling upgrades of their nodes, and their gateways with several
+//! cells.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -13,7 +14,7 @@ use super::three::{Three, answer};
 use crate::process::{program, released_programs};
 use crate::simulator::Simulator;
 
-/// Rows that a recording grows by in each step.
+/// The number of rows that each step adds to the recording.
 const ROWS: u64 = 20;
 
 /// A release that `.ci/released` builds.
@@ -85,7 +86,7 @@ impl LanStore {
         store
     }
 
-    /// Waits until one gateway carries the other two, and each device has reported again.
+    /// Waits until one gateway is the proxy of the other two, and each device has reported again.
     fn goes_on(&mut self, three: &Three) {
         let has_proxy = |site: &Value| {
             let via = format!("via {}", site["uplink"]["holder"].as_str().unwrap_or_default());
@@ -112,12 +113,12 @@ fn move_to_new_cell(three: &Three) {
         three.any().request("GET", "cells", None).1
     };
     wait_for("there is a second cell", add, |cells| cells["cells"][1]["name"] == "berlin");
-    // Asked again where a busy machine has cancelled the move.
+    // The request is repeated, because on a busy machine the move may be cancelled.
     let place = || three.any().request("PUT", "sites/store", Some(json!({"place": {"cell": "berlin"}}))).1;
     wait_for("the site is there", place, |site| site["place"]["cell"] == "berlin" && site["place"]["moving"].is_null());
 }
 
-/// The position of the node that leads the cell `berlin`.
+/// The index of the node that leads the cell `berlin`.
 fn leader_of_berlin(three: &Three) -> usize {
     let leader = || three.any().request("GET", "cells", None).1["cells"][1]["leader"].clone();
     let leader = wait_for("a node leads the second cell", leader, Value::is_string);
@@ -227,7 +228,8 @@ fn upgrade_node_by_node(release: Release) {
         goes_on(&three);
     }
 
-    // One node is not upgraded: its release decides whether a cell can be added, and the others can still go back.
+    // One node still runs the old release, which decides whether a cell can be added. The other nodes can still be
+    // downgraded.
     if release.supports_cells {
         move_to_new_cell(&three);
         goes_on(&three);

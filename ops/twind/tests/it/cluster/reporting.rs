@@ -1,4 +1,4 @@
-//! A gateway that reports all the time.
+//! A gateway that reports continuously, as background load for cluster tests.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -11,7 +11,7 @@ use twin_testkit::blocking::wait_for;
 
 use super::three::Three;
 
-/// Reports a rising number, and notes what was acknowledged.
+/// A gateway that reports an increasing number, and records the last one acknowledged.
 pub struct Reporting {
     acked: Arc<AtomicU64>,
     stop: Arc<AtomicBool>,
@@ -24,7 +24,7 @@ impl Reporting {
         Self::start_at(three, &addresses(three), device)
     }
 
-    /// Starts a gateway that is given these addresses.
+    /// Starts a gateway that connects to `nodes`, a comma-separated list of addresses.
     pub fn start_at(three: &Three, nodes: &str, device: &'static str) -> Self {
         let credentials = three.admit_gateway("g");
         let state = tempfile::tempdir().unwrap();
@@ -47,7 +47,7 @@ impl Reporting {
         Self { acked, stop, task, _state: state }
     }
 
-    /// The last number, which was acknowledged.
+    /// Stops reporting, and returns the last number, which was acknowledged.
     pub async fn finish(self) -> u64 {
         self.stop.store(true, Ordering::Relaxed);
         self.task.await.unwrap();
@@ -58,14 +58,14 @@ impl Reporting {
         self.acked.load(Ordering::Relaxed)
     }
 
-    /// Waits until something that was reported from now on is acknowledged.
+    /// Waits until a report sent after this call is acknowledged.
     pub fn goes_on(&self) {
         let now = self.acked();
         wait_for("reports are acknowledged", || self.acked(), |acked| *acked > now + 1);
     }
 }
 
-/// Of all nodes, as gateways take them.
+/// The gateway addresses of all nodes, separated by commas.
 pub fn addresses(three: &Three) -> String {
     let nodes: Vec<&str> = three.members.iter().map(|member| &*member.quic).collect();
     nodes.join(",")

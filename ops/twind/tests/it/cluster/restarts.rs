@@ -1,4 +1,4 @@
-//! Nodes that are paused or restarted while gateways report and a back office changes twins.
+//! Tests pausing and restarting nodes while a gateway reports and a back office changes a twin.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -10,7 +10,7 @@ use twin_testkit::blocking::wait_for;
 use super::reporting::Reporting;
 use super::three::{Three, answer};
 
-/// Changes a twin all the time, through whichever node answers.
+/// A client that updates a twin continuously, trying the nodes in turn.
 struct BackOffice {
     done: Arc<AtomicU64>,
     stop: Arc<AtomicBool>,
@@ -27,7 +27,7 @@ impl BackOffice {
         let thread = std::thread::spawn(move || {
             let config = ureq::Agent::config_builder().http_status_as_error(false);
             let agent = config.timeout_global(Some(Duration::from_secs(10))).build().new_agent();
-            // What is asked to be sent again, and what gets no answer, is: the change says what is to be, not what is to be done.
+            // Retryable errors and lost responses are retried, which is safe because the `PUT` is idempotent.
             let is_put = |url: &str, value: u64| {
                 let body = json!({"desired": {"v": value}}).to_string();
                 let put = agent.put(url).header("Authorization", &authorization).content_type("application/json");
@@ -51,13 +51,13 @@ impl BackOffice {
         Self { done, stop, thread }
     }
 
-    /// Waits until something that it begins from now on is done.
+    /// Waits until an update begun after this call has succeeded.
     fn goes_on(&self) {
         let now = self.done.load(Ordering::Relaxed);
         wait_for("changes are made", || self.done.load(Ordering::Relaxed), |done| *done > now + 1);
     }
 
-    /// The last value.
+    /// Stops the client, and returns the last value that it wrote.
     fn finish(self) -> u64 {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.join().unwrap();

@@ -1,4 +1,4 @@
-//! Tests of back offices that steer devices while the lead changes.
+//! Tests that desired changes and method calls reach a gateway across a failover.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use twin_testkit::blocking::wait_for;
 use super::reporting::addresses;
 use super::three::{Three, answer};
 
-/// Longer than anything takes here.
+/// A timeout that no step of this test should reach.
 const PATIENCE: Duration = Duration::from_secs(300);
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
@@ -36,7 +36,7 @@ async fn desired_changes_and_method_calls_reach_the_gateway_through_a_change_of_
         async { while to_compact(&changes.recv().await.unwrap().desired) != r#"{"before":1,"since":2}"# {} };
     tokio::time::timeout(PATIENCE, hears_of_both).await.expect("the gateway lacks a change");
 
-    // The gateway may just be on its way to the next node.
+    // Retried, because the gateway may still be reconnecting to the new leader.
     let call = || three.any().request("POST", "twins/shelf/methods/blink", Some(json!({"payload": 3})));
     let answered = wait_for("the device answers", call, |(status, _)| *status == 200).1;
     assert_eq!(answered, json!({"status": 200, "payload": 3}));

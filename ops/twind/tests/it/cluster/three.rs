@@ -1,4 +1,4 @@
-//! The cluster of the tests.
+//! The three-node cluster that tests run against.
 
 use std::cell::Cell;
 use std::fs::File;
@@ -16,7 +16,7 @@ use twin_wires::TestNetwork;
 use crate::process::{Twind, program, twind};
 use crate::simulator::built;
 
-/// Longer than elections take on a machine that does much else.
+/// Longer than elections take on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(300);
 
 /// Waits for a process to exit with an error by itself, and returns its output.
@@ -34,7 +34,8 @@ pub fn gives_up(mut process: Child) -> String {
     said
 }
 
-/// The answer of a cluster that has an active node. A busy machine has elections of its own, and the request may be sent again.
+/// Sends a request, and retries on 503 and 504, since a busy machine causes spurious elections. The request may
+/// therefore take effect more than once.
 pub fn answer(node: &Twind, method: &str, path: &str, body: Option<Value>) -> (u16, Value) {
     let ask = || node.request(method, path, body.clone());
     wait_for("an active node answers", ask, |(status, _)| !matches!(status, 503 | 504))
@@ -61,12 +62,12 @@ pub fn twinctl(folder: &Path, node: &Twind, arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap() + &String::from_utf8(output.stderr).unwrap()
 }
 
-/// A free address of this machine, for a node that must know it before it starts.
+/// A free local address, for a node that must know its address before it starts.
 pub fn free_udp() -> SocketAddr {
     free_local()
 }
 
-/// A free socket for a node, and the wire by which the others reach it.
+/// A free peer address for a node, and the test network's address that forwards to it.
 fn free_wire(wires: &TestNetwork) -> (SocketAddr, SocketAddr) {
     let peer = free_udp();
     (peer, wires.to(peer).unwrap())
@@ -76,24 +77,24 @@ fn log_beside(data_dir: &Path) -> File {
     File::options().create(true).append(true).open(data_dir.with_extension("log")).unwrap()
 }
 
-/// A node, and how it is started again.
+/// A node of the cluster, with the settings needed to restart it.
 pub struct Member {
     pub name: String,
-    /// The `twind` of its next start.
+    /// The `twind` program to run at the next start.
     pub program: PathBuf,
     process: Option<Twind>,
     pub data_dir: PathBuf,
     /// The addresses that the node listens on, which stay the same over a restart.
     pub http: String,
     pub quic: String,
-    /// The node's own socket for the other nodes.
+    /// The address on which the node listens for peers.
     pub peer: SocketAddr,
-    /// The address at which the others reach that socket.
+    /// The advertised peer address, which the test network forwards to `peer`.
     pub wire: SocketAddr,
 }
 
 impl Member {
-    /// With this socket for the other nodes, and where they reach it.
+    /// Starts a node. `at` is its `peer` address and its advertised `wire` address.
     pub fn start_at(at: (SocketAddr, SocketAddr), name: &str, data_dir: PathBuf, token: &str, more: &[&str]) -> Self {
         Self::start_program(program(), at, name, data_dir, token, more)
     }
@@ -133,18 +134,18 @@ impl Member {
         self.process.take().unwrap().kill();
     }
 
-    /// The node's log, of all its lives.
+    /// The node's log, across all restarts.
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.data_dir.with_extension("log")).unwrap()
     }
 
-    /// Waits until the node's own copy has this value at a path. A standby may lag behind what was acknowledged.
+    /// Waits until the node's own replica has `value` at `path`. A standby may lag behind acknowledged writes.
     pub fn has_copied(&self, path: &str, value: &Value) {
         let read = || self.process().request("GET", &format!("{path}?consistency=stale"), None);
         wait_for("its own copy has the write", read, |(status, copied)| *status == 200 && copied == value);
     }
 
-    /// As an operator stops it.
+    /// Stops the node with SIGTERM, and asserts that it exits successfully.
     pub fn stop(&mut self) {
         let process = self.process.take().unwrap();
         process.signal("-TERM");
@@ -152,7 +153,7 @@ impl Member {
         assert!(status.success(), "{}: {status}", self.name);
     }
 
-    /// How a process ends that stops by itself.
+    /// Waits for the node to exit by itself, and returns its exit code.
     pub fn ends(mut self) -> Option<i32> {
         self.process.take().unwrap().wait().0.code()
     }
@@ -165,7 +166,8 @@ impl Member {
         wait_for("its ports are free", is_free, |is_free| *is_free);
     }
 
-    /// A process with its disk, at the addresses that it had, of which nobody expects that it serves.
+    /// Spawns the node with its data directory and addresses, without waiting for it to be ready. For starts that are
+    /// expected to fail.
     pub fn spawn_again(&self) -> Child {
         self.until_its_ports_are_free();
         let (peer, wire) = (self.peer.to_string(), self.wire.to_string());
@@ -174,12 +176,12 @@ impl Member {
         serve.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap()
     }
 
-    /// From its next start on others reach it elsewhere.
+    /// Gives the node new peer addresses for its next start.
     pub fn moves(&mut self, wires: &TestNetwork) {
         (self.peer, self.wire) = free_wire(wires);
     }
 
-    /// With its disk, at the addresses that it had.
+    /// Restarts the node with its data directory and addresses.
     pub fn start_again(&mut self, token: &str) {
         self.start_again_with(token, &[]);
     }
@@ -206,7 +208,7 @@ pub struct Three {
 }
 
 impl Three {
-    /// All of them vote.
+    /// Starts three nodes, and waits until all are voters.
     pub fn start() -> Self {
         Self::start_on(None)
     }
@@ -249,11 +251,11 @@ impl Three {
         (self.members[0].wire.to_string(), file.to_str().unwrap().to_owned())
     }
 
-    /// Lets a gateway into the site `store`, in which any device may appear. A busy machine has elections of its own meanwhile.
+    /// Adds a gateway to the site `store`, which gets open enrolment. Retries across spurious elections.
     pub fn admit_gateway(&self, name: &str) -> Credentials {
         let site = answer(self.any(), "PUT", "sites/store", Some(json!({"enrolment": "open"})));
         assert!(matches!(site.0, 200 | 201), "{site:?}");
-        // Whether a lost answer made credentials is unknown, so each attempt has a name of its own.
+        // An attempt whose response was lost may have created the gateway, so each attempt uses a new name.
         let attempts = Cell::new(0);
         let admit = || {
             let name = format!("{name}-{}", attempts.replace(attempts.get() + 1));
@@ -263,7 +265,7 @@ impl Three {
         Credentials::from_json(&credentials.to_string()).unwrap()
     }
 
-    /// Some node that runs.
+    /// The first running node.
     pub fn any(&self) -> &Twind {
         self.members.iter().find_map(|member| member.process.as_ref()).unwrap()
     }
@@ -274,12 +276,12 @@ impl Three {
         wait_for("all three vote and answer", nodes, |(status, nodes)| *status == 200 && nodes["lossesSurvived"] == 1).1
     }
 
-    /// The nodes, as one sees them that is not at this position.
+    /// The list of nodes, as seen by a node other than the one at index `at`.
     pub fn seen_without(&self, at: usize) -> Value {
         self.members[(at + 1) % 3].process().request("GET", "nodes", None).1
     }
 
-    /// The position of the active node, as any of them sees it.
+    /// The index of the active node, as the first running node sees it.
     pub fn active(&self) -> usize {
         self.active_of(self.any())
     }

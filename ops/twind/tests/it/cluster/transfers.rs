@@ -1,4 +1,4 @@
-//! Transactions while the leader is killed.
+//! Tests transactions while the leader is killed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,7 +13,7 @@ use super::three::Three;
 const CLIENTS: usize = 4;
 const TWINS: usize = 6;
 
-/// A twin's units, and an update that adds to them unless the twin has changed.
+/// Reads a twin's units. Returns them with a conditional update that adds `added`, unless the twin has changed.
 fn add(client: &Client, id: &str, added: i64) -> (i64, Update) {
     let twin = client.twin(id).unwrap().unwrap();
     let units = twin.properties.desired["units"].as_i64().unwrap();

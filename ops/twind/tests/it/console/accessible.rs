@@ -1,4 +1,4 @@
-//! Checks that a screen can be used on a phone, by a screen reader, in the dark and on paper.
+//! Accessibility checks of a screen: phone width, screen readers, dark mode and print.
 
 use std::path::Path;
 
@@ -10,10 +10,10 @@ use super::browser::Browser;
 
 /// Width of a phone's screen.
 const PHONE_PIXELS: u64 = 390;
-/// Roles of which a screen reader can say nothing without a name.
+/// ARIA roles that need an accessible name for screen readers.
 const NAMED_ROLES: [&str; 7] = ["button", "combobox", "heading", "image", "link", "table", "textbox"];
 
-/// A script for the texts whose contrast with what is behind them is below WCAG's 4.5, and for whether the page's text is dark.
+/// A script that returns the texts whose contrast ratio is below WCAG's 4.5, and whether the page's text is dark.
 const CONTRAST: &str = r"
     const light = colour => colour.match(/[\d.]+/g).slice(0, 3).map(c => c / 255)
         .map(c => c <= .04045 ? c / 12.92 : ((c + .055) / 1.055) ** 2.4).reduce((sum, c, i) => sum + c * [.2126, .7152, .0722][i], .05);
@@ -25,7 +25,7 @@ const CONTRAST: &str = r"
     return { faint: faint.map(element => element.textContent), isInkDark: light(getComputedStyle(document.body).color) < .5 }";
 
 impl Browser {
-    /// Checks the screen that is open, and leaves it as on a desk.
+    /// Checks the current screen, and leaves the browser at desktop size in light mode.
     pub fn is_accessible(&self) {
         let phone = json!({ "width": PHONE_PIXELS, "height": 800, "deviceScaleFactor": 1, "mobile": false });
         self.devtools("Emulation.setDeviceMetricsOverride", &phone);

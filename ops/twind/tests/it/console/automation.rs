@@ -1,4 +1,4 @@
-//! From a new rule to its acknowledged alarm, a chart and a sink.
+//! Tests the console's screens for rules, alarms, charts and sinks.
 
 use serde_json::json;
 use twin_client::{AlarmFilter, ApiPath, DefinitionKind, Method, Request};
@@ -65,7 +65,7 @@ fn the_first_page_of_alarms_has_a_critical_one_that_follows_many_warnings() {
     let Some(browser) = Browser::start() else { return };
     let fridge = WarmFridge::start();
     let client = fridge.node.client();
-    // The site `default` is listed before the fridge's.
+    // The site `default` is listed before the fridge's site, so in site order its warnings would fill the first page.
     let labels = (0..501).map(|number| json!({"id": format!("label-{number}")}).to_string());
     let import = Request::new(Method::POST, ApiPath::new("imports"));
     client.send(&import.body("application/x-ndjson", labels.collect::<Vec<_>>().join("\n"))).unwrap();

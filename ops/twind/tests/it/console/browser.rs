@@ -1,6 +1,7 @@
-//! A headless Chromium, driven by WebDriver as a person would use it: it types and reads.
+//! A headless Chromium, driven through WebDriver by typing and reading, as a person would use it.
 //!
-//! Links and buttons get the focus and Enter, not a click: a click lands beside them where the page moves meanwhile, and nothing tells.
+//! Links and buttons are activated with Enter, not with a click: if the layout shifts, a click misses them without any
+//! error.
 
 use std::io::{self, BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -14,9 +15,9 @@ use ureq::Agent;
 
 /// WebDriver's name for the member that holds an element's id.
 const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
-/// Longer than Chromium takes to start on a machine that does much else.
+/// Longer than Chromium takes to start on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(300);
-/// WebDriver's character for the key Enter.
+/// WebDriver's code for the Enter key.
 pub const ENTER: &str = "\u{e007}";
 /// WebDriver's characters for Ctrl-A.
 const SELECT_ALL: &str = "\u{e009}a\u{e000}";
@@ -27,13 +28,13 @@ pub const PLAIN_HOST: &str = "twins.test";
 pub struct Browser {
     driver: Child,
     agent: Agent,
-    /// Address of its session; before there is one, where sessions are opened.
+    /// The URL of the WebDriver session. Until a session exists, the URL that creates one.
     session: String,
     _profile: tempfile::TempDir,
 }
 
 impl Browser {
-    /// `None`: this machine has no browser, which is said.
+    /// Starts a browser. If chromedriver is not installed, reports the test as skipped and returns `None`.
     pub fn start() -> Option<Self> {
         twin_testkit::acquire_cluster_slot();
         let spawned = Command::new("chromedriver").arg("--port=0").stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
@@ -46,7 +47,7 @@ impl Browser {
             let (_, port) = line.split_once("started successfully on port ")?;
             port.trim_end_matches('.').parse::<u16>().ok()
         });
-        // It may say more, and must not wait for a reader.
+        // Keeps draining chromedriver's output, so that it never blocks on a full pipe.
         std::thread::spawn(move || io::copy(&mut said, &mut io::sink()));
         let profile = tempfile::tempdir().unwrap();
         let config = Agent::config_builder().http_status_as_error(false).timeout_global(Some(TIMEOUT)).build();
@@ -68,7 +69,7 @@ impl Browser {
         Some(browser)
     }
 
-    /// Asks WebDriver. An error is its message.
+    /// Sends a WebDriver command: a POST with `body`, or else a GET. Returns the command's value, or its error message.
     fn ask(&self, path: &str, body: Option<Value>) -> Result<Value, String> {
         let url = format!("{}{path}", self.session);
         let answer = match body {
@@ -88,29 +89,29 @@ impl Browser {
         self.ask("/refresh", Some(json!({}))).unwrap();
     }
 
-    /// Runs a script and gives what it returns.
+    /// Runs a script in the page, and returns its result.
     pub fn run(&self, script: &str) -> Value {
         self.ask("/execute/sync", Some(json!({ "script": script, "args": [] }))).unwrap()
     }
 
-    /// Text that the page shows.
+    /// The page's visible text.
     pub fn text(&self) -> String {
         self.run("return document.body.innerText").as_str().unwrap_or_default().to_owned()
     }
 
-    /// Waits until the page shows this.
+    /// Waits until the page shows `text`.
     pub fn shows(&self, text: &str) {
         wait_for(&format!("the page shows {text:?}"), || self.text(), |shown| shown.contains(text));
     }
 
-    /// Types into an element. An error: there is none, or it is hidden or disabled.
+    /// Types into an element. Fails if the element is missing, hidden or disabled.
     fn try_keys(&self, (strategy, wanted): (&str, &str), keys: &str) -> Result<Value, String> {
         let found = self.ask("/element", Some(json!({ "using": strategy, "value": wanted })))?;
         let element = found[ELEMENT].as_str().unwrap_or_default();
         self.ask(&format!("/element/{element}/value"), Some(json!({ "text": keys })))
     }
 
-    /// Types into an element, once there is one that takes it.
+    /// Types into an element, retrying until it accepts the keys.
     pub fn keys(&self, element: (&str, &str), keys: &str) {
         wait_for(&format!("{} takes keys", element.1), || self.try_keys(element, keys), Result::is_ok).unwrap();
     }
@@ -137,22 +138,22 @@ impl Browser {
         self.keys(("partial link text", text), ENTER);
     }
 
-    /// Presses the button that says this.
+    /// Presses the button labelled `text`.
     pub fn press(&self, text: &str) {
         self.keys(("xpath", &button(text)), ENTER);
     }
 
-    /// Opens the folded part with this id.
+    /// Expands the `details` element with this id.
     pub fn unfold(&self, id: &str) {
         self.keys(("css selector", &format!("#{id}:not([open]) > summary")), ENTER);
     }
 
-    /// Presses a button until the page shows this: a busy cluster may refuse a request, or answer too late.
+    /// Presses the button `text` until the page shows `shown`, since a busy cluster may refuse a request or time out.
     pub fn press_until(&self, text: &str, shown: &str) {
         let look = || {
             let page = self.text();
             if !page.contains(shown) {
-                // Fails while the button waits for its answer.
+                // Fails while the button is disabled by its pending request.
                 let _ = self.try_keys(("xpath", &button(text)), ENTER);
             }
             page
@@ -194,15 +195,15 @@ impl Browser {
     }
 }
 
-/// The XPath of the button that says this, while it can be pressed.
+/// The XPath of the enabled button labelled `text`.
 fn button(text: &str) -> String {
     format!("//button[normalize-space()='{text}' and not(@disabled)]")
 }
 
-/// Chromium ends with its session, and then there is nothing left to drive.
+/// Ends the session, which closes Chromium, and then kills chromedriver.
 impl Drop for Browser {
     fn drop(&mut self) {
-        // Fails where there is no session, or no driver any more.
+        // Fails if no session was created, or the driver has exited.
         let _ = self.agent.delete(&self.session).call();
         let _ = self.driver.kill();
         let _ = self.driver.wait();

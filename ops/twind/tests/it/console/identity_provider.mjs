@@ -1,5 +1,5 @@
 // An OpenID Connect provider over TLS, by the package oidc-provider. It prints its port, and reads the client's redirect URI.
-// Whoever types a name is that person. The names wrong-state and used-code spoil the response to the client.
+// Any login name is accepted without a password. The names wrong-state and used-code corrupt the redirect to the client.
 import { readFileSync } from 'node:fs';
 import { createServer } from 'node:https';
 import { createInterface } from 'node:readline';

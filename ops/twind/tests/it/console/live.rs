@@ -1,4 +1,4 @@
-//! The screens of a store and of a device follow one stream of events.
+//! Tests that the store and device screens update live, from one event stream at a time.
 
 use serde_json::{Value, json};
 use twin_testkit::blocking::wait_for;
@@ -6,7 +6,7 @@ use twin_testkit::blocking::wait_for;
 use super::browser::Browser;
 use crate::process::Twind;
 
-/// A script that keeps the page from asking after a while by itself, and notes each stream that it opens.
+/// A script that disables the page's periodic polling, and records each event stream that the page opens.
 const WATCH_STREAMS: &str = "
     const { fetch, setTimeout } = window;
     window.setTimeout = (then, ms) => ms < 5000 ? setTimeout(then, ms) : 0;
@@ -16,7 +16,7 @@ const WATCH_STREAMS: &str = "
         return fetch(address, options);
     }";
 
-/// Waits until just these streams are open, and says of each whether it resumed another.
+/// Waits until exactly these streams are open. Returns for each whether it was resumed with `Last-Event-ID`.
 fn follows(browser: &Browser, addresses: &[&str]) -> Value {
     let script = "const open = streams.filter(stream => !stream.signal.aborted);
         return [open.map(stream => stream.address), open.map(stream => 'Last-Event-ID' in stream.headers)]";
@@ -30,7 +30,8 @@ fn hide(browser: &Browser, is_hidden: bool) {
     ));
 }
 
-/// Follows the store `kassel` and its device `label-kassel`, from a page that is signed in and shows neither.
+/// Checks the live updates of the store `kassel` and its device `label-kassel`. The page must be signed in, and show
+/// neither.
 pub fn screens_follow_their_events(browser: &Browser, node: &Twind) {
     let set = |name: &str| {
         assert_eq!(node.request("PATCH", "twins/label-kassel", Some(json!({ "desired": { name: 1 } }))).0, 200);
@@ -39,7 +40,8 @@ pub fn screens_follow_their_events(browser: &Browser, node: &Twind) {
     browser.run(WATCH_STREAMS);
     browser.run("location.hash = '#/store/kassel'");
     follows(browser, &["api/v1/events?site=kassel&reports=false"]);
-    // The page asks once more when its stream is open, which may show the first change; the second one needs an event.
+    // The page reloads its data once its stream is open, which may show the first change. Only an event can show the
+    // second.
     for (name, shown) in [("first", "and 1 more"), ("second", "and 2 more")] {
         set(name);
         browser.shows(shown);
@@ -51,7 +53,7 @@ pub fn screens_follow_their_events(browser: &Browser, node: &Twind) {
         browser.shows(&format!("desired/{name} from none to 1"));
     }
 
-    // A stream that was closed for long begins anew, and a busy machine may take that long.
+    // Retried, because a stream that was closed for too long is not resumed, which can happen on a busy machine.
     let show_again = || {
         browser.is_live();
         hide(browser, true);

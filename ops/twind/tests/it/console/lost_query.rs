@@ -1,4 +1,5 @@
-//! A typed query that may have stopped its node.
+//! Tests that the console does not automatically repeat a query that got no response, since it may have crashed the
+//! node.
 
 use super::browser::Browser;
 use super::sign_in_by_link;

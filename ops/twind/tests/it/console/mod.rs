@@ -1,4 +1,4 @@
-//! The console, in a browser, against a running cluster.
+//! Tests the console in a browser, against running nodes.
 
 mod accessible;
 mod automation;
@@ -22,10 +22,11 @@ use crate::process::Twind;
 use crate::simulator::built;
 use twin_testkit::blocking::wait_for;
 
-/// Text that would do something if it were taken for markup.
+/// Text that would run a script if the console rendered it as HTML.
 const MARKUP: &str = "<img src=x onerror=window.hit=1>";
 
-/// A script after which the page is told that three devices of `lyon` are late, which really takes a quarter of an hour.
+/// A script that fakes three late devices in `lyon` in the site summary. Real devices would take 15 minutes to become
+/// late.
 const LYON_IS_LATE: &str = "
     const { fetch } = window;
     window.fetch = async (address, options) => {
@@ -36,10 +37,10 @@ const LYON_IS_LATE: &str = "
         lyon.problems = [{ kind: 'late', count: 3, message: '3 devices have been out of sync for more than 15 minutes.' }];
         return Response.json(summary);
     }";
-/// WebDriver's character for the key with the arrow to the right.
+/// WebDriver's code for the right arrow key.
 const ARROW_RIGHT: &str = "\u{e014}";
 
-/// Makes a store whose only gateway is away, with a device, and one without any gateway.
+/// Creates the store `kassel`, with one device and an offline gateway, and the store `lyon`, without a gateway.
 fn furnish(three: &Three) {
     let put = |method: &str, path: &str, body| {
         let (status, said) = answer(three.any(), method, path, Some(body));
@@ -49,7 +50,7 @@ fn furnish(three: &Three) {
     put("PUT", "sites/lyon", json!({ "enrolment": "open" }));
     let gateway = json!({ "name": "gw-01", "title": "above aisle 6" });
     let (status, said) = answer(three.any(), "POST", "sites/kassel/gateways", Some(gateway));
-    // 409: it was added, and the answer was lost.
+    // 409 means that an earlier attempt added the gateway, and its response was lost.
     assert!(matches!(status, 201 | 409), "{said}");
     let tags = json!({ "title": MARKUP, "aisle": MARKUP });
     put(
@@ -68,7 +69,8 @@ fn link_of(node: &Twind, token: &str) -> String {
     String::from_utf8(twinctl.output().unwrap().stdout).unwrap().trim().to_owned()
 }
 
-/// Opens links until one signs in: on a busy machine a code may be over before the page has loaded. Gives that link.
+/// Opens new sign-in links until one works, and returns it. On a busy machine a link's code may expire before the page
+/// has loaded.
 fn sign_in_by_link(browser: &Browser, node: &Twind, token: &str) -> String {
     let sign_in = || {
         let link = link_of(node, token);
@@ -116,7 +118,7 @@ fn an_operator_finds_the_store_in_trouble_and_steers_a_device_while_the_active_n
     browser.shows("2 of 2 desired properties not applied");
     browser.is_accessible();
     let text = browser.text();
-    // A request that was sent twice may stand twice in the history.
+    // At least this many, because a retried request may appear twice in the history.
     assert!(
         text.matches(MARKUP).count() >= 3 + 3,
         "title and tags are shown as they are, and with the value in the history: {text}"
@@ -158,7 +160,7 @@ fn cells_are_shown_with_their_stores_and_with_what_a_restart_would_stop() {
     let Some(browser) = Browser::start() else { return };
     let mut three = Three::start();
     let ask = |method: &str, path: &str, body| answer(three.any(), method, path, Some(body)).0;
-    // 400: it was added, and the answer was lost.
+    // 400 means that an earlier attempt added the cell, and its response was lost.
     let added = || ask("POST", "cells", json!({ "name": "berlin" }));
     wait_for("a cell is added", added, |status| matches!(status, 201 | 400));
     let placed = || ask("PUT", "sites/kassel", json!({ "place": { "cell": "berlin" } }));

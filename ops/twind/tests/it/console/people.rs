@@ -1,4 +1,4 @@
-//! People in the console, with a real identity provider and a real mail server, both over TLS.
+//! Tests people's sign-in to the console, with a real identity provider and a real mail server, both over TLS.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use crate::cluster::three::{Three, answer, twinctl};
 
 const SSO: &str = "Sign in with your company account";
 
-/// A server, which ends with the test.
+/// A server process, which is killed on drop.
 struct Server(Child);
 
 impl Drop for Server {
@@ -216,7 +216,7 @@ fn people_sign_in_with_the_provider_or_by_e_mail_and_see_only_their_stores() {
     browser.shows("The identity provider cannot be reached");
     browser.write("address", &format!("area@chain.example{ENTER}"));
     let link = chain.mail_with("Sign in to Twinmesh").link().unwrap().to_owned();
-    // A mail scanner opens it first.
+    // The link is opened twice, as when a mail scanner opens it before the user does.
     for address in [&link, "about:blank", &link] {
         browser.open(address);
     }

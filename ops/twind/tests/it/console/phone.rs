@@ -1,4 +1,4 @@
-//! Managers on a phone: from the e-mail to the acknowledgement, the readings of their stores, and the record.
+//! Tests the console on a phone: acknowledging an alarm from an e-mail, the stores' readings, and their reports.
 
 use serde_json::{Value, json};
 use twin_gateway::{Credentials, Gateway, Options};
@@ -10,7 +10,7 @@ use super::MARKUP;
 use super::browser::{Browser, ENTER};
 use crate::process::Twind;
 
-/// What a mail scanner might do with a page.
+/// A script that imitates a mail scanner: it clicks every control and submits the form.
 const SCAN: &str = "for (const control of document.querySelectorAll('main input, main button')) control.click();
     document.querySelector('main form').requestSubmit()";
 

@@ -1,4 +1,4 @@
-//! Changes that begin with a price list in the console.
+//! Tests starting a change from a price list in the console.
 
 use serde_json::json;
 use twin_testkit::blocking::wait_for;
@@ -22,7 +22,7 @@ fn a_price_list_is_read_as_spreadsheets_save_it_and_its_faults_are_named_before_
     browser.shows("from a price list");
     browser.is_accessible();
 
-    // An option that was chosen for one file does not decide the next.
+    // An option that was chosen for one file does not carry over to the next.
     browser.write("list-id", "prices");
     for price in ["1.299", "2.499"] {
         let list = dir.path().join(format!("{price}.csv"));
@@ -33,7 +33,7 @@ fn a_price_list_is_read_as_spreadsheets_save_it_and_its_faults_are_named_before_
         browser.shows("desired.Preis is a new property");
     }
 
-    // Windows-1252, with a line that no device has and a text where a device has a number.
+    // A Windows-1252 file, with a line that matches no device, and a line with text in place of a number.
     let list = dir.path().join("prices.csv");
     std::fs::write(
         &list,

@@ -16,7 +16,7 @@ use crate::process::Twind;
 
 const MANUAL: &str = include_str!("../../../../../docs/console.md");
 
-/// Demands a sign-on cookie and a password, and serves nothing outside the manual's path.
+/// An nginx configuration that requires a sign-on cookie and a password, and serves nothing outside the manual's path.
 const SIGN_ON: &str = r#"
     auth_basic "company"; auth_basic_user_file passwords;
     if ($uri = /login) { set $signed_on yes; }
@@ -34,10 +34,10 @@ fn short_description_location(dir: &Path, node_url: &str) -> &'static str {
     "location = /twins/docs/openapi.json { default_type application/json; alias description.json; }"
 }
 
-/// `None`: nginx is not installed, which is reported.
+/// Starts nginx. If it is not installed, reports the test as skipped and returns `None`.
 fn start_nginx(dir: &Path, port: u16, node_url: &str) -> Option<Process> {
     let location = MANUAL.split("```nginx\n").nth(1).unwrap().split("```").next().unwrap();
-    // With nginx's default body limit.
+    // Lowers the body limit to nginx's default.
     let location = location.replace("http://127.0.0.1:8080", node_url).replace("128m", "1m");
     let temporary =
         ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(|kind| format!("{kind}_temp_path {kind};")).concat();

@@ -1,4 +1,4 @@
-//! The screens and forms for people who write no JSON.
+//! Tests the console's forms for users who do not write JSON.
 
 use serde_json::json;
 use twin_client::DefinitionKind;

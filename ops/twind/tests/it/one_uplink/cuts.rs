@@ -1,5 +1,5 @@
-//! The holder of the uplink is cut off, in every way that there is. All reports are acked and take effect once, one gateway holds the uplink in the
-//! end, and then it is calm.
+//! Tests partitions of the uplink's holder, from the LAN and from the node. Every report is acknowledged and applied
+//! once, and the store settles on one stable holder.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ async fn a_holder_that_the_node_reaches_and_its_neighbours_do_not_goes_through_a
     wired.calm(&[], Some(holder)).await;
 }
 
-/// The holder's way to the node is cut like this.
+/// Partitions the holder from the node as `how` says, checks that another gateway takes over, and heals the partition.
 async fn cut_off_from_the_node(how: PartitionKind) {
     let mut wired = Wired::open(3).await;
     let holder = wired.calm(&[], None).await;
@@ -66,7 +66,7 @@ async fn in_a_lan_of_two_halves_one_of_the_larger_half_holds_the_uplink() {
 async fn after_a_power_cut_of_all_boxes_one_carries_the_others_again() {
     let mut wired = Wired::open(3).await;
     wired.calm(&[], None).await;
-    // Nobody hears them go.
+    // Cuts all routes first, so that neither the node nor the neighbours see the shutdown, as in a power cut.
     wired.ways.iter().for_each(|way| way.cut(PartitionKind::BothWays));
     wired.lan.part(&wired.all(), &wired.all());
     for gateway in std::mem::take(&mut wired.store.gateways) {

@@ -1,4 +1,4 @@
-//! A store of a cluster of three nodes.
+//! Tests a shared uplink during the failover of a three-node cluster.
 
 use serde_json::{Value, json};
 use tokio::task::JoinSet;

@@ -1,4 +1,4 @@
-//! The holder of the uplink is paused or killed. It is a process.
+//! Tests pausing and killing the uplink's holder, which runs as a separate process.
 
 use serde_json::json;
 use twin_gateway::Lan;
@@ -10,7 +10,7 @@ use crate::raw_gateway::{credentials, quic_addr};
 use crate::simulator::Simulator;
 use crate::tcp_proxy::WayIn;
 
-/// Reports a rising number, many times a second, for longer than any test.
+/// Rows per second. At this rate the recording outlasts any test.
 const RATE: &str = "20";
 
 fn rising(simulator: &Simulator) {
@@ -26,7 +26,7 @@ async fn where_two_think_that_they_hold_the_uplink_all_reports_arrive_once() {
     let address = free_address("127.0.0.9").to_string();
     let old = simulator.start(RATE, &["--lan", &address, "pump.csv"]);
     store.until("the first one holds the uplink", |site| site["uplink"]["holder"] == "g0").await;
-    // The second one reaches no other gateway than the first.
+    // g1 has no route to the node or to g2, so it can use only g0.
     let network = Network::default();
     store.add(Lan { neighbours: vec![address], ..lan(1) }, Some(free_address("127.0.0.1")));
     let own = free_address("127.0.0.3");
@@ -46,7 +46,7 @@ async fn where_two_think_that_they_hold_the_uplink_all_reports_arrive_once() {
     let speed = || store.node.request("GET", "twins/pump", None).1["properties"]["reported"]["speed"].as_u64().unwrap();
     let before = speed();
     store.until("the old holder reports", |_| speed() > before).await;
-    // The old holder would wait for who is behind it.
+    // g1 stops first, because the old holder's shutdown would wait for the gateways that it relays.
     store.gateways[0].shutdown().await;
     old.signal("-TERM");
     assert_eq!(old.ended().code, Some(143));

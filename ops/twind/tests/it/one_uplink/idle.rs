@@ -14,7 +14,7 @@ async fn the_gateways_of_an_idle_store_share_the_packets_that_say_they_are_there
     store.one_carries_all(GATEWAYS).await;
     let seen = || (store.node.metric("twinmesh_heartbeats_total"), way.packets());
     let mut before = seen();
-    // Over links of their own each heartbeat takes two packets, with its ack.
+    // With a link per gateway, each heartbeat would take two packets, counting its ack.
     let share_packets = |_: &_| {
         let now = seen();
         let (heartbeats, packets) = (now.0 - before.0, now.1 - before.1);

@@ -1,4 +1,4 @@
-//! Tests of stores in which one gateway holds the uplink and the others go through it.
+//! Tests of stores in which one gateway, the holder, has the uplink and relays the links of the others.
 
 mod cuts;
 mod failover;
@@ -57,7 +57,7 @@ async fn a_store_has_one_connection_and_another_gateway_takes_it_over_when_its_h
 async fn a_holder_that_is_killed_or_hangs_is_replaced_and_goes_through_the_next_one_when_it_is_back() {
     let mut store = Store::open(0);
     let events = store.node.events();
-    // The first one is a process, so that it can be paused and killed.
+    // The first gateway is a separate process, so that it can be paused and killed.
     let simulator = Simulator::new(&store.node, "s", "g0");
     simulator.recording("pump.csv", &format!("timestamp,speed\n{}", "1,1\n".repeat(10_000)));
     let holder = simulator.start("1", &["--lan", "127.0.0.9:0", "pump.csv"]);
@@ -74,7 +74,7 @@ async fn a_holder_that_is_killed_or_hangs_is_replaced_and_goes_through_the_next_
     let site = store.until("another one holds it", |site| site["uplink"]["holder"] != "g0").await;
     assert_eq!(site["uplink"]["why"], "holder-silent", "{site:#}");
     let next = store.one_carries_all_but("g0").await;
-    // A session that is replaced before it has ended makes no event without a link.
+    // Waits for the old session to end. If a new session replaced it first, there would be no event with a null link.
     store.link_is(0, &json!(null)).await;
     holder.signal("-CONT");
     store.until("the first one goes through it", |site| site["gateways"][0]["link"] == format!("via g{next}")).await;
@@ -83,7 +83,7 @@ async fn a_holder_that_is_killed_or_hangs_is_replaced_and_goes_through_the_next_
         store.report(gateway, 3).await;
         store.reported(gateway, 3);
     }
-    // Observers hear of each step.
+    // Observers receive an event for each change of the link.
     let mut links = events.filter(|event| event["gateway"] == "g0" && event.get("link").is_some());
     for expected in [json!("direct"), json!(null), json!(format!("via g{next}")), json!(null)] {
         assert!(links.any(|event| event["link"] == expected), "{expected}");
@@ -108,7 +108,7 @@ async fn those_who_take_all_places_of_a_proxy_and_say_nothing_lose_them() {
     let address = free_address("127.0.0.2");
     store.add(Lan::new(address.to_string()), None);
     store.until("it holds the uplink", |site| site["uplink"]["holder"] == "g1").await;
-    // The question of the first release that had it: it does not say who asks.
+    // A request to relay a link, as the first release with proxies encoded it: without the sender's name.
     const CARRY_ME: [u8; 8] = [0, 0, 0, 4, 0x92, 44, 0x91, 0xc3];
     let mut idle = Vec::new();
     for _ in 0..PROXIED_GATEWAYS_MAX {
@@ -156,7 +156,7 @@ async fn a_gateway_whose_lan_address_is_not_there_yet_works_and_takes_part_once_
     let mut store = Store::open(0);
     let taken = TcpListener::bind("127.0.0.2:0").unwrap();
     store.add(Lan::new(taken.local_addr().unwrap().to_string()), None);
-    // An address that no machine has.
+    // A documentation address (TEST-NET-1), which the gateway cannot bind.
     store.add(Lan::new("192.0.2.1:7443"), None);
     for gateway in 1..=2 {
         store.report(gateway, 1).await;
@@ -189,7 +189,7 @@ async fn an_uplink_that_cannot_be_is_refused_by_what_is_wrong() {
     assert_eq!(store.site()["uplink"]["mode"], "one");
 }
 
-/// A port that nobody listens on.
+/// An address on `host` with a port that nothing listens on.
 pub fn free_address(host: &str) -> SocketAddr {
     SocketAddr::new(host.parse().unwrap(), free_port())
 }

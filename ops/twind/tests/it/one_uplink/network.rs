@@ -1,4 +1,4 @@
-//! The LAN between the gateways of a store. Each is reached by a wire, which carries what the test lets pass.
+//! A simulated LAN between a store's gateways. Each gateway is behind a TCP relay that can block or delay traffic.
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
@@ -13,18 +13,18 @@ use tokio::time::{Instant, sleep_until};
 use twin_transports::codec::{Frame, FrameReader, FrameWriter};
 use twin_transports::limits::LAN_FRAME_BYTES_MAX;
 
-/// The pairs of gateways of which the first cannot reach the second.
+/// Pairs `(from, to)` of gateways where `from` cannot reach `to`.
 type Cuts = HashSet<(usize, usize)>;
 
 #[derive(Default)]
 pub struct Network {
     cuts: watch::Sender<Cuts>,
-    /// How late all arrives.
+    /// The one-way delay of all traffic.
     delay: watch::Sender<Duration>,
 }
 
 impl Network {
-    /// A wire to the gateway that listens there: gives the address at which the others reach it.
+    /// Starts a relay to the gateway that listens on `address`. Returns the address that the other gateways should use.
     pub async fn wire_to(&self, gateway: usize, address: SocketAddr) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (wire, cuts, delay) = (listener.local_addr().unwrap(), self.cuts.subscribe(), self.delay.subscribe());
@@ -36,12 +36,12 @@ impl Network {
         wire
     }
 
-    /// The ones do not reach the others any more.
+    /// Blocks connections from the gateways `from` to the gateways `to`.
     pub fn cut(&self, from: &[usize], to: &[usize]) {
         self.cuts.send_modify(|cuts| cuts.extend(from.iter().flat_map(|from| to.iter().map(|to| (*from, *to)))));
     }
 
-    /// Neither reach the others.
+    /// Partitions the two groups from each other, in both directions.
     pub fn part(&self, these: &[usize], those: &[usize]) {
         self.cut(these, those);
         self.cut(those, these);
@@ -51,13 +51,13 @@ impl Network {
         self.cuts.send_modify(HashSet::clear);
     }
 
-    /// From now on all arrives so late.
+    /// Delays all traffic by `delay` from now on.
     pub fn delay(&self, delay: Duration) {
         self.delay.send_replace(delay);
     }
 }
 
-/// Gateways say who they are, so the wire knows who sends.
+/// Relays one connection. Its first frame names the sending gateway, which decides whether a cut applies.
 async fn carry(
     other: TcpStream,
     to: usize,
@@ -70,7 +70,7 @@ async fn carry(
     let Ok(Some(Frame::NeighbourAsked(asked))) = reader.next().await else { return };
     let from: usize = asked.from.as_ref().unwrap().as_str()[1..].parse().unwrap();
     let is_cut = |cuts: &Cuts| cuts.contains(&(from, to));
-    // What is sent into a cut waits there: nobody hears of an end.
+    // A connection across a cut hangs until the cut heals, so neither side sees it close.
     if cuts.wait_for(|cuts| !is_cut(cuts)).await.is_err() {
         return;
     }
@@ -90,7 +90,7 @@ async fn carry(
     drop(cuts.wait_for(|cuts| !is_cut(cuts)).await);
 }
 
-/// Moves bytes, each as late as all are, until one side is done.
+/// Copies bytes with the current delay, until the source closes or the destination fails.
 async fn moved(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, delay: &watch::Receiver<Duration>) {
     let (late, mut arriving) = mpsc::channel(1024);
     let read = async move {
@@ -110,6 +110,6 @@ async fn moved(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, delay: &watch::R
             }
         }
     };
-    // The writer ends when it has written what the reader read.
+    // The writer ends once it has written everything that the reader queued.
     tokio::join!(read, write);
 }

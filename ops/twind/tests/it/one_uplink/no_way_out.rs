@@ -1,4 +1,4 @@
-//! Gateways without a way out of their own.
+//! Tests gateways that have no direct route to the node.
 
 use serde_json::{Value, json};
 use twin_gateway::Lan;
@@ -42,7 +42,7 @@ async fn one_that_a_neighbour_passes_on_moves_with_it_when_that_takes_another_wa
     let name = format!("g{neighbour}");
     wired.store.until("it goes through its neighbour", |_| through().as_ref() == Some(&name)).await;
     wired.store.link_is(alone, &json!(format!("via g{holder}"))).await;
-    // The old way still works: the neighbour takes a link of its own, and the former holder keeps its one.
+    // The old route keeps working: the neighbour opens its own link, and the former holder keeps its link too.
     let each = json!({"uplink": {"mode": "each"}});
     assert_eq!(wired.store.node.request("PUT", "sites/s", Some(each)).0, 200);
     wired.store.link_is(alone, &json!(format!("via {name}"))).await;
@@ -59,7 +59,7 @@ async fn where_the_only_one_with_a_way_out_starts_again_the_others_are_back() {
     store.report(2, 1).await;
     store.restart(1, Lan::new(address)).await;
     store.report(2, 2).await;
-    // It knows its neighbours from before.
+    // Restarts without configured neighbours: the gateway remembers them from its previous run.
     store.restart(2, lan(2)).await;
     store.report(2, 3).await;
     store.link_is(2, &json!("via g1")).await;
@@ -68,7 +68,7 @@ async fn where_the_only_one_with_a_way_out_starts_again_the_others_are_back() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_whole_store_without_a_way_out_elects_nobody_and_all_that_it_kept_takes_effect_once_when_it_is_back() {
-    /// Reports of each gateway meanwhile.
+    /// The number of reports that each gateway queues during the outage.
     const KEPT: u64 = 20;
     let mut wired = Wired::open(3).await;
     wired.calm(&[], None).await;
@@ -80,7 +80,8 @@ async fn a_whole_store_without_a_way_out_elects_nobody_and_all_that_it_kept_take
             wired.store.gateways[gateway - 1].report(&device(gateway), &report).await.unwrap();
         }
     }
-    // That takes longer than a holder may be without a link before the next one takes its place.
+    // Sessions take longer to time out than a holder may be without a link before it is replaced, so a wrong takeover
+    // would have happened by then.
     let is_cut_off = |site: &Value| {
         let heard = site["gateways"].as_array().unwrap().iter().any(|gateway| gateway["connected"] == true);
         !heard && wired.store.gateways.iter().all(|gateway| !gateway.status().connected)

@@ -1,4 +1,4 @@
-//! Gateways that have links of their own, though the store has or had one uplink.
+//! Tests gateways that use their own links, although the store has or had a shared uplink.
 
 use serde_json::json;
 use tokio::time::Instant;
@@ -14,7 +14,7 @@ async fn in_a_site_that_is_set_back_all_gateways_return_to_links_of_their_own_an
     assert_eq!(store.node.request("PUT", "sites/s", Some(each)).0, 200);
     let deadline = Instant::now() + PATIENCE;
     let mut reports = 0;
-    // They report all the while.
+    // The gateways keep reporting during the switch.
     let site = loop {
         reports += 1;
         store.all_report(&[1, 2, 3], reports).await;

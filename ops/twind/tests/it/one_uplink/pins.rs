@@ -1,4 +1,4 @@
-//! The operator says which gateway holds the uplink.
+//! Tests pinning the uplink to a gateway that the operator chooses.
 
 use std::time::Duration;
 
@@ -15,11 +15,11 @@ fn pin(store: &Store, gateway: usize) {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_gateway_that_is_pinned_takes_the_uplink_over_however_often_the_operator_changes_his_mind() {
-    /// The pause before the last one would be longer than the test waits, were they counted.
+    /// So many changes that the backoff between holder changes would exceed the test's timeout, if it applied to pins.
     const TIMES: u64 = 13;
     let store = Store::open(3);
     let mut holder = store.one_carries_all(3).await;
-    // A pinned gateway first has a session for a minute.
+    // A pinned gateway takes over only after its session has lasted a minute.
     store.clock.jump(Duration::from_secs(60));
     for time in 1..=TIMES {
         holder = 1 + holder % 3;
@@ -38,7 +38,7 @@ async fn a_gateway_that_is_pinned_takes_the_uplink_over_however_often_the_operat
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_site_shows_what_keeps_its_pinned_gateway_from_holding_the_uplink() {
     let mut store = Store::open(1);
-    // An address that no machine has.
+    // A documentation address (TEST-NET-1), which the gateway cannot bind.
     store.add(Lan::new("192.0.2.1:7443"), None);
     store.report(2, 1).await;
     let lacks = |store: &Store| store.site()["uplink"]["proxyLacks"].clone();

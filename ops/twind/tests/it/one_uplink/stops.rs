@@ -1,11 +1,12 @@
-//! The holder of the uplink is stopped on purpose.
+//! Tests a graceful stop of the uplink's holder.
 
 use super::store::Store;
 use crate::simulator::Simulator;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_holder_that_is_stopped_gives_the_uplink_back_for_the_next_one_however_often() {
-    /// Changes that are counted wait after the fourth.
+    /// More than the four holder changes that are allowed without a backoff. Graceful handovers must not count towards
+    /// those.
     const TIMES: usize = 6;
     let store = Store::open(0);
     let simulators: Vec<Simulator> = (1..=3)

@@ -1,4 +1,4 @@
-//! The store of these tests.
+//! The test fixture: one node, and a site whose gateways share an uplink.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,18 +19,18 @@ use crate::raw_gateway::{credentials, quic_addr};
 
 pub const PATIENCE: Duration = Duration::from_secs(120);
 
-/// A node, and gateways `g1`, `g2` and so on, each with one device of its name.
+/// A node, and gateways `g1`, `g2` and so on, each with one device: `d1`, `d2` and so on.
 pub struct Store {
     pub node: Twind,
     pub gateways: Vec<Gateway>,
-    /// How each was opened.
+    /// The options of each gateway, for restarts.
     options: Vec<Options>,
-    /// Of all gateways.
+    /// The clock that all gateways share.
     pub clock: Arc<AheadClock>,
     dirs: Vec<TempDir>,
 }
 
-/// The system's clock, and so much ahead of it as the test wants.
+/// The system clock, whose monotonic time a test can advance.
 pub struct AheadClock {
     system: SystemClock,
     ahead: Mutex<Duration>,
@@ -56,7 +56,7 @@ pub fn device(gateway: usize) -> TwinId {
     TwinId::new(&format!("d{gateway}")).unwrap()
 }
 
-/// An address of a LAN of its own for each gateway.
+/// LAN settings with a separate loopback address for each gateway.
 pub fn lan(gateway: usize) -> Lan {
     Lan::new(format!("127.0.0.{}:0", gateway + 1))
 }
@@ -75,7 +75,8 @@ impl Store {
         store
     }
 
-    /// The next gateway, which takes part in the LAN if it has settings for it. `node`: where it looks for the node, if not there.
+    /// Adds and starts the next gateway. With `lan`, it takes part in the LAN. `node` overrides the address at which it
+    /// connects to the node.
     pub fn add(&mut self, lan: impl Into<Option<Lan>>, node: Option<SocketAddr>) {
         let number = self.gateways.len() + 1;
         let dir = tempfile::tempdir().unwrap();
@@ -89,14 +90,14 @@ impl Store {
         self.start_gateway();
     }
 
-    /// Starts the next gateway that was added and does not run.
+    /// Starts the next gateway that was added but is not running.
     pub fn start_gateway(&mut self) {
         let gateway = Gateway::open(self.options[self.gateways.len()].clone()).unwrap();
         self.gateways.push(gateway);
         self.gateways.last().unwrap().attach(&device(self.gateways.len())).unwrap();
     }
 
-    /// Stops a gateway on purpose, and starts it again with its outbox and these settings.
+    /// Stops a gateway gracefully, and restarts it with the same outbox and these LAN settings.
     pub async fn restart(&mut self, gateway: usize, lan: Lan) {
         self.gateways[gateway - 1].shutdown().await;
         let options = &mut self.options[gateway - 1];
@@ -105,7 +106,7 @@ impl Store {
         self.gateways[gateway - 1].attach(&device(gateway)).unwrap();
     }
 
-    /// Kills the node, and starts it again where it was.
+    /// Kills the node, and restarts it on the same QUIC address.
     pub fn restart_node(&mut self) {
         let quic = quic_addr(&self.node).to_string();
         self.node.kill_in_place();
@@ -120,7 +121,7 @@ impl Store {
         wait_for(what, async || self.site(), holds).await
     }
 
-    /// Waits until one of so many connected gateways carries all others. Gives its number.
+    /// Waits until `connected` gateways are connected, all over one holder's uplink. Returns the holder's number.
     pub async fn one_carries_all(&self, connected: usize) -> usize {
         let site = self
             .until("one gateway carries the others", |site| {
@@ -131,13 +132,14 @@ impl Store {
         site["uplink"]["holder"].as_str().unwrap()[1..].parse().unwrap()
     }
 
-    /// Waits until one gateway carries all others except `other`, and returns its index.
+    /// Waits until a gateway other than `other` holds the uplink for all connected gateways except `other`. Returns its
+    /// number.
     pub async fn one_carries_all_but(&self, other: &str) -> usize {
         let site = self.until("one carries the rest", |site| carries_all_but(site, other)).await;
         site["uplink"]["holder"].as_str().unwrap()[1..].parse().unwrap()
     }
 
-    /// Waits until the site says so of a gateway's link.
+    /// Waits until the site shows `wanted` as the gateway's link.
     pub async fn link_is(&self, gateway: usize, wanted: &Value) {
         let name = format!("g{gateway}");
         let holds = |site: &Value| {
@@ -147,7 +149,7 @@ impl Store {
         self.until(&format!("the link of {name} is {wanted}"), holds).await;
     }
 
-    /// All that it reported took effect, and once.
+    /// Asserts that each of the gateway's `count` reports was applied exactly once.
     pub fn reported(&self, gateway: usize, count: u64) {
         let (_, twin) = self.node.request("GET", &format!("twins/d{gateway}"), None);
         let reported = &twin["properties"]["reported"];
@@ -158,7 +160,7 @@ impl Store {
         report(self.gateways[gateway - 1].clone(), device(gateway), number).await;
     }
 
-    /// Each of them reports, and is acked.
+    /// Sends a report from each of these gateways, and waits for all acks.
     pub async fn all_report(&self, gateways: &[usize], number: u64) {
         let mut reports = JoinSet::new();
         for gateway in gateways {
@@ -176,7 +178,7 @@ pub async fn report(gateway: Gateway, device: TwinId, number: u64) {
     tokio::time::timeout(PATIENCE, receipt.acked()).await.expect("an ack in time").unwrap();
 }
 
-/// Do all gateways with sessions but this one go through the holder?
+/// Whether the holder is not `other`, and all connected gateways except `other` use its uplink.
 fn carries_all_but(site: &Value, other: &str) -> bool {
     let Some(holder) = site["uplink"]["holder"].as_str().filter(|holder| *holder != other) else { return false };
     let mut gateways = site["gateways"].as_array().unwrap().iter().filter(|gateway| gateway["connected"] == true);

@@ -1,4 +1,4 @@
-//! A store whose LAN and whose ways to the node can be cut.
+//! A store whose LAN and routes to the node can be partitioned.
 
 use serde_json::Value;
 use tokio::time::Instant;
@@ -10,15 +10,15 @@ use super::store::{PATIENCE, Store};
 use crate::raw_gateway::quic_addr;
 use crate::tcp_proxy::WayIn;
 
-/// The store counts as calm once each gateway has this many reports acked under one holder.
+/// The uplink counts as stable once each gateway has this many reports acknowledged under one holder.
 const CALM_REPORTS: usize = 20;
 
-/// A store whose gateways reach each other, and each the node, by wires of their own.
+/// A store in which every route, between gateways and to the node, passes through a relay that the test controls.
 pub struct Wired {
     pub store: Store,
     pub lan: Network,
     pub ways: Vec<WayIn>,
-    /// So many reports were sent by each gateway.
+    /// The number of reports that each gateway has sent.
     pub reports: u64,
 }
 
@@ -44,13 +44,15 @@ impl Wired {
         self.all().into_iter().filter(|gateway| !these.contains(gateway)).collect()
     }
 
-    /// Each gateway reports, and is acked.
+    /// Sends the next report from every gateway, and waits for all acks.
     pub async fn all_report(&mut self) {
         self.reports += 1;
         self.store.all_report(&self.all(), self.reports).await;
     }
 
-    /// Waits until it is calm under a holder that is none of these, which have links of their own; all others go through it. Gives the holder.
+    /// Waits until the uplink is stable, checks that all reports were applied once, and returns the holder. The
+    /// gateways in `apart` must have their own links, and all others must use the holder's. The holder must not be
+    /// `not`, nor in `apart`.
     pub async fn calm(&mut self, apart: &[usize], not: Option<usize>) -> usize {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -69,7 +71,8 @@ impl Wired {
     }
 }
 
-/// The holder, if these have links of their own, and all others go through it.
+/// Returns the holder, if it is not in `apart`, the gateways in `apart` have their own links, and all others use the
+/// holder's.
 fn held_by(site: &Value, apart: &[usize]) -> Option<usize> {
     let holder = site["uplink"]["holder"].as_str()?;
     let number = |name: &str| name[1..].parse::<usize>().unwrap();
