@@ -49,12 +49,12 @@ fn a_polled_value_is_sent_again_after_a_restore() {
 }
 
 #[test]
-fn a_held_price_outlasts_another_write_and_the_boxs_restart_until_it_is_released() {
+fn held_price_survives_writes_and_agent_restart_until_released() {
     hold_and_release(true, r#""desired":{"fan":2,"price":199}"#);
 }
 
 #[test]
-fn a_device_that_the_backup_lacks_is_held_too() {
+fn device_missing_from_backup_is_also_held() {
     hold_and_release(false, r#""desired":{"fan":2}"#);
 }
 
@@ -105,12 +105,12 @@ fn hold_and_release(is_in_backup: bool, released: &str) {
 }
 
 #[test]
-fn a_warm_spell_that_waited_on_the_box_reaches_the_place_of_a_replaced_device() {
+fn queued_reading_of_replaced_device_reaches_site_report_with_its_alarm() {
     replace_during_an_outage("registered");
 }
 
 #[test]
-fn a_waiting_reading_is_no_value_of_the_twin_that_the_box_creates_again() {
+fn queued_reading_is_not_applied_to_twin_recreated_by_open_enrolment() {
     replace_during_an_outage("open");
 }
 
@@ -147,7 +147,7 @@ fn replace_during_an_outage(enrolment: &str) {
 }
 
 #[test]
-fn a_report_that_is_read_while_late_readings_arrive_shows_none_without_its_alarm() {
+fn site_report_never_shows_late_reading_without_its_alarm() {
     let folder = tempfile::tempdir().unwrap();
     let quic = free_local().to_string();
     let ids: Vec<_> = (0..100).map(|number| format!("fridge-{number}")).collect();

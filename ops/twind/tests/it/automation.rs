@@ -71,7 +71,7 @@ impl WarmFridge {
 const WARM: &str = r#"{"when": "properties.reported.temperature > 8", "alarm": {"severity": "critical"}}"#;
 
 #[test]
-fn twinctl_defines_lists_and_tests_and_doctor_names_a_failing_sink() {
+fn twinctl_manages_automation_and_doctor_names_failing_sink() {
     let fridge = WarmFridge::start();
     let sink = json!({"format": "webhook", "url": format!("http://{}/", fridge.receiver.addr)}).to_string();
     fridge.says("sink put ops", Some(&sink), 0, "(shown only once): whsec_");
@@ -115,7 +115,7 @@ fn twinctl_defines_lists_and_tests_and_doctor_names_a_failing_sink() {
 }
 
 #[test]
-fn twinctl_shows_dropped_items_and_says_when_a_sink_omits_alarms() {
+fn twinctl_shows_dropped_items_and_warns_when_sink_omits_alarms() {
     let fridge = WarmFridge::start();
     let url = format!("http://{}/", fridge.receiver.addr);
     let mut sink = json!({"format": "webhook", "url": url, "readings": ["properties.reported.door"]});
@@ -132,7 +132,7 @@ fn twinctl_shows_dropped_items_and_says_when_a_sink_omits_alarms() {
 }
 
 #[test]
-fn twinctl_tries_runs_and_rolls_back_the_example_behaviours() {
+fn twinctl_tests_deploys_and_rolls_back_example_behaviours() {
     let fridge = WarmFridge::start();
     let example = |name: &str| format!("{}/../../docs/behaviours/{name}", env!("CARGO_MANIFEST_DIR"));
     let (fridge_js, store_js) = (example("fridge.js"), example("store.js"));
@@ -193,7 +193,7 @@ fn twinctl_tries_runs_and_rolls_back_the_example_behaviours() {
 }
 
 #[test]
-fn the_client_reads_what_it_puts() {
+fn client_manages_rules_alarms_and_reminders() {
     let fridge = WarmFridge::start();
     let (client, rule) = (fridge.node.client(), serde_json::from_str(WARM).unwrap());
     assert_eq!(client.test_rule("warm", &rule).unwrap().holds_now, 1);

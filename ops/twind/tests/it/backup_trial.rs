@@ -23,7 +23,7 @@ fn open(node: &Twind, credentials: &str, state: &Path) -> Gateway {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_gateway_that_has_met_a_backup_on_trial_is_named_with_the_cause_and_the_way_out() {
+async fn doctor_explains_gateway_that_connected_to_a_test_restore() {
     let dir = tempfile::tempdir().unwrap();
     let (file, state, trial) = (dir.path().join("file"), dir.path().join("state"), dir.path().join("trial"));
     let node = Twind::start(&dir.path().join("node"));

@@ -38,7 +38,7 @@ fn items_until_killed(node: Twind, after_results: usize, from: u64) -> Vec<Value
 }
 
 #[test]
-fn killed_in_the_middle_of_a_batch_every_item_with_a_result_is_there() {
+fn acknowledged_batch_items_survive_kill() {
     let dir = tempfile::tempdir().unwrap();
     let mut node = Twind::start(dir.path());
     for n in 0..TWINS {

@@ -52,7 +52,7 @@ fn exported(node: &Twind, query: &str) -> Vec<Value> {
 }
 
 #[test]
-fn killed_in_an_import_it_goes_on_from_the_first_item_without_a_result() {
+fn import_resumes_after_kill_from_first_unacknowledged_item() {
     const ITEMS: usize = 12_000;
     let dir = tempfile::tempdir().unwrap();
     let mut node = Twind::start(dir.path());
@@ -85,7 +85,7 @@ fn killed_in_an_import_it_goes_on_from_the_first_item_without_a_result() {
 }
 
 #[test]
-fn killed_while_a_site_goes_it_goes_on_by_itself_and_no_version_goes_back() {
+fn site_deletion_resumes_after_kill_and_versions_never_decrease() {
     assert!((0..5).any(|_| a_site_goes_through_kills()), "it was always quicker than the kills");
 }
 
@@ -171,7 +171,7 @@ fn broken_export(node: Twind, cursor: Option<&str>, after: usize, kill: bool) ->
 }
 
 #[test]
-fn an_export_cut_off_by_its_reader_and_by_kills_gives_every_twin_once_when_it_goes_on_by_cursor() {
+fn interrupted_export_resumed_by_cursor_returns_each_twin_once() {
     const TWINS: usize = 6_000;
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());

@@ -57,7 +57,7 @@ fn device(name: &str) -> TwinId {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn where_udp_is_blocked_a_store_goes_by_tcp_and_returns_to_quic_when_that_is_open() {
+async fn gateway_falls_back_to_tcp_and_returns_to_quic_when_udp_is_unblocked() {
     let store = Store::open();
     let shelf = device("shelf");
     store.gateway.attach(&shelf).unwrap();
@@ -78,7 +78,7 @@ async fn where_udp_is_blocked_a_store_goes_by_tcp_and_returns_to_quic_when_that_
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn by_tcp_an_alarm_passes_a_backlog() {
+async fn alarm_overtakes_backlog_over_tcp() {
     const REPORTS: usize = 3_000;
     /// Bytes that the proxy lets through: more than is in flight ahead of an alarm, but a small part of the backlog.
     const CARRIED_MEANWHILE: u64 = 400 * 1024;
@@ -103,7 +103,7 @@ async fn by_tcp_an_alarm_passes_a_backlog() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_gateway_that_is_removed_loses_its_session_by_tcp() {
+async fn removed_gateway_loses_its_tcp_session() {
     let store = Store::open();
     store.until("there is a session", |store| store.gateway.status().connected).await;
     assert!(store.node.request("DELETE", "sites/s/gateways/g", None).0 < 300);
@@ -113,7 +113,7 @@ async fn a_gateway_that_is_removed_loses_its_session_by_tcp() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_crowd_that_says_nothing_is_bounded_and_keeps_nobody_out() {
+async fn idle_unauthenticated_connections_are_limited_and_do_not_block_a_gateway() {
     /// The number of unauthenticated connections allowed for one host.
     const SHARE: usize = SOURCE_UNAUTHENTICATED;
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
@@ -130,7 +130,7 @@ async fn a_crowd_that_says_nothing_is_bounded_and_keeps_nobody_out() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn one_port_may_serve_rest_and_gateways() {
+async fn rest_and_gateways_can_share_a_port() {
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let port = free_port();
     let (quic, http) = (format!("127.0.0.1:{port}"), format!("0.0.0.0:{port}"));

@@ -36,7 +36,7 @@ fn lose(dir: &Path) {
 }
 
 #[test]
-fn a_ca_that_is_gone_is_not_silently_replaced() {
+fn missing_ca_is_not_silently_replaced() {
     let dir = tempfile::tempdir().unwrap();
     Twind::start(dir.path()).kill();
     let before = read(dir.path());
@@ -70,7 +70,7 @@ fn a_ca_that_is_gone_is_not_silently_replaced() {
 }
 
 #[test]
-fn a_key_that_is_gone_is_refused_and_a_certificate_that_is_gone_is_made_of_its_key_with_a_word() {
+fn missing_ca_key_fails_start_but_missing_certificate_is_recreated() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
     Twind::start(&data).kill();
@@ -98,7 +98,7 @@ fn a_key_that_is_gone_is_refused_and_a_certificate_that_is_gone_is_made_of_its_k
 }
 
 #[test]
-fn a_backup_without_keys_is_restored_and_started_with_its_ca_or_an_explicit_new_one() {
+fn restored_backup_without_keys_needs_original_ca_or_new_ca_flag() {
     let folder = tempfile::tempdir().unwrap();
     let (first, second) = (folder.path().join("first"), folder.path().join("second"));
     let node = Twind::start(&first);
@@ -133,7 +133,7 @@ fn a_backup_without_keys_is_restored_and_started_with_its_ca_or_an_explicit_new_
 }
 
 #[test]
-fn a_key_that_others_can_read_is_said_with_what_mends_it_and_one_that_is_elsewhere_is_not_replaced() {
+fn world_readable_ca_key_warns_and_dangling_key_symlink_is_not_replaced() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
     Twind::start(&data).kill();
@@ -173,7 +173,7 @@ fn fingerprint(dir: &Path) -> String {
 }
 
 #[test]
-fn another_nodes_ca_is_refused_with_both_fingerprints_unless_it_is_said_to_be_the_new_one() {
+fn foreign_ca_is_refused_with_both_fingerprints_unless_new_ca_is_set() {
     let folder = tempfile::tempdir().unwrap();
     let (data, other) = (folder.path().join("data"), folder.path().join("other"));
     for dir in [&data, &other] {
@@ -216,7 +216,7 @@ fn another_nodes_ca_is_refused_with_both_fingerprints_unless_it_is_said_to_be_th
 }
 
 #[test]
-fn a_damaged_ca_is_named_with_what_is_wrong_and_the_way_out() {
+fn corrupt_ca_error_names_file_cause_and_remedy() {
     let dir = tempfile::tempdir().unwrap();
     Twind::start(dir.path()).kill();
     let before = read(dir.path());

@@ -6,7 +6,7 @@ use twin_testkit::blocking::until;
 use crate::process::{Twind, twind};
 
 #[test]
-fn a_hangup_reloads_certificates_which_is_audited_and_bad_ones_leave_the_node_as_it_was() {
+fn sighup_reloads_certificates_and_audits_success_and_failure() {
     let dir = tempfile::tempdir().unwrap();
     let log = dir.path().join("log");
     let data = dir.path().join("data");
@@ -31,7 +31,7 @@ fn a_hangup_reloads_certificates_which_is_audited_and_bad_ones_leave_the_node_as
 }
 
 #[test]
-fn a_node_shows_the_names_that_others_are_told() {
+fn node_certificate_covers_advertised_names() {
     let dir = tempfile::tempdir().unwrap();
     let told = ["--advertise", "shop.example", "--advertise-peer", "n1:9443"];
     let node = Twind::start_with(dir.path(), &[&["--http", "0.0.0.0:0", "--peer", "127.0.0.1:0"], &told[..]].concat());
@@ -42,7 +42,7 @@ fn a_node_shows_the_names_that_others_are_told() {
 }
 
 #[test]
-fn a_rest_in_the_clear_beside_a_certificate_is_said() {
+fn node_logs_when_rest_has_no_tls_despite_a_certificate() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
     Twind::start(&data).kill();

@@ -25,7 +25,7 @@ fn until_refused(node: &Twind, code: &str) {
 }
 
 #[test]
-fn a_gateway_with_a_certificate_comes_back_after_the_node_and_itself_were_killed() {
+fn gateway_with_certificate_reconnects_after_kills_until_revoked() {
     let dir = tempfile::tempdir().unwrap();
     let mut node = Twind::start(dir.path());
     let simulator = Simulator::certified(&node, "store-1", "gw-1");

@@ -19,7 +19,7 @@ const WAIT: Duration = Duration::from_secs(60);
 const LITTLE_BYTES: u64 = 64 * 1024 * 1024;
 
 #[test]
-fn frames_that_claim_4_gb_are_refused_at_their_length_and_take_no_memory() {
+fn frames_announcing_4_gb_are_refused_without_allocating() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     let (before, mut most) = (node.resident_bytes(), 0);
@@ -55,7 +55,7 @@ fn frames_that_claim_4_gb_are_refused_at_their_length_and_take_no_memory() {
 }
 
 #[test]
-fn bodies_that_claim_4_gb_are_refused_and_take_no_memory() {
+fn bodies_announcing_4_gb_are_refused_without_allocating() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     let (before, mut most) = (node.resident_bytes(), 0);

@@ -19,7 +19,7 @@ fn wrote(node: &Twind, site: &str) -> (Vec<String>, Value) {
 }
 
 #[test]
-fn any_node_shows_what_was_changed_under_each_lead_and_names_those_that_are_gone() {
+fn any_node_merges_audit_logs_and_lists_unreachable_nodes() {
     let mut three = Three::start();
     let put = |node: &Twind, site: &str| node.request("PUT", &format!("sites/{site}"), Some(json!({}))).0;
     // Retries with a new site until one is created without a change of leader, since a busy machine causes spurious

@@ -11,7 +11,7 @@ use crate::restored::restore;
 use crate::simulator::built;
 
 #[test]
-fn a_backup_that_a_standby_hands_on_is_whole() {
+fn backup_through_standby_is_restorable() {
     let three = Three::start();
     let put = answer(three.any(), "PUT", "twins/sign", Some(json!({"desired": {"text": "open"}})));
     assert!(matches!(put.0, 200 | 201), "{put:?}");

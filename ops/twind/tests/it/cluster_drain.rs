@@ -26,7 +26,7 @@ fn draining(node: &Twind) -> Vec<String> {
 }
 
 #[twin_sim_kernel::test]
-fn a_drained_node_leaves_the_lead_to_others_until_it_is_resumed_or_starts_again() {
+fn drained_node_avoids_leadership_until_resumed_or_restarted() {
     let mut three = Three::start();
     let drained = three.active();
     let name = three.members[drained].name.clone();
@@ -60,7 +60,7 @@ fn a_drained_node_leaves_the_lead_to_others_until_it_is_resumed_or_starts_again(
 }
 
 #[twin_sim_kernel::test]
-fn a_drained_node_leads_while_no_other_can() {
+fn drained_node_leads_while_no_other_node_can() {
     let mut three = Three::start();
     let drained = three.active();
     let name = three.members[drained].name.clone();
@@ -89,7 +89,7 @@ fn join(first: &Twind, folder: &Path) -> Twind {
 }
 
 #[twin_sim_kernel::test]
-fn of_two_nodes_the_one_that_gets_the_lead_gets_the_vote() {
+fn in_two_node_cluster_the_vote_moves_with_leadership() {
     let folder = tempfile::tempdir().unwrap();
     let first = Twind::start_with(&folder.path().join("n1"), &["--node-name", "n1", "--peer", "127.0.0.1:0"]);
     assert_eq!(put(&first, 0), 201);

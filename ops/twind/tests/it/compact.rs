@@ -12,7 +12,7 @@ fn compact(data_dir: &Path) -> Output {
 }
 
 #[test]
-fn only_a_stopped_node_is_compacted_and_it_keeps_what_it_acknowledged() {
+fn compact_requires_stopped_node_and_keeps_acknowledged_writes() {
     let dir = tempfile::tempdir().unwrap();
     let absent = dir.path().join("absent");
     assert!(!compact(&absent).status.success() && !absent.exists());

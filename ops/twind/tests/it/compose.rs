@@ -126,7 +126,7 @@ pub fn port(address: &str) -> &str {
 }
 
 #[test]
-fn compose_has_the_dockerfiles_paths_ports_and_volume() {
+fn compose_matches_dockerfile_paths_ports_and_volume() {
     let compose = Plain::read(COMPOSE);
     let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy");
     let context = deploy.join(compose.one("services/node/build/context"));
@@ -163,7 +163,7 @@ fn compose_has_the_dockerfiles_paths_ports_and_volume() {
 }
 
 #[test]
-fn the_image_starts_this_program_with_options_that_it_has() {
+fn image_starts_twind_with_valid_options() {
     let json = |name: &str| -> Vec<String> { serde_json::from_str(&instructions(name)[0]).unwrap() };
     assert_eq!(json("ENTRYPOINT"), ["/usr/bin/twind"]);
     let command = json("CMD");
@@ -185,7 +185,7 @@ fn the_image_starts_this_program_with_options_that_it_has() {
 }
 
 #[test]
-fn what_compose_says_in_another_way_is_a_mistake() {
+fn yaml_parser_accepts_only_its_subset() {
     for wrong in [
         "a:\n  b: &anchor\n",
         "a: {b: 1}\n",

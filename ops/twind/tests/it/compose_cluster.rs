@@ -93,7 +93,7 @@ impl Host {
 }
 
 #[test]
-fn what_compose_starts_becomes_a_cluster_of_three() {
+fn compose_services_form_a_three_node_cluster() {
     let host = Host::new();
     let first = Twind::run(host.node("n1"), &host.data_dir("n1"));
     let mut others = Vec::new();
@@ -126,7 +126,7 @@ fn what_compose_starts_becomes_a_cluster_of_three() {
 }
 
 #[test]
-fn each_node_of_the_cluster_has_a_volume_ports_and_time_to_hand_over() {
+fn each_compose_node_has_volume_ports_and_stop_grace_period() {
     let host = Host::new();
     let compose = &host.compose;
     let image = |name: &str| {

@@ -55,7 +55,7 @@ async fn report(gateway: &Gateway, label: &TwinId, by: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_owner_lists_replays_and_discards_what_was_refused_for_good() {
+async fn dead_letters_can_be_listed_replayed_and_discarded() {
     let data = tempfile::tempdir().unwrap();
     let node = Twind::start(data.path());
     assert!(node.request("PUT", "sites/store", Some(json!({"enrolment": "open"}))).0 < 300);
@@ -134,7 +134,7 @@ async fn the_owner_lists_replays_and_discards_what_was_refused_for_good() {
 }
 
 #[test]
-fn a_folder_without_an_outbox_is_told_and_none_is_made() {
+fn listing_folder_without_outbox_fails_and_creates_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let output = dead_letters(&["list"], folder.path());
     let told = String::from_utf8_lossy(&output.stderr).into_owned();

@@ -33,7 +33,7 @@ fn figure(stdout: &str, name: &str) -> f64 {
 }
 
 #[test]
-fn the_demo_reports_steers_and_tells_how_to_look() {
+fn demo_acks_reports_applies_prices_and_prints_example_commands() {
     // Retries with a longer run if the machine was too busy for a price to be applied and a report acknowledged.
     let mut runs = ["6", "60"].into_iter().map(|seconds| demo(&["--seconds", seconds]));
     let stdout = runs
@@ -47,7 +47,7 @@ fn the_demo_reports_steers_and_tells_how_to_look() {
 }
 
 #[test]
-fn the_store_goes_on_without_the_node_that_is_killed_and_with_all_of_them_the_next_time() {
+fn demo_fails_over_after_kill_on_first_and_second_run() {
     let dir = tempfile::tempdir().unwrap();
     let lasting = |seconds: &str| demo(&["--seconds", seconds, "--data-dir", dir.path().to_str().unwrap()]);
     for _ in 0..2 {
@@ -63,7 +63,7 @@ fn the_store_goes_on_without_the_node_that_is_killed_and_with_all_of_them_the_ne
 }
 
 #[test]
-fn a_demo_with_a_directory_goes_on_from_it() {
+fn demo_resumes_from_its_data_directory() {
     let dir = tempfile::tempdir().unwrap();
     let arguments = ["--nodes", "1", "--data-dir", dir.path().to_str().unwrap()];
     let first = demo(&arguments);
@@ -76,7 +76,7 @@ fn a_demo_with_a_directory_goes_on_from_it() {
 }
 
 #[test]
-fn the_store_of_the_demo_goes_through_one_gateway_and_a_rule_cools_its_fridge() {
+fn demo_store_shares_one_uplink_and_a_rule_cools_its_fridge() {
     // `--seconds` ends the demo if the expected lines never appear.
     let arguments = "demo --nodes 1 --stores 1 --gateways 2 --devices 40 --http 127.0.0.1:0 --seconds 120";
     let mut command = twind(&arguments.split(' ').collect::<Vec<_>>());
@@ -93,7 +93,7 @@ fn the_store_of_the_demo_goes_through_one_gateway_and_a_rule_cools_its_fridge() 
 }
 
 #[test]
-fn the_chain_has_an_offline_store_an_alarm_and_a_late_rollout() {
+fn demo_chain_has_offline_store_alarm_and_late_rollout() {
     let (dir, http) = (tempfile::tempdir().unwrap(), free_local().to_string());
     let arguments = "demo --nodes 1 --stores 4 --gateways 1 --devices 20 --seconds 300";
     let mut command = twind(&arguments.split(' ').collect::<Vec<_>>());
@@ -148,7 +148,7 @@ fn the_chain_has_an_offline_store_an_alarm_and_a_late_rollout() {
 }
 
 #[test]
-fn nothing_is_left_of_the_demo_when_its_terminal_closes() {
+fn demo_removes_its_temporary_directory_on_sighup() {
     let arguments = "demo --nodes 1 --stores 1 --gateways 2 --devices 40 --http 127.0.0.1:0 --seconds 120";
     let mut command = twind(&arguments.split(' ').collect::<Vec<_>>());
     let mut running = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
@@ -162,7 +162,7 @@ fn nothing_is_left_of_the_demo_when_its_terminal_closes() {
 }
 
 #[test]
-fn ctrl_c_is_answered_while_the_nodes_start() {
+fn demo_handles_ctrl_c_while_nodes_start() {
     twin_testkit::acquire_cluster_slot();
     let arguments = "demo --stores 1 --gateways 2 --devices 40 --http 127.0.0.1:0 --seconds 120";
     let mut command = twind(&arguments.split(' ').collect::<Vec<_>>());
@@ -181,7 +181,7 @@ fn ctrl_c_is_answered_while_the_nodes_start() {
 }
 
 #[test]
-fn traces_of_the_demo_lead_into_its_nodes() {
+fn demo_exports_spans_of_gateways_and_nodes() {
     let Collector { url, exports, .. } = Collector::start();
     demo(&["--otlp-endpoint", &url, "--trace-ratio", "1"]);
     let names: Vec<String> = exports.try_iter().flat_map(|export| spans(&export)).map(|span| span.name).collect();
@@ -192,7 +192,7 @@ fn traces_of_the_demo_lead_into_its_nodes() {
 }
 
 #[test]
-fn the_demo_of_two_places_times_a_far_store_and_leaves_it_to_the_rule() {
+fn places_demo_measures_latency_and_moves_site_to_nearest_cell() {
     twin_testkit::acquire_cluster_slot();
     let output = twind(&["demo", "--places"]).stdin(Stdio::null()).output().unwrap();
     let stdout = String::from_utf8(output.stdout).unwrap();

@@ -25,7 +25,7 @@ fn values(key: &str) -> Vec<&'static str> {
 }
 
 #[test]
-fn what_the_unit_starts_says_ready_to_the_unit() {
+fn unit_exec_start_notifies_systemd_of_readiness() {
     let dir = tempfile::tempdir().unwrap();
     let socket = UnixDatagram::bind(dir.path().join("notify")).unwrap();
     socket.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
@@ -53,7 +53,7 @@ fn what_the_unit_starts_says_ready_to_the_unit() {
 }
 
 #[test]
-fn the_unit_is_as_closed_as_it_can_be() {
+fn unit_passes_systemd_analyze_security_and_verify() {
     let unit = deploy("twind.service");
     let analyze = |args: &[&str]| Command::new("systemd-analyze").args(args).arg(&unit).output();
     match analyze(&["security", "--offline=true", &format!("--threshold={EXPOSURE_MAX}")]) {
@@ -76,7 +76,7 @@ fn the_unit_is_as_closed_as_it_can_be() {
 }
 
 #[test]
-fn the_images_root_holds_what_the_program_needs() {
+fn twind_runs_in_chroot_of_image_root() {
     for said in
         ["HEALTHCHECK", r#"CMD ["/usr/bin/twind", "health"]"#, "USER 65532:65532", "FROM scratch", "image-root /image"]
     {

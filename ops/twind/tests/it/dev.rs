@@ -5,7 +5,7 @@ use serde_json::json;
 use crate::process::{Twind, twind};
 
 #[test]
-fn the_ready_line_is_all_that_stands_on_stdout() {
+fn stdout_has_only_the_ready_line() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     assert_eq!(node.ready["event"], "ready");
@@ -23,7 +23,7 @@ fn the_ready_line_is_all_that_stands_on_stdout() {
 }
 
 #[test]
-fn ctrl_c_stops_gracefully_too() {
+fn ctrl_c_stops_gracefully() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     node.signal("-INT");
@@ -32,7 +32,7 @@ fn ctrl_c_stops_gracefully_too() {
 }
 
 #[test]
-fn two_signals_at_once_are_one_wish() {
+fn two_simultaneous_signals_still_stop_gracefully() {
     for _ in 0..5 {
         let dir = tempfile::tempdir().unwrap();
         let node = Twind::start(dir.path());
@@ -44,7 +44,7 @@ fn two_signals_at_once_are_one_wish() {
 }
 
 #[test]
-fn a_malformed_request_is_no_error_of_the_node() {
+fn malformed_request_is_not_logged_as_error() {
     let dir = tempfile::tempdir().unwrap();
     let log = dir.path().join("log");
     let node = Twind::start_logging(dir.path(), std::fs::File::create(&log).unwrap());
@@ -58,7 +58,7 @@ fn a_malformed_request_is_no_error_of_the_node() {
 }
 
 #[test]
-fn what_was_acknowledged_survives_kill_9() {
+fn acknowledged_writes_survive_kill_9() {
     let dir = tempfile::tempdir().unwrap();
     let mut acknowledged = 0;
     for round in 0..5 {
@@ -86,7 +86,7 @@ fn what_was_acknowledged_survives_kill_9() {
 }
 
 #[test]
-fn an_idle_node_is_lean() {
+fn idle_node_uses_little_memory() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     assert_eq!(node.request("PUT", "twins/t", Some(json!({}))).0, 201);
@@ -97,7 +97,7 @@ fn an_idle_node_is_lean() {
 }
 
 #[test]
-fn it_tells_its_version() {
+fn version_flag_prints_version() {
     for args in [&["--version"][..], &["dev", "--version"]] {
         let output = twind(args).output().unwrap();
         assert!(output.status.success());

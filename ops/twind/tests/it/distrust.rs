@@ -6,7 +6,7 @@ use crate::process::Twind;
 use crate::simulator::Simulator;
 
 #[test]
-fn a_node_that_is_not_trusted_is_told_in_the_replays_progress() {
+fn replay_progress_reports_untrusted_node() {
     let (dir, other_dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (node, other) = (Twind::start(dir.path()), Twind::start(other_dir.path()));
     let simulator = Simulator::new(&node, "store-1", "gw-1");

@@ -48,7 +48,7 @@ fn is_told(said: &str, data_dir: &Path, when: &str) {
 }
 
 #[test]
-fn a_restored_directory_on_a_disk_without_room_says_so_and_starts_once_there_is_some() {
+fn restored_directory_reports_full_disk_and_starts_once_space_is_freed() {
     let folder = tempfile::tempdir().unwrap();
     let node = Twind::start(&folder.path().join("node"));
     let backup = folder.path().join("a.twinbackup");
@@ -83,7 +83,7 @@ fn a_restored_directory_on_a_disk_without_room_says_so_and_starts_once_there_is_
 }
 
 #[test]
-fn a_first_start_that_was_cut_short_says_what_the_disk_lacks_when_others_have_filled_it() {
+fn start_after_interrupted_first_start_reports_full_disk() {
     let mut ran_on = 0;
     for step in (0..30_u64).step_by(3) {
         let Some(disk) = Disk::new("200m") else { return };

@@ -87,7 +87,7 @@ fn value(node: &Twind, twin: &str) -> Value {
 }
 
 #[test]
-fn a_node_starts_and_reads_on_a_disk_without_a_byte_and_takes_writes_once_there_is_room() {
+fn node_serves_reads_on_full_disk_and_writes_once_space_is_freed() {
     for killed in [false, true] {
         let Some(disk) = Disk::new("200m") else { return };
         let node = Twind::start(&disk.data_dir());
@@ -135,7 +135,7 @@ fn ends_with_its_page(data_dir: &Path) -> bool {
 
 /// The journal is a sparse file whose unused slots have no disk blocks, as after a copy by a tool that leaves holes.
 #[test]
-fn a_start_whose_log_finds_no_room_says_so_and_goes_on_by_itself() {
+fn start_with_sparse_log_reports_full_disk_and_waits_for_space() {
     let Some(disk) = Disk::new("200m") else { return };
     let data_dir = disk.data_dir();
     let mut value_now = 0;
@@ -181,7 +181,7 @@ fn a_start_whose_log_finds_no_room_says_so_and_goes_on_by_itself() {
 }
 
 #[test]
-fn what_meets_the_full_disk_is_answered_and_the_node_stops_and_keeps_what_it_acknowledged() {
+fn full_disk_neither_hangs_writes_or_shutdown_nor_loses_acked_writes() {
     let Some(disk) = Disk::new("200m") else { return };
     let node = Twind::start(&disk.data_dir());
     assert_eq!(put(&node, "t", 0).0, 201);
@@ -211,7 +211,7 @@ fn what_meets_the_full_disk_is_answered_and_the_node_stops_and_keeps_what_it_ack
 /// A backup must be audited, so it is refused with the cause while the audit log cannot be written. Warnings about lost
 /// audit entries are rate-limited.
 #[test]
-fn what_the_audit_log_has_no_room_for_is_told_as_the_disk_and_not_a_thousand_times() {
+fn audit_log_on_full_disk_refuses_backups_and_rate_limits_warnings() {
     let Some(disk) = Disk::new("200m") else { return };
     let log = tempfile::NamedTempFile::new().unwrap();
     let node = Twind::start_logging(&disk.data_dir(), log.reopen().unwrap());
@@ -248,7 +248,7 @@ fn batch(node: &Twind, path: &str, lines: &[Value]) -> Vec<Value> {
 }
 
 #[test]
-fn a_batch_on_a_full_disk_is_answered_item_by_item_as_soon_as_a_single_change() {
+fn batch_on_full_disk_promptly_refuses_each_item_like_a_single_write() {
     let Some(disk) = Disk::new("200m") else { return };
     let node = Twind::start(&disk.data_dir());
     let ids: Vec<String> = (0..300).map(|number| format!("t{number}")).collect();
@@ -277,7 +277,7 @@ fn a_batch_on_a_full_disk_is_answered_item_by_item_as_soon_as_a_single_change() 
 
 /// The disk fills up during a batch. Items already handed to the log wait for space, and later items are refused.
 #[test]
-fn a_batch_that_meets_the_full_disk_is_answered_soon_and_to_its_end() {
+fn batch_that_runs_out_of_space_promptly_returns_all_results() {
     let Some(disk) = Disk::new("200m") else { return };
     let node = Twind::start(&disk.data_dir());
     let changes = |value: u64| {
@@ -308,7 +308,7 @@ fn a_batch_that_meets_the_full_disk_is_answered_soon_and_to_its_end() {
 }
 
 #[test]
-fn a_first_start_on_a_disk_that_is_too_small_says_how_much_it_needs() {
+fn first_start_on_too_small_disk_reports_space_needed() {
     let Some(disk) = Disk::new("48m") else { return };
     let dir = disk.data_dir();
     let ran = twind(&["dev", "--data-dir", dir.to_str().unwrap(), "--http", "127.0.0.1:0", "--quic", "127.0.0.1:0"])

@@ -12,7 +12,7 @@ fn health(args: &[&str]) -> (bool, String) {
 }
 
 #[test]
-fn it_asks_the_node_beside_it() {
+fn health_succeeds_only_while_local_node_runs() {
     let dir = tempfile::tempdir().unwrap();
     let addr = free_local().to_string();
     let node = Twind::start_with(dir.path(), &["--http", &addr]);
@@ -23,7 +23,7 @@ fn it_asks_the_node_beside_it() {
 }
 
 #[test]
-fn beyond_loopback_it_trusts_the_nodes_own_ca() {
+fn health_over_tls_trusts_only_the_ca_in_the_data_directory() {
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let node = Twind::start_with(dir.path(), &["--http", "0.0.0.0:0"]);
     let port = node.ready["http"].as_str().unwrap().rsplit_once(':').unwrap().1.to_owned();
@@ -39,7 +39,7 @@ fn beyond_loopback_it_trusts_the_nodes_own_ca() {
 }
 
 #[test]
-fn a_node_with_the_companys_certificate_is_healthy_and_keeps_it_when_the_new_one_is_out_of_date() {
+fn custom_certificate_passes_health_and_is_kept_if_replacement_is_invalid() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     let issue = |years: &[(i32, i32)]| {

@@ -28,7 +28,7 @@ fn dawdle(addr: SocketAddr, beginning: &[u8]) -> (Duration, bool) {
 }
 
 #[test]
-fn a_head_or_a_body_that_arrives_byte_by_byte_is_given_up() {
+fn slow_request_head_or_body_times_out() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     let addr = node.door.addr;

@@ -91,7 +91,7 @@ fn ticks(numbers: impl IntoIterator<Item = u64>) -> Vec<(String, Value)> {
 }
 
 #[twin_sim_kernel::test]
-fn events_that_had_their_ack_when_the_node_was_killed_are_told_to_those_who_come_back() {
+fn acked_events_are_replayed_to_reconnecting_observers_after_kill() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let keys = ["lamp-7", "door-1"].map(|device| node.register(device));
@@ -148,7 +148,7 @@ fn events_that_had_their_ack_when_the_node_was_killed_are_told_to_those_who_come
 }
 
 #[test]
-fn a_cluster_that_was_restored_or_recovered_begins_without_events_and_says_so() {
+fn restored_or_recovered_cluster_resets_observers_without_replay() {
     let dir = tempfile::tempdir().unwrap();
     let (old, backup) = (dir.path().join("old"), dir.path().join("backup"));
     let node = Node::start(&old);
@@ -174,7 +174,7 @@ fn a_cluster_that_was_restored_or_recovered_begins_without_events_and_says_so() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whichever_node_is_killed_each_acked_event_and_alarm_reaches_an_observer_through_any_other() {
+async fn acked_events_and_alarms_survive_failover_and_replay_through_any_node() {
     let mut three = Three::start();
     let credentials = three.admit_gateway("g");
     let state = tempfile::tempdir().unwrap();

@@ -25,7 +25,7 @@ fn desired(node: &Twind) -> (u64, u64) {
 }
 
 #[test]
-fn killed_between_a_change_and_its_answer_the_change_takes_effect_once_however_often_it_is_sent() {
+fn retried_change_applies_once_when_node_is_killed_before_responding() {
     const OTHER: u64 = 1_000_000;
     let dir = tempfile::tempdir().unwrap();
     let mut node = Twind::start(dir.path());

@@ -20,7 +20,7 @@ fn lose_state(dir: &Path) {
 }
 
 #[test]
-fn state_that_is_gone_is_not_silently_begun_anew() {
+fn missing_state_fails_start_unless_begin_empty_is_set() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     assert_eq!(node.request("PUT", "twins/t", Some(json!({}))).0, 201);
@@ -75,7 +75,7 @@ fn a_directory_of_an_earlier_release_gets_an_identity_and_keeps_it() {
 }
 
 #[test]
-fn a_token_that_was_put_there_first_is_no_node() {
+fn directory_with_only_an_admin_token_starts_as_new_node() {
     let dir = tempfile::tempdir().unwrap();
     let token = dir.path().join("admin.token");
     std::fs::write(&token, "0123456789012345678901234567890123456789012\n").unwrap();

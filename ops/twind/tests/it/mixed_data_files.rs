@@ -21,7 +21,7 @@ fn id_of(dir: &Path) -> String {
 }
 
 #[test]
-fn log_and_state_of_two_nodes_are_not_taken_for_one() {
+fn data_files_from_different_nodes_fail_start() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     for dir in [&one, &two] {
         let node = Twind::start(dir.path());

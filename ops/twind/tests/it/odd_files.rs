@@ -45,7 +45,7 @@ fn unmake(at: &Path) {
 }
 
 #[test]
-fn no_file_of_the_data_directory_is_waited_for() {
+fn non_regular_data_file_fails_start_without_hanging() {
     let dir = tempfile::tempdir().unwrap();
     Twind::start(dir.path()).kill();
     let path = dir.path().to_str().unwrap();
@@ -72,7 +72,7 @@ fn no_file_of_the_data_directory_is_waited_for() {
 
 /// Covers the temporary names under which files are created.
 #[test]
-fn what_lies_where_a_file_is_made_is_not_waited_for() {
+fn pipe_at_temporary_file_name_does_not_hang_start() {
     let dir = tempfile::tempdir().unwrap();
     for name in ["node.json.new", "admin.token.new", "ca.key.new"] {
         make("pipe", &dir.path().join(name));
@@ -91,7 +91,7 @@ fn what_lies_where_a_file_is_made_is_not_waited_for() {
 }
 
 #[test]
-fn keys_and_backups_are_files() {
+fn state_key_and_backup_must_be_regular_files() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("data");
     let odd = dir.path().join("odd");

@@ -24,7 +24,7 @@ fn start(files: u32, dir: &Path, log: &NamedTempFile) -> Twind {
 }
 
 #[test]
-fn a_crowd_of_devices_or_gateways_leaves_files_for_operators_and_the_disk() {
+fn mqtt_or_gateway_connection_flood_does_not_exhaust_file_descriptors() {
     for (port, line) in [("mqtt", "refusing MQTT clients"), ("quic", "gateway connection refused")] {
         let (dir, log) = (tempfile::tempdir().unwrap(), NamedTempFile::new().unwrap());
         let node = start(200, dir.path(), &log);
@@ -43,7 +43,7 @@ fn a_crowd_of_devices_or_gateways_leaves_files_for_operators_and_the_disk() {
 }
 
 #[test]
-fn a_crowd_at_the_rest_port_leaves_files_for_operators_and_the_disk() {
+fn rest_connection_flood_does_not_exhaust_file_descriptors() {
     let (dir, log) = (tempfile::tempdir().unwrap(), NamedTempFile::new().unwrap());
     let node = start(512, dir.path(), &log);
     let said = || std::fs::read_to_string(log.path()).unwrap();

@@ -37,7 +37,7 @@ async fn by_tcp() -> (Store, WayIn) {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn where_udp_is_blocked_the_holder_carries_the_others_by_tcp_and_takes_them_along_to_quic() {
+async fn proxy_relays_over_tcp_and_then_over_quic_once_udp_is_unblocked() {
     let (store, way) = by_tcp().await;
     store.report(2, 1).await;
     assert_eq!(store.node.metric("twinmesh_tcp_connections_open"), 1);
@@ -51,7 +51,7 @@ async fn where_udp_is_blocked_the_holder_carries_the_others_by_tcp_and_takes_the
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn an_alarm_passes_a_backlog_of_its_own_gateway_on_the_way_through_another() {
+async fn proxied_gateways_alarm_overtakes_its_backlog() {
     const REPORTS: usize = 3_000;
     /// Bytes that the TCP proxy lets through: more than is in flight ahead of an alarm, but less than a stream's
     /// window.
@@ -77,7 +77,7 @@ async fn an_alarm_passes_a_backlog_of_its_own_gateway_on_the_way_through_another
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_proxy_that_changes_drops_or_repeats_bytes_ends_the_session_and_changes_nothing_else() {
+async fn tampering_by_proxy_ends_session_without_corrupting_reports() {
     let mut store = Store::open(0);
     let address = free_address("127.0.0.2");
     let relay = Relay::to(address).await;
@@ -103,7 +103,7 @@ async fn a_proxy_that_changes_drops_or_repeats_bytes_ends_the_session_and_change
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_node_took_takes_effect_once_when_the_proxy_is_killed_before_the_ack() {
+async fn report_applies_once_when_proxy_is_killed_before_ack() {
     let mut store = Store::open(0);
     let simulator = Simulator::new(&store.node, "s", "g0");
     simulator.recording("pump.csv", &format!("timestamp,speed\n{}", "1,1\n".repeat(10_000)));
@@ -203,7 +203,7 @@ impl Held {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn who_goes_through_a_gateway_must_be_of_its_site_and_outlives_a_session_that_is_displaced() {
+async fn proxied_link_requires_same_site_and_survives_displaced_proxy_session() {
     let held = Held::open().await;
     let stranger = credentials(&held.store.node, "t", "g2");
     let refused = greeted(&link_through(held.address, &stranger).await, &stranger).await;
@@ -219,7 +219,7 @@ async fn who_goes_through_a_gateway_must_be_of_its_site_and_outlives_a_session_t
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_proxy_that_carries_as_many_as_it_can_says_so() {
+async fn proxy_at_capacity_answers_that_it_is_full() {
     let held = Held::open().await;
     let (begun, mut carried) = (Instant::now(), Vec::new());
     // The number of links is not fixed, because the node closes idle ones after a while.
@@ -231,7 +231,7 @@ async fn a_proxy_that_carries_as_many_as_it_can_says_so() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn who_goes_through_a_gateway_outlives_a_session_whose_key_has_ended() {
+async fn proxied_link_survives_revocation_of_proxy_key() {
     let held = Held::open().await;
     let link = link_through(held.address, &held.others).await;
     let rotated = held.store.node.request("POST", "sites/s/gateways/g1/keys", Some(json!({"overlapSeconds": 0})));
@@ -240,7 +240,7 @@ async fn who_goes_through_a_gateway_outlives_a_session_whose_key_has_ended() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_gateway_that_goes_through_the_holder_passes_others_on_and_when_it_stops_carries_them_until_they_have_left() {
+async fn proxied_gateway_relays_one_more_hop_and_keeps_links_while_stopping() {
     let mut store = Store::open(1);
     store.until("it holds the uplink", |site| site["uplink"]["holder"] == "g1").await;
     let address = free_address("127.0.0.3");
@@ -275,7 +275,7 @@ async fn a_gateway_that_goes_through_the_holder_passes_others_on_and_when_it_sto
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn the_audit_log_names_the_gateway_through_which_wrong_credentials_came() {
+async fn audit_log_names_proxy_that_relayed_bad_credentials() {
     let held = Held::open().await;
     let link = link_through(held.address, &held.others).await;
     let (mut writer, mut reader) = link.open(StreamClass::Control).await.unwrap();

@@ -18,7 +18,7 @@ fn refused(args: &[&str]) -> String {
 }
 
 #[test]
-fn a_directory_in_use() {
+fn start_fails_if_data_directory_is_in_use() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     assert!(refused(&["--data-dir", dir.path().to_str().unwrap()]).contains("in use"));
@@ -26,7 +26,7 @@ fn a_directory_in_use() {
 }
 
 #[test]
-fn a_directory_that_is_a_file() {
+fn start_fails_if_data_directory_is_a_file() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("file");
     std::fs::write(&file, "x").unwrap();
@@ -34,7 +34,7 @@ fn a_directory_that_is_a_file() {
 }
 
 #[test]
-fn an_address_in_use_is_told_once() {
+fn address_in_use_is_reported_once() {
     let dir = tempfile::tempdir().unwrap();
     let taken = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     let addr = taken.local_addr().unwrap().to_string();
@@ -49,7 +49,7 @@ fn an_address_in_use_is_told_once() {
 }
 
 #[test]
-fn the_key_of_another_ca() {
+fn start_fails_if_ca_key_does_not_match_certificate() {
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     for dir in [&dir, &other] {
         Twind::start(dir.path()).kill();
@@ -60,7 +60,7 @@ fn the_key_of_another_ca() {
 }
 
 #[test]
-fn a_token_for_everybody() {
+fn start_fails_if_admin_token_is_world_readable() {
     let dir = tempfile::tempdir().unwrap();
     Twind::start(dir.path()).kill();
     std::fs::set_permissions(dir.path().join("admin.token"), std::fs::Permissions::from_mode(0o644)).unwrap();
@@ -68,7 +68,7 @@ fn a_token_for_everybody() {
 }
 
 #[test]
-fn a_log_filter_that_is_none() {
+fn start_fails_on_invalid_log_filter() {
     let dir = tempfile::tempdir().unwrap();
     let output = twind(&["dev", "--data-dir", dir.path().to_str().unwrap(), "--log", "a=b=c"]).output().unwrap();
     assert!(!output.status.success());
@@ -76,7 +76,7 @@ fn a_log_filter_that_is_none() {
 }
 
 #[test]
-fn a_damaged_file() {
+fn start_fails_on_corrupt_log_or_journal() {
     let dir = tempfile::tempdir().unwrap();
     Twind::start(dir.path()).kill();
     let log = dir.path().join("log.redb");
@@ -106,7 +106,7 @@ fn a_damaged_file() {
 }
 
 #[test]
-fn a_log_that_is_gone() {
+fn start_fails_if_log_is_missing() {
     let dir = tempfile::tempdir().unwrap();
     Twind::start(dir.path()).kill();
     for file in ["log.redb", "log.journal"] {
@@ -118,7 +118,7 @@ fn a_log_that_is_gone() {
 
 /// A node reads all of `log.redb` when it starts, and none of it when it stops.
 #[test]
-fn damaged_pages_of_log_redb_keep_a_node_from_starting_and_not_from_stopping() {
+fn corrupt_log_redb_prevents_start_but_not_clean_stop() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     let log = dir.path().join("log.redb");
@@ -134,7 +134,7 @@ fn damaged_pages_of_log_redb_keep_a_node_from_starting_and_not_from_stopping() {
 }
 
 #[test]
-fn an_older_copy_of_the_journal() {
+fn start_fails_if_journal_is_older_than_state() {
     let dir = tempfile::tempdir().unwrap();
     let journal = dir.path().join("log.journal");
     let node = Twind::start(dir.path());

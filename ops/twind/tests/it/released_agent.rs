@@ -63,7 +63,7 @@ fn a_released_agent_works_with_this_node_and_keeps_its_twins_and_outbox_in_an_up
 }
 
 #[test]
-fn this_agent_works_with_a_released_node_although_it_declares_availability_and_has_history() {
+fn agent_with_availability_and_history_works_with_a_released_node() {
     let declare = |agent: &Agent<'_>| {
         agent.ask("PUT /v1/twins/fridge/availability", r#"{"state": "online"}"#);
         // A released node would treat a historical reading as the current value, so the report becomes a dead letter.

@@ -22,7 +22,7 @@ const BLIND: usize = 13;
 const SILENCE: Duration = Duration::from_secs(30);
 
 #[test]
-fn an_upgrade_tells_nobody_until_coverage_is_enabled_and_then_as_previewed() {
+fn upgrade_raises_coverage_alarms_only_once_enabled_and_as_previewed() {
     let Some(released) = released_programs("c448f35e") else { return };
     let folder = tempfile::tempdir().unwrap();
     let quic = free_local().to_string();

@@ -53,7 +53,7 @@ fn assert_replayed(node: &Twind, device: &str, recorded: &Recorded) {
 }
 
 #[test]
-fn recordings_are_replayed_row_by_row_and_a_second_run_has_nothing_to_do() {
+fn replay_applies_each_row_and_second_run_sends_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     let simulator = Simulator::new(&node, "store-1", "gw-1");
@@ -87,7 +87,7 @@ fn recordings_are_replayed_row_by_row_and_a_second_run_has_nothing_to_do() {
 }
 
 #[test]
-fn killed_at_random_moments_on_either_side_each_row_takes_effect_once() {
+fn each_row_applies_once_despite_random_kills_of_node_and_replay() {
     let dir = tempfile::tempdir().unwrap();
     let mut node = Twind::start(dir.path());
     let simulator = Simulator::new(&node, "store-1", "gw-1");
@@ -124,7 +124,7 @@ fn killed_at_random_moments_on_either_side_each_row_takes_effect_once() {
 }
 
 #[test]
-fn a_replay_waits_for_a_node_that_is_away() {
+fn replay_waits_for_offline_node() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     let simulator = Simulator::new(&node, "store-1", "gw-1");
@@ -142,7 +142,7 @@ fn a_replay_waits_for_a_node_that_is_away() {
 }
 
 #[test]
-fn told_to_stop_it_stops_and_the_next_run_goes_on() {
+fn replay_stops_on_signal_and_next_run_resumes() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     let simulator = Simulator::new(&node, "store-1", "gw-1");
@@ -164,7 +164,7 @@ fn told_to_stop_it_stops_and_the_next_run_goes_on() {
 }
 
 #[test]
-fn rows_that_no_node_will_take_are_counted_and_told_and_hold_up_nobody() {
+fn permanently_refused_rows_are_reported_and_do_not_block_other_devices() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     let simulator = Simulator::new(&node, "store-1", "gw-1");
@@ -191,7 +191,7 @@ fn rows_that_no_node_will_take_are_counted_and_told_and_hold_up_nobody() {
 }
 
 #[test]
-fn a_refused_recording_is_not_held_against_later_ones_of_its_device() {
+fn refused_recording_does_not_fail_later_recordings_of_the_device() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     let simulator = Simulator::new(&node, "store-1", "gw-1");
@@ -218,7 +218,7 @@ fn a_refused_recording_is_not_held_against_later_ones_of_its_device() {
 }
 
 #[test]
-fn what_begins_like_an_earlier_recording_is_reported_whole_and_a_finished_last_line_follows() {
+fn edited_recording_is_replayed_in_full_and_completed_last_line_is_resent() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     let simulator = Simulator::new(&node, "store-1", "gw-1");
@@ -241,7 +241,7 @@ fn what_begins_like_an_earlier_recording_is_reported_whole_and_a_finished_last_l
 }
 
 #[test]
-fn rows_whose_dead_letters_were_discarded_stay_refused_and_those_replayed_do_not() {
+fn discarded_dead_letters_count_as_refused_and_replayed_ones_as_acked() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     let simulator = Simulator::new(&node, "store-1", "gw-1");
@@ -275,7 +275,7 @@ fn rows_whose_dead_letters_were_discarded_stay_refused_and_those_replayed_do_not
 }
 
 #[test]
-fn a_device_that_another_gateway_had_is_claimed() {
+fn replay_takes_over_device_from_another_gateway() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     let first = Simulator::new(&node, "store-1", "gw-1");
@@ -294,7 +294,7 @@ fn a_device_that_another_gateway_had_is_claimed() {
 }
 
 #[test]
-fn a_gateway_that_was_revoked_is_told_so_rather_than_waiting_for_ever() {
+fn replay_with_revoked_gateway_fails_instead_of_waiting() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     let simulator = Simulator::new(&node, "store-1", "gw-1");
@@ -307,7 +307,7 @@ fn a_gateway_that_was_revoked_is_told_so_rather_than_waiting_for_ever() {
 }
 
 #[test]
-fn a_gateway_that_has_gone_is_shown_as_it_left() {
+fn disconnected_gateway_shows_its_final_status() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     let simulator = Simulator::new(&node, "store-1", "gw-1");
@@ -329,7 +329,7 @@ fn a_gateway_that_has_gone_is_shown_as_it_left() {
 }
 
 #[test]
-fn a_twin_deleted_under_a_replay_is_there_again() {
+fn twin_deleted_during_replay_is_recreated() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     let simulator = Simulator::new(&node, "store-1", "gw-1");
@@ -347,7 +347,7 @@ fn a_twin_deleted_under_a_replay_is_there_again() {
 }
 
 #[test]
-fn rows_promised_before_the_node_lost_its_ca_arrive_with_new_credentials() {
+fn rows_queued_before_ca_loss_arrive_with_new_credentials() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     let simulator = Simulator::new(&node, "store-1", "gw-1");

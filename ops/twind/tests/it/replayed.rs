@@ -132,7 +132,7 @@ impl Scene {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn streams_that_are_sent_again_in_their_session_are_counted_as_duplicates_and_take_no_effect() {
+async fn streams_resent_in_same_session_are_ignored_as_duplicates() {
     let mut scene = Scene::set().await;
     for round in 1..=3 {
         assert_eq!(scene.recorded.send(&scene.gateway).await, [], "it is told once more that they are there");
@@ -154,7 +154,7 @@ async fn streams_that_are_sent_again_in_their_session_are_counted_as_duplicates_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn streams_of_an_earlier_session_take_no_effect_in_a_later_one_nor_after_a_kill() {
+async fn streams_resent_in_later_session_or_after_kill_have_no_effect() {
     let scene = Scene::set().await;
     scene.gateway.connection.close(0_u32.into(), b"");
     let (again, _) = ByHand::open(&scene.node, &scene.credentials, &hello(&scene.credentials, 1)).await;
@@ -212,7 +212,7 @@ async fn another_gateways_streams_are_refused_counted_and_logged() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_recorded_proof_opens_no_second_session_and_leaves_the_first() {
+async fn replayed_handshake_is_refused_and_original_session_survives() {
     let scene = Scene::set().await;
     let node = &scene.node;
     let (before, sessions) = (

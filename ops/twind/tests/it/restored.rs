@@ -178,7 +178,7 @@ fn reported_n(twins: &BTreeMap<String, Value>, id: &TwinId) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_node_restored_from_a_backup_under_load_goes_on_with_gateways_that_know_more() {
+async fn restored_node_serves_gateways_that_are_ahead_of_the_backup() {
     let folder = tempfile::tempdir().unwrap();
     let (first, second) = (folder.path().join("first"), folder.path().join("second"));
     let node = Twind::start(&first);
@@ -292,7 +292,7 @@ fn small() -> (tempfile::TempDir, PathBuf, Vec<u8>) {
 }
 
 #[test]
-fn what_is_cut_or_changed_is_refused_and_leaves_nothing() {
+fn truncated_or_corrupt_backup_is_refused_and_leaves_no_files() {
     let (folder, file, bytes) = small();
     let target = folder.path().join("target");
     let changed = folder.path().join("changed");
@@ -314,7 +314,7 @@ fn what_is_cut_or_changed_is_refused_and_leaves_nothing() {
 }
 
 #[test]
-fn a_directory_that_holds_something_is_refused_and_left_as_it_is() {
+fn restore_refuses_non_empty_directory_and_leaves_it_unchanged() {
     let (folder, file, _) = small();
     let node = folder.path().join("node");
     let before = std::fs::read(node.join("state.redb")).unwrap();
@@ -324,7 +324,7 @@ fn a_directory_that_holds_something_is_refused_and_left_as_it_is() {
 }
 
 #[test]
-fn a_restore_that_was_cut_short_is_no_node() {
+fn start_fails_after_interrupted_restore() {
     let (folder, file, _) = small();
     let target = folder.path().join("target");
     restore(&file, &target, &[]).unwrap();
@@ -341,7 +341,7 @@ fn a_restore_that_was_cut_short_is_no_node() {
 }
 
 #[test]
-fn each_restore_is_a_lineage_of_its_own_and_one_that_goes_back_is_refused() {
+fn restore_raises_lineage_and_refuses_one_that_is_not_higher() {
     let (folder, file, _) = small();
     let desired = |dir: &Path| {
         let node = Twind::start(dir);

@@ -15,7 +15,7 @@ fn displaced(gateway: &Gateway) -> Option<(String, u64)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn boxes_with_the_same_credentials_displace_each_other_ever_more_seldom_and_say_why() {
+async fn gateways_sharing_credentials_displace_each_other_with_growing_backoff() {
     let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let node = Twind::start(dirs[0].path());
     let credentials = credentials(&node, "s", "g");

@@ -43,7 +43,7 @@ fn value_of(node: &Twind) -> serde_json::Value {
 }
 
 #[test]
-fn what_a_sealed_node_holds_is_read_with_its_key_only_and_so_is_its_backup() {
+fn encrypted_state_and_backup_need_the_state_key() {
     let folder = tempfile::tempdir().unwrap();
     let (dir, backup) = (folder.path().join("node"), folder.path().join("a.twinbackup"));
     let (key, other) = (key_file(folder.path(), "key", "3"), key_file(folder.path(), "other", "4"));
@@ -108,7 +108,7 @@ fn what_a_sealed_node_holds_is_read_with_its_key_only_and_so_is_its_backup() {
 }
 
 #[test]
-fn the_cas_key_is_sealed_with_the_state_and_gateways_trust_it_as_before() {
+fn ca_key_is_sealed_with_the_state_and_survives_restore() {
     let folder = tempfile::tempdir().unwrap();
     let (dir, backup) = (folder.path().join("node"), folder.path().join("a.twinbackup"));
     let (key, other) = (key_file(folder.path(), "key", "3"), key_file(folder.path(), "other", "4"));
@@ -154,7 +154,7 @@ fn the_cas_key_is_sealed_with_the_state_and_gateways_trust_it_as_before() {
 }
 
 #[test]
-fn a_key_alone_seals_the_cas_key_and_leaves_twin_values_as_they_are() {
+fn state_key_without_encrypt_state_seals_ca_key_but_not_twin_values() {
     let folder = tempfile::tempdir().unwrap();
     let (dir, backup) = (folder.path().join("node"), folder.path().join("a.twinbackup"));
     let (key, other) = (key_file(folder.path(), "key", "3"), key_file(folder.path(), "other", "4"));
@@ -222,7 +222,7 @@ fn leaked(path: &Path) -> &'static str {
 }
 
 #[test]
-fn the_key_may_come_by_the_environment_or_as_a_systemd_credential() {
+fn state_key_can_come_from_environment_or_systemd_credential() {
     let folder = tempfile::tempdir().unwrap();
     let dir = folder.path().join("node");
     let credentials = folder.path().join("credentials");

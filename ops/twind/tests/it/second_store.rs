@@ -10,7 +10,7 @@ use crate::process::Twind;
 use crate::simulator;
 
 #[test]
-fn a_second_simulated_store_is_refused_until_it_has_ids_of_its_own() {
+fn second_simulated_store_needs_an_id_prefix() {
     let folder = tempfile::tempdir().unwrap();
     let node = Twind::start(&folder.path().join("node"));
     std::fs::write(folder.path().join("token"), &node.token).unwrap();
@@ -34,7 +34,7 @@ fn a_second_simulated_store_is_refused_until_it_has_ids_of_its_own() {
 }
 
 #[test]
-fn a_running_store_ends_with_the_hint_when_another_site_has_one_of_its_ids() {
+fn running_store_exits_with_id_prefix_hint_on_id_conflict() {
     let folder = tempfile::tempdir().unwrap();
     let node = Twind::start(&folder.path().join("node"));
     std::fs::write(folder.path().join("token"), &node.token).unwrap();

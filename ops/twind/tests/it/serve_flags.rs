@@ -11,7 +11,7 @@ use crate::cluster::three::twinctl;
 use crate::process::{Twind, program, twind};
 
 #[test]
-fn a_node_has_its_zone_and_logs_json() {
+fn zone_and_log_format_flags_take_effect() {
     let dir = tempfile::tempdir().unwrap();
     let log = dir.path().join("log");
     let flags = ["--zone", "eu/berlin", "--log-format", "json"];
@@ -26,7 +26,7 @@ fn a_node_has_its_zone_and_logs_json() {
 }
 
 #[test]
-fn the_smallest_audit_log_keeps_two_files_of_a_kind() {
+fn smallest_audit_log_size_keeps_two_files_per_kind() {
     let dir = tempfile::tempdir().unwrap();
     Twind::start(dir.path()).kill();
     let file = |number: u8| dir.path().join(format!("audit/changes-{number:010}.jsonl"));

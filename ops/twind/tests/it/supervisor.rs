@@ -74,7 +74,7 @@ fn hears(socket: &UnixDatagram, within: Duration) -> Option<String> {
 }
 
 #[test]
-fn ready_is_said_once_it_answers_pings_go_on_and_stopping_is_said() {
+fn node_notifies_ready_then_watchdog_pings_then_stopping() {
     let dir = tempfile::tempdir().unwrap();
     let supervisor = Supervisor::new();
     let variables = [("NOTIFY_SOCKET", supervisor.path.as_os_str()), ("WATCHDOG_USEC", OsStr::new(WATCHDOG_US))];
@@ -109,7 +109,7 @@ fn the_socket_may_be_abstract_and_a_watchdog_for_another_process_is_not_pinged()
 }
 
 #[test]
-fn a_supervisor_that_has_gone_stops_nothing() {
+fn node_runs_with_missing_notify_socket() {
     let dir = tempfile::tempdir().unwrap();
     let nowhere = dir.path().join("nowhere");
     let variables = [("NOTIFY_SOCKET", nowhere.as_os_str()), ("WATCHDOG_USEC", OsStr::new("30000"))];
@@ -153,17 +153,17 @@ fn stuck_is_seen_and_a_restart_mends_it(part: Part) {
 }
 
 #[test]
-fn a_stuck_commit_is_seen_and_a_restart_mends_it() {
+fn stalled_commit_trips_watchdog_and_restart_recovers() {
     stuck_is_seen_and_a_restart_mends_it(Part::Commit);
 }
 
 #[test]
-fn a_stuck_reactor_is_seen_and_a_restart_mends_it() {
+fn stalled_reactor_trips_watchdog_and_restart_recovers() {
     stuck_is_seen_and_a_restart_mends_it(Part::Reactor);
 }
 
 #[test]
-fn a_commit_that_was_only_slow_is_pinged_for_again() {
+fn watchdog_pings_resume_after_slow_commit() {
     let dir = tempfile::tempdir().unwrap();
     let (supervisor, stall) = (Supervisor::new(), Stall::new());
     let node = stall.environment(&supervisor.path, WATCHDOG_US, |variables| Twind::start_among(dir.path(), variables));

@@ -14,7 +14,7 @@ use crate::spans::{Span, spans};
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
-fn a_request_continues_its_callers_trace_and_the_stop_exports_it() {
+fn request_continues_callers_trace_and_shutdown_exports_it() {
     let Collector { url, exports, .. } = Collector::start();
     let dir = tempfile::tempdir().unwrap();
     // With a ratio of 0 the node samples no trace of its own, so only the caller's decision counts.
@@ -33,7 +33,7 @@ fn a_request_continues_its_callers_trace_and_the_stop_exports_it() {
 
 /// Reads get no span unless traces are exported, since nothing else would use it.
 #[test]
-fn a_read_has_a_span_where_traces_are_exported_also_if_its_caller_traces_nothing() {
+fn read_without_traceparent_gets_a_span_when_traces_are_exported() {
     let Collector { url, exports, .. } = Collector::start();
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start_with(dir.path(), &["--otlp-endpoint", &url, "--trace-ratio", "1"]);
@@ -54,7 +54,7 @@ fn named<'a>(spans: &'a [Span], name: &str) -> Vec<&'a Span> {
 }
 
 #[test]
-fn one_trace_leads_from_the_gateway_over_session_and_grain_to_the_commit_and_back() {
+fn one_trace_covers_gateway_batch_grain_and_commit() {
     let Collector { url, exports, .. } = Collector::start();
     let dir = tempfile::tempdir().unwrap();
     // The gateway decides what is traced.
@@ -89,7 +89,7 @@ fn one_trace_leads_from_the_gateway_over_session_and_grain_to_the_commit_and_bac
 }
 
 #[test]
-fn the_specifications_variables_name_service_and_collector_which_may_be_asked_over_tls() {
+fn otel_variables_set_service_name_and_tls_collector() {
     let (collector, of_all_signals) = (Collector::start_tls(), Collector::start());
     let dir = tempfile::tempdir().unwrap();
     let ca = dir.path().join("collector.pem");
@@ -118,7 +118,7 @@ fn the_specifications_variables_name_service_and_collector_which_may_be_asked_ov
 }
 
 #[test]
-fn a_collector_that_refuses_is_told_once_and_once_more_when_it_takes_traces_again() {
+fn export_failure_and_recovery_are_each_logged_once() {
     const REFUSED: usize = 3;
     let collector = Collector::refusing(REFUSED);
     let dir = tempfile::tempdir().unwrap();

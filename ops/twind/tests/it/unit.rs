@@ -56,7 +56,7 @@ fn variables() -> Vec<(&'static str, &'static str)> {
 }
 
 #[test]
-fn what_is_no_unit_is_a_mistake() {
+fn unit_parser_rejects_invalid_syntax() {
     for wrong in
         ["Type=notify\n", "[Service]\nType\n", "[Servce]\n", "[Service]\nexec start=x\n", "[Service]\nA=b \\\n"]
     {
@@ -66,7 +66,7 @@ fn what_is_no_unit_is_a_mistake() {
 }
 
 #[test]
-fn a_node_that_is_stuck_is_started_again_and_one_that_gets_on_is_not() {
+fn unit_restarts_on_watchdog_timeout_and_healthy_node_pings() {
     assert_eq!(service("Type"), "notify");
     // Each of these policies restarts the service after a watchdog timeout.
     assert!(["always", "on-failure", "on-abnormal", "on-watchdog"].contains(&service("Restart")));
@@ -88,7 +88,7 @@ fn a_node_that_is_stuck_is_started_again_and_one_that_gets_on_is_not() {
 }
 
 #[test]
-fn the_unit_starts_this_program_with_options_that_it_has() {
+fn unit_starts_twind_with_valid_options() {
     let words: Vec<&str> = service("ExecStart").split(' ').collect();
     assert_eq!(words[..2], ["/usr/bin/twind", "serve"]);
     // Also checks the options that the unit's comments suggest.
@@ -109,7 +109,7 @@ fn the_unit_starts_this_program_with_options_that_it_has() {
 }
 
 #[test]
-fn a_unit_joins_a_cluster_with_the_token_that_systemd_hands_over() {
+fn unit_joins_cluster_with_token_from_systemd_credential() {
     let dir = tempfile::tempdir().unwrap();
     let first = Twind::start_with(&dir.path().join("n1"), &["--node-name", "n1", "--peer", "127.0.0.1:0"]);
     let nodes = || first.request("GET", "nodes", None).1;
@@ -162,7 +162,7 @@ fn both_units_use_only_what_systemd_249_has() {
 }
 
 #[test]
-fn a_unit_that_is_stopped_has_time_to_hand_over() {
+fn unit_stop_timeout_leaves_time_for_handover() {
     let seconds: u64 = service("TimeoutStopSec").parse().unwrap();
     assert!(seconds > NODE_STOPS_WITHIN_S, "{seconds}");
     // The unit keeps systemd's defaults: SIGTERM first, and SIGKILL after the timeout.
@@ -172,7 +172,7 @@ fn a_unit_that_is_stopped_has_time_to_hand_over() {
 }
 
 #[tokio::test]
-async fn twind_runs_behaviours_in_a_child_whose_end_does_not_stop_the_unit() {
+async fn twind_runs_behaviours_in_a_child_whose_exit_does_not_stop_the_unit() {
     assert_eq!([service("KillMode"), service("OOMPolicy")], ["mixed", "continue"]);
     let code = Code::new("double.js", "const turn = number => 2 * number".into()).unwrap();
     let mut runner = Runner::new(RunnerCommand::new(env!("CARGO_BIN_EXE_twind")));

@@ -23,7 +23,7 @@ fn expand<'a>(groups: &'a str, name: &'a str) -> Vec<&'a str> {
 }
 
 #[test]
-fn the_units_let_a_runner_start_and_outlive_its_end() {
+fn units_allow_starting_a_runner_and_survive_its_exit() {
     for unit in UNITS {
         assert_eq!([values(unit, "KillMode"), values(unit, "OOMPolicy")], [["mixed"], ["continue"]]);
         // Each of these settings could prevent starting a process from `/proc/self/exe`.

@@ -5,7 +5,7 @@ use serde_json::json;
 use crate::process::Twind;
 
 #[test]
-fn a_log_that_nobody_reads_holds_up_neither_writes_nor_a_stop() {
+fn unread_log_pipe_blocks_neither_writes_nor_shutdown() {
     let dir = tempfile::tempdir().unwrap();
     // At trace level, the pipe and the log queue fill up after a few hundred changes.
     let node = Twind::start_unread(dir.path(), &["--log", "trace"]);

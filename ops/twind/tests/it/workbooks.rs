@@ -55,7 +55,7 @@ fn limits_of_children(node: &Twind) -> Vec<String> {
 }
 
 #[test]
-fn a_workbook_that_exhausts_its_reader_is_refused_and_the_next_one_is_read() {
+fn workbook_that_exhausts_reader_memory_is_refused_and_next_one_is_read() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     assert_eq!(node.request("PUT", "twins/a", Some(json!({"desired": {"price": 1}}))).0, 201);
@@ -89,7 +89,7 @@ fn twinctl_reads_the_named_sheet() {
 }
 
 #[test]
-fn the_reader_has_a_time_limit_and_ends_when_the_client_leaves() {
+fn workbook_reader_has_cpu_limit_and_exits_when_client_disconnects() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     // Every cell is a megabyte of white space to trim.

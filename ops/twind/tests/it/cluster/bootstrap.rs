@@ -75,7 +75,7 @@ fn only_empty_nodes_create_a_cluster_and_a_wiped_first_node_replaces_itself() {
 }
 
 #[test]
-fn sealed_nodes_join_by_themselves_too() {
+fn encrypted_nodes_also_form_a_cluster_automatically() {
     form_a_cluster_and_wipe_nodes(&["--encrypt-state", "--state-key-file", "state.key"]);
 }
 

@@ -16,7 +16,7 @@ fn put(node: &Twind, value: u64) -> u16 {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_node_that_is_cut_off_in_any_direction_stops_nobody_and_says_nothing_old() {
+async fn partitioned_node_blocks_no_writes_and_serves_no_stale_reads() {
     let three = Three::start();
     let reporting = Reporting::start(&three, "shelf");
     let mut value = 0;
@@ -47,7 +47,7 @@ async fn a_node_that_is_cut_off_in_any_direction_stops_nobody_and_says_nothing_o
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn writes_go_on_over_wires_that_are_slow_and_lose_packets() {
+async fn writes_continue_with_latency_and_packet_loss() {
     let three = Three::start();
     let reporting = Reporting::start(&three, "shelf");
     three.wires.set_weather(NetworkImpairment { delay: Duration::from_millis(15), lost_every: Some(20) });
@@ -62,7 +62,7 @@ async fn writes_go_on_over_wires_that_are_slow_and_lose_packets() {
 }
 
 #[twin_sim_kernel::test]
-fn a_learner_that_is_paused_or_cut_off_stops_nobody_and_says_nothing_old() {
+fn paused_or_partitioned_learner_blocks_no_writes_and_serves_no_stale_reads() {
     let three = Three::start();
     let (at, file) = three.invitation("n4");
     let (peer, data_dir) = (free_udp(), three.folder.path().join("n4"));
@@ -99,7 +99,7 @@ fn a_learner_that_is_paused_or_cut_off_stops_nobody_and_says_nothing_old() {
 }
 
 #[test]
-fn a_standby_through_which_nobody_would_answer_is_not_ready() {
+fn standby_without_reachable_leader_is_not_ready() {
     let mut three = Three::start();
     let at = (three.active() + 1) % 3;
     let door = three.members[at].process().door.addr;

@@ -10,7 +10,7 @@ use super::three::{Three, answer, twinctl};
 const TWINS: usize = 6_000;
 
 #[test]
-fn a_change_goes_on_where_it_was_when_its_leader_is_killed_and_takes_effect_once_for_each_twin() {
+fn fleet_change_resumes_after_leader_kill_and_applies_once_per_twin() {
     let mut three = Three::start();
     let mut lines = String::new();
     for site in ["store-1", "store-2"] {

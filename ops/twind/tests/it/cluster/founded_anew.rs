@@ -9,7 +9,7 @@ use crate::mqtt::client::Client;
 use crate::mqtt::standby::join;
 
 #[test]
-fn a_first_node_that_begins_anew_on_an_empty_disk_is_noticed_by_both_clusters_and_turns_no_device_away_for_good() {
+fn wiped_founder_is_detected_by_both_clusters_and_tells_devices_to_retry() {
     let dir = tempfile::tempdir().unwrap();
     let (at, data_dir) = (free_udp().to_string(), dir.path().join("n1"));
     let command = ["--node-name", "n1", "--peer", &at];

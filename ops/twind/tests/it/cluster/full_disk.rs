@@ -12,7 +12,7 @@ fn put(node: &Twind, value: u64) -> u16 {
 }
 
 #[test]
-fn an_active_node_whose_disk_is_full_gives_the_lead_to_one_that_has_room() {
+fn leader_with_full_disk_hands_over_leadership() {
     let Some(disk) = Disk::new("400m") else { return };
     let mut three = Three::start_on(Some(disk.data_dir()));
     // First the free space is below the minimum for accepting writes, then it is zero.

@@ -12,7 +12,7 @@ use super::three::{Three, answer};
 use crate::process::Twind;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whichever_node_is_killed_the_store_goes_on_and_nothing_acknowledged_is_lost() {
+async fn acked_reports_survive_killing_the_leader_and_all_nodes() {
     let mut three = Three::start();
     let reporting = Reporting::start(&three, "shelf");
     reporting.goes_on();
@@ -53,7 +53,7 @@ async fn whichever_node_is_killed_the_store_goes_on_and_nothing_acknowledged_is_
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn an_active_node_that_is_paused_stops_no_gateway_and_tells_nobody_old_state_as_new() {
+async fn paused_leader_blocks_no_gateway_and_serves_no_stale_reads() {
     let three = Three::start();
     let reporting = Reporting::start(&three, "shelf");
     reporting.goes_on();

@@ -6,7 +6,7 @@ use super::three::{Three, twinctl};
 use crate::process::Twind;
 
 #[twin_sim_kernel::test]
-fn the_lead_goes_where_operators_want_it() {
+fn prefer_and_drain_move_leadership() {
     let mut three = Three::start();
     let lead = |node: &Twind, name: &str, how: &str| node.request("POST", &format!("nodes/{name}/{how}"), None).0;
     let names: Vec<String> = three.members.iter().map(|member| member.name.clone()).collect();
@@ -29,7 +29,7 @@ fn the_lead_goes_where_operators_want_it() {
 }
 
 #[twin_sim_kernel::test]
-fn the_lead_stays_where_the_preferred_node_is_not_ready_for_it() {
+fn leadership_stays_if_preferred_node_is_not_ready() {
     let three = Three::start();
     // A paused node still counts as present for a moment, like one that has just restarted.
     let prefer = || {
@@ -50,7 +50,7 @@ fn the_lead_stays_where_the_preferred_node_is_not_ready_for_it() {
 }
 
 #[test]
-fn the_doctor_names_a_cluster_that_keeps_electing_though_it_has_a_leader() {
+fn doctor_reports_frequent_elections_despite_a_current_leader() {
     let (three, folder) = (Three::start(), tempfile::tempdir().unwrap());
     let seen = || three.any().metric("twinmesh_recent_elections");
     let move_lead = || {

@@ -12,7 +12,7 @@ use crate::process::{Twind, twind};
 use crate::restored::{back_up, restore, try_back_up};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_that_lost_its_majority_goes_on_from_one_disk() {
+async fn cluster_without_majority_is_recovered_from_one_disk() {
     let mut three = Three::start();
     let reporting = Reporting::start(&three, "shelf");
     reporting.goes_on();
@@ -60,7 +60,7 @@ async fn a_cluster_that_lost_its_majority_goes_on_from_one_disk() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_that_is_restored_beside_its_cluster_takes_nothing_from_it() {
+async fn restored_backup_at_a_members_address_does_not_affect_the_cluster() {
     let mut three = Three::start();
     let reporting = Reporting::start(&three, "shelf");
     reporting.goes_on();
@@ -104,7 +104,7 @@ async fn a_backup_that_is_restored_beside_its_cluster_takes_nothing_from_it() {
 }
 
 #[test]
-fn nodes_join_a_restored_backup_and_have_everything_in_it() {
+fn nodes_joining_a_restored_node_replicate_all_its_data() {
     let folder = tempfile::tempdir().unwrap();
     let [old, file, restored] = ["old", "old.backup", "restored"].map(|name| folder.path().join(name));
     let node = Twind::start(&old);
@@ -127,7 +127,7 @@ fn nodes_join_a_restored_backup_and_have_everything_in_it() {
 }
 
 #[test]
-fn of_a_recovered_node_and_its_old_cluster_only_one_goes_on() {
+fn recovered_node_and_its_old_cluster_never_both_serve() {
     let mut three = Three::start();
     let put = |node: &Twind| answer(node, "PUT", "twins/sign", Some(json!({"desired": {"text": "open"}}))).0;
     assert!(matches!(put(three.any()), 200 | 201));
@@ -174,7 +174,7 @@ fn of_a_recovered_node_and_its_old_cluster_only_one_goes_on() {
 }
 
 #[test]
-fn the_only_voter_asks_whether_its_cluster_went_on_before_it_does() {
+fn sole_voter_refuses_to_start_if_cluster_was_recovered_without_it() {
     let folder = tempfile::tempdir().unwrap();
     let dir = |name: &str| folder.path().join(name);
     let [one, two] = [free_udp(), free_udp()].map(|addr| addr.to_string());

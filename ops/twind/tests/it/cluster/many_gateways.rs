@@ -50,7 +50,7 @@ impl Crowd {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a siege: `.ci/run long` runs it"]
-async fn gateways_that_all_come_back_at_once_cost_no_further_election() {
+async fn mass_reconnect_of_gateways_causes_no_further_election() {
     let mut three = Three::start();
     let crowd = Crowd::open(&three);
     crowd.report(0).await;

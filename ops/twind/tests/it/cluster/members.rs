@@ -19,7 +19,7 @@ fn named(nodes: &Value, holds: impl Fn(&Value) -> bool) -> Vec<String> {
 }
 
 #[test]
-fn a_lost_node_is_replaced_a_living_one_is_not_and_who_is_removed_is_told() {
+fn only_a_lost_node_can_be_replaced_and_removed_nodes_exit() {
     let mut three = Three::start();
     let role = |at: usize| three.members[at].process().ready["role"].clone();
     assert_eq!([role(0), role(1)], ["active", "learner"]);
@@ -122,7 +122,7 @@ fn a_lost_node_is_replaced_a_living_one_is_not_and_who_is_removed_is_told() {
 }
 
 #[test]
-fn two_nodes_are_told_that_they_survive_no_loss() {
+fn twinctl_warns_that_two_nodes_tolerate_no_failure() {
     let folder = tempfile::tempdir().unwrap();
     let start = |name: &str, more: &[&str]| {
         let named = ["--node-name", name, "--peer", "127.0.0.1:0"];

@@ -5,7 +5,7 @@ use serde_json::json;
 use super::three::{Three, answer};
 
 #[test]
-fn a_request_is_held_through_a_failover_and_its_reading_is_kept() {
+fn http_message_waits_out_failover_and_its_reading_is_stored() {
     let mut three = Three::start();
     let template = json!({"messages": {"twin": "{/id}", "reported": {"temperature": "/t"}}});
     assert!(answer(three.any(), "PUT", "templates/probe", Some(template)).0 < 300);

@@ -75,7 +75,7 @@ fn drained<T>(three: &Three, begin: impl FnOnce(&Twind) -> T) -> (T, Instant) {
 }
 
 #[twin_sim_kernel::test]
-fn what_is_under_way_does_not_wait_for_the_node_that_gave_the_lead_away() {
+fn in_flight_requests_end_promptly_after_leadership_handover() {
     let three = Three::start();
     assert!(matches!(answer(three.any(), "PUT", "twins/t", Some(json!({}))).0, 200 | 201));
     // Up to three attempts, because any single one can be slow on a busy machine.

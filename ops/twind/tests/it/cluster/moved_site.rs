@@ -16,7 +16,7 @@ fn settled(three: &Three) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_site_moves_whichever_node_is_killed_and_each_of_its_reports_takes_effect_once() {
+async fn site_move_survives_killing_any_node_and_reports_apply_once() {
     let mut three = Three::start();
     let reporting = Reporting::start(&three, "shelf");
     reporting.goes_on();

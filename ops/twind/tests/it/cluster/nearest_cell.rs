@@ -115,7 +115,7 @@ async fn a_store_leaves_a_cell_that_its_firewall_blocks_unless_it_is_pinned() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_goes_to_its_nearest_cell_unless_an_operator_has_named_one() {
+async fn store_moves_to_nearest_cell_unless_pinned() {
     let (three, lines) = start_with_lines();
     let place = |place: Value| put_place(&three, &place);
     assert_eq!(place(json!({"cell": "east"}))["why"], "pinned");

@@ -13,7 +13,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
-fn a_standby_whose_disk_is_set_back_joins_anew_by_itself_and_votes_again() {
+fn standby_with_rolled_back_disk_rejoins_and_votes_again() {
     let mut three = Three::start();
     let at = (three.active() + 1) % 3;
     let (data_dir, image) = (three.members[at].data_dir.clone(), three.folder.path().join("image"));
@@ -57,7 +57,7 @@ fn is_whole(nodes: &Value) -> bool {
 }
 
 #[test]
-fn a_node_whose_disk_is_set_back_in_a_further_cell_alone_joins_anew_and_votes_in_it_again() {
+fn node_rolled_back_only_in_a_further_cell_rejoins_and_votes_again() {
     let mut three = Three::start();
     // 400 means that an earlier attempt added the cell, and its response was lost.
     let berlin = json!({"name": "berlin"});
@@ -119,7 +119,7 @@ fn a_node_whose_disk_is_set_back_in_a_further_cell_alone_joins_anew_and_votes_in
 }
 
 #[twin_sim_kernel::test]
-fn nodes_that_all_come_back_at_new_addresses_find_each_other_by_one_that_each_is_told() {
+fn nodes_restarted_at_new_addresses_find_each_other_through_join_flag() {
     let mut three = Three::start();
     assert!(matches!(answer(three.any(), "PUT", "twins/t", Some(json!({"desired": {"v": 1}}))).0, 200 | 201));
     for member in &mut three.members {
@@ -138,7 +138,7 @@ fn nodes_that_all_come_back_at_new_addresses_find_each_other_by_one_that_each_is
 }
 
 #[test]
-fn a_member_that_lost_the_file_of_its_membership_does_not_start_as_the_founder() {
+fn member_without_member_json_refuses_to_start() {
     let mut three = Three::start();
     let lost = &mut three.members[2];
     let file = lost.data_dir.join("member.json");

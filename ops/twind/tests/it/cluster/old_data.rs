@@ -27,7 +27,7 @@ fn status_with(token: &Path, node: &Member) -> u16 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_killed_node_of_format_3_becomes_a_cluster_with_everything_in_it() {
+async fn killed_format_3_node_is_upgraded_to_a_cluster_with_all_its_data() {
     let folder = tempfile::tempdir().unwrap();
     let old = folder.path().join("old");
     std::fs::create_dir(&old).unwrap();

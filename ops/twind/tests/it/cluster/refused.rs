@@ -21,7 +21,7 @@ fn refused(name: &str, dir: &Path, at: &str, file: &str, more: &[&str]) -> Strin
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_without_a_good_invitation_is_refused_with_words() {
+async fn join_without_valid_invitation_is_refused_with_a_reason() {
     let mut three = Three::start();
     // A gateway that connects to the peer port by mistake.
     let (credentials, outbox) = (three.admit_gateway("lost"), three.folder.path().join("outbox"));
@@ -68,7 +68,7 @@ async fn a_node_without_a_good_invitation_is_refused_with_words() {
 }
 
 #[test]
-fn a_node_that_does_not_fit_the_cluster_is_refused_with_words() {
+fn join_with_wrong_encryption_or_address_is_refused_with_a_reason() {
     let folder = tempfile::tempdir().unwrap();
     let key = key_file(folder.path(), "key", "3");
     let key = key.to_str().unwrap();
@@ -90,7 +90,7 @@ fn a_node_that_does_not_fit_the_cluster_is_refused_with_words() {
 }
 
 #[test]
-fn a_node_with_a_copy_of_anothers_data_directory_stops() {
+fn node_with_copied_data_directory_exits() {
     let mut three = Three::start();
     let standby = (three.active() + 1) % 3;
     let (name, copy) = (three.members[standby].name.clone(), three.folder.path().join("copy"));
@@ -120,7 +120,7 @@ fn a_node_with_a_copy_of_anothers_data_directory_stops() {
 }
 
 #[twin_sim_kernel::test]
-fn a_node_that_is_reached_at_its_old_address_as_well_as_at_a_new_one_is_not_taken_for_a_copy() {
+fn node_reachable_at_old_and_new_address_is_not_mistaken_for_a_copy() {
     let mut three = Three::start();
     let standby = (three.active() + 1) % 3;
     three.members[standby].kill();

@@ -143,12 +143,12 @@ fn a_cluster_with_cell_support_is_upgraded_node_by_node_and_gets_a_cell_while_re
 }
 
 #[test]
-fn gateways_from_before_cells_find_a_further_cell_through_a_wrong_node_also_behind_a_proxy() {
+fn gateways_from_before_cells_reach_their_cell_via_non_leader_and_proxy() {
     find_cell_through_wrong_node(BEFORE_CELLS);
 }
 
 #[test]
-fn gateways_with_cell_support_find_a_further_cell_through_a_wrong_node_also_behind_a_proxy() {
+fn gateways_with_cell_support_reach_their_cell_via_non_leader_and_proxy() {
     find_cell_through_wrong_node(WITH_CELLS);
 }
 
@@ -180,7 +180,7 @@ fn a_change_reaches_all_sites_of_a_cell_that_an_earlier_release_leads() {
 }
 
 #[test]
-fn an_upgraded_cluster_moves_no_replica_and_can_go_back_until_balancing_is_turned_on() {
+fn upgraded_cluster_moves_no_replica_and_can_downgrade_until_balancing_is_on() {
     let Some(released) = released_programs("c448f35e") else { return };
     let mut three = Three::start_program(&released.join("twind"), None, &[]);
     move_to_new_cell(&three);

@@ -66,7 +66,7 @@ impl BackOffice {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_paused_standby_stops_nobody_and_a_rolling_restart_costs_retries_only() {
+async fn paused_standby_and_rolling_restart_cause_only_retries() {
     let mut three = Three::start();
     let (reporting, office) = (Reporting::start(&three, "shelf"), BackOffice::start(&three));
     let go_on = || {

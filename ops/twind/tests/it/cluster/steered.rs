@@ -15,7 +15,7 @@ use super::three::{Three, answer};
 const PATIENCE: Duration = Duration::from_secs(300);
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn desired_changes_and_method_calls_reach_the_gateway_through_a_change_of_the_lead() {
+async fn desired_changes_and_method_calls_reach_gateway_across_failover() {
     let mut three = Three::start();
     let (credentials, state) = (three.admit_gateway("g"), tempfile::tempdir().unwrap());
     let gateway = Gateway::open(Options::new(addresses(&three), credentials, state.path())).unwrap();

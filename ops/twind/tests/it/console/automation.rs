@@ -61,7 +61,7 @@ fn an_operator_saves_a_rule_acknowledges_its_alarm_and_sees_the_chart() {
 }
 
 #[test]
-fn the_first_page_of_alarms_has_a_critical_one_that_follows_many_warnings() {
+fn critical_alarm_is_listed_before_many_warnings() {
     let Some(browser) = Browser::start() else { return };
     let fridge = WarmFridge::start();
     let client = fridge.node.client();
@@ -83,7 +83,7 @@ fn the_first_page_of_alarms_has_a_critical_one_that_follows_many_warnings() {
 }
 
 #[test]
-fn an_edit_that_blinds_a_fridge_needs_a_confirmation_and_shows_in_its_store() {
+fn rule_edit_that_leaves_fridge_unwatched_needs_confirmation_and_is_shown() {
     let Some(browser) = Browser::start() else { return };
     let fridge = WarmFridge::start();
     let rule = |limit| json!({"when": format!("properties.reported.temperature > {limit}"), "alarm": {}});

@@ -82,7 +82,7 @@ fn sign_in_by_link(browser: &Browser, node: &Twind, token: &str) -> String {
 }
 
 #[test]
-fn an_operator_finds_the_store_in_trouble_and_steers_a_device_while_the_active_node_is_killed() {
+fn operator_finds_unhealthy_store_and_patches_device_across_failover() {
     let Some(browser) = Browser::start() else { return };
     let mut three = Three::start();
     furnish(&three);
@@ -156,7 +156,7 @@ fn an_operator_finds_the_store_in_trouble_and_steers_a_device_while_the_active_n
 }
 
 #[test]
-fn cells_are_shown_with_their_stores_and_with_what_a_restart_would_stop() {
+fn cells_are_shown_with_their_stores_and_restart_impact() {
     let Some(browser) = Browser::start() else { return };
     let mut three = Three::start();
     let ask = |method: &str, path: &str, body| answer(three.any(), method, path, Some(body)).0;
@@ -189,7 +189,7 @@ fn cells_are_shown_with_their_stores_and_with_what_a_restart_would_stop() {
 }
 
 #[test]
-fn a_link_signs_in_once_and_who_may_only_look_is_offered_no_change() {
+fn sign_in_link_works_once_and_read_only_user_sees_no_forms() {
     let Some(browser) = Browser::start() else { return };
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(&dir.path().join("data"));
@@ -213,7 +213,7 @@ fn a_link_signs_in_once_and_who_may_only_look_is_offered_no_change() {
 }
 
 #[test]
-fn the_link_of_a_stores_token_opens_that_store_alone_and_follows_its_events() {
+fn site_token_link_shows_only_its_store_with_live_updates() {
     let Some(browser) = Browser::start() else { return };
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(&dir.path().join("data"));
@@ -248,7 +248,7 @@ fn the_link_of_a_stores_token_opens_that_store_alone_and_follows_its_events() {
 }
 
 #[test]
-fn a_change_of_many_devices_is_begun_watched_and_reverted() {
+fn fleet_change_is_started_watched_and_reverted() {
     let Some(browser) = Browser::start() else { return };
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(&dir.path().join("data"));

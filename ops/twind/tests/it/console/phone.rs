@@ -129,7 +129,7 @@ fn three_taps_acknowledge_an_alarm_in_each_language_and_a_scanner_does_not() {
 }
 
 #[test]
-fn an_area_manager_sees_the_worst_first_in_rows_that_stay_and_sets_a_limit_in_fahrenheit() {
+fn area_manager_sees_worst_first_in_stable_rows_and_sets_limit_in_fahrenheit() {
     let Some(browser) = Browser::start() else { return };
     let chain = Chain::start();
     chain.report("zh-freezer-2", &json!(-3.5));

@@ -8,7 +8,7 @@ use super::sign_in_by_link;
 use crate::process::Twind;
 
 #[test]
-fn a_price_list_is_read_as_spreadsheets_save_it_and_its_faults_are_named_before_it_begins() {
+fn spreadsheet_price_list_is_parsed_and_preview_shows_its_errors() {
     let Some(browser) = Browser::start() else { return };
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(&dir.path().join("data"));

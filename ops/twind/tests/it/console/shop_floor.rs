@@ -10,7 +10,7 @@ use crate::automation::WarmFridge;
 use crate::process::Twind;
 
 #[test]
-fn a_fridge_is_shown_with_its_unit_and_the_limit_of_a_rule_from_the_form() {
+fn fridge_shows_its_unit_and_the_limit_entered_in_rule_form() {
     let Some(browser) = Browser::start() else { return };
     let fridge = WarmFridge::start();
     let temperature = json!({"title": MARKUP, "unit": "°C", "decimals": 1, "max": 8, "list": true});

@@ -9,7 +9,7 @@ use super::wired::Wired;
 use crate::tcp_proxy::WayIn;
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_holder_that_is_cut_off_from_the_lan_is_replaced_and_keeps_its_own_link() {
+async fn holder_partitioned_from_lan_is_replaced_and_keeps_its_own_link() {
     let mut wired = Wired::open(3).await;
     let holder = wired.calm(&[], None).await;
     wired.lan.part(&[holder], &wired.all_but(&[holder]));
@@ -19,7 +19,7 @@ async fn a_holder_that_is_cut_off_from_the_lan_is_replaced_and_keeps_its_own_lin
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_holder_that_the_node_reaches_and_its_neighbours_do_not_goes_through_another() {
+async fn uplink_fails_over_when_neighbours_cannot_reach_holder() {
     let mut wired = Wired::open(3).await;
     let holder = wired.calm(&[], None).await;
     wired.lan.cut(&wired.all_but(&[holder]), &[holder]);
@@ -37,22 +37,22 @@ async fn cut_off_from_the_node(how: PartitionKind) {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_holder_that_is_cut_off_from_the_node_goes_through_the_next_one() {
+async fn uplink_fails_over_when_holder_is_partitioned_from_node() {
     cut_off_from_the_node(PartitionKind::BothWays).await;
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn so_does_one_that_the_node_no_longer_hears() {
+async fn uplink_fails_over_when_packets_from_holder_to_node_are_lost() {
     cut_off_from_the_node(PartitionKind::Deaf).await;
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn so_does_one_that_no_longer_hears_the_node() {
+async fn uplink_fails_over_when_packets_from_node_to_holder_are_lost() {
     cut_off_from_the_node(PartitionKind::Mute).await;
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn in_a_lan_of_two_halves_one_of_the_larger_half_holds_the_uplink() {
+async fn larger_side_of_split_lan_holds_the_uplink() {
     let mut wired = Wired::open(5).await;
     let holder = wired.calm(&[], None).await;
     let smaller = [holder, 1 + holder % 5];
@@ -63,7 +63,7 @@ async fn in_a_lan_of_two_halves_one_of_the_larger_half_holds_the_uplink() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn after_a_power_cut_of_all_boxes_one_carries_the_others_again() {
+async fn shared_uplink_is_restored_after_power_cut_of_all_boxes() {
     let mut wired = Wired::open(3).await;
     wired.calm(&[], None).await;
     // Cuts all routes first, so that neither the node nor the neighbours see the shutdown, as in a power cut.
@@ -79,7 +79,7 @@ async fn after_a_power_cut_of_all_boxes_one_carries_the_others_again() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_holder_may_lose_its_link_while_the_node_starts_again() {
+async fn uplink_fails_over_when_holder_loses_link_during_node_restart() {
     let mut wired = Wired::open(3).await;
     let holder = wired.calm(&[], None).await;
     wired.ways[holder - 1].cut(PartitionKind::BothWays);
@@ -88,7 +88,7 @@ async fn a_holder_may_lose_its_link_while_the_node_starts_again() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn in_a_slow_lan_a_holder_that_is_cut_off_from_the_node_is_replaced_and_then_it_is_calm() {
+async fn uplink_fails_over_and_stabilises_on_slow_lan() {
     let mut wired = Wired::open(3).await;
     let holder = wired.store.one_carries_all(3).await;
     wired.lan.delay(Duration::from_millis(80));

@@ -12,7 +12,7 @@ use crate::cluster::three::{Three, answer};
 use crate::simulator::Simulator;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_active_node_and_the_holder_of_the_uplink_may_die_at_the_same_moment() {
+async fn store_survives_simultaneous_kill_of_leader_and_uplink_holder() {
     let mut three = Three::start();
     let (nodes, states) = (addresses(&three), tempfile::tempdir().unwrap());
     let holder = three.admit_gateway("holder");

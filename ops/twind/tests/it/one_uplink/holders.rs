@@ -19,7 +19,7 @@ fn rising(simulator: &Simulator) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn where_two_think_that_they_hold_the_uplink_all_reports_arrive_once() {
+async fn reports_apply_once_while_two_gateways_act_as_holder() {
     let mut store = Store::open(0);
     let simulator = Simulator::new(&store.node, "s", "g0");
     rising(&simulator);
@@ -56,7 +56,7 @@ async fn where_two_think_that_they_hold_the_uplink_all_reports_arrive_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn where_udp_is_blocked_a_holder_that_is_killed_is_replaced_by_tcp() {
+async fn uplink_fails_over_on_tcp_when_udp_is_blocked() {
     let mut store = Store::open(0);
     let way = WayIn::to(quic_addr(&store.node));
     let simulator = Simulator::of(&credentials(&store.node, "s", "g0"), &way.addr.to_string());

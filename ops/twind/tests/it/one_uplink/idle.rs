@@ -5,7 +5,7 @@ use crate::raw_gateway::quic_addr;
 use crate::tcp_proxy::WayIn;
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn the_gateways_of_an_idle_store_share_the_packets_that_say_they_are_there() {
+async fn heartbeats_of_idle_gateways_share_packets() {
     const GATEWAYS: usize = 8;
     let mut store = Store::open(0);
     let way = WayIn::to(quic_addr(&store.node));

@@ -30,7 +30,7 @@ use crate::raw_gateway::{credentials, quic_addr};
 use crate::simulator::{self, Simulator};
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_store_has_one_connection_and_another_gateway_takes_it_over_when_its_holder_stops() {
+async fn store_shares_one_uplink_which_fails_over_when_holder_stops() {
     let store = Store::open(3);
     let holder = store.one_carries_all(3).await;
     store.until("two are carried", |_| store.node.metric("twinmesh_carried_links_open") == 2).await;
@@ -54,7 +54,7 @@ async fn a_store_has_one_connection_and_another_gateway_takes_it_over_when_its_h
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_holder_that_is_killed_or_hangs_is_replaced_and_goes_through_the_next_one_when_it_is_back() {
+async fn paused_holder_is_replaced_and_uses_new_holder_when_it_resumes() {
     let mut store = Store::open(0);
     let events = store.node.events();
     // The first gateway is a separate process, so that it can be paused and killed.
@@ -91,7 +91,7 @@ async fn a_holder_that_is_killed_or_hangs_is_replaced_and_goes_through_the_next_
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_gateway_without_a_way_out_goes_through_its_neighbour() {
+async fn gateway_without_route_to_node_connects_through_neighbour() {
     let mut store = Store::open(0);
     let address = free_address("127.0.0.2");
     store.add(Lan::new(address.to_string()), None);
@@ -103,7 +103,7 @@ async fn a_gateway_without_a_way_out_goes_through_its_neighbour() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn those_who_take_all_places_of_a_proxy_and_say_nothing_lose_them() {
+async fn idle_connections_cannot_exhaust_a_proxys_slots() {
     let mut store = Store::open(0);
     let address = free_address("127.0.0.2");
     store.add(Lan::new(address.to_string()), None);
@@ -123,7 +123,7 @@ async fn those_who_take_all_places_of_a_proxy_and_say_nothing_lose_them() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn where_the_holder_is_removed_the_others_take_another_way() {
+async fn uplink_fails_over_when_holder_is_removed() {
     let store = Store::open(3);
     let holder = store.one_carries_all(3).await;
     assert!(store.node.request("DELETE", &format!("sites/s/gateways/g{holder}"), None).0 < 300);
@@ -135,7 +135,7 @@ async fn where_the_holder_is_removed_the_others_take_another_way() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_lan_address_that_others_cannot_use_is_refused() {
+async fn unusable_lan_address_is_refused() {
     let store = Store::open(0);
     let dir = tempfile::tempdir().unwrap();
     let credentials = credentials(&store.node, "s", "g");
@@ -152,7 +152,7 @@ async fn a_lan_address_that_others_cannot_use_is_refused() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_gateway_whose_lan_address_is_not_there_yet_works_and_takes_part_once_it_is() {
+async fn gateway_works_without_its_lan_address_and_joins_lan_once_it_can_bind() {
     let mut store = Store::open(0);
     let taken = TcpListener::bind("127.0.0.2:0").unwrap();
     store.add(Lan::new(taken.local_addr().unwrap().to_string()), None);
@@ -174,7 +174,7 @@ async fn a_gateway_whose_lan_address_is_not_there_yet_works_and_takes_part_once_
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn an_uplink_that_cannot_be_is_refused_by_what_is_wrong() {
+async fn invalid_uplink_setting_is_refused_with_pointer_to_field() {
     let store = Store::open(0);
     for (uplink, status, pointer) in [
         (json!({"mode": "two"}), 422, "/uplink/mode"),
@@ -195,7 +195,7 @@ pub fn free_address(host: &str) -> SocketAddr {
 }
 
 #[test]
-fn a_simulated_store_of_processes_goes_through_one_of_them_and_replaces_what_is_killed() {
+fn simulated_store_shares_one_uplink_and_restarts_killed_gateway() {
     let store = tempfile::tempdir().unwrap();
     let node = Twind::start(store.path());
     let state = tempfile::tempdir().unwrap();

@@ -10,8 +10,7 @@ use super::wired::Wired;
 use crate::tcp_proxy::WayIn;
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn one_that_does_not_reach_the_holder_goes_through_a_neighbour_that_does_and_through_the_next_one_when_that_stops()
- {
+async fn gateway_cut_off_from_holder_relays_via_neighbour_and_fails_over() {
     let mut wired = Wired::open(4).await;
     let holder = wired.calm(&[], None).await;
     let alone = 1 + holder % 4;
@@ -32,7 +31,7 @@ async fn one_that_does_not_reach_the_holder_goes_through_a_neighbour_that_does_a
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn one_that_a_neighbour_passes_on_moves_with_it_when_that_takes_another_way() {
+async fn relayed_gateway_follows_its_neighbour_to_a_new_link() {
     let mut wired = Wired::open(3).await;
     let holder = wired.calm(&[], None).await;
     let (alone, neighbour) = (1 + holder % 3, 1 + (holder + 1) % 3);
@@ -51,7 +50,7 @@ async fn one_that_a_neighbour_passes_on_moves_with_it_when_that_takes_another_wa
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn where_the_only_one_with_a_way_out_starts_again_the_others_are_back() {
+async fn gateway_reconnects_after_its_only_proxy_restarts() {
     let mut store = Store::open(0);
     let address = free_address("127.0.0.2").to_string();
     store.add(Lan::new(address.clone()), None);
@@ -67,7 +66,7 @@ async fn where_the_only_one_with_a_way_out_starts_again_the_others_are_back() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_whole_store_without_a_way_out_elects_nobody_and_all_that_it_kept_takes_effect_once_when_it_is_back() {
+async fn store_outage_keeps_holder_and_backlog_applies_once_afterwards() {
     /// The number of reports that each gateway queues during the outage.
     const KEPT: u64 = 20;
     let mut wired = Wired::open(3).await;

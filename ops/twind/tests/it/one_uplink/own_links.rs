@@ -7,7 +7,7 @@ use twin_gateway::Lan;
 use super::store::{PATIENCE, Store};
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn in_a_site_that_is_set_back_all_gateways_return_to_links_of_their_own_and_nothing_is_lost() {
+async fn switching_to_mode_each_restores_own_links_without_loss() {
     let store = Store::open(3);
     store.one_carries_all(3).await;
     let each = json!({"uplink": {"mode": "each"}});

@@ -14,7 +14,7 @@ fn pin(store: &Store, gateway: usize) {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_gateway_that_is_pinned_takes_the_uplink_over_however_often_the_operator_changes_his_mind() {
+async fn pinned_gateway_takes_over_uplink_however_often_the_pin_changes() {
     /// So many changes that the backoff between holder changes would exceed the test's timeout, if it applied to pins.
     const TIMES: u64 = 13;
     let store = Store::open(3);
@@ -36,7 +36,7 @@ async fn a_gateway_that_is_pinned_takes_the_uplink_over_however_often_the_operat
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_site_shows_what_keeps_its_pinned_gateway_from_holding_the_uplink() {
+async fn site_shows_why_pinned_gateway_cannot_hold_uplink() {
     let mut store = Store::open(1);
     // A documentation address (TEST-NET-1), which the gateway cannot bind.
     store.add(Lan::new("192.0.2.1:7443"), None);
@@ -52,7 +52,7 @@ async fn a_site_shows_what_keeps_its_pinned_gateway_from_holding_the_uplink() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_site_says_that_fewer_neighbours_reach_its_pinned_gateway_than_the_holder() {
+async fn site_shows_when_fewer_neighbours_reach_pinned_gateway_than_holder() {
     let mut wired = Wired::open(3).await;
     let holder = wired.calm(&[], None).await;
     let (pinned, other) = (1 + holder % 3, 1 + (holder + 1) % 3);

@@ -4,7 +4,7 @@ use super::store::Store;
 use crate::simulator::Simulator;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_holder_that_is_stopped_gives_the_uplink_back_for_the_next_one_however_often() {
+async fn stopped_holder_hands_over_uplink_every_time() {
     /// More than the four holder changes that are allowed without a backoff. Graceful handovers must not count towards
     /// those.
     const TIMES: usize = 6;
