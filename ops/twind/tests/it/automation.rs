@@ -62,7 +62,7 @@ impl WarmFridge {
     }
 
     #[track_caller]
-    fn says(&self, words: &str, body: Option<&str>, code: i32, text: &str) {
+    fn expect(&self, words: &str, body: Option<&str>, code: i32, text: &str) {
         let output = self.twinctl(words, body);
         assert!(output.0 == code && output.1.contains(text), "{words}: {output:?}");
     }
@@ -74,44 +74,44 @@ const WARM: &str = r#"{"when": "properties.reported.temperature > 8", "alarm": {
 fn twinctl_manages_automation_and_doctor_names_failing_sink() {
     let fridge = WarmFridge::start();
     let sink = json!({"format": "webhook", "url": format!("http://{}/", fridge.receiver.addr)}).to_string();
-    fridge.says("sink put ops", Some(&sink), 0, "(shown only once): whsec_");
-    fridge.says("sink test ops", None, 0, "accepted");
+    fridge.expect("sink put ops", Some(&sink), 0, "(shown only once): whsec_");
+    fridge.expect("sink test ops", None, 0, "accepted");
     fridge.receiver.answer_with(503);
-    fridge.says("sink test ops", None, 1, "status 503");
-    fridge.says("rule test warm", Some(WARM), 0, "fridge-3");
-    fridge.says("rule put warm", Some(&WARM.replace("when", "wehn")), 1, "/wehn");
-    fridge.says(
+    fridge.expect("sink test ops", None, 1, "status 503");
+    fridge.expect("rule test warm", Some(WARM), 0, "fridge-3");
+    fridge.expect("rule put warm", Some(&WARM.replace("when", "wehn")), 1, "/wehn");
+    fridge.expect(
         "rule put warm",
         Some(&WARM.replace("temperature", "temprature")),
         0,
         "created; no matching twin has reported the properties",
     );
-    fridge.says("rule put warm", Some(WARM), 0, "rule warm: replaced\n");
-    fridge.says("rule test warm", None, 0, "fridge-3");
+    fridge.expect("rule put warm", Some(WARM), 0, "rule warm: replaced\n");
+    fridge.expect("rule test warm", None, 0, "fridge-3");
     wait_for("the sink fails", || fridge.twinctl("sink list", None).1, |list| list.contains("failing: "));
-    fridge.says("doctor", None, 1, "ops has been failing since");
-    fridge.says("rule put mild", Some(&WARM.replace("critical", "warning")), 0, "created");
+    fridge.expect("doctor", None, 1, "ops has been failing since");
+    fridge.expect("rule put mild", Some(&WARM.replace("critical", "warning")), 0, "created");
     let alarms = |flag: &str| {
         let list = fridge.twinctl(&format!("alarm list {flag}"), None).1;
         ["warm", "mild"].into_iter().filter(|name| list.contains(name)).collect::<Vec<_>>()
     };
     wait_for("both alarms", || alarms("--unacknowledged"), |names| names.len() == 2);
     assert_eq!(alarms("--severity major"), ["warm"]);
-    fridge.says("alarm acknowledge warm --twin fridge-3 --source device", None, 1, "alarm-not-found");
-    fridge.says("alarm ack warm --twin fridge-3 --source rule", None, 0, "acknowledged");
+    fridge.expect("alarm acknowledge warm --twin fridge-3 --source device", None, 1, "alarm-not-found");
+    fridge.expect("alarm ack warm --twin fridge-3 --source rule", None, 0, "acknowledged");
     assert_eq!(alarms("--unacknowledged"), ["mild"]);
-    fridge.says("alarm list --site kassel", None, 0, "acknowledged by admin");
-    fridge.says("series show fridge-3", None, 0, " 9\n");
-    fridge.says("reminder put fridge-3 defrost --every 6h", None, 0, "due 2");
-    fridge.says("reminder list fridge-3", None, 0, "PT6H");
-    fridge.says("filter put closed", Some(r#"{"desired": {"additionalProperties": false}}"#), 0, "created");
-    fridge.says(
+    fridge.expect("alarm list --site kassel", None, 0, "acknowledged by admin");
+    fridge.expect("series show fridge-3", None, 0, " 9\n");
+    fridge.expect("reminder put fridge-3 defrost --every 6h", None, 0, "due 2");
+    fridge.expect("reminder list fridge-3", None, 0, "PT6H");
+    fridge.expect("filter put closed", Some(r#"{"desired": {"additionalProperties": false}}"#), 0, "created");
+    fridge.expect(
         "change start fan --where site='kassel' --dry-run --desired",
         Some(r#"{"fan": true}"#),
         0,
         "refused by filter closed",
     );
-    fridge.says("filter delete nothing", None, 1, "filter nothing not found");
+    fridge.expect("filter delete nothing", None, 1, "filter nothing not found");
 }
 
 #[test]
@@ -119,15 +119,15 @@ fn twinctl_shows_dropped_items_and_warns_when_sink_omits_alarms() {
     let fridge = WarmFridge::start();
     let url = format!("http://{}/", fridge.receiver.addr);
     let mut sink = json!({"format": "webhook", "url": url, "readings": ["properties.reported.door"]});
-    fridge.says("sink put ops", Some(&sink.to_string()), 0, "it sends no alarms");
+    fridge.expect("sink put ops", Some(&sink.to_string()), 0, "it sends no alarms");
     sink["send"] = json!(["alarm"]);
-    fridge.says("sink put ops", Some(&sink.to_string()), 0, "sink ops: replaced\n");
+    fridge.expect("sink put ops", Some(&sink.to_string()), 0, "sink ops: replaced\n");
     fridge.receiver.reject_bodies_with(r#""change":"opened""#);
-    fridge.says("rule put warm", Some(WARM), 0, "created");
+    fridge.expect("rule put warm", Some(WARM), 0, "created");
     wait_for("the sink fails", || fridge.twinctl("sink list", None).1, |list| list.contains("failing: "));
-    fridge.says("rule delete warm", None, 0, "deleted");
+    fridge.expect("rule delete warm", None, 0, "deleted");
     wait_for("the drop", || fridge.twinctl("sink list", None).1, |list| list.contains("  dropped 1 item, last at"));
-    fridge.says("sink test ops", None, 0, "site kassel: the receiver rejected the request with status 400");
+    fridge.expect("sink test ops", None, 0, "site kassel: the receiver rejected the request with status 400");
     assert!(fridge.twinctl("doctor", None).1.contains("ops dropped 1 item"));
 }
 
@@ -139,45 +139,45 @@ fn twinctl_tests_deploys_and_rolls_back_example_behaviours() {
     let shows = |words: &str, text: &str| {
         wait_for(words, || fridge.twinctl(words, None), |(code, output)| *code == 0 && output.contains(text));
     };
-    fridge.says("twin put store-17 --site kassel", Some("{}"), 0, "");
-    fridge.says("twin patch fridge-3", Some(r#"{"tags": {"store": "store-17"}}"#), 0, "");
-    fridge.says(r#"behaviour test --twin fridge-3 --reported {"temperature":9.1}"#, Some(&fridge_js), 0, "store-17");
-    fridge.says("behaviour test --twin fridge-3", Some(&store_js), 1, "store.js:");
+    fridge.expect("twin put store-17 --site kassel", Some("{}"), 0, "");
+    fridge.expect("twin patch fridge-3", Some(r#"{"tags": {"store": "store-17"}}"#), 0, "");
+    fridge.expect(r#"behaviour test --twin fridge-3 --reported {"temperature":9.1}"#, Some(&fridge_js), 0, "store-17");
+    fridge.expect("behaviour test --twin fridge-3", Some(&store_js), 1, "store.js:");
     let echo = fridge.dir.path().join("echo.js");
     std::fs::write(&echo, "function turn(input) { console.log(input.cause, input[input.cause].name); }").unwrap();
     for flag in ["--message", "--event", "--reminder"] {
         let words = format!(r#"behaviour test --twin fridge-3 {flag} {{"name":"door"}}"#);
-        fridge.says(&words, echo.to_str(), 0, &format!("log: {} door", &flag[2..]));
+        fridge.expect(&words, echo.to_str(), 0, &format!("log: {} door", &flag[2..]));
     }
 
-    fridge.says("behaviour put fridge", Some(&fridge_js), 2, "needs --where");
-    fridge.says("behaviour put fridge --where deviceId='fridge-3'", Some(&fridge_js), 0, "fridge: created\n");
-    fridge.says("behaviour put typo --where deviceId='frige-3'", Some(&fridge_js), 0, "matches no twins yet");
-    fridge.says("behaviour rm typo", None, 0, "deleted");
-    fridge.says("behaviour put store --where deviceId='store-17' --on message", Some(&store_js), 0, "store: created");
-    fridge.says("behaviour ls", None, 0, "store.js");
-    fridge.says("behaviour send store-17 warm true", None, 0, "accepted");
+    fridge.expect("behaviour put fridge", Some(&fridge_js), 2, "needs --where");
+    fridge.expect("behaviour put fridge --where deviceId='fridge-3'", Some(&fridge_js), 0, "fridge: created\n");
+    fridge.expect("behaviour put typo --where deviceId='frige-3'", Some(&fridge_js), 0, "matches no twins yet");
+    fridge.expect("behaviour rm typo", None, 0, "deleted");
+    fridge.expect("behaviour put store --where deviceId='store-17' --on message", Some(&store_js), 0, "store: created");
+    fridge.expect("behaviour ls", None, 0, "store.js");
+    fridge.expect("behaviour send store-17 warm true", None, 0, "accepted");
     shows("behaviour show --twin store-17", "warm");
     // Without a payload, the script throws.
-    fridge.says("behaviour send fridge-3 mode", None, 0, "accepted");
+    fridge.expect("behaviour send fridge-3 mode", None, 0, "accepted");
     shows("behaviour logs fridge", "error: fridge.js:");
 
-    fridge.says("behaviour put store --from-sites hq,lyon", None, 0, "replaced");
-    fridge.says("--json behaviour get store", None, 0, r#""fromSites":["hq","lyon"]"#);
+    fridge.expect("behaviour put store --from-sites hq,lyon", None, 0, "replaced");
+    fridge.expect("--json behaviour get store", None, 0, r#""fromSites":["hq","lyon"]"#);
 
     // Replacing only the code keeps the selector, so the behaviour does not take over the store's twin.
-    fridge.says("behaviour put fridge", Some(&store_js), 0, "fridge: replaced");
-    fridge.says("behaviour show fridge", None, 0, "deviceId='fridge-3'");
-    fridge.says("behaviour show --twin store-17", None, 0, "warm");
-    fridge.says("behaviour rollback fridge", None, 0, "restored");
-    fridge.says("behaviour rollback fridge", None, 1, "no previous version");
-    fridge.says("behaviour show fridge", None, 0, "fridge.js");
-    fridge.says("behaviour send fridge-3 mode", Some(r#"{"mode": "frugal"}"#), 0, "accepted");
+    fridge.expect("behaviour put fridge", Some(&store_js), 0, "fridge: replaced");
+    fridge.expect("behaviour show fridge", None, 0, "deviceId='fridge-3'");
+    fridge.expect("behaviour show --twin store-17", None, 0, "warm");
+    fridge.expect("behaviour rollback fridge", None, 0, "restored");
+    fridge.expect("behaviour rollback fridge", None, 1, "no previous version");
+    fridge.expect("behaviour show fridge", None, 0, "fridge.js");
+    fridge.expect("behaviour send fridge-3 mode", Some(r#"{"mode": "frugal"}"#), 0, "accepted");
     shows("twin get fridge-3", "frugal");
 
     let put_all =
         |name: &str| fridge.twinctl(&format!("behaviour put {name} --where site='kassel'"), Some(&store_js)).1;
-    fridge.says("behaviour put a-tag --where tags.sku=1", Some(&store_js), 0, "created");
+    fridge.expect("behaviour put a-tag --where tags.sku=1", Some(&store_js), 0, "created");
     let output = put_all("all");
     assert!(output.contains("all takes from behaviour fridge,") && output.contains(": 1 twin (fridge-3)"), "{output}");
     for name in ["all", "other"] {
@@ -185,11 +185,11 @@ fn twinctl_tests_deploys_and_rolls_back_example_behaviours() {
         assert!(!output.contains("takes"), "{output}");
     }
     for name in ["all", "other"] {
-        fridge.says(&format!("behaviour rm {name}"), None, 0, "deleted");
+        fridge.expect(&format!("behaviour rm {name}"), None, 0, "deleted");
     }
 
-    fridge.says("behaviour rm fridge", None, 0, "deleted");
-    fridge.says("behaviour send fridge-3 mode", None, 1, "has no behaviour");
+    fridge.expect("behaviour rm fridge", None, 0, "deleted");
+    fridge.expect("behaviour send fridge-3 mode", None, 1, "has no behaviour");
 }
 
 #[test]

@@ -86,11 +86,11 @@ fn import_resumes_after_kill_from_first_unacknowledged_item() {
 
 #[test]
 fn site_deletion_resumes_after_kill_and_versions_never_decrease() {
-    assert!((0..5).any(|_| a_site_goes_through_kills()), "it was always quicker than the kills");
+    assert!((0..5).any(|_| delete_site_with_kills()), "it was always quicker than the kills");
 }
 
 /// Deletes a site while killing the node three times. Returns whether a kill happened while some of its twins remained.
-fn a_site_goes_through_kills() -> bool {
+fn delete_site_with_kills() -> bool {
     const TWINS: usize = 4_000;
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
@@ -149,7 +149,12 @@ fn a_site_goes_through_kills() -> bool {
 
 /// Reads an export from `cursor`. After `after` twins it kills the node or, without `kill`, disconnects. Returns the
 /// node unless it was killed, the twins that arrived as complete lines, and whether the export reached its end.
-fn broken_export(node: Twind, cursor: Option<&str>, after: usize, kill: bool) -> (Option<Twind>, Vec<Value>, bool) {
+fn interrupted_export(
+    node: Twind,
+    cursor: Option<&str>,
+    after: usize,
+    kill: bool,
+) -> (Option<Twind>, Vec<Value>, bool) {
     let path = cursor.map_or("exports".to_owned(), |cursor| format!("exports?cursor={cursor}"));
     let export = Request::api("GET", &path, &node.token).open(node.door.connect(TIMEOUT).unwrap()).unwrap();
     let mut lines = export.json_lines();
@@ -194,7 +199,7 @@ fn interrupted_export_resumed_by_cursor_returns_each_twin_once() {
         let cursor =
             twins.last().map(|twin| format!("{}/{}", twin["site"].as_str().unwrap(), twin["id"].as_str().unwrap()));
         let running = node.take().unwrap_or_else(|| Twind::start(dir.path()));
-        let (left, came, is_whole) = broken_export(running, cursor.as_deref(), after, kill);
+        let (left, came, is_whole) = interrupted_export(running, cursor.as_deref(), after, kill);
         cut_in_the_middle += u32::from(!is_whole && kill);
         twins.extend(came);
         node = left;

@@ -12,13 +12,13 @@ use twin_transports::limits::SOURCE_UNAUTHENTICATED;
 
 use crate::process::Twind;
 use crate::raw_gateway::{credentials, quic_addr};
-use crate::tcp_proxy::WayIn;
+use crate::tcp_proxy::NodeProxy;
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 struct Store {
     node: Twind,
-    way: WayIn,
+    node_proxy: NodeProxy,
     gateway: Gateway,
     _dirs: [tempfile::TempDir; 2],
 }
@@ -31,10 +31,10 @@ impl Store {
 
     /// Opens a gateway that reaches `node` through a proxy that blocks UDP.
     fn of(node: Twind, dirs: [tempfile::TempDir; 2]) -> Self {
-        let way = WayIn::to(quic_addr(&node));
+        let node_proxy = NodeProxy::to(quic_addr(&node));
         let credentials = credentials(&node, "s", "g");
-        let gateway = Gateway::open(Options::new(way.addr.to_string(), credentials, dirs[1].path())).unwrap();
-        Self { node, way, gateway, _dirs: dirs }
+        let gateway = Gateway::open(Options::new(node_proxy.addr.to_string(), credentials, dirs[1].path())).unwrap();
+        Self { node, node_proxy, gateway, _dirs: dirs }
     }
 
     /// The gateway's kind of link, as the site's resource shows it.
@@ -44,7 +44,7 @@ impl Store {
 
     async fn reports(&self, device: &TwinId, number: u64) {
         let receipt = self.gateway.report(device, &json!({"n": number})).await.unwrap();
-        tokio::time::timeout(PATIENCE, receipt.acked()).await.expect("an ack in time").unwrap();
+        tokio::time::timeout(TIMEOUT, receipt.acked()).await.expect("an ack in time").unwrap();
     }
 
     async fn until(&self, what: &str, mut holds: impl FnMut(&Self) -> bool) {
@@ -65,7 +65,7 @@ async fn gateway_falls_back_to_tcp_and_returns_to_quic_when_udp_is_unblocked() {
     assert_eq!(store.node.metric("twinmesh_tcp_connections_open"), 1);
     assert_eq!(store.node.metric("twinmesh_quic_connections_total"), 0);
     assert_eq!(store.link(), "tcp");
-    store.way.let_udp_pass();
+    store.node_proxy.let_udp_pass();
     store.until("the session is on QUIC", |store| store.node.metric("twinmesh_tcp_connections_open") == 0).await;
     store.reports(&shelf, 2).await;
     store.until("one connection is left", |store| store.node.metric("twinmesh_quic_connections_open") == 1).await;
@@ -81,15 +81,15 @@ async fn gateway_falls_back_to_tcp_and_returns_to_quic_when_udp_is_unblocked() {
 async fn alarm_overtakes_backlog_over_tcp() {
     const REPORTS: usize = 3_000;
     /// Bytes that the proxy lets through: more than is in flight ahead of an alarm, but a small part of the backlog.
-    const CARRIED_MEANWHILE: u64 = 400 * 1024;
+    const ALLOWED_BYTES: u64 = 400 * 1024;
     let store = Store::open();
     let shelf = device("shelf");
     store.gateway.attach(&shelf).unwrap();
     store.reports(&shelf, 0).await;
     // The first alarm opens the alarm stream.
     let first = store.gateway.alarm(&shelf, "door", Severity::Warning, &json!({})).await.unwrap();
-    tokio::time::timeout(PATIENCE, first.acked()).await.expect("an ack in time").unwrap();
-    store.way.allow(0);
+    tokio::time::timeout(TIMEOUT, first.acked()).await.expect("an ack in time").unwrap();
+    store.node_proxy.allow(0);
     let long = "x".repeat(1_000);
     let report = |number| {
         let text = Value::from(format!("{number}{long}").as_str());
@@ -97,8 +97,8 @@ async fn alarm_overtakes_backlog_over_tcp() {
     };
     store.gateway.report_many((0..REPORTS).map(report).collect()).await.unwrap();
     let alarm = store.gateway.alarm(&shelf, "fire", Severity::Critical, &json!({})).await.unwrap();
-    store.way.allow(CARRIED_MEANWHILE);
-    tokio::time::timeout(PATIENCE, alarm.acked()).await.expect("the alarm waits for the backlog").unwrap();
+    store.node_proxy.allow(ALLOWED_BYTES);
+    tokio::time::timeout(TIMEOUT, alarm.acked()).await.expect("the alarm waits for the backlog").unwrap();
     assert!(store.gateway.status().backlog_messages > REPORTS as u64 / 2, "{:?}", store.gateway.status());
 }
 

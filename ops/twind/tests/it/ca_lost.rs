@@ -10,13 +10,13 @@ use crate::process::{Twind, twind};
 
 const CA: [&str; 2] = ["ca.pem", "ca.key"];
 
-fn refused(dir: &Path, more: &[&str]) -> String {
+fn start_error(dir: &Path, more: &[&str]) -> String {
     let args = ["dev", "--http", "127.0.0.1:0", "--quic", "127.0.0.1:0", "--log", "error", "--data-dir"];
     let output = twind(&args).arg(dir).args(more).output().unwrap();
     assert!(!output.status.success() && output.stdout.is_empty());
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(said.lines().count(), 1, "{said}");
-    said
+    let message = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(message.lines().count(), 1, "{message}");
+    message
 }
 
 fn read(dir: &Path) -> [String; 2] {
@@ -29,7 +29,7 @@ fn write(dir: &Path, ca: &[String; 2]) {
     }
 }
 
-fn lose(dir: &Path) {
+fn remove_ca(dir: &Path) {
     for file in CA {
         std::fs::remove_file(dir.join(file)).unwrap();
     }
@@ -40,15 +40,15 @@ fn missing_ca_is_not_silently_replaced() {
     let dir = tempfile::tempdir().unwrap();
     Twind::start(dir.path()).kill();
     let before = read(dir.path());
-    lose(dir.path());
+    remove_ca(dir.path());
     for round in 0..3 {
         // Empty files, as left by a crash or a full disk, also count as missing.
         if round == 2 {
             write(dir.path(), &[String::new(), String::new()]);
         }
-        let said = refused(dir.path(), &[]);
+        let message = start_error(dir.path(), &[]);
         for text in ["ca.pem", "ca.key", "are missing", "backup", "--new-ca", "new credentials"] {
-            assert!(said.contains(text), "{text} in {said}");
+            assert!(message.contains(text), "{text} in {message}");
         }
         assert_eq!(dir.path().join("ca.key").exists(), round == 2, "round {round}: nothing was made");
     }
@@ -57,14 +57,14 @@ fn missing_ca_is_not_silently_replaced() {
     Twind::start(dir.path()).kill();
     assert_eq!(read(dir.path()), before);
 
-    lose(dir.path());
+    remove_ca(dir.path());
     Twind::start_with(dir.path(), &["--new-ca"]).kill();
     let made = read(dir.path());
     assert!(made[0] != before[0] && made[1] != before[1]);
     // `--new-ca` is for one start only. If it could stay in the configuration, it would silently replace a CA that is
     // lost later.
-    let said = refused(dir.path(), &["--new-ca"]);
-    assert!(said.contains("ca.pem exists") && said.contains("start without --new-ca"), "{said}");
+    let message = start_error(dir.path(), &["--new-ca"]);
+    assert!(message.contains("ca.pem exists") && message.contains("start without --new-ca"), "{message}");
     Twind::start(dir.path()).kill();
     assert_eq!(read(dir.path()), made);
 }
@@ -76,15 +76,15 @@ fn missing_ca_key_fails_start_but_missing_certificate_is_recreated() {
     Twind::start(&data).kill();
     let before = read(&data);
     std::fs::remove_file(data.join("ca.key")).unwrap();
-    let said = refused(&data, &[]);
+    let message = start_error(&data, &[]);
     for text in ["ca.key is missing", "ca.pem exists", "restore", "--new-ca"] {
-        assert!(said.contains(text), "{text} in {said}");
+        assert!(message.contains(text), "{text} in {message}");
     }
-    let said = refused(&data, &["--new-ca"]);
+    let message = start_error(&data, &["--new-ca"]);
     // The node would not start without the flag either, so the message must advise moving the certificate away.
     assert!(
-        said.contains("ca.pem exists") && said.contains("only its key") && said.contains("move ca.pem away"),
-        "{said}"
+        message.contains("ca.pem exists") && message.contains("only its key") && message.contains("move ca.pem away"),
+        "{message}"
     );
     write(&data, &before);
 
@@ -92,8 +92,11 @@ fn missing_ca_key_fails_start_but_missing_certificate_is_recreated() {
     std::fs::remove_file(data.join("ca.pem")).unwrap();
     let log = dir.path().join("log");
     Twind::start_logging(&data, File::create(&log).unwrap()).kill();
-    let said = std::fs::read_to_string(&log).unwrap();
-    assert!(said.contains("ca.pem") && said.contains("recreated the missing CA certificate from its key"), "{said}");
+    let message = std::fs::read_to_string(&log).unwrap();
+    assert!(
+        message.contains("ca.pem") && message.contains("recreated the missing CA certificate from its key"),
+        "{message}"
+    );
     assert_eq!(read(&data)[1], before[1]);
 }
 
@@ -109,24 +112,24 @@ fn restored_backup_without_keys_needs_original_ca_or_new_ca_flag() {
     node.kill();
 
     let restored = twind(&["restore", "--from"]).arg(&file).arg("--data-dir").arg(&second).output().unwrap();
-    let said = String::from_utf8(restored.stderr).unwrap();
-    assert!(restored.status.success(), "{said}");
+    let message = String::from_utf8(restored.stderr).unwrap();
+    assert!(restored.status.success(), "{message}");
     for text in ["no keys", "ca.pem", "ca.key", "--new-ca"] {
-        assert!(said.contains(text), "{text} in {said}");
+        assert!(message.contains(text), "{text} in {message}");
     }
-    assert!(refused(&second, &[]).contains("--new-ca"));
+    assert!(start_error(&second, &[]).contains("--new-ca"));
     // Another node's CA is refused, because the gateways would not trust it.
     let another = folder.path().join("another");
     Twind::start(&another).kill();
     write(&second, &read(&another));
-    let said = refused(&second, &[]);
-    assert!(said.contains("not this directory's CA"), "{said}");
+    let message = start_error(&second, &[]);
+    assert!(message.contains("not this directory's CA"), "{message}");
     write(&second, &read(&first));
     let node = Twind::start(&second);
     assert_eq!(node.request("GET", "twins/t", None).0, 200);
     node.kill();
     assert_eq!(read(&second), read(&first));
-    lose(&second);
+    remove_ca(&second);
     let node = Twind::start_with(&second, &["--new-ca"]);
     assert_eq!(node.request("GET", "twins/t", None).0, 200);
     node.kill();
@@ -145,8 +148,8 @@ fn world_readable_ca_key_warns_and_dangling_key_symlink_is_not_replaced() {
     };
     assert!(!said_at_start().contains("chmod"));
     std::fs::set_permissions(&key, std::fs::Permissions::from_mode(0o644)).unwrap();
-    let said = said_at_start();
-    assert!(said.contains(&format!("run `chmod 600 {}`", key.display())), "{said}");
+    let message = said_at_start();
+    assert!(message.contains(&format!("run `chmod 600 {}`", key.display())), "{message}");
 
     // The key is a symlink to a disk that is not mounted.
     let before = read(&data);
@@ -154,11 +157,14 @@ fn world_readable_ca_key_warns_and_dangling_key_symlink_is_not_replaced() {
     let target = dir.path().join("unmounted").join("ca.key");
     std::os::unix::fs::symlink(&target, &key).unwrap();
     for more in [&[][..], &["--new-ca"]] {
-        let said = refused(&data, more);
-        assert!(said.contains(&format!("the path is a link to {}, which does not exist", target.display())), "{said}");
+        let message = start_error(&data, more);
+        assert!(
+            message.contains(&format!("the path is a link to {}, which does not exist", target.display())),
+            "{message}"
+        );
     }
     std::fs::remove_file(data.join("ca.pem")).unwrap();
-    assert!(refused(&data, &["--new-ca"]).contains("the path is a link to"));
+    assert!(start_error(&data, &["--new-ca"]).contains("the path is a link to"));
     assert!(std::fs::symlink_metadata(&key).unwrap().is_symlink(), "it was left as it was");
     std::fs::create_dir(target.parent().unwrap()).unwrap();
     std::fs::rename(dir.path().join("elsewhere"), &target).unwrap();
@@ -181,11 +187,11 @@ fn foreign_ca_is_refused_with_both_fingerprints_unless_new_ca_is_set() {
     }
     let (own, others) = (read(&data), read(&other));
     let refusal = || {
-        let said = refused(&data, &[]);
+        let message = start_error(&data, &[]);
         for text in ["ca.pem and", "ca.key are not this directory's CA", "backup", "--new-ca", "new credentials"] {
-            assert!(said.contains(text), "{text} in {said}");
+            assert!(message.contains(text), "{text} in {message}");
         }
-        assert!(said.contains(&fingerprint(&data)) && said.contains(&fingerprint(&other)), "{said}");
+        assert!(message.contains(&fingerprint(&data)) && message.contains(&fingerprint(&other)), "{message}");
     };
     write(&data, &others);
     refusal();
@@ -209,10 +215,10 @@ fn foreign_ca_is_refused_with_both_fingerprints_unless_new_ca_is_set() {
     write(&data, &others);
     Twind::start_with(&data, &["--new-ca"]).kill();
     assert_eq!((read(&data), fingerprint(&data)), (others, fingerprint(&other)));
-    assert!(refused(&data, &["--new-ca"]).contains("ca.pem exists"));
+    assert!(start_error(&data, &["--new-ca"]).contains("ca.pem exists"));
     Twind::start(&data).kill();
     write(&data, &own);
-    assert!(refused(&data, &[]).contains("are not this directory's CA"));
+    assert!(start_error(&data, &[]).contains("are not this directory's CA"));
 }
 
 #[test]
@@ -235,11 +241,11 @@ fn corrupt_ca_error_names_file_cause_and_remedy() {
         let mut damaged = before.clone();
         damaged[at] = content;
         write(dir.path(), &damaged);
-        let said = refused(dir.path(), &[]);
+        let message = start_error(dir.path(), &[]);
         let path = dir.path().join(CA[at]);
         let way_out = if at == 1 { "start once with --new-ca" } else { "move it away and start" };
         for text in [&format!("{} is corrupt ({told}", path.display()), "from a backup", way_out] {
-            assert!(said.contains(text), "{text} in {said}");
+            assert!(message.contains(text), "{text} in {message}");
         }
     }
     // The remedy for the last case: remove the certificate.

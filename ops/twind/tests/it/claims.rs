@@ -8,7 +8,7 @@ use twin_node_harness::http::{Incoming, Request};
 use twin_transports::frames::session::{Open, StreamClass};
 
 use crate::process::Twind;
-use crate::raw_gateway::{ByHand, bytes_of, credentials, hello};
+use crate::raw_gateway::{RawGateway, bytes_of, credentials, hello};
 
 /// The number of concurrent connections that announce 4 GB.
 const CLAIMS: usize = 100;
@@ -16,7 +16,7 @@ const CLAIMS: usize = 100;
 const FRAME: [u8; 5] = [0xff, 0xff, 0xff, 0xff, 0x92];
 const WAIT: Duration = Duration::from_secs(60);
 /// The maximum growth of the node's resident memory.
-const LITTLE_BYTES: u64 = 64 * 1024 * 1024;
+const GROWTH_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 #[test]
 fn frames_announcing_4_gb_are_refused_without_allocating() {
@@ -27,30 +27,30 @@ fn frames_announcing_4_gb_are_refused_without_allocating() {
     let counted = "twinmesh_sessions_refused_total{code=\"frame-too-long\"}";
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     runtime.block_on(async {
-        let mut strangers = Vec::new();
+        let mut connections = Vec::new();
         for _ in 0..CLAIMS {
-            let mut stranger = ByHand::connect(&node, &known).await;
-            stranger.control.send(&FRAME).await;
-            strangers.push(stranger);
+            let mut connection = RawGateway::connect(&node, &known).await;
+            connection.control.send(&FRAME).await;
+            connections.push(connection);
             most = most.max(node.resident_bytes());
         }
-        for stranger in &mut strangers {
-            assert_eq!(stranger.control.refused().await.code, "frame-too-long");
+        for connection in &mut connections {
+            assert_eq!(connection.control.refused().await.code, "frame-too-long");
         }
         assert_eq!(node.metric(counted), CLAIMS as u64);
         // An authenticated gateway is refused too, on every stream.
         for class in [StreamClass::State, StreamClass::Alarms, StreamClass::Telemetry] {
-            let (mut gateway, _) = ByHand::open(&node, &known, &hello(&known, 1)).await;
+            let (mut gateway, _) = RawGateway::open(&node, &known, &hello(&known, 1)).await;
             let _stream = gateway.stream_of(&[&bytes_of(Open { class })[..], &FRAME].concat()).await;
             assert_eq!(gateway.control.refused().await.code, "frame-too-long");
             most = most.max(node.resident_bytes());
         }
-        let (mut gateway, _) = ByHand::open(&node, &known, &hello(&known, 1)).await;
+        let (mut gateway, _) = RawGateway::open(&node, &known, &hello(&known, 1)).await;
         gateway.control.send(&FRAME).await;
         assert_eq!(gateway.control.refused().await.code, "frame-too-long");
         assert_eq!(node.metric(counted), CLAIMS as u64 + 4);
     });
-    assert!(most < before + LITTLE_BYTES, "{before} {most}");
+    assert!(most < before + GROWTH_BYTES_MAX, "{before} {most}");
     node.kill();
 }
 
@@ -87,7 +87,7 @@ fn bodies_announcing_4_gb_are_refused_without_allocating() {
             most = most.max(node.resident_bytes());
         }
     }
-    assert!(most < before + LITTLE_BYTES, "{before} {most}");
+    assert!(most < before + GROWTH_BYTES_MAX, "{before} {most}");
     assert_eq!(node.request("GET", "twins/claim-0", None).0, 404);
     node.kill();
 }

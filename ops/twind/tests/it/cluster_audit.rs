@@ -10,7 +10,7 @@ use crate::process::Twind;
 use crate::simulator::built;
 
 /// Returns the nodes whose audit logs have an entry for `site`, and the nodes that did not respond.
-fn wrote(node: &Twind, site: &str) -> (Vec<String>, Value) {
+fn audited_by(node: &Twind, site: &str) -> (Vec<String>, Value) {
     let (status, page) = answer(node, "GET", "audit?node=all&kind=changes&limit=1000", None);
     assert_eq!(status, 200, "{page}");
     let entries = page["entries"].as_array().unwrap().iter();
@@ -33,7 +33,7 @@ fn any_node_merges_audit_logs_and_lists_unreachable_nodes() {
     let (before, first) = wait_for("a site is made", make, Option::is_some).unwrap();
     let name = three.members[first].name.clone();
     for member in &three.members {
-        let look = || wrote(member.process(), &before);
+        let look = || audited_by(member.process(), &before);
         let (wrote_it, _) = wait_for("all nodes answer", look, |(_, unreached)| *unreached == json!([]));
         assert_eq!(wrote_it, [name.as_str()], "through {}", member.name);
     }
@@ -41,19 +41,19 @@ fn any_node_merges_audit_logs_and_lists_unreachable_nodes() {
     let second = (first + 1) % 3;
     let survivor = three.members[second].process();
     wait_for("another one takes over", || put(survivor, "after"), |status| *status < 300);
-    let look = || wrote(survivor, "after");
+    let look = || audited_by(survivor, "after");
     let (wrote_it, unreached) = wait_for("both that are left answer", look, |(_, unreached)| unreached[1].is_null());
     assert!(
         !wrote_it.is_empty() && !wrote_it.contains(&name) && unreached == json!([name]),
         "{wrote_it:?} {unreached}"
     );
-    assert_eq!(wrote(survivor, &before).0, [""; 0], "the node that wrote of it is gone");
+    assert_eq!(audited_by(survivor, &before).0, [""; 0], "the node that wrote of it is gone");
 
     // Without a leader, the surviving node's audit log is still readable.
     three.members[(first + 2) % 3].kill();
     let survivor = three.members[second].process();
     wait_for("nobody leads", || put(survivor, "never"), |status| *status == 503);
-    assert_eq!(wrote(survivor, "after").1.as_array().unwrap().len(), 2);
+    assert_eq!(audited_by(survivor, "after").1.as_array().unwrap().len(), 2);
     let token = three.folder.path().join("token");
     std::fs::write(&token, &three.token).unwrap();
     let mut twinctl = Command::new(built("twinctl"));
@@ -64,5 +64,5 @@ fn any_node_merges_audit_logs_and_lists_unreachable_nodes() {
 
     three.start_again(first);
     let survivor = three.members[second].process();
-    wait_for("its log is there again", || wrote(survivor, &before).0, |wrote| *wrote == [name.clone()]);
+    wait_for("its log is there again", || audited_by(survivor, &before).0, |audited_by| *audited_by == [name.clone()]);
 }

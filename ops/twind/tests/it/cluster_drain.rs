@@ -9,7 +9,7 @@ use crate::cluster::three::{Three, answer, invitation_of};
 use crate::process::Twind;
 
 /// Posts the action `what` (`drain`, `resume` or `prefer`) for the node `name`, and returns the status.
-fn tell(node: &Twind, name: &str, what: &str) -> u16 {
+fn post_action(node: &Twind, name: &str, what: &str) -> u16 {
     node.request("POST", &format!("nodes/{name}/{what}"), None).0
 }
 
@@ -31,7 +31,7 @@ fn drained_node_avoids_leadership_until_resumed_or_restarted() {
     let drained = three.active();
     let name = three.members[drained].name.clone();
     // Every step is retried, since a busy machine causes spurious elections.
-    wait_for("it gives the lead away", || tell(three.any(), &name, "drain"), |status| *status == 204);
+    wait_for("it gives the lead away", || post_action(three.any(), &name, "drain"), |status| *status == 204);
     wait_for("all see that it is drained", || draining(three.any()), |names| *names == [name.clone()]);
     // Without the drain, the node would win about half of these elections.
     for round in 0..4 {
@@ -42,17 +42,17 @@ fn drained_node_avoids_leadership_until_resumed_or_restarted() {
         wait_for("writes go on", || put(node, round), |status| *status < 300);
         wait_for("the third one leads", || three.active_of(node), |active| *active == other);
         three.start_again(killed);
-        three.whole();
+        three.wait_until_healthy();
     }
-    let prefer = || tell(three.any(), &name, "prefer");
+    let prefer = || post_action(three.any(), &name, "prefer");
     wait_for("nobody prefers a drained one", prefer, |status| *status == 409);
-    wait_for("it is resumed", || tell(three.any(), &name, "resume"), |status| *status == 204);
+    wait_for("it is resumed", || post_action(three.any(), &name, "resume"), |status| *status == 204);
     wait_for("it may lead again", || (prefer(), three.active()), |now| *now == (204, drained));
     wait_for("none is drained", || draining(three.any()), Vec::is_empty);
 
-    wait_for("it gives the lead away", || tell(three.any(), &name, "drain"), |status| *status == 204);
+    wait_for("it gives the lead away", || post_action(three.any(), &name, "drain"), |status| *status == 204);
     three.members[drained].kill();
-    let gone = || tell(three.members[(drained + 1) % 3].process(), &name, "resume");
+    let gone = || post_action(three.members[(drained + 1) % 3].process(), &name, "resume");
     wait_for("nobody tells a dead node anything", gone, |status| *status == 503);
     three.start_again(drained);
     wait_for("a start ends the drain", || draining(three.any()), Vec::is_empty);
@@ -64,7 +64,7 @@ fn drained_node_leads_while_no_other_node_can() {
     let mut three = Three::start();
     let drained = three.active();
     let name = three.members[drained].name.clone();
-    wait_for("it gives the lead away", || tell(three.any(), &name, "drain"), |status| *status == 204);
+    wait_for("it gives the lead away", || post_action(three.any(), &name, "drain"), |status| *status == 204);
     let node = three.members[drained].process();
     let active = wait_for("another one leads", || three.active_of(node), |active| *active != drained);
     let behind = 3 - drained - active;
@@ -93,7 +93,7 @@ fn in_two_node_cluster_the_vote_moves_with_leadership() {
     let folder = tempfile::tempdir().unwrap();
     let first = Twind::start_with(&folder.path().join("n1"), &["--node-name", "n1", "--peer", "127.0.0.1:0"]);
     assert_eq!(put(&first, 0), 201);
-    assert_eq!(tell(&first, "n1", "drain"), 409, "nobody can take over");
+    assert_eq!(post_action(&first, "n1", "drain"), 409, "nobody can take over");
     let second = join(&first, folder.path());
     let states = |node: &Twind| -> Value {
         let nodes = node.request("GET", "nodes", None).1["nodes"].as_array().cloned().unwrap_or_default();
@@ -105,15 +105,15 @@ fn in_two_node_cluster_the_vote_moves_with_leadership() {
     ] {
         wait_for(
             "the lead and the vote are there",
-            || (tell(&first, name, how), states(&second)),
+            || (post_action(&first, name, how), states(&second)),
             |now| *now == (204, expected.clone()),
         );
         for node in [&first, &second] {
             wait_for("writes go on", || put(node, round), |status| *status == 200);
         }
     }
-    wait_for("it is resumed", || tell(&first, "n2", "resume"), |status| *status == 204);
-    wait_for("the first one can go", || tell(&first, "n1", "drain"), |status| *status == 204);
+    wait_for("it is resumed", || post_action(&first, "n2", "resume"), |status| *status == 204);
+    wait_for("the first one can go", || post_action(&first, "n1", "drain"), |status| *status == 204);
     first.kill();
     wait_for("the other one goes on by itself", || put(&second, 3), |status| *status == 200);
     assert_eq!(second.request("GET", "twins/t", None).1["properties"]["desired"]["v"], 3);

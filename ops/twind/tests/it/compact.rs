@@ -19,8 +19,8 @@ fn compact_requires_stopped_node_and_keeps_acknowledged_writes() {
 
     let node = Twind::start(dir.path());
     let refused = compact(dir.path());
-    let said = String::from_utf8_lossy(&refused.stderr);
-    assert!(!refused.status.success() && said.contains("stop the node before compacting"), "{said}");
+    let message = String::from_utf8_lossy(&refused.stderr);
+    assert!(!refused.status.success() && message.contains("stop the node before compacting"), "{message}");
     assert_eq!(node.request("PUT", "twins/label", Some(json!({"desired": {"price": 2}}))).0, 201);
     node.kill();
 

@@ -15,9 +15,9 @@ pub const NODE_STOPS_WITHIN_S: u64 = 30;
 
 /// A parsed YAML file: its scalars by key path, with one entry for each item of a list.
 #[derive(Debug, Default)]
-pub struct Plain(Vec<(String, String)>);
+pub struct SimpleYaml(Vec<(String, String)>);
 
-impl Plain {
+impl SimpleYaml {
     /// Parses `text` as if no environment variable were set.
     pub fn read(text: &str) -> Self {
         let text = &defaults(text);
@@ -127,7 +127,7 @@ pub fn port(address: &str) -> &str {
 
 #[test]
 fn compose_matches_dockerfile_paths_ports_and_volume() {
-    let compose = Plain::read(COMPOSE);
+    let compose = SimpleYaml::read(COMPOSE);
     let deploy = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy");
     let context = deploy.join(compose.one("services/node/build/context"));
     assert!(context.join("Cargo.lock").is_file(), "{} is the repository", context.display());
@@ -197,10 +197,10 @@ fn yaml_parser_accepts_only_its_subset() {
         "x-a: &a\n  b: 1\nc:\n  <<: *a\n  b: 2\n",
         "a: ${B}\n",
     ] {
-        assert!(std::panic::catch_unwind(|| Plain::read(wrong)).is_err(), "{wrong}");
+        assert!(std::panic::catch_unwind(|| SimpleYaml::read(wrong)).is_err(), "{wrong}");
     }
-    let plain = Plain::read("a:\n  b: [x, y]\n  c:\n    - \"1:2\"\n  d:\ne: z\n");
+    let plain = SimpleYaml::read("a:\n  b: [x, y]\n  c:\n    - \"1:2\"\n  d:\ne: z\n");
     assert_eq!((plain.at("a/b"), plain.one("a/c"), plain.one("e")), (vec!["x", "y"], "1:2", "z"));
-    let shared = Plain::read("x-a: &a\n  b: [${X:-x}, y]\nc:\n  d: 1\n  <<: *a\n");
+    let shared = SimpleYaml::read("x-a: &a\n  b: [${X:-x}, y]\nc:\n  d: 1\n  <<: *a\n");
     assert_eq!((shared.at("c/b"), shared.below("c").count()), (vec!["x", "y"], 3));
 }

@@ -10,7 +10,7 @@ use serde_json::Value;
 use twin_testkit::blocking::wait_for;
 use twin_testkit::ports::free_port;
 
-use crate::compose::{NODE_STOPS_WITHIN_S, Plain, exposed, instruction, instructions, port};
+use crate::compose::{NODE_STOPS_WITHIN_S, SimpleYaml, exposed, instruction, instructions, port};
 use crate::process::{Twind, twind};
 use crate::simulator::built;
 
@@ -19,7 +19,7 @@ const NODES: [&str; 3] = ["n1", "n2", "n3"];
 
 /// The simulated host that the containers share.
 struct Host {
-    compose: Plain,
+    compose: SimpleYaml,
     folder: tempfile::TempDir,
     /// Maps a container and its port to a local port.
     ports: RefCell<BTreeMap<(String, String), u16>>,
@@ -27,7 +27,7 @@ struct Host {
 
 impl Host {
     fn new() -> Self {
-        Self { compose: Plain::read(COMPOSE), folder: tempfile::tempdir().unwrap(), ports: RefCell::default() }
+        Self { compose: SimpleYaml::read(COMPOSE), folder: tempfile::tempdir().unwrap(), ports: RefCell::default() }
     }
 
     fn port(&self, container: &str, port: &str) -> u16 {
@@ -46,7 +46,7 @@ impl Host {
     }
 
     /// Translates a container's argument or variable: volume paths and addresses become local ones.
-    fn here(&self, container: &str, told: &str) -> String {
+    fn localize(&self, container: &str, told: &str) -> String {
         if let Some(path) = self.path(container, told) {
             return path.to_str().unwrap().to_owned();
         }
@@ -66,7 +66,7 @@ impl Host {
         let path = format!("services/{container}/environment");
         let own = self.compose.below(&path).map(|(name, value)| (name.to_owned(), value.to_owned()));
         let all: BTreeMap<_, _> = image.flatten().chain(own).filter(|(name, _)| name != "PATH").collect();
-        all.into_iter().map(|(name, value)| (name, self.here(container, &value))).collect()
+        all.into_iter().map(|(name, value)| (name, self.localize(container, &value))).collect()
     }
 
     /// The command that runs a container's node.
@@ -83,7 +83,7 @@ impl Host {
         let container = format!("invite-{node}");
         let words = self.compose.at(&format!("services/{container}/entrypoint"));
         assert_eq!(words[0], "/usr/bin/twinctl");
-        let words = words[1..].iter().map(|word| self.here(&container, word));
+        let words = words[1..].iter().map(|word| self.localize(&container, word));
         Command::new(built("twinctl")).args(words).envs(self.variables(&container)).output().unwrap()
     }
 

@@ -8,24 +8,24 @@ use std::time::Duration;
 use twin_testkit::blocking::until;
 use twin_testkit::ports::free_local;
 
-use crate::full_disk::{Disk, ask_at};
+use crate::full_disk::{Disk, get_at};
 use crate::process::{Twind, twind};
 use crate::restored::{back_up, restore};
 
 /// Starts a node on a full disk. Returns its error message, and whether it kept running (`/readyz` reports `disk-full`)
 /// instead of exiting.
-fn started(data_dir: &Path) -> (String, bool) {
+fn start_on_full_disk(data_dir: &Path) -> (String, bool) {
     let dir = data_dir.to_str().unwrap();
     let addr = free_local();
     let http = addr.to_string();
     let args = ["dev", "--data-dir", dir, "--http", &http, "--quic", "127.0.0.1:0", "--log", "error"];
     let mut child = twind(&args).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
-    let mut said = None;
+    let mut message = None;
     until("it is refused, or says what it waits for", || {
-        said = ask_at(addr, "/readyz").filter(|(_, answer)| answer["code"] == "disk-full");
-        said.is_some() || child.try_wait().unwrap().is_some()
+        message = get_at(addr, "/readyz").filter(|(_, answer)| answer["code"] == "disk-full");
+        message.is_some() || child.try_wait().unwrap().is_some()
     });
-    if let Some((_, answer)) = said {
+    if let Some((_, answer)) = message {
         child.kill().unwrap();
         child.wait().unwrap();
         return (answer["detail"].as_str().unwrap().to_owned(), true);
@@ -36,15 +36,15 @@ fn started(data_dir: &Path) -> (String, bool) {
 }
 
 /// Checks that the message names the data directory, a byte count and the remedy, and blames no other cause.
-fn is_told(said: &str, data_dir: &Path, when: &str) {
+fn assert_reports_full_disk(message: &str, data_dir: &Path, when: &str) {
     for word in ["busy", "damaged", "corrupt", "panicked"] {
-        assert!(!said.contains(word), "{when}: {said}");
+        assert!(!message.contains(word), "{when}: {message}");
     }
     for text in [data_dir.to_str().unwrap(), "make room"] {
-        assert!(said.contains(text), "{when}: {said}");
+        assert!(message.contains(text), "{when}: {message}");
     }
     let bytes = |text: &str| text.split(|sign: char| !sign.is_ascii_digit()).any(|number| number.len() >= 8);
-    assert!(bytes(said), "{when}, how much is needed: {said}");
+    assert!(bytes(message), "{when}, how much is needed: {message}");
 }
 
 #[test]
@@ -58,9 +58,9 @@ fn restored_directory_reports_full_disk_and_starts_once_space_is_freed() {
         let Some(disk) = Disk::new("200m") else { return };
         restore(&backup, &disk.data_dir(), &[]).unwrap();
         disk.leave(left);
-        let (said, runs) = started(&disk.data_dir());
-        is_told(&said, &disk.data_dir(), &format!("{left} bytes left"));
-        assert!(!runs, "it says so at once: {said}");
+        let (message, runs) = start_on_full_disk(&disk.data_dir());
+        assert_reports_full_disk(&message, &disk.data_dir(), &format!("{left} bytes left"));
+        assert!(!runs, "it says so at once: {message}");
         disk.make_room();
         let node = Twind::start(&disk.data_dir());
         assert_eq!(node.request("GET", "sites", None).0, 200);
@@ -71,12 +71,15 @@ fn restored_directory_reports_full_disk_and_starts_once_space_is_freed() {
         let Some(disk) = Disk::new("200m") else { return };
         std::fs::create_dir(disk.data_dir()).unwrap();
         disk.leave(left);
-        let said = restore(&backup, &disk.data_dir(), &[]).unwrap_err();
+        let message = restore(&backup, &disk.data_dir(), &[]).unwrap_err();
         assert!(
-            !said.contains("damaged") && !said.contains("corrupt") && !said.contains("panicked"),
-            "{left} bytes left: {said}"
+            !message.contains("damaged") && !message.contains("corrupt") && !message.contains("panicked"),
+            "{left} bytes left: {message}"
         );
-        assert!(said.contains("make room") && said.contains(disk.data_dir().to_str().unwrap()), "{left}: {said}");
+        assert!(
+            message.contains("make room") && message.contains(disk.data_dir().to_str().unwrap()),
+            "{left}: {message}"
+        );
         disk.make_room();
         restore(&backup, &disk.data_dir(), &[]).unwrap();
     }
@@ -94,8 +97,8 @@ fn start_after_interrupted_first_start_reports_full_disk() {
         child.kill().unwrap();
         child.wait().unwrap();
         disk.fill();
-        let (said, runs) = started(&dir);
-        is_told(&said, &dir, &format!("cut short at step {step}"));
+        let (message, runs) = start_on_full_disk(&dir);
+        assert_reports_full_disk(&message, &dir, &format!("cut short at step {step}"));
         ran_on += u32::from(runs);
         disk.make_room();
         let node = Twind::start(&dir);

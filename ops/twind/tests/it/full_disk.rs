@@ -67,13 +67,13 @@ impl Drop for Disk {
 }
 
 /// Sends a GET without a token and returns status and body; `None` if nothing answers.
-pub fn ask_at(addr: SocketAddr, path: &str) -> Option<(u16, Value)> {
+pub fn get_at(addr: SocketAddr, path: &str) -> Option<(u16, Value)> {
     let response = http::Request::new(format!("GET {path}")).send(http::tcp(addr, TIMEOUT).ok()?).ok()?;
     Some(response.status_and_json())
 }
 
-fn ask(node: &Twind, path: &str) -> (u16, Value) {
-    ask_at(node.door.addr, path).unwrap()
+fn get(node: &Twind, path: &str) -> (u16, Value) {
+    get_at(node.door.addr, path).unwrap()
 }
 
 fn put(node: &Twind, twin: &str, value: u64) -> (u16, Value) {
@@ -102,8 +102,8 @@ fn node_serves_reads_on_full_disk_and_writes_once_space_is_freed() {
         }
         disk.fill();
         let node = Twind::start(&disk.data_dir());
-        assert_eq!(ask(&node, "/healthz").0, 200);
-        let (status, said) = ask(&node, "/readyz");
+        assert_eq!(get(&node, "/healthz").0, 200);
+        let (status, said) = get(&node, "/readyz");
         assert_eq!((status, &said["code"]), (503, &json!("disk-full")), "{said}");
         let detail = said["detail"].as_str().unwrap();
         for part in [disk.data_dir().to_str().unwrap(), " bytes left", "67108864", "make room"] {
@@ -117,7 +117,7 @@ fn node_serves_reads_on_full_disk_and_writes_once_space_is_freed() {
         assert!(node.metric("twinmesh_disk_free_bytes") < 64 * 1024);
         disk.make_room();
         assert!(node.metric("twinmesh_disk_free_bytes") > 100_000_000, "looked at when it is asked for");
-        until("ready", || ask(&node, "/readyz").0 == 200);
+        until("ready", || get(&node, "/readyz").0 == 200);
         until("a write", || put(&node, "t7", 9).0 == 200);
         assert_eq!(value(&node, "t7"), 9);
         node.signal("-TERM");
@@ -127,7 +127,7 @@ fn node_serves_reads_on_full_disk_and_writes_once_space_is_freed() {
 
 /// Whether the journal's last written page has too little space left for the records that a start writes. That page
 /// stays allocated when holes are punched in the rest of the file.
-fn ends_with_its_page(data_dir: &Path) -> bool {
+fn last_journal_page_is_full(data_dir: &Path) -> bool {
     let Ok(journal) = std::fs::read(data_dir.join("log.journal")) else { return false };
     let end = (journal.iter().rposition(|byte| *byte != 0).unwrap() + 1).next_multiple_of(512);
     end.next_multiple_of(4096) - end <= 512
@@ -140,14 +140,14 @@ fn start_with_sparse_log_reports_full_disk_and_waits_for_space() {
     let data_dir = disk.data_dir();
     let mut value_now = 0;
     // The node may write again between the check and the kill, so the file is checked again afterwards.
-    while !ends_with_its_page(&data_dir) {
+    while !last_journal_page_is_full(&data_dir) {
         let node = Twind::start(&data_dir);
         loop {
             value_now += 1;
             assert!(put(&node, "t", value_now).0 < 300 && value_now < 300);
             // Waits for the node to write its commit index, which it does once it is idle.
             std::thread::sleep(Duration::from_millis(300));
-            if ends_with_its_page(&data_dir) {
+            if last_journal_page_is_full(&data_dir) {
                 break;
             }
         }
@@ -164,17 +164,17 @@ fn start_with_sparse_log_reports_full_disk_and_waits_for_space() {
         let data_dir = data_dir.clone();
         move || Twind::start_with(&data_dir, &["--http", &addr.to_string()])
     });
-    until("an answer", || ask_at(addr, "/healthz").is_some_and(|(status, _)| status == 200));
-    let (status, said) = ask_at(addr, "/readyz").unwrap();
+    until("an answer", || get_at(addr, "/healthz").is_some_and(|(status, _)| status == 200));
+    let (status, said) = get_at(addr, "/readyz").unwrap();
     assert_eq!((status, &said["code"]), (503, &json!("disk-full")), "{said}");
     assert!(said["detail"].as_str().unwrap().contains(data_dir.to_str().unwrap()), "{said}");
-    let (status, said) = ask_at(addr, "/api/v1/twins/t").unwrap();
+    let (status, said) = get_at(addr, "/api/v1/twins/t").unwrap();
     assert!(status == 503 && said["retryAfterMs"].as_u64().is_some(), "{said}");
     // Waits of several minutes are tested elsewhere, with a paused clock.
-    assert_eq!(ask_at(addr, "/healthz").unwrap().0, 200);
+    assert_eq!(get_at(addr, "/healthz").unwrap().0, 200);
     disk.make_room();
     let node = starting.join().unwrap();
-    until("ready", || ask(&node, "/readyz").0 == 200);
+    until("ready", || get(&node, "/readyz").0 == 200);
     assert_eq!(value(&node, "t"), value_now);
     node.signal("-TERM");
     assert!(node.wait().0.success());
@@ -255,7 +255,7 @@ fn batch_on_full_disk_promptly_refuses_each_item_like_a_single_write() {
     let changes = |value: u64| ids.iter().map(|id| json!({"id": id, "tags": {"value": value}})).collect::<Vec<_>>();
     assert!(batch(&node, "imports", &changes(1)).iter().all(|result| result["status"] == 201));
     disk.fill();
-    until("it is looked", || ask(&node, "/readyz").0 == 503);
+    until("it is looked", || get(&node, "/readyz").0 == 503);
     for path in ["twins:batchUpdate", "imports"] {
         let begun = Instant::now();
         let results = batch(&node, path, &changes(2));

@@ -18,8 +18,8 @@ fn health_succeeds_only_while_local_node_runs() {
     let node = Twind::start_with(dir.path(), &["--http", &addr]);
     assert_eq!(health(&["--http", &addr]), (true, String::new()));
     node.kill();
-    let (healthy, said) = health(&["--http", &addr]);
-    assert!(!healthy && said.contains("no response from the node"), "{said}");
+    let (healthy, message) = health(&["--http", &addr]);
+    assert!(!healthy && message.contains("no response from the node"), "{message}");
 }
 
 #[test]
@@ -31,10 +31,10 @@ fn health_over_tls_trusts_only_the_ca_in_the_data_directory() {
     let folder = |dir: &tempfile::TempDir| dir.path().to_str().unwrap().to_owned();
     assert_eq!(health(&["--http", &at, "--data-dir", &folder(&dir)]), (true, String::new()));
     Twind::start(other.path()).kill();
-    let (healthy, said) = health(&["--http", &at, "--data-dir", &folder(&other)]);
-    assert!(!healthy && said.contains("ertificate"), "{said}");
-    let (healthy, said) = health(&["--http", &at, "--data-dir", "/nowhere"]);
-    assert!(!healthy && said.contains("/nowhere/ca.pem"), "{said}");
+    let (healthy, message) = health(&["--http", &at, "--data-dir", &folder(&other)]);
+    assert!(!healthy && message.contains("ertificate"), "{message}");
+    let (healthy, message) = health(&["--http", &at, "--data-dir", "/nowhere"]);
+    assert!(!healthy && message.contains("/nowhere/ca.pem"), "{message}");
     node.kill();
 }
 

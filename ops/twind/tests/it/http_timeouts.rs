@@ -10,8 +10,8 @@ use crate::process::Twind;
 
 /// Sends `beginning`, then a space every 200 ms until the node closes the connection. Returns the elapsed time, and
 /// whether the node sent a response.
-fn dawdle(addr: SocketAddr, beginning: &[u8]) -> (Duration, bool) {
-    let (begun, mut is_told) = (Instant::now(), false);
+fn send_slowly(addr: SocketAddr, beginning: &[u8]) -> (Duration, bool) {
+    let (begun, mut has_response) = (Instant::now(), false);
     let mut stream = TcpStream::connect(addr).unwrap();
     stream.write_all(beginning).unwrap();
     stream.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
@@ -21,8 +21,8 @@ fn dawdle(addr: SocketAddr, beginning: &[u8]) -> (Duration, bool) {
         let _ = stream.write_all(b" ");
         match stream.read(&mut [0; 1024]) {
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-            Ok(0) | Err(_) => return (begun.elapsed(), is_told),
-            Ok(_) => is_told = true,
+            Ok(0) | Err(_) => return (begun.elapsed(), has_response),
+            Ok(_) => has_response = true,
         }
     }
 }
@@ -36,12 +36,12 @@ fn slow_request_head_or_body_times_out() {
     let body = request.header("Content-Length", 1000).keep_alive().to_bytes();
     std::thread::scope(|threads| {
         // The node waits 5 s for a head and 10 s for a body.
-        let head = threads.spawn(|| dawdle(addr, b"PUT /api/v1/twins/slow HTTP/1.1\r\nX-Long: "));
-        let body = threads.spawn(|| dawdle(addr, &body));
-        for (dawdler, patience_s) in [(head, 5), (body, 10)] {
-            let (took, is_told) = dawdler.join().unwrap();
-            assert!(is_told, "it is told why");
-            assert!(took >= Duration::from_secs(patience_s - 1), "{took:?}");
+        let head = threads.spawn(|| send_slowly(addr, b"PUT /api/v1/twins/slow HTTP/1.1\r\nX-Long: "));
+        let body = threads.spawn(|| send_slowly(addr, &body));
+        for (sender, timeout_s) in [(head, 5), (body, 10)] {
+            let (took, has_response) = sender.join().unwrap();
+            assert!(has_response, "it is told why");
+            assert!(took >= Duration::from_secs(timeout_s - 1), "{took:?}");
         }
     });
     assert_eq!(node.request("GET", "twins/slow", None).0, 404);

@@ -27,7 +27,7 @@ struct Observer {
 impl Observer {
     /// Connects with `id` as `Last-Event-ID`, retrying until the node responds with 200. An empty id starts a new
     /// stream.
-    fn back(node: &Twind, path: &str, id: &str) -> Self {
+    fn resume(node: &Twind, path: &str, id: &str) -> Self {
         let request = Request::api("GET", path, &node.token).header("Last-Event-ID", id).keep_alive();
         let connect = || request.open(node.door.connect(Duration::from_secs(120)).unwrap());
         let served = wait_for("an observer is served", connect, |response| {
@@ -38,11 +38,11 @@ impl Observer {
 
     /// The kind and data of the next event.
     fn next(&mut self) -> (String, Value) {
-        self.next_unless_over().expect("the stream goes on")
+        self.try_next().expect("the stream goes on")
     }
 
     /// Like `next`, but returns `None` if the stream has ended, possibly in the middle of a line.
-    fn next_unless_over(&mut self) -> Option<(String, Value)> {
+    fn try_next(&mut self) -> Option<(String, Value)> {
         let mut kind = String::new();
         loop {
             let line = self.lines.next()?;
@@ -57,12 +57,12 @@ impl Observer {
     }
 
     /// Waits for the first event id, and returns it.
-    fn place(self) -> String {
-        self.place_unless_over().expect("the stream goes on")
+    fn first_id(self) -> String {
+        self.try_first_id().expect("the stream goes on")
     }
 
     /// Waits for the first event id. Returns `None` if the stream ends first.
-    fn place_unless_over(mut self) -> Option<String> {
+    fn try_first_id(mut self) -> Option<String> {
         while self.id.is_empty() {
             let line = self.lines.next()?;
             line.strip_prefix("id: ").unwrap_or_default().clone_into(&mut self.id);
@@ -71,18 +71,18 @@ impl Observer {
     }
 
     /// Checks that the next event is a `reset` with this reason, which announces that the missed events follow.
-    fn is_reset(&mut self, reason: &str) {
-        self.is_reset_and(reason, true);
+    fn expect_reset(&mut self, reason: &str) {
+        self.expect_reset_with(reason, true);
     }
 
-    fn is_reset_and(&mut self, reason: &str, events_follow: bool) {
+    fn expect_reset_with(&mut self, reason: &str, events_follow: bool) {
         assert_eq!(self.next(), ("reset".to_owned(), json!({ "reason": reason, "eventsFollow": events_follow })));
     }
 
     /// The kinds and payloads of the next `count` events or alarms.
     fn payloads(&mut self, count: usize) -> Vec<(String, Value)> {
-        let heard = (0..count).map(|_| self.next());
-        heard.map(|(kind, mut data)| (kind, data["payload"].take())).collect()
+        let received = (0..count).map(|_| self.next());
+        received.map(|(kind, mut data)| (kind, data["payload"].take())).collect()
     }
 }
 
@@ -95,8 +95,8 @@ fn acked_events_are_replayed_to_reconnecting_observers_after_kill() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start(dir.path());
     let keys = ["lamp-7", "door-1"].map(|device| node.register(device));
-    let place = Observer::back(&node.twind, "events", "").place();
-    let tell = |node: &Node, numbers: std::ops::RangeInclusive<u64>| {
+    let first_id = Observer::resume(&node.twind, "events", "").first_id();
+    let publish_ticks = |node: &Node, numbers: std::ops::RangeInclusive<u64>| {
         let mut lamp = Client::signed_in(node, "lamp-7", &keys[0], true);
         let mut door = Client::signed_in(node, "door-1", &keys[1], true);
         for number in numbers {
@@ -104,47 +104,47 @@ fn acked_events_are_replayed_to_reconnecting_observers_after_kill() {
             client.publish(&format!("twins/{device}/events/tick"), &number.to_string());
         }
     };
-    tell(&node, 1..=6);
+    publish_ticks(&node, 1..=6);
     let node = node.kill_and_start();
-    tell(&node, 7..=8);
+    publish_ticks(&node, 7..=8);
     let node = node.kill_and_start();
 
-    let mut all = Observer::back(&node.twind, "events?site=default", &place);
-    all.is_reset("restarted");
+    let mut all = Observer::resume(&node.twind, "events?site=default", &first_id);
+    all.expect_reset("restarted");
     assert_eq!(all.payloads(3), ticks(1..=3));
     // An observer that was disconnected during the replay resumes from its last id.
-    let mut rest = Observer::back(&node.twind, "events", &all.id);
-    rest.is_reset("too-old");
+    let mut rest = Observer::resume(&node.twind, "events", &all.id);
+    rest.expect_reset("too-old");
     assert_eq!(rest.payloads(5), ticks(4..=8));
     // Filters and authentication apply to replayed events as they do to live ones.
-    let mut of_door = Observer::back(&node.twind, "events?prefix=door-", &place);
-    of_door.is_reset("restarted");
+    let mut of_door = Observer::resume(&node.twind, "events?prefix=door-", &first_id);
+    of_door.expect_reset("restarted");
     assert_eq!(of_door.payloads(4), ticks([2, 4, 6, 8]));
-    let mut of_lamp = Observer::back(&node.twind, "twins/lamp-7/events", &place);
-    of_lamp.is_reset("restarted");
+    let mut of_lamp = Observer::resume(&node.twind, "twins/lamp-7/events", &first_id);
+    of_lamp.expect_reset("restarted");
     assert_eq!(of_lamp.payloads(4), ticks([1, 3, 5, 7]));
-    let mut of_place = Observer::back(&node.twind, "events?path=/reported", &place);
-    of_place.is_reset("restarted");
-    node.twind.send(Request::new("GET /api/v1/events").header("Last-Event-ID", &place)).expect(401);
+    let mut of_path = Observer::resume(&node.twind, "events?path=/reported", &first_id);
+    of_path.expect_reset("restarted");
+    node.twind.send(Request::new("GET /api/v1/events").header("Last-Event-ID", &first_id)).expect(401);
 
     // After the replay, the observers receive live events, each once.
-    tell(&node, 9..=10);
+    publish_ticks(&node, 9..=10);
     let of = |observer: &mut Observer, numbers: &[u64]| {
-        let mut heard = Vec::new();
-        while heard.len() < numbers.len() {
+        let mut received = Vec::new();
+        while received.len() < numbers.len() {
             let (kind, data) = observer.next();
             assert!(matches!(&*kind, "event" | "attached" | "detached" | "gateway" | "availability"), "{kind}: {data}");
-            heard.extend(data["payload"].as_u64());
+            received.extend(data["payload"].as_u64());
         }
-        assert_eq!(heard, numbers);
+        assert_eq!(received, numbers);
     };
     of(&mut all, &[4, 5, 6, 7, 8, 9, 10]);
     of(&mut rest, &[9, 10]);
     of(&mut of_door, &[10]);
     of(&mut of_lamp, &[9]);
     // An observer that soon reconnects to the same node gets the missed event without a reset.
-    tell(&node, 11..=11);
-    of(&mut Observer::back(&node.twind, "events", &rest.id), &[11]);
+    publish_ticks(&node, 11..=11);
+    of(&mut Observer::resume(&node.twind, "events", &rest.id), &[11]);
 }
 
 #[test]
@@ -153,7 +153,7 @@ fn restored_or_recovered_cluster_resets_observers_without_replay() {
     let (old, backup) = (dir.path().join("old"), dir.path().join("backup"));
     let node = Node::start(&old);
     let key = node.register("lamp-7");
-    let place = Observer::back(&node.twind, "events", "").place();
+    let first_id = Observer::resume(&node.twind, "events", "").first_id();
     Client::signed_in(&node, "lamp-7", &key, true).publish("twins/lamp-7/events/tick", "1");
     back_up(&node.twind, &backup);
     node.twind.kill();
@@ -166,8 +166,8 @@ fn restored_or_recovered_cluster_resets_observers_without_replay() {
         let mut lamp = Client::signed_in(&node, "lamp-7", &key, true);
         // This event is not kept, because the new cluster has had no observer yet.
         lamp.publish("twins/lamp-7/events/tick", "2");
-        let mut observer = Observer::back(&node.twind, "twins/lamp-7/events", &place);
-        observer.is_reset_and("restarted", false);
+        let mut observer = Observer::resume(&node.twind, "twins/lamp-7/events", &first_id);
+        observer.expect_reset_with("restarted", false);
         lamp.publish("twins/lamp-7/events/tick", "3");
         assert_eq!(observer.payloads(1), ticks([3]), "{new}");
     }
@@ -183,40 +183,40 @@ async fn acked_events_and_alarms_survive_failover_and_replay_through_any_node() 
     gateway.attach(&shelf).unwrap();
     let first = gateway.event(&shelf, "tick", &json!(0)).await.unwrap();
     first.acked().await.unwrap();
-    let place = || Observer::back(three.any(), "twins/shelf/events", "").place_unless_over();
-    let place = wait_for("an observer has its place", place, Option::is_some).unwrap();
-    let mut told = Vec::new();
+    let first_id = || Observer::resume(three.any(), "twins/shelf/events", "").try_first_id();
+    let first_id = wait_for("an observer has its place", first_id, Option::is_some).unwrap();
+    let mut sent = Vec::new();
     for number in 1..=4 {
         for at in 0..3 {
             let payload = json!([number, at]);
             gateway.event(&shelf, "tick", &payload).await.unwrap().acked().await.unwrap();
-            told.push(("event".to_owned(), payload));
+            sent.push(("event".to_owned(), payload));
         }
         let payload = json!({ "number": number });
         gateway.alarm(&shelf, "door", Severity::Major, &payload).await.unwrap().acked().await.unwrap();
-        told.push(("alarm".to_owned(), payload));
+        sent.push(("alarm".to_owned(), payload));
         if number % 2 == 0 {
             let active = three.active();
             three.members[active].kill();
             // The next events are acknowledged by another node.
             wait_for("another one is active", || three.active(), |now| *now != active);
             three.start_again(active);
-            three.whole();
+            three.wait_until_healthy();
         }
     }
     for member in &three.members {
         // Retried, because another change of leader ends the stream.
-        let hear = || {
-            let mut observer = Observer::back(member.process(), "twins/shelf/events", &place);
-            let (reset, mut rest) = (observer.next_unless_over()?, Vec::new());
+        let receive = || {
+            let mut observer = Observer::resume(member.process(), "twins/shelf/events", &first_id);
+            let (reset, mut rest) = (observer.try_next()?, Vec::new());
             assert_eq!((&*reset.0, &reset.1["reason"]), ("reset", &json!("restarted")));
-            while rest.len() < told.len() {
-                let (kind, mut data) = observer.next_unless_over()?;
+            while rest.len() < sent.len() {
+                let (kind, mut data) = observer.try_next()?;
                 rest.push((kind, data["payload"].take()));
             }
             Some(rest)
         };
-        let heard = wait_for(&format!("all is heard through {}", member.name), hear, Option::is_some);
-        assert_eq!(heard.unwrap(), told, "through {}", member.name);
+        let received = wait_for(&format!("all is heard through {}", member.name), receive, Option::is_some);
+        assert_eq!(received.unwrap(), sent, "through {}", member.name);
     }
 }

@@ -13,7 +13,7 @@ fn request(node: &Twind, round: u64) -> Request {
 }
 
 /// Retries the change. Returns whether the node had already applied it, and the `Idempotency-Outcome` header.
-fn send_again(node: &Twind, round: u64) -> (bool, String) {
+fn retry(node: &Twind, round: u64) -> (bool, String) {
     let answer = node.send(request(node, round)).expect(200);
     (answer.header("idempotency-replayed") == Some("true"), answer.header("idempotency-outcome").unwrap().to_owned())
 }
@@ -42,20 +42,20 @@ fn retried_change_applies_once_when_node_is_killed_before_responding() {
         }
         node.kill();
         node = Twind::start(dir.path());
-        let (replayed, outcome) = send_again(&node, round);
+        let (replayed, outcome) = retry(&node, round);
         survived += u64::from(replayed);
         assert_eq!(desired(&node), (round, before + 1), "once, whether the node was killed before or after it");
         // Another client writes. Retrying the change must not undo that write, even after another kill.
         assert_eq!(node.request("PATCH", "twins/t", Some(json!({"desired": {"n": OTHER + round}}))).0, 200);
-        assert_eq!(send_again(&node, round), (true, outcome.clone()));
+        assert_eq!(retry(&node, round), (true, outcome.clone()));
         node.kill();
         node = Twind::start(dir.path());
-        assert_eq!(send_again(&node, round), (true, outcome));
+        assert_eq!(retry(&node, round), (true, outcome));
         assert_eq!(desired(&node), (OTHER + round, before + 2));
     }
     println!("{survived} of 8 changes survived the node that did not answer");
     for round in 1..=8 {
-        assert!(send_again(&node, round).0, "round {round}");
+        assert!(retry(&node, round).0, "round {round}");
     }
     assert_eq!(desired(&node), (OTHER + 8, 17));
     node.kill();

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::process::{Twind, twind};
 
-fn refused(dir: &Path, more: &[&str]) -> String {
+fn start_error(dir: &Path, more: &[&str]) -> String {
     let args = ["dev", "--http", "127.0.0.1:0", "--quic", "127.0.0.1:0", "--log", "error", "--data-dir"];
     let output = twind(&args).arg(dir).args(more).output().unwrap();
     assert!(!output.status.success() && output.stdout.is_empty());
@@ -30,10 +30,10 @@ fn missing_state_fails_start_unless_begin_empty_is_set() {
     let before = identity();
     lose_state(dir.path());
     for round in 0..2 {
-        let said = refused(dir.path(), &[]);
-        assert_eq!(said.lines().count(), 1, "{said}");
+        let message = start_error(dir.path(), &[]);
+        assert_eq!(message.lines().count(), 1, "{message}");
         for text in ["log.redb", "state.redb", "are missing", "restore all files from one backup", "--begin-empty"] {
-            assert!(said.contains(text), "{text} in {said}");
+            assert!(message.contains(text), "{text} in {message}");
         }
         assert!(!dir.path().join("log.redb").exists(), "round {round}: nothing was made");
         // Without `node.json`, the CA files still show that the directory belonged to a node.
@@ -46,8 +46,8 @@ fn missing_state_fails_start_unless_begin_empty_is_set() {
     for file in &files {
         std::fs::write(file, "").unwrap();
     }
-    let said = refused(dir.path(), &[]);
-    assert!(said.contains("the contents of") && said.contains("--begin-empty"), "{said}");
+    let message = start_error(dir.path(), &[]);
+    assert!(message.contains("the contents of") && message.contains("--begin-empty"), "{message}");
     for file in &files {
         std::fs::remove_file(file).unwrap();
     }
@@ -58,8 +58,8 @@ fn missing_state_fails_start_unless_begin_empty_is_set() {
     assert_ne!(identity(), before, "another life");
     // `--begin-empty` is for one start only. If it could stay in the configuration, it would hide a later loss of
     // state.
-    let said = refused(dir.path(), &["--begin-empty"]);
-    assert!(said.contains("log.redb") && said.contains("start without the flag"), "{said}");
+    let message = start_error(dir.path(), &["--begin-empty"]);
+    assert!(message.contains("log.redb") && message.contains("start without the flag"), "{message}");
     Twind::start(dir.path()).kill();
 }
 

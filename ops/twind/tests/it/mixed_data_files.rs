@@ -6,13 +6,13 @@ use serde_json::json;
 
 use crate::process::{Twind, twind};
 
-fn refused(dir: &Path) -> String {
+fn start_error(dir: &Path) -> String {
     let args = ["dev", "--http", "127.0.0.1:0", "--quic", "127.0.0.1:0", "--log", "error", "--data-dir"];
     let output = twind(&args).arg(dir).output().unwrap();
     assert!(!output.status.success() && output.stdout.is_empty());
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(said.lines().count(), 1, "{said}");
-    said
+    let message = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(message.lines().count(), 1, "{message}");
+    message
 }
 
 fn id_of(dir: &Path) -> String {
@@ -32,18 +32,18 @@ fn data_files_from_different_nodes_fail_start() {
     let copy = |file: &str| std::fs::copy(two.path().join(file), one.path().join(file)).unwrap();
     let whole = std::fs::read(one.path().join("state.redb")).unwrap();
     copy("state.redb");
-    let said = refused(one.path());
+    let message = start_error(one.path());
     for text in ["log.redb", "state.redb", &id_one, &id_two, "twind restore --from FILE"] {
-        assert!(said.contains(text), "{text} in {said}");
+        assert!(message.contains(text), "{text} in {message}");
     }
     // All data files come from the other node, and only `node.json` disagrees.
     let logs = ["log.redb", "log.journal"].map(|file| (file, std::fs::read(one.path().join(file)).unwrap()));
     copy("log.redb");
-    assert!(refused(one.path()).contains("log.journal"));
+    assert!(start_error(one.path()).contains("log.journal"));
     copy("log.journal");
-    let said = refused(one.path());
+    let message = start_error(one.path());
     for text in ["state.redb", &id_one, &id_two, "node.json"] {
-        assert!(said.contains(text), "{text} in {said}");
+        assert!(message.contains(text), "{text} in {message}");
     }
     // With its own files back, the node starts.
     std::fs::write(one.path().join("state.redb"), whole).unwrap();

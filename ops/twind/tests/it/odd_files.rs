@@ -8,24 +8,24 @@ use std::time::{Duration, Instant};
 use crate::process::{Twind, twind};
 
 /// Far longer than a start takes, whether it succeeds or fails.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs `twind` with these arguments, expects it to fail, and returns its one-line error message.
-fn refused(what: &str, args: &[&str]) -> String {
+fn error_of(what: &str, args: &[&str]) -> String {
     let mut child = twind(args).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
     let began = Instant::now();
     while child.try_wait().unwrap().is_none() {
-        if began.elapsed() > PATIENCE {
+        if began.elapsed() > TIMEOUT {
             child.kill().unwrap();
             panic!("{what}: it hangs: {}", String::from_utf8_lossy(&child.wait_with_output().unwrap().stderr));
         }
         std::thread::sleep(Duration::from_millis(10));
     }
     let output = child.wait_with_output().unwrap();
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert!(!output.status.success(), "{what}: it starts: {said}");
-    assert_eq!(said.lines().count(), 1, "{what}: {said}");
-    said
+    let message = String::from_utf8(output.stderr).unwrap();
+    assert!(!output.status.success(), "{what}: it starts: {message}");
+    assert_eq!(message.lines().count(), 1, "{what}: {message}");
+    message
 }
 
 fn make(kind: &str, at: &Path) {
@@ -59,10 +59,13 @@ fn non_regular_data_file_fails_start_without_hanging() {
         std::fs::rename(&file, &aside).unwrap_or_else(|error| panic!("{name}: {error}"));
         for kind in ["pipe", "directory", "device"] {
             make(kind, &file);
-            let said = refused(&format!("{name} is a {kind}"), &start);
-            assert!(said.contains(name.rsplit('/').next().unwrap()), "{name}: {said}");
+            let message = error_of(&format!("{name} is a {kind}"), &start);
+            assert!(message.contains(name.rsplit('/').next().unwrap()), "{name}: {message}");
             // Opening a directory for writing fails with the operating system's own message.
-            assert!(said.contains(&format!("is a {kind}")) || said.contains("Is a directory"), "{name}: {said}");
+            assert!(
+                message.contains(&format!("is a {kind}")) || message.contains("Is a directory"),
+                "{name}: {message}"
+            );
             unmake(&file);
         }
         std::fs::rename(&aside, &file).unwrap();
@@ -84,8 +87,8 @@ fn pipe_at_temporary_file_name_does_not_hang_start() {
         let file = other.path().join(name);
         make("pipe", &file);
         let start = ["dev", "--http", "127.0.0.1:0", "--quic", "127.0.0.1:0", "--log", "error", "--data-dir", path];
-        let said = refused(name, &start);
-        assert!(said.contains("is a pipe"), "{said}");
+        let message = error_of(name, &start);
+        assert!(message.contains("is a pipe"), "{message}");
         unmake(&file);
     }
 }
@@ -101,8 +104,8 @@ fn state_key_and_backup_must_be_regular_files() {
         let sealed = ["dev", "--data-dir", path, "--log", "error", "--encrypt-state", "--state-key-file", odd_path];
         let restored = ["restore", "--data-dir", path, "--from", odd_path];
         for args in [&sealed[..], &restored] {
-            let said = refused(&format!("{} with a {kind}", args[0]), args);
-            assert!(said.contains(odd_path) && said.contains(&format!("is a {kind}")), "{said}");
+            let message = error_of(&format!("{} with a {kind}", args[0]), args);
+            assert!(message.contains(odd_path) && message.contains(&format!("is a {kind}")), "{message}");
         }
         unmake(&odd);
     }

@@ -31,14 +31,14 @@ fn mqtt_or_gateway_connection_flood_does_not_exhaust_file_descriptors() {
         let addr: SocketAddr = node.ready[port].as_str().unwrap().parse().unwrap();
         // Opens more connections than the file limit. Retried, because on a slow machine the first connections time out
         // before the last are opened.
-        let come = || {
+        let flood = || {
             let crowd: Vec<TcpStream> = (0..220).map(|_| TcpStream::connect(addr).unwrap()).collect();
             let status = node.request("PUT", "twins/t", Some(json!({}))).0;
             assert!(matches!(status, 200 | 201), "{port}: {status}");
             drop(crowd);
             std::fs::read_to_string(log.path()).unwrap()
         };
-        wait_for("some are turned away", come, |said| said.contains(line));
+        wait_for("some are turned away", flood, |said| said.contains(line));
     }
 }
 
@@ -51,14 +51,14 @@ fn rest_connection_flood_does_not_exhaust_file_descriptors() {
         said.contains("open file limit is low") && said.contains("files=512")
     });
     // Each connection gets a response and stays open, without ever authenticating.
-    let stays = |number| {
+    let open_idle = |number| {
         let stream = tcp(node.door.addr, Duration::from_secs(60)).unwrap();
         let response = Request::new("GET /healthz").keep_alive().open(stream);
         let response = response.unwrap_or_else(|error| panic!("connection {number}: {error}"));
         assert_eq!(response.status, 200);
         response
     };
-    let crowd: Vec<_> = (0..550).map(stays).collect();
+    let crowd: Vec<_> = (0..550).map(open_idle).collect();
     assert_eq!(node.request("PUT", "twins/t", Some(json!({}))).0, 201);
     drop(crowd);
 }

@@ -126,27 +126,27 @@ impl Twind {
     }
 
     /// Starts a node whose log goes to a pipe that is never read.
-    pub fn start_unread(data_dir: &Path, more: &[&str]) -> Self {
+    pub fn start_with_unread_log(data_dir: &Path, more: &[&str]) -> Self {
         Self::spawn(data_dir, more, Stdio::piped(), &[])
     }
 
     /// Starts a node that logs to `log`.
     pub fn start_logging(data_dir: &Path, log: std::fs::File) -> Self {
-        Self::start_logging_among(data_dir, log, &[])
+        Self::start_logging_with_env(data_dir, log, &[])
     }
 
     /// Starts a node that logs to `log`, with additional environment variables.
-    pub fn start_logging_among(data_dir: &Path, log: std::fs::File, variables: &[(&str, &OsStr)]) -> Self {
+    pub fn start_logging_with_env(data_dir: &Path, log: std::fs::File, variables: &[(&str, &OsStr)]) -> Self {
         Self::spawn(data_dir, &[], log.into(), variables)
     }
 
     /// Starts a node with additional environment variables.
-    pub fn start_among(data_dir: &Path, variables: &[(&str, &OsStr)]) -> Self {
+    pub fn start_with_env(data_dir: &Path, variables: &[(&str, &OsStr)]) -> Self {
         Self::spawn(data_dir, &[], Stdio::null(), variables)
     }
 
     /// Starts a node with `--encrypt-state`, whose key comes from the environment variable `name`.
-    pub fn start_sealed_by(data_dir: &Path, name: &str, value: &OsStr) -> Self {
+    pub fn start_with_key_in_env(data_dir: &Path, name: &str, value: &OsStr) -> Self {
         Self::spawn(data_dir, &["--encrypt-state"], Stdio::null(), &[(name, value)])
     }
 

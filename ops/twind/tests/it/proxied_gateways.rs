@@ -14,40 +14,40 @@ use twin_transports::frames::uplink::{NeighbourAnswer, NeighbourAsked};
 use twin_transports::limits::{LAN_FRAME_BYTES_MAX, PROXIED_GATEWAYS_MAX};
 use twin_transports::link::Link;
 
-use crate::one_uplink::{PATIENCE, Store, device, free_address, lan};
-use crate::raw_gateway::{ByHand, credentials, hello, quic_addr};
-use crate::relay::{Relay, Wrong};
+use crate::one_uplink::{Store, TIMEOUT, device, free_address, lan};
+use crate::raw_gateway::{RawGateway, credentials, hello, quic_addr};
+use crate::relay::{Relay, Tampering};
 use crate::simulator::Simulator;
-use crate::tcp_proxy::WayIn;
+use crate::tcp_proxy::NodeProxy;
 
 /// The interval at which a gateway's LAN port is polled.
 const ASK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A store where UDP is blocked: g1 holds the uplink over TCP, and g2 has no route of its own to the node.
-async fn by_tcp() -> (Store, WayIn) {
+async fn by_tcp() -> (Store, NodeProxy) {
     let mut store = Store::open(0);
-    let way = WayIn::to(quic_addr(&store.node));
+    let node_proxy = NodeProxy::to(quic_addr(&store.node));
     let address = free_address("127.0.0.2").to_string();
-    store.add(Lan::new(address.clone()), Some(way.addr));
-    store.link_is(1, &json!("tcp")).await;
+    store.add(Lan::new(address.clone()), Some(node_proxy.addr));
+    store.wait_for_link(1, &json!("tcp")).await;
     store.until("it holds the uplink", |site| site["uplink"]["holder"] == "g1").await;
     store.add(Lan { neighbours: vec![address], ..lan(2) }, Some(free_address("127.0.0.1")));
-    store.link_is(2, &json!("via g1")).await;
-    (store, way)
+    store.wait_for_link(2, &json!("via g1")).await;
+    (store, node_proxy)
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn proxy_relays_over_tcp_and_then_over_quic_once_udp_is_unblocked() {
-    let (store, way) = by_tcp().await;
+    let (store, node_proxy) = by_tcp().await;
     store.report(2, 1).await;
     assert_eq!(store.node.metric("twinmesh_tcp_connections_open"), 1);
     assert_eq!(store.node.metric("twinmesh_quic_connections_total"), 0);
-    way.let_udp_pass();
-    store.link_is(1, &json!("direct")).await;
+    node_proxy.let_udp_pass();
+    store.wait_for_link(1, &json!("direct")).await;
     store.until("TCP is left", |_| store.node.metric("twinmesh_tcp_connections_open") == 0).await;
     store.report(2, 2).await;
-    store.link_is(2, &json!("via g1")).await;
-    store.reported(2, 2);
+    store.wait_for_link(2, &json!("via g1")).await;
+    store.assert_reported(2, 2);
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
@@ -55,14 +55,14 @@ async fn proxied_gateways_alarm_overtakes_its_backlog() {
     const REPORTS: usize = 3_000;
     /// Bytes that the TCP proxy lets through: more than is in flight ahead of an alarm, but less than a stream's
     /// window.
-    const CARRIED_MEANWHILE: u64 = 160 * 1024;
-    let (store, way) = by_tcp().await;
+    const ALLOWED_BYTES: u64 = 160 * 1024;
+    let (store, node_proxy) = by_tcp().await;
     let (gateway, shelf) = (&store.gateways[1], device(2));
     store.report(2, 1).await;
     // The first alarm opens the alarm stream.
     let first = gateway.alarm(&shelf, "door", Severity::Warning, &json!({})).await.unwrap();
-    timeout(PATIENCE, first.acked()).await.expect("an ack in time").unwrap();
-    way.allow(0);
+    timeout(TIMEOUT, first.acked()).await.expect("an ack in time").unwrap();
+    node_proxy.allow(0);
     let long = "x".repeat(1_000);
     let report = |number| {
         let text = Value::from(format!("{number}{long}").as_str());
@@ -71,8 +71,8 @@ async fn proxied_gateways_alarm_overtakes_its_backlog() {
     gateway.report_many((0..REPORTS).map(report).collect()).await.unwrap();
     // The alarm is raised after the backlog was queued, so it has to overtake the backlog.
     let alarm = gateway.alarm(&shelf, "fire", Severity::Critical, &json!({})).await.unwrap();
-    way.allow(CARRIED_MEANWHILE);
-    timeout(PATIENCE, alarm.acked()).await.expect("the alarm waits for the backlog").unwrap();
+    node_proxy.allow(ALLOWED_BYTES);
+    timeout(TIMEOUT, alarm.acked()).await.expect("the alarm waits for the backlog").unwrap();
     assert!(gateway.status().backlog_messages > REPORTS as u64 / 2, "{:?}", gateway.status());
 }
 
@@ -84,21 +84,21 @@ async fn tampering_by_proxy_ends_session_without_corrupting_reports() {
     store.add(Lan { advertise: Some(relay.address.to_string()), ..Lan::new(address.to_string()) }, None);
     store.until("it holds the uplink", |site| site["uplink"]["holder"] == "g1").await;
     store.add(lan(2), None);
-    store.link_is(2, &json!("via g1")).await;
+    store.wait_for_link(2, &json!("via g1")).await;
     store.report(2, 1).await;
     let mut number = 1;
-    for wrong in [Wrong::Changed, Wrong::Dropped, Wrong::Repeated] {
+    for tampering in [Tampering::Changed, Tampering::Dropped, Tampering::Repeated] {
         let (session, begun) = (store.gateways[1].status().session, Instant::now());
         // Retried, because the tampering may hit leftover bytes of an earlier link.
         while store.gateways[1].status().session == session {
-            assert!(begun.elapsed() < PATIENCE, "the session goes on where bytes are {wrong:?}");
-            relay.does(wrong);
+            assert!(begun.elapsed() < TIMEOUT, "the session goes on where bytes are {tampering:?}");
+            relay.tamper(tampering);
             number += 1;
             store.report(2, number).await;
-            assert!(relay.has_done(), "{wrong:?}");
+            assert!(relay.has_tampered(), "{tampering:?}");
         }
-        store.link_is(2, &json!("via g1")).await;
-        store.reported(2, number);
+        store.wait_for_link(2, &json!("via g1")).await;
+        store.assert_reported(2, number);
     }
 }
 
@@ -114,8 +114,8 @@ async fn report_applies_once_when_proxy_is_killed_before_ack() {
     let neighbours = vec![relay.address.to_string()];
     store.add(Lan { neighbours, ..lan(1) }, Some(free_address("127.0.0.1")));
     store.add(lan(2), None);
-    store.link_is(1, &json!("via g0")).await;
-    store.link_is(2, &json!("via g0")).await;
+    store.wait_for_link(1, &json!("via g0")).await;
+    store.wait_for_link(2, &json!("via g0")).await;
     store.report(1, 1).await;
 
     relay.hold_answers();
@@ -123,9 +123,9 @@ async fn report_applies_once_when_proxy_is_killed_before_ack() {
     let reported = || store.node.request("GET", "twins/d1", None).1["properties"]["reported"]["n"].clone();
     store.until("the node has the report", |_| reported() == 2).await;
     drop(holder);
-    timeout(PATIENCE, receipt.acked()).await.expect("an ack in time").unwrap();
-    store.reported(1, 2);
-    store.link_is(1, &json!("via g2")).await;
+    timeout(TIMEOUT, receipt.acked()).await.expect("an ack in time").unwrap();
+    store.assert_reported(1, 2);
+    store.wait_for_link(1, &json!("via g2")).await;
 }
 
 /// Sends `asked` to the gateway at `proxy`. Returns the connection and the answer, or `None` if no gateway answers.
@@ -159,72 +159,75 @@ async fn link_through(proxy: SocketAddr, credentials: &Credentials) -> Link {
 }
 
 /// Sends a `Hello` on the link, and returns the node's response. Returns `None` if the link is closed.
-async fn greeted_if_there(link: &Link, credentials: &Credentials) -> Option<Frame> {
+async fn try_send_hello(link: &Link, credentials: &Credentials) -> Option<Frame> {
     let (mut writer, mut reader) = link.open(StreamClass::Control).await.ok()?;
     writer.send(hello(credentials, 1)).await.ok()?;
-    timeout(PATIENCE, reader.next()).await.expect("an answer in time").ok()?
+    timeout(TIMEOUT, reader.next()).await.expect("an answer in time").ok()?
 }
 
 /// Sends a `Hello` on the link, and returns the node's response.
-async fn greeted(link: &Link, credentials: &Credentials) -> Frame {
-    greeted_if_there(link, credentials).await.expect("an answer")
+async fn send_hello(link: &Link, credentials: &Credentials) -> Frame {
+    try_send_hello(link, credentials).await.expect("an answer")
 }
 
 /// A gateway that holds its store's uplink, with its credentials and those of a second gateway of the site.
-struct Held {
+struct ProxyFixture {
     store: Store,
     holder: Gateway,
     address: SocketAddr,
-    its: Credentials,
-    others: Credentials,
+    holder_credentials: Credentials,
+    other_credentials: Credentials,
     _dir: tempfile::TempDir,
 }
 
-impl Held {
+impl ProxyFixture {
     async fn open() -> Self {
         let store = Store::open(0);
         let (address, dir) = (free_address("127.0.0.2"), tempfile::tempdir().unwrap());
-        let [its, others] = ["g1", "g2"].map(|name| credentials(&store.node, "s", name));
-        let mut options = Options::new(quic_addr(&store.node).to_string(), its.clone(), dir.path());
+        let [holder_credentials, other_credentials] = ["g1", "g2"].map(|name| credentials(&store.node, "s", name));
+        let mut options = Options::new(quic_addr(&store.node).to_string(), holder_credentials.clone(), dir.path());
         options.lan = Some(Lan::new(address.to_string()));
         let holder = Gateway::open(options).unwrap();
         store.until("it holds the uplink", |site| site["uplink"]["holder"] == "g1").await;
-        Self { store, holder, address, its, others, _dir: dir }
+        Self { store, holder, address, holder_credentials, other_credentials, _dir: dir }
     }
 
     /// Waits until the holder's session has ended with `code`, and checks that `link`, which the holder relays, still
     /// works.
-    async fn outlived_by(&self, link: &Link, code: &str) {
+    async fn assert_link_survives(&self, link: &Link, code: &str) {
         let refusal = || self.holder.status().refusal.map(|(code, _)| code).unwrap_or_default();
         self.store.until("its session has ended", |_| refusal() == code).await;
-        let answer = greeted(link, &self.others).await;
+        let answer = send_hello(link, &self.other_credentials).await;
         assert!(matches!(answer, Frame::Challenge(_)), "{answer:?}");
     }
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn proxied_link_requires_same_site_and_survives_displaced_proxy_session() {
-    let held = Held::open().await;
-    let stranger = credentials(&held.store.node, "t", "g2");
-    let refused = greeted(&link_through(held.address, &stranger).await, &stranger).await;
+    let fixture = ProxyFixture::open().await;
+    let foreign = credentials(&fixture.store.node, "t", "g2");
+    let refused = send_hello(&link_through(fixture.address, &foreign).await, &foreign).await;
     assert!(matches!(&refused, Frame::Refused(refused) if refused.code == "other-site"), "{refused:?}");
-    let audit = || held.store.node.request("GET", "audit?kind=security", None).1.to_string();
-    held.store
+    let audit = || fixture.store.node.request("GET", "audit?kind=security", None).1.to_string();
+    fixture
+        .store
         .until("operators hear of it", |_| audit().contains("belongs to another site; relayed by gateway s/g1"))
         .await;
 
-    let link = link_through(held.address, &held.others).await;
-    let _in_its_place = ByHand::open(&held.store.node, &held.its, &hello(&held.its, 9)).await;
-    held.outlived_by(&link, "replaced").await;
+    let link = link_through(fixture.address, &fixture.other_credentials).await;
+    let _in_its_place =
+        RawGateway::open(&fixture.store.node, &fixture.holder_credentials, &hello(&fixture.holder_credentials, 9))
+            .await;
+    fixture.assert_link_survives(&link, "replaced").await;
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn proxy_at_capacity_answers_that_it_is_full() {
-    let held = Held::open().await;
+    let fixture = ProxyFixture::open().await;
     let (begun, mut carried) = (Instant::now(), Vec::new());
     // The number of links is not fixed, because the node closes idle ones after a while.
-    while let (stream, NeighbourAnswer { is_full: false, .. }) = ask_to_carry(held.address).await {
-        assert!(begun.elapsed() < PATIENCE, "it never has enough");
+    while let (stream, NeighbourAnswer { is_full: false, .. }) = ask_to_carry(fixture.address).await {
+        assert!(begun.elapsed() < TIMEOUT, "it never has enough");
         carried.push(stream);
     }
     assert!(carried.len() >= PROXIED_GATEWAYS_MAX as usize);
@@ -232,11 +235,11 @@ async fn proxy_at_capacity_answers_that_it_is_full() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn proxied_link_survives_revocation_of_proxy_key() {
-    let held = Held::open().await;
-    let link = link_through(held.address, &held.others).await;
-    let rotated = held.store.node.request("POST", "sites/s/gateways/g1/keys", Some(json!({"overlapSeconds": 0})));
+    let fixture = ProxyFixture::open().await;
+    let link = link_through(fixture.address, &fixture.other_credentials).await;
+    let rotated = fixture.store.node.request("POST", "sites/s/gateways/g1/keys", Some(json!({"overlapSeconds": 0})));
     assert_eq!(rotated.0, 201, "{}", rotated.1);
-    held.outlived_by(&link, "revoked").await;
+    fixture.assert_link_survives(&link, "revoked").await;
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
@@ -249,7 +252,7 @@ async fn proxied_gateway_relays_one_more_hop_and_keeps_links_while_stopping() {
         tokio::time::sleep_until(tokio::time::Instant::now() + ASK_INTERVAL).await;
         ask_any(address, NeighbourAsked::default()).await.is_some_and(|(_, answer)| answer.passes_on)
     };
-    timeout(PATIENCE, async { while !passes_on().await {} }).await.expect("it goes through the holder");
+    timeout(TIMEOUT, async { while !passes_on().await {} }).await.expect("it goes through the holder");
     let twice = NeighbourAsked { carry: true, is_passed_on: true, ..NeighbourAsked::default() };
     assert!(ask(address, twice).await.1.away_ms.is_some(), "one hop more at most");
 
@@ -258,37 +261,37 @@ async fn proxied_gateway_relays_one_more_hop_and_keeps_links_while_stopping() {
         let link = link_through(address, &credentials).await;
         let gateway = store.gateways[1].clone();
         let stopping = tokio::spawn(async move { gateway.shutdown().await });
-        timeout(PATIENCE, async { while passes_on().await {} }).await.expect("it says that it stops");
-        let answer = greeted_if_there(&link, &credentials).await;
+        timeout(TIMEOUT, async { while passes_on().await {} }).await.expect("it says that it stops");
+        let answer = try_send_hello(&link, &credentials).await;
         drop(link);
-        timeout(PATIENCE, stopping).await.expect("it stops").unwrap();
+        timeout(TIMEOUT, stopping).await.expect("it stops").unwrap();
         if let Some(answer) = answer {
             assert!(matches!(answer, Frame::Challenge(_)), "{answer:?}");
             break;
         }
         // A stopping gateway relays for a few seconds only, and on a busy machine the `Hello` may come too late. So
         // retry.
-        assert!(begun.elapsed() < PATIENCE, "it does not carry others while it stops");
+        assert!(begun.elapsed() < TIMEOUT, "it does not carry others while it stops");
         store.restart(2, Lan::new(address.to_string())).await;
-        timeout(PATIENCE, async { while !passes_on().await {} }).await.expect("it goes through the holder again");
+        timeout(TIMEOUT, async { while !passes_on().await {} }).await.expect("it goes through the holder again");
     }
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn audit_log_names_proxy_that_relayed_bad_credentials() {
-    let held = Held::open().await;
-    let link = link_through(held.address, &held.others).await;
+    let fixture = ProxyFixture::open().await;
+    let link = link_through(fixture.address, &fixture.other_credentials).await;
     let (mut writer, mut reader) = link.open(StreamClass::Control).await.unwrap();
-    writer.send(hello(&held.others, 1)).await.unwrap();
+    writer.send(hello(&fixture.other_credentials, 1)).await.unwrap();
     assert!(matches!(reader.next().await.unwrap(), Some(Frame::Challenge(_))));
     writer.send(Proof { signature: vec![0; 64] }).await.unwrap();
     assert!(matches!(reader.next().await.unwrap(), Some(Frame::Refused(_))));
-    let audit = || held.store.node.request("GET", "audit?kind=security", None).1;
+    let audit = || fixture.store.node.request("GET", "audit?kind=security", None).1;
     let is_named = |entry: &serde_json::Value| {
         let detail = entry["detail"].as_str().unwrap_or_default();
         entry["what"] == "credential-refused"
             && entry["target"] == "s/g2"
             && detail.ends_with("relayed by gateway s/g1")
     };
-    held.store.until("it is named", |_| audit()["entries"].as_array().unwrap().iter().any(is_named)).await;
+    fixture.store.until("it is named", |_| audit()["entries"].as_array().unwrap().iter().any(is_named)).await;
 }

@@ -85,7 +85,7 @@ impl Stream {
 }
 
 /// A gateway's QUIC connection and its control stream.
-pub struct ByHand {
+pub struct RawGateway {
     pub connection: Connection,
     pub control: Stream,
     _endpoint: Endpoint,
@@ -111,7 +111,7 @@ pub fn hello(credentials: &Credentials, outbox: u8) -> Hello {
     }
 }
 
-impl ByHand {
+impl RawGateway {
     /// Connects and opens the control stream, without sending a frame.
     pub async fn connect(node: &Twind, credentials: &Credentials) -> Self {
         let addr = quic_addr(node);

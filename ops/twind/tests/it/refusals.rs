@@ -5,23 +5,23 @@ use std::os::unix::fs::PermissionsExt as _;
 use crate::process::{Twind, twind};
 
 /// Starts a node, expects it to fail, and returns its one-line error message.
-fn refused(args: &[&str]) -> String {
+fn start_error(args: &[&str]) -> String {
     let output = twind(&[&["dev", "--http", "127.0.0.1:0", "--quic", "127.0.0.1:0", "--log", "error"], args].concat())
         .output()
         .unwrap();
     assert!(!output.status.success());
     assert!(output.stdout.is_empty());
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(said.lines().count(), 1, "{said}");
-    assert!(said.starts_with("twind: "), "{said}");
-    said
+    let message = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(message.lines().count(), 1, "{message}");
+    assert!(message.starts_with("twind: "), "{message}");
+    message
 }
 
 #[test]
 fn start_fails_if_data_directory_is_in_use() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
-    assert!(refused(&["--data-dir", dir.path().to_str().unwrap()]).contains("in use"));
+    assert!(start_error(&["--data-dir", dir.path().to_str().unwrap()]).contains("in use"));
     node.kill();
 }
 
@@ -30,7 +30,7 @@ fn start_fails_if_data_directory_is_a_file() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("file");
     std::fs::write(&file, "x").unwrap();
-    assert!(refused(&["--data-dir", file.to_str().unwrap()]).contains("data directory"));
+    assert!(start_error(&["--data-dir", file.to_str().unwrap()]).contains("data directory"));
 }
 
 #[test]
@@ -42,9 +42,9 @@ fn address_in_use_is_reported_once() {
         .args(["--quic", &addr])
         .output()
         .unwrap();
-    let said = String::from_utf8(output.stderr).unwrap();
+    let message = String::from_utf8(output.stderr).unwrap();
     for text in ["cannot bind UDP", "in use", "--quic"] {
-        assert_eq!(said.matches(text).count(), 1, "{said}");
+        assert_eq!(message.matches(text).count(), 1, "{message}");
     }
 }
 
@@ -55,8 +55,8 @@ fn start_fails_if_ca_key_does_not_match_certificate() {
         Twind::start(dir.path()).kill();
     }
     std::fs::copy(other.path().join("ca.key"), dir.path().join("ca.key")).unwrap();
-    let said = refused(&["--data-dir", dir.path().to_str().unwrap()]);
-    assert!(said.contains("ca.key") && said.contains("ca.pem") && said.contains("restore"), "{said}");
+    let message = start_error(&["--data-dir", dir.path().to_str().unwrap()]);
+    assert!(message.contains("ca.key") && message.contains("ca.pem") && message.contains("restore"), "{message}");
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn start_fails_if_admin_token_is_world_readable() {
     let dir = tempfile::tempdir().unwrap();
     Twind::start(dir.path()).kill();
     std::fs::set_permissions(dir.path().join("admin.token"), std::fs::Permissions::from_mode(0o644)).unwrap();
-    assert!(refused(&["--data-dir", dir.path().to_str().unwrap()]).contains("chmod 600"));
+    assert!(start_error(&["--data-dir", dir.path().to_str().unwrap()]).contains("chmod 600"));
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn start_fails_on_corrupt_log_or_journal() {
         let mut bytes = whole.clone();
         bytes[at] ^= 0xff;
         std::fs::write(&log, &bytes[..at.max(4096).min(bytes.len())]).unwrap();
-        assert!(refused(&["--data-dir", dir.path().to_str().unwrap()]).contains("log.redb"));
+        assert!(start_error(&["--data-dir", dir.path().to_str().unwrap()]).contains("log.redb"));
     }
     std::fs::write(&log, &whole).unwrap();
     // Corrupts the journal: flips a byte in both copies of its header, or truncates the file.
@@ -101,7 +101,7 @@ fn start_fails_on_corrupt_log_or_journal() {
     let cut = [4096, 8192, whole.len() - 4096].map(|len| whole[..len].to_vec());
     for bytes in flipped.chain(cut) {
         std::fs::write(&journal, bytes).unwrap();
-        assert!(refused(&["--data-dir", dir.path().to_str().unwrap()]).contains("log.journal"));
+        assert!(start_error(&["--data-dir", dir.path().to_str().unwrap()]).contains("log.journal"));
     }
 }
 
@@ -112,8 +112,8 @@ fn start_fails_if_log_is_missing() {
     for file in ["log.redb", "log.journal"] {
         std::fs::remove_file(dir.path().join(file)).unwrap();
     }
-    let said = refused(&["--data-dir", dir.path().to_str().unwrap()]);
-    assert!(said.contains("log.redb is missing") && said.contains("node.json"), "{said}");
+    let message = start_error(&["--data-dir", dir.path().to_str().unwrap()]);
+    assert!(message.contains("log.redb is missing") && message.contains("node.json"), "{message}");
 }
 
 /// A node reads all of `log.redb` when it starts, and none of it when it stops.
@@ -129,8 +129,8 @@ fn corrupt_log_redb_prevents_start_but_not_clean_stop() {
     std::fs::write(&log, bytes).unwrap();
     node.signal("-TERM");
     assert!(node.wait().0.success(), "it has no need of the file any more");
-    let said = refused(&["--data-dir", dir.path().to_str().unwrap()]);
-    assert!(said.contains("log.redb is corrupt") && said.contains("twind restore --from FILE"), "{said}");
+    let message = start_error(&["--data-dir", dir.path().to_str().unwrap()]);
+    assert!(message.contains("log.redb is corrupt") && message.contains("twind restore --from FILE"), "{message}");
 }
 
 #[test]
@@ -148,9 +148,9 @@ fn start_fails_if_journal_is_older_than_state() {
     assert!(node.wait().0.success());
     let newest = std::fs::read(&journal).unwrap();
     std::fs::write(&journal, older).unwrap();
-    let said = refused(&["--data-dir", dir.path().to_str().unwrap()]);
+    let message = start_error(&["--data-dir", dir.path().to_str().unwrap()]);
     for text in ["log.journal ends with log frame", "state.redb records", "older copy", "twind restore --from FILE"] {
-        assert!(said.contains(text), "{said}");
+        assert!(message.contains(text), "{message}");
     }
     std::fs::write(&journal, newest).unwrap();
     let node = Twind::start(dir.path());

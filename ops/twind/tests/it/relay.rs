@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 /// The tampering applied to the next bytes sent to the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wrong {
+pub enum Tampering {
     /// A byte is changed.
     Changed,
     /// The bytes are dropped.
@@ -21,7 +21,7 @@ pub enum Wrong {
 
 pub struct Relay {
     pub address: SocketAddr,
-    wrong: Arc<Mutex<Option<Wrong>>>,
+    tampering: Arc<Mutex<Option<Tampering>>>,
     /// Whether bytes from the proxy gateway are held back.
     held: watch::Sender<bool>,
 }
@@ -30,26 +30,26 @@ impl Relay {
     /// Starts a relay to the proxy gateway at `gateway`.
     pub async fn to(gateway: SocketAddr) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (address, wrong) = (listener.local_addr().unwrap(), Arc::<Mutex<Option<Wrong>>>::default());
+        let (address, tampering) = (listener.local_addr().unwrap(), Arc::<Mutex<Option<Tampering>>>::default());
         let (held, may) = watch::channel(false);
-        let its_wrong = Arc::clone(&wrong);
+        let shared_tampering = Arc::clone(&tampering);
         tokio::spawn(async move {
             while let Ok((other, _)) = listener.accept().await {
                 let Ok(gateway) = TcpStream::connect(gateway).await else { continue };
-                tokio::spawn(carry(other, gateway, Arc::clone(&its_wrong), may.clone()));
+                tokio::spawn(carry(other, gateway, Arc::clone(&shared_tampering), may.clone()));
             }
         });
-        Self { address, wrong, held }
+        Self { address, tampering, held }
     }
 
-    /// Applies `wrong` once, to the next bytes that a link sends towards the node.
-    pub fn does(&self, wrong: Wrong) {
-        *self.wrong.lock() = Some(wrong);
+    /// Applies `tampering` once, to the next bytes that a link sends towards the node.
+    pub fn tamper(&self, tampering: Tampering) {
+        *self.tampering.lock() = Some(tampering);
     }
 
     /// Whether the tampering has been applied.
-    pub fn has_done(&self) -> bool {
-        self.wrong.lock().is_none()
+    pub fn has_tampered(&self) -> bool {
+        self.tampering.lock().is_none()
     }
 
     /// Stops forwarding bytes from the proxy gateway. The held bytes are never delivered.
@@ -61,26 +61,26 @@ impl Relay {
 async fn carry(
     other: TcpStream,
     gateway: TcpStream,
-    wrong: Arc<Mutex<Option<Wrong>>>,
+    tampering: Arc<Mutex<Option<Tampering>>>,
     mut held: watch::Receiver<bool>,
 ) {
     /// A `NeighbourAsked` frame is no longer than this, and is left intact. Only longer reads, which are link traffic,
     /// are tampered with.
-    const QUESTION_BYTES_MAX: usize = 32;
+    const NEIGHBOUR_ASKED_BYTES_MAX: usize = 32;
     let ((mut from_other, mut to_other), (mut from_gateway, mut to_gateway)) =
         (other.into_split(), gateway.into_split());
     let up = async {
         let mut bytes = [0; 16 * 1024];
         while let Ok(read @ 1..) = from_other.read(&mut bytes).await {
             let bytes = &mut bytes[..read];
-            let times = match (read > QUESTION_BYTES_MAX).then(|| wrong.lock().take()).flatten() {
+            let times = match (read > NEIGHBOUR_ASKED_BYTES_MAX).then(|| tampering.lock().take()).flatten() {
                 None => 1,
-                Some(Wrong::Changed) => {
+                Some(Tampering::Changed) => {
                     bytes[read / 2] ^= 1;
                     1
                 }
-                Some(Wrong::Dropped) => 0,
-                Some(Wrong::Repeated) => 2,
+                Some(Tampering::Dropped) => 0,
+                Some(Tampering::Repeated) => 2,
             };
             for _ in 0..times {
                 if to_gateway.write_all(bytes).await.is_err() {

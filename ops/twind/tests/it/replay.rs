@@ -10,9 +10,9 @@ use crate::process::Twind;
 use crate::simulator::Simulator;
 
 /// A seeded pseudo-random number generator, so that runs are reproducible.
-struct Chance(u64);
+struct SeededRng(u64);
 
-impl Chance {
+impl SeededRng {
     fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) % bound
@@ -27,13 +27,12 @@ struct Recorded {
 }
 
 /// Generates sensor-like rows: values often repeat, and occasionally a whole row does.
-fn recorded(rows: u64, chance: &mut Chance) -> Recorded {
+fn recorded(rows: u64, rng: &mut SeededRng) -> Recorded {
     let mut text = "timestamp,value\n".to_owned();
     let (mut last, mut changes, mut minute) = (Value::Null, 0, 0);
     for _ in 0..rows {
-        minute += u64::from(chance.below(10) > 0) * 5;
-        let value =
-            if chance.below(2) == 0 { format!("{}", chance.below(4)) } else { format!("{}.25", chance.below(3)) };
+        minute += u64::from(rng.below(10) > 0) * 5;
+        let value = if rng.below(2) == 0 { format!("{}", rng.below(4)) } else { format!("{}.25", rng.below(3)) };
         let timestamp = format!("2015-07-{:02} {:02}:{:02}:00", 1 + minute / 1440, minute / 60 % 24, minute % 60);
         let row = json!({"timestamp": timestamp, "value": value.parse::<f64>().unwrap()});
         changes += u64::from(row != last);
@@ -57,9 +56,9 @@ fn replay_applies_each_row_and_second_run_sends_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     let simulator = Simulator::new(&node, "store-1", "gw-1");
-    let mut chance = Chance(1);
+    let mut rng = SeededRng(1);
     let files = ["s1.csv", "s2.csv", "s3.csv"];
-    let recordings: Vec<Recorded> = [300, 1, 77].map(|rows| recorded(rows, &mut chance)).into();
+    let recordings: Vec<Recorded> = [300, 1, 77].map(|rows| recorded(rows, &mut rng)).into();
     for (file, recorded) in files.iter().zip(&recordings) {
         simulator.recording(file, &recorded.text);
     }
@@ -91,17 +90,17 @@ fn each_row_applies_once_despite_random_kills_of_node_and_replay() {
     let dir = tempfile::tempdir().unwrap();
     let mut node = Twind::start(dir.path());
     let simulator = Simulator::new(&node, "store-1", "gw-1");
-    let mut chance = Chance(7);
+    let mut rng = SeededRng(7);
     let files = ["a.csv", "b.csv"];
     // Far more than is replayed between the kills, however long the node's starts take.
-    let recordings = [recorded(9_000, &mut chance), recorded(7_000, &mut chance)];
+    let recordings = [recorded(9_000, &mut rng), recorded(7_000, &mut rng)];
     for (file, recorded) in files.iter().zip(&recordings) {
         simulator.recording(file, &recorded.text);
     }
     let mut replay = simulator.start("500", &files);
     for round in 0..10 {
-        std::thread::sleep(Duration::from_millis(40 + chance.below(260)));
-        if chance.below(2) == 0 {
+        std::thread::sleep(Duration::from_millis(40 + rng.below(260)));
+        if rng.below(2) == 0 {
             replay.signal("-KILL");
             assert_eq!(replay.ended().code, None, "round {round}: it was not over yet");
             replay = simulator.start("500", &files);
@@ -129,7 +128,7 @@ fn replay_waits_for_offline_node() {
     let node = Twind::start(dir.path());
     let simulator = Simulator::new(&node, "store-1", "gw-1");
     node.kill();
-    let recorded = recorded(50, &mut Chance(3));
+    let recorded = recorded(50, &mut SeededRng(3));
     simulator.recording("s.csv", &recorded.text);
     let mut replay = simulator.start("max", &["s.csv"]);
     std::thread::sleep(Duration::from_millis(500));
@@ -146,7 +145,7 @@ fn replay_stops_on_signal_and_next_run_resumes() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     let simulator = Simulator::new(&node, "store-1", "gw-1");
-    let recorded = recorded(8_000, &mut Chance(4));
+    let recorded = recorded(8_000, &mut SeededRng(4));
     simulator.recording("s.csv", &recorded.text);
     let version = || node.request("GET", "twins/s", None).1["properties"]["reported"]["$version"].as_u64();
     for (signal, code) in [("-TERM", 143), ("-INT", 130)] {
@@ -171,7 +170,7 @@ fn permanently_refused_rows_are_reported_and_do_not_block_other_devices() {
     // The twin `foreign` belongs to another site.
     assert_eq!(node.request("PUT", "sites/store-2", Some(json!({}))).0, 201);
     assert_eq!(node.request("PUT", "twins/foreign", Some(json!({"site": "store-2"}))).0, 201);
-    let (good, foreign) = (recorded(40, &mut Chance(5)), recorded(30, &mut Chance(6)));
+    let (good, foreign) = (recorded(40, &mut SeededRng(5)), recorded(30, &mut SeededRng(6)));
     simulator.recording("good.csv", &good.text);
     simulator.recording("foreign.csv", &foreign.text);
     for _ in 0..2 {
@@ -333,7 +332,7 @@ fn twin_deleted_during_replay_is_recreated() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     let simulator = Simulator::new(&node, "store-1", "gw-1");
-    let recorded = recorded(20_000, &mut Chance(8));
+    let recorded = recorded(20_000, &mut SeededRng(8));
     simulator.recording("s.csv", &recorded.text);
     let _replay = simulator.start("200", &["s.csv"]);
     let reported = || node.request("GET", "twins/s", None).1["properties"]["reported"]["$version"].as_u64();
@@ -351,7 +350,7 @@ fn rows_queued_before_ca_loss_arrive_with_new_credentials() {
     let dir = tempfile::tempdir().unwrap();
     let node = Twind::start(dir.path());
     let simulator = Simulator::new(&node, "store-1", "gw-1");
-    let recorded = recorded(300, &mut Chance(9));
+    let recorded = recorded(300, &mut SeededRng(9));
     let half = recorded.text.lines().take(151).collect::<Vec<_>>().join("\n");
     simulator.recording("s.csv", &half);
     assert_eq!(simulator.replay(&["s.csv"]).stdout, "rows=150 acked=150\n");

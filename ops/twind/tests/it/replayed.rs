@@ -13,7 +13,7 @@ use twin_transports::frames::batch::{EventBatch, EventMessage, StateBatch, State
 use twin_transports::frames::session::{Open, StreamClass};
 
 use crate::process::Twind;
-use crate::raw_gateway::{ByHand, bytes_of, credentials, hello};
+use crate::raw_gateway::{RawGateway, bytes_of, credentials, hello};
 
 const STAY: Stay = Stay { boot: Boot::new(1), counter: 1 };
 
@@ -61,7 +61,7 @@ impl Recorded {
     }
 
     /// Sends the state, alarm and telemetry streams, and returns the node's refusals in that order.
-    async fn send(&self, gateway: &ByHand) -> Vec<Refusal> {
+    async fn send(&self, gateway: &RawGateway) -> Vec<Refusal> {
         let mut refused = Vec::new();
         for (bytes, batches) in [(&self.state, 2), (&self.alarms, 1), (&self.telemetry, 1)] {
             let mut stream = gateway.stream_of(bytes).await;
@@ -74,7 +74,7 @@ impl Recorded {
 }
 
 /// The twin's properties and alarms, from the REST API.
-fn told(node: &Twind) -> (Value, Value) {
+fn twin_state(node: &Twind) -> (Value, Value) {
     let (status, twin) = node.request("GET", "twins/label", None);
     assert_eq!(status, 200, "{twin}");
     (twin["properties"].clone(), node.request("GET", "twins/label/alarms", None).1)
@@ -89,7 +89,7 @@ fn security_events(node: &Twind, event: &str) -> u64 {
 }
 
 /// Waits for a security audit entry with this `what` and `target`, and returns its detail.
-fn logged(node: &Twind, what: &str, target: &str) -> String {
+fn wait_for_audit_entry(node: &Twind, what: &str, target: &str) -> String {
     until(&format!("an audit entry {what} for {target}"), || {
         let page = node.request("GET", "audit?kind=security", None).1;
         let entry =
@@ -99,136 +99,136 @@ fn logged(node: &Twind, what: &str, target: &str) -> String {
 }
 
 /// A node with one twin, and the open session of the gateway that has sent the recorded traffic for it.
-struct Scene {
+struct Fixture {
     node: Twind,
     _dir: tempfile::TempDir,
     credentials: Credentials,
-    gateway: ByHand,
+    gateway: RawGateway,
     /// The bytes that the gateway sent to authenticate.
-    let_in: Vec<u8>,
+    handshake: Vec<u8>,
     recorded: Recorded,
-    told: (Value, Value),
+    twin_state: (Value, Value),
 }
 
-impl Scene {
-    async fn set() -> Self {
+impl Fixture {
+    async fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let node = Twind::start(dir.path());
         let credentials = credentials(&node, "store", "gw");
-        let (mut gateway, let_in) = ByHand::open(&node, &credentials, &hello(&credentials, 1)).await;
+        let (mut gateway, handshake) = RawGateway::open(&node, &credentials, &hello(&credentials, 1)).await;
         gateway.attach(&label(), STAY, 0).await.unwrap();
         let recorded = Recorded::new();
         assert_eq!(recorded.send(&gateway).await, []);
-        let told = told(&node);
-        assert_eq!(told.0["reported"]["n"], 2, "{told:?}");
-        assert_eq!(told.1["alarms"].as_array().map(Vec::len), Some(1), "{told:?}");
+        let twin_state = twin_state(&node);
+        assert_eq!(twin_state.0["reported"]["n"], 2, "{twin_state:?}");
+        assert_eq!(twin_state.1["alarms"].as_array().map(Vec::len), Some(1), "{twin_state:?}");
         assert_eq!(duplicates(&node), 0);
-        Self { node, _dir: dir, credentials, gateway, let_in, recorded, told }
+        Self { node, _dir: dir, credentials, gateway, handshake, recorded, twin_state }
     }
 
-    fn nothing_changed(&self) {
-        assert_eq!(told(&self.node), self.told);
+    fn assert_unchanged(&self) {
+        assert_eq!(twin_state(&self.node), self.twin_state);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn streams_resent_in_same_session_are_ignored_as_duplicates() {
-    let mut scene = Scene::set().await;
+    let mut fixture = Fixture::start().await;
     for round in 1..=3 {
-        assert_eq!(scene.recorded.send(&scene.gateway).await, [], "it is told once more that they are there");
-        assert_eq!(duplicates(&scene.node), round * Recorded::MESSAGES);
+        assert_eq!(fixture.recorded.send(&fixture.gateway).await, [], "it is told once more that they are there");
+        assert_eq!(duplicates(&fixture.node), round * Recorded::MESSAGES);
     }
-    scene.nothing_changed();
+    fixture.assert_unchanged();
     // Repeating a batch number on the same stream is a protocol error.
-    let before = scene.node.metric("twinmesh_sessions_refused_total{code=\"bad-frame\"}");
-    let mut stream = scene.gateway.stream_of(&scene.recorded.alarms).await;
+    let before = fixture.node.metric("twinmesh_sessions_refused_total{code=\"bad-frame\"}");
+    let mut stream = fixture.gateway.stream_of(&fixture.recorded.alarms).await;
     assert_eq!(stream.ack().await.refused, []);
     let opened = bytes_of(Open { class: StreamClass::Alarms }).len();
-    stream.send(&scene.recorded.alarms[opened..]).await;
-    let refused = scene.gateway.control.refused().await;
+    stream.send(&fixture.recorded.alarms[opened..]).await;
+    let refused = fixture.gateway.control.refused().await;
     assert_eq!((refused.code.as_str(), refused.message.contains("batch 1 follows batch 1")), ("bad-frame", true));
-    assert_eq!(scene.node.metric("twinmesh_sessions_refused_total{code=\"bad-frame\"}"), before + 1);
-    scene.nothing_changed();
-    assert_eq!(security_events(&scene.node, "messages-refused"), 0, "a gateway may send its own again");
-    scene.node.kill();
+    assert_eq!(fixture.node.metric("twinmesh_sessions_refused_total{code=\"bad-frame\"}"), before + 1);
+    fixture.assert_unchanged();
+    assert_eq!(security_events(&fixture.node, "messages-refused"), 0, "a gateway may send its own again");
+    fixture.node.kill();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn streams_resent_in_later_session_or_after_kill_have_no_effect() {
-    let scene = Scene::set().await;
-    scene.gateway.connection.close(0_u32.into(), b"");
-    let (again, _) = ByHand::open(&scene.node, &scene.credentials, &hello(&scene.credentials, 1)).await;
-    assert_eq!(scene.recorded.send(&again).await, []);
-    assert_eq!(duplicates(&scene.node), Recorded::MESSAGES);
-    scene.nothing_changed();
+    let fixture = Fixture::start().await;
+    fixture.gateway.connection.close(0_u32.into(), b"");
+    let (again, _) = RawGateway::open(&fixture.node, &fixture.credentials, &hello(&fixture.credentials, 1)).await;
+    assert_eq!(fixture.recorded.send(&again).await, []);
+    assert_eq!(duplicates(&fixture.node), Recorded::MESSAGES);
+    fixture.assert_unchanged();
     // An attacker with the credentials and the recording, but with another outbox, has no attachment to the device.
-    let (thief, _) = ByHand::open(&scene.node, &scene.credentials, &hello(&scene.credentials, 9)).await;
-    let refused = scene.recorded.send(&thief).await;
+    let (thief, _) = RawGateway::open(&fixture.node, &fixture.credentials, &hello(&fixture.credentials, 9)).await;
+    let refused = fixture.recorded.send(&thief).await;
     assert_eq!(refused[..3], [Refusal::NotAttached, Refusal::NotAttached, Refusal::NotAttached], "{refused:?}");
-    scene.nothing_changed();
-    assert!(logged(&scene.node, "messages-refused", "store/gw").contains("attach it first"));
-    let Scene { node, _dir: dir, credentials, recorded, told: before, .. } = scene;
+    fixture.assert_unchanged();
+    assert!(wait_for_audit_entry(&fixture.node, "messages-refused", "store/gw").contains("attach it first"));
+    let Fixture { node, _dir: dir, credentials, recorded, twin_state: before, .. } = fixture;
     node.kill();
     let node = Twind::start(dir.path());
-    let (again, _) = ByHand::open(&node, &credentials, &hello(&credentials, 9)).await;
+    let (again, _) = RawGateway::open(&node, &credentials, &hello(&credentials, 9)).await;
     let refused = recorded.send(&again).await;
     assert_eq!(refused[..3], [Refusal::NotAttached, Refusal::NotAttached, Refusal::NotAttached], "{refused:?}");
-    assert_eq!(told(&node), before);
+    assert_eq!(twin_state(&node), before);
     node.kill();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn another_gateways_streams_are_refused_counted_and_logged() {
-    let scene = Scene::set().await;
-    let node = &scene.node;
+    let fixture = Fixture::start().await;
+    let node = &fixture.node;
     let refused_before = node.metric("twinmesh_messages_refused_total");
     // A gateway of the same site that has not attached the device.
     let neighbour = credentials(node, "store", "neighbour");
-    let (gateway, _) = ByHand::open(node, &neighbour, &hello(&neighbour, 2)).await;
-    let refused = scene.recorded.send(&gateway).await;
+    let (gateway, _) = RawGateway::open(node, &neighbour, &hello(&neighbour, 2)).await;
+    let refused = fixture.recorded.send(&gateway).await;
     // The event is accepted as this gateway's own: events need no attach, and a gateway may send them for any device of
     // its site.
     assert_eq!(refused, [Refusal::NotAttached, Refusal::NotAttached, Refusal::NotAttached]);
-    scene.nothing_changed();
-    assert!(logged(node, "messages-refused", "store/neighbour").contains("attach it first"));
+    fixture.assert_unchanged();
+    assert!(wait_for_audit_entry(node, "messages-refused", "store/neighbour").contains("attach it first"));
     // A gateway of another site.
     let foreign = credentials(node, "elsewhere", "gw");
-    let (mut gateway, _) = ByHand::open(node, &foreign, &hello(&foreign, 3)).await;
-    let refused = scene.recorded.send(&gateway).await;
+    let (mut gateway, _) = RawGateway::open(node, &foreign, &hello(&foreign, 3)).await;
+    let refused = fixture.recorded.send(&gateway).await;
     assert_eq!(refused[..3], [Refusal::NotAttached, Refusal::NotAttached, Refusal::NotAttached]);
     let is_undisclosed =
         |refusal: &Refusal| matches!(refusal, Refusal::OtherSite { site } if site.as_str() == "undisclosed");
     assert!(matches!(&refused[3..], [refusal] if is_undisclosed(refusal)), "{refused:?}");
     assert!(gateway.attach(&label(), STAY, 1).await.is_err_and(|refusal| is_undisclosed(&refusal)));
-    scene.nothing_changed();
-    logged(node, "messages-refused", "elsewhere/gw");
-    assert!(logged(node, "device-refused", "label").contains("belongs to another site (store)"));
+    fixture.assert_unchanged();
+    wait_for_audit_entry(node, "messages-refused", "elsewhere/gw");
+    assert!(wait_for_audit_entry(node, "device-refused", "label").contains("belongs to another site (store)"));
     assert_eq!(node.metric("twinmesh_messages_refused_total"), refused_before + 7);
     assert_eq!(security_events(node, "messages-refused"), 7, "one a batch");
     assert_eq!((security_events(node, "device-refused"), duplicates(node)), (1, 0));
     // The device's own gateway is unaffected.
-    assert_eq!(scene.recorded.send(&scene.gateway).await, []);
-    scene.node.kill();
+    assert_eq!(fixture.recorded.send(&fixture.gateway).await, []);
+    fixture.node.kill();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn replayed_handshake_is_refused_and_original_session_survives() {
-    let scene = Scene::set().await;
-    let node = &scene.node;
+    let fixture = Fixture::start().await;
+    let node = &fixture.node;
     let (before, sessions) = (
         node.metric("twinmesh_sessions_refused_total{code=\"bad-credential\"}"),
         node.metric("twinmesh_quic_sessions_total"),
     );
     for round in 1..=3 {
-        let mut listener = ByHand::connect(node, &scene.credentials).await;
-        listener.control.send(&scene.let_in).await;
+        let mut listener = RawGateway::connect(node, &fixture.credentials).await;
+        listener.control.send(&fixture.handshake).await;
         assert_eq!(listener.control.refused().await.code, "bad-credential");
         assert_eq!(node.metric("twinmesh_sessions_refused_total{code=\"bad-credential\"}"), before + round);
     }
     assert_eq!(node.metric("twinmesh_quic_sessions_total"), sessions);
     assert_eq!(security_events(node, "credential-refused"), 3);
-    logged(node, "credential-refused", "store/gw");
-    assert_eq!(scene.recorded.send(&scene.gateway).await, [], "its session goes on");
-    scene.nothing_changed();
-    scene.node.kill();
+    wait_for_audit_entry(node, "credential-refused", "store/gw");
+    assert_eq!(fixture.recorded.send(&fixture.gateway).await, [], "its session goes on");
+    fixture.assert_unchanged();
+    fixture.node.kill();
 }

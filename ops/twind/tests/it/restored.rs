@@ -36,20 +36,20 @@ pub fn try_back_up(node: &Twind, to: &Path) -> Result<Vec<u8>, String> {
 pub fn restore(from: &Path, to: &Path, more: &[&str]) -> Result<Value, String> {
     let output = twind(&["restore", "--from"]).arg(from).arg("--data-dir").arg(to).args(more).output().unwrap();
     if output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
+        let message = String::from_utf8_lossy(&output.stderr);
         assert!(
-            said.starts_with("Everything after") && said.contains("Resume the sinks"),
-            "only the next steps: {said}"
+            message.starts_with("Everything after") && message.contains("Resume the sinks"),
+            "only the next steps: {message}"
         );
         return Ok(serde_json::from_slice(&output.stdout).unwrap());
     }
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(said.lines().count(), 1, "{said}");
-    Err(said)
+    let message = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(message.lines().count(), 1, "{message}");
+    Err(message)
 }
 
 /// A gateway under load: it keeps reporting an increasing `n` for its devices, and acknowledges their desired changes.
-struct Loaded {
+struct LoadedGateway {
     gateway: Gateway,
     quic: String,
     credentials: String,
@@ -62,7 +62,7 @@ struct Loaded {
     tasks: Vec<JoinHandle<()>>,
 }
 
-impl Loaded {
+impl LoadedGateway {
     fn add(node: &Twind, name: &str, devices: usize) -> Self {
         let (status, credentials) = node.request("POST", "sites/store/gateways", Some(json!({ "name": name })));
         assert_eq!(status, 201, "{credentials}");
@@ -122,7 +122,7 @@ impl Loaded {
     }
 
     /// Restarts the gateway on the same outbox.
-    async fn again(mut self) -> Self {
+    async fn restart(mut self) -> Self {
         self.stop.store(true, Ordering::Relaxed);
         self.tasks.remove(0).await.unwrap();
         self.gateway.shutdown().await;
@@ -141,7 +141,7 @@ impl Loaded {
 }
 
 /// Reports `n` for the device, repeatedly, until the gateway has attached it and a report is acknowledged.
-async fn insist(gateway: &Loaded, twin: &TwinId, n: u64) {
+async fn report_until_attached(gateway: &LoadedGateway, twin: &TwinId, n: u64) {
     for _ in 0..60 {
         let receipt = gateway.gateway.report(twin, &json!({ "n": n })).await.unwrap();
         // Once the device is attached, another report would only queue behind the load, so wait for this one.
@@ -184,14 +184,15 @@ async fn restored_node_serves_gateways_that_are_ahead_of_the_backup() {
     let node = Twind::start(&first);
     assert_eq!(node.request("PUT", "sites/store", Some(json!({"enrolment": "open"}))).0, 201);
     let quic = node.ready["quic"].as_str().unwrap().to_owned();
-    let mut gateways: Vec<Loaded> = (0..3).map(|number| Loaded::add(&node, &format!("g{number}"), 30)).collect();
+    let mut gateways: Vec<LoadedGateway> =
+        (0..3).map(|number| LoadedGateway::add(&node, &format!("g{number}"), 30)).collect();
     until("all devices reported", || gateways.iter().all(|g| g.acked.load(Ordering::Relaxed) > 20));
     for price in 1..=3 {
         assert_eq!(node.request("PATCH", "twins/g0-d0", Some(json!({"desired": {"price": price}}))).0, 200);
     }
 
     let (roamer, made_later) = (TwinId::new("roamer").unwrap(), TwinId::new("made-later").unwrap());
-    insist(&gateways[1], &roamer, 1).await;
+    report_until_attached(&gateways[1], &roamer, 1).await;
 
     // The backup must contain all reports acknowledged before it began. The gateways keep reporting meanwhile.
     let acked_before: Vec<u64> = gateways.iter().map(|gateway| gateway.acked.load(Ordering::Relaxed)).collect();
@@ -201,16 +202,16 @@ async fn restored_node_serves_gateways_that_are_ahead_of_the_backup() {
 
     // Changes after the backup: more reports and desired changes, a restarted gateway, a roaming device and a new
     // device.
-    let acked = |gateways: &[Loaded]| gateways.iter().map(|g| g.acked.load(Ordering::Relaxed)).min().unwrap();
+    let acked = |gateways: &[LoadedGateway]| gateways.iter().map(|g| g.acked.load(Ordering::Relaxed)).min().unwrap();
     let goal = acked(&gateways) + 30;
     until("more was reported", || acked(&gateways) > goal);
     for price in 4..=9 {
         assert_eq!(node.request("PATCH", "twins/g0-d0", Some(json!({"desired": {"price": price}}))).0, 200);
     }
-    let restarted = gateways.remove(0).again().await;
+    let restarted = gateways.remove(0).restart().await;
     gateways.insert(0, restarted);
-    insist(&gateways[2], &roamer, 2).await;
-    insist(&gateways[2], &made_later, 1).await;
+    report_until_attached(&gateways[2], &roamer, 2).await;
+    report_until_attached(&gateways[2], &made_later, 1).await;
     let desired_of_0 = || node.request("GET", "twins/g0-d0", None).1["convergence"]["/price"]["state"].clone();
     until("the last price was taken over", || desired_of_0() == "applied");
     let goal = acked(&gateways) + 10;
@@ -278,7 +279,7 @@ async fn restored_node_serves_gateways_that_are_ahead_of_the_backup() {
 }
 
 /// Creates a node with 20 twins, backs it up and kills it. Returns the folder, and the backup's path and bytes.
-fn small() -> (tempfile::TempDir, PathBuf, Vec<u8>) {
+fn small_backup() -> (tempfile::TempDir, PathBuf, Vec<u8>) {
     let folder = tempfile::tempdir().unwrap();
     let node = Twind::start(&folder.path().join("node"));
     for number in 0..20 {
@@ -293,7 +294,7 @@ fn small() -> (tempfile::TempDir, PathBuf, Vec<u8>) {
 
 #[test]
 fn truncated_or_corrupt_backup_is_refused_and_leaves_no_files() {
-    let (folder, file, bytes) = small();
+    let (folder, file, bytes) = small_backup();
     let target = folder.path().join("target");
     let changed = folder.path().join("changed");
     let at = [0, 9, 40, bytes.len() / 2, bytes.len() - 1];
@@ -305,9 +306,9 @@ fn truncated_or_corrupt_backup_is_refused_and_leaves_no_files() {
     });
     for bad in cut.into_iter().chain(flipped) {
         std::fs::write(&changed, bad).unwrap();
-        let said = restore(&changed, &target, &[]).unwrap_err();
-        assert!(said.contains("changed"), "it names the file: {said}");
-        assert!(!target.exists() || std::fs::read_dir(&target).unwrap().next().is_none(), "{said}");
+        let message = restore(&changed, &target, &[]).unwrap_err();
+        assert!(message.contains("changed"), "it names the file: {message}");
+        assert!(!target.exists() || std::fs::read_dir(&target).unwrap().next().is_none(), "{message}");
     }
     assert!(restore(&folder.path().join("none"), &target, &[]).is_err());
     assert!(restore(&file, &target, &[]).is_ok());
@@ -315,17 +316,17 @@ fn truncated_or_corrupt_backup_is_refused_and_leaves_no_files() {
 
 #[test]
 fn restore_refuses_non_empty_directory_and_leaves_it_unchanged() {
-    let (folder, file, _) = small();
+    let (folder, file, _) = small_backup();
     let node = folder.path().join("node");
     let before = std::fs::read(node.join("state.redb")).unwrap();
-    let said = restore(&file, &node, &[]).unwrap_err();
-    assert!(said.contains("is not empty") && said.contains("another"), "{said}");
+    let message = restore(&file, &node, &[]).unwrap_err();
+    assert!(message.contains("is not empty") && message.contains("another"), "{message}");
     assert_eq!(std::fs::read(node.join("state.redb")).unwrap(), before);
 }
 
 #[test]
 fn start_fails_after_interrupted_restore() {
-    let (folder, file, _) = small();
+    let (folder, file, _) = small_backup();
     let target = folder.path().join("target");
     restore(&file, &target, &[]).unwrap();
     std::fs::write(target.join("restore.unfinished"), "").unwrap();
@@ -333,16 +334,16 @@ fn start_fails_after_interrupted_restore() {
         .arg(&target)
         .output()
         .unwrap();
-    let said = String::from_utf8(output.stderr).unwrap();
+    let message = String::from_utf8(output.stderr).unwrap();
     assert!(
-        !output.status.success() && said.contains("restore.unfinished") && said.contains("restore again"),
-        "{said}"
+        !output.status.success() && message.contains("restore.unfinished") && message.contains("restore again"),
+        "{message}"
     );
 }
 
 #[test]
 fn restore_raises_lineage_and_refuses_one_that_is_not_higher() {
-    let (folder, file, _) = small();
+    let (folder, file, _) = small_backup();
     let desired = |dir: &Path| {
         let node = Twind::start(dir);
         let twin = node.request("GET", "twins/t7", None).1;
@@ -357,8 +358,8 @@ fn restore_raises_lineage_and_refuses_one_that_is_not_higher() {
     // To restore the same backup a second time, the operator passes a higher lineage.
     assert_eq!(restore(&file, &again, &["--lineage", "3"]).unwrap()["lineage"], 3);
     assert!(desired(&again) > first);
-    let said = restore(&file, &more, &["--lineage", "1"]).unwrap_err();
-    assert!(said.contains("lineage 1 cannot follow the backup's lineage 1"), "{said}");
+    let message = restore(&file, &more, &["--lineage", "1"]).unwrap_err();
+    assert!(message.contains("lineage 1 cannot follow the backup's lineage 1"), "{message}");
     // Restoring a backup of the restored node gives the next lineage.
     let node = Twind::start(&once);
     let next = folder.path().join("b.twinbackup");

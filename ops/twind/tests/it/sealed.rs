@@ -18,13 +18,13 @@ pub fn key_file(folder: &Path, name: &str, digit: &str) -> PathBuf {
     file
 }
 
-fn refused(dir: &Path, more: &[&str]) -> String {
+fn start_error(dir: &Path, more: &[&str]) -> String {
     let args = ["dev", "--http", "127.0.0.1:0", "--quic", "127.0.0.1:0", "--log", "error", "--data-dir"];
     let output = twind(&args).arg(dir).args(more).output().unwrap();
     assert!(!output.status.success() && output.stdout.is_empty());
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(said.lines().count(), 1, "{said}");
-    said
+    let message = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(message.lines().count(), 1, "{message}");
+    message
 }
 
 fn shows_a_value(dir: &Path) -> bool {
@@ -64,12 +64,12 @@ fn encrypted_state_and_backup_need_the_state_key() {
     assert!(node.wait().0.success());
     assert!(!shows_a_value(&dir));
 
-    assert!(refused(&dir, &[]).contains("without its state key: provide the key with --state-key-file FILE"));
-    assert!(refused(&dir, &["--encrypt-state"]).contains("needs a key"));
+    assert!(start_error(&dir, &[]).contains("without its state key: provide the key with --state-key-file FILE"));
+    assert!(start_error(&dir, &["--encrypt-state"]).contains("needs a key"));
     let wrong = with(&other);
-    assert!(refused(&dir, &wrong.each_ref().map(String::as_str)).contains("a different key"));
+    assert!(start_error(&dir, &wrong.each_ref().map(String::as_str)).contains("a different key"));
     std::fs::set_permissions(&other, std::fs::Permissions::from_mode(0o644)).unwrap();
-    assert!(refused(&dir, &wrong.each_ref().map(String::as_str)).contains("chmod 600"));
+    assert!(start_error(&dir, &wrong.each_ref().map(String::as_str)).contains("chmod 600"));
     std::fs::set_permissions(&other, std::fs::Permissions::from_mode(0o600)).unwrap();
     // An encrypted directory stays encrypted when the node starts without `--encrypt-state`.
     let node = Twind::start_with(&dir, &with_key[1..]);
@@ -80,10 +80,10 @@ fn encrypted_state_and_backup_need_the_state_key() {
 
     // Restoring needs the right key. The restored state is encrypted, even without `--encrypt-state`.
     let [sealed, unsaid, plain] = ["sealed", "unsaid", "plain"].map(|name| folder.path().join(name));
-    let said = restore(&backup, &sealed, &[]).unwrap_err();
-    assert!(said.contains("is sealed (encrypted): provide the state key"), "{said}");
-    let said = restore(&backup, &sealed, &wrong.each_ref().map(String::as_str)).unwrap_err();
-    assert!(said.contains("cannot be decrypted"), "{said}");
+    let message = restore(&backup, &sealed, &[]).unwrap_err();
+    assert!(message.contains("is sealed (encrypted): provide the state key"), "{message}");
+    let message = restore(&backup, &sealed, &wrong.each_ref().map(String::as_str)).unwrap_err();
+    assert!(message.contains("cannot be decrypted"), "{message}");
     assert!(!sealed.exists(), "it was not there before");
     restore(&backup, &sealed, &with_key).unwrap();
     assert!(!shows_a_value(&sealed));
@@ -92,14 +92,14 @@ fn encrypted_state_and_backup_need_the_state_key() {
     node.kill();
     restore(&backup, &unsaid, &with_key[1..]).unwrap();
     assert!(!shows_a_value(&unsaid));
-    assert!(refused(&unsaid, &[]).contains("without its state key: provide the key"));
+    assert!(start_error(&unsaid, &[]).contains("without its state key: provide the key"));
     let node = Twind::start(&plain);
     assert_eq!(node.request("PUT", "twins/label", Some(json!({"desired": {"price": VALUE}}))).0, 201);
     // To encrypt an existing node, restore its backup with a key and `--encrypt-state`.
     let (plain_backup, moved) = (folder.path().join("b.twinbackup"), folder.path().join("moved"));
     assert!(contains(&back_up(&node, &plain_backup), VALUE));
     node.kill();
-    assert!(refused(&plain, &with_key).contains("twind restore --encrypt-state"));
+    assert!(start_error(&plain, &with_key).contains("twind restore --encrypt-state"));
     restore(&plain_backup, &moved, &with_key).unwrap();
     assert!(!shows_a_value(&moved));
     let node = Twind::start_with(&moved, &with_key);
@@ -146,11 +146,11 @@ fn ca_key_is_sealed_with_the_state_and_survives_restore() {
         ("twinmesh-sealed-key 2 AAAA", "encrypted in format \"2\", but this release reads format 1"),
     ] {
         std::fs::write(strange.join("ca.key"), text).unwrap();
-        let said = refused(&strange, &with_other);
-        assert!(said.contains("ca.key is ") && said.contains(told), "{told}: {said}");
+        let message = start_error(&strange, &with_other);
+        assert!(message.contains("ca.key is ") && message.contains(told), "{told}: {message}");
     }
     std::fs::write(dir.join("ca.key"), damaged).unwrap();
-    assert!(refused(&dir, &with_key).contains("encrypted and corrupt: restore it from a backup"));
+    assert!(start_error(&dir, &with_key).contains("encrypted and corrupt: restore it from a backup"));
 }
 
 #[test]
@@ -182,15 +182,15 @@ fn state_key_without_encrypt_state_seals_ca_key_but_not_twin_values() {
     assert!(shows_a_value(&dir));
     assert_eq!(std::fs::read(dir.join("ca.pem")).unwrap(), ca, "gateways trust it as before");
 
-    let said = refused(&dir, &[]);
+    let message = start_error(&dir, &[]);
     for text in
         ["ca.key is sealed (encrypted), but no state key was given", "--state-key-file", "TWIND_STATE_KEY", "--new-ca"]
     {
-        assert!(said.contains(text), "{text}: {said}");
+        assert!(message.contains(text), "{text}: {message}");
     }
-    assert!(!said.contains("--encrypt-state"), "which would not help: {said}");
-    assert!(refused(&dir, &with_other).contains("ca.key is encrypted with a different state key: provide"));
-    assert!(refused(&dir, &all).contains("twind restore --encrypt-state"));
+    assert!(!message.contains("--encrypt-state"), "which would not help: {message}");
+    assert!(start_error(&dir, &with_other).contains("ca.key is encrypted with a different state key: provide"));
+    assert!(start_error(&dir, &all).contains("twind restore --encrypt-state"));
 
     // A restore without a state key leaves a sealed CA key sealed. A restore with a state key always seals it.
     let restored = |backup: &Path, name: &str, more: &[&str]| {
@@ -206,14 +206,14 @@ fn state_key_without_encrypt_state_seals_ca_key_but_not_twin_values() {
         let to = restored(backup, name, more).unwrap();
         assert!(is_sealed(&to), "{name}");
         assert_eq!(shows_a_value(&to), name != "all", "{name}");
-        assert!(refused(&to, &[]).contains("is sealed"), "{name}");
+        assert!(start_error(&to, &[]).contains("is sealed"), "{name}");
         let node = Twind::start_with(&to, &with_key);
         assert_eq!(value_of(&node), VALUE, "{name}");
         node.kill();
         assert_eq!(std::fs::read(to.join("ca.pem")).unwrap(), ca, "{name}");
     }
-    let said = restored(&backup, "wrong", &with_other).unwrap_err();
-    assert!(said.contains("a.twinbackup the CA's key is encrypted with a different state key"), "{said}");
+    let message = restored(&backup, "wrong", &with_other).unwrap_err();
+    assert!(message.contains("a.twinbackup the CA's key is encrypted with a different state key"), "{message}");
 }
 
 /// Leaks the path as a `'static` string, for use in argument arrays.
@@ -230,7 +230,7 @@ fn state_key_can_come_from_environment_or_systemd_credential() {
     let key = "5".repeat(64);
     std::fs::write(credentials.join("state.key"), &key).unwrap();
     for (name, value) in [("TWIND_STATE_KEY", key.as_ref()), ("CREDENTIALS_DIRECTORY", credentials.as_os_str())] {
-        let node = Twind::start_sealed_by(&dir, name, value);
+        let node = Twind::start_with_key_in_env(&dir, name, value);
         assert!(node.request("PUT", "twins/label", Some(json!({"desired": {"price": VALUE}}))).0 < 300);
         node.kill();
         assert!(!shows_a_value(&dir));

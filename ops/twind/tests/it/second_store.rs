@@ -20,15 +20,18 @@ fn second_simulated_store_needs_an_id_prefix() {
     store.current_dir(folder.path()).args(["store", "--cluster", quic, "--url", http, "--token-file", "token"]);
     store.args(["--site", "shop", "--gateways", "1", "--devices", "1"]).stdout(Stdio::null());
 
-    let said = crate::cluster::three::gives_up(store.stderr(Stdio::piped()).spawn().unwrap());
-    assert!(said.contains("label-0001 belongs to site default") && said.contains("--id-prefix shop-"), "{said}");
+    let message = crate::cluster::three::wait_for_failure(store.stderr(Stdio::piped()).spawn().unwrap());
+    assert!(
+        message.contains("label-0001 belongs to site default") && message.contains("--id-prefix shop-"),
+        "{message}"
+    );
     assert_eq!(node.request("GET", "sites/shop", None).0, 404, "nothing was created");
 
     let mut running = Process::spawn(store.args(["--id-prefix", "shop-"]).stderr(Stdio::null())).unwrap();
     let twin = || node.request("GET", "twins/shop-label-0001", None).1;
     wait_for("its device has a twin", twin, |twin| twin["site"] == "shop");
-    let said = crate::cluster::three::gives_up(store.stderr(Stdio::piped()).spawn().unwrap());
-    assert_eq!(said.lines().map(|line| line.matches("Database already open").count()).max(), Some(1), "{said}");
+    let message = crate::cluster::three::wait_for_failure(store.stderr(Stdio::piped()).spawn().unwrap());
+    assert_eq!(message.lines().map(|line| line.matches("Database already open").count()).max(), Some(1), "{message}");
     running.signal("-TERM");
     running.wait().unwrap();
 }
@@ -45,6 +48,9 @@ fn running_store_exits_with_id_prefix_hint_on_id_conflict() {
     store.current_dir(folder.path()).args(["store", "--cluster", quic, "--url", http, "--token-file", "token"]);
     store.args(["--site", "shop", "--gateways", "1", "--devices", "2"]).stdout(Stdio::null());
 
-    let said = crate::cluster::three::gives_up(store.stderr(Stdio::piped()).spawn().unwrap());
-    assert!(said.contains("label-0002 belongs to site default") && said.contains("--id-prefix shop-"), "{said}");
+    let message = crate::cluster::three::wait_for_failure(store.stderr(Stdio::piped()).spawn().unwrap());
+    assert!(
+        message.contains("label-0002 belongs to site default") && message.contains("--id-prefix shop-"),
+        "{message}"
+    );
 }

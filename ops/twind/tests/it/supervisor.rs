@@ -36,15 +36,15 @@ impl Supervisor {
     }
 
     /// Receives the next message, or `None` if none arrives in time.
-    fn hears(&self, within: Duration) -> Option<String> {
-        hears(&self.socket, within)
+    fn receive(&self, within: Duration) -> Option<String> {
+        receive(&self.socket, within)
     }
 
     /// Waits for a message that contains `line`, skipping others.
-    fn waits_for(&self, line: &str) {
+    fn wait_for_line(&self, line: &str) {
         let begun = Instant::now();
         while begun.elapsed() < TIMEOUT {
-            if self.hears(TIMEOUT).is_some_and(|message| message.lines().any(|said| said == line)) {
+            if self.receive(TIMEOUT).is_some_and(|message| message.lines().any(|said| said == line)) {
                 return;
             }
         }
@@ -52,10 +52,10 @@ impl Supervisor {
     }
 
     /// Whether the watchdog would fire: waits up to `TIMEOUT` for a gap of `WATCHDOG` between messages.
-    fn gives_up(&self) -> bool {
+    fn watchdog_fires(&self) -> bool {
         let begun = Instant::now();
         while begun.elapsed() < TIMEOUT {
-            if self.hears(WATCHDOG).is_none() {
+            if self.receive(WATCHDOG).is_none() {
                 return true;
             }
         }
@@ -63,7 +63,7 @@ impl Supervisor {
     }
 }
 
-fn hears(socket: &UnixDatagram, within: Duration) -> Option<String> {
+fn receive(socket: &UnixDatagram, within: Duration) -> Option<String> {
     socket.set_read_timeout(Some(within)).unwrap();
     let mut bytes = [0; 4096];
     match socket.recv(&mut bytes) {
@@ -78,17 +78,17 @@ fn node_notifies_ready_then_watchdog_pings_then_stopping() {
     let dir = tempfile::tempdir().unwrap();
     let supervisor = Supervisor::new();
     let variables = [("NOTIFY_SOCKET", supervisor.path.as_os_str()), ("WATCHDOG_USEC", OsStr::new(WATCHDOG_US))];
-    let node = Twind::start_among(dir.path(), &variables);
-    let first = supervisor.hears(TIMEOUT).unwrap();
+    let node = Twind::start_with_env(dir.path(), &variables);
+    let first = supervisor.receive(TIMEOUT).unwrap();
     assert!(first.starts_with("READY=1\nSTATUS=REST at http://127.0.0.1:"), "{first}");
     assert_eq!(node.request("PUT", "twins/t", Some(json!({}))).0, 201);
     for _ in 0..3 {
-        assert_eq!(supervisor.hears(TIMEOUT).as_deref(), Some("WATCHDOG=1"));
+        assert_eq!(supervisor.receive(TIMEOUT).as_deref(), Some("WATCHDOG=1"));
     }
     node.signal("-TERM");
-    supervisor.waits_for("STOPPING=1");
+    supervisor.wait_for_line("STOPPING=1");
     assert!(node.wait().0.success());
-    assert_eq!(supervisor.hears(Duration::from_millis(1)), None, "nothing is said after that");
+    assert_eq!(supervisor.receive(Duration::from_millis(1)), None, "nothing is said after that");
 }
 
 #[test]
@@ -102,9 +102,9 @@ fn the_socket_may_be_abstract_and_a_watchdog_for_another_process_is_not_pinged()
         ("WATCHDOG_USEC", OsStr::new("100000")),
         ("WATCHDOG_PID", OsStr::new("1")),
     ];
-    let node = Twind::start_among(dir.path(), &variables);
-    assert!(hears(&socket, TIMEOUT).unwrap().starts_with("READY=1\n"));
-    assert_eq!(hears(&socket, Duration::from_millis(300)), None);
+    let node = Twind::start_with_env(dir.path(), &variables);
+    assert!(receive(&socket, TIMEOUT).unwrap().starts_with("READY=1\n"));
+    assert_eq!(receive(&socket, Duration::from_millis(300)), None);
     node.kill();
 }
 
@@ -113,29 +113,29 @@ fn node_runs_with_missing_notify_socket() {
     let dir = tempfile::tempdir().unwrap();
     let nowhere = dir.path().join("nowhere");
     let variables = [("NOTIFY_SOCKET", nowhere.as_os_str()), ("WATCHDOG_USEC", OsStr::new("30000"))];
-    let node = Twind::start_among(&dir.path().join("data"), &variables);
+    let node = Twind::start_with_env(&dir.path().join("data"), &variables);
     assert_eq!(node.request("PUT", "twins/t", Some(json!({}))).0, 201);
     node.signal("-TERM");
     assert!(node.wait().0.success());
 }
 
 /// Checks that a stalled node stops pinging the watchdog, and has its data after the supervisor restarts it.
-fn stuck_is_seen_and_a_restart_mends_it(part: Part) {
+fn check_stall_and_restart(part: Part) {
     let dir = tempfile::tempdir().unwrap();
     let (supervisor, stall) = (Supervisor::new(), Stall::new());
     let start =
-        || stall.environment(&supervisor.path, WATCHDOG_US, |variables| Twind::start_among(dir.path(), variables));
+        || stall.environment(&supervisor.path, WATCHDOG_US, |variables| Twind::start_with_env(dir.path(), variables));
     let node = start();
     assert_eq!(node.request("PUT", "twins/kept", Some(json!({}))).0, 201);
     for _ in 0..3 {
-        supervisor.waits_for("WATCHDOG=1");
+        supervisor.wait_for_line("WATCHDOG=1");
     }
 
     stall.begin(part);
     // Gives the node something to commit. The response is never read.
     let request = Request::api("PUT", "twins/stuck", &node.token).json(&json!({})).keep_alive();
     let _unanswered = request.write(node.door.connect(TIMEOUT).unwrap()).unwrap();
-    assert!(supervisor.gives_up(), "{part:?} is stuck and yet it is pinged for");
+    assert!(supervisor.watchdog_fires(), "{part:?} is stuck and yet it is pinged for");
     // With a stalled reactor, even `/readyz` gets no response.
     if matches!(part, Part::Commit) {
         wait_for("it is not ready", || node.get("/readyz"), |answer| answer.status == 503);
@@ -146,35 +146,36 @@ fn stuck_is_seen_and_a_restart_mends_it(part: Part) {
     assert!(!node.wait().0.success());
     stall.end(part);
     let node = start();
-    supervisor.waits_for("READY=1");
-    supervisor.waits_for("WATCHDOG=1");
+    supervisor.wait_for_line("READY=1");
+    supervisor.wait_for_line("WATCHDOG=1");
     assert_eq!(node.request("GET", "twins/kept", None).0, 200);
     node.kill();
 }
 
 #[test]
 fn stalled_commit_trips_watchdog_and_restart_recovers() {
-    stuck_is_seen_and_a_restart_mends_it(Part::Commit);
+    check_stall_and_restart(Part::Commit);
 }
 
 #[test]
 fn stalled_reactor_trips_watchdog_and_restart_recovers() {
-    stuck_is_seen_and_a_restart_mends_it(Part::Reactor);
+    check_stall_and_restart(Part::Reactor);
 }
 
 #[test]
 fn watchdog_pings_resume_after_slow_commit() {
     let dir = tempfile::tempdir().unwrap();
     let (supervisor, stall) = (Supervisor::new(), Stall::new());
-    let node = stall.environment(&supervisor.path, WATCHDOG_US, |variables| Twind::start_among(dir.path(), variables));
-    supervisor.waits_for("WATCHDOG=1");
+    let node =
+        stall.environment(&supervisor.path, WATCHDOG_US, |variables| Twind::start_with_env(dir.path(), variables));
+    supervisor.wait_for_line("WATCHDOG=1");
     stall.begin(Part::Commit);
     std::thread::scope(|scope| {
         let put = scope.spawn(|| node.request("PUT", "twins/t", Some(json!({}))).0);
-        assert!(supervisor.gives_up());
+        assert!(supervisor.watchdog_fires());
         stall.end(Part::Commit);
         assert_eq!(put.join().unwrap(), 201);
     });
-    supervisor.waits_for("WATCHDOG=1");
+    supervisor.wait_for_line("WATCHDOG=1");
     node.kill();
 }

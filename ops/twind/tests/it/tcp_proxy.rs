@@ -12,7 +12,7 @@ use twin_wires::{PartitionKind, TestNetwork};
 /// The source address of proxied TCP connections, so that the node counts them as another host than the test's own.
 const FROM: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2)), 0);
 
-pub struct WayIn {
+pub struct NodeProxy {
     pub addr: SocketAddr,
     node: SocketAddr,
     udp: TestNetwork,
@@ -23,7 +23,7 @@ pub struct WayIn {
     carried: Arc<AtomicU64>,
 }
 
-impl WayIn {
+impl NodeProxy {
     /// Starts a proxy to `node`, with UDP blocked.
     pub fn to(node: SocketAddr) -> Self {
         let udp = TestNetwork::new().unwrap();

@@ -96,7 +96,7 @@ fn otel_variables_set_service_name_and_tls_collector() {
     std::fs::write(&ca, &collector.ca_pem).unwrap();
     let endpoint = format!("{}/own/path", collector.url);
     // An empty variable counts as unset. The endpoint for traces takes precedence over the general one.
-    let node = Twind::start_among(
+    let node = Twind::start_with_env(
         &dir.path().join("data"),
         &[
             ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", OsStr::new(&endpoint)),
@@ -123,7 +123,7 @@ fn export_failure_and_recovery_are_each_logged_once() {
     let collector = Collector::refusing(REFUSED);
     let dir = tempfile::tempdir().unwrap();
     let log = dir.path().join("log");
-    let node = Twind::start_logging_among(
+    let node = Twind::start_logging_with_env(
         &dir.path().join("data"),
         std::fs::File::create(&log).unwrap(),
         &[

@@ -76,7 +76,7 @@ fn unit_restarts_on_watchdog_timeout_and_healthy_node_pings() {
     let socket = UnixDatagram::bind(&path).unwrap();
     let watchdog_us = watchdog.as_micros().to_string();
     let variables = [("NOTIFY_SOCKET", path.as_os_str()), ("WATCHDOG_USEC", watchdog_us.as_ref())];
-    let node = Twind::start_among(&dir.path().join("data"), &variables);
+    let node = Twind::start_with_env(&dir.path().join("data"), &variables);
     // One ping is enough here. `supervisor.rs` tests repeated pings, with a shorter timeout.
     socket.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     let mut message = [0; 4096];

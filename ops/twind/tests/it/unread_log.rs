@@ -8,7 +8,7 @@ use crate::process::Twind;
 fn unread_log_pipe_blocks_neither_writes_nor_shutdown() {
     let dir = tempfile::tempdir().unwrap();
     // At trace level, the pipe and the log queue fill up after a few hundred changes.
-    let node = Twind::start_unread(dir.path(), &["--log", "trace"]);
+    let node = Twind::start_with_unread_log(dir.path(), &["--log", "trace"]);
     let mut value = 0;
     while value < 20 || node.metric("twinmesh_log_lines_dropped_total") == 0 {
         value += 1;

@@ -8,7 +8,7 @@ use twin_wires::{NetworkImpairment, PartitionKind};
 
 use super::reporting::Reporting;
 use super::three::{Member, Three, answer, free_udp, twinctl};
-use crate::full_disk::ask_at;
+use crate::full_disk::get_at;
 use crate::process::Twind;
 
 fn put(node: &Twind, value: u64) -> u16 {
@@ -33,9 +33,9 @@ async fn partitioned_node_blocks_no_writes_and_serves_no_stale_reads() {
                 let is_now = twin["properties"]["desired"]["v"] == value;
                 assert!(status == 503 || is_now, "{cut:?}, active {was_active}: {status} {twin}");
             }
-            reporting.goes_on();
+            reporting.wait_for_progress();
             three.wires.heal();
-            three.whole();
+            three.wait_until_healthy();
         }
     }
     let last = reporting.finish().await;
@@ -54,7 +54,7 @@ async fn writes_continue_with_latency_and_packet_loss() {
     for value in 1..=10 {
         wait_for("changes are taken", || put(three.any(), value), |status| matches!(status, 200 | 201));
     }
-    reporting.goes_on();
+    reporting.wait_for_progress();
     three.wires.set_weather(NetworkImpairment::default());
     let last = reporting.finish().await;
     let (_, twin) = answer(three.any(), "GET", "twins/shelf", None);
@@ -104,7 +104,7 @@ fn standby_without_reachable_leader_is_not_ready() {
     let at = (three.active() + 1) % 3;
     let door = three.members[at].process().door.addr;
     let becomes = |status: u16| {
-        let ready = || ask_at(door, "/readyz").map(|(status, _)| status);
+        let ready = || get_at(door, "/readyz").map(|(status, _)| status);
         wait_for("it says whether it is ready", ready, |now| *now == Some(status));
     };
     becomes(200);

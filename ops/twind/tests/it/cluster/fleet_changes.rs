@@ -38,16 +38,16 @@ fn fleet_change_resumes_after_leader_kill_and_applies_once_per_twin() {
         let other = three.members[(active + 1) % 3].process();
         assert_eq!(answer(other, "POST", "changes", Some(change.clone())).0, 200, "it is the same change");
         three.start_again(active);
-        three.whole();
+        three.wait_until_healthy();
     }
     let look = || answer(three.any(), "GET", "changes/prices?by=site", None).1;
     // The counts may lag a few seconds behind the state.
     let is_over = |change: &Value| change["state"] == "completed" && change["counts"]["pending"] == TWINS;
     let change = wait_for("all are changed", look, is_over);
     assert_eq!(change["sites"].as_array().map(Vec::len), Some(2));
-    let question = "SELECT properties.desired.$version AS version, COUNT() AS twins FROM devices WHERE properties.desired.price = 2 \
+    let query = "SELECT properties.desired.$version AS version, COUNT() AS twins FROM devices WHERE properties.desired.price = 2 \
                     GROUP BY properties.desired.$version";
-    let (status, answered) = answer(three.any(), "POST", "query", Some(json!({"query": question})));
+    let (status, answered) = answer(three.any(), "POST", "query", Some(json!({"query": query})));
     let expected: Value = json!([{"version": 2, "twins": TWINS}]);
     assert_eq!((status, &answered["items"]), (200, &expected), "each once");
 }

@@ -25,15 +25,15 @@ fn wiped_founder_is_detected_by_both_clusters_and_tells_devices_to_retry() {
 
     first.twind.kill();
     std::fs::remove_dir_all(&data_dir).unwrap();
-    let stranger = Node::start_with(&data_dir, &command);
+    let wiped = Node::start_with(&data_dir, &command);
     wait_for(
         "it is not ready",
-        || stranger.twind.get("/readyz"),
+        || wiped.twind.get("/readyz"),
         |said| said.status == 503 && said.text().contains("address-conflict"),
     );
-    let sign_in = || Client::connect(&stranger).sign_in("lamp-7", &key, true);
+    let sign_in = || Client::connect(&wiped).sign_in("lamp-7", &key, true);
     assert_eq!(sign_in(), [0, 3], "unavailable: the device comes again");
-    let doctor = || twinctl(dir.path(), &stranger.twind, &["doctor"]);
+    let doctor = || twinctl(dir.path(), &wiped.twind, &["doctor"]);
     wait_for("its doctor says why", doctor, |said| said.contains("--replace NAME") && said.contains("at 127.0.0.1"));
 
     let doctor = || twinctl(dir.path(), &others[1].twind, &["doctor"]);
@@ -51,6 +51,6 @@ fn wiped_founder_is_detected_by_both_clusters_and_tells_devices_to_retry() {
         other.twind.kill();
     }
     // With the old cluster's nodes gone, nothing reports the address conflict any more.
-    wait_for("it is a cluster of its own", || stranger.twind.get("/readyz"), |said| said.status == 200);
+    wait_for("it is a cluster of its own", || wiped.twind.get("/readyz"), |said| said.status == 200);
     assert_eq!(sign_in(), [0, 5]);
 }

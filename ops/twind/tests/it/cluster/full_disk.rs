@@ -22,8 +22,8 @@ fn leader_with_full_disk_hands_over_leadership() {
         wait_for("it takes writes", || put(three.members[0].process(), round), |status| matches!(status, 200 | 201));
         disk.leave(left);
         let other = three.members[1].process();
-        let goes_on = || (put(other, 10 + round), three.active_of(other));
-        wait_for("writes go on elsewhere", goes_on, |(status, active)| *status == 200 && *active != 0);
+        let write_elsewhere = || (put(other, 10 + round), three.active_of(other));
+        wait_for("writes go on elsewhere", write_elsewhere, |(status, active)| *status == 200 && *active != 0);
         let disk_of_first = || other.request("GET", "nodes", None).1["nodes"][0]["disk"].clone();
         wait_for("the list of nodes tells", disk_of_first, |disk| disk == "full");
         if left > 0 {
@@ -32,7 +32,7 @@ fn leader_with_full_disk_hands_over_leadership() {
         }
         disk.make_room();
         wait_for("it follows again", || put(three.members[0].process(), 20 + round), |status| *status == 200);
-        three.whole();
+        three.wait_until_healthy();
     }
     three.members[0].stop();
 }

@@ -15,11 +15,11 @@ use crate::process::Twind;
 async fn acked_reports_survive_killing_the_leader_and_all_nodes() {
     let mut three = Three::start();
     let reporting = Reporting::start(&three, "shelf");
-    reporting.goes_on();
+    reporting.wait_for_progress();
     for _ in 0..2 {
         let active = three.active();
         three.members[active].kill();
-        reporting.goes_on();
+        reporting.wait_for_progress();
         let (other, name) = (&three.members[(active + 1) % 3], &three.members[active].name);
         let log = || other.log();
         let leads = |line: &str| line.contains("active node changed") && line.contains(&format!("before=\"{name}\""));
@@ -30,7 +30,7 @@ async fn acked_reports_survive_killing_the_leader_and_all_nodes() {
             assert!(!line.contains("NodeId(") && !line.contains("replica="), "{line}");
         }
         three.start_again(active);
-        three.whole();
+        three.wait_until_healthy();
     }
     // Kills all nodes at once: acknowledged reports must be on their disks.
     for member in &mut three.members {
@@ -40,8 +40,8 @@ async fn acked_reports_survive_killing_the_leader_and_all_nodes() {
     for at in 0..3 {
         three.start_again(at);
     }
-    three.whole();
-    reporting.goes_on();
+    three.wait_until_healthy();
+    reporting.wait_for_progress();
     let last = reporting.finish().await;
     assert!(last > acked);
     for member in &three.members {
@@ -56,14 +56,14 @@ async fn acked_reports_survive_killing_the_leader_and_all_nodes() {
 async fn paused_leader_blocks_no_gateway_and_serves_no_stale_reads() {
     let three = Three::start();
     let reporting = Reporting::start(&three, "shelf");
-    reporting.goes_on();
+    reporting.wait_for_progress();
     let old = three.active();
     let put = |node: &Twind, value: u64| answer(node, "PUT", "twins/t", Some(json!({"desired": {"v": value}}))).0;
     assert!(matches!(put(three.members[old].process(), 1), 200 | 201));
     three.members[old].process().signal("-STOP");
     let other = three.members[(old + 1) % 3].process();
     wait_for("another one takes over", || put(other, 2), |status| *status == 200);
-    reporting.goes_on();
+    reporting.wait_for_progress();
     // Each attempt uses a new name, because on a busy machine a token may be created and the response lost.
     let attempts = Cell::new(0);
     let made = || {

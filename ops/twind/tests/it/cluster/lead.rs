@@ -33,7 +33,7 @@ fn leadership_stays_if_preferred_node_is_not_ready() {
     let three = Three::start();
     // A paused node still counts as present for a moment, like one that has just restarted.
     let prefer = || {
-        three.whole();
+        three.wait_until_healthy();
         let before = three.active();
         let (active, next) = (three.members[before].process(), &three.members[(before + 1) % 3]);
         next.process().signal("-STOP");

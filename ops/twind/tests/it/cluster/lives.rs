@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use twin_testkit::blocking::wait_for;
 
 use super::reporting::Reporting;
-use super::three::{Three, answer, free_udp, gives_up, invitation_of};
+use super::three::{Three, answer, free_udp, invitation_of, wait_for_failure};
 use crate::process::{Twind, twind};
 use crate::restored::{back_up, restore, try_back_up};
 
@@ -15,13 +15,13 @@ use crate::restored::{back_up, restore, try_back_up};
 async fn cluster_without_majority_is_recovered_from_one_disk() {
     let mut three = Three::start();
     let reporting = Reporting::start(&three, "shelf");
-    reporting.goes_on();
+    reporting.wait_for_progress();
     let survivor = three.active();
     // This write is only in the log: no gateway will resend it, and no checkpoint has it yet.
     let said = answer(three.any(), "PUT", "twins/sign", Some(json!({"desired": {"text": "closed"}})));
     assert!(matches!(said.0, 200 | 201));
     // Waits for replication, because the survivor may have lost leadership by now.
-    three.members[survivor].has_copied("twins/sign/desired/text", &json!("closed"));
+    three.members[survivor].wait_for_replicated("twins/sign/desired/text", &json!("closed"));
     for member in three.members.iter_mut().filter(|member| *member.name != format!("n{}", survivor + 1)) {
         member.kill();
     }
@@ -48,7 +48,7 @@ async fn cluster_without_majority_is_recovered_from_one_disk() {
     let member = &three.members[survivor];
     let args = ["--node-name", "new", "--peer", "127.0.0.1:0", "--http", &member.http];
     let node = Twind::start_at(&to, &member.quic, &args);
-    reporting.goes_on();
+    reporting.wait_for_progress();
     let last = reporting.finish().await;
     assert!(last > acked);
     let (_, twin) = answer(&node, "GET", "twins/shelf", None);
@@ -63,7 +63,7 @@ async fn cluster_without_majority_is_recovered_from_one_disk() {
 async fn restored_backup_at_a_members_address_does_not_affect_the_cluster() {
     let mut three = Three::start();
     let reporting = Reporting::start(&three, "shelf");
-    reporting.goes_on();
+    reporting.wait_for_progress();
     let backup = three.folder.path().join("old.backup");
     // Takes the backup through a standby.
     let standby = (three.active() + 1) % 3;
@@ -82,7 +82,7 @@ async fn restored_backup_at_a_members_address_does_not_affect_the_cluster() {
     let restored = Twind::start_with(&to, &args);
     assert_eq!(restored.request("GET", "twins/sign", None).0, 404);
     assert_eq!(put(&restored, "of another time"), 201);
-    reporting.goes_on();
+    reporting.wait_for_progress();
     let nodes = |node: &Twind| answer(node, "GET", "nodes", None).1;
     assert_eq!(nodes(&restored)["nodes"].as_array().unwrap().len(), 1);
 
@@ -90,7 +90,7 @@ async fn restored_backup_at_a_members_address_does_not_affect_the_cluster() {
     assert_eq!(nodes(living)["nodes"].as_array().unwrap().len(), 3);
     restored.kill();
     three.start_again(standby);
-    three.whole();
+    three.wait_until_healthy();
     let last = reporting.finish().await;
     for member in &three.members {
         let desired = answer(member.process(), "GET", "twins/sign", None).1["properties"]["desired"]["text"].clone();
@@ -132,7 +132,7 @@ fn recovered_node_and_its_old_cluster_never_both_serve() {
     let put = |node: &Twind| answer(node, "PUT", "twins/sign", Some(json!({"desired": {"text": "open"}}))).0;
     assert!(matches!(put(three.any()), 200 | 201));
     let at = (three.active() + 1) % 3;
-    three.members[at].has_copied("twins/sign/desired/text", &json!("open"));
+    three.members[at].wait_for_replicated("twins/sign/desired/text", &json!("open"));
     three.members[at].kill();
     let [from, to] = [&*three.members[at].name, "recovered"].map(|name| three.folder.path().join(name));
 
@@ -149,7 +149,7 @@ fn recovered_node_and_its_old_cluster_never_both_serve() {
         let mut ready = String::new();
         BufReader::new(process.stdout.take().unwrap()).read_line(&mut ready).unwrap();
         if ready.is_empty() {
-            return Some(gives_up(process));
+            return Some(wait_for_failure(process));
         }
         process.kill().unwrap();
         process.wait().unwrap();
@@ -167,7 +167,7 @@ fn recovered_node_and_its_old_cluster_never_both_serve() {
     }
     let new = Twind::start_with(&to, &args);
     let ended = others.map(|other| three.members[other].spawn_again());
-    for said in ended.map(gives_up) {
+    for said in ended.map(wait_for_failure) {
         assert!(said.contains("recovered without this node"), "{said}");
     }
     assert_eq!(put(&new), 200);
@@ -192,7 +192,7 @@ fn sole_voter_refuses_to_start_if_cluster_was_recovered_without_it() {
 
     let mut serve = twind(&["serve", "--node-name", "n1", "--http", "127.0.0.1:0", "--quic", "127.0.0.1:0"]);
     serve.args(["--peer", &one, "--data-dir"]).arg(dir("n1")).stdout(Stdio::null()).stderr(Stdio::piped());
-    let said = gives_up(serve.spawn().unwrap());
+    let said = wait_for_failure(serve.spawn().unwrap());
     assert!(said.contains("recovered without this node"), "{said}");
     assert!(!said.contains("node started"), "it took writes: {said}");
 }

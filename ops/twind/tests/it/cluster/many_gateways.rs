@@ -65,7 +65,7 @@ async fn mass_reconnect_of_gateways_causes_no_further_election() {
             return;
         }
         three.start_again(lost);
-        three.whole();
+        three.wait_until_healthy();
     }
     panic!("{ATTEMPTS} times an election followed when {GATEWAYS} gateways came back");
 }

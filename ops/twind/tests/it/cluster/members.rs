@@ -5,7 +5,7 @@ use std::process::Stdio;
 use serde_json::{Value, json};
 use twin_testkit::blocking::wait_for;
 
-use super::three::{Member, Three, answer, free_udp, gives_up, invitation_of, twinctl};
+use super::three::{Member, Three, answer, free_udp, invitation_of, twinctl, wait_for_failure};
 use crate::process::{Twind, twind};
 
 fn nodes(three: &Three) -> Value {
@@ -32,7 +32,7 @@ fn only_a_lost_node_can_be_replaced_and_removed_nodes_exit() {
         // Retried, because a node that stalls briefly counts as lost. Each attempt first waits for a healthy cluster,
         // since the number of open invitations is limited.
         let ask = || {
-            three.whole();
+            three.wait_until_healthy();
             replace(&three, &member.name)
         };
         let refused = wait_for("a living node stays", ask, |answer| answer.0 != 201);
@@ -70,7 +70,7 @@ fn only_a_lost_node_can_be_replaced_and_removed_nodes_exit() {
     let (own, told) = (peer.to_string(), wire.to_string());
     let mut serve = twind(&["serve", "--node-name", "n4", "--http", "127.0.0.1:0", "--quic", "127.0.0.1:0"]);
     serve.args(["--peer", &own, "--advertise-peer", &told, "--data-dir"]).arg(&data_dir).args(join);
-    let said = gives_up(serve.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
+    let said = wait_for_failure(serve.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
     assert!(said.contains("member.json"), "{said}");
     assert_eq!(named(&nodes(&three), |node| node["name"] == "n4").len(), 1, "it is let in");
     std::fs::remove_dir(&obstacle).unwrap();
@@ -84,7 +84,7 @@ fn only_a_lost_node_can_be_replaced_and_removed_nodes_exit() {
     assert!(votes.len() == 3 && votes.contains(&"n4".to_owned()), "{whole}");
 
     // The replaced node starts again, and is refused.
-    let said = gives_up(old.spawn_again());
+    let said = wait_for_failure(old.spawn_again());
     assert!(said.contains("is not a cluster member"), "{said}");
     let audit = || answer(three.any(), "GET", "audit?node=all&kind=security&limit=1000", None).1;
     let refusals = |audit: &Value| {
@@ -108,7 +108,7 @@ fn only_a_lost_node_can_be_replaced_and_removed_nodes_exit() {
     // 404 means that an earlier attempt removed the node, and its response was lost.
     wait_for("a standby is removed", remove, |status| matches!(status, 204 | 404));
     let gone = three.members.remove(gone);
-    assert_eq!(gone.ends(), Some(1), "it stops by itself");
+    assert_eq!(gone.wait_for_exit(), Some(1), "it stops by itself");
     let left = wait_for(
         "one of the two votes",
         || nodes(&three),

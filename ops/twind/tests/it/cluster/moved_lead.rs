@@ -12,9 +12,9 @@ use super::three::{Three, answer};
 use crate::process::Twind;
 
 /// A timeout that no step of these tests should reach.
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a batch waits while there is no leader.
-const BATCH_PATIENCE: Duration = Duration::from_secs(30);
+const BATCH_LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The timeout of a `wait=applied` request, whose device does not exist.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(100);
@@ -26,7 +26,7 @@ impl Batch {
     fn open(node: &Twind) -> Self {
         let request =
             Request::api("POST", "twins:batchUpdate", &node.token).chunked("application/x-ndjson").keep_alive();
-        Self(BufReader::new(request.write(node.door.connect(PATIENCE).unwrap()).unwrap()))
+        Self(BufReader::new(request.write(node.door.connect(TIMEOUT).unwrap()).unwrap()))
     }
 
     /// Sends an item, and returns the status of its result, or null if the batch has ended.
@@ -50,11 +50,11 @@ impl Batch {
 
 /// Changes a price with `wait=applied`, and returns once the change is committed or refused. The thread yields the
 /// response.
-fn waiting(node: &Twind, price: u64) -> JoinHandle<Response> {
+fn patch_and_wait(node: &Twind, price: u64) -> JoinHandle<Response> {
     let path = format!("twins/t?wait=applied&timeout={}", WAIT_TIMEOUT.as_secs());
     let request = Request::api("PATCH", &path, &node.token).json(&json!({"desired": {"price": price}}));
     let door = node.door.clone();
-    let asking = std::thread::spawn(move || request.send(door.connect(PATIENCE).unwrap()).unwrap());
+    let asking = std::thread::spawn(move || request.send(door.connect(TIMEOUT).unwrap()).unwrap());
     let made = || node.request("GET", "twins/t/desired/price", None);
     wait_for("it is made, or refused", made, |(_, now)| *now == price || asking.is_finished());
     asking
@@ -62,15 +62,15 @@ fn waiting(node: &Twind, price: u64) -> JoinHandle<Response> {
 
 /// Calls `begin` on the active node, and then drains that node. Returns the result of `begin`, and the time at which
 /// another node was seen to lead.
-fn drained<T>(three: &Three, begin: impl FnOnce(&Twind) -> T) -> (T, Instant) {
+fn drain_during<T>(three: &Three, begin: impl FnOnce(&Twind) -> T) -> (T, Instant) {
     let active = three.active();
     let (name, node) = (&three.members[active].name, three.members[active].process());
     let begun = begin(node);
-    let tell = |what: &str| three.any().request("POST", &format!("nodes/{name}/{what}"), None).0;
-    wait_for("it gives the lead away", || tell("drain"), |status| *status == 204);
+    let post_action = |what: &str| three.any().request("POST", &format!("nodes/{name}/{what}"), None).0;
+    wait_for("it gives the lead away", || post_action("drain"), |status| *status == 204);
     wait_for("another one leads", || three.active_of(node), |now| *now != active);
     let since = Instant::now();
-    wait_for("it may lead again later", || tell("resume"), |status| *status == 204);
+    wait_for("it may lead again later", || post_action("resume"), |status| *status == 204);
     (begun, since)
 }
 
@@ -84,16 +84,16 @@ fn in_flight_requests_end_promptly_after_leadership_handover() {
             let mut batch = Batch::open(node);
             (batch.change(1), batch)
         };
-        let ((first, mut batch), since) = drained(&three, open);
+        let ((first, mut batch), since) = drain_during(&three, open);
         let rest: Vec<Value> = (2..5).map(|value| batch.change(value)).collect();
-        (first == 200 && rest.iter().all(|status| *status == 503)) && since.elapsed() < BATCH_STALL_TIMEOUT
+        (first == 200 && rest.iter().all(|status| *status == 503)) && since.elapsed() < BATCH_LEADER_TIMEOUT
     };
     assert!((0..3).any(|_| is_refused_at_once()), "the batch stood still");
 
     // Retried, because an election just before the change makes it fail, or wait on a node other than the drained one.
     let is_answered_in_time = |price: u64| {
         let begun = Instant::now();
-        let answer = drained(&three, |node| waiting(node, price)).0.join().unwrap();
+        let answer = drain_during(&three, |node| patch_and_wait(node, price)).0.join().unwrap();
         println!("after {:?}: {answer:?}", begun.elapsed());
         let is_refused = matches!(answer.status, 503 | 504);
         (!is_refused && begun.elapsed() < WAIT_TIMEOUT).then_some(answer)

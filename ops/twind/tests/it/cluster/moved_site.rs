@@ -19,7 +19,7 @@ fn settled(three: &Three) -> Value {
 async fn site_move_survives_killing_any_node_and_reports_apply_once() {
     let mut three = Three::start();
     let reporting = Reporting::start(&three, "shelf");
-    reporting.goes_on();
+    reporting.wait_for_progress();
     let berlin = json!({"name": "berlin"});
     // 400 means that an earlier attempt added the cell, and its response was lost.
     let add = || three.any().request("POST", "cells", Some(berlin.clone()));
@@ -34,9 +34,9 @@ async fn site_move_survives_killing_any_node_and_reports_apply_once() {
         std::thread::sleep(Duration::from_millis(15 * round as u64));
         let killed = round % 3;
         three.members[killed].kill();
-        reporting.goes_on();
+        reporting.wait_for_progress();
         three.start_again(killed);
-        three.whole();
+        three.wait_until_healthy();
         let place = settled(&three);
         // On a busy machine the move may be cancelled after ten seconds without progress.
         let stayed = place["reason"].as_str().is_some_and(|reason| reason.starts_with("stayed: "));

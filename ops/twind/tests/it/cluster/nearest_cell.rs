@@ -110,7 +110,7 @@ async fn a_store_leaves_a_cell_that_its_firewall_blocks_unless_it_is_pinned() {
     for line in &lines {
         line.set_weather(NetworkImpairment::default());
     }
-    reporting.goes_on();
+    reporting.wait_for_progress();
     reporting.finish().await;
 }
 
@@ -121,7 +121,7 @@ async fn store_moves_to_nearest_cell_unless_pinned() {
     assert_eq!(place(json!({"cell": "east"}))["why"], "pinned");
     explain_near(&three, &lines, 1);
     let reporting = Reporting::start(&three, "shelf");
-    reporting.goes_on();
+    reporting.wait_for_progress();
 
     let is_measured = |said: &Value| said["measuredBy"].is_string() && said["rule"] == "pinned";
     let pinned = wait_for("the store is measured", || explain_near(&three, &lines, 1), is_measured);
@@ -144,7 +144,7 @@ async fn store_moves_to_nearest_cell_unless_pinned() {
         let said = wait_for("the store is in its nearest cell", look, is_there);
         assert_eq!(said["place"]["why"], "nearest", "{said}");
         assert!(said["place"]["reason"].as_str().unwrap().contains("ms away"), "{said}");
-        reporting.goes_on();
+        reporting.wait_for_progress();
     }
     let shown = || twinctl(three.folder.path(), three.any(), &["site", "explain", "store"]);
     let shown = wait_for("twinctl shows all cells", shown, |shown| shown.contains("measured by gateway g-"));

@@ -6,7 +6,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 use twin_testkit::blocking::wait_for;
 
-use super::three::{Three, answer, gives_up};
+use super::three::{Three, answer, wait_for_failure};
 
 fn copy(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
@@ -20,7 +20,7 @@ fn standby_with_rolled_back_disk_rejoins_and_votes_again() {
     three.members[at].stop();
     copy(&data_dir, &image);
     three.start_again(at);
-    three.whole();
+    three.wait_until_healthy();
     // A rollback is detected only from entries that the node acknowledged as a follower. So drain it, or a spurious
     // election might make it leader.
     let drain = || three.any().request("POST", &format!("nodes/{}/drain", three.members[at].name), None);
@@ -28,10 +28,10 @@ fn standby_with_rolled_back_disk_rejoins_and_votes_again() {
     for value in 0..50 {
         answer(three.any(), "PUT", "twins/t", Some(json!({"desired": {"v": value}})));
         if value >= 47 {
-            three.members[at].has_copied("twins/t/desired/v", &json!(value));
+            three.members[at].wait_for_replicated("twins/t/desired/v", &json!(value));
         }
     }
-    three.whole();
+    three.wait_until_healthy();
     three.members[at].stop();
     std::fs::remove_dir_all(&data_dir).unwrap();
     std::fs::rename(&image, &data_dir).unwrap();
@@ -103,7 +103,7 @@ fn node_rolled_back_only_in_a_further_cell_rejoins_and_votes_again() {
     for value in 1..50 {
         put(&three, value);
         if value >= 47 {
-            three.members[at].has_copied("twins/t/desired/v", &json!(value));
+            three.members[at].wait_for_replicated("twins/t/desired/v", &json!(value));
         }
     }
     three.members[at].stop();
@@ -124,7 +124,7 @@ fn nodes_restarted_at_new_addresses_find_each_other_through_join_flag() {
     assert!(matches!(answer(three.any(), "PUT", "twins/t", Some(json!({"desired": {"v": 1}}))).0, 200 | 201));
     for member in &mut three.members {
         member.kill();
-        member.moves(&three.wires);
+        member.change_address(&three.wires);
     }
     let wires: Vec<String> = three.members.iter().map(|member| member.wire.to_string()).collect();
     // Each node gets one peer's new address with `--join`, even the founder.
@@ -134,7 +134,7 @@ fn nodes_restarted_at_new_addresses_find_each_other_through_join_flag() {
     }
     let (status, twin) = answer(three.any(), "GET", "twins/t", None);
     assert_eq!((status, &twin["properties"]["desired"]["v"]), (200, &json!(1)));
-    three.whole();
+    three.wait_until_healthy();
 }
 
 #[test]
@@ -145,9 +145,9 @@ fn member_without_member_json_refuses_to_start() {
     lost.stop();
     let kept = std::fs::read(&file).unwrap();
     std::fs::remove_file(&file).unwrap();
-    let said = gives_up(lost.spawn_again());
+    let said = wait_for_failure(lost.spawn_again());
     assert!(said.contains("member.json is missing") && said.contains("--replace"), "{said}");
     std::fs::write(&file, kept).unwrap();
     three.start_again(2);
-    three.whole();
+    three.wait_until_healthy();
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use twin_gateway::{Gateway, Options};
 use twin_testkit::blocking::wait_for;
 
-use super::three::{Three, answer, gives_up, invitation_of};
+use super::three::{Three, answer, invitation_of, wait_for_failure};
 use crate::process::{Twind, twind};
 use crate::sealed::key_file;
 
@@ -17,7 +17,7 @@ use crate::sealed::key_file;
 fn refused(name: &str, dir: &Path, at: &str, file: &str, more: &[&str]) -> String {
     let mut serve = twind(&["serve", "--node-name", name, "--http", "127.0.0.1:0", "--quic", "127.0.0.1:0"]);
     serve.args(["--peer", "127.0.0.1:0", "--join", at, "--join-token-file", file, "--data-dir"]).arg(dir).args(more);
-    gives_up(serve.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap())
+    wait_for_failure(serve.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -49,10 +49,10 @@ async fn join_without_valid_invitation_is_refused_with_a_reason() {
     // The entry is in the audit log of the node that was leader then, and is written shortly after the response.
     let is_named = |entry: &Value| entry["what"] == "node-refused" && entry["target"].is_string();
     let audit = wait_for("a node is in the audit log", lines, |lines| lines.iter().any(is_named));
-    let said: Vec<&Value> = audit.iter().filter(|entry| entry["what"] == "node-refused").collect();
+    let message: Vec<&Value> = audit.iter().filter(|entry| entry["what"] == "node-refused").collect();
     // The entry records the connection's source address, not the advertised one.
     let from = |entry: &&Value| entry["from"].as_str().is_some_and(|from| from == "127.0.0.1");
-    assert!(!said.is_empty() && said.iter().all(from), "{audit:?}");
+    assert!(!message.is_empty() && message.iter().all(from), "{audit:?}");
 
     // The active node cannot be removed. One standby is killed first: then neither remaining node may be removed, so an
     // election just before the request cannot cause a removal.
@@ -61,7 +61,8 @@ async fn join_without_valid_invitation_is_refused_with_a_reason() {
     let nodes = || three.any().request("GET", "nodes", None).1;
     wait_for("its loss is seen", nodes, |nodes| nodes["nodes"][lost]["state"] == "away");
     let remove = || answer(three.any(), "DELETE", &format!("nodes/{}", three.members[three.active()].name), None);
-    let (status, needed) = wait_for("it still leads", remove, |(_, said)| !said.to_string().contains("not a majority"));
+    let (status, needed) =
+        wait_for("it still leads", remove, |(_, message)| !message.to_string().contains("not a majority"));
     assert!(needed.to_string().contains("is the active node"), "{needed}");
     assert_eq!((status, &needed["code"]), (409, &json!("node-needed")));
     assert_eq!(answer(three.any(), "DELETE", "nodes/n9", None).0, 404);
@@ -77,14 +78,14 @@ fn join_with_wrong_encryption_or_address_is_refused_with_a_reason() {
     let (first, other) = (Twind::start_with(&dir("n1"), &sealed), Twind::start_with(&dir("other"), &peer));
     let (elsewhere, _) = invitation_of(&other, folder.path());
     let (at, file) = invitation_of(&first, folder.path());
-    let said = refused("n2", &dir("a"), &at, &file, &[]);
-    assert!(said.contains("start the node with a state key"), "{said}");
-    let said = refused("n2", &dir("b"), &at, &file, &["--state-key-file", key]);
-    assert!(said.contains("start the node with --encrypt-state"), "{said}");
-    let said = refused("n2", &dir("c"), &elsewhere, &file, &sealed[2..]);
-    assert!(said.contains("belongs to a different cluster"), "{said}");
-    let said = refused("n2", &dir("d"), first.ready["quic"].as_str().unwrap(), &file, &sealed[2..]);
-    assert!(said.contains("is not a peer address"), "{said}");
+    let message = refused("n2", &dir("a"), &at, &file, &[]);
+    assert!(message.contains("start the node with a state key"), "{message}");
+    let message = refused("n2", &dir("b"), &at, &file, &["--state-key-file", key]);
+    assert!(message.contains("start the node with --encrypt-state"), "{message}");
+    let message = refused("n2", &dir("c"), &elsewhere, &file, &sealed[2..]);
+    assert!(message.contains("belongs to a different cluster"), "{message}");
+    let message = refused("n2", &dir("d"), first.ready["quic"].as_str().unwrap(), &file, &sealed[2..]);
+    assert!(message.contains("is not a peer address"), "{message}");
     let args = ["--node-name", "n2", "--join", &at, "--join-token-file", &file];
     Twind::start_with(&dir("e"), &[&sealed[..], &args].concat()).kill();
 }
@@ -97,21 +98,21 @@ fn node_with_copied_data_directory_exits() {
     three.members[standby].kill();
     copy_files(&three.folder.path().join(&name), &copy);
     three.start_again(standby);
-    three.whole();
+    three.wait_until_healthy();
     let mut serve = twind(&["serve", "--node-name", &name, "--http", "127.0.0.1:0", "--quic", "127.0.0.1:0"]);
     serve.args(["--peer", "127.0.0.1:0", "--data-dir"]).arg(&copy);
     // The original is paused, so that the copy learns that it lacks an acknowledged entry before the original responds
     // to it.
     answer(three.any(), "PUT", "twins/later", Some(json!({"desired": {"n": 1}})));
-    three.members[standby].has_copied("twins/later/desired/n", &json!(1));
+    three.members[standby].wait_for_replicated("twins/later/desired/n", &json!(1));
     three.members[standby].process().signal("-STOP");
     let mut running = serve.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     running.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
     std::thread::sleep(Duration::from_millis(1500));
     three.members[standby].process().signal("-CONT");
-    let said = gives_up(running);
+    let message = wait_for_failure(running);
     let at = three.members[standby].wire.to_string();
-    assert!(said.contains("runs with a copy of this data directory") && said.contains(&at), "{said}");
+    assert!(message.contains("runs with a copy of this data directory") && message.contains(&at), "{message}");
     let nodes = || three.any().request("GET", "nodes", None).1;
     wait_for("the first one is known where it is", nodes, |nodes| {
         let nodes = nodes["nodes"].as_array().cloned().unwrap_or_default();
@@ -132,7 +133,7 @@ fn node_reachable_at_old_and_new_address_is_not_mistaken_for_a_copy() {
         let nodes = nodes["nodes"].as_array().cloned().unwrap_or_default();
         nodes.iter().any(|node| node["name"] == *name && node["peer"] == *at)
     });
-    three.whole();
+    three.wait_until_healthy();
     // `stop` asserts a successful exit. A node that took itself for a copy would have exited with an error.
     three.members[standby].stop();
 }

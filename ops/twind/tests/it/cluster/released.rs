@@ -48,7 +48,7 @@ impl GrowingReplay {
     }
 
     /// Reports further rows, and asserts that each row so far took effect once.
-    fn goes_on(&mut self, three: &Three) {
+    fn check_progress(&mut self, three: &Three) {
         self.rows += ROWS;
         let mut recording = "timestamp,speed\n".to_owned();
         for row in 1..=self.rows {
@@ -87,7 +87,7 @@ impl LanStore {
     }
 
     /// Waits until one gateway is the proxy of the other two, and each device has reported again.
-    fn goes_on(&mut self, three: &Three) {
+    fn check_progress(&mut self, three: &Three) {
         let has_proxy = |site: &Value| {
             let via = format!("via {}", site["uplink"]["holder"].as_str().unwrap_or_default());
             let gateways = site["gateways"].as_array().into_iter().flatten();
@@ -129,7 +129,7 @@ fn restart_as(three: &mut Three, at: usize, program: &Path) {
     three.members[at].stop();
     program.clone_into(&mut three.members[at].program);
     three.start_again(at);
-    three.whole();
+    three.wait_until_healthy();
 }
 
 #[test]
@@ -218,21 +218,21 @@ fn upgrade_node_by_node(release: Release) {
     let mut three = Three::start_program(&released.join("twind"), None, &[]);
     let mut store = LanStore::start(&released, &three, &addresses(&three));
     let mut replay = GrowingReplay::new(&released, &three, &addresses(&three));
-    let mut goes_on = |three: &Three| {
-        replay.goes_on(three);
-        store.goes_on(three);
+    let mut check_progress = |three: &Three| {
+        replay.check_progress(three);
+        store.check_progress(three);
     };
-    goes_on(&three);
+    check_progress(&three);
     for at in [0, 1] {
         restart_as(&mut three, at, program());
-        goes_on(&three);
+        check_progress(&three);
     }
 
     // One node still runs the old release, which decides whether a cell can be added. The other nodes can still be
     // downgraded.
     if release.supports_cells {
         move_to_new_cell(&three);
-        goes_on(&three);
+        check_progress(&three);
     } else {
         let add = || {
             three.any().request("POST", "nodes/n1/prefer", None);
@@ -249,13 +249,13 @@ fn upgrade_node_by_node(release: Release) {
     };
     wait_for("the rule is refused", put_rule, |problem| problem["code"] == "nodes-too-old");
     restart_as(&mut three, 0, &released.join("twind"));
-    goes_on(&three);
+    check_progress(&three);
 
     for at in [0, 2] {
         restart_as(&mut three, at, program());
     }
     move_to_new_cell(&three);
-    goes_on(&three);
+    check_progress(&three);
     wait_for(
         "the rule is accepted",
         || three.any().request("PUT", "rules/running", Some(rule.clone())).0,
@@ -263,7 +263,7 @@ fn upgrade_node_by_node(release: Release) {
     );
     let leader = leader_of_berlin(&three);
     three.members[leader].kill();
-    goes_on(&three);
+    check_progress(&three);
     let alarms = || three.any().request("GET", "alarms", None).1;
     wait_for("the rule finds the pump", alarms, |alarms| alarms["items"][0]["deviceId"] == "pump");
 }
@@ -276,7 +276,7 @@ fn find_cell_through_wrong_node(release: Release) {
     let (leader, active) = (leader_of_berlin(&three), three.active());
     let leads_nothing = (0..3).find(|at| ![leader, active].contains(at)).unwrap();
     let wrong = &three.members[leads_nothing].quic;
-    GrowingReplay::new(&released, &three, wrong).goes_on(&three);
-    LanStore::start(&released, &three, wrong).goes_on(&three);
+    GrowingReplay::new(&released, &three, wrong).check_progress(&three);
+    LanStore::start(&released, &three, wrong).check_progress(&three);
     assert_eq!(answer(three.any(), "GET", "sites/store", None).1["place"]["cell"], "berlin");
 }

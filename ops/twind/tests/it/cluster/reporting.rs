@@ -59,7 +59,7 @@ impl Reporting {
     }
 
     /// Waits until a report sent after this call is acknowledged.
-    pub fn goes_on(&self) {
+    pub fn wait_for_progress(&self) {
         let now = self.acked();
         wait_for("reports are acknowledged", || self.acked(), |acked| *acked > now + 1);
     }

@@ -52,7 +52,7 @@ impl BackOffice {
     }
 
     /// Waits until an update begun after this call has succeeded.
-    fn goes_on(&self) {
+    fn wait_for_progress(&self) {
         let now = self.done.load(Ordering::Relaxed);
         wait_for("changes are made", || self.done.load(Ordering::Relaxed), |done| *done > now + 1);
     }
@@ -70,22 +70,22 @@ async fn paused_standby_and_rolling_restart_cause_only_retries() {
     let mut three = Three::start();
     let (reporting, office) = (Reporting::start(&three, "shelf"), BackOffice::start(&three));
     let go_on = || {
-        reporting.goes_on();
-        office.goes_on();
+        reporting.wait_for_progress();
+        office.wait_for_progress();
     };
     let paused = (three.active() + 1) % 3;
     three.members[paused].process().signal("-STOP");
-    wait_for("it is missed", || three.seen_without(paused), |nodes| nodes["lossesSurvived"] == 0);
+    wait_for("it is missed", || three.nodes_seen_by_other(paused), |nodes| nodes["lossesSurvived"] == 0);
     go_on();
     three.members[paused].process().signal("-CONT");
-    three.whole();
+    three.wait_until_healthy();
     for at in 0..3 {
         three.members[at].stop();
         go_on();
         three.start_again(at);
         let role = &three.members[at].process().ready["role"];
         assert!(role == "standby" || role == "active", "{role}");
-        three.whole();
+        three.wait_until_healthy();
         go_on();
     }
     let (last, set) = (reporting.finish().await, office.finish());

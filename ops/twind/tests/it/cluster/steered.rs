@@ -12,7 +12,7 @@ use super::reporting::addresses;
 use super::three::{Three, answer};
 
 /// A timeout that no step of this test should reach.
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn desired_changes_and_method_calls_reach_gateway_across_failover() {
@@ -34,7 +34,7 @@ async fn desired_changes_and_method_calls_reach_gateway_across_failover() {
     let changes = gateway.desired();
     let hears_of_both =
         async { while to_compact(&changes.recv().await.unwrap().desired) != r#"{"before":1,"since":2}"# {} };
-    tokio::time::timeout(PATIENCE, hears_of_both).await.expect("the gateway lacks a change");
+    tokio::time::timeout(TIMEOUT, hears_of_both).await.expect("the gateway lacks a change");
 
     // Retried, because the gateway may still be reconnecting to the new leader.
     let call = || three.any().request("POST", "twins/shelf/methods/blink", Some(json!({"payload": 3})));

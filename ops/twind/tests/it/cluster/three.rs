@@ -17,13 +17,13 @@ use crate::process::{Twind, program, twind};
 use crate::simulator::built;
 
 /// Longer than elections take on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Waits for a process to exit with an error by itself, and returns its output.
-pub fn gives_up(mut process: Child) -> String {
+pub fn wait_for_failure(mut process: Child) -> String {
     let begun = Instant::now();
     while process.try_wait().unwrap().is_none() {
-        if begun.elapsed() > PATIENCE {
+        if begun.elapsed() > TIMEOUT {
             process.kill().unwrap();
         }
         std::thread::sleep(Duration::from_millis(20));
@@ -140,7 +140,7 @@ impl Member {
     }
 
     /// Waits until the node's own replica has `value` at `path`. A standby may lag behind acknowledged writes.
-    pub fn has_copied(&self, path: &str, value: &Value) {
+    pub fn wait_for_replicated(&self, path: &str, value: &Value) {
         let read = || self.process().request("GET", &format!("{path}?consistency=stale"), None);
         wait_for("its own copy has the write", read, |(status, copied)| *status == 200 && copied == value);
     }
@@ -154,7 +154,7 @@ impl Member {
     }
 
     /// Waits for the node to exit by itself, and returns its exit code.
-    pub fn ends(mut self) -> Option<i32> {
+    pub fn wait_for_exit(mut self) -> Option<i32> {
         self.process.take().unwrap().wait().0.code()
     }
 
@@ -177,7 +177,7 @@ impl Member {
     }
 
     /// Gives the node new peer addresses for its next start.
-    pub fn moves(&mut self, wires: &TestNetwork) {
+    pub fn change_address(&mut self, wires: &TestNetwork) {
         (self.peer, self.wire) = free_wire(wires);
     }
 
@@ -238,7 +238,7 @@ impl Three {
             let member = Member::start_program(program, wire, name, data_dir, &three.token, &more);
             three.members.push(member);
         }
-        three.whole();
+        three.wait_until_healthy();
         three
     }
 
@@ -271,13 +271,13 @@ impl Three {
     }
 
     /// Waits until writes would survive the loss of a node.
-    pub fn whole(&self) -> Value {
+    pub fn wait_until_healthy(&self) -> Value {
         let nodes = || self.any().request("GET", "nodes", None);
         wait_for("all three vote and answer", nodes, |(status, nodes)| *status == 200 && nodes["lossesSurvived"] == 1).1
     }
 
     /// The list of nodes, as seen by a node other than the one at index `at`.
-    pub fn seen_without(&self, at: usize) -> Value {
+    pub fn nodes_seen_by_other(&self, at: usize) -> Value {
         self.members[(at + 1) % 3].process().request("GET", "nodes", None).1
     }
 

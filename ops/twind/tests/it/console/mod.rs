@@ -41,7 +41,7 @@ const LYON_IS_LATE: &str = "
 const ARROW_RIGHT: &str = "\u{e014}";
 
 /// Creates the store `kassel`, with one device and an offline gateway, and the store `lyon`, without a gateway.
-fn furnish(three: &Three) {
+fn populate(three: &Three) {
     let put = |method: &str, path: &str, body| {
         let (status, said) = answer(three.any(), method, path, Some(body));
         assert!(matches!(status, 200 | 201), "{path}: {said}");
@@ -85,7 +85,7 @@ fn sign_in_by_link(browser: &Browser, node: &Twind, token: &str) -> String {
 fn operator_finds_unhealthy_store_and_patches_device_across_failover() {
     let Some(browser) = Browser::start() else { return };
     let mut three = Three::start();
-    furnish(&three);
+    populate(&three);
     let active = three.active();
     let standby = (active + 1) % 3;
     let address = format!("http://{}/", three.members[standby].http);

@@ -80,11 +80,11 @@ impl Chain {
         });
         let saved = chain.put("sign-in", &settings);
         assert!(saved["warnings"].is_null() && !saved.to_string().contains("100%"), "{saved}");
-        chain.furnish();
+        chain.populate();
         Some(chain)
     }
 
-    fn furnish(&self) {
+    fn populate(&self) {
         for cell in ["berlin", "paris"] {
             wait_for(
                 "a cell is added",

@@ -8,7 +8,7 @@ use super::network::Network;
 use super::store::{Store, device, lan, report};
 use crate::raw_gateway::{credentials, quic_addr};
 use crate::simulator::Simulator;
-use crate::tcp_proxy::WayIn;
+use crate::tcp_proxy::NodeProxy;
 
 /// Rows per second. At this rate the recording outlasts any test.
 const RATE: &str = "20";
@@ -34,7 +34,7 @@ async fn reports_apply_once_while_two_gateways_act_as_holder() {
     network.cut(&[1], &[2]);
     store.add(Lan { advertise, ..Lan::new(own.to_string()) }, None);
     for gateway in 1..=2 {
-        store.link_is(gateway, &json!("via g0")).await;
+        store.wait_for_link(gateway, &json!("via g0")).await;
         store.report(gateway, 1).await;
     }
     old.signal("-STOP");
@@ -52,27 +52,27 @@ async fn reports_apply_once_while_two_gateways_act_as_holder() {
     assert_eq!(old.ended().code, Some(143));
     let reported = store.node.request("GET", "twins/pump", None).1["properties"]["reported"].clone();
     assert_eq!(reported["$version"], speed() + 1, "{reported}");
-    (1..=2).for_each(|gateway| store.reported(gateway, 2));
+    (1..=2).for_each(|gateway| store.assert_reported(gateway, 2));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn uplink_fails_over_on_tcp_when_udp_is_blocked() {
     let mut store = Store::open(0);
-    let way = WayIn::to(quic_addr(&store.node));
-    let simulator = Simulator::of(&credentials(&store.node, "s", "g0"), &way.addr.to_string());
+    let node_proxy = NodeProxy::to(quic_addr(&store.node));
+    let simulator = Simulator::of(&credentials(&store.node, "s", "g0"), &node_proxy.addr.to_string());
     rising(&simulator);
     let old = simulator.start(RATE, &["--lan", "127.0.0.9:0", "pump.csv"]);
     store.until("the first one holds the uplink", |site| site["uplink"]["holder"] == "g0").await;
-    (1..=2).for_each(|gateway| store.add(lan(gateway), Some(way.addr)));
+    (1..=2).for_each(|gateway| store.add(lan(gateway), Some(node_proxy.addr)));
     for gateway in 1..=2 {
-        store.link_is(gateway, &json!("via g0")).await;
+        store.wait_for_link(gateway, &json!("via g0")).await;
     }
     store.all_report(&[1, 2], 1).await;
     drop(old);
     store.all_report(&[1, 2], 2).await;
-    let next = store.one_carries_all_but("g0").await;
-    store.link_is(next, &json!("tcp")).await;
+    let next = store.wait_for_holder_except("g0").await;
+    store.wait_for_link(next, &json!("tcp")).await;
     store.all_report(&[1, 2], 3).await;
-    (1..=2).for_each(|gateway| store.reported(gateway, 3));
+    (1..=2).for_each(|gateway| store.assert_reported(gateway, 3));
     assert_eq!(store.node.metric("twinmesh_quic_connections_total"), 0);
 }

@@ -2,17 +2,17 @@
 
 use super::store::{Store, lan};
 use crate::raw_gateway::quic_addr;
-use crate::tcp_proxy::WayIn;
+use crate::tcp_proxy::NodeProxy;
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn heartbeats_of_idle_gateways_share_packets() {
     const GATEWAYS: usize = 8;
     let mut store = Store::open(0);
-    let way = WayIn::to(quic_addr(&store.node));
-    way.let_udp_pass();
-    (1..=GATEWAYS).for_each(|gateway| store.add(lan(gateway), Some(way.addr)));
-    store.one_carries_all(GATEWAYS).await;
-    let seen = || (store.node.metric("twinmesh_heartbeats_total"), way.packets());
+    let node_proxy = NodeProxy::to(quic_addr(&store.node));
+    node_proxy.let_udp_pass();
+    (1..=GATEWAYS).for_each(|gateway| store.add(lan(gateway), Some(node_proxy.addr)));
+    store.wait_for_holder(GATEWAYS).await;
+    let seen = || (store.node.metric("twinmesh_heartbeats_total"), node_proxy.packets());
     let mut before = seen();
     // With a link per gateway, each heartbeat would take two packets, counting its ack.
     let share_packets = |_: &_| {

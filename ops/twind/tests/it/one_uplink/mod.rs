@@ -24,7 +24,7 @@ use twin_gateway::{Gateway, Lan, Options};
 use twin_testkit::ports::free_port;
 use twin_transports::limits::PROXIED_GATEWAYS_MAX;
 
-pub use self::store::{PATIENCE, Store, device, lan};
+pub use self::store::{Store, TIMEOUT, device, lan};
 use crate::process::Twind;
 use crate::raw_gateway::{credentials, quic_addr};
 use crate::simulator::{self, Simulator};
@@ -32,7 +32,7 @@ use crate::simulator::{self, Simulator};
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn store_shares_one_uplink_which_fails_over_when_holder_stops() {
     let store = Store::open(3);
-    let holder = store.one_carries_all(3).await;
+    let holder = store.wait_for_holder(3).await;
     store.until("two are carried", |_| store.node.metric("twinmesh_carried_links_open") == 2).await;
     for gateway in 1..=3 {
         store.report(gateway, 1).await;
@@ -43,13 +43,13 @@ async fn store_shares_one_uplink_which_fails_over_when_holder_stops() {
     for gateway in &rest {
         store.report(*gateway, 2).await;
     }
-    let next = store.one_carries_all(2).await;
+    let next = store.wait_for_holder(2).await;
     assert!(rest.contains(&next));
     let uplink = store.site()["uplink"].clone();
     assert!(uplink["epoch"].as_u64().unwrap() > before, "{uplink}");
     for gateway in rest {
         store.report(gateway, 3).await;
-        store.reported(gateway, 3);
+        store.assert_reported(gateway, 3);
     }
 }
 
@@ -64,7 +64,7 @@ async fn paused_holder_is_replaced_and_uses_new_holder_when_it_resumes() {
     store.until("the first one holds the uplink", |site| site["uplink"]["holder"] == "g0").await;
     for gateway in 1..=2 {
         store.add(lan(gateway), None);
-        store.link_is(gateway, &json!("via g0")).await;
+        store.wait_for_link(gateway, &json!("via g0")).await;
         store.report(gateway, 1).await;
     }
     holder.signal("-STOP");
@@ -73,15 +73,15 @@ async fn paused_holder_is_replaced_and_uses_new_holder_when_it_resumes() {
     }
     let site = store.until("another one holds it", |site| site["uplink"]["holder"] != "g0").await;
     assert_eq!(site["uplink"]["why"], "holder-silent", "{site:#}");
-    let next = store.one_carries_all_but("g0").await;
+    let next = store.wait_for_holder_except("g0").await;
     // Waits for the old session to end. If a new session replaced it first, there would be no event with a null link.
-    store.link_is(0, &json!(null)).await;
+    store.wait_for_link(0, &json!(null)).await;
     holder.signal("-CONT");
     store.until("the first one goes through it", |site| site["gateways"][0]["link"] == format!("via g{next}")).await;
     drop(holder);
     for gateway in 1..=2 {
         store.report(gateway, 3).await;
-        store.reported(gateway, 3);
+        store.assert_reported(gateway, 3);
     }
     // Observers receive an event for each change of the link.
     let mut links = events.filter(|event| event["gateway"] == "g0" && event.get("link").is_some());
@@ -98,8 +98,8 @@ async fn gateway_without_route_to_node_connects_through_neighbour() {
     let nowhere = free_address("127.0.0.1");
     store.add(Lan { neighbours: vec![address.to_string()], ..lan(2) }, Some(nowhere));
     store.report(2, 1).await;
-    store.link_is(2, &json!("via g1")).await;
-    store.reported(2, 1);
+    store.wait_for_link(2, &json!("via g1")).await;
+    store.assert_reported(2, 1);
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
@@ -118,20 +118,20 @@ async fn idle_connections_cannot_exhaust_a_proxys_slots() {
     }
     store.add(lan(2), None);
     store.report(2, 1).await;
-    store.link_is(2, &json!("via g1")).await;
+    store.wait_for_link(2, &json!("via g1")).await;
     assert_eq!(store.node.metric("twinmesh_carried_links_total"), 1, "the others never spoke to the node");
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn uplink_fails_over_when_holder_is_removed() {
     let store = Store::open(3);
-    let holder = store.one_carries_all(3).await;
+    let holder = store.wait_for_holder(3).await;
     assert!(store.node.request("DELETE", &format!("sites/s/gateways/g{holder}"), None).0 < 300);
     let rest: Vec<usize> = (1..=3).filter(|gateway| *gateway != holder).collect();
     for gateway in &rest {
         store.report(*gateway, 1).await;
     }
-    assert!(rest.contains(&store.one_carries_all(2).await));
+    assert!(rest.contains(&store.wait_for_holder(2).await));
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
@@ -168,9 +168,9 @@ async fn gateway_works_without_its_lan_address_and_joins_lan_once_it_can_bind() 
     store.until("it holds the uplink", |site| site["uplink"]["holder"] == "g1").await;
     assert_eq!(store.gateways[0].status().lan_failure, None);
     store.add(lan(3), None);
-    store.link_is(3, &json!("via g1")).await;
+    store.wait_for_link(3, &json!("via g1")).await;
     store.report(1, 2).await;
-    store.reported(1, 2);
+    store.assert_reported(1, 2);
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]

@@ -42,7 +42,7 @@ impl Network {
     }
 
     /// Partitions the two groups from each other, in both directions.
-    pub fn part(&self, these: &[usize], those: &[usize]) {
+    pub fn partition(&self, these: &[usize], those: &[usize]) {
         self.cut(these, those);
         self.cut(those, these);
     }
@@ -81,7 +81,8 @@ async fn carry(
         return;
     }
     let (from_other, to_gateway) = (reader.into_inner(), writer.into_inner());
-    let (mut up, mut down) = (pin!(moved(from_other, to_gateway, &delay)), pin!(moved(from_gateway, to_other, &delay)));
+    let (mut up, mut down) =
+        (pin!(copy_delayed(from_other, to_gateway, &delay)), pin!(copy_delayed(from_gateway, to_other, &delay)));
     tokio::select! {
         () = &mut up => return,
         () = &mut down => return,
@@ -91,7 +92,7 @@ async fn carry(
 }
 
 /// Copies bytes with the current delay, until the source closes or the destination fails.
-async fn moved(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, delay: &watch::Receiver<Duration>) {
+async fn copy_delayed(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, delay: &watch::Receiver<Duration>) {
     let (late, mut arriving) = mpsc::channel(1024);
     let read = async move {
         let mut bytes = vec![0; 16 * 1024];

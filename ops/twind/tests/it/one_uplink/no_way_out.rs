@@ -7,15 +7,15 @@ use twin_wires::PartitionKind;
 use super::free_address;
 use super::store::{Store, device, lan};
 use super::wired::Wired;
-use crate::tcp_proxy::WayIn;
+use crate::tcp_proxy::NodeProxy;
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn gateway_cut_off_from_holder_relays_via_neighbour_and_fails_over() {
     let mut wired = Wired::open(4).await;
-    let holder = wired.calm(&[], None).await;
+    let holder = wired.wait_until_stable(&[], None).await;
     let alone = 1 + holder % 4;
-    wired.ways[alone - 1].cut(PartitionKind::BothWays);
-    wired.lan.part(&[holder], &[alone]);
+    wired.node_proxies[alone - 1].cut(PartitionKind::BothWays);
+    wired.lan.partition(&[holder], &[alone]);
     let (holder, mut stopped) = (format!("g{holder}"), Vec::new());
     for number in 1..=2 {
         let through = || wired.store.gateways[alone - 1].status().through.map(|name| name.to_string());
@@ -23,30 +23,30 @@ async fn gateway_cut_off_from_holder_relays_via_neighbour_and_fails_over() {
         wired.store.until("it goes through a neighbour", |_| through().is_some_and(|name| is_other(&name))).await;
         let neighbour = through().unwrap();
         wired.store.report(alone, wired.reports + number).await;
-        wired.store.link_is(alone, &json!(format!("via {holder}"))).await;
+        wired.store.wait_for_link(alone, &json!(format!("via {holder}"))).await;
         wired.store.gateways[neighbour[1..].parse::<usize>().unwrap() - 1].shutdown().await;
         stopped.push(neighbour);
     }
-    wired.store.reported(alone, wired.reports + 2);
+    wired.store.assert_reported(alone, wired.reports + 2);
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn relayed_gateway_follows_its_neighbour_to_a_new_link() {
     let mut wired = Wired::open(3).await;
-    let holder = wired.calm(&[], None).await;
+    let holder = wired.wait_until_stable(&[], None).await;
     let (alone, neighbour) = (1 + holder % 3, 1 + (holder + 1) % 3);
-    wired.ways[alone - 1].cut(PartitionKind::BothWays);
-    wired.lan.part(&[holder], &[alone]);
+    wired.node_proxies[alone - 1].cut(PartitionKind::BothWays);
+    wired.lan.partition(&[holder], &[alone]);
     let through = || wired.store.gateways[alone - 1].status().through.map(|name| name.to_string());
     let name = format!("g{neighbour}");
     wired.store.until("it goes through its neighbour", |_| through().as_ref() == Some(&name)).await;
-    wired.store.link_is(alone, &json!(format!("via g{holder}"))).await;
+    wired.store.wait_for_link(alone, &json!(format!("via g{holder}"))).await;
     // The old route keeps working: the neighbour opens its own link, and the former holder keeps its link too.
     let each = json!({"uplink": {"mode": "each"}});
     assert_eq!(wired.store.node.request("PUT", "sites/s", Some(each)).0, 200);
-    wired.store.link_is(alone, &json!(format!("via {name}"))).await;
+    wired.store.wait_for_link(alone, &json!(format!("via {name}"))).await;
     wired.store.report(alone, wired.reports + 1).await;
-    wired.store.reported(alone, wired.reports + 1);
+    wired.store.assert_reported(alone, wired.reports + 1);
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
@@ -61,19 +61,19 @@ async fn gateway_reconnects_after_its_only_proxy_restarts() {
     // Restarts without configured neighbours: the gateway remembers them from its previous run.
     store.restart(2, lan(2)).await;
     store.report(2, 3).await;
-    store.link_is(2, &json!("via g1")).await;
-    store.reported(2, 3);
+    store.wait_for_link(2, &json!("via g1")).await;
+    store.assert_reported(2, 3);
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn store_outage_keeps_holder_and_backlog_applies_once_afterwards() {
     /// The number of reports that each gateway queues during the outage.
-    const KEPT: u64 = 20;
+    const QUEUED: u64 = 20;
     let mut wired = Wired::open(3).await;
-    wired.calm(&[], None).await;
+    wired.wait_until_stable(&[], None).await;
     let before = wired.store.site()["uplink"]["epoch"].clone();
-    wired.ways.iter().for_each(|way| way.cut(PartitionKind::BothWays));
-    for number in 1..=KEPT {
+    wired.node_proxies.iter().for_each(|node_proxy| node_proxy.cut(PartitionKind::BothWays));
+    for number in 1..=QUEUED {
         let report = json!({"n": wired.reports + number});
         for gateway in wired.all() {
             wired.store.gateways[gateway - 1].report(&device(gateway), &report).await.unwrap();
@@ -88,9 +88,9 @@ async fn store_outage_keeps_holder_and_backlog_applies_once_afterwards() {
     let site = wired.store.until("neither side has a session", is_cut_off).await;
     assert_eq!(site["uplink"]["epoch"], before, "{site:#}");
     for gateway in &wired.store.gateways {
-        assert_eq!(gateway.status().backlog_messages, KEPT, "{:?}", gateway.status());
+        assert_eq!(gateway.status().backlog_messages, QUEUED, "{:?}", gateway.status());
     }
-    wired.ways.iter().for_each(WayIn::heal);
-    wired.reports += KEPT;
-    wired.calm(&[], None).await;
+    wired.node_proxies.iter().for_each(NodeProxy::heal);
+    wired.reports += QUEUED;
+    wired.wait_until_stable(&[], None).await;
 }

@@ -4,15 +4,15 @@ use serde_json::json;
 use tokio::time::Instant;
 use twin_gateway::Lan;
 
-use super::store::{PATIENCE, Store};
+use super::store::{Store, TIMEOUT};
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn switching_to_mode_each_restores_own_links_without_loss() {
     let store = Store::open(3);
-    store.one_carries_all(3).await;
+    store.wait_for_holder(3).await;
     let each = json!({"uplink": {"mode": "each"}});
     assert_eq!(store.node.request("PUT", "sites/s", Some(each)).0, 200);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let mut reports = 0;
     // The gateways keep reporting during the switch.
     let site = loop {
@@ -27,21 +27,21 @@ async fn switching_to_mode_each_restores_own_links_without_loss() {
     let uplink = &site["uplink"];
     assert_eq!([&uplink["mode"], &uplink["holder"]], [&json!("each"), &json!(null)], "{site:#}");
     store.until("nobody is carried", |_| store.node.metric("twinmesh_carried_links_open") == 0).await;
-    (1..=3).for_each(|gateway| store.reported(gateway, reports));
+    (1..=3).for_each(|gateway| store.assert_reported(gateway, reports));
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_gateway_without_lan_settings_keeps_its_own_link_and_never_holds_the_uplink() {
     let mut store = Store::open(2);
-    let holder = store.one_carries_all(2).await;
+    let holder = store.wait_for_holder(2).await;
     store.add(None::<Lan>, None);
     store.report(3, 1).await;
-    store.link_is(3, &json!("direct")).await;
+    store.wait_for_link(3, &json!("direct")).await;
     store.until("the two others share a link", |site| site["uplink"]["connections"] == 2).await;
     store.gateways[holder - 1].shutdown().await;
     let next = format!("g{}", 3 - holder);
     store.until("the next one holds the uplink", |site| site["uplink"]["holder"] == *next).await;
     store.report(3, 2).await;
-    store.link_is(3, &json!("direct")).await;
-    store.reported(3, 2);
+    store.wait_for_link(3, &json!("direct")).await;
+    store.assert_reported(3, 2);
 }

@@ -18,7 +18,7 @@ async fn pinned_gateway_takes_over_uplink_however_often_the_pin_changes() {
     /// So many changes that the backoff between holder changes would exceed the test's timeout, if it applied to pins.
     const TIMES: u64 = 13;
     let store = Store::open(3);
-    let mut holder = store.one_carries_all(3).await;
+    let mut holder = store.wait_for_holder(3).await;
     // A pinned gateway takes over only after its session has lasted a minute.
     store.clock.jump(Duration::from_secs(60));
     for time in 1..=TIMES {
@@ -31,8 +31,8 @@ async fn pinned_gateway_takes_over_uplink_however_often_the_pin_changes() {
             store.report(gateway, time).await;
         }
     }
-    assert_eq!(store.one_carries_all(3).await, holder);
-    (1..=3).for_each(|gateway| store.reported(gateway, TIMES));
+    assert_eq!(store.wait_for_holder(3).await, holder);
+    (1..=3).for_each(|gateway| store.assert_reported(gateway, TIMES));
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
@@ -54,7 +54,7 @@ async fn site_shows_why_pinned_gateway_cannot_hold_uplink() {
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn site_shows_when_fewer_neighbours_reach_pinned_gateway_than_holder() {
     let mut wired = Wired::open(3).await;
-    let holder = wired.calm(&[], None).await;
+    let holder = wired.wait_until_stable(&[], None).await;
     let (pinned, other) = (1 + holder % 3, 1 + (holder + 1) % 3);
     wired.lan.cut(&[other], &[pinned]);
     wired.store.clock.jump(Duration::from_secs(60));

@@ -22,10 +22,10 @@ async fn stopped_holder_hands_over_uplink_every_time() {
     };
     let mut running: Vec<_> = (1..=3).map(start).collect();
     for _ in 0..TIMES {
-        let holder = store.one_carries_all(3).await;
+        let holder = store.wait_for_holder(3).await;
         let stopped = running[holder - 1].take().unwrap();
         stopped.signal("-TERM");
-        store.one_carries_all(2).await;
+        store.wait_for_holder(2).await;
         assert_eq!(store.site()["uplink"]["why"], "holder-left");
         assert_eq!(stopped.ended().code, Some(143));
         running[holder - 1] = start(holder);

@@ -17,7 +17,7 @@ use twin_testkit::wait_for;
 use crate::process::Twind;
 use crate::raw_gateway::{credentials, quic_addr};
 
-pub const PATIENCE: Duration = Duration::from_secs(120);
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A node, and gateways `g1`, `g2` and so on, each with one device: `d1`, `d2` and so on.
 pub struct Store {
@@ -122,11 +122,11 @@ impl Store {
     }
 
     /// Waits until `connected` gateways are connected, all over one holder's uplink. Returns the holder's number.
-    pub async fn one_carries_all(&self, connected: usize) -> usize {
+    pub async fn wait_for_holder(&self, connected: usize) -> usize {
         let site = self
             .until("one gateway carries the others", |site| {
                 let up = site["gateways"].as_array().unwrap().iter().filter(|gateway| gateway["connected"] == true);
-                site["uplink"]["connections"] == 1 && up.count() == connected && carries_all_but(site, "")
+                site["uplink"]["connections"] == 1 && up.count() == connected && holder_relays_all_except(site, "")
             })
             .await;
         site["uplink"]["holder"].as_str().unwrap()[1..].parse().unwrap()
@@ -134,13 +134,13 @@ impl Store {
 
     /// Waits until a gateway other than `other` holds the uplink for all connected gateways except `other`. Returns its
     /// number.
-    pub async fn one_carries_all_but(&self, other: &str) -> usize {
-        let site = self.until("one carries the rest", |site| carries_all_but(site, other)).await;
+    pub async fn wait_for_holder_except(&self, other: &str) -> usize {
+        let site = self.until("one carries the rest", |site| holder_relays_all_except(site, other)).await;
         site["uplink"]["holder"].as_str().unwrap()[1..].parse().unwrap()
     }
 
     /// Waits until the site shows `wanted` as the gateway's link.
-    pub async fn link_is(&self, gateway: usize, wanted: &Value) {
+    pub async fn wait_for_link(&self, gateway: usize, wanted: &Value) {
         let name = format!("g{gateway}");
         let holds = |site: &Value| {
             let gateways = site["gateways"].as_array().unwrap();
@@ -150,7 +150,7 @@ impl Store {
     }
 
     /// Asserts that each of the gateway's `count` reports was applied exactly once.
-    pub fn reported(&self, gateway: usize, count: u64) {
+    pub fn assert_reported(&self, gateway: usize, count: u64) {
         let (_, twin) = self.node.request("GET", &format!("twins/d{gateway}"), None);
         let reported = &twin["properties"]["reported"];
         assert_eq!([&reported["n"], &reported["$version"]], [count, count + 1], "{twin}");
@@ -175,11 +175,11 @@ impl Store {
 /// Reports through a gateway, and waits for the ack.
 pub async fn report(gateway: Gateway, device: TwinId, number: u64) {
     let receipt = gateway.report(&device, &json!({"n": number})).await.unwrap();
-    tokio::time::timeout(PATIENCE, receipt.acked()).await.expect("an ack in time").unwrap();
+    tokio::time::timeout(TIMEOUT, receipt.acked()).await.expect("an ack in time").unwrap();
 }
 
 /// Whether the holder is not `other`, and all connected gateways except `other` use its uplink.
-fn carries_all_but(site: &Value, other: &str) -> bool {
+fn holder_relays_all_except(site: &Value, other: &str) -> bool {
     let Some(holder) = site["uplink"]["holder"].as_str().filter(|holder| *holder != other) else { return false };
     let mut gateways = site["gateways"].as_array().unwrap().iter().filter(|gateway| gateway["connected"] == true);
     gateways.all(|gateway| {

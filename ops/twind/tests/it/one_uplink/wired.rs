@@ -6,38 +6,38 @@ use twin_gateway::Lan;
 
 use super::free_address;
 use super::network::Network;
-use super::store::{PATIENCE, Store};
+use super::store::{Store, TIMEOUT};
 use crate::raw_gateway::quic_addr;
-use crate::tcp_proxy::WayIn;
+use crate::tcp_proxy::NodeProxy;
 
 /// The uplink counts as stable once each gateway has this many reports acknowledged under one holder.
-const CALM_REPORTS: usize = 20;
+const STABLE_REPORTS: usize = 20;
 
 /// A store in which every route, between gateways and to the node, passes through a relay that the test controls.
 pub struct Wired {
     pub store: Store,
     pub lan: Network,
-    pub ways: Vec<WayIn>,
+    pub node_proxies: Vec<NodeProxy>,
     /// The number of reports that each gateway has sent.
     pub reports: u64,
 }
 
 impl Wired {
     pub async fn open(gateways: usize) -> Self {
-        let mut wired = Self { store: Store::open(0), lan: Network::default(), ways: Vec::new(), reports: 0 };
+        let mut wired = Self { store: Store::open(0), lan: Network::default(), node_proxies: Vec::new(), reports: 0 };
         for gateway in 1..=gateways {
             let address = free_address(&format!("127.0.0.{}", gateway + 1));
             let advertise = Some(wired.lan.wire_to(gateway, address).await.to_string());
-            let way = WayIn::to(quic_addr(&wired.store.node));
-            way.let_udp_pass();
-            wired.store.add(Lan { advertise, ..Lan::new(address.to_string()) }, Some(way.addr));
-            wired.ways.push(way);
+            let node_proxy = NodeProxy::to(quic_addr(&wired.store.node));
+            node_proxy.let_udp_pass();
+            wired.store.add(Lan { advertise, ..Lan::new(address.to_string()) }, Some(node_proxy.addr));
+            wired.node_proxies.push(node_proxy);
         }
         wired
     }
 
     pub fn all(&self) -> Vec<usize> {
-        (1..=self.ways.len()).collect()
+        (1..=self.node_proxies.len()).collect()
     }
 
     pub fn all_but(&self, these: &[usize]) -> Vec<usize> {
@@ -53,17 +53,17 @@ impl Wired {
     /// Waits until the uplink is stable, checks that all reports were applied once, and returns the holder. The
     /// gateways in `apart` must have their own links, and all others must use the holder's. The holder must not be
     /// `not`, nor in `apart`.
-    pub async fn calm(&mut self, apart: &[usize], not: Option<usize>) -> usize {
-        let deadline = Instant::now() + PATIENCE;
+    pub async fn wait_until_stable(&mut self, apart: &[usize], not: Option<usize>) -> usize {
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let settled = |site: &Value| held_by(site, apart).is_some_and(|holder| Some(holder) != not);
             let before = self.store.until("one gateway carries the others", settled).await;
-            for _ in 0..CALM_REPORTS {
+            for _ in 0..STABLE_REPORTS {
                 self.all_report().await;
             }
             let after = self.store.site();
             if after["uplink"]["epoch"] == before["uplink"]["epoch"] && settled(&after) {
-                self.all().into_iter().for_each(|gateway| self.store.reported(gateway, self.reports));
+                self.all().into_iter().for_each(|gateway| self.store.assert_reported(gateway, self.reports));
                 return held_by(&after, apart).unwrap();
             }
             assert!(Instant::now() < deadline, "the uplink changes all the time: {before:#}, {after:#}");
