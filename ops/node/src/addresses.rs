@@ -1,9 +1,10 @@
-//! How others reach a node, and the names in its certificate.
+//! A node's advertised addresses, and the names in its certificate.
 
 use crate::member;
 use crate::options::NodeOptions;
 
-/// The names that the certificate carries besides the server name and loopback: those of the advertised addresses among them.
+/// Returns the certificate's names besides the server name and loopback, including the hosts of the advertised
+/// addresses.
 pub(crate) fn tls_names(options: &NodeOptions) -> Vec<String> {
     let mut names = options.tls_names.clone();
     let ip = options.http.ip();
@@ -20,7 +21,7 @@ pub(crate) fn tls_names(options: &NodeOptions) -> Vec<String> {
     names
 }
 
-/// Every name in the certificate that the node makes itself.
+/// Returns all names in the certificate that the node issues for itself.
 pub(crate) fn names(options: &NodeOptions) -> Vec<String> {
     let mut names = tls_names(options);
     names.push(options.server_name.clone());
@@ -28,7 +29,7 @@ pub(crate) fn names(options: &NodeOptions) -> Vec<String> {
     names
 }
 
-/// An address as the other nodes know it: with the host that is advertised, if one is.
+/// Returns `addr` with its host replaced by the advertised host, if one is configured.
 pub(crate) fn advertised(options: &NodeOptions, addr: &str) -> String {
     let (Some(host), Some((before, port))) = (&options.advertise, addr.rsplit_once(':')) else {
         return addr.to_owned();

@@ -1,10 +1,11 @@
-//! Nodes with the same settings form a cluster by themselves, as the pods of a StatefulSet must.
+//! Lets nodes with identical settings form a cluster by themselves, as the pods of a StatefulSet must.
 //!
-//! A node with an empty data directory asks all nodes' REST APIs. If one belongs to a cluster with a leader, the node invites itself there, in
-//! place of a lost node of its name. Until then it answers that it is empty.
+//! A node with an empty data directory polls the REST APIs of all nodes. If one of them belongs to a cluster with a
+//! leader, the empty node requests an invitation there, replacing any lost node of the same name. Until then its own
+//! REST API responds that it is empty.
 //!
-//! **Invariant:** a cluster is created only by the first node of the list, and only when every node of the same list answers that it is empty.
-//! A node that does not answer may have data, so no timeout ever creates a second cluster.
+//! **Invariant:** a cluster is created only by the first node of the list, and only when every node of the same list
+//! responds that it is empty. A node that does not respond may have data, so no timeout ever creates a second cluster.
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;
@@ -23,7 +24,7 @@ use crate::member::MemberError;
 use crate::options::{JoinOptions, NodeOptions};
 use crate::token::TokenFile;
 
-/// In the answer of an empty node, between its name and its list.
+/// The text between the node's name and its list of URLs in an empty node's response.
 const IS_EMPTY: &str = " has no data, and waits for the cluster at ";
 
 /// The settings that all nodes of a self-forming cluster share.
@@ -37,9 +38,9 @@ pub struct BootstrapOptions {
     pub token: TokenFile,
 }
 
-/// One node's answer.
+/// One node's response to a poll.
 enum Answer {
-    /// The node of this name is empty, and has the same list.
+    /// The node with this name is empty, and has the same list of URLs.
     Empty(String),
     /// The node belongs to a cluster that has a leader.
     Member(Nodes),
@@ -77,7 +78,8 @@ fn client(bootstrap: &BootstrapOptions, url: &twin_client::Urls) -> Result<Clien
     })
 }
 
-/// Asks all nodes until the answers decide. `state` follows the name in an empty node's answer.
+/// Polls all nodes until this node may join or create the cluster. `state` is the text after the name in an empty
+/// node's response.
 async fn poll(name: &str, state: &str, clients: &[Client]) -> Option<JoinOptions> {
     let mut logged = Vec::new();
     let mut rounds = tokio::time::interval(BOOTSTRAP_RETRY_PAUSE);
@@ -111,7 +113,8 @@ async fn poll(name: &str, state: &str, clients: &[Client]) -> Option<JoinOptions
     }
 }
 
-/// Distinct names show that the addresses lead to distinct nodes. A single address may be a load balancer's, so it proves nothing.
+/// Returns whether all nodes are empty and this node is the first. Distinct names prove that the addresses lead to
+/// distinct nodes. A single address may be a load balancer's, so it proves nothing.
 fn may_create(name: &str, answers: &[Answer]) -> bool {
     let empty: Vec<&str> = answers
         .iter()
@@ -131,7 +134,8 @@ async fn ask(client: &Client, state: &str) -> Answer {
     }
 }
 
-/// The cluster refuses to replace a node that still responds.
+/// Requests an invitation, replacing any node of the same name. The cluster refuses to replace a node that still
+/// responds.
 async fn invite(client: &Client, name: &str, nodes: Nodes) -> Result<JoinOptions, String> {
     let replace = nodes.nodes.iter().any(|node| node.name == name).then_some(name);
     let active = nodes.nodes.into_iter().find(|node| Some(&node.name) == nodes.active.as_ref());
@@ -142,7 +146,7 @@ async fn invite(client: &Client, name: &str, nodes: Nodes) -> Result<JoinOptions
     Ok(JoinOptions { at, token })
 }
 
-/// Fails with the refusal's detail, or the reason why there is no response.
+/// Sends a request. The error is the refusal's detail, or the reason why there was no response.
 async fn send<T: serde::de::DeserializeOwned>(client: &Client, request: Request) -> Result<T, String> {
     let client = client.clone();
     let sent = tokio::task::spawn_blocking(move || client.send(&request)).await.map_err(|error| error.to_string())?;

@@ -1,4 +1,4 @@
-//! Why a node does not start.
+//! Errors of a node's startup.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,10 +14,10 @@ use crate::identity::IdentityError;
 use crate::member::MemberError;
 use crate::token::TokenError;
 
-/// Why a node does not start. Whatever was started before is stopped again.
+/// An error during a node's startup. The parts that had already started are stopped again.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    /// The data directory.
+    /// The data directory cannot be used.
     #[error("cannot use the data directory {path}: {cause}; specify a directory that this user can write to")]
     DataDir {
         /// The data directory.
@@ -25,7 +25,7 @@ pub enum NodeError {
         /// The operating system's error.
         cause: io::Error,
     },
-    /// A first start on a disk that is too small.
+    /// The disk is too small for a first start.
     #[error(
         "the disk of the data directory {path} has {free_bytes} bytes free, but the first start needs {needed_bytes}: make room on it, \
          or use --data-dir to choose another disk"
@@ -38,7 +38,7 @@ pub enum NodeError {
         /// Required disk space, in bytes.
         needed_bytes: u64,
     },
-    /// A start that found no room for one of its small files.
+    /// The disk was full when startup wrote one of the node's small files.
     #[error(
         "the disk of {path} is full: {free_bytes} bytes are free, and a node needs {needed_bytes} to accept writes; make room on \
          the disk and restart"
@@ -48,7 +48,7 @@ pub enum NodeError {
         path: PathBuf,
         /// Free disk space, in bytes.
         free_bytes: u64,
-        /// Free bytes with which the node takes writes.
+        /// Free disk space that the node needs to accept writes, in bytes.
         needed_bytes: u64,
     },
     /// An error about the node's membership in a cluster.
@@ -57,10 +57,10 @@ pub enum NodeError {
     /// An error about the data directory's identity.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// The admin token.
+    /// The admin token file cannot be read or created.
     #[error(transparent)]
     Token(#[from] TokenError),
-    /// The audit log.
+    /// The audit log cannot be opened.
     #[error(
         "cannot use the audit log in {path}: {cause}; specify a data directory that this user can write to and that has free space"
     )]
@@ -70,19 +70,19 @@ pub enum NodeError {
         /// The operating system's error.
         cause: io::Error,
     },
-    /// The directory does not take the first admin token.
+    /// The registry refused the data directory's admin token.
     #[error("failed to register the data directory's admin token: {0}")]
     HandOver(#[from] Refusal),
-    /// CA or certificate.
+    /// The CA or a certificate cannot be loaded.
     #[error("failed to load the node's certificates: {0}")]
     Tls(#[from] TlsError),
-    /// The data files.
+    /// The data files cannot be opened.
     #[error(transparent)]
     Storage(#[from] OpenError),
-    /// The Raft groups.
+    /// The Raft groups failed to start.
     #[error("failed to start the node's Raft groups: {0}")]
     Cluster(#[from] StartError),
-    /// The address for MQTT.
+    /// The MQTT listener cannot be bound.
     #[error(
         "cannot listen for MQTT on {addr}: {cause}; choose another address with --mqtt or --mqtt-https, or stop the process that uses \
          this one"
@@ -93,7 +93,7 @@ pub enum NodeError {
         /// The operating system's error.
         cause: io::Error,
     },
-    /// The REST's address.
+    /// The REST listener cannot be started.
     #[error(
         "the REST API cannot listen on {addr}: {cause}; choose another address with --http, or stop the process that uses this one"
     )]
@@ -103,18 +103,19 @@ pub enum NodeError {
         /// The operating system's error.
         cause: io::Error,
     },
-    /// The gateways' address.
+    /// The QUIC endpoint for gateways cannot be started.
     #[error(
         "failed to start the QUIC endpoint: {0}; choose another address with --quic, or stop the process that uses this one"
     )]
     Quic(#[from] ServerError),
-    /// A task of the start died.
+    /// A startup task panicked or was cancelled.
     #[error("a startup task failed: {0}")]
     Died(#[from] tokio::task::JoinError),
 }
 
 impl NodeError {
-    /// Picks out the want of room among what may keep a node from writing a file.
+    /// Converts a file error caused by a full disk or an exceeded quota into `NoRoom`. Other errors are returned
+    /// unchanged.
     pub(crate) fn or_no_room(self, disk: &dyn Disk, needed_bytes: u64) -> Self {
         let (Self::DataDir { path, cause }
         | Self::Audit { path, cause }

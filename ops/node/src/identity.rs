@@ -1,14 +1,16 @@
-//! The identity of a data directory: `node.json`, made at the first start and kept for the node's life.
+//! The identity of a data directory: `node.json`, which is created at the first start and kept from then on.
 //!
-//! **Invariant:** a directory that was a node's never begins a second life without a word. Token, CA and identity are made only
-//! after the data files are in place, so where one of them is and log or state is not, that was lost: every twin
-//! and every gateway's key with them. Only an operator may say that this is meant ([`NodeOptions::begin_empty`]).
+//! **Invariant:** a node that has lost its data never silently starts empty. The token, CA and identity are created
+//! only after the data files exist. So if the identity or the CA's key exists but the log or the state does not, the
+//! data was lost, including every twin and every gateway's key. Only an operator may accept that loss
+//! ([`NodeOptions::begin_empty`]).
 //!
-//! The data files carry the id as well, so that those of two nodes are never taken for one.
+//! The data files carry the id as well, so that the files of two nodes are never mixed.
 //!
-//! Beside the id stands which CA is the node's own: files of a CA say nothing of whose they are.
+//! `node.json` also records the fingerprint of the node's own CA, because the CA's files do not say which node they
+//! belong to.
 //!
-//! A token alone says nothing: it may have been put there before the first start.
+//! A token file alone is no evidence of lost data: an operator may have put it there before the first start.
 //!
 //! [`NodeOptions::begin_empty`]: crate::NodeOptions::begin_empty
 
@@ -23,24 +25,24 @@ use twin_small_file::read_small_file;
 use twin_storage::{DataFileKind, Disk};
 use twin_transports::tls::{CA_KEY_FILE, OwnCaRecord, TlsError};
 
-/// File name in the data directory.
+/// Name of the identity file in the data directory.
 pub const IDENTITY_FILE: &str = "node.json";
 
-/// Name of the file that marks a directory into which a backup is being restored, or whose restore was cut short.
+/// Name of the marker file that exists while a restore into the directory is running, or after it was interrupted.
 pub const RESTORE_MARK: &str = "restore.unfinished";
-/// Format of the file.
+/// Format version of the identity file.
 const VERSION: u32 = 1;
-/// Random bytes of an id.
+/// Length of a node id, in random bytes.
 const ID_BYTES: usize = 16;
-/// Bytes of a fingerprint: SHA-256.
+/// Length of a SHA-256 fingerprint, in bytes.
 const FINGERPRINT_BYTES: usize = 32;
-/// Longest file that is read; ours has some 60 bytes.
+/// Maximum size of the identity file. A valid file is far smaller.
 const FILE_BYTES_MAX: u64 = 4096;
 
-/// Why a directory cannot be used as a node's.
+/// Why a directory cannot be used as a node's data directory.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// Data files are gone.
+    /// Data files are missing.
     #[error(
         "{missing} missing, but {witness} exists: this directory belonged to a node, whose data files held all its twins and gateways; \
          restore all files from one backup (`twind restore --from FILE --data-dir DIR`, with DIR empty), mount the disk that has them, \
@@ -49,19 +51,19 @@ pub enum IdentityError {
     StateLost {
         /// The names of the missing files, followed by "is" or "are".
         missing: String,
-        /// The file that shows that there was a node.
+        /// The file that proves that the directory belonged to a node.
         witness: PathBuf,
     },
-    /// Asked to begin with nothing where there is something.
+    /// `--begin-empty` was given, but a data file exists.
     #[error(
         "--begin-empty was given, but {present} exists: start without the flag, or, to discard the stored twins, move all data files out \
          of the directory first"
     )]
     NotEmpty {
-        /// A data file.
+        /// The data file that exists.
         present: PathBuf,
     },
-    /// Half of a backup.
+    /// A restore into the directory is running or was interrupted.
     #[error(
         "{mark} exists: a restore into this directory is in progress or was interrupted; wait for it to finish, or empty the directory \
          and restore again"
@@ -70,7 +72,7 @@ pub enum IdentityError {
         /// The marker file of the unfinished restore.
         mark: PathBuf,
     },
-    /// The file cannot be read or written.
+    /// The identity file cannot be read or written.
     #[error("cannot read or create the node identity file {path}: {cause}")]
     Io {
         /// The file.
@@ -78,7 +80,7 @@ pub enum IdentityError {
         /// The operating system's error.
         cause: io::Error,
     },
-    /// The file holds no identity.
+    /// The identity file is malformed.
     #[error(
         "the node identity file {path} {why}: put back the original file, or remove it to have the id recovered from the data files (a \
          backup does not contain the id)"
@@ -89,7 +91,7 @@ pub enum IdentityError {
         /// The reason why the file is malformed.
         why: String,
     },
-    /// The system gave no random bytes.
+    /// The operating system's random number generator failed.
     #[error("failed to get random bytes from the operating system for a new node identity")]
     Entropy,
 }
@@ -98,12 +100,13 @@ pub enum IdentityError {
 struct IdentityFile {
     version: u32,
     node: String,
-    /// SHA-256 of the node's CA's public key; `None`: whichever comes next, as earlier releases noted none.
+    /// SHA-256 of the public key of the node's CA. With `None`, as earlier releases wrote it, the next CA that is
+    /// opened is accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     ca: Option<String>,
 }
 
-/// Checks, before the data files are opened, that they are not missing where they must exist.
+/// Checks, before the data files are opened, that none was lost and that no restore is unfinished.
 pub(crate) fn check(data_dir: &Path, disk: &dyn Disk, begin_empty: bool) -> Result<(), IdentityError> {
     let mark = data_dir.join(RESTORE_MARK);
     if mark.exists() {
@@ -117,13 +120,13 @@ pub(crate) fn check(data_dir: &Path, disk: &dyn Disk, begin_empty: bool) -> Resu
     }
     let log = disk.path(DataFileKind::Log);
     let state = disk.path(DataFileKind::State);
-    // Made by nothing that a node does: data files have something in them before they have their names.
+    // A node never leaves empty data files: they are initialized before they get their final names.
     let is_empty = |file: &Path| fs::metadata(file).is_ok_and(|found| found.is_file() && found.len() == 0);
     let missing = match (log.exists(), state.exists()) {
         (true, true) if is_empty(&log) && is_empty(&state) => {
             format!("the contents of {} and {} are", log.display(), state.display())
         }
-        // Whether they belong together is for the storage to say.
+        // The storage checks whether the two files belong together.
         (true, true) => return Ok(()),
         (false, true) => format!("{} is", log.display()),
         (true, false) => format!("{} is", state.display()),
@@ -136,8 +139,9 @@ pub(crate) fn check(data_dir: &Path, disk: &dyn Disk, begin_empty: bool) -> Resu
     }
 }
 
-/// The directory's id, 32 hexadecimal digits, made if there is none, and made anew for a new life. Where only the data files know it
-/// (`of_files`), it is theirs. The data files' lock must be held: one process does this at a time.
+/// Returns the directory's id, 32 hexadecimal digits. If the identity file is missing, or `begin_empty` is set, the
+/// file is written with the id of the data files (`of_files`), or else with a new random id. The caller must hold the
+/// data files' lock, so that only one process does this at a time.
 pub(crate) fn load_or_create(
     data_dir: &Path,
     begin_empty: bool,
@@ -160,8 +164,8 @@ pub(crate) fn load_or_create(
     Ok(node)
 }
 
-/// The id of a directory that is made now, and what stands in its [`IDENTITY_FILE`]. `ca` is the SHA-256 of the CA that its gateways
-/// trust, if that is known.
+/// Generates the id of a new directory, and returns it with the content of its [`IDENTITY_FILE`]. `ca` is the SHA-256
+/// of the CA that the node's gateways trust, if known.
 pub(crate) fn drawn(ca: Option<&str>) -> Result<(String, String), IdentityError> {
     let written = IdentityFile { version: VERSION, node: draw()?, ca: ca.map(ToOwned::to_owned) };
     let path = Path::new(IDENTITY_FILE);
@@ -171,7 +175,7 @@ pub(crate) fn drawn(ca: Option<&str>) -> Result<(String, String), IdentityError>
     Ok((written.node, text + "\n"))
 }
 
-/// The CA of a directory that has its identity.
+/// The record of the node's own CA in an existing identity file.
 pub(crate) struct NodeCaRecord {
     data_dir: PathBuf,
 }
@@ -192,7 +196,7 @@ impl NodeCaRecord {
 impl OwnCaRecord for NodeCaRecord {
     fn known(&self) -> Result<Option<String>, TlsError> {
         match self.read() {
-            // Taken away while the node runs. The next start makes it again, and learns what is there.
+            // The file was deleted while the node runs. The next start recreates it, and records the CA that it finds.
             Err(TlsError::File { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(None),
             read => Ok(read?.ca),
         }
@@ -209,7 +213,7 @@ fn draw() -> Result<String, IdentityError> {
     let mut bytes = [0; ID_BYTES];
     ring::rand::SystemRandom::new().fill(&mut bytes).map_err(|_| IdentityError::Entropy)?;
     Ok(bytes.iter().fold(String::new(), |mut text, byte| {
-        // Writing to a string does not fail.
+        // Writing to a `String` cannot fail.
         let _ = write!(text, "{byte:02x}");
         text
     }))
@@ -236,10 +240,10 @@ fn parse(path: &Path, bytes: &[u8]) -> Result<IdentityFile, IdentityError> {
     Ok(written)
 }
 
-/// A crash leaves either no identity or all of it.
+/// Writes the identity file atomically, so that a crash never leaves a partial file.
 fn create(data_dir: &Path, path: &Path, written: &IdentityFile) -> io::Result<()> {
     let beside = path.with_extension("json.new");
-    // What a crash left, or a user put there: opening a pipe would wait.
+    // Remove any file that a crash or a user left under this name: opening a named pipe would block.
     let _ = fs::remove_file(&beside);
     let mut file = fs::File::create_new(&beside)?;
     file.write_all(serde_json::to_string(written)?.as_bytes())?;
@@ -268,7 +272,7 @@ mod tests {
         let files = "00112233445566778899aabbccddeeff";
         assert_eq!(load_or_create(dir.path(), false, Some(files)).unwrap(), files);
         assert_eq!(load_or_create(dir.path(), false, Some(files)).unwrap(), files);
-        // What the file says is never replaced without a word: whether it is that of the data files is for the storage to say.
+        // An existing id is never silently replaced. The storage checks whether it matches the data files.
         let other = "ff112233445566778899aabbccddeeff";
         assert_eq!(load_or_create(dir.path(), false, Some(other)).unwrap(), files);
     }

@@ -1,7 +1,7 @@
-//! The process's log on its way to stderr.
+//! The queue between the process's logging and stderr.
 //!
-//! **Invariant:** no thread that logs waits for whoever reads the log. Lines go into a bounded queue, and one thread writes them. A line that
-//! finds the queue full is dropped and counted.
+//! **Invariant:** logging never blocks on the reader of stderr. Lines go into a bounded queue, and one thread writes
+//! them. If the queue is full, the line is dropped and counted.
 
 use std::io::{self, Write};
 use std::mem::take;
@@ -18,11 +18,11 @@ use crate::limits::{LOG_EXIT_TIMEOUT, LOG_QUEUE_BYTES_MAX, LOG_RETRY_PAUSE};
 /// The queue of this process.
 pub(crate) static LOG: LogQueue = LogQueue::new();
 
-/// Lines that wait to be written.
+/// A bounded queue of log lines that are waiting to be written.
 #[derive(Debug)]
 pub(crate) struct LogQueue {
     lines: Mutex<QueuedLogLines>,
-    /// Notified when a line comes, and when all are written.
+    /// Notified when a line is queued, and when the writer has finished a write.
     changed: Condvar,
     dropped: AtomicU64,
     writer: Once,
@@ -31,7 +31,7 @@ pub(crate) struct LogQueue {
 #[derive(Debug)]
 struct QueuedLogLines {
     text: Vec<u8>,
-    /// Lines that were taken out are being written.
+    /// Whether the writer thread is writing lines that it took from the queue.
     is_writing: bool,
 }
 
@@ -55,7 +55,7 @@ impl LogQueue {
         });
     }
 
-    /// Lines dropped since the start.
+    /// Returns the number of lines dropped since the process started.
     pub(crate) fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
     }
@@ -99,7 +99,8 @@ impl LogQueue {
     }
 }
 
-/// Writes as much as can be written. Another process may have made the other end of stderr one that never waits: then it is tried again.
+/// Writes `text`, and gives up at a permanent error. Another process may have made stderr non-blocking, so `WouldBlock`
+/// is retried after `pause`.
 fn write_all(out: &mut impl Write, mut text: &[u8], pause: Duration) {
     while !text.is_empty() {
         match out.write(text) {
@@ -107,13 +108,13 @@ fn write_all(out: &mut impl Write, mut text: &[u8], pause: Duration) {
             Ok(written) => text = &text[written..],
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => std::thread::sleep(pause),
-            // Nothing will ever read it.
+            // The reader is gone, so the text is discarded.
             Err(_) => return,
         }
     }
 }
 
-/// Takes one event at a time from the log's formatter.
+/// The writer for the log's formatter. Each write is one event, which goes into the queue.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LogLine;
 
@@ -143,7 +144,7 @@ mod tests {
 
     use super::*;
 
-    /// A reader that takes a write only when it is told to.
+    /// A stand-in for stderr that blocks each write until the test allows it.
     struct Reader {
         allowed: Receiver<()>,
         read: Sender<Vec<u8>>,
@@ -168,7 +169,7 @@ mod tests {
         let writing = Arc::clone(&log);
         std::thread::spawn(move || writing.write_to(Reader { allowed, read }));
         let line = [b'x'; 1024];
-        // One queue is full, and what the writer took before, if it took anything, is less than another.
+        // Fill the queue. The writer may have taken some lines before it blocked, but at most one queue's worth.
         while log.dropped() < 10 {
             log.push(&line);
         }

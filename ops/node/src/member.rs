@@ -1,4 +1,4 @@
-//! A node among others: its own key, and how it joins.
+//! A node's membership in a cluster: its own key, and how it joins.
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
@@ -19,26 +19,26 @@ use twin_transports::tls::{CA_FILE, CA_KEY_FILE, CaKeyCipher, NodeCertificates, 
 use crate::features::features;
 use crate::options::{JoinOptions, NodeOptions, PeerOptions};
 
-/// The cluster's answer to a node that joined, in its data directory.
+/// Name of the file in the data directory that stores the cluster's response to this node's join request.
 pub const MEMBER_FILE: &str = "member.json";
-/// Longest such file that is read: a few hundred bytes a node.
+/// Maximum size of the member file, which takes a few hundred bytes per node.
 const MEMBER_BYTES_MAX: u64 = 64 * 1024;
 
-/// Why a node does not take part in a cluster.
+/// Why a node cannot join or take part in a cluster.
 #[derive(Debug, thiserror::Error)]
 pub enum MemberError {
-    /// The text given is no join token.
+    /// The join token is invalid.
     #[error(transparent)]
     Token(#[from] InvalidJoinToken),
-    /// The cluster did not let the node in.
+    /// The cluster did not admit the node.
     #[error(transparent)]
     Join(#[from] JoinError),
-    /// A directory that has twins already.
+    /// The node was told to join, but its data directory already holds a cluster of its own.
     #[error(
         "--join was given, but this data directory already has its own cluster: use an empty directory, or start without --join"
     )]
     Founded,
-    /// The directory of a member without its file.
+    /// The data directory belongs to a node that joined a cluster, but the member file is missing.
     #[error(
         "{path} is missing or does not match node.key, but this data directory belongs to a node that joined a cluster; put back the \
          original file, or move the directory away and invite the node again with an empty directory (`twinctl node invite --replace \
@@ -48,16 +48,16 @@ pub enum MemberError {
         /// The path of the lost file.
         path: std::path::PathBuf,
     },
-    /// The URLs and the CA do not fit together.
+    /// The cluster's URLs and CA cannot be used together.
     #[error("cannot use --cluster-urls and --cluster-ca: {0}")]
     ClusterUrls(twin_client::Error),
-    /// An empty node has no CA yet, which could issue its certificate.
+    /// An empty node needs a REST certificate from the operator, because it has no CA yet to issue one.
     #[error("--cluster-urls needs --tls-cert and --tls-key, unless --http is a loopback address")]
     NoRestCertificate,
-    /// Keys.
+    /// A key or certificate cannot be loaded or created.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// A file of the data directory.
+    /// A file in the data directory cannot be read or written.
     #[error("cannot read or write {path}: {cause}")]
     File {
         /// The file's path.
@@ -65,7 +65,7 @@ pub enum MemberError {
         /// The operating system's error.
         cause: io::Error,
     },
-    /// An address that others cannot use.
+    /// The node listens on a wildcard address, and advertises no reachable one.
     #[error("other machines cannot connect to {addr}: specify a reachable address with {flag}")]
     Unspecified {
         /// The address that the node listens on.
@@ -83,24 +83,24 @@ pub enum MemberError {
         /// The operating system's error.
         cause: io::Error,
     },
-    /// An address that is none.
+    /// An advertised address is invalid.
     #[error("{given:?} is not a valid address to advertise: {flag}")]
     NoAddress {
         /// The text that was given as an address.
         given: String,
-        /// The flag, and what it takes.
+        /// The flag, and the format that it expects.
         flag: &'static str,
     },
 }
 
-/// A host without the brackets that an IPv6 address has before a port.
+/// Strips the brackets from an IPv6 host.
 pub(crate) fn bare_host(host: &str) -> &str {
     host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
 }
 
 fn is_host(text: &str) -> bool {
     let is_v6 = |name| matches!(name, ServerName::IpAddress(IpAddr::V6(_)));
-    // Without brackets the port that is put behind it would be a part of it.
+    // IPv6 addresses, and only they, must have brackets: otherwise an appended port would become part of the address.
     ServerName::try_from(bare_host(text)).is_ok_and(|name| is_v6(name) == text.starts_with('['))
 }
 
@@ -108,7 +108,8 @@ fn is_host_and_port(text: &str) -> bool {
     text.rsplit_once(':').is_some_and(|(host, port)| is_host(host) && port.parse::<u16>().is_ok_and(|port| port > 0))
 }
 
-/// A node that listens everywhere needs an address to give to the others. Whether its own for other nodes is free is known before it joins them.
+/// Checks the addresses of a clustered node before it joins: advertised addresses are valid, each wildcard listener has
+/// one, and the peer port is free.
 pub(crate) fn check_addresses(options: &NodeOptions) -> Result<(), MemberError> {
     let Some(peer) = &options.peer else { return Ok(()) };
     let no_address = |given: &String, flag| MemberError::NoAddress { given: given.clone(), flag };
@@ -132,8 +133,11 @@ pub(crate) fn check_addresses(options: &NodeOptions) -> Result<(), MemberError> 
     }
 }
 
-/// The cluster's answer when the node joined; joins first if it is to. `None`: it founds a cluster, or founded one. Comes before the CA is looked
-/// for, which a new member is given. `is_sealed`: all that it stores. `is_used`: there is something in `storage`.
+/// Returns the cluster's response to this node's join request, joining first if necessary. `None` means that the node
+/// founds a cluster, or has founded one. Must run before the CA is opened, because a new member receives the CA from
+/// its cluster.
+///
+/// `is_sealed`: all of the node's data is encrypted. `is_used`: `storage` already holds a Raft group.
 pub(crate) async fn joined(
     options: &NodeOptions,
     invitation: Option<&JoinOptions>,
@@ -151,11 +155,11 @@ pub(crate) async fn joined(
     let Some(peer) = &options.peer else { return Ok(None) };
     if is_used {
         let key = NodeKey::load_or_create(&options.data_dir, seal)?.sha256();
-        // Another one has the founder's number.
-        if is_storage_of_non_founder(storage, &key) {
+        // Without the member file this node would start under the founder's replica id, which belongs to another node.
+        if is_of_member(storage, &key) {
             return Err(MemberError::FileLost { path });
         }
-        // The founder of a cluster may have been given what the others have.
+        // The founder of a cluster may be started with the same `--join` option as the other nodes.
         let may_start = peer.join.is_none() || is_founder_of_others(storage, &key).await;
         return if may_start { Ok(None) } else { Err(MemberError::Founded) };
     }
@@ -186,7 +190,7 @@ pub(crate) async fn joined(
                 let content = seal.map_or(Ok(content.clone()), |seal| seal.seal(&content)).map_err(TlsError::from)?;
                 private_file::write(&path, content.as_bytes()).map_err(failed)?;
             }
-            // Of a newer release.
+            // Ignore files that only a newer release knows.
             _ => {}
         }
     }
@@ -195,15 +199,15 @@ pub(crate) async fn joined(
     Ok(Some(joined))
 }
 
-/// Derives the replica id from the node's key. It is as random as the node's key, which was in the data directory before any other node
-/// heard of this one, and as durable: a wiped disk is a new replica.
+/// Derives the replica id from the node's key. The key is random, and is stored in the data directory before any other
+/// node learns of this one. So the id is random and durable too, and a wiped disk is a new replica.
 pub(crate) fn replica_of(key: &NodeKey) -> u64 {
     let drawn = key.sha256().first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes));
-    // Zero and one are taken: nobody, and the founder.
+    // Avoid the reserved ids 0 (no replica) and 1 (the founder).
     drawn | 2
 }
 
-/// How the node speaks to others. `is_sealed`: all that it stores.
+/// Builds the options for links to other nodes. `is_sealed`: all of the node's data is encrypted.
 pub(crate) fn peers(
     peer: &PeerOptions,
     data_dir: &Path,

@@ -1,4 +1,4 @@
-//! The node: starts its parts in order (`start`), and stops them in the opposite one.
+//! A running node. Its parts start in order (`start`), and stop in reverse order.
 
 mod files;
 mod listeners;
@@ -53,7 +53,7 @@ impl std::fmt::Debug for Node {
 }
 
 impl Node {
-    /// Base address of the REST, with the port that was chosen.
+    /// The base URL of the REST API, with the port that was chosen.
     pub fn http_url(&self) -> &str {
         &self.http_url
     }
@@ -73,13 +73,13 @@ impl Node {
         self.mqtt.as_ref().map(MqttServer::local_addr)
     }
 
-    /// The address that Azure's back offices connect to, if enabled, with the port that was chosen.
+    /// The address that back offices using Azure's SDKs connect to, if enabled, with the port that was chosen.
     pub fn mqtt_https_addr(&self) -> Option<SocketAddr> {
         self.mqtt.as_ref().and_then(MqttServer::https_addr)
     }
 
-    /// The token that was in the data directory when the node started, for a program that runs the node in its own process; empty if its
-    /// operator has taken it away.
+    /// The admin token that the node started with, for a program that embeds the node. Empty if the operator has
+    /// removed the token file.
     pub fn admin_token(&self) -> &str {
         self.token.as_ref().map_or("", TokenFile::as_str)
     }
@@ -89,13 +89,14 @@ impl Node {
         self.certificates.ca_pem()
     }
 
-    /// Reads the certificate files again; new connections are shown the new certificates. What is bad is refused, and all stays as it
-    /// was. `who` asked for it, for the audit log.
+    /// Reloads the certificate files; new connections get the new certificates. If a file is invalid, nothing changes.
+    /// `who` names the requester in the audit log.
     pub async fn reload_certificates(&self, who: &str) -> Result<ReloadedCertificates, ReloadError> {
         reload::reload(Arc::clone(&self.certificates), &self.audit, who).await
     }
 
-    /// This node's replica of the first cell, which leads to the node and the registry. For a program that runs the node in its own process.
+    /// This node's replica of the first cell, which also gives access to the node and the registry. For a program that
+    /// embeds the node.
     pub fn cluster(&self) -> &CellHandle {
         &self.cluster
     }
@@ -105,19 +106,20 @@ impl Node {
         self.quic.stats()
     }
 
-    /// The entry point for streams that other nodes open to this REST.
+    /// The entry point for REST streams that other nodes forward to this one.
     pub fn forwarded(&self) -> twin_rest::ForwardedStreams {
         self.rest.forwarded().clone()
     }
 
-    /// Resolves once the node serves in its role: alone, once a write would commit; among others at once, whichever node leads.
+    /// Resolves once the node is ready. A node that is the only possible leader is ready when a write would commit. Any
+    /// other node is ready at once, whichever node leads.
     pub async fn ready(&self) {
         if self.cluster.is_alone().await {
             self.cluster.ready().await;
         }
     }
 
-    /// Is all that the node stores encrypted?
+    /// Whether all of the node's data is encrypted at rest.
     pub fn is_sealed(&self) -> bool {
         self.is_sealed
     }
@@ -131,8 +133,9 @@ impl Node {
         }
     }
 
-    /// Resolves, for a watchdog, once all that is under way now is committed, at once if nothing is. It needs the threads of the runtime
-    /// and of the REST, both groups and the disk to move, and writes nothing itself: an idle node's flash is left alone.
+    /// A liveness check for a watchdog: resolves once all writes now in flight are committed, or at once if there are
+    /// none. This requires the runtime's threads, the REST workers, the first cell's Raft group and the disk to make
+    /// progress. The check writes nothing, so it does not wear an idle node's flash.
     pub async fn progress(&self) {
         self.rest.workers().progress().await;
         let mut again = tokio::time::interval(PROGRESS_RETRY);
@@ -140,11 +143,12 @@ impl Node {
         loop {
             again.tick().await;
             if !self.cluster.is_alone().await && !self.cluster.role().is_active() {
-                // Whether there is a quorum is no matter of this process.
+                // A standby skips the commit check: a lost quorum is not a fault of this process.
                 return;
             }
             self.cluster.ready_or_standby().await;
-            // Any other refusal: the chain broke meanwhile. A moment later it leads again, or is not ready, or another node leads.
+            // Any other refusal means that the chain of entries broke meanwhile. Retry: shortly this node leads again,
+            // or is not ready, or another node leads.
             if let Ok(_) | Err(Refusal::SiteNotFound { .. }) = self.cluster.sites().site(&SiteId::default_site()).await
             {
                 return;
@@ -152,13 +156,13 @@ impl Node {
         }
     }
 
-    /// Does the node wait for room on its disk? A restart makes none.
+    /// Whether the node is waiting for disk space. A restart would not help.
     pub fn disk_is_full(&self) -> bool {
         self.budgets.disk_is_full()
     }
 
-    /// Resolves if the storage fails for good (with what failed); the node acknowledges nothing from then on and should be
-    /// shut down. Never resolves otherwise.
+    /// Resolves with the failure if the storage fails permanently, and never otherwise. The node then acknowledges
+    /// nothing more, and should be shut down.
     pub async fn failed(&self) -> StorageFailure {
         let mut failure = self.failure.clone();
         let failed = failure.wait_for(Option::is_some).await.ok().and_then(|failure| failure.clone());
@@ -169,8 +173,8 @@ impl Node {
         }
     }
 
-    /// Resolves if this node's cluster goes on without it: it was removed, or the cluster was recovered from another disk. It takes no part any
-    /// more and should be shut down.
+    /// Resolves if the cluster continues without this node, for example because the node was removed, or the cluster
+    /// was recovered from another disk. The node then no longer takes part, and should be shut down.
     pub async fn given_up(&self) -> NodeStopReason {
         let mut why = self.cluster.node().given_up();
         let why = why.wait_for(Option::is_some).await.ok().and_then(|why| why.clone());
@@ -185,10 +189,11 @@ impl Node {
         self.failure.clone()
     }
 
-    /// Stops gracefully: gives the lead to another node if one votes, takes nothing new, finishes what is under way, ends sessions and
-    /// event streams, and writes a last checkpoint. Takes seconds at most.
+    /// Stops gracefully: transfers leadership if there is another voter, stops accepting requests, finishes those in
+    /// flight, ends sessions and event streams, and writes a last checkpoint. Takes seconds at most.
     ///
-    /// **Invariant:** the lead goes first. Until this node has stopped it sends requests on, and gateways that it turns away are served.
+    /// **Invariant:** leadership is transferred first. So until this node has stopped it forwards requests to the new
+    /// leader, which also serves the gateways that this node refuses.
     pub async fn shutdown(self) {
         self.cluster.node().hand_over_all().await;
         self.closing.cancel();

@@ -19,74 +19,80 @@ use crate::limits::{OBSERVERS_MAX, UNREAD_TIMEOUT};
 /// Options of [`Node::start`](crate::Node::start).
 #[derive(Clone)]
 pub struct NodeOptions {
-    /// The directory for everything durable: the two data files, the CA and the admin token. Made if absent. One node a directory.
+    /// The directory for all durable data: the data files, the CA and the admin token. Created if absent. Each node
+    /// needs its own.
     pub data_dir: PathBuf,
-    /// Disk of the data files; `None`: the disk of `data_dir`. For programs that let it fail.
+    /// The disk of the data files; `None`: the disk of `data_dir`. For programs that inject disk faults.
     pub disk: Option<Arc<dyn Disk>>,
-    /// Begin with no state in a directory that was a node's and has lost it; refused where there is state. For one start.
+    /// Start empty in a directory that has lost its data files. Refused if a data file exists. Meant for one start
+    /// only.
     pub begin_empty: bool,
-    /// Begin with a new CA in a directory that was a node's: another one that is there, or else one that is made. Refused where its own is
-    /// there. For one start.
+    /// Replace the directory's lost CA, with another CA found there or else with a new one. Refused if the directory's
+    /// own CA is still there. Meant for one start only.
     pub new_ca: bool,
-    /// Seals secrets on the disk, which is the CA's key, and opens whatever is sealed.
+    /// The key that encrypts (seals) the secrets on disk, such as the CA's key, and decrypts all sealed data.
     pub state_key: Option<StateKey>,
-    /// Seal twin values and the log as well, and backups as a whole: from the directory's first start on, or not at all. One that began
-    /// sealed stays so whatever stands here.
+    /// Also encrypt twin values, the log and whole backups. Takes effect only at the directory's first start. A
+    /// directory that began encrypted stays so, regardless of this option.
     pub encrypt_state: bool,
-    /// Page cache of the state file. What is in it is not read from the disk again.
+    /// Size of the state file's page cache, in bytes.
     pub state_cache_bytes: usize,
-    /// Budget of rows that wait for a checkpoint.
+    /// Memory budget for committed rows that await a checkpoint, in bytes.
     pub dirty_bytes_max: u64,
-    /// Event streams that may be open at a time; [`OBSERVERS_MAX`] at most.
+    /// Maximum number of open event streams; at most [`OBSERVERS_MAX`].
     pub observers_max: usize,
     /// How long a REST client may leave a response unread before it is disconnected. Backups have a longer timeout.
     pub unread_timeout: Duration,
-    /// Most bytes of the audit log's files; the oldest go first. Less than 12 MiB counts as that.
+    /// Maximum total size of the audit log's files; the oldest are deleted first. Values below 12 MiB are raised to 12
+    /// MiB.
     pub audit_bytes_max: u64,
     /// The quota for all contents together; `None`: half of the disk.
     pub content_bytes_max: Option<u64>,
-    /// Address on which the REST listens. Port 0 lets the system choose. Beyond loopback it is served over TLS only.
+    /// The address of the REST API. Port 0 lets the system choose. A non-loopback address is served over TLS only.
     pub http: SocketAddr,
     /// The address that gateways connect to by QUIC. Port 0 lets the system choose.
     pub quic: SocketAddr,
     /// The address that devices connect to by MQTT; `None` disables MQTT. Port 0 lets the system choose.
     pub mqtt: Option<SocketAddr>,
-    /// A second port for them, where Azure's back offices are served as well; only beside `mqtt`. Port 0 lets the system choose.
+    /// A second MQTT port, which also serves back offices that use Azure's SDKs. Requires `mqtt`. Port 0 lets the
+    /// system choose.
     pub mqtt_https: Option<SocketAddr>,
     /// The name that gateways verify in the node's certificate, whatever address they dial.
     pub server_name: String,
-    /// More names and addresses for the node's certificate, for REST clients who come by them.
+    /// Additional names and addresses for the node's certificate, by which REST clients reach the node.
     pub tls_names: Vec<String>,
-    /// The certificate presented to REST clients beyond loopback instead of that of the node's own CA. Read again by a reload.
+    /// The certificate for a non-loopback REST address, instead of one from the node's own CA. A reload reads the files
+    /// again.
     pub rest_certificate: Option<CertificateFiles>,
     /// Options for links to other nodes; `None`: the node runs by itself.
     pub peer: Option<PeerOptions>,
     /// Makes a node with an empty data directory find its cluster by itself; `None`: only [`PeerOptions::join`] makes it join.
     pub bootstrap: Option<BootstrapOptions>,
-    /// The host at which REST clients and gateways reach it, as the other nodes know it; `None`: the one where it listens.
+    /// The host that this node advertises for REST clients and gateways; `None`: the host of the listen address.
     pub advertise: Option<String>,
     /// The hosts that sinks may connect to.
     pub sink_hosts: Vec<AllowedHost>,
-    /// For simulations: the factor by which the delays of notifications' delivery run faster.
+    /// For simulations: the factor by which the delays in delivering notifications are shortened.
     pub delivery_speedup: Option<u32>,
-    /// The bytes of contents that the node sends to all gateways in a second; 0 pauses.
+    /// The rate at which the node sends contents to all gateways together, in bytes per second; 0 pauses sending.
     pub content_rate: u64,
-    /// The program that runs behaviours and parses workbooks. By default it is this one, which must then have both subcommands.
+    /// The program that runs behaviours and parses workbooks. The default is the current executable, which must then
+    /// have both subcommands.
     pub runner: RunnerCommand,
-    /// Name of the node, caps and budgets. The addresses in it are filled in by the node.
+    /// The node's name, limits and budgets. The node fills in the addresses.
     pub cluster: ClusterOptions,
     /// The node's clock.
     pub clock: Arc<dyn Clock>,
 }
 
-/// How a node speaks to others.
+/// Options for links to other nodes.
 #[derive(Clone, Debug)]
 pub struct PeerOptions {
     /// The address to listen on for other nodes.
     pub addr: SocketAddr,
     /// The `host:port` at which other nodes reach this one; `None` means the listen address.
     pub advertise: Option<String>,
-    /// The cluster to join at the first start; `None`: it founds one.
+    /// The cluster to join at the first start; `None`: the node founds a cluster.
     pub join: Option<JoinOptions>,
 }
 
@@ -113,7 +119,7 @@ impl std::fmt::Debug for JoinOptions {
 }
 
 impl NodeOptions {
-    /// Storage with the data files of this node.
+    /// Returns the storage options for this node's data files.
     pub(crate) fn storage(&self) -> StorageOptions {
         match &self.disk {
             Some(disk) => StorageOptions::on_disk(Arc::clone(disk)),
@@ -121,13 +127,16 @@ impl NodeOptions {
         }
     }
 
-    /// Divides a memory budget, less a reserve: seven eighths for grains, packed twins and dirty rows together. The rest is for the page cache,
-    /// and for the gaps that the allocator leaves when those three trade places.
+    /// Divides a memory budget of `bytes`. After a reserve, seven eighths are shared by grains, packed twins and dirty
+    /// rows. The last eighth covers the page cache, and the allocator's fragmentation when memory shifts between those
+    /// three.
     pub fn set_memory(&mut self, bytes: u64) {
-        /// What a saturated node needs whatever its budget is: the log's buffers, requests in flight, and freed pages.
+        /// The memory that a saturated node needs regardless of its budget: the log's buffers, requests in flight, and
+        /// freed pages.
         const OVERHEAD_BYTES: u64 = 112 << 20;
         const RESERVE_BYTES_MIN: u64 = 32 << 20;
-        /// About the branch pages of a million twins. A larger cache scatters a checkpoint's writes, and packed twins use the memory better.
+        /// Roughly the size of the B-tree branch pages of a million twins. A larger cache scatters a checkpoint's
+        /// writes, and packed twins use the memory better.
         const CACHE_BYTES: u64 = 20 << 20;
         // Half of the last eighth counts towards the overhead.
         let reserve = OVERHEAD_BYTES.saturating_sub(bytes / 16).max(RESERVE_BYTES_MIN);
@@ -139,13 +148,13 @@ impl NodeOptions {
 
     /// The limit of connected gateways, which grows with the memory budget from about 6 GiB on.
     pub(crate) fn connections_max(&self) -> usize {
-        /// The memory of the twins behind a small gateway. Its connection takes a quarter of that in addition.
+        /// The grain memory for the twins of a small gateway. The gateway's connection takes another quarter of this.
         const GRAIN_BYTES_PER_CONNECTION: u64 = 256 << 10;
         twin_transports::limits::CONNECTIONS_MAX
             .max((self.cluster.grain_memory.bytes_max() / GRAIN_BYTES_PER_CONNECTION) as usize)
     }
 
-    /// A node on loopback with ports that the system chooses.
+    /// Returns options for a node on loopback, with ports that the system chooses.
     pub fn local(data_dir: impl Into<PathBuf>) -> Self {
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
         Self {

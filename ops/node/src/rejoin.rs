@@ -1,7 +1,8 @@
-//! A node whose disk was set back joins its cluster anew, as another replica.
+//! Lets a node whose disk was rolled back rejoin its cluster as a new replica.
 //!
-//! What its new life begins with lies in a folder beside the files of the old one, until these are gone and new ones are there. So a node that is
-//! killed half way goes on where it was. The others have all that the old files hold.
+//! The new replica's key and member file are staged in a subfolder of the data directory, until the old data files are
+//! deleted and new ones exist. So a node that is killed halfway resumes the rejoin. Nothing is lost, because the other
+//! nodes have all data of the old files.
 
 use std::fs;
 use std::io;
@@ -19,11 +20,11 @@ use crate::member::{MEMBER_FILE, MemberError, replica_of};
 use crate::node::ca_seal;
 use crate::options::{NodeOptions, PeerOptions};
 
-/// The folder, in the data directory.
+/// Name of the staging folder in the data directory.
 const REJOIN_DIR: &str = "rejoin";
-/// Name of the file in the rejoin folder that says that all the node's data are sealed, as its new life's must be.
+/// Name of a marker file in the staging folder: the node's data was encrypted, so the new replica's must be too.
 const SEALED_FILE: &str = "sealed";
-/// Longest CA that is read.
+/// Maximum size of the CA's file.
 const CA_BYTES_MAX: u64 = 64 * 1024;
 
 fn failed(path: &Path) -> impl FnOnce(io::Error) -> MemberError {
@@ -31,8 +32,10 @@ fn failed(path: &Path) -> impl FnOnce(io::Error) -> MemberError {
     move |cause| MemberError::File { path, cause }
 }
 
-/// Asks the cluster to go on with this node as another replica, for as long as it takes. `peers`: where other nodes listen for it. `is_sealed`: all that
-/// it stores. The next start of the node begins its new life.
+/// Asks the cluster to accept this node as a new replica, and waits as long as that takes. The node's next start
+/// switches to the new replica.
+///
+/// `peers`: the peer addresses of the other nodes. `is_sealed`: all of the node's data is encrypted.
 pub(crate) async fn rejoin(options: &NodeOptions, peers: &[String], is_sealed: bool) -> Result<(), MemberError> {
     let dir = &options.data_dir;
     let seal = options.state_key.clone().map(ca_seal);
@@ -44,7 +47,7 @@ pub(crate) async fn rejoin(options: &NodeOptions, peers: &[String], is_sealed: b
     }
     let ca_path = dir.join(CA_FILE);
     let ca = read_small_text(&ca_path, CA_BYTES_MAX).map_err(|error| failed(&ca_path)(error.into()))?;
-    // The same one where this was begun before.
+    // If an earlier attempt was interrupted, its new key is reused.
     let old = NodeKey::load_or_create(dir, seal.as_ref())?;
     let new = NodeKey::load_or_create(&beside, seal.as_ref())?;
     let replica = replica_of(&new);
@@ -72,15 +75,16 @@ pub(crate) async fn rejoin(options: &NodeOptions, peers: &[String], is_sealed: b
     private_file::write(&path, &joined).map_err(failed(&path))
 }
 
-/// How a node starts that was taken anew.
+/// Tells the startup whether it completes a rejoin.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RejoinStart {
-    /// The files of the old one are gone.
+    /// The node starts as a new replica: the old data files have been deleted.
     pub(crate) begins: bool,
     pub(crate) is_sealed: bool,
 }
 
-/// Puts what a new life begins with in the place of the old one, if the cluster has taken this node anew. Done twice it does the same.
+/// If the cluster has accepted a rejoin, deletes the old data files and installs the new replica's key and member file.
+/// Idempotent.
 pub(crate) fn begin(data_dir: &Path, disk: &dyn Disk) -> Result<RejoinStart, MemberError> {
     let beside = data_dir.join(REJOIN_DIR);
     let member = beside.join(MEMBER_FILE);
@@ -102,10 +106,10 @@ pub(crate) fn begin(data_dir: &Path, disk: &dyn Disk) -> Result<RejoinStart, Mem
     Ok(RejoinStart { begins: true, is_sealed: beside.join(SEALED_FILE).exists() })
 }
 
-/// The files of the new life are there.
+/// Removes the staging folder, once the new replica's data files exist.
 pub(crate) fn has_begun(data_dir: &Path) -> Result<(), MemberError> {
     let beside = data_dir.join(REJOIN_DIR);
-    // First the file by which a start knows that there is a new life.
+    // Remove the member file first: while it exists, a start would delete the data files again.
     let _may_be_gone = fs::remove_file(beside.join(MEMBER_FILE));
     match fs::remove_dir_all(&beside) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(&beside)(error)),
@@ -126,7 +130,7 @@ mod tests {
         let log = disk.path(DataFileKind::Log);
         fs::write(&log, "old").unwrap();
         assert_eq!(begin(dir.path(), &disk).unwrap(), RejoinStart::default());
-        // Asked, and not answered yet.
+        // The rejoin was requested, but the cluster has not responded yet.
         fs::create_dir(&beside).unwrap();
         fs::write(beside.join(NODE_KEY_FILE), "new").unwrap();
         assert_eq!(begin(dir.path(), &disk).unwrap(), RejoinStart::default());

@@ -1,4 +1,5 @@
-//! New certificates without the REST, as SIGHUP asks for them: a change like any other, so the audit log has it before it is begun.
+//! Reloads certificates without a REST request, as on SIGHUP. Like any other change, a reload is written to the audit
+//! log before it begins.
 
 use std::sync::Arc;
 
@@ -6,7 +7,7 @@ use actix_web::http::StatusCode;
 use twin_rest::audit::{AuditLog, Kind, Record};
 use twin_transports::tls::{NodeCertificates, ReloadedCertificates, TlsError};
 
-/// Why the certificates in use stay.
+/// Why a reload failed. The current certificates stay in use.
 #[derive(Debug, thiserror::Error)]
 pub enum ReloadError {
     /// The content of the files is unusable.
@@ -17,8 +18,10 @@ pub enum ReloadError {
     Unlogged(String),
 }
 
-/// Reads the files again for `who`. **Invariant:** what was asked is in the audit log, on the disk, before it is begun, and its outcome
-/// as the REST would have answered.
+/// Reloads the certificate files on behalf of `who`.
+///
+/// **Invariant:** the request is durable in the audit log before the reload begins. The outcome is logged with the
+/// status that the REST API would have returned.
 pub(crate) async fn reload(
     certificates: Arc<NodeCertificates>,
     audit: &AuditLog,
@@ -44,7 +47,7 @@ pub(crate) async fn reload(
             record.detail = Some(error.to_string());
         }
     }
-    // It is done, whatever becomes of the line; a lost one is counted and logged there.
+    // The reload has finished even if this write fails. The audit log itself counts and logs lost entries.
     let _counted = audit.write(record).await;
     Ok(reloaded?)
 }

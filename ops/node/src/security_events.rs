@@ -1,11 +1,12 @@
-//! Security events of the cluster part, as the audit log has them.
+//! Turns the cluster's security events into audit log entries.
 
 use std::sync::Arc;
 
 use twin_cluster::security::{OnSecurityEvent, SecurityEvent};
 use twin_rest::audit::{AuditLog, Kind, Record, SecurityEventKind, SecurityMonitor};
 
-/// Notes each. What many of them have in common is what they are gathered by.
+/// Returns the callback that audits each event. Repeated events are aggregated by their source, such as the peer
+/// address or the gateway.
 pub(crate) fn telling(watch: SecurityMonitor, audit: AuditLog) -> OnSecurityEvent {
     Arc::new(move |event| match event {
         SecurityEvent::CredentialRefused { gateway, peer, how } => {
@@ -62,7 +63,8 @@ pub(crate) fn telling(watch: SecurityMonitor, audit: AuditLog) -> OnSecurityEven
             });
         }
         SecurityEvent::NodeRefused { name, peer, how } => {
-            // One without a name tries again and again, and would hide another's.
+            // Unnamed nodes count as a separate source: their constant retries would hide the refusal of a named node
+            // at the same address.
             let source = if name.is_empty() { format!("{peer}, unnamed") } else { peer.clone() };
             watch.seen(SecurityEventKind::NodeRefused, source, |record| {
                 record.detail = Some(how);

@@ -70,7 +70,7 @@ pub async fn serve(mut options: NodeOptions, mut wait_for_stop: impl AsyncFnMut(
         };
         let outcome = tokio::select! {
             biased;
-            // First, so that such a node is not announced as ready.
+            // Checked first, so that a node with failed storage is not announced as ready.
             failure = node.failed() => Err(ServeError::Storage(failure)),
             () = wait_for_stop(Phase::Serving(&node)) => Ok(None),
             reason = node.given_up() => match reason {

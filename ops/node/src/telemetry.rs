@@ -1,7 +1,8 @@
-//! Logs to stderr, for which nothing waits; spans to an OpenTelemetry collector, if one is configured.
+//! Sets up non-blocking logging to stderr, and the export of spans to an OpenTelemetry collector if one is configured.
 //!
-//! A trace goes gateway -> session -> grain -> commit: gateways send a `traceparent` with sampled batches, REST clients with
-//! their requests. The side that began a trace decides about sampling; the ratio here is for those that begin at this node.
+//! A trace runs gateway -> session -> grain -> commit. Gateways send a `traceparent` with sampled batches, and REST
+//! clients with their requests. The side that starts a trace decides whether it is sampled; the ratio here applies to
+//! traces that start at this node.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 
@@ -12,8 +13,8 @@ use twin_otlp::{ExporterOptions, OtlpError, SpanExporterHandle};
 
 use crate::log_queue::{LOG, LogLine};
 
-/// The default log filter. openraft logs at length what it does; its warnings at a start are harmless. actix logs each malformed request as
-/// a server error, and any client may send as many as it likes.
+/// The default log filter. openraft is verbose, and its warnings at startup are harmless. actix logs each malformed
+/// request as a server error, so any client could flood the log.
 pub const FILTER_DEFAULT: &str = "info,openraft=error,actix_server=warn,actix_http::h1::dispatcher=off";
 
 /// The options for logging and for exporting traces.
@@ -23,9 +24,10 @@ pub struct TelemetryOptions {
     pub filter: String,
     /// Logs one JSON object per line rather than text.
     pub json: bool,
-    /// Base address of an OTLP collector over HTTP, e.g. `http://127.0.0.1:4318`. None: that of the environment, if any.
+    /// Base URL of an OTLP collector over HTTP, e.g. `http://127.0.0.1:4318`. `None`: taken from the environment, if
+    /// set there.
     pub otlp_endpoint: Option<String>,
-    /// Share of the traces begun here that are kept, 0 to 1. None: as the environment says, or one in a hundred.
+    /// Sampling ratio for traces that start here, from 0 to 1. `None`: taken from the environment, or else 0.01.
     pub sample_ratio: Option<f64>,
 }
 
@@ -35,10 +37,10 @@ impl Default for TelemetryOptions {
     }
 }
 
-/// Why telemetry does not start.
+/// Why telemetry failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum TelemetryError {
-    /// The filter.
+    /// The log filter is invalid.
     #[error("{filter:?} is not a valid log filter ({cause}); examples: `info`, `warn,twin_cluster=debug`")]
     Filter {
         /// The filter as given.
@@ -46,7 +48,7 @@ pub enum TelemetryError {
         /// The reason why the filter is invalid.
         cause: String,
     },
-    /// The exporter of traces.
+    /// The span exporter failed to start.
     #[error(transparent)]
     Exporter(#[from] OtlpError),
     /// Another logger is installed in this process.
@@ -54,14 +56,14 @@ pub enum TelemetryError {
     Twice,
 }
 
-/// Keeps telemetry up. Flush it at the end with [`Telemetry::shutdown`].
+/// Keeps the span exporter running. Flush it before exiting with [`Telemetry::shutdown`].
 #[derive(Debug)]
 #[must_use = "spans that were not sent are lost without shutdown"]
 pub struct Telemetry {
     exporter: Option<SpanExporterHandle>,
 }
 
-/// Sets up logs and traces of the process. To be called on a tokio runtime if traces are exported.
+/// Sets up the process's logging and tracing. Must be called on a tokio runtime if traces are exported.
 pub fn start(options: &TelemetryOptions) -> Result<Telemetry, TelemetryError> {
     let filter = EnvFilter::try_new(&options.filter)
         .map_err(|cause| TelemetryError::Filter { filter: options.filter.clone(), cause: cause.to_string() })?;
@@ -71,7 +73,8 @@ pub fn start(options: &TelemetryOptions) -> Result<Telemetry, TelemetryError> {
         sample_ratio: options.sample_ratio,
     })?;
     let spans = exporter.as_ref().map(|exporter| {
-        // Our spans only: those of libraries would cost more than they tell. Those of reads are for this alone.
+        // Export only our own spans: those of libraries cost more than they are worth. The debug spans of reads exist
+        // only for this export.
         let ours = EnvFilter::new(
             "off,twin_node=info,twin_node::reads=debug,twin_rest=info,twin_cluster=info,twin_transports=info,twin_storage=info,twin_core=info,twin_gateway=info",
         );
@@ -90,7 +93,8 @@ pub fn start(options: &TelemetryOptions) -> Result<Telemetry, TelemetryError> {
     Ok(Telemetry { exporter })
 }
 
-/// Panics are lines of the log: on their own way to stderr they would wait for its reader.
+/// Sends panic messages through the log queue. The default hook writes straight to stderr, and would block on a stalled
+/// reader.
 fn log_panics() {
     std::panic::set_hook(Box::new(|panic| {
         let backtrace = Backtrace::capture();
@@ -99,8 +103,8 @@ fn log_panics() {
     }));
 }
 
-/// Writes a last line to stderr behind what was logged, for a process that is about to exit. Takes a second at most, also where nothing reads
-/// it.
+/// Appends an optional last line to the log and flushes it, before the process exits. Takes at most a second, even if
+/// nothing reads stderr.
 pub fn exit_with(last_line: Option<&str>) {
     if let Some(line) = last_line {
         LOG.start();
@@ -110,12 +114,12 @@ pub fn exit_with(last_line: Option<&str>) {
 }
 
 impl Telemetry {
-    /// Are traces exported?
+    /// Whether traces are exported.
     pub fn exports(&self) -> bool {
         self.exporter.is_some()
     }
 
-    /// Sends the spans that are still here. Waits a few seconds at most.
+    /// Flushes the buffered spans. Waits a few seconds at most.
     pub async fn shutdown(self) {
         if let Some(exporter) = self.exporter {
             exporter.shutdown().await;

@@ -1,11 +1,12 @@
-//! `admin.token` in the data directory: how the first admin token reaches its operator.
+//! `admin.token` in the data directory: how the first admin token reaches the operator.
 //!
-//! The first start makes it and hands its hash over to the directory, as the token `admin` of scope `operate`. From then on the file
-//! is the operator's, not the node's: moved to where `twinctl` runs, it leaves nothing in the data directory that could speak as an
-//! admin. (The node goes on without it, and does not make it again.)
+//! The first start creates the file, and registers the token's hash in the cluster as the token `admin` with scope
+//! `operate`. From then on the file belongs to the operator. Once it is moved to where `twinctl` runs, the data
+//! directory holds no admin credential. The node runs without the file, and does not recreate it.
 //!
-//! It is also the way back in for an operator who can write to the data directory and has lost every token: a line put there before a start
-//! becomes the new `admin`. The same line is taken over once only, so a token that was revoked does not return with its file.
+//! The file also restores access for an operator who has lost every token but can write to the data directory: a token
+//! put there before a start becomes the new `admin`. The same token is registered only once, so a leftover file does
+//! not bring back a revoked token.
 
 use std::fmt;
 use std::fs;
@@ -18,19 +19,19 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::rand::SecureRandom as _;
 use twin_small_file::read_small_file;
 
-/// File name in the data directory.
+/// Name of the token file in the data directory.
 pub const TOKEN_FILE: &str = "admin.token";
 
-/// Random bytes of a new token.
+/// Length of a new token, in random bytes.
 const TOKEN_BYTES: usize = 32;
-/// Shortest token that is taken from a file, in characters: 128 bits of base64url.
+/// Minimum length of a token in a file, in characters: 128 bits in base64url.
 const TOKEN_CHARACTERS_MIN: usize = 22;
-/// Longest.
+/// Maximum length of a token in a file, in characters.
 const TOKEN_CHARACTERS_MAX: usize = 256;
-/// Longest file that is read, whatever stands in it.
+/// Maximum size of the token file.
 const FILE_BYTES_MAX: u64 = 4096;
 
-/// Why there is no token.
+/// Why the admin token cannot be read or created.
 #[derive(Debug, thiserror::Error)]
 pub enum TokenError {
     /// The file cannot be read or written.
@@ -41,7 +42,7 @@ pub enum TokenError {
         /// The operating system's error.
         cause: io::Error,
     },
-    /// Others may read the token's file.
+    /// Other users have access to the token file.
     #[error(
         "the admin token file {path} has mode {mode:03o}, so other users can read it: run `chmod 600 {path}`, or remove the file to get \
          a new token"
@@ -52,7 +53,7 @@ pub enum TokenError {
         /// The file's permission bits.
         mode: u32,
     },
-    /// The file holds no token.
+    /// The token file is malformed.
     #[error(
         "the admin token file {path} {why}; a token must be one line of {TOKEN_CHARACTERS_MIN} to {TOKEN_CHARACTERS_MAX} characters from \
          A-Z a-z 0-9 - _: fix the file, or remove it to get a new token"
@@ -63,7 +64,7 @@ pub enum TokenError {
         /// The reason why the file is malformed.
         why: String,
     },
-    /// The system gave no random bytes.
+    /// The operating system's random number generator failed.
     #[error("failed to get random bytes from the operating system for a new admin token")]
     Entropy,
 }
@@ -73,7 +74,7 @@ pub enum TokenError {
 pub struct TokenFile(String);
 
 impl TokenFile {
-    /// Reads the file, if it is there.
+    /// Reads the data directory's token file, if it exists.
     pub fn load(data_dir: &Path) -> Result<Option<Self>, TokenError> {
         let path = data_dir.join(TOKEN_FILE);
         match read_small_file(&path, FILE_BYTES_MAX).map_err(io::Error::from) {
@@ -114,13 +115,13 @@ impl TokenFile {
         Ok(Self(text.to_owned()))
     }
 
-    /// Makes a token and its file.
+    /// Generates a token, and writes it to the data directory's token file.
     pub fn create(data_dir: &Path) -> Result<Self, TokenError> {
         let path = data_dir.join(TOKEN_FILE);
         let mut bytes = [0; TOKEN_BYTES];
         ring::rand::SystemRandom::new().fill(&mut bytes).map_err(|_| TokenError::Entropy)?;
         let token = URL_SAFE_NO_PAD.encode(bytes);
-        // Written beside and renamed: a crash leaves either no token or all of it.
+        // Write a temporary file and rename it, so that a crash never leaves a partial token.
         let beside = path.with_extension("token.new");
         let write = || -> io::Result<()> {
             let _ = fs::remove_file(&beside);
@@ -128,7 +129,7 @@ impl TokenFile {
             file.write_all(format!("{token}\n").as_bytes())?;
             file.sync_all()?;
             fs::rename(&beside, &path)?;
-            // Its hash is about to be durable: the file must not be gone then.
+            // The token's hash is about to be committed, so the rename must be durable first.
             fs::File::open(data_dir)?.sync_all()
         };
         match write() {

@@ -15,23 +15,23 @@ use crate::{identity, rejoin};
 
 /// Facts about a node's files, as its start found them.
 pub(super) struct DataDirFacts {
-    /// The node's id, which the files bear.
+    /// The node's id, which the data files carry.
     pub(super) id: String,
-    /// Time and bytes that opening took.
+    /// The time and bytes that opening the files took.
     pub(super) openings: StorageOpenStats,
-    /// Whether a group has run on the files before.
+    /// Whether a Raft group has run on these files before.
     pub(super) is_used: bool,
     /// Whether the data files are encrypted.
     pub(super) is_sealed: bool,
 }
 
-/// Makes the data directory, for its owner alone, unless it is there.
+/// Creates the data directory with mode 0700, unless it exists.
 pub(super) fn make_data_dir(path: &Path) -> Result<(), NodeError> {
     let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(path);
     made.map_err(|cause| NodeError::DataDir { path: path.to_owned(), cause })
 }
 
-/// Locks and opens the storage, or makes it.
+/// Locks and opens the storage, creating it if necessary.
 pub(super) async fn open_storage(options: &NodeOptions) -> Result<(Storage, DataDirFacts), NodeError> {
     let data_dir = options.data_dir.clone();
     let mut storage_options = options.storage();
@@ -61,7 +61,7 @@ pub(super) async fn open_storage(options: &NodeOptions) -> Result<(Storage, Data
     Ok(opened)
 }
 
-/// Opens the CA and the node's certificates, and makes them at a first start.
+/// Opens the CA and the node's certificates, and creates them at the first start.
 pub(super) fn open_certificates(
     options: &NodeOptions,
     facts: &DataDirFacts,
@@ -69,7 +69,7 @@ pub(super) fn open_certificates(
 ) -> Result<Arc<NodeCertificates>, NodeError> {
     let absent = match (options.new_ca, facts.is_used) {
         (true, _) => MissingCaPolicy::IsGivenUp,
-        // Groups run only after the CA is there, durably: it was lost.
+        // Raft groups start only after the CA is durable, so a CA that is missing now was lost.
         (false, true) => MissingCaPolicy::IsRefused,
         (false, false) => MissingCaPolicy::IsMade,
     };
@@ -81,11 +81,11 @@ pub(super) fn open_certificates(
     Ok(Arc::new(certificates))
 }
 
-/// A first start is refused where the disk is too small to take its first write, also where one before was cut short, or a backup was
-/// restored; later ones do with what there is.
+/// Refuses a first start if the disk is too small to accept a first write. A start after an interrupted first start, or
+/// after a restore, also counts as first. Later starts are not checked.
 fn first_start_fits(data_dir: &Path, options: &StorageOptions) -> Result<(), NodeError> {
     let Some(needed_bytes) = options.first_start_bytes_left() else { return Ok(()) };
-    // A disk whose free space is not known is tried.
+    // If the free space is unknown, try to start anyway.
     let free_bytes = options.disk.free_bytes().ok().flatten().unwrap_or(u64::MAX);
     if free_bytes < needed_bytes {
         return Err(NodeError::TooSmall { path: data_dir.to_owned(), free_bytes, needed_bytes });

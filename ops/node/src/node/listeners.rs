@@ -1,4 +1,4 @@
-//! The last step of a node's start: the listeners of gateways, the REST and MQTT.
+//! The last step of a node's startup: the listeners for gateways, REST and MQTT.
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -36,11 +36,11 @@ pub(super) struct NodeParts {
     pub(super) certificates: Arc<NodeCertificates>,
     /// Cancelled when the node begins to stop.
     pub(super) closing: CancellationToken,
-    /// When the start began, by the monotonic clock.
+    /// When startup began, by the monotonic clock.
     pub(super) started: Duration,
 }
 
-/// The bound socket of the REST, with TLS unless it is on loopback.
+/// The bound socket of the REST API, with TLS unless it is on loopback.
 pub(super) struct RestSocket {
     pub(super) listener: TcpListener,
     pub(super) tls: Option<RestTls>,
@@ -62,7 +62,7 @@ impl RestSocket {
         Ok(Self { listener, tls, addr })
     }
 
-    /// Base address of the REST, with the port that was chosen.
+    /// The base URL of the REST API, with the port that was chosen.
     pub(super) fn url(&self) -> String {
         format!("{}://{}", if self.tls.is_some() { "https" } else { "http" }, self.addr)
     }
@@ -76,7 +76,8 @@ pub(super) struct Listeners {
 }
 
 impl Listeners {
-    /// Binds and starts all listeners. `nodes`: how the REST reaches other nodes; `None`: as the cluster does.
+    /// Binds and starts all listeners. `nodes` overrides how the REST API reaches other nodes; `None` uses the
+    /// cluster's links.
     pub(super) async fn start(
         options: &NodeOptions,
         parts: &NodeParts,
@@ -86,7 +87,7 @@ impl Listeners {
         let NodeParts { cluster, certificates, watch, closing, .. } = parts;
         let http_url = socket.url();
         let RestSocket { listener, tls, addr } = socket;
-        // Then one listener has to do for both.
+        // If REST over TLS has the gateways' port number, one TCP listener must serve both.
         let is_shared = tls.is_some() && addr.port() == options.quic.port();
         let mut quic_options = ServerOptions::new(options.quic, certificates.quic_server_config()?);
         quic_options.tcp = !is_shared;
@@ -112,7 +113,7 @@ impl Listeners {
         let forwarded = rest.forwarded().clone();
         cluster.node().on_forwarded(Arc::new(move |(stream, client)| {
             let forwarded = forwarded.clone();
-            // Where the REST has stopped, the stream ends, and the standby hears of it.
+            // If the REST server has stopped, the stream is closed, which the forwarding node notices.
             tokio::spawn(async move { forwarded.serve(stream, client).await });
         }));
         tokio::spawn(server.run());
@@ -122,7 +123,7 @@ impl Listeners {
     }
 }
 
-/// Collects the parts of the node that the REST works on.
+/// Collects the parts of the node that the REST API needs.
 fn rest_options(
     options: &NodeOptions,
     parts: &NodeParts,
@@ -162,8 +163,8 @@ fn rest_options(
     }
 }
 
-/// Lets gateways in by the node's roles. With one cell only the active node takes them. With several every node does, and redirects those whose
-/// cell another node leads, once they have proven who they are.
+/// Accepts or refuses gateways as the node's roles change. With one cell, only the active node accepts them. With
+/// several cells every node does, and after authentication redirects the gateways whose cell another node leads.
 async fn serve_by_role(cluster: CellHandle, quic: ServerHandle, stop: CancellationToken) {
     let mut roles = cluster.roles();
     let mut leads_further_cell = cluster.node().leads_further_cell();
@@ -179,7 +180,8 @@ async fn serve_by_role(cluster: CellHandle, quic: ServerHandle, stop: Cancellati
         } else if role == NodeRole::TakingOver {
             quic.take_over_gateways();
         } else {
-            // The sessions of a node that leads no cell any more end in any case.
+            // A node that no longer leads any cell closes its sessions, even if it goes on accepting gateways to
+            // redirect them.
             if led_before {
                 quic.serve_gateways(false);
             }

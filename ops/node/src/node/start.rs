@@ -33,13 +33,13 @@ use crate::token::TokenFile;
 const STARTING: &str = "the node is starting";
 
 impl Node {
-    /// Starts a node on the current tokio runtime. It serves when this returns; [`Node::ready`] says when a write would
-    /// commit.
+    /// Starts a node on the current tokio runtime. The node is listening when this returns; [`Node::ready`] waits until
+    /// it is ready.
     pub async fn start(options: NodeOptions) -> Result<Self, NodeError> {
         Self::start_among(options, None).await
     }
 
-    /// Starts a node whose REST reaches others by `nodes`; `None`: as the cluster does.
+    /// Starts a node whose REST API reaches other nodes through `nodes`; `None` uses the cluster's links.
     pub async fn start_among(options: NodeOptions, nodes: Option<Arc<dyn NodeRouting>>) -> Result<Self, NodeError> {
         let disk = options.storage();
         let started = Self::start_boxed(options, nodes).await;
@@ -63,12 +63,13 @@ impl Node {
         let data_dir = &options.data_dir;
         let started = clock.monotonic();
 
-        // 1. The REST's port, before anything is written: a second node on the same address fails here.
+        // 1. Bind the REST port before any file is written, so that a second node on the same address fails here.
         make_data_dir(data_dir)?;
         let listener =
             TcpListener::bind(options.http).map_err(|cause| NodeError::Http { addr: options.http, cause })?;
 
-        // 2. The files. Their lock comes before the token and the CA: two nodes on one directory must not both make them.
+        // 2. Open the data files. Their lock is taken first, so that two nodes on one directory cannot both create the
+        //    token and the CA.
         let (storage, files) = open_storage(&options).await?;
         let token = TokenFile::load(data_dir)?;
         let audit = AuditLog::open(data_dir, options.audit_bytes_max, Arc::clone(clock))
@@ -91,7 +92,8 @@ impl Node {
         let http_url = socket.url();
         let http_addr = socket.addr;
 
-        // 4. The groups. A full disk may keep one from leading: meanwhile requests are answered with the reason.
+        // 4. Start the Raft groups. A full disk may keep a group from leading; meanwhile requests get a 503 with the
+        //    reason.
         let mut cluster_options = options.cluster.clone();
         cluster_options.on_security_event = Some(telling(watch.clone(), audit.clone()));
         let automation = AutomationSettings {
@@ -123,7 +125,7 @@ impl Node {
         tell_of_recovery(&files.openings, &stats, clock.monotonic().saturating_sub(groups_started));
         audit_restore(&cluster, &audit).await;
 
-        // 5. The admin token, and the listeners of gateways, the REST and MQTT.
+        // 5. Register the admin token, and start the listeners for gateways, REST and MQTT.
         let closing = CancellationToken::new();
         let parts = NodeParts {
             files,
@@ -192,13 +194,13 @@ fn tell_of_recovery(openings: &StorageOpenStats, stats: &StorageStats, groups: D
     );
 }
 
-/// Hands the data directory's token over to the cluster, and makes one where there is none at all; see [`crate::token`].
+/// Registers the data directory's token in the cluster, and creates one if neither has any; see [`crate::token`].
 async fn hand_over(
     file: Option<TokenFile>,
     options: &NodeOptions,
     cluster: &CellHandle,
 ) -> Result<Option<TokenFile>, NodeError> {
-    // A standby has tokens by its copy of the directory.
+    // A standby gets its tokens by replication.
     if !cluster.role().is_active() {
         return Ok(file);
     }
@@ -214,9 +216,9 @@ async fn hand_over(
     Ok(Some(file))
 }
 
-/// Writes, once in a while, what security events came after each first one.
+/// Writes the aggregated repeats of security events to the audit log, once per `AUDIT_WINDOW`.
 async fn gather(watch: SecurityMonitor, stop: CancellationToken) {
-    // The first ends when it is over, not at once: what came first has its line already.
+    // The first tick comes after a whole window, not at once: a source's first event already has its own entry.
     let mut windows = tokio::time::interval_at(tokio::time::Instant::now() + AUDIT_WINDOW, AUDIT_WINDOW);
     loop {
         tokio::select! {
@@ -226,7 +228,7 @@ async fn gather(watch: SecurityMonitor, stop: CancellationToken) {
     }
 }
 
-/// Begins the audit log of a restored cluster's node with the period that was lost.
+/// On a restored cluster's node, starts the audit log with an entry that names the period whose data was lost.
 async fn audit_restore(cluster: &twin_cluster::CellHandle, audit: &AuditLog) {
     let registry = cluster.registry();
     let latest = registry.backup_history().ok().and_then(|mut history| history.restores.pop());

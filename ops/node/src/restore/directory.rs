@@ -1,4 +1,4 @@
-//! A data directory that is being made.
+//! The data directory that a restore or recovery is writing.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -9,12 +9,13 @@ use super::RestoreError;
 use crate::identity::RESTORE_MARK;
 use crate::token::{TOKEN_FILE, TokenFile};
 
-/// The directory under way. Dropped before [`RestoreDirectory::keep`], it is empty again, or gone.
+/// A data directory under construction. If it is dropped before [`RestoreDirectory::keep`], everything created is
+/// removed again.
 pub(super) struct RestoreDirectory {
     pub(super) path: PathBuf,
-    /// The files created in the directory, to be removed again.
+    /// The files created in the directory, to be removed on failure.
     pub(super) made: Vec<PathBuf>,
-    /// The directory did not exist, and is removed again if nothing is put into it.
+    /// The directory did not exist before, so it is removed on failure too.
     is_new: bool,
 }
 
@@ -25,7 +26,7 @@ impl RestoreDirectory {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(failed)?;
         for entry in fs::read_dir(path).map_err(failed)? {
             let name = entry.map_err(failed)?.file_name();
-            // What a fresh disk has.
+            // A freshly formatted disk has a `lost+found`.
             if name != "lost+found" {
                 let mut present = name.to_string_lossy().into_owned();
                 if path.join(RESTORE_MARK).exists() {
@@ -55,7 +56,7 @@ impl RestoreDirectory {
         write().map_err(|cause| RestoreError::Io { path: path.clone(), cause })
     }
 
-    /// The backup's tokens may all be lost: the operator gets a new one, as with a new node.
+    /// Creates a new admin token, as for a new node, since the operator may have lost all of the backup's tokens.
     pub(super) fn make_token(&mut self) -> Result<(), RestoreError> {
         self.made.push(self.path.join(TOKEN_FILE));
         TokenFile::create(&self.path)?;
@@ -67,7 +68,7 @@ impl RestoreDirectory {
         synced.map_err(|cause| RestoreError::Io { path: self.path.clone(), cause })
     }
 
-    /// Keeps the directory once all is written: removes the mark, durably.
+    /// Finishes the restore once everything is written, by durably removing the marker file.
     pub(super) fn keep(mut self) -> Result<(), RestoreError> {
         self.sync()?;
         let mark = self.path.join(RESTORE_MARK);
@@ -84,7 +85,8 @@ impl Drop for RestoreDirectory {
             // The directory was empty when it was claimed, and most restores have no contents.
             let _ = fs::remove_dir_all(self.path.join(twin_content::CONTENT_FOLDER));
         }
-        // The mark was made first, so it goes last: what cannot be removed is never taken for a node.
+        // The marker was created first, so it is removed last. If a removal fails, the marker stays and no node starts
+        // here.
         for path in self.made.drain(..).rev() {
             if let Err(error) = fs::remove_file(&path)
                 && error.kind() != io::ErrorKind::NotFound
@@ -94,7 +96,7 @@ impl Drop for RestoreDirectory {
             }
         }
         if self.is_new {
-            // What is in it now is not ours, and keeps it.
+            // This fails if somebody else has put files there, which must stay.
             let _ = fs::remove_dir(&self.path);
         }
     }

@@ -1,12 +1,12 @@
-//! A data directory made of a backup: the same twins, sites and gateways in a new lineage.
+//! Creates a data directory from a backup: the same twins, sites and gateways in a new lineage.
 //!
-//! **What becomes of the node's identity.** The directory gets an admin token of its own, which takes the place of the backup's first
-//! one, and an id of its own, which its data files carry from the beginning: neither is in a backup. Other tokens work as before. The
-//! CA is in it (unless it was left out), because gateways trust nobody else. What the new lineage means is in
-//! [`twin_cluster::recovery`].
+//! **The node's identity.** The directory gets a new admin token, which replaces the backup's initial one, and a new
+//! id, which its data files carry from the start. A backup contains neither the token file nor the id. Other tokens
+//! work as before. The CA is restored (unless the backup omits it), because gateways trust no other.
+//! [`twin_cluster::recovery`] explains what the new lineage means.
 //!
-//! **Invariant:** no node starts on a directory whose restore did not end. A mark is made in it first and removed last, and
-//! [`crate::identity`] looks for it.
+//! **Invariant:** no node starts on a directory whose restore did not finish. A marker file is created first and
+//! removed last, and [`crate::identity`] checks for it.
 
 mod contents;
 mod directory;
@@ -32,7 +32,7 @@ pub use crate::identity::RESTORE_MARK;
 use crate::identity::{self, IDENTITY_FILE};
 use crate::token::TokenError;
 
-/// Bytes of the backup that are read at a time.
+/// Size of the buffer for reading the backup.
 const READ_BYTES: usize = 256 * 1024;
 
 /// The backup to restore, and the directory to restore it into.
@@ -40,15 +40,17 @@ const READ_BYTES: usize = 256 * 1024;
 pub struct RestoreOptions {
     /// The backup's file.
     pub from: PathBuf,
-    /// The node's data directory: empty, or made.
+    /// The node's data directory. It must be empty, and is created if absent.
     pub data_dir: PathBuf,
-    /// The lineage of what is restored; `None`: that which follows the backup's. Must be above every one that gateways have met.
+    /// The lineage of the restored cluster; `None`: the next after the backup's. Must be higher than any that gateways
+    /// have seen.
     pub lineage: Option<u64>,
-    /// Devices keep a `desired` that is newer than the backup's, until they are released.
+    /// Hold devices: each keeps a `desired` that is newer than the backup's until it is released.
     pub hold: bool,
-    /// Opens what is sealed in the backup, and seals the CA's key.
+    /// The state key, which decrypts the backup's sealed data and encrypts the CA's key.
     pub key: Option<StateKey>,
-    /// Seal all that is restored, which needs a key. What was sealed in the backup is sealed whatever stands here.
+    /// Encrypt all restored data, which needs a key. An encrypted backup is restored encrypted regardless of this
+    /// option.
     pub encrypt_state: bool,
 }
 
@@ -59,11 +61,11 @@ pub struct RestoreOutcome {
     pub manifest: BackupManifest,
     /// The restored node's lineage.
     pub lineage: u64,
-    /// Rows that were read; some come twice.
+    /// The number of rows read. A row may be counted twice.
     pub rows: u64,
-    /// The backup has a twin.
+    /// Whether the backup contains any twin.
     pub has_twins: bool,
-    /// Twin values are sealed on the disk now.
+    /// Whether the restored twin values are encrypted on disk.
     pub sealed: bool,
     /// The contents for which no intact file was found.
     pub missing_contents: Vec<ContentId>,
@@ -71,10 +73,10 @@ pub struct RestoreOutcome {
     pub warnings: Vec<String>,
 }
 
-/// Why there is nothing restored. What was written is removed again.
+/// Why a restore failed. The files that it wrote are removed again.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// The backup itself.
+    /// The backup cannot be read.
     #[error("the backup {path} cannot be restored: {cause}")]
     Backup {
         /// The backup's path.
@@ -82,7 +84,7 @@ pub enum RestoreError {
         /// The reason why the backup cannot be read.
         cause: BackupReadError,
     },
-    /// Rows of a newer release.
+    /// The backup has the storage format of a newer release.
     #[error(
         "the backup {path} was taken by release {release} with storage format {found}, but this release reads formats up to \
          {FORMAT_READ}: restore with that release"
@@ -92,10 +94,10 @@ pub enum RestoreError {
         path: PathBuf,
         /// The release that wrote the backup.
         release: String,
-        /// Format of the rows.
+        /// The backup's storage format.
         found: u32,
     },
-    /// Sealed, and no key.
+    /// The backup is encrypted, and no key was given.
     #[error(
         "the backup {path} is sealed (encrypted): provide the state key of the node that it was taken from (--state-key-file, \
          TWIND_STATE_KEY, or the credential state.key)"
@@ -104,7 +106,7 @@ pub enum RestoreError {
         /// The backup's path.
         path: PathBuf,
     },
-    /// The CA's key is sealed in it, and does not open.
+    /// The CA's key in the backup is encrypted, and cannot be decrypted.
     #[error("in the backup {path} the CA's key {}", match why {
         UnsealError::Damaged => "is corrupt: use another copy of the backup, or another backup".to_owned(),
         why => why.to_string(),
@@ -112,7 +114,7 @@ pub enum RestoreError {
     CaKey {
         /// The backup's path.
         path: PathBuf,
-        /// The reason why the key does not open.
+        /// The reason why the key cannot be decrypted.
         why: UnsealError,
     },
     /// The directory is not empty.
@@ -126,7 +128,7 @@ pub enum RestoreError {
         /// An entry found in the directory.
         present: String,
     },
-    /// A file.
+    /// A file cannot be written.
     #[error("cannot write {path}: {cause}; make room, fix the cause or choose another directory, and restore again")]
     Io {
         /// The path that the operation failed on.
@@ -134,35 +136,35 @@ pub enum RestoreError {
         /// The operating system's error.
         cause: io::Error,
     },
-    /// The data files.
+    /// The data files cannot be written.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// The admin token.
+    /// The admin token cannot be created.
     #[error(transparent)]
     Token(#[from] TokenError),
     /// The backup's rows cannot be decoded.
     #[error(transparent)]
     Rows(#[from] BackupError),
-    /// Rows that cannot be raised, or a lineage that cannot follow.
+    /// Rows cannot be converted to the new lineage, or the lineage cannot follow the backup's.
     #[error(transparent)]
     Recovery(#[from] RecoveryError),
-    /// The frames make no node.
+    /// The backup's frames do not form a complete node.
     #[error("the backup is incomplete or invalid: {0}; take a new backup")]
     Incomplete(String),
 }
 
-/// Restores a backup. Blocks. `progress` gets how many rows were read, now and then.
+/// Restores a backup, blocking the thread. `progress` is called periodically with the number of rows read.
 pub fn restore(
     options: &RestoreOptions,
     mut progress: impl FnMut(&BackupManifest, u64),
 ) -> Result<RestoreOutcome, RestoreError> {
     let unreadable = |cause| RestoreError::Backup { path: options.from.clone(), cause };
     let open = || {
-        // Read twice, which a pipe cannot be.
+        // The backup is read twice, so it cannot be a pipe.
         let file = open_regular(&options.from).map_err(|error| unreadable(io::Error::from(error).into()))?;
         BackupReader::begin(BufReader::with_capacity(READ_BYTES, file)).map_err(unreadable)
     };
-    // To its end before anything is made of it: what a damaged backup says is worth nothing, not even as an error.
+    // Verify the whole backup first: nothing in a corrupt backup can be trusted, not even for an error message.
     let (mut reader, _) = open()?;
     while reader.next_frame().map_err(unreadable)?.is_some() {}
     let (mut reader, manifest) = open()?;
@@ -181,7 +183,7 @@ pub fn restore(
     let backup_at = twin_core::time_text::parse_time(&manifest.created_at).unwrap_or_default();
     let recovery = LineageRecovery::new(manifest.lineage, lineage, features())?.of_backup(backup_at, options.hold);
     let mut directory = RestoreDirectory::claim(&options.data_dir)?;
-    // Never in clear because a flag was forgotten.
+    // An encrypted backup stays encrypted, even if the operator forgot the flag.
     let sealed = options.key.is_some() && (options.encrypt_state || manifest.sealed.is_some());
     let mut node = NodeRestorer::begin(
         &mut directory,
@@ -197,7 +199,8 @@ pub fn restore(
     }
     let warnings = node.check_twins()?;
     let has_twins = node.has_twins();
-    // With the CA that was noted even where its files are left out: those of another node are not taken for them.
+    // Record the CA's fingerprint even if the backup omits the CA's files, so that another node's CA is not accepted in
+    // their place.
     let (id, identity) =
         identity::drawn(manifest.ca.as_deref()).map_err(|why| RestoreError::Incomplete(why.to_string()))?;
     let contents = node.finish(&id)?;

@@ -1,4 +1,4 @@
-//! The files of a node that is being made, of frames.
+//! Writes a new node's files from the frames of a backup.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -22,10 +22,10 @@ use crate::node::ca_seal;
 /// First format of the state in which the directory's rows are in the cell's group.
 const ONE_GROUP_SINCE: u32 = 4;
 
-/// The node's files, frame by frame.
+/// Writes the node's files, one frame at a time.
 pub(super) struct NodeRestorer<'a> {
     directory: &'a mut RestoreDirectory,
-    /// The backup, or the directory.
+    /// The source: the backup, or the old data directory of a recovery.
     from: &'a Path,
     restorer: Restorer,
     /// The cipher for the CA's key.
@@ -33,12 +33,12 @@ pub(super) struct NodeRestorer<'a> {
     recovery: LineageRecovery,
     /// Storage format of the backup's rows.
     storage_format: u32,
-    /// Under way.
+    /// The Raft group whose rows are being read.
     group: Option<CellId>,
     ended: Vec<CellId>,
     /// The contents that have a row.
     contents: BTreeSet<ContentId>,
-    /// The families that have had a row.
+    /// The families in which a row was seen.
     families: BTreeSet<Family>,
 }
 
@@ -56,7 +56,7 @@ impl<'a> NodeRestorer<'a> {
         options.seal = key.cloned().map(|key| SealOptions { key, is_wanted, random });
         for file in [twin_storage::DataFileKind::Log, twin_storage::DataFileKind::State] {
             directory.made.push(directory.path.join(file.file_name()));
-            // Its first name, while it is made.
+            // The file's temporary name while it is being created.
             directory.made.push(directory.path.join(format!("{}.new", file.file_name())));
         }
         let restorer = Restorer::create(options)?;
@@ -78,7 +78,7 @@ impl<'a> NodeRestorer<'a> {
     pub(super) fn take(&mut self, frame: BackupFrame) -> Result<u64, RestoreError> {
         let incomplete = |what: &str| Err(RestoreError::Incomplete(what.to_owned()));
         match frame {
-            // Opened, or never come to.
+            // The reader decrypts sealed frames, and an encrypted backup without a key was refused earlier.
             BackupFrame::Sealed { .. } => return incomplete("it contains an unexpected encrypted record"),
             BackupFrame::File { name, content } => {
                 if name != CA_FILE && name != CA_KEY_FILE {
@@ -109,7 +109,7 @@ impl<'a> NodeRestorer<'a> {
                 if group == FIRST_CELL {
                     self.restorer.put(group, self.recovery.missing_floors().map(row).collect())?;
                 }
-                // The last to be read, so all that hangs on any site was seen.
+                // This group is read last, so all rows that refer to a site have been seen.
                 if group == self.last_group() {
                     self.restorer.put(group, self.recovery.vanished_sites().map(row).collect())?;
                 }
@@ -120,7 +120,8 @@ impl<'a> NodeRestorer<'a> {
         Ok(0)
     }
 
-    /// The CA's key is sealed where there is a key for that; what was sealed already stays so without one.
+    /// Writes one of the CA's files. The CA's key is encrypted if there is a state key. Otherwise it is written as it
+    /// is, encrypted or not.
     pub(super) fn write_file(&mut self, name: &str, content: Vec<u8>) -> Result<(), RestoreError> {
         if name != CA_KEY_FILE {
             return self.directory.write(name, 0o644, &content);
@@ -139,8 +140,8 @@ impl<'a> NodeRestorer<'a> {
         if self.storage_format < ONE_GROUP_SINCE { OLD_DIRECTORY } else { FIRST_CELL }
     }
 
-    /// Writes rows; of two with the same key, the last counts. Rows that belong to the old cluster's life alone stay behind, as
-    /// a recovery finds them.
+    /// Writes rows; of two with the same key, the last wins. Rows that backups exclude, which only the old cluster
+    /// needs, are skipped, because a recovery reads them too.
     pub(super) fn put(&mut self, group: CellId, rows: Vec<BackupRow>) -> Result<(), RestoreError> {
         let rows = rows.into_iter().filter(|row| row.family.is_backed_up(&row.key));
         let raised: Result<Vec<_>, RestoreError> = rows.map(|row| self.raise(row)).collect();

@@ -1,14 +1,17 @@
-//! A cluster of one, made of the disk of a node whose cluster lost its majority.
+//! Creates a single-node cluster from the disk of a node whose cluster lost its majority.
 //!
-//! **Which changes are in it.** All that the node has, committed or not: what a majority had acknowledged nobody can say any more, and of
-//! what was acknowledged the last may be missing. From then on it is as after a restore: a new lineage, which gateways tell from the old one.
+//! **Which changes are included.** All that the node has, committed or not, because it is no longer known which entries
+//! a majority acknowledged. The latest acknowledged changes may be missing. As after a restore, the cluster has a new
+//! lineage, by which gateways distinguish it from the old one.
 //!
-//! Further cells become a part of the first one, as in a backup. Those that the node has no copy of are read from other nodes' directories.
+//! Further cells are merged into the first cell, as in a backup. Cells of which the node has no replica are read from
+//! other nodes' directories.
 //!
-//! The old directory is read and stays as it is, so that the old members can still be started where they turn out to be a majority. Their
-//! addresses are kept for the first start, which asks them whether the old cluster goes on.
+//! The old directory is only read, so the old members can still be started if they turn out to be a majority. Their
+//! addresses are stored for the new node's first start, which asks them whether the old cluster is still running.
 //!
-//! **Invariant:** the new cluster has another life than the old one, and its nodes refuse each other's messages.
+//! **Invariant:** the new cluster has a different incarnation than the old one, so their nodes refuse each other's
+//! messages.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -32,26 +35,27 @@ use super::{RecoveryError, RestoreError};
 use crate::features::features;
 use crate::identity::{self, IDENTITY_FILE, IdentityError, NodeCaRecord};
 
-/// Longest file of the CA that is read.
+/// Maximum size of each of the CA's files.
 const CA_BYTES_MAX: u64 = 64 * 1024;
 
-/// Rows of several cells that are written at a time.
+/// Number of rows written per batch when several cells are merged.
 const ROWS_AT_ONCE: usize = 1000;
 
 /// Options of a recovery: the data directories to read, and the one to write.
 #[derive(Clone, Debug)]
 pub struct RecoverOptions {
-    /// The data directory of a node that does not run.
+    /// The data directory of a stopped node.
     pub from: PathBuf,
-    /// Data directories of further nodes that do not run, for cells of which `from` has no copy, or an older one.
+    /// Data directories of other stopped nodes, for cells of which `from` has no replica, or an older one.
     pub also: Vec<PathBuf>,
-    /// The new node's: empty, or made.
+    /// The new node's data directory. It must be empty, and is created if absent.
     pub to: PathBuf,
-    /// The lineage of the new cluster; `None`: that which follows the old one's. Must be above every one that gateways have met.
+    /// The lineage of the new cluster; `None`: the next after the old cluster's. Must be higher than any that gateways
+    /// have seen.
     pub lineage: Option<u64>,
-    /// Opens what is sealed.
+    /// The state key, which decrypts sealed data.
     pub key: Option<StateKey>,
-    /// Seal all values, also where the old node did not.
+    /// Encrypt all values, even if the old node did not.
     pub encrypt_state: bool,
 }
 
@@ -60,11 +64,11 @@ pub struct RecoverOptions {
 pub struct RecoverOutcome {
     /// The new cluster's lineage.
     pub lineage: u64,
-    /// Rows that were read; some come twice.
+    /// The number of rows read. A row may be counted twice.
     pub rows: u64,
-    /// The CA that gateways trust is in it.
+    /// Whether the CA that gateways trust was copied to the new directory.
     pub keys: bool,
-    /// Twin values are sealed on the disk.
+    /// Whether twin values are encrypted on disk.
     pub sealed: bool,
     /// The contents for which no intact file was found.
     pub missing_contents: Vec<ContentId>,
@@ -72,16 +76,16 @@ pub struct RecoverOutcome {
     pub warnings: Vec<String>,
 }
 
-/// Why there is no new cluster. What was written is removed again, and the old directory is as it was.
+/// Why a recovery failed. The files that it wrote are removed again, and the old directory is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
-    /// The directory is not a node's.
+    /// The source is not a node's data directory.
     #[error("{missing} does not exist: specify the data directory of one of the cluster's nodes")]
     NoNode {
-        /// A data file.
+        /// The missing data file.
         missing: PathBuf,
     },
-    /// A node that had not joined, or a cell that was never founded.
+    /// The node had not finished joining, or its cell was never founded.
     #[error(
         "{path} contains no cluster data, because the node had not finished joining; specify the data directory of another node"
     )]
@@ -112,13 +116,13 @@ pub enum RecoverError {
         /// The reason why the rows cannot be recovered.
         cause: RecoveryError,
     },
-    /// The new directory.
+    /// The new directory cannot be written.
     #[error(transparent)]
     Restore(#[from] RestoreError),
 }
 
-/// Makes the new cluster. `progress` gets how many rows were read, now and then, and how many there are, about. Needs a runtime of several
-/// threads, one of which it blocks.
+/// Creates the new cluster. `progress` is called periodically with the number of rows read and the estimated total.
+/// Needs a multi-threaded runtime, and blocks one of its threads.
 pub async fn recover(
     options: &RecoverOptions,
     mut progress: impl FnMut(u64, u64),
@@ -132,10 +136,10 @@ pub async fn recover(
     recovered
 }
 
-/// The storage in a node's directory, and whether its values are sealed.
+/// Opens the storage in a node's directory, and returns it with whether its values are encrypted.
 fn open(directory: &Path, options: &RecoverOptions) -> Result<(Storage, bool), RecoverError> {
     let disk = DirectoryDisk::new(directory);
-    // Opening them would make them.
+    // Opening the storage would create missing files.
     if let Some(missing) =
         [DataFileKind::Log, DataFileKind::State].map(|file| disk.path(file)).into_iter().find(|file| !file.exists())
     {
@@ -182,7 +186,7 @@ async fn write(
     while let Some(chunk) = backup.next_chunk().map_err(RestoreError::from)? {
         let frame = match chunk {
             BackupChunk::Group(group) => BackupFrame::Group(group.get()),
-            // With several cells only the place at which the first one's rows end is taken from here.
+            // With several cells, `put_cells` writes all rows; the chunks only supply the group's start and end.
             BackupChunk::Rows { .. } if cells.is_some() => continue,
             BackupChunk::Rows { count, bytes } => BackupFrame::Rows { count, bytes: bytes.into() },
             BackupChunk::End { group, covered } => {
@@ -206,7 +210,8 @@ async fn write(
     Ok(RecoverOutcome { lineage, rows, keys, sealed: is_sealed, missing_contents, warnings })
 }
 
-/// The rows of all cells, as those of the first one. `progress` gets how many there were so far.
+/// Writes the rows of all cells into the first cell, and returns their number. `progress` is called with the count so
+/// far.
 fn put_cells(
     cells: &StoredCells,
     node: &mut NodeRestorer<'_>,

@@ -32,7 +32,7 @@ pub(super) fn check(restorer: &mut Restorer, families: &BTreeSet<Family>) -> Res
 struct TwinCheck<'a> {
     restorer: &'a mut Restorer,
     families: &'a BTreeSet<Family>,
-    /// The number of whole twins.
+    /// The number of complete twins.
     whole: u64,
     warnings: Vec<String>,
 }
@@ -132,7 +132,7 @@ impl TwinCheck<'_> {
     }
 
     fn remove(&mut self, twin: &TwinId, site: Option<&SiteId>) -> Result<(), RestoreError> {
-        // A deletion in a table without rows could raise the file's format.
+        // Skip families without rows: a deletion there could raise the file's format version.
         let owned =
             RowType::ALL.iter().filter(|row| row.owner == RowOwner::Twin && self.families.contains(&row.family));
         let rows = owned.map(|row| deleted(row.family, row.twin_key(twin)));

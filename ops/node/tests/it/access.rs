@@ -1,4 +1,4 @@
-//! The token, and what is open without it.
+//! The admin token, and the routes that need none.
 
 use std::os::unix::fs::PermissionsExt as _;
 

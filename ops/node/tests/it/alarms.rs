@@ -1,4 +1,4 @@
-//! Alarms, the whole way: past a node and an outbox that are full of state.
+//! Alarms end to end, while reports saturate both the node and the gateway's outbox.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,7 +16,7 @@ use crate::http::Client;
 use crate::looks::until;
 use crate::world::client_of;
 
-/// Far below what one gateway has under way: a batch of reports is always more than what is left.
+/// Far less than one gateway has in flight, so that a batch of reports always exceeds the remaining budget.
 const TINY_BUDGET_BYTES: usize = 64 * 1024;
 
 struct Full {
@@ -27,7 +27,7 @@ struct Full {
 }
 
 impl Full {
-    /// A node with next to no budget, and a gateway with the smallest outbox.
+    /// Starts a node with a tiny admission budget, and a gateway with the smallest outbox.
     async fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let mut options = NodeOptions::local(dir.path().join("data"));
@@ -93,12 +93,13 @@ async fn a_full_node_and_a_full_outbox_still_take_alarms_soon() {
         overtook += u32::from(acked < raised.backlog_messages);
     }
     assert!(refused.load(Ordering::Relaxed) > before, "the outbox was full of reports meanwhile");
-    // Behind the backlog none of them would be acked before all of it. Some reports may be acked before the test looks again.
+    // If alarms queued behind the backlog, none would overtake it. Not all 20 count, since more reports may be acked
+    // before the status is read.
     assert!(overtook >= 10, "{overtook} of 20 alarms were acked before the reports that stood before them");
     assert_eq!(full.client.metric::<u64>("twinmesh_alarms_busy_total"), 0);
     assert!(full.client.metric::<u64>("twinmesh_alarms_total") >= 20);
 
-    // Observers heard each once, in order; and again from where they were cut off.
+    // An observer receives each alarm once and in order, and can resume from an event id.
     let mut fifth = String::new();
     for n in 1..=20 {
         let (kind, data) = events.next();
@@ -113,14 +114,15 @@ async fn a_full_node_and_a_full_outbox_still_take_alarms_soon() {
     }
     let mut again = full.client.observe_after("events?site=store&prefix=freezer", &fifth);
     assert_eq!(again.next().1["number"], 6);
-    // Reports of other sites made no events so far: who asks for them now is told, and still gets each alarm.
+    // Reports of other sites have produced no events so far. An observer that resumes with a wider filter gets a reset,
+    // and still every alarm.
     let mut wider = full.client.observe_after("events?prefix=freezer", &fifth);
     let (kind, reset) = wider.next();
     assert_eq!((kind.as_str(), &reset["eventsFollow"]), ("reset", &json!(true)));
     assert_eq!(wider.next().1["number"], 6);
 
-    // They can be read, and are no part of the document.
-    // A reading is refused while the node is full, with a time to try again.
+    // Alarms can be read, and are not part of the twin's document.
+    // A saturated node refuses reads with 429, so they are retried.
     let read = |path: &str| until(|| full.client.get(path), |answer| answer.status != 429);
     let document = || {
         let mut twin = read("twins/freezer").expect(200).json();

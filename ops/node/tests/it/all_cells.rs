@@ -1,4 +1,4 @@
-//! Lists, questions and exports of several cells, at any node: the same answers as of one cell.
+//! Lists, queries and exports over several cells give the same results as with one cell, at any node.
 
 use serde_json::{Value, json};
 use twin_node::NodeOptions;
@@ -10,13 +10,13 @@ use crate::http::Client;
 use crate::looks::until;
 use crate::world::client_of;
 
-/// Stores of two cells, which follow each other by turns in all lists.
+/// Sites that alternate between two cells in list order.
 const STORES: [(&str, &str); 4] = [("a", "first"), ("b", "berlin"), ("c", "first"), ("d", "berlin")];
 
-/// Each store has four devices, whose ids go round the stores as well.
+/// Creates the cell `berlin` and the sites, with four twins each. In id order, the twins cycle through the sites.
 pub(super) fn furnish(client: &Client) {
     let berlin = json!({"name": "berlin", "near": "n2"});
-    // 400: it was added, and the answer was lost.
+    // 400 means that an earlier attempt added the cell, but its response was lost.
     answered(|| client.post("cells", berlin.clone()), &[201, 400]);
     for (at, (site, cell)) in STORES.into_iter().enumerate() {
         put(client, &format!("sites/{site}"), &json!({"enrolment": "open", "place": {"cell": cell}}));
@@ -32,7 +32,7 @@ fn ids(answer: &Value, list: &str) -> Vec<String> {
     answer[list].as_array().unwrap().iter().map(id).collect()
 }
 
-/// All pages of a list.
+/// Returns the ids on all pages of a list.
 fn pages(client: &Client, path: &str, list: &str) -> Vec<String> {
     let (mut all, mut cursor) = (Vec::new(), String::new());
     loop {
@@ -50,7 +50,7 @@ fn ask(client: &Client, question: &str) -> Value {
     answered(|| client.post("query", question.clone()), &[200])["items"].clone()
 }
 
-/// The lines of an export, which must be whole.
+/// Returns `site/id` for each line of an export, retrying until the export is complete.
 fn export(client: &Client, query: &str) -> Vec<String> {
     let whole = || {
         let answer = client.get(&format!("exports?{query}"));
@@ -71,7 +71,7 @@ async fn lists_questions_and_exports_cover_all_cells_at_any_node() {
     let by_site: Vec<String> = (0..4).flat_map(|at| (0..4).map(move |n| format!("{n}-{at}"))).collect();
     let by_id: Vec<String> = (0..4).flat_map(|n| (0..4).map(move |at| format!("{n}-{at}"))).collect();
     for client in &clients {
-        // A node may be about to hear of what was made.
+        // This node's replica may still lag behind.
         until(|| answered(|| client.get("sites"), &[200])["sites"].as_array().unwrap().len(), |sites| *sites == 5);
         for limit in [1, 3, 100] {
             assert_eq!(pages(client, &format!("twins?limit={limit}"), "twins"), by_site, "{limit}");
@@ -117,13 +117,13 @@ async fn lists_questions_and_exports_cover_all_cells_at_any_node() {
         }
     }
 
-    // What a node shows of its cells it shows of each.
+    // A node exports its cell metrics for each cell.
     let metrics = || String::from_utf8(clients[0].send_bare("GET", "/metrics", &[], None).body).unwrap();
     for cell in ["first", "berlin"] {
         until(metrics, |metrics| metrics.contains(&format!("twinmesh_commands_total{{cell=\"{cell}\"}}")));
     }
 
-    // One backup has all of it, and one node can go on with that.
+    // One backup holds all cells, and restores into a single node.
     let restored = folder.path().join("restored");
     let (file, before) = (folder.path().join("all.twinbackup"), answered(|| clients[1].get("twins/2-1"), &[200]));
     let history = answered(|| clients[0].get("twins/2-1/history"), &[200])["history"].clone();
@@ -154,7 +154,7 @@ async fn lists_questions_and_exports_cover_all_cells_at_any_node() {
     assert_eq!(answered(|| client.get("cells"), &[200])["cells"].as_array().unwrap().len(), 1);
     alone.shutdown().await;
 
-    // Without a majority no cell can say what holds now, and its name is told. The copy is there all the same.
+    // Without a majority, consistent reads fail and name the cell. Stale reads of the local replica still work.
     until(|| pages(&clients[0], "twins?limit=100&consistency=stale", "twins"), |copied| *copied == by_site);
     for _ in 0..2 {
         nodes.pop().unwrap().shutdown().await;

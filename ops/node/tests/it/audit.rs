@@ -1,4 +1,4 @@
-//! The audit log: who changed what, from where, and who was turned away.
+//! The audit log: who changed what and from where, and which requests were refused.
 
 use serde_json::{Value, json};
 use twin_testkit::blocking::wait_for;
@@ -114,7 +114,7 @@ async fn who_was_turned_away_is_logged_once_a_while_and_counted_each_time() {
     let reader = client.post("tokens", json!({"name": "reader", "scope": "read"})).expect(201).json();
     let reader = Client { addr: client.addr, token: reader["token"].as_str().unwrap().to_owned() };
     reader.put("sites/s", json!({})).problem(403);
-    // Security events do not hold up the request that they are about.
+    // Security events are written asynchronously, without delaying their request.
     let logged = wait_for("both security events", || entries(&client, "?kind=security"), |logged| logged.len() >= 2);
     assert_eq!(logged.len(), 2, "50 guesses are one line: {logged:?}");
     assert_eq!((&logged[1]["what"], &logged[1]["from"]), (&json!("token-refused"), &json!("127.0.0.1")));

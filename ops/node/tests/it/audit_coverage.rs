@@ -1,4 +1,4 @@
-//! Every change that the description knows leaves its line in the audit log.
+//! Every mutating operation in the OpenAPI description gets an entry in the audit log.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -10,7 +10,8 @@ use crate::automation::allowing;
 use crate::looks::until;
 use crate::world::World;
 
-/// Operations that are no GET and change nothing. A code for the console does nothing before it is used, and that is in the log.
+/// Operations other than GET that change nothing. A console code has no effect until it is used, and its use is
+/// audited.
 const READS: [&str; 7] =
     ["testConfig", "batchGetTwins", "previewChange", "previewList", "testRule", "query", "inviteToConsole"];
 /// Operations that only a console token may use; `console.rs` checks their audit lines.
@@ -49,7 +50,7 @@ async fn every_mutating_operation_of_the_description_is_in_the_audit_log_whateve
     let client = world.client();
     let description = client.get("/openapi.json").expect(200).json();
     let mut asked = BTreeMap::new();
-    // What makes something before what changes it, and what takes it away last.
+    // Create resources first, then change them, and delete them last.
     for method in ["put", "post", "patch", "delete"] {
         for (path, item) in description["paths"].as_object().unwrap() {
             let Some(operation) = item.get(method) else { continue };
@@ -78,7 +79,7 @@ async fn every_mutating_operation_of_the_description_is_in_the_audit_log_whateve
         let pages = ["changes", "steering"].map(page);
         pages.iter().flat_map(|page| page["entries"].as_array().unwrap().clone()).collect()
     };
-    // What goes on behind the head of its answer has its outcome in the log a moment later.
+    // An operation that streams its response logs its outcome a moment later.
     let lines = until(entries, |lines| lines.iter().all(|line| line["status"].is_u64()));
     assert_eq!(lines.len(), asked.len(), "one entry each: {lines:#?}");
     for (what, (id, real, status)) in &asked {

@@ -21,10 +21,10 @@ use crate::world::client_of;
 /// Each site and its cell.
 const SITES: [(&str, &str); 3] = [("store", "first"), ("east", "berlin"), ("west", "paris")];
 const CARTS: usize = 4;
-/// Twins of 28 KB that together are more than the connections buffer.
+/// Number of 28 KB twins, enough to overflow the connections' buffers.
 const BULKY_TWINS: usize = 300;
 
-/// Numbers its messages to the other sites, and counts those of theirs that are missing or doubled.
+/// A behaviour that numbers its messages to the other sites, and counts missing and duplicate messages from them.
 const POST_OFFICE: &str = "function turn({ message, state }) {
     state ??= { sent: 0, missing: 0, doubled: 0, last: {}, closed: 0 };
     if (message.name === 'letter') {
@@ -82,7 +82,7 @@ fn tell_post_office(client: &Client, site: &str, name: &str) {
     answered(|| client.post(&format!("twins/post-{site}/messages/{name}"), json!({ "payload": others })), &[202]);
 }
 
-/// Waits for the last letters, and checks that none is missing. Returns how many were sent, and how many were doubled.
+/// Waits for the last letters, and checks that none is missing. Returns the numbers of sent and of duplicate letters.
 fn close_post_offices(client: &Client) -> [u64; 2] {
     for (site, _) in SITES {
         tell_post_office(client, site, "close");
@@ -106,14 +106,14 @@ fn back_up(client: &Client, path: &Path, meanwhile: impl Fn()) {
         let Some(error) = std::iter::from_fn(|| reader.next_frame().transpose()).find_map(Result::err) else {
             return std::fs::write(path, &backup).unwrap();
         };
-        // An election may break a backup off.
+        // An election may abort a backup.
         println!("{error}");
         failures.push(error.to_string());
         assert!(failures.len() < 10, "{failures:?}");
     }
 }
 
-/// Restores a backup, and checks its devices. Returns the number of doubled letters, and of unfinished moves.
+/// Restores a backup, and checks its devices. Returns the numbers of duplicate letters and of unfinished moves.
 async fn check_restored(from: PathBuf) -> (u64, u64) {
     let folder = tempfile::tempdir().unwrap();
     let data_dir = folder.path().join("restored");
@@ -154,7 +154,7 @@ async fn backups_of_three_cells_have_each_moving_device_and_each_crossing_messag
     let (nodes, clients) = three_with(folder.path(), |options| options.runner = RunnerCommand::on_thread()).await;
     let client = &clients[0];
     for (cell, near) in [("berlin", "n2"), ("paris", "n3")] {
-        // 400: it was added, and the answer was lost.
+        // 400 means that an earlier attempt added the cell, but its response was lost.
         answered(|| client.post("cells", json!({"name": cell, "near": near})), &[201, 400]);
     }
     put(
@@ -185,7 +185,7 @@ async fn backups_of_three_cells_have_each_moving_device_and_each_crossing_messag
             scope.spawn(move || traffic.tour(cart, |site| traffic.move_cart(client, cart, site)));
         }
         scope.spawn(|| traffic.tour(0, |site| tell_post_office(client, site, "write")));
-        // An id also passes between cells without a move.
+        // An id can also change cells without a move, by deletion and creation.
         scope.spawn(|| {
             traffic.tour(0, |site| {
                 answered(|| client.delete("twins/nomad"), &[204, 404]);
@@ -201,13 +201,13 @@ async fn backups_of_three_cells_have_each_moving_device_and_each_crossing_messag
             await_moves(1);
             back_up(client, path, || ());
         }
-        // This backup stands still in its last cell, while the carts go around.
+        // This backup stalls in its last cell, while the carts keep moving.
         for number in 0..BULKY_TWINS {
             put(client, &format!("twins/bulky-{number}"), &json!({ "desired": texts }));
         }
         back_up(client, &backups[0], || await_moves(4 * CARTS));
     });
-    // A delivery that times out is repeated, in the running cluster as well.
+    // A delivery that times out is retried, so duplicates occur even without a restore.
     let [letters, doubled_without_restore] = close_post_offices(client);
 
     // The id of a replaced twin stays in the first cell when its site leaves.

@@ -1,4 +1,4 @@
-//! A backup that meets a move has all of the site, or is refused.
+//! A backup that overlaps a site move contains the whole site, or is refused.
 
 use serde_json::{Value, json};
 use twin_cluster::MoveBreakpoint;
@@ -13,10 +13,10 @@ use crate::looks::until;
 use crate::world::client_of;
 
 const LABELS: [&str; 3] = ["twins/label-1", "twins/label-2", "twins/label-3"];
-/// Twins of 28 KB that together are more than a connection buffers: a backup that nobody reads stands still among them.
+/// Number of 28 KB twins, enough to overflow a connection's buffers, so that an unread backup stalls among them.
 const BULKY_TWINS: usize = 250;
 
-/// Has the store move to `berlin` as far as a point that every leader passes, and no further.
+/// Starts moving the site to `berlin`, and pauses the move at `point` on whichever node leads.
 fn hold_move(nodes: &[Node], client: &Client, point: MoveBreakpoint) {
     for node in nodes {
         node.cluster().registry().hold_moves(Some(point));
@@ -24,7 +24,7 @@ fn hold_move(nodes: &[Node], client: &Client, point: MoveBreakpoint) {
     let is_held = || {
         let is_held = nodes.iter().any(|node| node.cluster().registry().holds_move());
         if !is_held {
-            // Again and again: a machine that does much else may cancel it.
+            // Repeat the request, since the move may be cancelled on a busy machine.
             client.put("sites/store", json!({"place": {"cell": "berlin", "reason": "a test"}}));
         }
         is_held
@@ -32,7 +32,8 @@ fn hold_move(nodes: &[Node], client: &Client, point: MoveBreakpoint) {
     until(is_held, |is_held| *is_held);
 }
 
-/// Restores a backup, and checks that the store is whole there and takes writes. `Err`: why the backup cannot be restored.
+/// Restores a backup, and checks that the site is complete and accepts writes. Returns `Err` if the backup is
+/// unreadable.
 async fn check_restored(backup: Vec<u8>) -> Result<(), String> {
     let folder = tempfile::tempdir().unwrap();
     let (from, data_dir) = (folder.path().join("all.twinbackup"), folder.path().join("restored"));
@@ -66,7 +67,7 @@ async fn a_backup_during_a_move_has_the_whole_site_or_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;
     let n1 = &clients[0];
-    // 400: it was added, and the answer was lost.
+    // 400 means that an earlier attempt added the cell, but its response was lost.
     answered(|| n1.post("cells", json!({"name": "berlin", "near": "n2"})), &[201, 400]);
     put(n1, "sites/store", &json!({"enrolment": "open", "place": {"cell": "first"}}));
     for label in LABELS {
@@ -78,12 +79,12 @@ async fn a_backup_during_a_move_has_the_whole_site_or_is_refused() {
     hold_move(&nodes, n1, MoveBreakpoint::Copied);
     let mut failures = Vec::new();
     while let Err(why) = check_restored(until(back_up, |answer| answer.status == 200).body).await {
-        // An election may break a backup off.
+        // An election may abort a backup.
         failures.push(why);
         assert!(failures.len() < 10, "{failures:?}");
     }
 
-    // Both cells have its rows.
+    // Both cells now have the site's rows.
     hold_move(&nodes, n1, MoveBreakpoint::Opened);
     let refused = until(back_up, |answer| {
         assert_ne!(answer.status, 200, "a backup begins while a site changes its cell");
@@ -96,7 +97,7 @@ async fn a_backup_during_a_move_has_the_whole_site_or_is_refused() {
     move_to(n1, "berlin");
     move_to(n1, "first");
 
-    // The site would go to a cell whose part is written already, while the first cell's is being read.
+    // A move must wait while the backup reads the first cell: the site would go to a cell that is already backed up.
     let texts: serde_json::Map<String, Value> = (0..7).map(|at| (format!("t{at}"), json!("x".repeat(4000)))).collect();
     let bulky = json!({ "desired": texts });
     for number in 0..BULKY_TWINS {

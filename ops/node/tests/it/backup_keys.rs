@@ -4,7 +4,7 @@ use serde_json::json;
 
 use crate::world::World;
 
-/// 18 bytes, in base64 as a hub exports it.
+/// A device key of 18 bytes, in base64 as Azure IoT Hub exports it.
 const KEY: &str = "a2V5IG9mIGEgdmFsdmUgLi4u";
 const KEY_BYTES: &[u8] = b"key of a valve ...";
 
@@ -34,7 +34,7 @@ async fn without_keys_a_backup_holds_no_secret_of_devices_and_policies() {
     let cluster = world.node.cluster();
     for key in [cluster.registry().device_master_key(), cluster.registry().former_device_master_key()] {
         let key = key.unwrap().unwrap();
-        // As bytes, or as a list of numbers, of which MessagePack marks those above 127.
+        // The key may be stored as bytes, or as a MessagePack array, where numbers above 127 have the prefix 0xcc.
         let listed: Vec<u8> =
             key.iter().flat_map(|byte| (*byte > 127).then_some(0xcc).into_iter().chain([*byte])).collect();
         let has_key = |backup: &[u8]| holds(backup, &key) || holds(backup, &listed);

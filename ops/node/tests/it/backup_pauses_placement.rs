@@ -1,4 +1,4 @@
-//! The hold that a backup has on moves by the rule of nearness.
+//! A backup pauses the automatic moves of sites to their nearest cell.
 
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
@@ -12,14 +12,15 @@ use crate::cells::{add_gateway, answered, leader, put, three_with};
 use crate::http::Client;
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
-/// Address of this machine that the nodes advertise to gateways, and at which the store's lines end.
+/// The address that the nodes advertise to gateways, where the site's simulated links listen.
 const FRONT: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
 /// The one-way delay of a distant link: more than a busy machine adds to the shortest of several probes.
 const FAR: Duration = Duration::from_millis(150);
-/// Time after which the rule is asked anew, as elections may have used up the quick surveys of a new site.
+/// Time after which placement is triggered again, since elections may have used up a new site's quick surveys.
 const ROUND: Duration = Duration::from_secs(45);
 
-/// Makes the line to the leader of `berlin` short and all others long. That node is not to lead the first cell as well.
+/// Makes the link to the leader of `berlin` fast and all others slow. If that node also leads the first cell, moves
+/// that leadership away.
 async fn bring_berlin_near(nodes: &[Node], client: &Client, lines: &[TestNetwork]) {
     let near = leader(client, "berlin");
     let near = NAMES.iter().position(|name| *name == near).unwrap();
@@ -27,17 +28,18 @@ async fn bring_berlin_near(nodes: &[Node], client: &Client, lines: &[TestNetwork
         line.set_weather(NetworkImpairment { delay: if at == near { Duration::ZERO } else { FAR }, lost_every: None });
     }
     if nodes[near].cluster().is_ready() {
-        // Refused while the other node lacks something.
+        // This is refused while the other node lags behind.
         let _ = nodes[near].cluster().registry().prefer_node(NAMES[(near + 1) % 3]).await;
     }
 }
 
-/// Leaves the store to the rule as a new one in the first cell. Another reason makes its leader measure anew.
+/// Enables automatic placement of the site, starting in the first cell. A new reason makes the cell's leader measure
+/// again.
 fn leave_to_rule(client: &Client, round: u32) {
     put(client, "sites/store", &json!({"place": {"cell": "first", "auto": true, "reason": format!("round {round}")}}));
 }
 
-/// Waits for an explanation of the store's place that `is_awaited`.
+/// Waits until the explanation of the site's placement satisfies `is_awaited`.
 async fn await_explanation(nodes: &[Node], client: &Client, lines: &[TestNetwork], is_awaited: fn(&Value) -> bool) {
     let mut said = Value::Null;
     for round in 1..=10 {
@@ -49,13 +51,13 @@ async fn await_explanation(nodes: &[Node], client: &Client, lines: &[TestNetwork
                 return;
             }
             if said["rule"] == "nearest" || said["rule"] == "waiting" {
-                // Judged while a lead was elsewhere.
+                // The placement was decided while another node led a cell, so start a new round.
                 break;
             }
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
         leave_to_rule(client, round);
-        // The explanation may be of the round before for a moment.
+        // For a moment the explanation may still be the previous round's.
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     panic!("never explained so: {said}");
@@ -70,7 +72,7 @@ async fn the_hold_of_a_backup_keeps_a_store_from_its_nearest_cell_and_its_explan
     for (node, line) in nodes.iter().zip(&lines) {
         line.between((FRONT, node.quic_addr().port()).into(), node.quic_addr()).unwrap();
     }
-    // 400: it was added, and the answer was lost.
+    // 400 means that an earlier attempt added the cell, but its response was lost.
     answered(|| n1.post("cells", json!({"name": "berlin", "near": "n2"})), &[201, 400]);
     put(n1, "sites/store", &json!({"enrolment": "open", "place": {"cell": "first"}}));
     let options = Options::new(nodes[0].quic_addr().to_string(), add_gateway(n1), folder.path().join("g1"));

@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::http::Incoming;
 use crate::world::{SHORT_TIMEOUT, World};
 
-/// Twins of 28 KB: more than the buffers of both ends hold.
+/// Number of 28 KB twins, enough to overflow the socket buffers of both ends.
 const TWINS: usize = 300;
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
@@ -19,7 +19,7 @@ async fn a_backup_waits_longer_than_other_answers_for_a_client_that_sends_it_on(
         client.put(&format!("twins/t{twin}"), json!({"desired": texts})).expect(201);
     }
     let stream = client.request("POST", "backup").write(client.connect_with_buffer(16 * 1024)).unwrap();
-    // Its part of the object store's upload takes that long.
+    // The client pauses, as if it were uploading one part to an object store.
     tokio::time::sleep(SHORT_TIMEOUT + Duration::from_secs(5)).await;
     let backup = tokio::task::block_in_place(|| Incoming::new(stream)?.finish()).unwrap().expect(200).body;
     assert!(backup.len() > TWINS * 28_000, "{} bytes", backup.len());

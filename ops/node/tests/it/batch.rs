@@ -62,7 +62,7 @@ async fn of_an_array_nothing_is_carried_out() {
     for id in ["a", "b", "c"] {
         client.get(&format!("twins/{id}")).expect(404);
     }
-    // As jq makes it of such an array.
+    // The same items as NDJSON, as `jq -c` would print them, are accepted.
     let lines = ["a", "b", "c"].map(item).join("\n");
     client.send("POST", "imports", &ndjson, Some(lines.as_bytes())).expect(200);
     client.get("twins/a").expect(200);

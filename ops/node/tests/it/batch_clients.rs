@@ -11,7 +11,8 @@ use crate::batch_stream::{Batch, NDJSON, PATH, Results, register, setting};
 use crate::http::{Endpoint, LAST_CHUNK, Request, write_chunk};
 use crate::world::{NO_TIMEOUT, SHORT_TIMEOUT, World};
 
-/// Longer than a node waits for a client that takes nothing, and the system for one that acknowledges nothing.
+/// Longer than the node's timeout for a client that does not read, and than the system's timeout for unacknowledged TCP
+/// data.
 const PATIENCE: Duration = Duration::from_secs(90);
 
 /// Sends updates of 1,000 twins until the connection is closed. The thread returns how many it has sent.
@@ -19,7 +20,8 @@ fn send_endlessly(batch: &Batch) -> std::thread::JoinHandle<u64> {
     let mut to = batch.to().try_clone().unwrap();
     let text: String = (0..1_000).map(|n| setting(&format!("t-{n}"), n)).collect();
     let chunk = format!("{:x}\r\n{text}\r\n", text.len()).into_bytes();
-    // Socket buffers and the window, and then no more, until the connection is cut.
+    // Writes succeed until the socket buffers and the batch's window are full, then block until the connection is
+    // closed.
     std::thread::spawn(move || {
         let mut sent = 0_u64;
         while to.write_all(&chunk).is_ok() {
@@ -40,7 +42,7 @@ async fn a_client_that_reads_nothing_is_bounded_and_holds_up_nobody() {
     until("a window, full", || client.metric::<u64>("twinmesh_batch_update_items_in_flight") >= 4_096);
     assert_eq!(client.metric::<u64>("twinmesh_batch_update_items_in_flight"), 4_096, "and no fuller");
 
-    // Others go on, in a batch as well.
+    // Other requests and batches are not blocked.
     client.patch("twins/t-0", json!({"desired": {"other": 1}})).expect(200);
     let body: String = (0..1_000).map(|n| setting(&format!("t-{n}"), 7)).collect();
     assert_eq!(Batch::open(&client).exchange(body).len(), 1_000);
@@ -82,7 +84,7 @@ async fn a_client_that_reads_late_gets_every_result() {
         to.write_all(b"0\r\n\r\n").unwrap();
     });
     let items = || client.metric::<u64>("twinmesh_batch_update_items_total{outcome=\"ok\"}");
-    // Until nothing moves any more, as nothing is read, or far more is done than a window.
+    // Wait until the batch stalls because nothing is read, or has processed far more than a window.
     let mut before = 0;
     until("the batch stands still", || {
         std::thread::sleep(Duration::from_millis(300));
@@ -104,7 +106,7 @@ async fn of_a_body_that_breaks_off_whole_lines_are_done_and_the_last_is_told() {
     register(&world.node, "t", 3).await;
     let client = world.client();
     let whole = setting("t-0", 1) + &setting("t-1", 1);
-    // Complete as JSON, but nobody knows what would have followed.
+    // Valid JSON, but without its newline the line may be incomplete.
     let torn = r#"{"id":"t-2","desired":{"n":1}}"#;
     for framing in ["chunked", "length"] {
         let mut batch = match framing {
@@ -128,7 +130,7 @@ async fn of_a_body_that_breaks_off_whole_lines_are_done_and_the_last_is_told() {
     }
     assert_eq!(client.get("twins/t-2").expect(200).json()["version"], 1);
 
-    // Gone for good, once everything has arrived: it is done all the same.
+    // If the client disconnects entirely, the complete lines that arrived are still applied.
     let mut batch = Batch::open(&client);
     batch.send(&(setting("t-0", 9) + &setting("t-1", 9) + torn));
     assert_eq!(batch.next().unwrap()["id"], "t-0");
@@ -160,7 +162,7 @@ async fn past_the_most_batches_the_next_is_told_to_come_back() {
     assert_eq!(one.next(), None);
     until("there is room again", || client.metric::<u64>("twinmesh_batch_updates_open") == 15);
     client.send("POST", "twins:batchUpdate", &ndjson, Some(b"")).expect(200);
-    // A node that stops ends the answers of clients that say nothing.
+    // A node that stops ends the responses of idle clients.
     let (stopped, ended) = tokio::join!(
         async { tokio::time::timeout(PATIENCE, world.node.shutdown()).await },
         tokio::task::spawn_blocking(move || open.iter_mut().all(|batch| batch.next().is_none())),
@@ -193,7 +195,7 @@ async fn over_tls_it_is_the_same() {
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn sixteen_batches_at_once_have_no_more_under_way_than_one_may() {
     const SHARE_ITEMS_MAX: usize = 2_048;
-    // What an item is admitted with: its line, and what a request and a command weigh beside it.
+    // An item's admission cost: its line, plus the overhead of a request and of a command.
     const ITEM_BYTES_MAX: usize = 512 + 512 + 100;
     let world = World::start().await;
     register(&world.node, "t", 1_600).await;

@@ -1,4 +1,4 @@
-//! Tests of the answers to a batch of reads.
+//! Tests of the results of `twins:batchGet`.
 
 use std::time::{Duration, Instant};
 
@@ -84,7 +84,7 @@ async fn a_reading_shows_what_was_committed_before_its_line_was_sent() {
 async fn of_large_twins_whose_readings_nobody_takes_a_batch_holds_few() {
     // 32 MB of results, several times what the sockets and the window hold.
     const ITEMS: usize = 1_000;
-    // Of 4 MiB.
+    // Slightly more results than fit the window of 4 MiB.
     const IN_FLIGHT_MAX: u64 = 150;
     let world = World::start().await;
     let client = world.client();
@@ -97,7 +97,7 @@ async fn of_large_twins_whose_readings_nobody_takes_a_batch_holds_few() {
         use std::io::Write as _;
         write!(to, "{:x}\r\n{body}\r\n0\r\n\r\n", body.len()).unwrap();
     });
-    // Until it has begun and stands still.
+    // Wait until the batch has started and then stalled.
     let (mut before, mut since, begun) = (0, Instant::now(), Instant::now());
     while before <= 20 || since.elapsed() < Duration::from_millis(500) {
         assert!(begun.elapsed() < Duration::from_secs(30), "{before}: it should be held up by what is not read");

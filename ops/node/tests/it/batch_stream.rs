@@ -1,4 +1,5 @@
-//! A client of `POST /api/v1/twins:batchUpdate`, and of all that speaks like it, that sends and reads as a test says.
+//! A streaming client for `POST /api/v1/twins:batchUpdate` and other NDJSON routes, where the test controls each send
+//! and read.
 
 use std::io::{BufRead as _, Read, Write as _};
 use std::net::{Shutdown, TcpStream};
@@ -38,12 +39,13 @@ impl Batch {
         Self::open_at(client, PATH)
     }
 
-    /// At another path below `/api/v1/`.
+    /// Opens a batch at another path below `/api/v1/`.
     pub fn open_at(client: &Client, path: &str) -> Self {
         Self::open_on(client.connect(), client, path)
     }
 
-    /// On a connection whose buffers hold few results. Loopback's large segments otherwise grow them to megabytes.
+    /// Opens a batch on a connection whose buffers hold few results. Loopback's large segments otherwise grow them to
+    /// megabytes.
     pub fn open_with_small_buffers(client: &Client) -> Self {
         let to = client.connect_with(|socket| {
             socket.set_recv_buffer_size(16 << 10).unwrap();
@@ -60,7 +62,7 @@ impl Batch {
         Self { results: Results::new(to.try_clone().unwrap()), to }
     }
 
-    /// Of a body that is longer than what will be sent.
+    /// Opens a batch with a `Content-Length`, which the test makes larger than the body that it sends.
     pub fn open_with_length(client: &Client, length: usize) -> Self {
         let request = client.request("POST", PATH).header("Content-Type", NDJSON).header("Content-Length", length);
         Self::new(request.write(client.connect()).unwrap())
@@ -88,12 +90,12 @@ impl Batch {
         &self.to
     }
 
-    /// The next result; `None` at the answer's end.
+    /// Returns the next result, or `None` at the end of the response.
     pub fn next(&mut self) -> Option<Value> {
         self.results.next()
     }
 
-    /// Sends all while reading; ends the body.
+    /// Sends the whole body while reading, and returns all results.
     pub fn exchange(mut self, body: String) -> Vec<Value> {
         let mut to = self.to.try_clone().unwrap();
         let sender = std::thread::spawn(move || {

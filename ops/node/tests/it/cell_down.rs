@@ -27,7 +27,7 @@ async fn requests_for_other_sites_work_and_partial_answers_name_the_cell() {
     let in_berlin =
         |listed: &Value| listed["nodes"].as_array().unwrap().iter().filter(|node| node["zone"] == "berlin").count();
     until(|| in_berlin(&answered(|| client.get("nodes"), &[200])), |count| *count == 2);
-    // 400: it was added, and the answer was lost.
+    // 400 means that an earlier attempt added the cell, but its response was lost.
     answered(|| client.post("cells", json!({"name": "berlin", "near": "n4"})), &[201, 400]);
     for (site, cell) in [("up", "first"), ("down", "berlin")] {
         put(client, &format!("sites/{site}"), &json!({"place": {"cell": cell}}));
@@ -37,7 +37,7 @@ async fn requests_for_other_sites_work_and_partial_answers_name_the_cell() {
     for node in nodes.drain(3..) {
         node.shutdown().await;
     }
-    // Before any node counts the cell as down. A site that was assigned to it would never be created.
+    // No node considers the cell down yet. A new site must still avoid it, or the site would never be created.
     assert_eq!(put(client, "sites/new", &json!({}))["place"]["cell"], "first");
 
     let missing = json!([{"name": "berlin", "sites": 1}]);
@@ -64,7 +64,7 @@ async fn requests_for_other_sites_work_and_partial_answers_name_the_cell() {
     let create = || answered(|| store.put("twins/unheard-of", json!({"site": "up", "desired": {}})), &[503]);
     until(create, |problem| says(problem, "cell (Raft group) berlin could not check"));
 
-    // Nor can a template admit a device. That decides nothing, so the device is not refused, and its report waits.
+    // A template cannot admit a device either. That is not final, so the device is not refused, and its report waits.
     put(client, "sites/store", &json!({"place": {"cell": "first"}}));
     put(client, "templates/fridge", &json!({"id": "{site}-fridge-*", "admit": 1}));
     let addresses: Vec<String> = nodes.iter().map(|node| node.quic_addr().to_string()).collect();

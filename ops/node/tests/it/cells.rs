@@ -1,4 +1,4 @@
-//! A second cell, which another node leads: a store reports into it, whichever node its gateway knows, and any node answers for its twins.
+//! A second cell, led by another node: a gateway reports into it through any node, and any node serves its twins.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -30,7 +30,7 @@ pub(super) async fn start(
     Node::start(options).await.unwrap()
 }
 
-/// Three nodes that vote, and their clients, all with the token of the first one.
+/// Starts three voting nodes. Returns them with their clients, which all use the first node's token.
 pub(super) async fn three(folder: &Path) -> (Vec<Node>, Vec<Client>) {
     three_with(folder, |_| {}).await
 }
@@ -58,14 +58,16 @@ pub(super) async fn three_with(folder: &Path, change: impl Fn(&mut NodeOptions))
     (nodes, clients)
 }
 
-/// Asks until the answer has one of these statuses: the lead may move at any time, and a node be about to hear of what was made.
+/// Retries until the response has one of `statuses`, and returns its body. Leadership may move at any time, and a
+/// node's replica may lag.
 #[track_caller]
 pub(super) fn answered(ask: impl Fn() -> Response, statuses: &[u16]) -> Value {
     let answer = until(ask, |answer| statuses.contains(&answer.status));
     if answer.body.is_empty() { Value::Null } else { answer.json() }
 }
 
-/// Makes or changes something. Where an answer was lost, it is made already.
+/// Retries a PUT until it succeeds. Accepts 200 as well as 201, since the response to an earlier attempt may have been
+/// lost.
 #[track_caller]
 pub(super) fn put(client: &Client, path: &str, body: &Value) -> Value {
     answered(|| client.put(path, body.clone()), &[200, 201])
@@ -76,7 +78,8 @@ pub(super) fn refused(ask: impl Fn() -> Response, status: u16) -> Value {
     answered(ask, &[status])["code"].clone()
 }
 
-/// Adds the gateway `g1` to the site `store`. One whose credentials were lost with their answer is removed first.
+/// Adds the gateway `g1` to the site `store`. If a response with its credentials was lost, removes the gateway and
+/// retries.
 #[track_caller]
 pub(super) fn add_gateway(client: &Client) -> Credentials {
     let add = || {
@@ -89,7 +92,7 @@ pub(super) fn add_gateway(client: &Client) -> Credentials {
     Credentials::from_json(&answered(add, &[201]).to_string()).unwrap()
 }
 
-/// The node that leads a cell.
+/// Returns the name of the node that leads a cell.
 #[track_caller]
 pub(super) fn leader(client: &Client, name: &str) -> String {
     let leader = || {
@@ -113,7 +116,7 @@ async fn a_store_reports_into_a_cell_that_another_node_leads_and_any_node_answer
     put(&n1, "twins/ours", &json!({"desired": {"at": "first"}}));
 
     let berlin = json!({"name": "berlin", "near": "n2"});
-    // 400: it was added, and the answer was lost.
+    // 400 means that an earlier attempt added the cell, but its response was lost.
     answered(|| clients[2].post("cells", berlin.clone()), &[201, 400]);
     let leads = leader(&n1, "berlin");
     let leads = ["n1", "n2", "n3"].iter().position(|name| *name == leads).unwrap();
@@ -127,7 +130,7 @@ async fn a_store_reports_into_a_cell_that_another_node_leads_and_any_node_answer
     let made = put(&clients[other], "sites/other", &json!({}));
     assert_eq!(made["place"]["cell"], "berlin", "the first cell has the registry to itself");
 
-    // Its gateway knows a node only that does not lead its cell.
+    // The site's gateway knows only a node that does not lead the site's cell.
     let credentials = add_gateway(&n1);
     let state = tempfile::tempdir().unwrap();
     let node = nodes[other].quic_addr().to_string();
@@ -145,7 +148,7 @@ async fn a_store_reports_into_a_cell_that_another_node_leads_and_any_node_answer
     assert_eq!(put(&clients[other], "twins/new", &json!({"site": "store"}))["site"], "store");
     assert_eq!(refused(|| n1.put("twins/label", json!({"site": "default"})), 409), "other-site");
 
-    // What does not cover several cells says so.
+    // Requests that cannot be carried out in this cluster are refused with specific codes.
     for (method, path, status, code) in [
         ("DELETE", "nodes/n3", 409, "node-needed"),
         ("DELETE", "sites/store", 409, "site-not-empty"),
@@ -170,7 +173,7 @@ async fn a_store_reports_into_a_cell_that_another_node_leads_and_any_node_answer
     let told = || answered(|| n1.get("events?cell=berlin&kind=none"), &[400])["code"].clone();
     assert_eq!(told(), "unknown-parameter", "it is asked of the cell, without what names that");
 
-    // Without the node that leads it the cell goes on.
+    // The cell stays available after its leader stops.
     nodes.remove(leads).shutdown().await;
     clients.remove(leads);
     report(&gateway, &label, 3).await;
@@ -186,7 +189,7 @@ async fn a_store_reports_into_a_cell_that_another_node_leads_and_any_node_answer
         node.shutdown().await;
     }
 
-    // One disk has both cells, which become one.
+    // A recovery from one node's disk merges both cells into one.
     let to = folder.path().join("recovered");
     let options = RecoverOptions { from, also: Vec::new(), to, lineage: None, key: None, encrypt_state: false };
     recover(&options, |_, _| {}).await.unwrap();

@@ -1,4 +1,4 @@
-//! Imports and batches over several cells, at any node: the same results as of one cell.
+//! Imports and batches over several cells give the same results as with one cell, at any node.
 
 use serde_json::{Value, json};
 
@@ -16,7 +16,7 @@ fn is_for_now(result: &Value) -> bool {
     matches!(result["status"].as_u64(), Some(429 | 503)) && result["retryAfterMs"].is_u64()
 }
 
-/// Sends the whole batch until no item is refused for the moment.
+/// Resends the whole batch until no item gets a retryable refusal.
 fn settled(client: &Client, path: &str, lines: &[String]) -> Vec<Value> {
     until(|| send(client, path, lines), |results| !results.iter().any(is_for_now))
 }
@@ -50,7 +50,8 @@ async fn items_go_to_their_cells_and_are_answered_in_their_order() {
     let import = || {
         let results = send(&clients[2], "imports", &lines);
         if results.iter().any(is_for_now) {
-            // Where the first line of one of these was refused, a later line may have made it in another site.
+            // If the first line for one of these twins was refused, a later line may have created the twin in another
+            // site.
             for id in ["t1", "t2", "t3"] {
                 answered(|| clients[2].delete(&format!("twins/{id}")), &[204, 404]);
             }
@@ -74,7 +75,7 @@ async fn items_go_to_their_cells_and_are_answered_in_their_order() {
     let of_berlin = answered(|| clients[0].get("twins?cell=berlin&limit=1000"), &[200]);
     assert_eq!(of_berlin["twins"].as_array().unwrap().len(), 100);
 
-    // Items of a twin take effect in their order, and one with a key once.
+    // A twin's items take effect in order, and an item with an idempotency key only once.
     let step = |n: usize| json!({"id": format!("t{}", n % 4), "desired": {"step": n}}).to_string();
     let mut lines: Vec<String> = (0..100).map(step).collect();
     lines.push(json!({"id": "t5", "desired": {"step": 1}, "idempotencyKey": "k"}).to_string());
@@ -90,7 +91,7 @@ async fn items_go_to_their_cells_and_are_answered_in_their_order() {
     let array = send(&clients[0], "imports", &["[".to_owned(), twin(0), "]".to_owned()]);
     assert_eq!(array.iter().map(|result| &result["code"]).collect::<Vec<_>>(), ["not-ndjson"]);
 
-    // Cells without a majority refuse their items for the moment, and the others are still answered.
+    // Items for cells without a majority get retryable refusals, and every line still gets a result.
     let leaders = sites.map(|cell| leader(&clients[0], cell));
     let stays = ["n1", "n2", "n3"].iter().position(|name| leaders.iter().all(|leader| leader != name)).unwrap();
     let last = nodes.remove(stays);

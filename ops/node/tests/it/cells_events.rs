@@ -18,12 +18,12 @@ fn observe(client: &Client, path: &str, id: &str) -> Events {
     until(|| client.try_observe(path, id), Option::is_some).unwrap()
 }
 
-/// An observer of the only cell, and an id of it from which events are kept.
+/// Opens an event stream while there is one cell. Returns it with an event id from which later events can be replayed.
 fn observe_only_cell(client: &Client) -> (Events, String) {
     let observed = || {
         let mut events = observe(client, "events", "");
         put(client, "twins/ours", &json!({"tags": {"at": format!("{:?}", Instant::now())}}));
-        // The stream ends if the lead moves meanwhile.
+        // The stream ends if the leader changes meanwhile.
         let mut lines = std::iter::repeat_with(|| events.line()).take_while(|line| !line.is_empty());
         let id = lines.find_map(|line| line.strip_prefix("id: ").map(str::to_owned))?;
         lines.find(|line| line.starts_with("event: "))?;
@@ -39,7 +39,7 @@ pub(super) async fn press(gateway: &Gateway, numbers: RangeInclusive<u64>) {
     }
 }
 
-/// Reads until the device's events of these numbers came, each after the one before it. Gives the resets on the way.
+/// Reads until the device's events with these numbers have arrived in order. Returns the resets received meanwhile.
 #[track_caller]
 fn hear(events: &mut Events, numbers: RangeInclusive<u64>) -> Vec<Value> {
     let (mut next, mut resets, begun) = (*numbers.start(), Vec::new(), Instant::now());
@@ -53,7 +53,7 @@ fn hear(events: &mut Events, numbers: RangeInclusive<u64>) -> Vec<Value> {
         let Some(data) = line.strip_prefix("data: ") else { continue };
         let data: Value = serde_json::from_str(data).unwrap();
         if let Some(number) = data["payload"].as_u64() {
-            // One may come twice.
+            // An event may be delivered twice, but none may be skipped.
             assert!(number <= next, "event {number} came before event {next}");
             next = next.max(number + 1);
         } else if data["eventsFollow"].is_boolean() {
@@ -85,12 +85,12 @@ async fn an_observer_hears_each_event_in_order_over_a_new_cell_moves_and_a_lost_
     report(&gateway, &TwinId::new("label").unwrap(), 1).await;
     press(&gateway, 1..=2).await;
 
-    // The stream of one cell ends, and its id leads to what nobody was there to observe in the new one.
+    // The single-cell stream ends. Resuming from its id also replays the new cell's events, which had no observer yet.
     let begun = Instant::now();
     while !of_only_cell.line().is_empty() {
         assert!(begun.elapsed() < PATIENCE, "a stream of the first cell alone goes on");
     }
-    // A node that has not heard of the new cell would give such a stream, too.
+    // Wait until all nodes know the new cell, or one could open a single-cell stream again.
     until(|| nodes.iter().all(|node| node.cluster().registry().has_further_cells()), |all_know| *all_know);
     let mut live: Vec<Events> = clients.iter().map(|client| observe(client, "events", &old_id)).collect();
     let mut of_store = observe(&clients[1], "events?site=store", "");
@@ -112,7 +112,8 @@ async fn an_observer_hears_each_event_in_order_over_a_new_cell_moves_and_a_lost_
     assert_eq!(refused(|| clients[1].get("events?site=nowhere"), 404), "site-not-found");
     assert_eq!(refused(|| clients[1].get("twins/nobody/events"), 404), "twin-not-found");
 
-    // Streams at the other nodes outlive a cell's leader, and the id of one at that node resumes anywhere.
+    // Streams at other nodes survive the loss of a cell's leader. A stream at the lost node resumes at another node by
+    // its last id.
     let leads = leader(&clients[0], "berlin");
     let leads = ["n1", "n2", "n3"].iter().position(|name| *name == leads).unwrap();
     let last_id = live.remove(leads).id;
@@ -124,7 +125,8 @@ async fn an_observer_hears_each_event_in_order_over_a_new_cell_moves_and_a_lost_
         hear_without_loss(events, 11..=12);
     }
 
-    // No ring has what follows an id of another start: all is read from rows, where the moves are marked as well.
+    // An id from another run is in no in-memory ring, so all events are replayed from stored rows, which also mark the
+    // moves.
     let of_another_start = format!("{:016x}{}", 1, &old_id[16..]);
     hear_without_loss(&mut observe(&clients[1], "events", &of_another_start), 1..=12);
     for id in [format!("1:{old_id},9:{old_id}"), "nonsense".to_owned()] {
@@ -138,7 +140,8 @@ async fn an_observer_hears_each_event_in_order_over_a_new_cell_moves_and_a_lost_
     }
 }
 
-/// The resets and the device's numbers up to `last`, without repeats. Shorter if the stream ends first.
+/// Returns the resets and the device's event numbers up to `last`, without repeats. Returns fewer if the stream ends
+/// first.
 fn sequence_up_to(mut events: Events, last: u64) -> Vec<String> {
     let (mut sequence, begun) = (Vec::new(), Instant::now());
     while begun.elapsed() < PATIENCE && sequence.last() != Some(&last.to_string()) {
@@ -175,12 +178,12 @@ async fn a_reset_follows_the_gap_that_a_sites_stay_in_another_cell_leaves() {
         move_to(admin, cell);
         press(&gateway, number..=number).await;
     }
-    // Retried, since a stream ends when the lead moves, and a node may not know yet that the cell is gone.
+    // Retried, since a stream ends when the leader changes, and a node may not know yet that the cell was removed.
     let expect_gap = |client: &Client, id: &str| {
         until(|| sequence_up_to(observe(client, "events", id), 3), |heard| *heard == ["reset", "1", "reset", "3"]);
     };
 
-    // A store's token hears only the cell that has the site now. An id of another start is what a failover leaves.
+    // A site token observes only the site's current cell. The id is made to look like one from before a failover.
     expect_gap(&token_of(admin, "store", "read"), &format!("{:016x}{}", 1, &id[16..]));
     // An observer of all cells has the same gap once the other cell is removed.
     answered(|| admin.delete("cells/berlin"), &[204, 404]);

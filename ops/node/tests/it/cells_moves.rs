@@ -1,4 +1,4 @@
-//! A store moves to another cell and back while its gateway goes on reporting.
+//! A site moves to another cell and back while its gateway keeps reporting.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,29 +11,29 @@ use crate::cells::{PATIENCE, add_gateway, answered, leader, put, three};
 use crate::http::Client;
 use crate::looks::until;
 
-/// Has the site move, and waits until that is over.
+/// Moves the site `store` to `cell`, and waits until the move has finished.
 #[track_caller]
 pub(super) fn move_to(client: &Client, cell: &str) {
     move_site(client, "sites/store", cell);
 }
 
-/// Moves the site at this path.
+/// Moves the site with the REST path `site`, and waits until the move has finished.
 pub(super) fn move_site(client: &Client, site: &str, cell: &str) {
     let asked = json!({"place": {"cell": cell, "reason": "a test"}});
     let place = || answered(|| client.get(site), &[200])["place"].clone();
     let has_stayed = |place: &Value| place["reason"].as_str().is_some_and(|reason| reason.starts_with("stayed: "));
     let moved = || {
         put(client, site, &asked);
-        // A further cell's leader shows the move only once its copy of the registry has it.
+        // A further cell's leader shows the move only once its replica of the registry has it.
         until(place, |place| place["moving"].is_null() && (place["cell"] == cell || has_stayed(place)))
     };
-    // Again where a machine that does much else did nothing for the move in ten seconds.
+    // Retry if the move was cancelled, as happens when a busy machine makes no progress on it for ten seconds.
     let place = until(moved, |place| !has_stayed(place));
     assert_eq!((&place["cell"], &place["reason"]), (&json!(cell), &json!("a test")), "{place}");
     assert!(place["since"].is_string() && place["node"].is_string(), "{place}");
 }
 
-/// The number that the device reported last, and the version of what it reported.
+/// Returns the number that the device reported last, and the version of `reported`.
 fn reported(client: &Client) -> (u64, u64) {
     let twin = answered(|| client.get("twins/label"), &[200]);
     let reported = &twin["properties"]["reported"];
@@ -90,7 +90,7 @@ async fn a_gateway_goes_on_reporting_while_its_store_moves_and_each_report_count
     let sent = reporting.await.unwrap();
     let (last, last_version) = reported(n1);
     assert_eq!(last, sent, "nothing that was acked is lost");
-    // Reports that wait become one.
+    // Queued reports may be coalesced, so there can be fewer versions than reports, but never more.
     assert!(last_version - version <= last - number, "none took effect twice: {last_version} {last}");
 
     Arc::into_inner(gateway).unwrap().shutdown().await;

@@ -1,4 +1,4 @@
-//! A store in a further cell whose gateways share one uplink, and know only a node that does not lead that cell.
+//! A site in a further cell, whose gateways share one uplink and know only a node that does not lead that cell.
 
 use serde_json::{Value, json};
 use twin_core::ids::TwinId;
@@ -10,7 +10,7 @@ use crate::looks::until;
 
 const GATEWAYS: [&str; 3] = ["g1", "g2", "g3"];
 
-/// Adds a gateway. One whose credentials were lost with their answer is removed first.
+/// Adds a gateway. If a response with its credentials was lost, removes the gateway and retries.
 fn add_gateway(client: &Client, name: &str) -> Credentials {
     let add = || {
         let made = client.post("sites/store/gateways", json!({ "name": name }));
@@ -22,7 +22,7 @@ fn add_gateway(client: &Client, name: &str) -> Credentials {
     Credentials::from_json(&answered(add, &[201]).to_string()).unwrap()
 }
 
-/// Waits until the proxy carries so many followers over the store's only connection, and returns its name.
+/// Waits until the proxy carries `followers` gateways over the site's only connection, and returns the proxy's name.
 fn proxy_of(client: &Client, followers: usize) -> String {
     let proxy = |site: &Value| {
         let holder = site["uplink"]["holder"].as_str()?;
@@ -39,7 +39,7 @@ async fn a_proxy_and_its_followers_find_a_further_cell_through_a_wrong_node() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;
     let n1 = &clients[0];
-    // 400: it was added, and the answer was lost.
+    // 400 means that an earlier attempt added the cell, but its response was lost.
     answered(|| n1.post("cells", json!({"name": "berlin", "near": "n2"})), &[201, 400]);
     put(n1, "sites/store", &json!({"enrolment": "open", "uplink": {"mode": "one"}, "place": {"cell": "berlin"}}));
     let credentials = GATEWAYS.map(|name| add_gateway(n1, name));
@@ -51,7 +51,7 @@ async fn a_proxy_and_its_followers_find_a_further_cell_through_a_wrong_node() {
         store.push((name, TwinId::new(&format!("label-{name}")).unwrap(), Gateway::open(options).unwrap()));
     }
 
-    // The second time the followers have lost their proxy, and one of them takes its place.
+    // In the second round the followers have lost their proxy, and one of them replaces it.
     for price in 1..=2_u32 {
         let proxy = proxy_of(n1, store.len() - 1);
         for (_, label, gateway) in &store {

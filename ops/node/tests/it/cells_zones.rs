@@ -1,4 +1,4 @@
-//! Nodes stand in zones, and a cell is led from its own.
+//! Zones: a cell is led by a node in its zone, and can be confined to one zone.
 
 use serde_json::{Value, json};
 use twin_node::{JoinOptions, NodeOptions};
@@ -62,12 +62,12 @@ async fn a_cell_within_a_zone_has_all_its_copies_there_or_is_refused() {
     nodes.push(start(folder.path(), "n4", Some(JoinOptions { at, token }), place).await);
     until_placed(4);
     until(|| add("eu/de", Some("n1"), &[409]), |refused| refused.to_string().contains("n1 is not in zone eu/de"));
-    // 400: it was added, and the answer was lost.
+    // 400 means that an earlier attempt added the cell, but its response was lost.
     add("eu/de", Some("n2"), &[201, 400]);
     let cell = answered(|| n1.get("cells"), &[200])["cells"][1].clone();
     assert_eq!((&cell["within"], &cell["nodes"]), (&json!("eu/de"), &json!(["n2", "n3", "n4"])));
 
-    // No node could take over the copy of n4.
+    // n4 cannot be removed: no other node in the zone could take over its replica.
     answered(|| n1.send("DELETE", "nodes/n4", &[], None), &[409]);
     for node in nodes {
         node.shutdown().await;

@@ -1,4 +1,4 @@
-//! New certificates without a restart.
+//! Reloading certificates without a restart.
 
 use std::net::TcpStream;
 
@@ -46,7 +46,7 @@ async fn new_connections_see_the_new_certificate_and_open_ones_go_on() {
     assert_eq!(open.ask("GET", "nodes", &token).0, 200, "the open connection goes on");
     let mut new = Tls::open(&node, &ca);
     assert_eq!(new.shown(), open.shown(), "nothing changed, so whoever pins it sees the same");
-    // Another CA, and the first again.
+    // Switch to another CA, and then back.
     let other = tempfile::tempdir().unwrap();
     NodeCertificates::load_or_create(other.path(), "localhost", &[]).unwrap();
     let own = tempfile::tempdir().unwrap();
@@ -66,7 +66,7 @@ async fn new_connections_see_the_new_certificate_and_open_ones_go_on() {
     assert_eq!(new.ask("POST", "certificates:reload", &token).0, 200);
     let mut new = Tls::open(&node, &ca);
 
-    // What is bad is refused, and what was there stays.
+    // Invalid or missing files are refused, and the current certificate stays in use.
     let key = dir.path().join("ca.key");
     let kept = std::fs::read(&key).unwrap();
     std::fs::write(&key, "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n").unwrap();
@@ -84,7 +84,7 @@ async fn new_connections_see_the_new_certificate_and_open_ones_go_on() {
     assert_eq!(new.ask("POST", "certificates:reload", &token).0, 200);
     let logged = new.ask("GET", "audit?kind=changes", &token).1;
     assert_eq!(logged.matches("bad-certificate").count(), 3, "{logged}");
-    // With the reason that the client got.
+    // The audit entry has the same reason that the client got.
     assert_eq!(logged.matches("ca.pem is missing").count(), 1, "{logged}");
     node.shutdown().await;
 }
@@ -97,7 +97,7 @@ async fn a_ca_that_was_replaced_by_a_reload_is_the_directorys_own_from_then_on()
     for file in ["ca.pem", "ca.key"] {
         std::fs::copy(other.path().join(file), dir.path().join(file)).unwrap();
     }
-    // What is restored from these would not be trusted.
+    // A backup is refused before the reload: gateways would not trust a node restored with these CA files.
     let refused = client_of(&node).send("POST", "backup", &[], None);
     assert_eq!(refused.problem(409), "bad-certificate");
     let detail = refused.json()["detail"].to_string();
@@ -114,7 +114,7 @@ async fn a_ca_that_was_replaced_by_a_reload_is_the_directorys_own_from_then_on()
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_certificate_from_elsewhere_is_read_again_and_one_that_does_not_fit_its_key_is_refused() {
     let (dir, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    // Two CAs of another node, whose certificates do as any other.
+    // The CA certificates of two other nodes stand in for externally issued certificates.
     let theirs = |name: &str| {
         let folder = elsewhere.path().join(name);
         std::fs::create_dir(&folder).unwrap();

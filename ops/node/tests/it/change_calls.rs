@@ -12,7 +12,7 @@ use crate::cells::answered;
 use crate::gateway::Store;
 use crate::looks::until;
 
-/// Has the store's gateway serve these devices, and waits until the node knows that.
+/// Makes the gateway serve these devices, and waits until the node has acknowledged a report of each.
 async fn attach(store: &Store, names: impl Iterator<Item = String>) {
     let mut receipts = Vec::new();
     for name in names {

@@ -1,4 +1,4 @@
-//! Changes of many twins, from the REST to the devices and back.
+//! Changes of many twins, from the REST API to the devices and back.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::world::World;
 
 const DEADLINE: Duration = Duration::from_secs(120);
 
-/// A change as the node shows it, once that holds.
+/// Polls `path` until `holds` is true of the response's body, and returns the body.
 #[track_caller]
 fn until(client: &Client, path: &str, holds: impl Fn(&Value) -> bool) -> Value {
     let read = || {
@@ -40,11 +40,11 @@ async fn each_device_is_counted_by_how_far_it_is_and_the_late_ones_are_named() {
     let body = json!({"id": "prices", "where": "tags.kind = 'label'", "desired": {"price": 2.49}, "settle": "PT0S"});
     let begun = client.post("changes", body.clone()).expect(201).json();
     assert_eq!((&begun["id"], &begun["where"]), (&json!("prices"), &json!("tags.kind = 'label'")));
-    // All four come down; two devices follow, one refuses, and one sleeps.
+    // The gateway receives all four patches. Two devices apply theirs, one rejects it, and one stays silent.
     let mut versions = std::collections::BTreeMap::new();
     while versions.len() < 4 {
         let change = tokio::time::timeout(DEADLINE, store.gateway.desired().recv()).await.unwrap().unwrap();
-        // What was desired when the device came says nothing.
+        // Skip the initial `desired` that each device gets when it attaches.
         if change.version > Version::new(1) {
             versions.insert(change.twin, change.version);
         }
@@ -82,7 +82,7 @@ async fn each_device_is_counted_by_how_far_it_is_and_the_late_ones_are_named() {
     assert_eq!(change["late"][1]["reason"], "no such article");
     assert_eq!(client.get("twins/screen").expect(200).json()["properties"]["desired"].get("price"), None);
 
-    // The same again is the same, and another body is another change.
+    // Repeating the request is idempotent, but the same id with another body is a conflict.
     assert_eq!(client.post("changes", body).expect(200).json()["state"], "completed");
     let other = json!({"id": "prices", "where": "tags.kind = 'label'", "desired": {"price": 3}});
     assert_eq!(client.post("changes", other).problem(409), "change-exists");
@@ -213,14 +213,14 @@ async fn a_list_names_what_is_wrong_with_it_before_anything_is_changed() {
     assert_eq!(put(&[json!([line("l-0", json!(2))])]).problem(400), "not-ndjson");
     assert_eq!([price(0), price(1), price(2)], [json!(1), json!(1), json!(1)]);
 
-    // A better one takes its place, and begins.
+    // A corrected list replaces the faulty one, and the change starts.
     let answer = put(&[line("l-1", json!(2.49)), line("l-2", json!(5))]).expect(200).json();
     assert_eq!((&answer["refused"], &answer["change"]["twins"]), (&json!(0), &json!(2)));
     until(&client, "changes/list", |change| change["state"] == "completed");
     assert_eq!([price(0), price(1), price(2)], [json!(1), json!(2.49), json!(5)]);
     assert_eq!(put(&[line("l-0", json!(9))]).problem(409), "change-begun");
 
-    // With faults it begins once somebody says so.
+    // A list with faults starts only when an operator resumes the change.
     client.post("changes", json!({"id": "rest", "list": true, "settle": "PT0S"})).expect(201);
     let body = format!("{}\n{}\n", line("l-0", json!(8)), line("none", json!(8)));
     let kind = [("Content-Type", "application/x-ndjson")];
@@ -231,7 +231,7 @@ async fn a_list_names_what_is_wrong_with_it_before_anything_is_changed() {
     world.node.shutdown().await;
 }
 
-/// Has the store's only device reject the next price that reaches it behind `after`.
+/// Makes the gateway's only device reject the next price with a version above `after`.
 async fn reject_next_price(store: &Store, after: Version) {
     loop {
         let change = tokio::time::timeout(DEADLINE, store.gateway.desired().recv()).await.unwrap().unwrap();
@@ -256,7 +256,7 @@ async fn rejections_halt_a_running_change() {
         until(client, &format!("changes/{id}"), |change| change["state"] == "paused" || change["state"] == "completed")
     };
 
-    // The only wave has gone out when its device answers.
+    // The device rejects the price after the only wave has been sent.
     let only =
         json!({"id": "only", "where": "tags.kind = 'label'", "desired": {"price": 2}, "halt": {"rejectedPercent": 0}});
     client.post("changes", only).expect(201);
@@ -266,7 +266,7 @@ async fn rejections_halt_a_running_change() {
     resume("only").expect(200);
     until(client, "changes/only", |change| change["state"] == "completed");
 
-    // The first wave's device follows, and rejects the price only when the second wave is out.
+    // The first wave's device applies the price, and rejects it only after the second wave has been sent.
     client.put("sites/far", json!({})).expect(201);
     client.put("twins/e", json!({"site": "far", "tags": {"kind": "label"}})).expect(201);
     let canary = json!({

@@ -16,7 +16,7 @@ use crate::http::Client;
 use crate::looks::until;
 use crate::world::client_of;
 
-/// A change with the counts of its sites, once no twin of it waits.
+/// Waits until the change is completed and no twin is waiting. Returns it with its counts per site.
 fn completed(client: &Client, id: &str) -> Value {
     let change = || answered(|| client.get(&format!("changes/{id}?by=site")), &[200]);
     until(change, |change| {
@@ -28,7 +28,7 @@ fn steer(client: &Client, what: &str, statuses: &[u16]) {
     answered(|| client.send("POST", &format!("changes/{what}"), &[("Content-Length", "0")], None), statuses);
 }
 
-/// The price of a label of each store.
+/// Returns the desired price of one label in each site.
 fn prices(client: &Client) -> Value {
     let twin = |at| answered(|| client.get(&format!("twins/1-{at}")), &[200]);
     (0..4).map(|at| twin(at)["properties"]["desired"]["price"].clone()).collect()

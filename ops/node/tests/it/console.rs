@@ -1,4 +1,4 @@
-//! The console: its files, its codes, and the summary that it shows.
+//! The console: its files, its sign-in codes, and the site summary that it shows.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -9,7 +9,7 @@ use twin_testkit::blocking::wait_for;
 use crate::http::{Client, Response};
 use crate::world::World;
 
-/// Bound of all files together, each compressed by itself.
+/// Limit on the total size of the console's files, each gzipped separately.
 const BYTES_MAX: usize = 84_000;
 
 fn compressed_bytes(text: &str) -> usize {
@@ -81,7 +81,7 @@ async fn a_code_is_good_once_for_a_token_of_the_same_scope_that_ends_with_the_on
     assert_eq!(exchange(&admin, &json!("guessed")).problem(401), "code-over");
     assert_eq!(exchange(&admin, &Value::Null).problem(401), "code-over");
 
-    // More codes than may wait: the oldest is over.
+    // With more pending codes than the limit, the oldest becomes invalid.
     let codes: Vec<Value> = (0..5).map(|_| invite(&desk).expect(201).json()["code"].take()).collect();
     assert_eq!(exchange(&admin, &codes[0]).problem(401), "code-over");
     for code in &codes[1..] {
@@ -92,7 +92,7 @@ async fn a_code_is_good_once_for_a_token_of_the_same_scope_that_ends_with_the_on
     assert!(logged["entries"].to_string().contains(shown["name"].as_str().unwrap()), "{logged}");
     admin.delete("tokens/desk").expect(204);
     assert_eq!(page.get("token").problem(401), "unauthorized");
-    // And a later token of that name is another one.
+    // A new token with the same name does not revive the console token.
     admin.post("tokens", json!({ "name": "desk", "scope": "operate" })).expect(201);
     assert_eq!(page.get("token").problem(401), "unauthorized");
     world.node.shutdown().await;
@@ -165,7 +165,7 @@ async fn the_summary_counts_gateways_and_what_devices_lack() {
     client.put("sites/kassel", json!({})).expect(201);
     client.post("sites/kassel/gateways", json!({ "name": "gw-01" })).expect(201);
     client.put("twins/a", json!({ "site": "kassel", "desired": { "price": 1 } })).expect(201);
-    // More than are counted at a time.
+    // More twins than are counted in one step.
     for number in 0..299 {
         client.put(&format!("twins/b{number}"), json!({ "site": "kassel" })).expect(201);
     }

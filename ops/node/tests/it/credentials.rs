@@ -1,4 +1,4 @@
-//! Gateways' credentials under attack: replaced, used twice, and devices beyond a list.
+//! Gateways' credentials: rotation, use by two gateways at once, and devices that are not on the site's list.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -35,7 +35,7 @@ impl Store {
         Gateway::open(Options::new(node, credentials.clone(), state)).unwrap()
     }
 
-    /// New credentials; the old ones work so long.
+    /// Rotates the gateway's key, and returns the new credentials. The old ones stay valid for `overlap_s` seconds.
     fn rotate(&self, overlap_s: u64) -> Credentials {
         let made = self.client.post("sites/store/gateways/g1/keys", json!({"overlapSeconds": overlap_s})).expect(201);
         assert_eq!(made.header("cache-control"), Some("no-store"));
@@ -73,11 +73,11 @@ async fn a_gateway_gets_new_credentials_while_the_old_ones_work_on_until_they_ar
     assert_eq!(old.status().session, session, "the session goes on");
     let shown = store.client.get("sites/store").expect(200).json()["gateways"][0].take();
     assert!(shown["oldKeyUntil"].is_string(), "{shown}");
-    // Both work, one after the other, for the same outbox.
+    // The old credentials still work for a new session on the same outbox.
     old.shutdown().await;
     let again = store.gateway(&store.credentials, store.state.path());
     connected(&again);
-    // The operator has seen enough.
+    // The operator revokes the old key before the overlap ends.
     store.client.delete("sites/store/gateways/g1/keys/old").expect(204);
     let ended = until(|| again.status(), |status| !status.connected && status.refusal.is_some());
     assert!(["revoked", "bad-credential"].contains(&refusal(&ended)), "{ended:?}");
@@ -107,7 +107,8 @@ async fn old_credentials_end_by_themselves_and_their_session_with_them() {
     old.shutdown().await;
     let replaced = store.gateway(&new, store.state.path());
     connected(&replaced);
-    // A second rotation ends the first key's successor only when its own time is over, and what was before that at once.
+    // A rotation keeps the previous key valid for its overlap. A further rotation without overlap ends both earlier
+    // keys at once.
     let newest = store.rotate(10_000);
     connected(&replaced);
     let after = store.rotate(0);
@@ -124,7 +125,7 @@ async fn old_credentials_end_by_themselves_and_their_session_with_them() {
     store.world.node.shutdown().await;
 }
 
-/// The session is closed in the middle of reports; what the gateway has taken comes with the new credentials on the same disk.
+/// The session is closed during a stream of reports. The reports left in the outbox are sent under the new credentials.
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn nothing_is_lost_or_doubled_across_the_end_of_old_credentials() {
     let store = Store::open(json!({"enrolment": "open"})).await;
@@ -137,7 +138,7 @@ async fn nothing_is_lost_or_doubled_across_the_end_of_old_credentials() {
     while after_end < 20 {
         assert!(begun.elapsed() < Duration::from_secs(60), "{:?}", old.status());
         last += 1;
-        // Each of the last 500 has a key of its own, so that one that never came is seen; `$version` shows one that came twice.
+        // Each of the last 500 reports has its own key, which reveals a lost report. `$version` reveals a duplicate.
         old.report(&label, &json!({"n": last, "by": {format!("k{}", last % 500): last}})).await.unwrap();
         after_end += u32::from(!old.status().connected);
         tokio::time::sleep(Duration::from_millis(2)).await;
@@ -195,7 +196,7 @@ async fn where_the_policy_denies_a_second_one_it_is_refused_and_the_first_goes_o
     owner.report(&label, &json!({"n": 1})).await.unwrap().acked().await.unwrap();
     let logged = until(|| store.security("credential-conflict"), |logged| !logged.is_empty());
     assert!(logged.last().unwrap()["detail"].as_str().unwrap().contains("refused"), "{logged:?}");
-    // Its own outbox was not retired by the stranger, and its own reconnect is let in at once.
+    // The refused gateway did not retire the owner's outbox, and the owner can reconnect at once.
     thief.shutdown().await;
     owner.shutdown().await;
     let conflicts = store.counted("credential-conflict");
@@ -205,7 +206,7 @@ async fn where_the_policy_denies_a_second_one_it_is_refused_and_the_first_goes_o
     assert_eq!(back.outbox, told.outbox);
     again.report(&label, &json!({"n": 2})).await.unwrap().acked().await.unwrap();
     again.shutdown().await;
-    // The policy stays as it was where a change does not name it.
+    // An update of the site that omits the policy leaves it unchanged.
     store.client.put("sites/store", json!({"enrolment": "registered"})).expect(200);
     let site = store.client.get("sites/store").expect(200).json();
     assert_eq!((&site["credentialConflict"], &site["enrolment"]), (&json!("deny-new"), &json!("registered")));
@@ -239,7 +240,7 @@ async fn a_device_beyond_the_sites_list_is_refused_counted_and_logged() {
     assert!(store.counted("device-refused") >= 1);
     store.client.get("twins/a").expect(200);
     store.client.get("twins/made-up").problem(404);
-    // Put on the list it comes in by itself.
+    // Once the device is on the list, it is admitted without a new report.
     store.client.post(devices, json!({"add": ["made-up"]})).expect(200);
     until(|| store.client.get("twins/made-up").status, |status| *status == 200);
     gateway.shutdown().await;
@@ -255,7 +256,7 @@ async fn a_gateway_that_trusts_another_ca_is_seen_at_the_node_by_its_address() {
     let distrusting = || store.client.metric::<u64>("twinmesh_gateways_distrusting");
     assert_eq!(distrusting(), 0);
     let gateway = store.gateway(&credentials, store.state.path());
-    // It tries again and again: one address all the same, and one line at first.
+    // The gateway keeps retrying, but counts as one address and gets one audit entry at first.
     until(|| store.counted("certificate-distrusted"), |times| *times >= 3);
     assert_eq!(distrusting(), 1);
     let lines = store.security("certificate-distrusted");
@@ -263,7 +264,7 @@ async fn a_gateway_that_trusts_another_ca_is_seen_at_the_node_by_its_address() {
     assert_eq!(lines[0]["from"], "127.0.0.1");
     assert!(lines[0]["detail"].as_str().unwrap().contains("does not trust this node's CA"), "{lines:#?}");
     gateway.shutdown().await;
-    // Who comes with the present CA is no such gateway.
+    // A gateway that trusts the current CA is not counted.
     let gateway = store.gateway(&store.credentials, store.state.path());
     connected(&gateway);
     assert_eq!(distrusting(), 1);

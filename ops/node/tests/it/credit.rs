@@ -1,4 +1,4 @@
-//! Back-pressure, the whole way: gateways hold in their outboxes what the node has no room for.
+//! Back-pressure end to end: gateways keep messages in their outboxes while the node has no capacity for them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -35,7 +35,7 @@ async fn gateways_with_backlogs_fill_a_small_budget_and_are_hardly_ever_refused(
             Gateway::open(options).unwrap()
         })
         .collect();
-    // Attached first: what is refused from here on are messages of batches.
+    // Attach all devices first, so that any later refusal is that of a message in a batch.
     let twin = |gateway: usize, device: u64| TwinId::new(&format!("g{gateway}-{device}")).unwrap();
     for (n, gateway) in gateways.iter().enumerate() {
         for device in 0..DEVICES {

@@ -1,4 +1,4 @@
-//! A twin that lacks a row affects no other twin, is a problem of its site, and is left out by a restore.
+//! A twin with a missing row affects no other twin, shows as a problem of its site, and is left out by a restore.
 
 use serde_json::{Value, json};
 use twin_node::NodeOptions;

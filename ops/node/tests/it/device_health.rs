@@ -100,7 +100,7 @@ async fn a_dead_bus_is_one_alarm_that_names_its_devices_unless_the_site_has_swit
         store.until(&format!("twins/{fridge}"), |twin| twin["availability"]["cause"] == "Modbus bus cold");
     }
     clock.advance(Duration::from_secs(300));
-    // A device that leaves an outage opens its alarm, if that is due.
+    // A device that leaves an outage would open the outage's overdue alarm, but system alarms are off.
     store.gateway.declare(&fridges[0], Availability::online()).unwrap();
     store.until("twins/fridge-10", |twin| twin["connectionState"] == "Connected");
     open_alarms(&store, &[]);
@@ -197,7 +197,7 @@ async fn direct_devices_that_stay_away_after_a_restart_share_one_alarm() {
     clock.advance(Duration::from_secs(300));
     let alarms = || members(&world.client().get("alarms").json()["items"], "name");
     wait_for("the site's alarm", alarms, |names| *names == ["site-network-offline"]);
-    // It left before coverage was enabled.
+    // The sleeper disconnected before coverage was enabled, and must still be found offline.
     clock.advance(Duration::from_secs(28 * 3600));
     // The scheduler does not notice a jump of the clock, but a turn does.
     world.client().patch("twins/sleeper", json!({"tags": {"floor": 1}})).expect(200);

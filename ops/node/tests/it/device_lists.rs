@@ -1,4 +1,4 @@
-//! Long lists of a site's devices: taken whole, or not at all.
+//! Long lists of a site's devices are applied atomically.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::world::World;
 
 const DEVICES: &str = "sites/default/devices";
 
-/// Lines that add or remove the ids of these numbers.
+/// Returns NDJSON lines that add or remove (`member`) the devices with these numbers as ids.
 fn lines(member: &str, numbers: Range<u32>) -> String {
     let line = |from: u32| {
         let ids: Vec<String> = (from..numbers.end.min(from + 10_000)).map(|n| n.to_string()).collect();
@@ -19,7 +19,7 @@ fn lines(member: &str, numbers: Range<u32>) -> String {
     numbers.clone().step_by(10_000).map(line).collect()
 }
 
-/// Sends lines, and waits for the answer as long as `twinctl` does.
+/// Sends the lines, and waits for the response as long as `twinctl` does.
 fn send(client: &Client, lines: &str) -> Response {
     let stream = tcp(client.addr, Duration::from_secs(600)).unwrap();
     client.request("POST", DEVICES).typed_body("application/x-ndjson", lines).send(stream).unwrap()

@@ -1,5 +1,5 @@
-//! Tests of which gateway serves a device after a box was lost, swapped or found again. The boxes and the node share a clock that the tests
-//! set ahead.
+//! Tests of which gateway serves a device after a box was lost, replaced or reconnected. The boxes and the node share a
+//! clock that the tests advance.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::world::World;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The system's, ahead by as much as has been let pass.
+/// The system clock, with its monotonic time advanced by `ahead_ms`.
 struct AheadClock {
     system: SystemClock,
     ahead_ms: AtomicU64,
@@ -37,7 +37,7 @@ impl Clock for AheadClock {
     }
 }
 
-/// A store, with whatever gateways it gets.
+/// A node with the site `store`, to which the tests add gateways.
 struct Shop {
     world: World,
     client: Client,
@@ -68,7 +68,7 @@ impl Shop {
         Gateway::open(options).unwrap()
     }
 
-    /// Stops it, and lets the node see that it is gone.
+    /// Stops the gateway, and waits until the node has no session left.
     async fn unplug(&self, gateway: Gateway) {
         gateway.shutdown().await;
         until(|| self.client.metric::<u64>("twinmesh_gateway_sessions"), |sessions| *sessions == 0);
@@ -106,7 +106,7 @@ fn elsewhere(gateway: &Gateway, twin: &TwinId) {
     until(|| gateway.link(twin), |link| matches!(link, TwinLink::Conflict { .. }));
 }
 
-/// Why the device waits.
+/// Waits until the gateway lists the device as waiting, and returns the reason.
 #[track_caller]
 fn why(gateway: &Gateway, twin: &TwinId) -> String {
     let names = |waiting: &Vec<WaitingDevice>| waiting.iter().any(|device| device.twin == *twin);
@@ -146,10 +146,10 @@ async fn a_replacement_under_another_name_gets_the_devices_of_a_box_that_is_gone
     let gateway = shop.gateway(&shop.credentials("g2"), new_state.path());
     gateway.attach(&listens).unwrap();
     example(&gateway, &label, 2.99).await;
-    // The other box may only have been started again, and nothing says that this device is here.
+    // No takeover yet: g1 may only be restarting, and g2 has not heard from this device.
     elsewhere(&gateway, &listens);
     shop.pass(Duration::from_secs(10));
-    // The holder's name arrives in a frame of its own, after the refusal.
+    // The name of the serving gateway arrives in a separate frame, after the refusal.
     until(|| why(&gateway, &listens), |why| why.contains("gateway g1 serves the device"));
     let told =
         || shop.client.get("sites/store").expect(200).json()["gateways"][1]["status"]["devicesElsewhere"].clone();
@@ -172,7 +172,7 @@ async fn an_old_box_that_is_plugged_in_after_weeks_takes_nothing_and_holds_up_no
     example(&old, &label, 1.99).await;
     attached(&old, &listens);
     shop.unplug(old).await;
-    // What it took without a link, before it went into the drawer.
+    // Reports that the old box queued while offline, before it was put away.
     let offline = Gateway::open_outbox(old_state.path()).unwrap();
     for twin in [&label, &listens] {
         offline.report(twin, &json!({"price": 0.99})).await.unwrap();
@@ -199,7 +199,7 @@ async fn an_old_box_that_is_plugged_in_after_weeks_takes_nothing_and_holds_up_no
     assert_eq!((attached(&gateway, &label), attached(&gateway, &listens)), numbers);
     assert_eq!((shop.reported(&label, "price"), shop.reported(&listens, "price")), (json!(2.99), Value::Null));
 
-    // A device that is heard there is there.
+    // A fresh report shows that the device is at the old box again, so that box takes it over.
     example(&old, &label, 4.99).await;
     elsewhere(&gateway, &label);
     old.shutdown().await;

@@ -9,7 +9,7 @@ use twin_node::NodeOptions;
 
 use crate::world::{NO_TIMEOUT, World, client_of, start_in};
 
-/// Observers at a time in tests of their bound.
+/// The limit on open event streams in the tests of that limit.
 const PLACES: usize = 16;
 
 async fn with_few_places() -> World {
@@ -102,7 +102,8 @@ async fn who_closes_the_connection_leaves_its_place_within_what_retry_after_says
         drop(open);
         let after: u64 = refused.header("retry-after").unwrap().parse().unwrap();
         assert!(after <= 4, "{after}");
-        // Counted in looks, with those of a second to spare: where the machine stands still, no look is taken.
+        // The deadline counts polls, with one second's worth to spare, so that a stalled machine does not fail the
+        // test.
         let mut looks = (after + 1) * 50;
         while client.metric::<u64>("twinmesh_observers") > 0 {
             assert!(looks > 0, "their places are not free after {after} s");
@@ -118,7 +119,7 @@ async fn who_asks_for_the_head_takes_no_place() {
     let world = with_few_places().await;
     let client = world.client();
     client.put("twins/t", json!({})).expect(201);
-    // Places for the two observers below, and no more.
+    // Leave capacity for exactly the two observers below.
     let mut open: Vec<_> = (2..PLACES).map(|_| client.observe("events")).collect();
     for path in ["events", "twins/t/events"] {
         // The connections stay open.
@@ -169,7 +170,7 @@ async fn what_cannot_be_taken_up_is_a_reset_and_never_silence() {
     node.shutdown().await;
     let node = start_in(dir.path()).await;
     let client = client_of(&node);
-    // As an earlier release gave it: it does not say which events of devices were heard.
+    // An id in an earlier release's format, which does not say which device events were received.
     let of_earlier_release = heard.split('-').take(2).collect::<Vec<_>>().join("-");
     for (id, reason, events_follow) in [
         (heard.as_str(), "restarted", true),
@@ -181,7 +182,7 @@ async fn what_cannot_be_taken_up_is_a_reset_and_never_silence() {
         let (kind, data) = events.next();
         let expected = json!({"reason": reason, "eventsFollow": events_follow});
         assert_eq!((kind.as_str(), &data), ("reset", &expected), "{id}");
-        // From here on it is this node's.
+        // The id that came with the reset is valid in this run, so a stream can resume from it.
         client.put(&format!("twins/of-{id}"), json!({})).expect(201);
         let mut again = client.observe_after("events", &events.id);
         assert_eq!((again.next().0.as_str(), events.next().0.as_str()), ("created", "created"));
@@ -205,16 +206,15 @@ async fn an_observer_hears_only_of_the_twins_and_the_place_that_it_asked_for() {
     assert_eq!((kind.as_str(), &data["deviceId"], &data["version"]), ("desired", &json!("label-1"), &json!(3)));
     assert_eq!(place.next().0, "deleted");
     let told = place.id.clone();
-    // What was filtered out counts as heard: in the silence the stream says where it is.
+    // Filtered events still advance the stream's position, which an idle stream sends as a bare id.
     client.put("twins/screen-2", json!({})).expect(201);
-    // It may have said once more where it was before.
+    // The stream may repeat its previous id first.
     assert!((0..5).any(|_| place.next_id() != told));
     client.get("events?path=price").problem(400);
     client.get("twins/screen-1/events?prefix=a").problem(400);
     world.node.shutdown().await;
 }
 
-/// The number in an event's id.
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn an_observer_with_a_condition_hears_of_the_twins_for_which_it_holds() {
     let world = World::start().await;
@@ -234,13 +234,15 @@ async fn an_observer_with_a_condition_hears_of_the_twins_for_which_it_holds() {
     world.node.shutdown().await;
 }
 
+/// Returns the sequence number in an event id.
 fn number(id: &str) -> u64 {
     id.split('-').nth(1).unwrap().parse().unwrap()
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn an_observer_that_hardly_reads_is_told_how_much_it_missed_and_can_have_it() {
-    /// More than an observer may be behind (8,192), and than the buffers of both sides hold, with events of so many bytes.
+    /// More events than an observer may lag (8,192), and than the socket buffers of both ends hold at `EVENT_BYTES`
+    /// each.
     const EVENTS: usize = 16_000;
     const EVENT_BYTES: usize = 500;
     let world = World::start_with_unread_timeout(NO_TIMEOUT).await;
@@ -277,7 +279,7 @@ async fn an_observer_that_hardly_reads_is_told_how_much_it_missed_and_can_have_i
     while hear() < EVENTS as u64 {}
     println!("{told} told, {missed} missed");
     let (heard, gap) = before_the_gap.expect("it was told of a gap");
-    // All of the gap is there for an observer that comes back to where it began.
+    // An observer that resumes from the id before the gap gets all missed events.
     let mut again = client.observe_after("events", &heard);
     for n in 1..=gap + 1 {
         assert_eq!(again.next().0, "desired");
@@ -288,8 +290,8 @@ async fn an_observer_that_hardly_reads_is_told_how_much_it_missed_and_can_have_i
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn an_observer_that_hardly_reads_misses_no_event_that_a_device_was_acknowledged() {
-    /// More than the node keeps in memory for its observers (32 MiB, in which such a number takes many times its text), and than the buffers of
-    /// both sides hold.
+    /// More events than fit the node's memory for observers (32 MiB; a number takes many times its text there), and
+    /// than the socket buffers of both ends hold.
     const EVENTS: i64 = 600;
     const NUMBERS: usize = 10_000;
     let world = World::start_with_unread_timeout(NO_TIMEOUT).await;
@@ -323,7 +325,7 @@ async fn an_observer_that_hardly_reads_misses_no_event_that_a_device_was_acknowl
     };
     for number in 1..=EVENTS {
         assert_eq!(tell(number).await, Ok(CommandAnswer::Done));
-        // One of 20, as above.
+        // The observer reads one event in 20.
         if number % 20 == 0 {
             hear();
         }

@@ -1,4 +1,4 @@
-//! Exports, and imports of what they gave.
+//! Exports, and importing their output.
 
 use serde_json::{Value, json};
 use twin_cluster::EnrolmentPolicy;
@@ -16,7 +16,7 @@ fn lines(body: &[u8]) -> Vec<Value> {
         .collect()
 }
 
-/// The twins of a whole export.
+/// Returns the twins of an export, and checks that it is complete.
 #[track_caller]
 fn export(client: &Client, query: &str) -> Vec<Value> {
     let answer = client.get(&format!("exports{query}")).expect(200);
@@ -36,7 +36,7 @@ fn put(client: &Client, site: &str, id: &str, n: usize) {
     client.put(&format!("twins/{id}"), body).expect(201);
 }
 
-/// Three sites with some twins each, and 400 in the default one.
+/// Creates three sites with five twins each, and 400 twins in the default site.
 async fn furnish(world: &World) -> Client {
     let client = world.client();
     for site in ["store-1", "store-10", "store-2"] {
@@ -102,7 +102,7 @@ async fn from_any_line_on_an_export_goes_on_without_a_gap_or_a_double() {
             assert_eq!(rest, all[at + 1..], "{filter} behind {}", all[at]);
         }
     }
-    // Also from a twin that was deleted meanwhile.
+    // The cursor may name a twin that has since been deleted.
     client.delete("twins/t-7").expect(204);
     let rest = export(&client, "?site=default&cursor=default%2Ft-7");
     assert_eq!(rest[0]["id"], "t-70");
@@ -138,7 +138,7 @@ async fn an_export_that_nobody_reads_holds_little_and_ends() {
     let body = (0..TWINS).map(|n| json!({"id": format!("t-{n:03}"), "desired": large}).to_string() + "\n").collect();
     assert_eq!(Batch::open_at(&client, "imports").exchange(body).len(), TWINS);
     let metric = |name: &str| client.metric::<usize>(name);
-    // 19 MB, of which the sockets hold some.
+    // The export has 19 MB, more than the socket buffers hold.
     let unread = client.open("GET", "exports");
     assert_eq!((unread.status, metric("twinmesh_exports_open")), (200, 1));
     until("the export ends", || metric("twinmesh_exports_open") != 1);
@@ -161,7 +161,7 @@ async fn an_import_leaves_sections_alone_that_a_line_lacks() {
         json!([twin["tags"], twin["desired"]])
     };
     assert_eq!(import(json!({"id": "t", "desired": {"unit": "kg"}})), json!([{"aisle": 4}, {"unit": "kg"}]));
-    // A hub's bulk export of a device whose twin is empty there.
+    // A line of Azure IoT Hub's bulk export, for a device whose twin is empty there.
     let exported = json!({"id": "t", "eTag": "MQ==", "status": "enabled", "authentication": {"type": "none"}});
     assert_eq!(import(exported), json!([{"aisle": 4}, {"unit": "kg"}]));
     assert_eq!(import(json!({"id": "t", "tags": {}})), json!([{}, {"unit": "kg"}]));

@@ -85,7 +85,7 @@ async fn only_its_gateway_and_tokens_without_a_site_change_a_boxs_twin() {
     }
     admin.patch("twins/g2@store", json!({"desired": {"mqtt": {}}})).expect(200);
 
-    // The id of no gateway is an ordinary one, and a box does not adopt its twin.
+    // Such an id is ordinary while no gateway has that name, and a box that enrols later does not adopt the twin.
     manager.put("twins/g3@store", json!({})).expect(201);
     assert_eq!(accept("SN-3", "g3").expect(422).json()["rule"], "twin-exists");
     admin.delete("sites/store/gateways/g3").expect(404);

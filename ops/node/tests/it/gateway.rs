@@ -1,4 +1,4 @@
-//! The whole way: a gateway's SDK on one side, the REST on the other.
+//! End-to-end tests, with the gateway SDK on one side and the REST API on the other.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -35,7 +35,7 @@ impl Store {
         Self { world, client, gateway, _state: state }
     }
 
-    /// Reads until `holds`.
+    /// Polls `path` until `holds` is true of the response's body, and returns the body.
     #[track_caller]
     pub fn until(&self, path: &str, holds: impl Fn(&Value) -> bool) -> Value {
         let read = || {
@@ -60,7 +60,7 @@ async fn a_report_is_read_back_and_a_desired_price_comes_back_as_applied() {
     assert!(twin["lastActivityTime"].is_string());
     assert_eq!(events.next().0, "created");
 
-    // A stream of reports does not defeat a writer.
+    // Reports do not fail a writer's `If-Match`.
     let before = store.client.get("twins/label%231").expect(200);
     store.gateway.report(&label, &json!({"battery": 89})).await.unwrap().acked().await.unwrap();
     let after = store.client.get("twins/label%231").expect(200);
@@ -98,7 +98,7 @@ async fn a_restarted_node_loads_only_the_twins_that_have_changed() {
     let record_deliveries = || tokio::time::sleep(10 * twin_transports::limits::DELIVERED_INTERVAL);
     record_deliveries().await;
     let quic = store.world.node.quic_addr();
-    // The gateway does not find the node at its other port.
+    // Restart on another port, where the gateway cannot find the node.
     store.world = store.world.restart().await;
     store.world.client().put("twins/label-7/desired/price", json!(5)).expect(200);
     store.world = store.world.restart_with(|options| twin_node::NodeOptions { quic, ..options }).await;
@@ -124,7 +124,7 @@ async fn methods_are_answered_missing_late_or_unconnected() {
     let call = |name: &str, body: Value| store.client.post(&format!("twins/label/methods/{name}"), body);
     let answer = call("blink", json!({"payload": {"times": 3}})).expect(200).json();
     assert_eq!(answer, json!({"status": 207, "payload": {"times": 3}}));
-    // As deep as a body may be: it goes down and comes back, and the session is what it was.
+    // A payload of the maximum nesting depth makes the round trip without breaking the session.
     let deep = (1..63).fold(json!([]), |inner, _| json!([inner]));
     let body = json!({"payload": deep});
     assert_eq!(call("blink", body.clone()).expect(200).json()["payload"], body["payload"]);
@@ -147,7 +147,7 @@ async fn a_method_call_with_a_key_reaches_the_device_once_and_every_repeat_hears
     let counted = calls.clone();
     store.gateway.on_method("count", move |_| {
         let count = counted.fetch_add(1, Ordering::SeqCst) + 1;
-        // Long enough that the repeats come while it is under way.
+        // Slow enough that the retries arrive while the call is in flight.
         async move {
             tokio::time::sleep(Duration::from_millis(300)).await;
             MethodAnswer { status: 200, payload: count.cast_signed().into() }
@@ -184,15 +184,15 @@ async fn a_method_call_with_a_key_reaches_the_device_once_and_every_repeat_hears
     assert_eq!(call(client, "large", "l", json!({})).expect(200).json()["payload"].as_str().map(str::len), Some(4000));
     let cut = json!({"status": 200, "payload": null, "payloadCut": true});
     assert_eq!(call(client, "large", "l", json!({})).expect(200).json(), cut);
-    // Whether the device acted is unknown, and it is not asked again.
+    // After a timeout it is unknown whether the device acted, so a retry does not call it again.
     assert_eq!(call(client, "sleep", "s", json!({"timeoutSeconds": 1})).problem(504), "method-timed-out");
     assert_eq!(call(client, "sleep", "s", json!({"timeoutSeconds": 1})).problem(504), "outcome-unknown");
-    // What reached no device had no effect, and is looked at anew.
+    // A call that reached no handler had no effect, so a retry runs it again.
     assert_eq!(call(client, "later", "n", json!({})).problem(404), "method-not-found");
     store.gateway.on_method("later", |_| std::future::ready(MethodAnswer::new(200, "now")));
     assert_eq!(call(client, "later", "n", json!({})).expect(200).json()["payload"], "now");
 
-    // The node comes back without knowing who asked; the answer is in the twin.
+    // The result is stored in the twin, so it is replayed after a restart of the node too.
     let calls_before = calls.load(Ordering::SeqCst);
     let world = store.world.restart().await;
     let again = call(&world.client(), "count", "k", json!({"payload": 7})).expect(200);
@@ -202,7 +202,7 @@ async fn a_method_call_with_a_key_reaches_the_device_once_and_every_repeat_hears
     world.node.shutdown().await;
 }
 
-/// A client that asks again gets the answer, although the connection that asked first has gone.
+/// A retry gets the result, although the first request's connection was closed.
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_call_with_a_key_goes_on_when_its_caller_goes() {
     let store = Store::open().await;

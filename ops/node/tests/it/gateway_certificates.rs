@@ -1,4 +1,4 @@
-//! Gateways with certificates of their owner's PKI, from registering one to revoking it: REST, node and SDK.
+//! Gateways with certificates from their owner's PKI, from registration to revocation: REST, node and SDK.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -29,7 +29,7 @@ impl Store {
         Self { world, client, pki: Pki::new(), folder: tempfile::tempdir().unwrap() }
     }
 
-    /// Registers a certificate; the text of the credentials file.
+    /// Registers a gateway with a certificate, and returns the text of its credentials file.
     fn register(&self, name: &str, made: &Made) -> String {
         let body = json!({"name": name, "certificate": made.certificate});
         let answer = self.client.post("sites/store/gateways", body).expect(201);
@@ -66,7 +66,7 @@ async fn a_gateway_with_its_own_certificate_reports_and_no_secret_was_ever_made(
     let file = store.register("g1", &made);
     let parsed: Value = serde_json::from_str(&file).unwrap();
     assert_eq!((&parsed["version"], &parsed["certificateFile"]), (&json!(2), &json!("g1.crt")), "{parsed}");
-    // As a gateway has it: three files beside each other.
+    // Lay out the three files in one folder, as on a real gateway.
     let at = |name: &str| -> PathBuf { store.folder.path().join(name) };
     for (name, content) in [("g1.json", &file), ("g1.crt", &made.certificate), ("g1.key", &made.key)] {
         std::fs::write(at(name), content).unwrap();
@@ -84,7 +84,7 @@ async fn a_gateway_with_its_own_certificate_reports_and_no_secret_was_ever_made(
     assert_eq!(store.client.metric::<u64>("twinmesh_quic_sessions_by_certificate_total"), 1);
     let logged = store.client.get("audit?kind=changes").expect(200).json();
     assert!(logged["entries"][0]["detail"].as_str().unwrap().contains(sha256), "{logged}");
-    // Beside one with a secret, whose listing has no certificate.
+    // A gateway with a secret is listed without a certificate.
     store.client.post("sites/store/gateways", json!({"name": "g2"})).expect(201);
     assert_eq!(store.shown("g2")["certificateSha256"], Value::Null);
     gateway.shutdown().await;
@@ -120,12 +120,12 @@ async fn a_chain_that_is_too_long_is_refused_within_tls_and_the_gateway_reads_wh
     let store = Store::open(json!({})).await;
     let mine = store.pki.make("g1");
     let file = store.register("g1", &mine);
-    // With its issuer beside it, it is as good.
+    // A chain that includes the issuer works too.
     let chain = Made { certificate: format!("{}{}", mine.certificate, store.pki.pem), key: mine.key.clone() };
     let gateway = store.gateway(&credentials(&file, &chain), "a");
     connected(&gateway);
     gateway.shutdown().await;
-    // The SDK refuses to begin with more, and so does REST.
+    // The SDK refuses a chain of more than four certificates, and so does the REST API.
     let giant = format!("{}{}", mine.certificate, store.pki.pem.repeat(4));
     let error = ClientCertificate::from_pem(&giant, &mine.key).unwrap_err().to_string();
     assert!(error.contains("5 certificates, the limit is 4"), "{error}");
@@ -165,14 +165,14 @@ async fn certificates_and_secrets_take_each_others_place_with_overlap_and_a_rene
     let gateway = store.gateway(&credentials(&file, &first), "g1");
     connected(&gateway);
     gateway.shutdown().await;
-    // Renewed for its key: as good without a word to the node.
+    // A certificate renewed for the same key works without being registered.
     let renewed = store.pki.make_for(&key, "g1", Duration::from_secs(7200));
     let gateway = store.gateway(&credentials(&file, &renewed), "g1");
     let session = connected(&gateway).session;
-    // Said nevertheless, it changes nothing.
+    // Registering it anyway changes nothing.
     store.rotate("g1", 10, &renewed);
     assert_eq!(store.shown("g1")["oldKeyUntil"], Value::Null);
-    // A new key: both work.
+    // After a rotation to a new key, both certificates work.
     let second = store.pki.make("g1");
     let file = store.rotate("g1", 10_000, &second);
     assert!(store.shown("g1")["oldKeyUntil"].is_string());
@@ -184,14 +184,14 @@ async fn certificates_and_secrets_take_each_others_place_with_overlap_and_a_rene
     gateway.shutdown().await;
     let gateway = store.gateway(&credentials(&file, &first), "g1");
     connected(&gateway);
-    // The operator ends the old one: its session, and what comes after it.
+    // Revoking the old key ends its session, and new sessions with it are refused.
     store.client.delete("sites/store/gateways/g1/keys/old").expect(204);
     until(|| gateway.status(), |status| !status.connected);
     gateway.shutdown().await;
     let gateway = store.gateway(&credentials(&file, &first), "g1");
     refused(&gateway, "certificate-unknown");
     gateway.shutdown().await;
-    // Back to a secret, and the certificate ends by itself.
+    // After a rotation back to a secret, the certificate stops working when the overlap ends.
     let answer = store.client.post("sites/store/gateways/g1/keys", json!({"overlapSeconds": 2})).expect(201);
     assert_eq!(store.shown("g1")["certificateSha256"], Value::Null);
     let secret = Credentials::from_json(std::str::from_utf8(&answer.body).unwrap()).unwrap();
@@ -219,14 +219,14 @@ async fn a_certificate_ends_by_the_nodes_clock_and_its_session_with_it() {
     let gateway = store.gateway(&credentials(&file, &short), "g1");
     connected(&gateway);
     let ended = until(|| gateway.status(), |status| !status.connected);
-    // Said as the session ended, or at the next hello.
+    // The refusal arrives when the session ends, or at the next hello.
     until(|| gateway.status(), |status| matches!(&status.refusal, Some((code, _)) if code == "certificate-expired"));
     drop(ended);
     gateway.shutdown().await;
     store.world.node.shutdown().await;
 }
 
-/// No gateway could connect with it: better refused when it is registered than found out in the store.
+/// No gateway could connect with an expired certificate, so it is refused at registration rather than failing on site.
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_certificate_that_has_ended_is_not_registered_and_one_that_has_not_begun_is() {
     let store = Store::open(json!({})).await;
@@ -246,7 +246,7 @@ async fn a_certificate_that_has_ended_is_not_registered_and_one_that_has_not_beg
     assert_eq!(store.client.get("sites/store").expect(200).json()["gateways"], json!([]));
     store.register("g1", &store.pki.make("g1"));
     refused("sites/store/gateways/g1/keys", json!({"certificate": ended.certificate}));
-    // From next week on: the clock of the store may be there already.
+    // A certificate that becomes valid next week is accepted: the site's clock may be ahead.
     let made = store.pki.make_ahead("g2", Duration::from_secs(7 * 24 * 3600));
     let gateway = store.gateway(&credentials(&store.register("g2", &made), &made), "g2");
     connected(&gateway);
@@ -271,7 +271,7 @@ async fn a_certificate_file_that_is_replaced_is_shown_from_the_next_connection_o
     let second = store.pki.make("g1");
     store.rotate("g1", 10_000, &second);
     put(&second);
-    // What the first was good for ends, and nobody starts the gateway again.
+    // Revoking the first key ends the session. The gateway reconnects with the new files, without a restart.
     store.client.delete("sites/store/gateways/g1/keys/old").expect(204);
     until(|| gateway.status(), |status| status.connected && status.session != session);
     gateway.shutdown().await;

@@ -16,7 +16,7 @@ async fn report(gateway: &Gateway, twin: &str) {
 async fn with_a_gateway_go_the_twins_that_no_other_served_since() {
     let store = Store::open().await;
     let client = &store.client;
-    // More than are looked at at once, which no gateway ever served.
+    // More twins than the deletion scans at a time, none of them ever served by a gateway.
     let others: String =
         (0..1_000).map(|n| json!({"id": format!("l-{n}"), "site": "store"}).to_string() + "\n").collect();
     assert!(Batch::open_at(client, "imports").exchange(others).iter().all(|result| result["status"] == 201));
@@ -28,7 +28,7 @@ async fn with_a_gateway_go_the_twins_that_no_other_served_since() {
     for twin in ["first", "moved", "zuletzt"] {
         report(&store.gateway, twin).await;
     }
-    // A device that another gateway has is taken over when it is heard.
+    // A report through g2 takes the device over from g1.
     report(&other, "moved").await;
     report(&other, "other").await;
 
@@ -40,7 +40,7 @@ async fn with_a_gateway_go_the_twins_that_no_other_served_since() {
         assert_eq!(client.get(&format!("twins/{twin}")).status, status, "{twin}");
     }
     assert_eq!(client.get("sites/store").expect(200).json()["gateways"].as_array().unwrap().len(), 1);
-    // A node that stopped in between may have left some.
+    // The cascade can be repeated, since a node that stopped midway may have left some twins.
     client.delete("sites/store/gateways/g1?cascade=true").expect(204);
     assert_eq!(client.delete("sites/store/gateways/g1").problem(404), "gateway-not-found");
     assert_eq!(client.delete("sites/store/gateways/never?cascade=true").problem(404), "gateway-not-found");

@@ -1,4 +1,4 @@
-//! A node that stops gives the lead to another one before it ends anything.
+//! A node that stops transfers leadership before it closes any stream.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -36,7 +36,7 @@ async fn the_lead_is_handed_over_before_anything_ends() {
         let whole = until(|| client.get("nodes").json(), |nodes| nodes["lossesSurvived"] == 1);
         let active = whole["nodes"].as_array()?.iter().position(|node| node["name"] == whole["active"])?;
         let events = Client { token: client.token.clone(), ..client_of(&nodes[active]) }.try_observe("events", "")?;
-        // The lead may have moved meanwhile.
+        // The leader may have changed meanwhile.
         nodes[active].cluster().is_ready().then_some((active, events))
     };
     let (active, mut events) = until(observed, Option::is_some).unwrap();
@@ -46,10 +46,10 @@ async fn the_lead_is_handed_over_before_anything_ends() {
     while !events.line().is_empty() {}
     assert!(!cluster.is_ready(), "it ends what goes on while nobody else can take over");
     stopping.await.unwrap();
-    // The others go on, although the first one voted alone until a moment ago.
+    // The other nodes carry on, although they became voters only a moment ago.
     let other = Client { token: client.token, ..client_of(&nodes[0]) };
     until(|| other.put("twins/t", json!({})).status, |status| *status < 300);
-    // Of the three one is left, which leads and has no quorum. A restart would not mend that, so its watchdog is content.
+    // The last of the three nodes has no quorum. A restart would not fix that, so its watchdog check must pass.
     let last = nodes.pop().unwrap();
     for node in nodes {
         node.shutdown().await;

@@ -1,4 +1,4 @@
-//! How gateways are, as operators see it: heartbeats through a real node.
+//! The status of gateways as operators see it, from heartbeats through a real node.
 
 use serde_json::{Value, json};
 use twin_core::ids::TwinId;
@@ -12,7 +12,7 @@ async fn operators_see_a_gateways_backlog_load_link_power_and_signal() {
     for sample in ["twinmesh_gateways_on_battery", "twinmesh_gateways_rssi_at_most{dbm=\"-80\"}"] {
         assert_eq!(store.client.metric::<u64>(sample), 0, "shown before any says so");
     }
-    // A device that has to be registered holds its messages.
+    // The messages of an unregistered device stay in the outbox, which creates a backlog.
     store.client.put("sites/store", json!({"enrolment": "registered"})).expect(200);
     store.gateway.report(&TwinId::new("label").unwrap(), &json!({"n": 1})).await.unwrap();
     let said = GatewayHealth { rssi_dbm: Some(-85), battery_percent: Some(42), on_battery: Some(true) };
@@ -42,7 +42,7 @@ async fn operators_see_a_gateways_backlog_load_link_power_and_signal() {
             "{dbm}"
         );
     }
-    // A gateway that is away counts no more; what was last heard of it is still shown beside its name.
+    // An offline gateway drops out of the metrics, but its site still shows its last status.
     store.gateway.shutdown().await;
     let site = store.until("sites/store", |site| site["gateways"][0]["connected"] == false);
     assert_eq!(site["gateways"][0]["status"]["batteryPercent"], 42);

@@ -1,4 +1,4 @@
-//! The history names the author of a twin's change, whichever way the change came.
+//! The history names the author of each change of a twin, whichever API made it.
 
 use serde_json::{Value, json};
 use twin_node::restore::{RestoreOptions, restore};
@@ -11,7 +11,7 @@ fn history(client: &Client, twin: &str) -> Vec<Value> {
     client.get(&format!("twins/{twin}/history")).expect(200).json()["history"].as_array().unwrap().clone()
 }
 
-/// Sends one line to a bulk route, and gives its result.
+/// Sends one line to a bulk route, and returns its result.
 fn send_line(client: &Client, path: &str, line: &Value) -> Value {
     let ndjson = [("Content-Type", "application/x-ndjson")];
     client.send("POST", path, &ndjson, Some(line.to_string().as_bytes())).expect(200).json()

@@ -23,7 +23,7 @@ async fn a_change_that_is_sent_again_is_answered_as_before_and_takes_no_effect()
     assert!(!is_replayed(&first));
     assert_eq!(first.header("idempotency-outcome"), Some("version=1, desired-version=1, etag=\"1-1-1\""));
     client.patch("twins/t", json!({"desired": {"n": 2}})).expect(200);
-    // Without its quotes, and its members in another order.
+    // The retry has the key without quotes, and the body's members in another order.
     let again = client.send(
         "PUT",
         "twins/t",
@@ -36,7 +36,7 @@ async fn a_change_that_is_sent_again_is_answered_as_before_and_takes_no_effect()
     assert_eq!(again.json(), client.get("twins/t").expect(200).json(), "the twin as it is now");
     assert_eq!(again.json()["properties"]["desired"]["n"], 2);
 
-    // With a condition that the first time made fail.
+    // A retry is replayed although the first attempt made its `If-Match` stale.
     let headers = [("Idempotency-Key", "k-2"), ("If-Match", "1-1-2")];
     let patch = || client.json("PATCH", "twins/t", &headers, json!({"desired": {"n": 3}}));
     assert!(!is_replayed(&patch().expect(200)));
@@ -44,7 +44,7 @@ async fn a_change_that_is_sent_again_is_answered_as_before_and_takes_no_effect()
     let headers = [("Idempotency-Key", "k-3"), ("If-Match", "1-1-2")];
     client.json("PATCH", "twins/t", &headers, json!({"desired": {"n": 4}})).problem(412);
 
-    // Of a part of the twin, and its removal.
+    // Keys also work for setting and deleting a single property.
     for (method, body) in [("PUT", Some(&b"7"[..])), ("DELETE", None)] {
         let headers = [("Idempotency-Key", method), ("Content-Type", "application/json")];
         let send = || client.send(method, "twins/t/desired/price", &headers, body).expect(200);
@@ -91,7 +91,7 @@ async fn what_a_key_cannot_promise_is_refused() {
     ] {
         assert_eq!(keyed(&client, method, path, "k", json!({})).problem(400), "idempotency-key-not-taken", "{path}");
     }
-    // One is remembered.
+    // The twin already stores one key, so seven more reach the limit of eight.
     for n in 1..8 {
         keyed(&client, "PATCH", "twins/t", &format!("k-{n}"), json!({"desired": {"n": n}})).expect(200);
     }
@@ -134,7 +134,7 @@ async fn items_of_a_batch_have_keys_each() {
     }
     let item =
         |id: &str, n: u64, key: &str| format!("{}\n", json!({"id": id, "desired": {"n": n}, "idempotencyKey": key}));
-    // The second is the first again, the fourth has its key and another body.
+    // The second item repeats the first. The fourth reuses the first's key with another body.
     let body = [item("t", 1, "k"), item("t", 1, "k"), item("u", 1, "k"), item("t", 2, "k")].concat();
     let results = Batch::open(&client).exchange(body.clone());
     let done = |id: &str| json!({"id": id, "status": 200, "version": 2, "desiredVersion": 2, "etag": "1-1-2"});
@@ -149,9 +149,9 @@ async fn items_of_a_batch_have_keys_each() {
     let results = Batch::open(&client).exchange(body);
     assert_eq!(results[..3], [again("t"), again("t"), again("u")]);
     assert_eq!(client.get("twins/t/desired/n").expect(200).json(), 5);
-    // The same change by a request of its own is the same change.
+    // A single PATCH with the same key and patch counts as a retry of the batch item.
     assert!(is_replayed(&keyed(&client, "PATCH", "twins/t", "k", json!({"desired": {"n": 1}})).expect(200)));
-    // A twin without room for more holds up nothing but its own items.
+    // A twin that has used up its keys refuses only its own items.
     let many: String = (0..9).map(|n| item("t", n, &format!("k-{n}"))).chain([item("u", 7, "k-7")]).collect();
     let results = Batch::open(&client).exchange(many);
     let statuses: Vec<u64> = results.iter().map(|result| result["status"].as_u64().unwrap()).collect();
@@ -173,7 +173,7 @@ async fn a_site_is_changed_once_with_a_key_whatever_others_do_to_it_meanwhile() 
     assert_eq!(again.json()["enrolment"], "list", "the site as it is now");
     let reused = keyed(&client, "PUT", "sites/s", "k", json!({"enrolment": "list"}));
     assert_eq!(reused.problem(422), "idempotency-key-reused");
-    // Also a change that changed nothing is remembered; and there is a bound.
+    // A request that changes nothing uses up a key too, and a site's keys are limited.
     for n in 1..8 {
         keyed(&client, "PUT", "sites/s", &format!("k-{n}"), json!({})).expect(200);
     }
@@ -210,11 +210,11 @@ async fn a_key_makes_credentials_once_and_a_repeat_is_told_what_to_do() {
     spent(rotate(&client, "r"), "/keys");
     assert_eq!(until(), before, "nothing was rotated");
     assert_eq!(rotate(&client, "k").problem(422), "idempotency-key-reused");
-    // Also after the gateway was removed: a late repeat must not let it in again.
+    // The key stays spent after the gateway is removed: a late retry must not recreate the gateway.
     client.delete("sites/s/gateways/g").expect(204);
     spent(add(&client), "/api/v1/sites/s/gateways");
     keyed(&client, "POST", "sites/s/gateways", "other", json!({"name": "g"})).expect(201);
-    // The key stands for one request of the site: with another name it is another.
+    // Keys are scoped to the site: the same key with another gateway name is refused there, but works in another site.
     let other = keyed(&client, "POST", "sites/s/gateways", "k", json!({"name": "h"}));
     assert_eq!(other.problem(422), "idempotency-key-reused");
     assert!(

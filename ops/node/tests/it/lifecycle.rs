@@ -22,7 +22,7 @@ async fn a_directory_and_an_address_are_one_nodes() {
     assert!(matches!(error, NodeError::Quic(_)), "{error}");
     client_of(&node).get("/readyz").expect(200);
     node.shutdown().await;
-    // What failed to start has let go of its files.
+    // The failed starts have released their files.
     start_in(dir.path()).await.shutdown().await;
     Node::start(NodeOptions::local(dir.path().join("other"))).await.unwrap().shutdown().await;
 }
@@ -33,7 +33,7 @@ async fn a_stop_closes_idle_connections_and_the_ports() {
     let client = world.client();
     let idle = Request::new("GET /healthz").keep_alive().open(client.connect()).unwrap();
     assert_eq!(idle.status, 200);
-    // Less than an idle connection is kept.
+    // The timeout is shorter than the keep-alive of an idle connection.
     tokio::time::timeout(twin_node::limits::KEEP_ALIVE / 2, world.node.shutdown())
         .await
         .expect("it waits for an idle connection");
@@ -47,7 +47,7 @@ fn a_node_whose_committing_threads_stand_still_is_not_ready() {
     let client = world.client();
     client.get("/readyz").expect(200);
     let (release, stuck) = std::sync::mpsc::channel::<()>();
-    // Not awaited: it blocks the thread, as no future should.
+    // Deliberately block the runtime's only worker thread.
     drop(runtime.spawn(async move { stuck.recv() }));
     client.get("/readyz").expect(503);
     drop(release);

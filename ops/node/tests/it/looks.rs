@@ -1,11 +1,11 @@
-//! Waiting for what is to come about by itself.
+//! Helpers that poll until a condition holds.
 
 use std::time::Duration;
 
 use twin_gateway::{Gateway, Status};
 use twin_testkit::blocking::wait_for;
 
-/// Longest wait for anything.
+/// The timeout for any wait in a test.
 pub const PATIENCE: Duration = Duration::from_secs(180);
 
 /// [`wait_for`], for a condition that the caller's location describes well enough.

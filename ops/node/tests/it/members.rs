@@ -17,7 +17,7 @@ use crate::world::client_of;
 
 const LOCAL: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
-/// The system's clocks, of which the one on the wall can be put forward.
+/// The system clock, with its wall time advanced by `by_ms`.
 #[derive(Default)]
 struct PutForward {
     clocks: SystemClock,
@@ -38,7 +38,7 @@ fn among_others(addr: SocketAddr, join: Option<JoinOptions>) -> PeerOptions {
     PeerOptions { addr, advertise: None, join }
 }
 
-/// Why a node does not start.
+/// Starts a node that must fail to start, and returns the error message.
 async fn refused(options: NodeOptions) -> String {
     match Node::start(options).await {
         Ok(_) => panic!("it starts"),
@@ -76,7 +76,7 @@ async fn a_node_that_listens_everywhere_has_to_say_where_others_reach_it() {
     }
 }
 
-/// A cluster's first node, and what operators see of it.
+/// Starts a cluster's first node, and returns it with an admin client.
 async fn first(options: NodeOptions) -> (Node, Client) {
     let node = start_node(NodeOptions { peer: Some(among_others(LOCAL, None)), ..options }).await;
     let client = client_of(&node);
@@ -100,7 +100,7 @@ async fn the_audit_log_has_the_nodes_that_were_refused() {
     let elsewhere = JoinOptions { at: to_plain.at.clone(), token: to_sealed.token.clone() };
     clock.by_ms.store(3_601_000, Ordering::Relaxed);
 
-    // A node with another cluster's token trusts that cluster only, and does not even say its name.
+    // A node with another cluster's token trusts only that cluster's CA, so it does not even send its name.
     for (join, client, why, name, told) in [
         (to_sealed, &of_sealed, "start the node with a state key", json!("n2"), "start the node with a state key"),
         (to_plain, &of_plain, "has expired", json!("n2"), "has expired"),

@@ -31,7 +31,7 @@ pub const WITHOUT_SAMPLES: [(&str, &str); 4] = [
     ("twinmesh_sink_failing_cells", "sink"),
 ];
 
-/// The labels whose values are all there from the start.
+/// The labels whose values all appear from the start, so that the page can list them.
 const ENUMERATED_LABELS: [&str; 5] = ["certificate", "dbm", "event", "kind", "reason"];
 
 /// Renders the page from metrics in text format 0.0.4.

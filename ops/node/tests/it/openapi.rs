@@ -1,4 +1,4 @@
-//! The description is that of the routes.
+//! The OpenAPI description matches the routes.
 
 use std::collections::BTreeSet;
 
@@ -56,7 +56,7 @@ async fn every_described_operation_exists_and_no_other() {
     for (path, item) in paths {
         let described: Vec<&str> = METHODS.into_iter().filter(|method| item.get(method).is_some()).collect();
         let real = path.replace("{id}", "x").replace("{name}", "x").replace("{pointer}", "x");
-        // A method that no route has is refused with those that the path has.
+        // TRACE, which no route supports, gets a 405 whose `Allow` header lists the path's methods.
         let allow = client.send("TRACE", &real, &[], None);
         allow.problem(405);
         let allowed: BTreeSet<String> = allow

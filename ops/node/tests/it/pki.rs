@@ -1,4 +1,4 @@
-//! Certificates of gateways' owners.
+//! A test PKI that issues gateway certificates, as a gateway's owner would.
 
 use std::time::{Duration, SystemTime};
 

@@ -1,4 +1,4 @@
-//! Price lists as files, and changes that meet later writes.
+//! Price lists as files, and changes that conflict with later writes.
 
 use serde_json::{Value, json};
 use twin_core::numbers::WallTime;
@@ -8,7 +8,7 @@ use twin_testkit::blocking::wait_for;
 use crate::http::Client;
 use crate::world::World;
 
-/// A label with article 111 and price 1 in each of three sites.
+/// Creates three sites, each with a label of article 111 and price 1.
 fn furnish(client: &Client) {
     for site in ["s1", "s2", "s3"] {
         client.put(&format!("sites/{site}"), json!({})).expect(201);
@@ -30,7 +30,7 @@ fn in_state(client: &Client, id: &str, state: &str) -> Value {
     wait_for(state, || client.get(&format!("changes/{id}")).json(), |change| change["state"] == state)
 }
 
-/// A plan whose first wave, s1, pauses it, since no device answers.
+/// Adds a first wave with the site s1 to a plan. The change pauses after it, since no device responds.
 fn with_pilot(mut plan: Value) -> Value {
     plan["waves"] = json!([{"sites": ["s1"]}, {"percent": 100}]);
     plan["next"] = json!({"appliedPercent": 100});

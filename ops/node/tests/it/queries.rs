@@ -1,4 +1,4 @@
-//! Questions to the fleet: of twins that lie in memory, in the file, and in both.
+//! Queries over twins whose rows are in memory, in the state file, or in both.
 
 use serde_json::{Value, json};
 use twin_core::ids::TwinId;
@@ -12,7 +12,7 @@ fn ask(client: &Client, question: &str) -> Value {
     client.post("query", json!({ "query": question })).expect(200).json()
 }
 
-/// Three stores with four labels each, of which each store's first is a screen.
+/// Creates three sites with four twins each: one screen and three labels.
 fn furnish(client: &Client) {
     for site in ["store-1", "store-2", "store-3"] {
         client.put(&format!("sites/{site}"), json!({})).expect(201);
@@ -54,7 +54,8 @@ async fn a_question_is_answered_from_memory_and_from_the_file_alike() {
         );
         world = world.restart().await;
     }
-    // Some of it here and some there: changed, deleted and new since.
+    // Some rows are now in the file and some in memory: one twin each is changed, deleted and created after the
+    // restart.
     let client = world.client();
     client.patch("twins/store-1-1", json!({"tags": {"kind": "screen"}})).expect(200);
     client.delete("twins/store-2-1").expect(204);

@@ -1,5 +1,5 @@
-//! Gateways that nobody starts again: what they prove themselves by is replaced in its files while they run. That this ends the pause after
-//! a refusal is shown in the SDK, where time can be paused.
+//! Renewing a running gateway's credentials by replacing their files. That a replacement ends the backoff after a
+//! refusal is tested in the SDK, where time can be paused.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -35,13 +35,13 @@ impl Store {
         self.folder.path().join(name)
     }
 
-    /// Certificate and key, as a gateway has them.
+    /// Writes the gateway's certificate and key files.
     fn put(&self, made: &Made) {
         std::fs::write(self.at("g1.crt"), &made.certificate).unwrap();
         std::fs::write(self.at("g1.key"), &made.key).unwrap();
     }
 
-    /// Makes or replaces credentials, and their file.
+    /// Creates or rotates credentials, and writes the gateway's credentials file.
     fn post(&self, path: &str, body: serde_json::Value) {
         let file = self.client.post(path, body).expect(201).body;
         std::fs::write(self.at("g1.json"), file).unwrap();
@@ -83,13 +83,13 @@ async fn a_certificate_that_is_renewed_after_its_end_is_shown_in_the_pause_after
         "sites/store/gateways",
         json!({"name": "g1", "certificate": store.pki.make_for(&key, "g1", hour).certificate}),
     );
-    // For the same key, which is what is registered.
+    // An expired certificate for the same key. Only the key is registered.
     store.put(&store.pki.make_for(&key, "g1", Duration::ZERO));
     let gateway = store.gateway();
     refused(&gateway, "certificate-expired");
     store.put(&store.pki.make_for(&key, "g1", hour));
     connected(&gateway);
-    // Another key, with no overlap: the session ends, and the files come some time later.
+    // Rotate to another key without overlap: the session ends, and the new files arrive later.
     let other = store.pki.make("g1");
     let body = json!({"overlapSeconds": 0, "certificate": other.certificate});
     store.post("sites/store/gateways/g1/keys", body);
@@ -110,7 +110,7 @@ async fn a_secret_that_is_replaced_in_its_file_is_used_at_once() {
     until(|| gateway.status(), |status| !status.connected && status.refusal.is_some());
     std::fs::write(store.at("g1.json"), file).unwrap();
     connected(&gateway);
-    // And over to a certificate, whose files are there before the credentials name them.
+    // Switch to a certificate, whose files are written before the credentials file names them.
     let made = store.pki.make("g1");
     store.put(&made);
     let session = gateway.status().session;
@@ -140,7 +140,7 @@ async fn a_gateway_whose_node_has_another_ca_goes_on_as_soon_as_its_file_has_it(
     gateway.report(&label, &json!({"n": 2})).await.unwrap().acked().await.unwrap();
     assert_eq!(gateway.status().session, session, "what is open goes on");
 
-    // Its session ends, and the node that it comes back to shows a certificate that it does not trust.
+    // The rotation ends the session. On reconnecting, the gateway does not trust the node's new certificate.
     let body = json!({"overlapSeconds": 0});
     let file = store.client.post("sites/store/gateways/g1/keys", body).expect(201).body;
     until(|| store.client.metric::<u64>("twinmesh_gateways_distrusting"), |sources| *sources == 1);

@@ -1,4 +1,4 @@
-//! The ids of a site's deleted MQTT devices, and those on its list, are not for other sites.
+//! Other sites cannot take the ids of a site's deleted MQTT devices, nor the ids on its list.
 
 use std::time::Duration;
 
@@ -46,7 +46,7 @@ fn assert_creates(token: &Client, twin: &str, site: &str) {
     assert_eq!(answer["site"], site, "{twin}: {answer}");
 }
 
-/// A gateway of the open site `store` enrols a free id, but not this one.
+/// Asserts that a gateway of the open site `store` can enrol a free id, but not `reserved`.
 async fn assert_gateway_cannot_enrol(admin: &Client, node: String, reserved: &str) {
     let state = tempfile::tempdir().unwrap();
     let gateway = Gateway::open(Options::new(node, add_gateway(admin), state.path())).unwrap();
@@ -72,7 +72,7 @@ async fn two_stores() -> (World, Client, Client, Client) {
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_deleted_mqtt_device_keeps_its_id_for_its_site() {
     let (world, admin, store, lyon) = two_stores().await;
-    // A twin that never had a key leaves its id free.
+    // Deleting a twin that never had a device key frees its id.
     assert_creates(&lyon, "label", "lyon");
     delete(&lyon, "label");
     assert_creates(&store, "label", "store");
@@ -121,7 +121,7 @@ async fn an_id_on_a_list_is_for_the_sites_that_list_it() {
     assert_taken(&store, "theirs");
     assert_creates(&store, "both", "store");
     assert_creates(&store, "unlisted", "store");
-    // A twin that exists stays its site's to change.
+    // A site can still change its existing twin after another site has listed the id.
     list(&admin, "lyon", "add", "unlisted");
     assert_creates(&store, "unlisted", "store");
     assert_creates(&lyon, "theirs", "lyon");
@@ -136,7 +136,7 @@ async fn reserved_and_listed_ids_hold_across_cells_and_moves() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;
     let admin = &clients[0];
-    // 400: it was added, and the answer was lost.
+    // 400 means that an earlier attempt added the cell, but its response was lost.
     answered(|| admin.post("cells", json!({"name": "berlin", "near": "n2"})), &[201, 400]);
     leader(admin, "berlin");
     let place = |site: &str, cell: &str| {
@@ -164,7 +164,7 @@ async fn reserved_and_listed_ids_hold_across_cells_and_moves() {
     assert_creates(&lyon, "lamp", "lyon");
     assert_eq!(put(admin, "twins/fridge", &json!({"site": "store"}))["site"], "store");
     delete(admin, "fridge");
-    // No reservation stayed behind in the cell that the id has left.
+    // No reservation remains in the cell that the id has left.
     place("store", "berlin");
     assert_creates(&store, "fridge", "store");
     for node in nodes {

@@ -1,4 +1,4 @@
-//! Answers are bounded as JSON too, one by one and all together.
+//! Limits on the JSON size of responses, for each one and for all unsent responses together.
 
 use std::net::TcpStream;
 
@@ -11,10 +11,11 @@ use crate::http::{Client, Incoming};
 use crate::looks::until;
 use crate::world::{NO_TIMEOUT, World};
 
-/// Twins of [`inflating`] that are together longer than an answer.
+/// Number of [`inflating`] twins that together exceed the size limit of a response.
 const TWINS: usize = 20;
 
-/// A twin that is small as it is stored and a megabyte long as JSON, where `convergence` repeats the long key for each property.
+/// Returns a twin that is small when stored, but a megabyte as JSON, where `convergence` repeats the long key for each
+/// property.
 fn inflating(site: &str) -> Value {
     let properties: serde_json::Map<String, Value> = (0..1000).map(|n| (n.to_string(), json!(1))).collect();
     json!({"site": site, "desired": {"k".repeat(1000): properties}})
@@ -28,7 +29,7 @@ fn query(client: &Client, text: &str) -> Value {
     answered(|| client.post("query", json!({"query": text})), &[200, 422])
 }
 
-/// Checks that pages stay within the bound, and have each twin once.
+/// Checks that the twins are split over several pages, and that each appears once.
 #[track_caller]
 fn assert_paged(member: &str, twins: usize, page: impl Fn(Option<&str>) -> Value) {
     let (mut ids, mut cursor, mut pages) = (Vec::new(), None::<String>, 0);
@@ -93,7 +94,7 @@ async fn the_bounds_hold_for_the_twins_of_all_cells_together() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;
     let client = &clients[0];
-    // 400: it was added, and the answer was lost.
+    // 400 means that an earlier attempt added the cell, but its response was lost.
     answered(|| client.post("cells", json!({"name": "berlin", "near": "n2"})), &[201, 400]);
     leader(client, "berlin");
     put(client, "sites/store", &json!({"place": {"cell": "berlin"}}));
@@ -106,7 +107,7 @@ async fn the_bounds_hold_for_the_twins_of_all_cells_together() {
     }
 }
 
-/// Sends a query, and reads no more than the head of its answer.
+/// Sends a query, and reads only the head of its response.
 fn unread(client: &Client, text: &str) -> Incoming<TcpStream> {
     client.request("POST", "query").json(&json!({"query": text})).keep_alive().open(client.connect()).unwrap()
 }
@@ -120,7 +121,7 @@ async fn unread_answers_of_a_store_fill_only_its_share() {
     for n in 0..5 {
         admin.put(&format!("twins/t{n}"), json!({"tags": {"note": "x".repeat(8000)}})).expect(201);
     }
-    // About 15 MiB, which no socket's buffers hold.
+    // A response of about 15 MiB, more than any socket buffer holds.
     let text = format!("SELECT TOP 5 {} FROM devices ORDER BY deviceId", aliases("tags.note", 390));
     let held: Vec<_> = (0..ANSWERS_UNSENT_BYTES_MAX / 2 / ANSWER_BYTES_MAX).map(|_| unread(&store, &text)).collect();
     assert!(held.iter().all(|response| response.status == 200));

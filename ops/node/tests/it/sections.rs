@@ -1,4 +1,4 @@
-//! Sections and properties in them.
+//! Reading and writing a twin's sections and single properties.
 
 use serde_json::json;
 

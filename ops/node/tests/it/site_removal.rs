@@ -1,4 +1,4 @@
-//! Deleting sites with what hangs on them.
+//! Deleting sites, with their twins and gateways.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -36,7 +36,7 @@ async fn a_site_goes_alone_only_when_nothing_hangs_on_it() {
     assert_eq!(refused.problem(409), "site-not-empty");
     let detail = refused.json()["detail"].as_str().unwrap().to_owned();
     assert!(detail.contains("twins (1) and gateways (1)"), "{detail}");
-    // Refused is as if it had not been asked.
+    // A refused deletion leaves the site unchanged, and open for new twins.
     client.put("twins/u", json!({"site": "s"})).expect(201);
     assert_eq!(client.get("sites/s").expect(200).json()["deleting"], false);
     for twin in ["t", "u"] {
@@ -95,7 +95,7 @@ async fn nothing_comes_into_a_site_while_it_goes() {
         client.put("sites/s", json!({"enrolment": "open"})).expect(201);
         let results = Batch::open_at(&client, "imports").exchange(import_of("s", 500));
         assert!(results.iter().all(|result| result["status"] == 201));
-        // Twins that come as fast as they can, while it is deleted.
+        // Import twins as fast as possible while the site is being deleted.
         let coming = Batch::open_at(&client, "imports");
         let (other, two) = (world.client(), world.client());
         let coming = tokio::task::spawn_blocking(move || coming.exchange(import_of("s", 5_000)));
@@ -128,7 +128,7 @@ fn frames(backup: &[u8]) -> (BackupManifest, Vec<BackupFrame>) {
     (manifest, all)
 }
 
-/// A node of this backup, when nothing is being deleted there any more: its sites, and how many twins each has.
+/// Restores a backup, and waits until no site is being deleted. Returns each site with its number of twins.
 async fn restored(backup: &[u8], folder: &Path) -> Vec<(String, usize)> {
     std::fs::create_dir(folder).unwrap();
     let from = folder.join("a.twinbackup");
@@ -151,7 +151,7 @@ async fn restored(backup: &[u8], folder: &Path) -> Vec<(String, usize)> {
     }
     let count = |name: &String| twins.iter().filter(|twin| twin["site"] == **name).count();
     let counted = names.iter().map(|name| (name.clone(), count(name))).collect();
-    // Whatever was left of it goes, and it can be made again.
+    // If site `s` survived it can be deleted, and in any case it can be created again.
     if names.iter().any(|name| name == "s") {
         client.delete("sites/s?cascade=true").expect(204);
     }
@@ -175,8 +175,9 @@ async fn with_two_sites(twins: usize) -> (World, Client) {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_site_that_goes_while_a_backup_is_taken_leaves_nothing_behind_in_the_restored_node() {
-    // Backups up to format 3 of the state have the directory in a group of its own, which was read after the cell: here as slowly as a client
-    // may take a backup, before the deletion of the site and after it. They are without keys, so a CA of today is put into them.
+    // Up to state format 3, the directory was a separate Raft group, which a backup read after the cell. This splices a
+    // slow backup: the cell from before the site's deletion, and the directory from after it. The fixtures have no
+    // keys, so a fresh CA is added.
     let there = include_bytes!("../data/format-3-site-there.twinbackup");
     let gone = include_bytes!("../data/format-3-site-gone.twinbackup");
     let world = World::start().await;
@@ -205,7 +206,7 @@ async fn backups_taken_while_a_site_with_many_twins_is_deleted_are_each_of_one_m
     let (world, client) = with_two_sites(TWINS).await;
     let other = world.client();
     let deleting = tokio::task::spawn_blocking(move || {
-        // Answered before it is over where that takes long.
+        // A slow deletion responds with 202 before it has finished.
         until(|| other.delete("sites/s?cascade=true").status, |status| *status != 202)
     });
     let mut backups = vec![back_up(&client)];
@@ -216,11 +217,12 @@ async fn backups_taken_while_a_site_with_many_twins_is_deleted_are_each_of_one_m
     world.node.shutdown().await;
     let folder = tempfile::tempdir().unwrap();
     println!("{} backups", backups.len());
-    // On a quick machine there is one.
+    // On a fast machine there may be only one backup.
     for at in BTreeSet::from([0, backups.len() / 2, backups.len() - 1]) {
         let sites = restored(&backups[at], &folder.path().join(at.to_string())).await;
         assert!(sites.contains(&("stays".to_owned(), 50)), "{at}: {sites:?}");
-        // Not marked yet when the directory was read: then no twin was gone before.
+        // If the site survived, it was not yet marked for deletion when the backup read it, so it must have all its
+        // twins.
         let of_it = sites.iter().find(|(site, _)| site == "s").map(|(_, twins)| *twins);
         assert!(of_it.is_none_or(|twins| twins == TWINS), "{at}: {sites:?}");
     }

@@ -1,4 +1,4 @@
-//! Tokens of sites: the twins of one site, and nothing else.
+//! Site tokens, which give access to one site's twins and nothing else.
 
 use std::cell::{Cell, RefCell};
 use std::time::Instant;
@@ -16,7 +16,8 @@ use crate::http::{Client, Response};
 use crate::looks::{PATIENCE, until};
 use crate::world::World;
 
-/// Makes a token of a site under a name that no lost answer has taken.
+/// Creates a site token. Each retry uses a new name, since an attempt whose response was lost may have taken the
+/// previous one.
 pub(super) fn token_of(admin: &Client, site: &str, scope: &str) -> Client {
     let tries = Cell::new(0);
     let add = || {
@@ -36,7 +37,7 @@ fn console_of(client: &Client) -> Client {
     Client { addr: client.addr, token: answered(exchange, &[201])["token"].as_str().unwrap().to_owned() }
 }
 
-/// Two sites with a twin each, and a token that steers the first.
+/// Creates two sites with a twin each. Returns an admin client, and one with a `steer` token for the first site.
 async fn two_stores() -> (World, Client, Client) {
     let world = World::start().await;
     let admin = world.client();
@@ -52,7 +53,8 @@ fn text(response: &Response) -> String {
     String::from_utf8_lossy(&response.body).into_owned()
 }
 
-/// Operations that take the token of a site, beside those of a twin's sections. A new one is refused until it is limited to the site.
+/// The operations that accept a site token, besides those on a twin's sections. A new operation refuses site tokens
+/// until it is limited to the site.
 const LIMITED: [&str; 50] = [
     "getVocabulary",
     "describeAlarm",
@@ -116,7 +118,8 @@ async fn every_operation_refuses_the_token_of_a_site_or_shows_and_changes_nothin
     world.node.shutdown().await;
 }
 
-/// Asks each operation as callers who steer `kassel`, and have no rights in `lyon`. The twins `ours` and `theirs` are in those sites.
+/// Calls every operation as `callers`, who may steer `kassel` but have no rights in `lyon`, and checks the isolation.
+/// The twin `ours` is in `kassel`, and `theirs` in `lyon`.
 pub(super) fn walk_operations(admin: &Client, callers: &[&Client]) {
     let before = answered(|| admin.get("twins/theirs"), &[200]);
     let description = admin.get("/openapi.json").expect(200).json();
@@ -197,7 +200,7 @@ async fn it_steers_its_own_twins_and_no_way_of_asking_reaches_others() {
     }
     assert_eq!(token_of(&admin, "kassel", "read").put("twins/ours", json!({})).problem(403), "insufficient-scope");
 
-    // Neither a key that the twin remembers nor a condition tells that it is there.
+    // Neither a stored idempotency key nor a precondition reveals that another site's twin exists.
     let patch = json!({ "desired": { "price": 3 } });
     admin.json("PATCH", "twins/theirs", &key, patch.clone()).expect(200);
     for headers in [key, [("If-Match", "\"1\"")]] {
@@ -300,7 +303,7 @@ async fn a_recreated_site_shows_no_events_alarms_or_counts_of_the_deleted_one() 
     let open =
         |name: &str| Gateway::open(Options::new(node.clone(), add_gateway(&admin), folder.path().join(name))).unwrap();
     let summary = |client: &Client| client.get("sites:summary?site=store").expect(200).json()["sites"][0].clone();
-    // This observer stays, so that the ring keeps everything.
+    // This observer stays connected, so that the in-memory ring keeps all events.
     let mut of_all_sites = admin.observe("events");
     let before = of_all_sites.next_id();
 
@@ -321,7 +324,7 @@ async fn a_recreated_site_shows_no_events_alarms_or_counts_of_the_deleted_one() 
     report(&gateway, &label, 2).await;
     press(&gateway, 2..=2).await;
     for (client, path) in [(&manager, "events"), (&manager, "twins/label/events"), (&admin, "events?site=store")] {
-        // The ring has everything after the first id, and only the rows serve the second.
+        // The first id is replayed from the in-memory ring, and the invalid one from stored rows.
         for id in [before.as_str(), "nonsense"] {
             let mut events = client.observe_after(path, id);
             let (kind, reset) = events.next();
@@ -341,7 +344,7 @@ async fn with_several_cells_any_node_shows_it_its_site_alone() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;
     let admin = &clients[0];
-    // 400: it was added, and the answer was lost.
+    // 400 means that an earlier attempt added the cell, but its response was lost.
     answered(|| admin.post("cells", json!({ "name": "berlin", "near": "n2" })), &[201, 400]);
     leader(admin, "berlin");
     let sites = [("kassel", "berlin"), ("potsdam", "berlin"), ("lyon", "first")];

@@ -12,7 +12,7 @@ fn label(site: &str) -> Value {
     json!({"site": site, "tags": {"shelf": 7}, "desired": {"price": 1.99}})
 }
 
-/// A twin's site, shelf and price.
+/// Returns a twin's site, shelf and price.
 fn summary(client: &Client, id: &str) -> Value {
     let twin = answered(|| client.get(&format!("twins/{id}")), &[200]);
     json!([twin["site"], twin["tags"]["shelf"], twin["properties"]["desired"]["price"]])
@@ -39,7 +39,7 @@ async fn a_store_replaces_a_label_unless_a_change_has_yet_to_reach_it_and_the_ba
     admin.get("twins/old").expect(404);
     assert_eq!(summary(&admin, "spare"), json!(["store", 7, 1.99]));
 
-    // No device answers, so the change stays in its first wave.
+    // No device responds, so the change stays in its first wave.
     let change = json!({
         "id": "prices", "where": "tags.shelf = 7", "desired": {"price": 9},
         "waves": [{"sites": ["default"]}, {"percent": 100}], "next": {"appliedPercent": 100}, "settle": "PT0S",

@@ -1,4 +1,4 @@
-//! Replacing and moving devices that rules hold, or that have messages waiting.
+//! Replacing and moving devices that have values set by rules, or pending messages.
 
 use serde_json::{Value, json};
 use twin_node::{NodeOptions, RunnerCommand};
@@ -24,7 +24,7 @@ async fn a_replaced_or_moved_device_gets_no_value_that_a_rule_holds() {
     }
     let when = "site = 'warm' AND deviceId != 'cold'";
     put(client, "rules/fan", &json!({"when": when, "desired": {"fan": "high"}, "otherwise": {"fan": "off"}}));
-    // A spare that has only a rule's value is not in use, and keeps that value.
+    // A spare whose only desired value comes from a rule does not count as in use, and keeps that value.
     put(client, "twins/spare", &json!({"site": "warm"}));
     for (twin, route, body, after, fan) in [
         ("a", "replace", json!({"by": "cold"}), "cold", "off"),

@@ -26,7 +26,7 @@ fn values(client: &Client, id: &str) -> Value {
     json!(sections)
 }
 
-/// Has the gateway serve a device, and waits for the reason why it is listed as unknown.
+/// Attaches a device, waits until it is listed as unknown, and returns the reason.
 fn refusal_of(client: &Client, gateway: &Gateway, id: &str) -> String {
     gateway.attach(&TwinId::new(id).unwrap()).unwrap();
     let reason = || {
@@ -57,7 +57,7 @@ async fn a_new_twin_gets_the_values_that_it_lacks_and_an_import_only_the_tags() 
         )
         .expect(201);
 
-    // A store's token may not set a tag that a filter reads, but the template may.
+    // A site token may not set a tag that a filter reads, but a template may.
     let token = admin.post("tokens", json!({"name": "manager", "scope": "steer", "site": "store"})).expect(201).json();
     let manager = Client { addr: admin.addr, token: token["token"].as_str().unwrap().to_owned() };
     let body = json!({"site": "store", "desired": {"limits": {"low": 3}}});

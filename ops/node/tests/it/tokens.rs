@@ -1,4 +1,4 @@
-//! Admin tokens: made, scoped, ended, revoked, without a restart.
+//! Admin tokens: creation, scopes, expiry and revocation, all without a restart.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use twin_testkit::blocking::until;
 use crate::http::Client;
 use crate::world::{World, client_of};
 
-/// Another client of the same node.
+/// Returns a client of the same node with another token.
 fn with_token(client: &Client, token: &str) -> Client {
     Client { addr: client.addr, token: token.to_owned() }
 }
@@ -41,7 +41,7 @@ async fn tokens_are_made_listed_and_revoked_without_a_restart() {
     admin.delete("tokens/ci").expect(204);
     assert_eq!(ci.get("twins/t").problem(401), "unauthorized");
     assert_eq!(admin.delete("tokens/ci").problem(404), "token-not-found");
-    // A token of the same name is another token.
+    // A new token with the same name does not revive the revoked one.
     let second = made(&admin, "ci", "read");
     assert_eq!(ci.get("twins/t").problem(401), "unauthorized");
     second.get("twins/t").expect(200);
@@ -111,7 +111,7 @@ async fn a_token_ends_by_itself_and_whoever_has_it_hears_so() {
     assert_eq!(lasting.expect(201).json()["expired"], false);
     until("the token expires", || brief.get("sites").status != 200);
     assert_eq!(brief.get("sites").problem(401), "token-expired");
-    // Only a client that has the secret hears so.
+    // Only a client with the right secret learns that the token has expired.
     assert_eq!(with_token(&admin, "twm.brief.x").get("sites").problem(401), "unauthorized");
     let tokens = &admin.get("tokens").expect(200).json()["tokens"];
     assert_eq!([&tokens[1]["name"], &tokens[1]["expired"]], [&json!("brief"), &json!(true)]);
@@ -166,7 +166,7 @@ async fn the_data_directory_holds_no_token_once_the_first_one_is_taken_away() {
     node.shutdown().await;
     let file = dir.path().join("admin.token");
     std::fs::remove_file(&file).unwrap();
-    // Nothing of either token is in any file.
+    // No file contains either token's secret.
     let mut looked_at = 0;
     let mut folders = vec![dir.path().to_owned()];
     while let Some(folder) = folders.pop() {
@@ -185,7 +185,7 @@ async fn the_data_directory_holds_no_token_once_the_first_one_is_taken_away() {
         }
     }
     assert!(looked_at > 10_000, "only {looked_at} bytes were looked at");
-    // The node goes on without the file, takes the token as before, and does not make another.
+    // The node starts without the file, still accepts the token, and creates no new one.
     let node = started(dir.path()).await;
     assert!(!file.exists() && node.admin_token().is_empty());
     let mut client = client_of(&node);
@@ -201,7 +201,7 @@ async fn a_line_put_into_the_data_directory_is_the_way_back_in_but_only_once() {
     let node = started(dir.path()).await;
     let client = client_of(&node);
     let other = made(&client, "other", "operate");
-    // Revoked, but its file was forgotten: it does not come back.
+    // A revoked token stays revoked, although its file is still there.
     client.delete("tokens/admin").expect(204);
     node.shutdown().await;
     let node = started(dir.path()).await;
@@ -302,7 +302,7 @@ fn expected(operation: &str) -> &'static str {
     {
         return "operate";
     }
-    // A code for the console gives no more than the token that asks for it.
+    // A console code grants no more than the token that requested it, so `read` is enough.
     if [
         "get",
         "list",
@@ -347,7 +347,7 @@ async fn every_operation_refuses_a_lesser_scope_and_names_the_one_it_needs() {
         if !path.starts_with("/api/") {
             continue;
         }
-        // The site and the twin that are asked for exist nowhere: what is let through changes nothing.
+        // The ids name no existing site or twin, so an authorized request changes nothing.
         let real =
             path.replace("{id}", "nowhere").replace("{person}", "x").replace("{name}", "x").replace("{pointer}", "x");
         for method in ["get", "put", "post", "patch", "delete"] {

@@ -21,7 +21,7 @@ fn prices(client: &Client) -> [Value; 2] {
     ["a", "b"].map(|id| answered(|| client.get(&format!("twins/{id}/desired/price")), &[200]))
 }
 
-/// Twins `a` and `b` in site `store`, and `other` in the default site.
+/// Creates the twins `a` and `b` in the site `store`, and `other` in the default site.
 fn add_labels(client: &Client) {
     for (id, site) in [("a", "store"), ("b", "store"), ("other", "default")] {
         put(client, &format!("twins/{id}"), &json!({"site": site, "desired": {"price": 1}}));
@@ -72,7 +72,7 @@ async fn a_transaction_changes_all_of_its_twins_once_or_none() {
     }
     client.patch("twins/b", price(4)).expect(200);
 
-    // After a restart, the twins must be loaded first.
+    // After a restart, the replay has to load the twins first.
     let world = world.restart().await;
     let client = world.client();
     let replay = keyed(&client, &body).expect(200);
@@ -108,12 +108,12 @@ async fn filters_rules_and_open_changes_treat_a_transaction_like_any_write() {
     assert_eq!(refused.json()["pointer"], "/twins/b/desired/price");
     client.get("twins/a/desired/lock").expect(404);
     assert_eq!(open_alarms(), 0);
-    // The rule's state was discarded too, so the rule starts now.
+    // The refused transaction left no rule state behind either, so the rule fires now.
     transact(&client, json!({"a": price(20), "b": price(2)})).expect(200);
     assert_eq!(client.get("twins/a/desired/lock").expect(200).json(), true);
     assert_eq!(open_alarms(), 1);
 
-    // No device answers, so the change stays in its first wave until it is resumed.
+    // No device responds, so the change stays in its first wave until it is resumed.
     let change = json!({
         "id": "prices", "where": "properties.desired.price > 0", "desired": {"price": 9},
         "waves": [{"sites": ["default"]}, {"percent": 100}], "next": {"appliedPercent": 100}, "settle": "PT0S",

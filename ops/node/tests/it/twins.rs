@@ -141,7 +141,7 @@ async fn a_twin_that_no_device_touched_was_never_heard_also_above_a_floor() {
     let client = world.client();
     client.put("twins/t", json!({})).expect(201);
     client.delete("twins/t").expect(204);
-    // A second life: its numbers stand above the floor that the first one left.
+    // The recreated twin's numbers continue above the floor that the deletion left.
     let made = client.put("twins/t", json!({})).expect(201).json();
     assert!(made["incarnation"].as_u64() > Some(1), "{made}");
     for body in [made, client.get("twins/t").expect(200).json()] {

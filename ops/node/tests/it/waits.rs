@@ -1,4 +1,4 @@
-//! Changes that are answered once the device has followed.
+//! Writes with `?wait`, whose response waits until the change is delivered or applied.
 
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ use crate::world::World;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Sends a patch that waits, on a thread of its own.
+/// Sends a waiting PATCH on a separate thread.
 fn patch(client: &Client, query: &str, body: Value) -> JoinHandle<Response> {
     let (client, path) = (Client { addr: client.addr, token: client.token.clone() }, format!("twins/label?{query}"));
     std::thread::spawn(move || client.patch(&path, body))
@@ -25,7 +25,7 @@ fn outcome(response: &Response) -> &str {
     response.header("wait-outcome").unwrap_or("none")
 }
 
-/// The gateway takes what comes down, up to this version.
+/// Receives the gateway's changes of `desired`, up to this version.
 async fn take_up_to(store: &Store, version: u64) {
     let taken = async { while store.gateway.desired().recv().await.unwrap().version < Version::new(version) {} };
     tokio::time::timeout(DEADLINE, taken).await.unwrap();
@@ -49,7 +49,7 @@ async fn a_change_is_answered_when_its_gateway_has_it_and_when_the_device_follow
         ("delivered", &json!("delivered"))
     );
 
-    // By what it reports, with other things reported before.
+    // Applied by a report of the value. Reports of other properties do not end the wait.
     let applied = patch(&store.client, "wait=applied", json!({"desired": {"price": 2}}));
     take_up_to(&store, 3).await;
     for battery in 80..85 {
@@ -60,13 +60,13 @@ async fn a_change_is_answered_when_its_gateway_has_it_and_when_the_device_follow
     let answer = applied.join().unwrap().expect(200);
     assert_eq!((outcome(&answer), &answer.json()["convergence"]["/price"]["state"]), ("applied", &json!("applied")));
 
-    // By its word, also for a removal, which nothing shows.
+    // Applied by an acknowledgement, which also works for a removal that no report could show.
     let applied = patch(&store.client, "wait=applied", json!({"desired": {"price": null}}));
     take_up_to(&store, 4).await;
     store.gateway.ack_desired(&label, Version::new(4)).await.unwrap().acked().await.unwrap();
     assert_eq!(outcome(&applied.join().unwrap().expect(200)), "applied");
 
-    // What is so already is answered at once; also the repeat of a change.
+    // An empty patch is answered at once, and so is its retry.
     let headers = [("Idempotency-Key", "k")];
     let path = "twins/label?wait=applied&timeout=120";
     let first = store.client.json("PATCH", path, &headers, json!({"desired": {}})).expect(200);
@@ -117,7 +117,7 @@ async fn a_wait_ends_at_its_timeout_with_another_value_and_with_the_twin() {
     for query in ["wait=soon", "timeout=3", "wait=applied&timeout=0", "wait=applied&timeout=121"] {
         client.patch(&format!("twins/other?{query}"), json!({})).problem(400);
     }
-    // Who waits does not hold up a node that stops.
+    // A waiting request does not delay the node's shutdown.
     client.put("twins/label", json!({})).expect(201);
     let waits = patch(&client, "wait=applied&timeout=120", json!({"desired": {"price": 5}}));
     until_desired(&client, 5);

@@ -8,7 +8,7 @@ use crate::firmware::upload;
 use crate::gateway::Store;
 use crate::http::Response;
 
-/// A connected pilot, and one twin in each of two further sites.
+/// A connected pilot device, and one twin in each of two further sites.
 struct Fleet(Store);
 
 impl Fleet {

@@ -1,4 +1,4 @@
-//! Wills of MQTT devices whose node lost its power with them.
+//! The wills of MQTT devices after a power cut of both the node and the devices.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -18,16 +18,16 @@ use twin_testkit::until;
 
 use crate::world::client_of;
 
-/// Longest wait for anything.
+/// The timeout for any wait in these tests.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// A device is gone after one and a half times that: sooner than a node waits for it.
+/// MQTT keep-alive. A device times out after 1.5 times this, which is less than the node waits for it after a restart.
 const KEEP_ALIVE_S: u8 = 190;
 
 fn text(text: &str) -> Vec<u8> {
     [&(text.len() as u16).to_be_bytes(), text.as_bytes()].concat()
 }
 
-/// A device that says that it is online, and whose will is that it is not.
+/// An MQTT device that reports `online: true`, and whose will reports `online: false`.
 pub(crate) struct Device(StreamOwned<ClientConnection, TcpStream>);
 
 impl Device {
@@ -47,7 +47,7 @@ impl Device {
         device
     }
 
-    /// The answer of four bytes.
+    /// Sends a packet with the first byte `first`, and returns the four-byte response.
     fn say(&mut self, first: u8, body: &[u8]) -> [u8; 4] {
         let mut answer = [0; 4];
         assert!(body.len() < 16_384);
@@ -86,7 +86,7 @@ async fn the_will_of_a_device_that_never_comes_back_after_a_power_cut_is_publish
     left.leave();
     until("a device that leaves has no will", || !has_will(&before, "left")).await;
 
-    // What is on the disk at this moment is what a power cut leaves.
+    // Simulate a power cut by copying the data directory of the running node.
     let (from, to) = (dir.path().join("before"), dir.path().join("after"));
     let run = |program, flags| Command::new(program).arg(flags).args([&from, &to]).output().unwrap().status.success();
     until("the files are copied without a write in between", || {
@@ -103,7 +103,7 @@ async fn the_will_of_a_device_that_never_comes_back_after_a_power_cut_is_publish
     let back = Device::online(&after, "back", &keys[1]);
 
     clock.advance(Duration::from_secs(290));
-    // Some looks.
+    // Let the node check the wills a few times.
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!(online("gone"), true, "its network may not be back yet");
     let state = |id: &str| client.get(&format!("twins/{id}")).expect(200).json()["availability"]["state"].take();
@@ -112,7 +112,7 @@ async fn the_will_of_a_device_that_never_comes_back_after_a_power_cut_is_publish
     until("the will is published", || online("gone") == false).await;
     assert!(!has_will(&after, "gone") && has_will(&after, "back"));
     assert_eq!((online("back"), online("left")), (json!(true), json!(true)));
-    // The connection is lost, as any may be.
+    // Drop the connection without a DISCONNECT.
     drop(back);
     until("the will of a connection that is lost is published at once", || online("back") == false).await;
     assert!(!has_will(&after, "back"));

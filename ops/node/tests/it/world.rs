@@ -19,7 +19,7 @@ pub struct World {
     pub node: Node,
 }
 
-/// An unread timeout for tests of what happens before it.
+/// An unread timeout long enough never to fire in a test.
 pub const NO_TIMEOUT: Duration = Duration::from_secs(86_400);
 /// An unread timeout for tests that wait for it.
 pub const SHORT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -57,7 +57,7 @@ impl World {
         Self::start_by(Arc::new(SystemClock::new())).await
     }
 
-    /// By this clock.
+    /// Starts a node with this clock.
     pub async fn start_by(clock: Arc<dyn Clock>) -> Self {
         Self::start_with(|options| NodeOptions { clock, ..options }).await
     }
@@ -67,7 +67,7 @@ impl World {
         Self::start_with(|options| NodeOptions { unread_timeout, ..options }).await
     }
 
-    /// With other options.
+    /// Starts a node with options adjusted by `change`.
     pub async fn start_with(change: impl FnOnce(NodeOptions) -> NodeOptions) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let options = change(NodeOptions::local(data_dir(dir.path())));
@@ -75,12 +75,12 @@ impl World {
         Self { dir, node }
     }
 
-    /// The node, stopped and started again.
+    /// Stops the node and starts it again.
     pub async fn restart(self) -> Self {
         self.restart_with(|options| options).await
     }
 
-    /// The node, stopped and started again with other options.
+    /// Stops the node and starts it again, with options adjusted by `change`.
     pub async fn restart_with(self, change: impl FnOnce(NodeOptions) -> NodeOptions) -> Self {
         let Self { dir, node } = self;
         node.shutdown().await;

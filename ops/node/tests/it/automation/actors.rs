@@ -69,13 +69,14 @@ async fn the_first_call_or_message_creates_its_twin_once_within_admit_and_the_ca
     let of_site = token_of(admin, "c", "steer");
     of_site.post("twins/b-cart-2/calls/add", json!({})).expect(404);
     of_site.post("twins/c-cart-1/calls/add", json!({})).expect(200);
-    // Without its site, a message finds no twin of another one, even in the same cell.
+    // A message without `site` does not reach another site's twin, even in the same cell.
     pass("b-cart-1", json!({"to": "c-cart-1"}));
     has_state("b-cart-1", 200);
     has_state("c-cart-1", 1);
     of_group("a-cart-5").expect(200);
 
-    // Messages return if their site may not send them, and if the receiver's is full.
+    // A message is returned if the receiver does not accept its site, or if the receiver's site has reached the `admit`
+    // limit.
     pass("a-cart-1", json!({"to": "b-cart-2", "site": "b"}));
     pass("a-cart-1", json!({"to": "a-cart-6"}));
     has_state("a-cart-1", 406);

@@ -31,7 +31,7 @@ async fn code_is_checked_tried_run_and_rolled_back_and_its_failures_open_an_alar
     let trial = client.post("twins/t/behaviour/test", json!({"code": good, "message": {"name": "m", "payload": 7}}));
     assert_eq!(trial.expect(200).json()["output"], json!({"desired": {"n": 7}}));
     client.get("twins/t/desired/n").problem(404);
-    // Larger than one row of code.
+    // The code is too large for one row.
     upload(&format!("{good}\n//{}", "x".repeat(300_000))).expect(201);
     let keyed = |n: u8| client.json("POST", "twins/t/messages/m", &[("Idempotency-Key", "k")], json!({ "payload": n }));
     let (first, repeat) = (keyed(1).expect(202), keyed(1).expect(202));
@@ -91,7 +91,7 @@ async fn a_store_with_expensive_turns_delays_another_store_by_only_a_few() {
     let cooled_at = until(|| log("quiet"), |log| log[0]["text"] == "cooling")[0]["at"].take();
     let busy = log("busy");
     let earlier = busy.as_array().unwrap().iter().filter(|line| line["at"].as_str() < cooled_at.as_str()).count();
-    // Each round in flight may come first. After 100 such turns, the busy store's code would be suspended.
+    // Each round already in flight may run first. After 100 such turns, the busy site's code would be suspended.
     let runners = std::thread::available_parallelism().unwrap().get().div_ceil(2);
     assert!(earlier < 40 + 8 * runners, "{earlier} turns came first");
     world.node.shutdown().await;
@@ -133,7 +133,7 @@ async fn many_fridges_count_exactly_into_one_twin_across_a_move_and_a_failover()
 
     let options = Options::new(nodes[0].quic_addr().to_string(), add_gateway(client), folder.path().join("outbox"));
     let gateway = Gateway::open(options).unwrap();
-    // Each fridge waits for its acknowledgement, so that the gateway merges no reports.
+    // Each round waits for all acknowledgements, so that the gateway coalesces no reports.
     let report_all = async |round: u64| {
         let mut receipts = Vec::new();
         for fridge in 0..FRIDGES {

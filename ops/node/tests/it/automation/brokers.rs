@@ -16,7 +16,7 @@ use twin_testkit::ports::free_local;
 use super::servers::Server;
 use super::store_sending_to;
 
-/// Starts Mosquitto with settings that each name a file with the given text.
+/// Starts Mosquitto with `settings`. Each of `files` is a further setting, and the content of the file that it names.
 fn mosquitto(addr: SocketAddr, settings: &str, files: &[(&str, &str)]) -> Option<(Server, TempDir)> {
     let folder = tempfile::tempdir().unwrap();
     // Started by root, Mosquitto would change to a user who cannot read the files. Otherwise it ignores `user`.
@@ -63,7 +63,7 @@ async fn check_verdicts(qos: u8) {
     let batches = [mixed, vec![delivery("allowed", 5000)], vec![delivery("allowed", 1)]];
     let large = "the broker refused the message on twinmesh/allowed/~/event: PacketTooLarge: the packet exceeds the broker's limit of 4096 bytes";
     let forbidden = "the broker refused the message on twinmesh/forbidden/~/event: NotAuthorized";
-    // At QoS 0, the broker answers no message.
+    // At QoS 0 the broker acknowledges nothing, so only the oversized message is reported as refused.
     let refused = [(1, large.to_owned()), (40, forbidden.to_owned())][..=usize::from(qos)].to_vec();
     // The second round reuses connections.
     for _ in 0..2 {
@@ -78,7 +78,7 @@ async fn check_verdicts(qos: u8) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sink_shows_its_certificate_to_a_self_signed_broker_and_hides_its_key() {
-    // As `openssl req -x509` makes it. It also issues the client's certificate.
+    // A self-signed CA certificate, as `openssl req -x509` creates. It also issues the client's certificate.
     let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.distinguished_name.push(DnType::CommonName, "broker");
@@ -117,7 +117,7 @@ async fn a_sink_shows_its_certificate_to_a_self_signed_broker_and_hides_its_key(
 
     put(json!({"ca": ca, "clientCertificate": certificate, "clientKey": key})).expect(200);
     assert_eq!(error(), Value::Null);
-    // A sink as it is shown keeps its key, but not for another URL.
+    // Writing back a sink as GET shows it keeps its key, unless the URL changes.
     let mut shown = store.client.get("sinks/bus").json();
     put(shown.clone()).expect(200);
     assert_eq!(error(), Value::Null);

@@ -53,7 +53,8 @@ async fn a_call_is_answered_refused_or_fails_and_a_key_gives_it_one_effect() {
     assert_eq!(client.post("twins/nobody/calls/add", json!({})).problem(404), "twin-not-found");
     assert_eq!(call("typo", &[], Value::Null).expect(422).json()["rule"], "unknown-call");
 
-    // The first attempt with the key `late` is delayed until the stock is back.
+    // A retry with the key `late` overtakes its first attempt and is refused. That attempt arrives below, once the
+    // stock is back, and must be refused too.
     let late = [("Idempotency-Key", "late"), ("Idempotency-Retry", "true")];
     let refused = call("take", &late, Value::Null).expect(422).json();
     assert_eq!([&refused["code"], &refused["rule"], &refused["detail"]], ["call-refused", "sold-out", "none left"]);

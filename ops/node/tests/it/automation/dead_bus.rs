@@ -19,7 +19,7 @@ use crate::world::{AheadClock, client_of};
 const FRIDGES: [&str; 2] = ["fridge-1", "fridge-2"];
 const ALARM_AFTER: Duration = Duration::from_secs(300);
 
-/// Declares both fridges, and waits until their twins have this `cause`.
+/// Declares the availability of both fridges, and waits until their twins have this `cause`.
 fn declare(gateway: &Gateway, client: &Client, availability: &Availability, cause: &Value) {
     for fridge in FRIDGES {
         gateway.declare(&TwinId::new(fridge).unwrap(), availability.clone()).unwrap();

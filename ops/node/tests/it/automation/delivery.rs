@@ -1,4 +1,4 @@
-//! The sender of a running node: rate limits, rejected items, pauses, and deleted sites.
+//! Delivery to sinks on a running node: rate limits, rejected items, pauses, and deleted sites.
 
 use std::net::TcpListener;
 
@@ -34,7 +34,8 @@ fn summaries(receiver: &Receiver, count: usize) -> Vec<String> {
     messages(receiver, count).iter().map(summary).collect()
 }
 
-/// The share of the rate is tested on a simulated clock. Here the receiver's own count of refusals shows that the sender adapts.
+/// Checks only that the sender adapts, by the number of refusals. How much of the allowed rate it uses is tested on a
+/// simulated clock.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rate_limiting_nginx_gets_every_item_in_order_and_refuses_few() {
     const EVENTS: usize = 60;

@@ -36,7 +36,7 @@ pub fn allowing(addr: SocketAddr, options: NodeOptions) -> NodeOptions {
     NodeOptions { sink_hosts: vec![addr.to_string().parse().unwrap()], runner: RunnerCommand::on_thread(), ..options }
 }
 
-/// A store with the rule `warm`, on a node that may send to this address.
+/// Opens a store with the rule `warm`, on a node whose sinks may connect to `addr`.
 async fn store_sending_to(addr: SocketAddr) -> Store {
     let store = Store::open_in(World::start_with(|options| allowing(addr, options)).await);
     store.client.put("rules/warm", warm_rule()).expect(201);
@@ -63,7 +63,7 @@ fn messages(receiver: &Receiver, count: usize) -> Vec<Value> {
     until(distinct, |messages| messages.len() >= count)
 }
 
-/// A message in a few words.
+/// Summarizes a message as its device, type, name and change.
 fn summary(message: &Value) -> String {
     let words = [&message["deviceId"], &message["type"], &message["data"]["name"], &message["data"]["change"]];
     words.into_iter().filter_map(Value::as_str).collect::<Vec<_>>().join(" ")

@@ -22,7 +22,7 @@ const STEP: Duration = Duration::from_secs(30 * 60);
 /// Allowance for the real time that passes between the boxes' reports of one reading.
 const TOLERANCE_MS: u64 = 5 * 60 * 1000;
 
-/// The true time, which the test sets ahead. It starts in the middle of a step.
+/// The true time, which the test advances. It starts in the middle of a step.
 struct TrueClock {
     system: SystemClock,
     start: WallTime,
@@ -56,12 +56,12 @@ impl Clock for TrueClock {
 enum WallClock {
     /// Starts in 1970 at each boot.
     Unset,
-    /// Right, but no time server has said so.
+    /// Correct, but not confirmed by a time server.
     Battery,
     Synchronised,
 }
 
-/// The clocks of a box in one boot.
+/// The clocks of a box during one boot.
 struct BoxClock {
     time: Arc<TrueClock>,
     booted: Duration,
@@ -90,7 +90,7 @@ impl Clock for BoxClock {
     }
 }
 
-/// A box with one fridge, which has the box's name.
+/// A box with one fridge, whose twin id is the box's name.
 struct StoreBox {
     fridge: TwinId,
     credentials: Credentials,
@@ -112,7 +112,7 @@ impl StoreBox {
 
     async fn restart(&mut self, node: SocketAddr) {
         self.gateway.shutdown().await;
-        // The saved addresses would end the outage.
+        // Delete the node addresses that the gateway has learned, or it would reconnect and end the outage.
         drop(std::fs::remove_file(self.state.path().join("nodes.json")));
         let options = Options::new(node.to_string(), self.credentials.clone(), self.state.path());
         self.gateway = Gateway::open(Options { clock: self.clock.clone(), ..options }).unwrap();
@@ -125,7 +125,7 @@ impl StoreBox {
     }
 }
 
-/// Two warm spells that outlast the rule's `for`, and one that does not.
+/// Returns the temperature at a step. Two warm periods outlast the rule's `for`, and one does not.
 fn temperature(step: u32) -> f64 {
     let is_warm = matches!(step, 8..=12 | 18..=19 | 36..=41);
     f64::from(step) / 100.0 + if is_warm { 10.0 } else { 4.0 }
@@ -158,7 +158,7 @@ async fn a_day_offline_gives_the_alarms_and_series_of_a_box_that_stayed_online()
         StoreBox::new(&client, name, BoxClock { time: Arc::clone(&time), booted: Duration::ZERO, wall }, node)
     };
     let online = new_box("online", WallClock::Synchronised, node);
-    // Each offline box with whether it reboots at noon, and whether the morning's times are approximate.
+    // Each offline box, with whether it reboots at noon, and whether its morning timestamps are approximate.
     let mut boxes = [
         (new_box("restarts", WallClock::Unset, nowhere), false, false),
         (new_box("was-connected", WallClock::Unset, node), true, false),
@@ -194,7 +194,7 @@ async fn a_day_offline_gives_the_alarms_and_series_of_a_box_that_stayed_online()
         store_box.restart(node).await;
         store_box.gateway.drained().await.unwrap();
         let fridge = store_box.fridge.as_str();
-        // Nothing tells this box how long its power was off: the morning ends just before the reboot.
+        // This box cannot know how long its power was off, so its morning readings are placed just before the reboot.
         let shift_ms = if fridge == "unset" { STEP.as_millis() as i64 / 3 } else { 0 };
         let found = alarms(&client, fridge);
         let marks: Vec<_> = found.iter().map(|(_, is_late, is_approximate)| (*is_late, *is_approximate)).collect();

@@ -17,7 +17,7 @@ use crate::gateway::Store;
 use crate::looks::until;
 use crate::world::{AheadClock, World, client_of};
 
-/// With steps of ten seconds, a block has 48 minutes.
+/// Longer than a block, which spans 48 minutes with steps of ten seconds.
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// A clock whose wall time advances with its monotonic time.
@@ -81,7 +81,8 @@ async fn ranges_cover_old_points_blocks_and_the_current_step_until_the_twin_is_d
     store.client.send("DELETE", "twins/fridge", &[], None).expect(204);
     store.client.put("twins/fridge", json!({"site": "store"})).expect(201);
     assert_eq!(minima(&store, "?from=1970-01-01"), [0.0; 0], "the next twin of the id");
-    // The site's report keeps them until they expire. An edit begins a round of expiry.
+    // The deleted twin's blocks stay for the site's report until they expire. Editing the series starts an expiry
+    // round.
     clock.0.advance(2 * HOUR);
     store.client.put("series/t", definition("PT30M")).expect(200);
     until(|| stored_blocks(&store), |blocks| *blocks == 0);
@@ -118,13 +119,14 @@ async fn a_restored_twin_has_its_blocks_until_they_expire_by_the_restored_clock(
     };
     tokio::task::spawn_blocking(move || restore(&options, |_, _| {}).unwrap()).await.unwrap();
 
-    // The backup has lain on a shelf for longer than `keep`.
+    // The backup is restored when it is older than `keep`.
     clock.0.advance(48 * HOUR);
     let node = start_node(NodeOptions { clock: clock.clone(), ..NodeOptions::local(data_dir) }).await;
     let client = client_of(&node);
     let points = || client.get("twins/fridge/series/t?from=1970-01-01").json()["points"].as_array().map(Vec::len);
     assert_eq!(until(points, Option::is_some), Some(4));
-    // The edit begins a round of expiry, in which only the older block is due. The point from before `keep` is hidden at once.
+    // The edit starts an expiry round, in which only the older block is due. The point recorded before the series had
+    // `keep` is hidden at once.
     client.put("series/t", definition("PT30M")).expect(200);
     assert_eq!(until(points, |points| *points < Some(3)), Some(2));
     node.shutdown().await;

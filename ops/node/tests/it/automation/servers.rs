@@ -1,4 +1,4 @@
-//! Each protocol against its real server.
+//! Tests of each sink protocol against a real server.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -46,7 +46,7 @@ fn ask(addr: SocketAddr, method: &str, path: &str) -> Value {
     Client { addr, token: String::new() }.send_bare(method, path, &[], None).expect(200).json()
 }
 
-/// Puts the sink, and waits until its server accepts a sample.
+/// Creates the sink, and waits until its server accepts a test message.
 fn put_sink(store: &Store, sink: Value) {
     store.client.put("sinks/out", sink).expect(201);
     until(|| store.client.send("POST", "sinks/out/test", &[], None).json(), |test| test["delivered"] == true);
@@ -86,7 +86,7 @@ async fn influxdb_stores_each_reading_and_a_bad_one_is_a_gap() {
     );
     let Some(_server) = Server::start("influxd", &["-config", "config"], &config, addr) else { return };
     ask(addr, "POST", "/query?q=CREATE+DATABASE+stores");
-    // Another writer has given the field for text another type.
+    // Another writer has already given the text field a numeric type, so InfluxDB rejects a text reading.
     let other = Client { addr, token: String::new() };
     other.send_bare("POST", "/write?db=stores", &[], Some(b"readings temperature_text=0")).expect(204);
     let store = store_sending_to(addr).await;
@@ -116,7 +116,7 @@ async fn mosquitto_takes_an_alarm_on_its_topic() {
     let addr = free_local();
     let config = format!("listener {} 127.0.0.1\nallow_anonymous true\n", addr.port());
     let Some(_server) = Server::start("mosquitto", &["-c", "config"], &config, addr) else { return };
-    // A persistent session, which collects the messages while its client is away.
+    // A persistent session, which collects messages while its client is offline.
     let subscribe = |more: &[&str]| {
         let arguments = [
             "-h",
@@ -179,7 +179,7 @@ async fn ntfy_shows_the_text_of_a_policys_webhook() {
     let config = format!("listen-http: \"{addr}\"\n");
     let Some(_server) = Server::start("ntfy", &["serve", "--config", "config"], &config, addr) else { return };
     let store = store_sending_to(addr).await;
-    // The query is that of docs/notifications.md.
+    // The URL's query string is the one in docs/notifications.md.
     put_sink(
         &store,
         json!({"format": "webhook", "url": format!("http://{addr}/alarms?tpl=yes&m={{{{.text}}}}&p=high"), "send": []}),

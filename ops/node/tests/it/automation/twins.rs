@@ -132,7 +132,7 @@ async fn a_filter_refuses_every_writer_by_name_and_path() {
     assert!(change["late"][0]["reason"].as_str().unwrap().contains("filter price"), "{change}");
     assert_eq!((client.get("twins/label/desired/price").json(), client.get("twins/new").status), (json!(2), 404));
 
-    // What a GET shows can be put back.
+    // Writing back the response of a GET changes nothing.
     let shown: Value = client.get("filters/price").expect(200).json();
     assert_eq!(client.put("filters/price", shown.clone()).expect(200).json()["revision"], shown["revision"]);
     world.node.shutdown().await;

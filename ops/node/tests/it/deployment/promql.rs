@@ -1,4 +1,4 @@
-//! As much of PromQL as shows which metrics and labels an expression uses.
+//! A minimal PromQL parser, which finds the metrics and labels that an expression uses.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,9 +11,9 @@ pub struct Used {
     pub grouped: BTreeSet<String>,
 }
 
-/// Words that are no metric though no parenthesis follows.
+/// Keywords that would otherwise be parsed as metric names.
 const OPERATORS: [&str; 3] = ["and", "or", "unless"];
-/// Functions and aggregations that we use; a misspelt one is found.
+/// The functions and aggregations that we use. Any other is an error, which catches typos.
 const FUNCTIONS: [&str; 15] = [
     "sum",
     "count",
@@ -100,7 +100,7 @@ fn closing_brace(text: &str) -> Option<usize> {
     })
 }
 
-/// Names of labels in what follows a `{`, up to its end. No value of ours has a quote in it.
+/// Returns the label names of a selector, given the text after its `{`. Assumes that no label value contains a quote.
 pub fn label_names(inside: &str) -> Vec<String> {
     let mut names = Vec::new();
     let mut rest = inside;

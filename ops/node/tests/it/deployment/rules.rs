@@ -1,5 +1,5 @@
-//! The alert rules. They are YAML of the plainest kind, and this reads no more than that kind: what it does not understand is a
-//! mistake. `promtool` says the rest, where it is installed: whether the rules are right, and whether every alert fires.
+//! Parses the alert rules. Only a minimal subset of YAML is supported, and anything else fails the test. If `promtool`
+//! is installed, it also checks that the rules are valid and that every alert fires.
 
 use std::process::Command;
 
@@ -20,7 +20,7 @@ pub struct Alert {
     description: String,
 }
 
-/// Reads and checks them all.
+/// Parses and checks all alert rules.
 pub fn read() -> Vec<Alert> {
     let mut alerts: Vec<Alert> = Vec::new();
     for (number, line) in RULES.lines().enumerate() {
@@ -77,14 +77,14 @@ pub fn read() -> Vec<Alert> {
     alerts
 }
 
-/// A double-quoted scalar whose templates are closed.
+/// Returns the content of a double-quoted scalar, and checks that its `{{` templates are closed.
 fn quoted(value: &str, at: &str) -> String {
     let inside = value.strip_prefix('"').and_then(|value| value.strip_suffix('"')).unwrap_or_else(|| panic!("{at}"));
     assert!(!inside.contains(['"', '\\']) && inside.matches("{{").count() == inside.matches("}}").count(), "{at}");
     inside.to_owned()
 }
 
-/// The series that the alerts are tried with.
+/// Returns the input series of the alerts' test cases.
 pub fn tried_with() -> Vec<&'static str> {
     let quoted = |line: &'static str| line.trim().strip_prefix("- series: '")?.strip_suffix('\'');
     TESTS.lines().filter_map(quoted).collect()

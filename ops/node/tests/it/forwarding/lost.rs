@@ -1,4 +1,4 @@
-//! Requests that reached the active node, and whose answers did not come back.
+//! Forwarded requests that reached the active node, but whose responses were lost.
 
 use twin_node::limits::FORWARD_KEPT_BYTES_MAX;
 
@@ -23,7 +23,7 @@ async fn what_lost_its_answer_is_repeated_once_if_it_reads_or_has_a_key() {
     assert_eq!(client.patch("twins/t", json!({"tags": {"a": 1}})).problem(504), "outcome-unknown");
     assert_eq!(opened(), before + 5);
 
-    // The first time it was carried out.
+    // The first attempt took effect, so the standby's retry is a replay.
     let change = |key: &str, value: u32| client.json("PATCH", "twins/t", &[(KEY, key)], json!({"tags": {"a": value}}));
     two.link.lose_next(1);
     let changed = change("k1", 2).expect(200);
@@ -31,7 +31,7 @@ async fn what_lost_its_answer_is_repeated_once_if_it_reads_or_has_a_key() {
     two.link.lose_next(2);
     assert_eq!(change("k2", 3).problem(504), "outcome-unknown");
     assert_eq!(opened(), before + 9);
-    // More than a standby keeps.
+    // The body is larger than a standby buffers for a retry.
     let large = format!("{{{}}}", " ".repeat(FORWARD_KEPT_BYTES_MAX));
     let headers = [(KEY, "k3"), ("Content-Type", "application/json")];
     two.link.lose_next(1);
@@ -59,7 +59,7 @@ async fn a_change_with_a_key_goes_to_the_next_active_node_once_there_is_one() {
         made.join().unwrap()
     });
     assert_eq!(made.expect(201).header("idempotency-replayed"), Some("true"));
-    // The next one is the standby itself, whose copy is a store of its own here.
+    // The standby itself becomes active. In this test its data is independent, so the retry creates the twin there.
     lose(&ActiveNode::Here);
     put("b").expect(201);
     assert_eq!(client.get("twins/b/tags/of").expect(200).json(), "b");

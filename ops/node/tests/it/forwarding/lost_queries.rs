@@ -1,4 +1,4 @@
-//! Queries whose answers did not come back.
+//! Forwarded queries whose responses were lost.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Two nodes in one process, joined by a link that tests cut.
+//! Forwarding from a standby to the active node: two nodes in one process, joined by a link that the tests can cut.
 
 mod lost;
 mod lost_queries;
@@ -28,19 +28,19 @@ use crate::http::{Client, Incoming, LAST_CHUNK, Request, write_chunk};
 /// Bytes that the link buffers in each direction.
 const LINK_BYTES: usize = 16 * 1024;
 
-/// The way from the standby to the active node.
+/// A simulated link from the standby to the active node.
 struct Link {
     active: Mutex<ActiveNode>,
     staleness: Mutex<Option<Duration>>,
     to: ForwardedStreams,
-    /// Ends all streams, and refuses new ones.
+    /// Cancelling this ends all streams, and refuses new ones.
     cut: Mutex<CancellationToken>,
-    /// So many next streams bring the request, and end when its answer begins.
+    /// The number of upcoming streams that deliver the request but lose its response.
     losing: AtomicUsize,
-    /// The node that is active once the next answer is lost.
+    /// The node that becomes active when the next response is lost.
     after_loss: Mutex<Option<ActiveNode>>,
     opened: AtomicUsize,
-    /// Carried to the standby.
+    /// Bytes carried to the standby.
     bytes: Arc<AtomicU64>,
     runtime: Handle,
 }
@@ -132,7 +132,7 @@ impl NodeRouting for Link {
     }
 }
 
-/// Carries bytes one way until either end is gone.
+/// Copies bytes in one direction until either end closes.
 async fn carry(mut from: ReadHalf<DuplexStream>, mut to: WriteHalf<DuplexStream>, carried: Arc<AtomicU64>) {
     let mut buffer = [0; 4096];
     while let Ok(read @ 1..) = from.read(&mut buffer).await {
@@ -144,7 +144,7 @@ async fn carry(mut from: ReadHalf<DuplexStream>, mut to: WriteHalf<DuplexStream>
     let _gone = to.shutdown().await;
 }
 
-/// `n1` is active, and `n2` sends on to it.
+/// An active node, `n1`, and a standby that forwards to it.
 struct Two {
     active: Node,
     standby: Node,
@@ -157,7 +157,7 @@ impl Two {
         Self::start_with(false).await
     }
 
-    /// Do both know the same token, as nodes of a cluster do?
+    /// Starts both nodes. With `one_token` they share the admin token, as the nodes of a cluster do.
     async fn start_with(one_token: bool) -> Self {
         let directories = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
         let [first, second] = &directories;
@@ -175,7 +175,7 @@ impl Two {
         Self { active, standby, link, _directories: directories }
     }
 
-    /// Of the standby, with the active node's token.
+    /// Returns a client of the standby, with the active node's token.
     fn client(&self) -> Client {
         Client { token: self.active.admin_token().to_owned(), ..client_of(&self.standby) }
     }
@@ -203,7 +203,7 @@ async fn a_standby_gives_the_active_nodes_answers() {
     client.send("GET", "twins/a%25b", &[("If-None-Match", here.etag())], None).expect(304);
     let head = client.send("HEAD", "twins/a%25b", &[], None).expect(200);
     assert_eq!((head.header("content-length"), head.body.len()), (there.header("content-length"), 0));
-    // Errors, too, and those of the token.
+    // Errors are forwarded too, including authentication errors.
     assert_eq!(client.get("twins/none").problem(404), "twin-not-found");
     assert_eq!(client.get("nothing").problem(404), "route-not-found");
     assert_eq!(client.patch("twins/a%25b", json!({"tags": 1})).problem(422), "document-rule");
@@ -271,7 +271,7 @@ async fn a_batch_is_answered_while_it_is_sent() {
         write_chunk(&mut &to, format!("{}\n", json!({"id": "t", "desired": {"n": n}}))).unwrap();
         let answers = answers.get_or_insert_with(|| Incoming::new(&to).unwrap());
         assert_eq!(answers.status, 200);
-        // Each is answered before the next is sent.
+        // Each line's result arrives before the next line is sent.
         let answer: Value = serde_json::from_slice(&answers.chunk().unwrap()).unwrap();
         assert_eq!((&answer["id"], &answer["status"]), (&json!("t"), &json!(200)), "{answer}");
     }
@@ -297,7 +297,7 @@ async fn events_arrive_as_they_happen_until_the_client_or_the_standby_goes() {
     let mut events = client.observe("events");
     let Two { active, standby, .. } = two;
     standby.shutdown().await;
-    // Ended, not cut off.
+    // The stream ends cleanly, without being cut off.
     while !events.line().is_empty() {}
     until("the standby's stop ends its streams", || observers() == 0);
     active.shutdown().await;
@@ -305,7 +305,7 @@ async fn events_arrive_as_they_happen_until_the_client_or_the_standby_goes() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_backup_comes_through_whole_and_no_faster_than_it_is_read() {
-    /// With their values 10 MB: more than the sockets and all else on the way hold.
+    /// Enough twins for 10 MB of values, more than the sockets and all other buffers on the path hold.
     const TWINS: usize = 600;
     const VALUE_BYTES: usize = 4 * 4_000;
     let two = Two::start().await;
@@ -318,7 +318,7 @@ async fn a_backup_comes_through_whole_and_no_faster_than_it_is_read() {
     let carried = || two.link.bytes.load(Ordering::Relaxed);
     let before = carried();
     let stream = client.request("POST", "backup").keep_alive().write(client.connect_with_buffer(4096)).unwrap();
-    // Nothing is read here: at some point nothing more comes.
+    // The client reads nothing, so the transfer must stall.
     until("it waits for its reader", || {
         let now = carried();
         std::thread::sleep(Duration::from_millis(300));
@@ -342,15 +342,15 @@ async fn an_active_node_that_dies_cuts_the_answer_and_then_there_is_none() {
     assert!(events.chunk().is_some());
     two.link.cut();
     let mut rest = Vec::new();
-    // An end without the last chunk is no end.
+    // The response must lack the last chunk, so that the client can tell that it is incomplete.
     let _reset = events.into_raw().read_to_end(&mut rest);
     assert!(!rest.ends_with(LAST_CHUNK), "{}", String::from_utf8_lossy(&rest));
-    // The link knows of no other node yet; then it knows that there is none.
+    // First the standby still routes to the dead node; then it knows that no node is active.
     assert_eq!(client.patch("twins/t", json!({"tags": {}})).problem(503), "no-active-node");
     *two.link.active.lock() = ActiveNode::Nowhere { retry_after: Duration::from_millis(1500) };
     let refused = client.get("twins/t");
     assert_eq!((refused.problem(503), refused.header("retry-after")), ("no-active-node".into(), Some("2")));
-    // And then it is this one, with what it has.
+    // Finally the standby becomes active, and serves its own data.
     *two.link.active.lock() = ActiveNode::Here;
     let own = Client { token: two.standby.admin_token().to_owned(), ..client };
     assert_eq!(own.get("twins/t").problem(404), "twin-not-found");
@@ -376,7 +376,7 @@ async fn a_standby_reads_its_own_copy_for_those_who_take_what_is_old() {
     let client = two.client();
     let own = client_of(&two.standby);
     client.put("twins/t", json!({"desired": {"at": "active"}})).expect(201);
-    // Here its copy is a store of its own, so that it shows who answered.
+    // In this test the standby has independent data, so that a value shows which node responded.
     *two.link.active.lock() = ActiveNode::Here;
     own.put("twins/t", json!({"desired": {"at": "standby"}})).expect(201);
     *two.link.active.lock() = ActiveNode::There(n1());
@@ -412,7 +412,7 @@ async fn a_standby_reads_its_own_copy_for_those_who_take_what_is_old() {
 async fn the_audit_log_of_each_node_is_read_through_any_of_them() {
     let two = Two::start_with(true).await;
     let (client, direct) = (two.client(), two.client_of_active());
-    // In turn on the active node and, as if it were that, on the other one.
+    // Write alternately on the standby, as if it were active, and on the active node.
     for (at, active) in
         [(1, ActiveNode::Here), (2, ActiveNode::There(n1())), (3, ActiveNode::Here), (4, ActiveNode::There(n1()))]
     {
@@ -428,7 +428,7 @@ async fn the_audit_log_of_each_node_is_read_through_any_of_them() {
     let (active, here) = (json!("n1"), json!("node-1"));
     let all = [entry(active.clone(), 4), entry(here.clone(), 3), entry(active, 2), entry(here, 1)];
 
-    // As before there were several: the active node's, without names.
+    // By default, and with `node=n1`, a page has the active node's entries without node names, as on a single node.
     let of_active = [entry(Value::Null, 4), entry(Value::Null, 2)];
     for page in [told(""), told("&node=n1"), direct.get("audit?kind=changes").expect(200).json()] {
         assert_eq!((targets(&page), page.as_object().unwrap().len()), (of_active.to_vec(), 2), "{page}");
@@ -459,7 +459,7 @@ async fn the_audit_log_of_each_node_is_read_through_any_of_them() {
         assert_eq!(client.get(&format!("audit?{query}")).problem(400), code, "{query}");
     }
     assert_eq!(client.get("audit?node=n9").problem(404), "node-not-found");
-    // All but one, which goes to the active node, are refused here.
+    // Only one of these requests was forwarded; the standby refused the others itself.
     assert_eq!(two.link.opened.load(Ordering::Relaxed), opened + 1);
 
     two.link.cut();

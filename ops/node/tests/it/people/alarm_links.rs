@@ -1,4 +1,4 @@
-//! Alarms in words, and their acknowledgement by an e-mail's link.
+//! The wording of alarm e-mails, and acknowledging an alarm by an e-mail's link.
 
 use serde_json::{Value, json};
 use twin_wires::mailbox::{Mail, Mailbox};
@@ -11,7 +11,7 @@ use crate::cells_moves::move_site;
 use crate::http::{Client, Response};
 use crate::looks::until;
 
-/// A link, as the console takes it apart.
+/// An alarm link, split into its parts as the console does.
 #[derive(Clone)]
 struct Link {
     code: String,

@@ -54,7 +54,7 @@ pub(super) fn await_error(admin: &Client, sink: &str, text: &str) {
     );
 }
 
-/// Waits for e-mails, and takes their recipients and subjects.
+/// Waits for e-mails, removes them from the mailbox, and returns their recipients and subjects.
 #[track_caller]
 pub(super) fn mails(mailbox: &Mailbox) -> Vec<String> {
     until(|| mailbox.take(), |mails| !mails.is_empty())

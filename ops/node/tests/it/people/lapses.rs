@@ -1,4 +1,4 @@
-//! The alarms of unwatched twins, whom they reach, and who is on record for them.
+//! The alarms about unwatched twins (lapses): who is notified, and who is recorded as their cause.
 
 use std::time::Duration;
 
@@ -16,7 +16,8 @@ use crate::gateway::Store;
 use crate::http::Client;
 use crate::looks::until;
 
-/// Each e-mail's recipient and subject. All lapses have one title, so it is replaced by the name in the link.
+/// Waits for e-mails, and returns each one's recipient and subject. All lapses share a title, so it is replaced by the
+/// alarm's name from the link.
 fn mails(mailbox: &Mailbox) -> Vec<String> {
     let line = |mail: &Mail| {
         let name = mail.link().unwrap().split('&').find_map(|pair| pair.strip_prefix("name=")).unwrap();
@@ -39,7 +40,7 @@ fn put_rule(admin: &Client) {
     );
 }
 
-/// The policy takes one rule's alarms, and none of the system.
+/// Creates a policy that selects only the alarms of `rule`, and no system alarms.
 fn put_policy(admin: &Client, rule: &str) {
     let steps = json!([{"to": {"role": "manager"}}]);
     put(
@@ -59,7 +60,7 @@ fn retag(client: &Client, fridge: &str, tags: Value) {
     answered(|| client.json("PATCH", &format!("twins/{fridge}"), &[], json!({ "tags": tags })), &[200]);
 }
 
-/// Lets minutes pass between two audits.
+/// Advances the clock by `minutes`, and lets a coverage audit run before and after.
 fn pass(clock: &FastClock, minutes: u32) {
     let audit = || std::thread::sleep(Duration::from_secs(12));
     audit();

@@ -28,7 +28,7 @@ fn post_without_token(client: &Client, path: &str, body: &Value) -> Response {
     client.send_bare("POST", path, &[("Content-Type", "application/json")], Some(body.to_string().as_bytes()))
 }
 
-/// Asks for a link, and returns its code.
+/// Requests a sign-in link, and returns its code.
 fn code_for(client: &Client, mailbox: &Mailbox, address: &str) -> Value {
     answered(|| post_without_token(client, "/sign-in/link", &json!({ "address": address })), &[204]);
     let mails = until(|| mailbox.take(), |mails| !mails.is_empty());

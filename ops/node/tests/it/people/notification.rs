@@ -24,7 +24,8 @@ pub(super) struct Chain {
 }
 
 impl Chain {
-    /// A store whose manager is told at once, its area manager after 15 minutes, and the head office after 45.
+    /// Starts a store whose manager is notified at once, its area manager after 15 minutes, and the head office after
+    /// 45.
     pub(super) async fn start() -> Self {
         let mailbox = Mailbox::start().unwrap();
         let clock = Arc::<FastClock>::default();
@@ -56,7 +57,7 @@ impl Chain {
         Self { store, mailbox, clock }
     }
 
-    /// Waits for so many e-mails, and takes them in the order of their recipients.
+    /// Waits for at least `count` e-mails, removes them from the mailbox, and returns them sorted by recipient.
     pub(super) fn mails(&self, count: usize) -> Vec<Mail> {
         until(|| self.mailbox.received(), |mails| mails.len() >= count);
         let mut mails = self.mailbox.take();
@@ -64,7 +65,7 @@ impl Chain {
         mails
     }
 
-    /// Like [`Self::mails`]: each one's recipient, and the first word of its subject.
+    /// Like [`Self::mails`], but returns each recipient's local part, and the subject up to its colon.
     fn told(&self, count: usize) -> Vec<String> {
         self.mails(count)
             .iter()
@@ -93,7 +94,8 @@ async fn an_alarm_escalates_until_it_is_acknowledged_and_all_who_were_told_hear_
         answered(|| manager.post("twins/fridge/alarms/warm/acknowledge", json!({"note": "stock moved"})), &[200]);
     assert_eq!([&alarm["acknowledged"]["by"], &alarm["notes"][0]["text"]], ["manager@chain.example", "stock moved"]);
     chain.clock.0.advance(60 * MINUTE);
-    // A second alarm shows that the follower has looked at the site since.
+    // A second alarm's e-mail proves that the site's escalations were processed since, without notifying the head
+    // office.
     report(&chain.store.gateway, "freezer", 11.0).await;
     assert_eq!(chain.told(1), ["manager Critical"]);
     chain.clock.0.advance(2 * MINUTE);
@@ -146,7 +148,7 @@ async fn mail_waits_for_the_end_of_a_mute_and_for_its_server_and_survives_a_rest
         .await;
     assert_eq!(chain.told(1), ["manager Critical"]);
 
-    // The end of a warm fridge's twin is no all-clear.
+    // Replacing a warm fridge is notified as a removed device, not as an all-clear.
     chain.clock.0.advance(2 * MINUTE);
     answered(|| chain.store.world.client().post("twins/fridge/replace", json!({"by": "spare"})), &[200]);
     assert_eq!(chain.told(1), ["manager Device gone"]);

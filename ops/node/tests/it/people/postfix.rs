@@ -53,9 +53,9 @@ struct Postfix {
 }
 
 impl Postfix {
-    /// `package` is the unpacked Debian package. Needs root.
+    /// Starts Postfix from `package`, the unpacked Debian package. Needs root.
     fn start(package: &Path, addr: SocketAddr) -> Self {
-        // The tests' own temporary directory may be closed to the user that Postfix changes to.
+        // The tests' own temporary directory may be inaccessible to the user that Postfix switches to.
         let folder = tempfile::tempdir_in("/tmp").unwrap();
         std::fs::set_permissions(&folder, std::fs::Permissions::from_mode(0o755)).unwrap();
         let script = "mkdir pid && install -d -o daemon data incoming active deferred defer bounce hold trace corrupt private public";
@@ -76,7 +76,7 @@ impl Postfix {
         postfix
     }
 
-    /// Counts the lines of the log with all these texts.
+    /// Counts the log lines that contain all of `texts`.
     fn count(&self, texts: &[&str]) -> usize {
         let log = std::fs::read_to_string(self.folder.path().join("log")).unwrap_or_default();
         log.lines().filter(|line| texts.iter().all(|text| line.contains(text))).count()
@@ -110,7 +110,7 @@ async fn postfix_refuses_defers_and_delays_and_each_alarm_reaches_a_person() {
         raise(&admin, site);
     }
     await_error(&admin, "mail", "refused the login");
-    // That is time enough for a second attempt, if it did not back off.
+    // Long enough for a second login attempt, if the node did not back off.
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!(postfix.count(&["SASL", "authentication failed"]), 1);
 

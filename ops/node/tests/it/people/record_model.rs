@@ -1,4 +1,5 @@
-//! Draws swaps, reuses, moves, retags, deletions, outages and restores, and compares the site's report with what was measured.
+//! A model test: runs random swaps, id reuses, moves, retags, deletions, outages and restores, and compares the site's
+//! report with the readings taken.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use crate::world::World;
 const DEVICES: [&str; 3] = ["a", "b", "c"];
 const STEPS: usize = 300;
 
-/// The truth. Each place has a title of its own.
+/// The expected state. Each place has a unique title.
 #[derive(Clone, Default)]
 struct Model {
     /// Each device's place, and whether the series selects it.
@@ -36,7 +37,7 @@ struct Run {
     clock: Arc<FastClock>,
     credentials: Credentials,
     model: Model,
-    /// The readings that wait on the box.
+    /// The readings queued on the box.
     backlog: Vec<Observation>,
     /// The times of the acknowledged readings that restores have lost.
     lost: Vec<WallTime>,
@@ -98,7 +99,7 @@ impl Run {
                 answered(|| admin.put(&path, json!({"tags": {"title": place, "fridge": is_fridge}})), &[200]);
             }
             (Some(_), _) => {
-                // Refused for the device itself, and for one in the other site.
+                // A replacement by the device itself, or by a device in the other site, is refused.
                 if answered(|| admin.post(&format!("{path}/replace"), json!({"by": other})), &[200, 409, 422])["code"]
                     .is_null()
                 {
@@ -109,7 +110,7 @@ impl Run {
         }
     }
 
-    /// Ends an outage: a box sends its backlog, and passes on the reports of departed devices as the agent does.
+    /// Ends an outage: a box sends its backlog, and forwards the reports of departed devices as the agent does.
     async fn deliver(&mut self) {
         let folder = tempfile::tempdir().unwrap();
         let mut options =

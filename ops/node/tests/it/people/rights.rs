@@ -21,7 +21,7 @@ use crate::world::World;
 const NORTH: &str = "site.tags.region = 'north'";
 const CELLS: [&str; 3] = ["first", "berlin", "paris"];
 
-/// The sites that each list, query, count and export shows.
+/// Returns the sets of sites that each list, query, count and export shows to `client`.
 fn sites_seen(client: &Client) -> Vec<BTreeSet<String>> {
     let names = |items: &[Value], member: &str| {
         items.iter().filter_map(|item| Some(item[member].as_str()?.to_owned())).collect()
@@ -131,7 +131,7 @@ async fn a_manager_has_one_store_and_an_area_manager_twelve_in_three_cells_also_
 
     put(admin, "roles/area", &json!({"scope": "steer", "sites": NORTH, "members": ["successor@chain.example"]}));
     for node in &clients {
-        // No waiting: a role's edit is in effect when its response arrives.
+        // Only 5xx is retried: a role's edit takes effect on every node before its response arrives.
         let client = Client { addr: node.addr, token: area.token.clone() };
         assert_eq!(until(|| client.get("twins/ours"), |answer| answer.status < 500).problem(401), "no-role");
     }

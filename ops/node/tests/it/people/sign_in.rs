@@ -1,4 +1,4 @@
-//! Sign-in when things go wrong: thin tokens, withdrawn trust, two tabs, and lost links.
+//! Edge cases of sign-in: ID tokens that lack claims, withdrawn trust, two tabs, and lost links.
 
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -24,7 +24,8 @@ fn parameter<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.split(['?', '&', '#']).find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
 }
 
-/// A provider whose authorization code holds the ID token's payload and the UserInfo response, so that a test can make them disagree.
+/// Starts an OpenID provider whose authorization code holds the ID token's payload and the UserInfo response, so that a
+/// test can make them disagree.
 fn start_provider() -> SocketAddr {
     let key = Ed25519KeyPair::from_seed_unchecked(&[1; 32]).unwrap();
     Listener::serve(move |request, mut stream| {
@@ -49,7 +50,7 @@ fn start_provider() -> SocketAddr {
     })
 }
 
-/// A node with that provider, and a role for Anna's address.
+/// A node with the test's OpenID provider, and a role for Anna's address.
 struct Office {
     world: World,
     issuer: String,
@@ -69,7 +70,7 @@ impl Office {
         crate::cells::answered(|| self.world.client().put("sign-in", settings.clone()), &[200, 201])
     }
 
-    /// Returns the provider's page and the cookie.
+    /// Starts a sign-in, and returns the URL of the provider's page and the cookie.
     fn begin(&self) -> (String, String) {
         let start = self.world.client().send_bare("GET", "/sign-in/start?back=%23/alarms", &[], None).expect(303);
         let cookie = start.header("set-cookie").unwrap().split(';').next().unwrap();
