@@ -258,7 +258,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_identity_is_kept_until_a_new_life_begins() {
+    fn node_id_is_stable_until_begin_empty() {
         let dir = tempfile::tempdir().unwrap();
         let made = load_or_create(dir.path(), false, None).unwrap();
         assert_eq!(made.len(), 32);
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn an_identity_that_is_gone_is_that_of_the_data_files() {
+    fn missing_identity_file_is_recreated_from_the_data_files_id() {
         let dir = tempfile::tempdir().unwrap();
         let files = "00112233445566778899aabbccddeeff";
         assert_eq!(load_or_create(dir.path(), false, Some(files)).unwrap(), files);
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_identity_is_refused_with_advice() {
+    fn malformed_identity_file_is_refused_with_advice() {
         let dir = tempfile::tempdir().unwrap();
         for content in [
             "",

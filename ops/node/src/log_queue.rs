@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn who_logs_waits_for_no_reader_and_lines_beyond_the_bound_are_dropped_and_counted() {
+    fn logging_never_blocks_and_overflowing_lines_are_dropped_and_counted() {
         let log = Arc::new(LogQueue::new());
         let ((allow, allowed), (read, lines)) = (channel(), channel());
         let writing = Arc::clone(&log);

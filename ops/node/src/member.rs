@@ -241,7 +241,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_others_are_told_is_an_address() {
+    fn advertised_hosts_and_ports_are_validated() {
         for host in ["n1", "n_1.store.example", "10.0.0.1", "[2001:db8::1]"] {
             assert!(is_host(host) && is_host_and_port(&format!("{host}:9443")), "{host}");
         }

@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_life_takes_the_place_of_the_old_one_also_where_it_was_cut_short() {
+    fn rejoin_replaces_the_old_replica_even_after_an_interruption() {
         let dir = tempfile::tempdir().unwrap();
         let (disk, beside) = (DirectoryDisk::new(dir.path()), dir.path().join(REJOIN_DIR));
         let log = disk.path(DataFileKind::Log);

@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_is_made_is_private_and_read_back() {
+    fn created_token_file_is_private_and_reads_back() {
         let dir = tempfile::tempdir().unwrap();
         assert!(TokenFile::load(dir.path()).unwrap().is_none());
         let made = TokenFile::create(dir.path()).unwrap();

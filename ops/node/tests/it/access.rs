@@ -41,7 +41,7 @@ async fn everything_under_the_api_needs_the_token() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn health_metrics_and_documentation_are_open() {
+async fn health_metrics_and_documentation_need_no_token() {
     let world = World::start().await;
     let client = world.client();
     for path in
@@ -79,7 +79,7 @@ async fn a_node_does_not_start_with_a_token_that_others_can_read() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn beyond_loopback_the_rest_is_tls() {
+async fn rest_api_uses_tls_on_non_loopback_addresses() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = NodeOptions::local(dir.path());
     options.http = ([0, 0, 0, 0], 0).into();

@@ -46,7 +46,7 @@ impl Full {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_full_node_and_a_full_outbox_still_take_alarms_soon() {
+async fn alarms_overtake_reports_when_node_and_outbox_are_saturated() {
     let full = Full::start().await;
     let freezer = TwinId::new("freezer").unwrap();
     full.gateway.report(&freezer, &json!({"a": 1})).await.unwrap().acked().await.unwrap();
@@ -148,7 +148,7 @@ async fn a_full_node_and_a_full_outbox_still_take_alarms_soon() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn alarms_survive_a_restart_of_the_node_and_are_gone_with_the_twin() {
+async fn alarms_survive_a_node_restart_and_are_deleted_with_the_twin() {
     let mut full = Full::start().await;
     let door = TwinId::new("door").unwrap();
     full.gateway.alarm(&door, "open", Severity::Warning, &json!({"s": 30})).await.unwrap().acked().await.unwrap();

@@ -64,7 +64,7 @@ fn export(client: &Client, query: &str) -> Vec<String> {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn lists_questions_and_exports_cover_all_cells_at_any_node() {
+async fn lists_queries_and_exports_cover_all_cells_at_any_node() {
     let folder = tempfile::tempdir().unwrap();
     let (mut nodes, mut clients) = three(folder.path()).await;
     furnish(&clients[0]);

@@ -34,7 +34,7 @@ async fn a_change_is_logged_with_who_what_where_and_outcome() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn steering_is_one_line_a_request_and_survives_a_restart_in_pages() {
+async fn twin_writes_get_one_entry_per_request_and_page_across_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let node = start_in(dir.path()).await;
     let client = client_of(&node);
@@ -69,7 +69,7 @@ async fn steering_is_one_line_a_request_and_survives_a_restart_in_pages() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn an_import_that_brings_credentials_is_a_change_and_logged_when_the_first_take_effect() {
+async fn import_is_logged_as_a_change_once_its_first_credentials_take_effect() {
     let world = World::start().await;
     let client = world.client();
     let mut import = Batch::open_at(&client, "imports");
@@ -104,7 +104,7 @@ async fn an_import_that_brings_credentials_is_a_change_and_logged_when_the_first
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn who_was_turned_away_is_logged_once_a_while_and_counted_each_time() {
+async fn repeated_auth_failures_are_logged_once_and_all_counted() {
     let world = World::start().await;
     let client = world.client();
     let stranger = Client { addr: client.addr, token: "a-guess".to_owned() };

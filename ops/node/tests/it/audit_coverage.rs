@@ -44,7 +44,7 @@ fn body_of(operation: &str, receiver: SocketAddr) -> Value {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn every_mutating_operation_of_the_description_is_in_the_audit_log_whatever_became_of_it() {
+async fn every_mutating_openapi_operation_is_audited_whatever_its_outcome() {
     let receiver = Receiver::start().unwrap().addr;
     let world = World::start_with(|options| allowing(receiver, options)).await;
     let client = world.client();

@@ -64,7 +64,7 @@ async fn await_explanation(nodes: &[Node], client: &Client, lines: &[TestNetwork
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn the_hold_of_a_backup_keeps_a_store_from_its_nearest_cell_and_its_explanation_says_so() {
+async fn backup_hold_delays_a_move_to_the_nearest_cell_and_is_shown_as_the_reason() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three_with(folder.path(), |options| options.advertise = Some(FRONT.to_string())).await;
     let n1 = &clients[0];

@@ -11,7 +11,7 @@ use crate::world::{SHORT_TIMEOUT, World};
 const TWINS: usize = 300;
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_backup_waits_longer_than_other_answers_for_a_client_that_sends_it_on() {
+async fn backup_outlasts_the_unread_timeout_of_other_responses() {
     let world = World::start_with_unread_timeout(SHORT_TIMEOUT).await;
     let client = world.client();
     let texts: serde_json::Map<_, _> = (0..7).map(|key| (format!("k{key}"), json!("x".repeat(4_000)))).collect();

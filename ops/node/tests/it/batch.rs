@@ -37,7 +37,7 @@ async fn ten_thousand_items_are_answered_one_by_one_and_in_order() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn of_an_array_nothing_is_carried_out() {
+async fn json_array_body_is_refused_and_applies_nothing() {
     let world = World::start().await;
     let client = world.client();
     let ndjson = [("Content-Type", "application/x-ndjson")];
@@ -70,7 +70,7 @@ async fn of_an_array_nothing_is_carried_out() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_line_that_is_refused_is_told_and_does_not_end_the_stream() {
+async fn refused_line_gets_an_error_result_and_does_not_end_the_stream() {
     let world = World::start().await;
     let client = world.client();
     client.put("twins/t", json!({"tags": {"a": 1}, "desired": {"p": 1}})).expect(201);
@@ -153,7 +153,7 @@ async fn results_come_while_the_request_is_still_being_sent() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn where_the_node_has_no_room_a_batch_waits_and_its_client_never_needs_to() {
+async fn batch_stalls_on_a_busy_node_instead_of_refusing_items() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = NodeOptions::local(dir.path().join("data"));
     options.cluster.admitted_bytes_max = 64 * 1024;
@@ -175,7 +175,7 @@ async fn where_the_node_has_no_room_a_batch_waits_and_its_client_never_needs_to(
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn when_the_leader_changes_in_the_middle_every_line_is_answered_and_what_was_acknowledged_is_there() {
+async fn leader_change_mid_batch_answers_every_line_and_keeps_acknowledged_writes() {
     let world = World::start().await;
     register(&world.node, "t", 4_000).await;
     let client = world.client();
@@ -208,7 +208,7 @@ async fn when_the_leader_changes_in_the_middle_every_line_is_answered_and_what_w
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn only_ndjson_by_post_with_the_token_is_taken() {
+async fn batch_requires_post_ndjson_and_a_token() {
     let world = World::start().await;
     let client = world.client();
     let refused = client.send("GET", PATH, &[], None);

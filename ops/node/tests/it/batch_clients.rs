@@ -33,7 +33,7 @@ fn send_endlessly(batch: &Batch) -> std::thread::JoinHandle<u64> {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_client_that_reads_nothing_is_bounded_and_holds_up_nobody() {
+async fn non_reading_client_is_limited_to_one_window_and_blocks_no_others() {
     let world = World::start_with_unread_timeout(NO_TIMEOUT).await;
     register(&world.node, "t", 1_000).await;
     let client = world.client();
@@ -101,7 +101,7 @@ async fn a_client_that_reads_late_gets_every_result() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn of_a_body_that_breaks_off_whole_lines_are_done_and_the_last_is_told() {
+async fn truncated_body_applies_complete_lines_and_reports_the_partial_one() {
     let world = World::start().await;
     register(&world.node, "t", 3).await;
     let client = world.client();
@@ -144,7 +144,7 @@ async fn of_a_body_that_breaks_off_whole_lines_are_done_and_the_last_is_told() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn past_the_most_batches_the_next_is_told_to_come_back() {
+async fn batch_beyond_the_limit_of_open_batches_gets_429() {
     let world = World::start().await;
     register(&world.node, "t", 1).await;
     let client = world.client();
@@ -172,7 +172,7 @@ async fn past_the_most_batches_the_next_is_told_to_come_back() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn over_tls_it_is_the_same() {
+async fn batch_works_over_tls() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = NodeOptions::local(dir.path());
     options.http = ([0, 0, 0, 0], 0).into();
@@ -193,7 +193,7 @@ async fn over_tls_it_is_the_same() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn sixteen_batches_at_once_have_no_more_under_way_than_one_may() {
+async fn concurrent_batches_share_one_limit_of_items_in_flight() {
     const SHARE_ITEMS_MAX: usize = 2_048;
     // An item's admission cost: its line, plus the overhead of a request and of a command.
     const ITEM_BYTES_MAX: usize = 512 + 512 + 100;

@@ -62,7 +62,7 @@ async fn each_id_is_answered_in_order_with_what_get_shows() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_reading_shows_what_was_committed_before_its_line_was_sent() {
+async fn read_sees_writes_committed_before_its_line_was_sent() {
     let world = World::start().await;
     let client = world.client();
     register(&world.node, "t", 1).await;
@@ -81,7 +81,7 @@ async fn a_reading_shows_what_was_committed_before_its_line_was_sent() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn of_large_twins_whose_readings_nobody_takes_a_batch_holds_few() {
+async fn batch_buffers_few_unread_results_of_large_twins() {
     // 32 MB of results, several times what the sockets and the window hold.
     const ITEMS: usize = 1_000;
     // Slightly more results than fit the window of 4 MiB.

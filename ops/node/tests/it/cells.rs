@@ -109,7 +109,7 @@ pub(super) async fn report(gateway: &Gateway, twin: &TwinId, price: u32) {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_store_reports_into_a_cell_that_another_node_leads_and_any_node_answers_for_its_twins() {
+async fn gateway_reports_into_a_cell_led_by_another_node_and_any_node_serves_its_twins() {
     let folder = tempfile::tempdir().unwrap();
     let (mut nodes, mut clients) = three(folder.path()).await;
     let n1 = Client { addr: clients[0].addr, token: clients[0].token.clone() };

@@ -70,7 +70,7 @@ fn hear_without_loss(events: &mut Events, numbers: RangeInclusive<u64>) {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn an_observer_hears_each_event_in_order_over_a_new_cell_moves_and_a_lost_leader() {
+async fn events_arrive_in_order_across_a_new_cell_site_moves_and_leader_loss() {
     let folder = tempfile::tempdir().unwrap();
     let (mut nodes, mut clients) = three(folder.path()).await;
     let (mut of_only_cell, old_id) = observe_only_cell(&clients[0]);
@@ -162,7 +162,7 @@ fn sequence_up_to(mut events: Events, last: u64) -> Vec<String> {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_reset_follows_the_gap_that_a_sites_stay_in_another_cell_leaves() {
+async fn reset_marks_events_missed_while_the_site_was_in_another_cell() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;
     let admin = &clients[0];

@@ -41,7 +41,7 @@ fn reported(client: &Client) -> (u64, u64) {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_gateway_goes_on_reporting_while_its_store_moves_and_each_report_counts_once() {
+async fn reports_take_effect_once_while_their_site_moves_between_cells() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;
     let n1 = &clients[0];

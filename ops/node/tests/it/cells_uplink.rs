@@ -35,7 +35,7 @@ fn proxy_of(client: &Client, followers: usize) -> String {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_proxy_and_its_followers_find_a_further_cell_through_a_wrong_node() {
+async fn proxy_and_followers_reach_their_cell_through_a_non_leader() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;
     let n1 = &clients[0];

@@ -7,7 +7,7 @@ use crate::cells::{answered, leader, start, three_with};
 use crate::looks::until;
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_cell_gets_the_zone_of_its_node_and_its_lead_returns_there() {
+async fn cell_takes_its_nodes_zone_and_leadership_returns_there_after_a_drain() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three_with(folder.path(), |options| {
         options.cluster.controller_speedup = 60;
@@ -38,7 +38,7 @@ async fn a_cell_gets_the_zone_of_its_node_and_its_lead_returns_there() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_cell_within_a_zone_has_all_its_copies_there_or_is_refused() {
+async fn cell_confined_to_a_zone_has_all_replicas_there_or_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     let place = |options: &mut NodeOptions| {
         let is_abroad = options.cluster.node_name.as_deref() == Some("n1");

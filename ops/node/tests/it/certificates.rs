@@ -31,7 +31,7 @@ impl Tls {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn new_connections_see_the_new_certificate_and_open_ones_go_on() {
+async fn reload_gives_new_connections_the_new_certificate_and_keeps_open_ones() {
     let dir = tempfile::tempdir().unwrap();
     let mut options = NodeOptions::local(dir.path());
     options.http = ([0, 0, 0, 0], 0).into();
@@ -90,7 +90,7 @@ async fn new_connections_see_the_new_certificate_and_open_ones_go_on() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_ca_that_was_replaced_by_a_reload_is_the_directorys_own_from_then_on() {
+async fn ca_replaced_by_a_reload_is_accepted_by_backups_and_restarts() {
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let node = start_node(NodeOptions::local(dir.path())).await;
     NodeCertificates::load_or_create(other.path(), "localhost", &[]).unwrap();
@@ -112,7 +112,7 @@ async fn a_ca_that_was_replaced_by_a_reload_is_the_directorys_own_from_then_on()
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_certificate_from_elsewhere_is_read_again_and_one_that_does_not_fit_its_key_is_refused() {
+async fn external_certificate_is_reloaded_and_a_mismatched_key_is_refused() {
     let (dir, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     // The CA certificates of two other nodes stand in for externally issued certificates.
     let theirs = |name: &str| {

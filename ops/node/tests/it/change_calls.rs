@@ -29,7 +29,7 @@ fn completed(store: &Store) -> Value {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn each_device_is_counted_by_its_answer_and_nothing_is_reverted() {
+async fn method_change_counts_devices_by_result_and_cannot_be_reverted() {
     let store = Store::open().await;
     store.gateway.on_method("reboot", |call| async move {
         let is_well = call.twin.as_str() == "well" && call.payload == "soon".into();
@@ -52,7 +52,7 @@ async fn each_device_is_counted_by_its_answer_and_nothing_is_reverted() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn no_device_is_called_twice_where_the_lead_is_lost_and_those_under_way_are_unknown() {
+async fn leader_change_repeats_no_call_and_counts_calls_in_flight_as_unknown() {
     const DEVICES: usize = 200;
     let store = Store::open().await;
     let calls = Arc::new(Mutex::new(BTreeMap::<TwinId, u32>::new()));

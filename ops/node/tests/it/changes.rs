@@ -25,7 +25,7 @@ fn until(client: &Client, path: &str, holds: impl Fn(&Value) -> bool) -> Value {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn each_device_is_counted_by_how_far_it_is_and_the_late_ones_are_named() {
+async fn change_counts_devices_by_progress_and_lists_the_late_ones() {
     let store = Store::open().await;
     let client = &store.client;
     let labels = ["a", "b", "c", "d"].map(|name| TwinId::new(name).unwrap());
@@ -139,7 +139,7 @@ async fn a_change_is_scheduled_paused_resumed_cancelled_and_reverted() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_change_that_cannot_be_is_refused_with_its_reason_and_changes_nothing() {
+async fn invalid_change_is_refused_with_its_reason_and_changes_nothing() {
     let world = World::start().await;
     let client = world.client();
     for (body, status, code, pointer) in [
@@ -171,7 +171,7 @@ async fn a_change_that_cannot_be_is_refused_with_its_reason_and_changes_nothing(
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_list_names_what_is_wrong_with_it_before_anything_is_changed() {
+async fn faulty_list_lines_are_reported_before_any_twin_is_changed() {
     let world = World::start().await;
     let client = world.client();
     client.put("sites/s", json!({})).expect(201);

@@ -5,7 +5,7 @@ use serde_json::json;
 use crate::world::World;
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn writers_meet_by_the_steering_etag_in_either_form() {
+async fn conditional_writes_accept_the_etag_from_header_or_body() {
     let world = World::start().await;
     let client = world.client();
     let write =
@@ -45,7 +45,7 @@ async fn if_match_any_on_a_missing_twin_is_412_for_put() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_reader_that_has_it_gets_304() {
+async fn read_with_a_matching_if_none_match_gets_304() {
     let world = World::start().await;
     let client = world.client();
     client.put("twins/t", json!({"tags": {"a": 1}})).expect(201);

@@ -60,7 +60,7 @@ fn exchange(client: &Client, code: &Value) -> Response {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_code_is_good_once_for_a_token_of_the_same_scope_that_ends_with_the_one_that_asked() {
+async fn console_code_is_single_use_and_its_token_shares_the_parents_scope_and_revocation() {
     let world = World::start().await;
     let admin = world.client();
     let desk = admin.post("tokens", json!({ "name": "desk", "scope": "read" })).expect(201).json();
@@ -159,7 +159,7 @@ async fn one_admin_token_is_signed_in_to_a_bounded_number_of_consoles() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn the_summary_counts_gateways_and_what_devices_lack() {
+async fn summary_counts_gateways_and_twins_with_unapplied_properties() {
     let world = World::start().await;
     let client = world.client();
     client.put("sites/kassel", json!({})).expect(201);

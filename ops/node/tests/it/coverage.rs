@@ -35,7 +35,7 @@ async fn a_site_that_has_lost_its_gateway_is_unwatched_and_an_outage_hides_no_lo
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_moved_site_is_never_healthy_by_an_earlier_count_and_a_preview_sums_all_cells() {
+async fn moved_site_never_looks_healthy_from_a_stale_count_and_previews_sum_all_cells() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;
     let admin = &clients[0];

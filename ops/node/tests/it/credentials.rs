@@ -61,7 +61,7 @@ fn notice(status: &Status) -> &str {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_gateway_gets_new_credentials_while_the_old_ones_work_on_until_they_are_ended() {
+async fn old_credentials_work_after_a_rotation_until_they_are_revoked() {
     let store = Store::open(json!({"enrolment": "open"})).await;
     let label = TwinId::new("label").unwrap();
     let old = store.gateway(&store.credentials, store.state.path());
@@ -96,7 +96,7 @@ async fn a_gateway_gets_new_credentials_while_the_old_ones_work_on_until_they_ar
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn old_credentials_end_by_themselves_and_their_session_with_them() {
+async fn old_credentials_expire_after_the_overlap_and_their_session_closes() {
     let store = Store::open(json!({"enrolment": "open"})).await;
     let old = store.gateway(&store.credentials, store.state.path());
     connected(&old);
@@ -127,7 +127,7 @@ async fn old_credentials_end_by_themselves_and_their_session_with_them() {
 
 /// The session is closed during a stream of reports. The reports left in the outbox are sent under the new credentials.
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn nothing_is_lost_or_doubled_across_the_end_of_old_credentials() {
+async fn no_report_is_lost_or_duplicated_when_old_credentials_expire() {
     let store = Store::open(json!({"enrolment": "open"})).await;
     let label = TwinId::new("label").unwrap();
     let old = store.gateway(&store.credentials, store.state.path());
@@ -163,7 +163,7 @@ async fn nothing_is_lost_or_doubled_across_the_end_of_old_credentials() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_credential_used_twice_replaces_and_both_sides_hear_of_it() {
+async fn second_use_of_a_credential_replaces_the_session_and_notifies_both_gateways() {
     let store = Store::open(json!({"enrolment": "open"})).await;
     let owner = store.gateway(&store.credentials, store.state.path());
     connected(&owner);
@@ -182,7 +182,7 @@ async fn a_credential_used_twice_replaces_and_both_sides_hear_of_it() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn where_the_policy_denies_a_second_one_it_is_refused_and_the_first_goes_on() {
+async fn deny_new_policy_refuses_the_second_session_and_keeps_the_first() {
     let store = Store::open(json!({"enrolment": "open", "credentialConflict": "deny-new"})).await;
     let label = TwinId::new("label").unwrap();
     let owner = store.gateway(&store.credentials, store.state.path());
@@ -215,7 +215,7 @@ async fn where_the_policy_denies_a_second_one_it_is_refused_and_the_first_goes_o
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_device_beyond_the_sites_list_is_refused_counted_and_logged() {
+async fn device_not_on_the_sites_list_is_refused_counted_and_logged() {
     let store = Store::open(json!({"enrolment": "list"})).await;
     let devices = "sites/store/devices";
     let changed = store.client.post(devices, json!({"add": ["a", "b", "c", "a"]})).expect(200).json();
@@ -248,7 +248,7 @@ async fn a_device_beyond_the_sites_list_is_refused_counted_and_logged() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_gateway_that_trusts_another_ca_is_seen_at_the_node_by_its_address() {
+async fn gateway_that_trusts_another_ca_is_counted_and_logged_by_address() {
     let store = Store::open(json!({})).await;
     let other = tempfile::tempdir().unwrap();
     let mut credentials = store.credentials.clone();

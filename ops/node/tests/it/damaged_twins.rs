@@ -16,7 +16,7 @@ fn ids(client: &Client, query: &str) -> Vec<Value> {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn half_a_twin_fails_no_query_shows_as_a_problem_and_is_restored_as_a_warning() {
+async fn incomplete_twin_is_skipped_by_scans_shown_as_a_problem_and_dropped_by_a_restore() {
     let world = World::start().await;
     let client = world.client();
     let damages = [

@@ -37,7 +37,7 @@ fn open_alarms(store: &Store, names: &[&str]) -> Value {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_dead_unit_and_a_broken_probe_show_wherever_the_twins_do() {
+async fn offline_device_and_sensor_fault_show_in_twins_events_queries_and_summary() {
     let (store, clock) = store_with_clock().await;
     let mut events = store.client.observe("events?site=store&prefix=dead");
     store.gateway.declare(&id("dead"), Availability::offline("no response")).unwrap();
@@ -172,7 +172,7 @@ async fn a_renamed_device_is_a_problem_with_a_remedy_and_not_offline() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn direct_devices_that_stay_away_after_a_restart_share_one_alarm() {
+async fn direct_devices_that_stay_offline_after_a_restart_share_one_alarm() {
     const PASS: Duration = Duration::from_secs(61);
     let clock = Arc::new(AheadClock::default());
     let with_mqtt = |options| NodeOptions { clock: clock.clone(), mqtt: Some(([127, 0, 0, 1], 0).into()), ..options };

@@ -26,7 +26,7 @@ fn send(client: &Client, lines: &str) -> Response {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_long_list_is_taken_whole_and_one_that_is_refused_changes_nothing() {
+async fn long_device_list_is_applied_whole_and_a_refused_list_changes_nothing() {
     let world = World::start().await;
     let client = world.client();
     let changed = send(&client, &lines("add", 0..66_000)).expect(200).json();

@@ -115,7 +115,7 @@ fn why(gateway: &Gateway, twin: &TwinId) -> String {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn the_example_goes_on_at_once_with_a_lost_state_folder() {
+async fn gateway_that_lost_its_state_folder_reattaches_its_devices_at_once() {
     let shop = Shop::open().await;
     let credentials = shop.credentials("g1");
     let (label, listens) = (id("label-1"), id("listens-only"));
@@ -133,7 +133,7 @@ async fn the_example_goes_on_at_once_with_a_lost_state_folder() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_replacement_under_another_name_gets_the_devices_of_a_box_that_is_gone() {
+async fn replacement_gateway_takes_over_the_devices_of_an_offline_box() {
     let shop = Shop::open().await;
     let (label, listens) = (id("label-1"), id("listens-only"));
     let (old_state, new_state) = (folder(), folder());
@@ -162,7 +162,7 @@ async fn a_replacement_under_another_name_gets_the_devices_of_a_box_that_is_gone
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn an_old_box_that_is_plugged_in_after_weeks_takes_nothing_and_holds_up_nothing() {
+async fn weeks_old_backlog_is_dead_lettered_and_takes_over_no_device() {
     let shop = Shop::open().await;
     let (label, listens) = (id("label-1"), id("listens-only"));
     let (old_state, new_state) = (folder(), folder());
@@ -208,7 +208,7 @@ async fn an_old_box_that_is_plugged_in_after_weeks_takes_nothing_and_holds_up_no
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_device_that_two_gateways_hear_does_not_go_to_and_fro() {
+async fn takeovers_are_rate_limited_for_a_device_that_two_gateways_hear() {
     let shop = Shop::open().await;
     let label = id("label-1");
     let (one_state, other_state) = (folder(), folder());
@@ -241,7 +241,7 @@ async fn a_device_that_two_gateways_hear_does_not_go_to_and_fro() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_gateway_that_is_back_first_after_an_outage_costs_the_other_no_report() {
+async fn gateway_that_reconnects_first_after_an_outage_does_not_supersede_the_others_backlog() {
     let shop = Shop::open().await;
     let sessions = |count: u64| until(|| shop.client.metric::<u64>("twinmesh_gateway_sessions"), |open| *open == count);
     let (stayed, moved, states) = (id("stayed"), id("moved"), [folder(), folder()]);

@@ -17,7 +17,7 @@ async fn with_few_places() -> World {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn observers_hear_of_what_was_committed_and_only_of_their_site() {
+async fn observers_receive_committed_changes_filtered_by_site_or_twin() {
     let world = World::start().await;
     let client = world.client();
     client.put("sites/a", json!({})).expect(201);
@@ -58,7 +58,7 @@ async fn observers_are_bounded() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_thousand_observers_hear_of_a_change_and_other_clients_are_served() {
+async fn two_thousand_observers_receive_a_change_and_other_clients_are_served() {
     // Both ends of each connection are in this process, beside those of other tests.
     let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
     let files = limits.lines().find_map(|line| line.strip_prefix("Max open files")?.split_whitespace().next());
@@ -77,7 +77,7 @@ async fn two_thousand_observers_hear_of_a_change_and_other_clients_are_served() 
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn an_observer_that_missed_many_chunks_of_events_hears_each_once() {
+async fn resumed_observer_receives_many_missed_events_exactly_once() {
     let world = World::start().await;
     let client = world.client();
     let mut stays = client.observe("events");
@@ -92,7 +92,7 @@ async fn an_observer_that_missed_many_chunks_of_events_hears_each_once() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn who_closes_the_connection_leaves_its_place_within_what_retry_after_says() {
+async fn closed_event_streams_free_their_slots_within_retry_after() {
     let world = with_few_places().await;
     let client = world.client();
     for round in 0..2 {
@@ -115,7 +115,7 @@ async fn who_closes_the_connection_leaves_its_place_within_what_retry_after_says
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn who_asks_for_the_head_takes_no_place() {
+async fn head_request_uses_no_observer_slot() {
     let world = with_few_places().await;
     let client = world.client();
     client.put("twins/t", json!({})).expect(201);
@@ -135,7 +135,7 @@ async fn who_asks_for_the_head_takes_no_place() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn an_observer_that_was_cut_off_hears_what_it_missed_before_what_comes() {
+async fn resumed_observer_receives_missed_events_before_new_ones() {
     let world = World::start().await;
     let client = world.client();
     client.put("twins/t", json!({})).expect(201);
@@ -163,7 +163,7 @@ async fn an_observer_that_was_cut_off_hears_what_it_missed_before_what_comes() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn what_cannot_be_taken_up_is_a_reset_and_never_silence() {
+async fn unresumable_event_id_gets_a_reset_event() {
     let dir = tempfile::tempdir().unwrap();
     let node = start_in(dir.path()).await;
     let heard = client_of(&node).observe("events").next_id();
@@ -191,7 +191,7 @@ async fn what_cannot_be_taken_up_is_a_reset_and_never_silence() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn an_observer_hears_only_of_the_twins_and_the_place_that_it_asked_for() {
+async fn event_stream_is_filtered_by_prefix_and_path() {
     let world = World::start().await;
     let client = world.client();
     let mut place = client.observe("events?prefix=label-&path=/desired/price");
@@ -216,7 +216,7 @@ async fn an_observer_hears_only_of_the_twins_and_the_place_that_it_asked_for() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn an_observer_with_a_condition_hears_of_the_twins_for_which_it_holds() {
+async fn event_stream_is_filtered_by_a_where_condition() {
     let world = World::start().await;
     let client = world.client();
     for (id, kind) in [("a", "screen"), ("b", "label"), ("c", "label")] {
@@ -240,7 +240,7 @@ fn number(id: &str) -> u64 {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn an_observer_that_hardly_reads_is_told_how_much_it_missed_and_can_have_it() {
+async fn slow_observer_gets_the_count_of_missed_events_and_can_replay_them() {
     /// More events than an observer may lag (8,192), and than the socket buffers of both ends hold at `EVENT_BYTES`
     /// each.
     const EVENTS: usize = 16_000;
@@ -289,7 +289,7 @@ async fn an_observer_that_hardly_reads_is_told_how_much_it_missed_and_can_have_i
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn an_observer_that_hardly_reads_misses_no_event_that_a_device_was_acknowledged() {
+async fn slow_observer_misses_no_acknowledged_device_event() {
     /// More events than fit the node's memory for observers (32 MiB; a number takes many times its text there), and
     /// than the socket buffers of both ends hold.
     const EVENTS: i64 = 600;

@@ -50,7 +50,7 @@ async fn furnish(world: &World) -> Client {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn an_export_has_every_twin_once_in_order_and_says_when_it_is_whole() {
+async fn export_lists_every_twin_once_in_order_and_has_an_end_marker() {
     let world = World::start().await;
     let client = furnish(&world).await;
     let all = export(&client, "");
@@ -90,7 +90,7 @@ async fn an_export_has_every_twin_once_in_order_and_says_when_it_is_whole() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn from_any_line_on_an_export_goes_on_without_a_gap_or_a_double() {
+async fn export_resumes_from_any_line_without_gaps_or_duplicates() {
     let world = World::start().await;
     let client = furnish(&world).await;
     let of_a_question = "where=tags.row+%3E+2+OR+ENDSWITH(deviceId,+'9')&";
@@ -130,7 +130,7 @@ async fn a_prefix_is_found_in_every_one_of_many_sites() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn an_export_that_nobody_reads_holds_little_and_ends() {
+async fn unread_export_stalls_and_times_out() {
     const TWINS: usize = 600;
     let world = World::start_with_unread_timeout(SHORT_TIMEOUT).await;
     let client = world.client();
@@ -150,7 +150,7 @@ async fn an_export_that_nobody_reads_holds_little_and_ends() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn an_import_leaves_sections_alone_that_a_line_lacks() {
+async fn import_keeps_the_sections_that_a_line_omits() {
     let world = World::start().await;
     let client = world.client();
     client.put("twins/t", json!({"tags": {"aisle": 4}, "desired": {"price": 1}})).expect(201);
@@ -169,7 +169,7 @@ async fn an_import_leaves_sections_alone_that_a_line_lacks() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn what_was_exported_is_imported_elsewhere_and_again_without_effect() {
+async fn export_imports_into_another_node_and_reimporting_changes_nothing() {
     let from = World::start().await;
     let source = furnish(&from).await;
     Batch::open(&source).exchange((0..400).map(|n| setting(&format!("t-{n}"), n)).collect());
@@ -245,7 +245,7 @@ async fn an_import_replaces_tags_and_desired_whole_and_never_reported() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_cursor_of_a_site_that_is_not_there_is_told_and_the_export_goes_on_behind_it() {
+async fn export_resumes_after_a_missing_cursor_site_and_flags_it() {
     let world = World::start().await;
     let client = world.client();
     client.put("sites/z", json!({})).expect(201);

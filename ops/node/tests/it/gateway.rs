@@ -115,7 +115,7 @@ async fn a_restarted_node_loads_only_the_twins_that_have_changed() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn methods_are_answered_missing_late_or_unconnected() {
+async fn method_call_returns_its_result_or_not_found_timed_out_or_not_connected() {
     let store = Store::open().await;
     let label = TwinId::new("label").unwrap();
     store.gateway.on_method("blink", |call| async move { MethodAnswer { status: 207, payload: call.payload } });
@@ -140,7 +140,7 @@ async fn methods_are_answered_missing_late_or_unconnected() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_method_call_with_a_key_reaches_the_device_once_and_every_repeat_hears_its_answer() {
+async fn method_call_with_an_idempotency_key_runs_once_and_retries_get_its_result() {
     let store = Store::open().await;
     let label = TwinId::new("label").unwrap();
     let calls = Arc::new(AtomicU64::default());
@@ -204,7 +204,7 @@ async fn a_method_call_with_a_key_reaches_the_device_once_and_every_repeat_hears
 
 /// A retry gets the result, although the first request's connection was closed.
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_call_with_a_key_goes_on_when_its_caller_goes() {
+async fn method_call_with_an_idempotency_key_survives_the_callers_disconnect() {
     let store = Store::open().await;
     let label = TwinId::new("label").unwrap();
     let (asked, mut was_asked) = tokio::sync::mpsc::unbounded_channel();

@@ -60,7 +60,7 @@ fn credentials(file: &str, made: &Made) -> Credentials {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_gateway_with_its_own_certificate_reports_and_no_secret_was_ever_made() {
+async fn gateway_with_its_own_certificate_reports_without_any_secret() {
     let store = Store::open(json!({"enrolment": "open"})).await;
     let made = store.pki.make("g1");
     let file = store.register("g1", &made);
@@ -92,7 +92,7 @@ async fn a_gateway_with_its_own_certificate_reports_and_no_secret_was_ever_made(
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn other_certificates_are_refused_by_name_counted_and_logged_with_their_keys() {
+async fn wrong_certificates_are_refused_counted_and_logged_with_their_fingerprints() {
     let store = Store::open(json!({"enrolment": "open"})).await;
     let (mine, others, stranger) = (store.pki.make("g1"), store.pki.make("g2"), store.pki.make("g3"));
     let file = store.register("g1", &mine);
@@ -116,7 +116,7 @@ async fn other_certificates_are_refused_by_name_counted_and_logged_with_their_ke
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_chain_that_is_too_long_is_refused_within_tls_and_the_gateway_reads_why() {
+async fn overlong_certificate_chain_is_refused_by_the_sdk_and_at_registration() {
     let store = Store::open(json!({})).await;
     let mine = store.pki.make("g1");
     let file = store.register("g1", &mine);
@@ -135,7 +135,7 @@ async fn a_chain_that_is_too_long_is_refused_within_tls_and_the_gateway_reads_wh
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn what_is_no_certificate_is_refused_and_changes_nothing() {
+async fn invalid_certificate_is_refused_and_registers_no_gateway() {
     let store = Store::open(json!({})).await;
     let made = store.pki.make("g1");
     let with_key = format!("{}{}", made.certificate, made.key);
@@ -156,7 +156,7 @@ async fn what_is_no_certificate_is_refused_and_changes_nothing() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn certificates_and_secrets_take_each_others_place_with_overlap_and_a_renewed_one_needs_no_word() {
+async fn certificates_and_secrets_rotate_with_overlap_and_renewals_need_no_registration() {
     let store = Store::open(json!({"enrolment": "open"})).await;
     let label = TwinId::new("label").unwrap();
     let key = KeyPair::generate().unwrap();
@@ -206,7 +206,7 @@ async fn certificates_and_secrets_take_each_others_place_with_overlap_and_a_rene
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_certificate_ends_by_the_nodes_clock_and_its_session_with_it() {
+async fn certificate_expires_by_the_nodes_clock_and_its_session_closes() {
     let store = Store::open(json!({})).await;
     let key = KeyPair::generate().unwrap();
     let file = store.register("g1", &store.pki.make_for(&key, "g1", Duration::from_secs(3600)));
@@ -228,7 +228,7 @@ async fn a_certificate_ends_by_the_nodes_clock_and_its_session_with_it() {
 
 /// No gateway could connect with an expired certificate, so it is refused at registration rather than failing on site.
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_certificate_that_has_ended_is_not_registered_and_one_that_has_not_begun_is() {
+async fn registration_refuses_expired_certificates_and_accepts_not_yet_valid_ones() {
     let store = Store::open(json!({})).await;
     let ended = store.pki.make_for(&KeyPair::generate().unwrap(), "g1", Duration::ZERO);
     let refused = |path: &str, body: Value| {
@@ -255,7 +255,7 @@ async fn a_certificate_that_has_ended_is_not_registered_and_one_that_has_not_beg
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_certificate_file_that_is_replaced_is_shown_from_the_next_connection_on() {
+async fn replaced_certificate_file_is_used_for_the_next_connection() {
     let store = Store::open(json!({})).await;
     let first = store.pki.make("g1");
     let file = store.register("g1", &first);
@@ -279,7 +279,7 @@ async fn a_certificate_file_that_is_replaced_is_shown_from_the_next_connection_o
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_removed_gateways_session_ends_at_once_and_a_second_one_is_denied_by_policy() {
+async fn certificate_sessions_follow_the_conflict_policy_and_end_on_gateway_removal() {
     let store = Store::open(json!({"credentialConflict": "deny-new"})).await;
     let made = store.pki.make("g1");
     let file = store.register("g1", &made);

@@ -13,7 +13,7 @@ async fn report(gateway: &Gateway, twin: &str) {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn with_a_gateway_go_the_twins_that_no_other_served_since() {
+async fn cascade_deletes_only_the_twins_that_the_gateway_served_last() {
     let store = Store::open().await;
     let client = &store.client;
     // More twins than the deletion scans at a time, none of them ever served by a gateway.

@@ -20,7 +20,7 @@ async fn start(folder: &Path, name: &str, join: Option<JoinOptions>) -> Node {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn the_lead_is_handed_over_before_anything_ends() {
+async fn shutdown_transfers_leadership_before_closing_streams() {
     twin_testkit::acquire_cluster_slot();
     let folder = tempfile::tempdir().unwrap();
     let mut nodes = vec![start(folder.path(), "n1", None).await];

@@ -22,7 +22,7 @@ fn backup(client: &Client) -> Vec<u8> {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn each_way_of_changing_a_twin_leaves_its_author_and_the_values_before() {
+async fn every_kind_of_write_records_its_author_and_the_previous_values() {
     let world = World::start().await;
     let admin = world.client();
     let token = admin.post("tokens", json!({"name": "erp", "scope": "steer"})).expect(201).json();
@@ -70,7 +70,7 @@ async fn each_way_of_changing_a_twin_leaves_its_author_and_the_values_before() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_history_is_exported_on_request_restored_and_gone_with_its_twin() {
+async fn history_is_exported_on_request_restored_and_deleted_with_its_twin() {
     let world = World::start().await;
     let client = world.client();
     client.put("twins/label", json!({"desired": {"text": "the first text"}})).expect(201);

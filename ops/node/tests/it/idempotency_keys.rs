@@ -15,7 +15,7 @@ fn is_replayed(response: &Response) -> bool {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_change_that_is_sent_again_is_answered_as_before_and_takes_no_effect() {
+async fn retried_write_replays_its_outcome_and_has_no_second_effect() {
     let world = World::start().await;
     let client = world.client();
     let body = json!({"desired": {"n": 1}, "tags": {"a": 1}});
@@ -55,7 +55,7 @@ async fn a_change_that_is_sent_again_is_answered_as_before_and_takes_no_effect()
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn what_a_key_cannot_promise_is_refused() {
+async fn reused_malformed_unsupported_and_excess_keys_are_refused() {
     let world = World::start().await;
     let client = world.client();
     client.put("twins/t", json!({})).expect(201);
@@ -111,7 +111,7 @@ async fn what_a_key_cannot_promise_is_refused() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_key_goes_with_its_twin_and_the_description_says_so() {
+async fn key_is_deleted_with_its_twin_as_openapi_documents() {
     let world = World::start().await;
     let client = world.client();
     let put = || keyed(&client, "PUT", "twins/t", "k", json!({"desired": {"n": 1}}));
@@ -126,7 +126,7 @@ async fn a_key_goes_with_its_twin_and_the_description_says_so() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn items_of_a_batch_have_keys_each() {
+async fn each_batch_item_has_its_own_idempotency_key() {
     let world = World::start().await;
     let client = world.client();
     for id in ["t", "u"] {
@@ -161,7 +161,7 @@ async fn items_of_a_batch_have_keys_each() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_site_is_changed_once_with_a_key_whatever_others_do_to_it_meanwhile() {
+async fn retried_site_update_takes_effect_once_despite_intervening_writes() {
     let world = World::start().await;
     let client = world.client();
     let open = || keyed(&client, "PUT", "sites/s", "k", json!({"enrolment": "open"}));
@@ -189,7 +189,7 @@ async fn a_site_is_changed_once_with_a_key_whatever_others_do_to_it_meanwhile() 
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_key_makes_credentials_once_and_a_repeat_is_told_what_to_do() {
+async fn key_creates_credentials_once_and_a_retry_gets_409_with_advice() {
     let world = World::start().await;
     let client = world.client();
     client.put("sites/s", json!({})).expect(201);

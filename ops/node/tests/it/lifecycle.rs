@@ -6,7 +6,7 @@ use crate::http::Request;
 use crate::world::{World, client_of, start_in};
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_directory_and_an_address_are_one_nodes() {
+async fn second_node_cannot_use_the_same_directory_or_address() {
     let dir = tempfile::tempdir().unwrap();
     let node = start_in(dir.path()).await;
     let error = Node::start(NodeOptions::local(dir.path().join("data"))).await.unwrap_err();
@@ -41,7 +41,7 @@ async fn a_stop_closes_idle_connections_and_the_ports() {
 }
 
 #[test]
-fn a_node_whose_committing_threads_stand_still_is_not_ready() {
+fn node_with_a_blocked_runtime_is_not_ready() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let world = runtime.block_on(World::start());
     let client = world.client();

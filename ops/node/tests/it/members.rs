@@ -47,7 +47,7 @@ async fn refused(options: NodeOptions) -> String {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_node_whose_address_for_others_is_taken_says_so_before_it_joins_them() {
+async fn node_does_not_start_if_its_peer_address_is_in_use() {
     let taken = UdpSocket::bind(LOCAL).unwrap();
     let dir = tempfile::tempdir().unwrap();
     let peer = Some(among_others(taken.local_addr().unwrap(), None));
@@ -56,7 +56,7 @@ async fn a_node_whose_address_for_others_is_taken_says_so_before_it_joins_them()
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_node_that_listens_everywhere_has_to_say_where_others_reach_it() {
+async fn wildcard_listen_address_requires_an_advertised_address() {
     let (v4, v6) = (SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), 0), SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), 0));
     for (peer, http, quic, flag) in [
         (v4, LOCAL, LOCAL, "--advertise-peer HOST:PORT"),

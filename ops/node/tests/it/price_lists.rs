@@ -39,7 +39,7 @@ fn with_pilot(mut plan: Value) -> Value {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_doubtful_list_is_held_even_on_resume_and_a_faulty_line_is_skipped_on_resume() {
+async fn resume_does_not_start_an_ambiguous_list_but_skips_faulty_lines() {
     let world = World::start().await;
     let client = &world.client();
     furnish(client);
@@ -146,7 +146,7 @@ async fn a_list_finds_its_twins_at_the_start_and_skips_those_that_are_reassigned
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_later_wave_keeps_what_was_written_since_the_start_even_if_the_value_was_the_same() {
+async fn later_wave_skips_properties_written_since_the_start_even_with_the_same_value() {
     let world = World::start().await;
     let client = &world.client();
     furnish(client);

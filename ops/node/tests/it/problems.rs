@@ -72,7 +72,7 @@ async fn broken_document_rules_are_422_and_named() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn too_much_is_413_and_the_limit_is_told() {
+async fn oversized_requests_are_413_and_name_the_limit() {
     let world = World::start().await;
     let client = world.client();
     let strings = |count: usize| {
@@ -122,7 +122,7 @@ async fn unknown_routes_are_404_and_wrong_methods_405() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn what_contradicts_the_state_is_409() {
+async fn conflicts_with_the_current_state_are_409() {
     let world = World::start().await;
     let client = world.client();
     client.put("sites/a", json!({})).expect(201);

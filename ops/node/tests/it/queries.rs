@@ -25,7 +25,7 @@ fn furnish(client: &Client) {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_question_is_answered_from_memory_and_from_the_file_alike() {
+async fn queries_give_the_same_results_from_memory_and_from_the_state_file() {
     let mut world = World::start().await;
     furnish(&world.client());
     for _ in ["in memory", "in the file"] {
@@ -116,7 +116,7 @@ async fn pages_have_every_twin_once_in_the_order_of_ids() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn what_a_device_reported_and_who_serves_it_can_be_asked_for() {
+async fn queries_can_use_reported_properties_gateway_and_convergence() {
     let store = Store::open().await;
     let report = async |id: &str, reported: Value| {
         let twin = TwinId::new(id).unwrap();
@@ -148,7 +148,7 @@ async fn what_a_device_reported_and_who_serves_it_can_be_asked_for() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn what_is_no_question_is_refused_with_its_position_and_changes_nothing() {
+async fn invalid_queries_are_refused_and_syntax_errors_give_the_position() {
     let world = World::start().await;
     let client = world.client();
     let refused = |body: Value| client.post("query", body);
@@ -180,7 +180,7 @@ async fn what_is_no_question_is_refused_with_its_position_and_changes_nothing() 
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_field_with_fixed_values_matches_in_any_case() {
+async fn enumerated_fields_match_case_insensitively() {
     let world = World::start().await;
     let client = world.client();
     client.put("twins/a", json!({"desired": {"price": 1}})).expect(201);

@@ -60,7 +60,7 @@ impl Store {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_certificate_that_was_renewed_before_its_end_is_shown_as_soon_as_the_session_ends() {
+async fn certificate_renewed_before_expiry_is_used_when_the_session_ends() {
     let store = Store::open().await;
     let key = KeyPair::generate().unwrap();
     let life = Duration::from_secs(8);
@@ -75,7 +75,7 @@ async fn a_certificate_that_was_renewed_before_its_end_is_shown_as_soon_as_the_s
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_certificate_that_is_renewed_after_its_end_is_shown_in_the_pause_after_the_refusal() {
+async fn refused_gateway_reconnects_once_its_expired_certificate_is_renewed() {
     let store = Store::open().await;
     let key = KeyPair::generate().unwrap();
     let hour = Duration::from_secs(3600);
@@ -121,7 +121,7 @@ async fn a_secret_that_is_replaced_in_its_file_is_used_at_once() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_gateway_whose_node_has_another_ca_goes_on_as_soon_as_its_file_has_it() {
+async fn gateway_reconnects_once_its_credentials_file_has_the_nodes_new_ca() {
     let store = Store::open().await;
     store.client.put("sites/store", json!({"enrolment": "open"})).expect(200);
     store.post("sites/store/gateways", json!({"name": "g1"}));

@@ -113,7 +113,7 @@ async fn a_gateway_cannot_enrol_the_deleted_mqtt_device_of_another_site() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn an_id_on_a_list_is_for_the_sites_that_list_it() {
+async fn listed_id_is_reserved_for_the_sites_that_list_it() {
     let (world, admin, store, lyon) = two_stores().await;
     for (site, twin) in [("default", "a"), ("default", "z"), ("lyon", "both"), ("lyon", "theirs"), ("store", "both")] {
         list(&admin, site, "add", twin);

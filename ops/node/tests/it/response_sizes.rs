@@ -59,7 +59,7 @@ fn assert_whole_twins_are_bounded(client: &Client, twins: usize) {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_query_that_repeats_a_field_is_refused_in_every_shape() {
+async fn query_that_repeats_a_large_field_hits_the_size_limit_in_every_form() {
     let world = World::start().await;
     let client = world.client();
     for n in 0..10 {
@@ -79,7 +79,7 @@ async fn a_query_that_repeats_a_field_is_refused_in_every_shape() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn whole_twins_count_as_long_as_their_json() {
+async fn size_limit_counts_whole_twins_by_their_json_length() {
     let world = World::start().await;
     let client = world.client();
     for n in 0..TWINS {
@@ -90,7 +90,7 @@ async fn whole_twins_count_as_long_as_their_json() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn the_bounds_hold_for_the_twins_of_all_cells_together() {
+async fn size_limit_applies_to_the_merged_result_of_all_cells() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;
     let client = &clients[0];
@@ -113,7 +113,7 @@ fn unread(client: &Client, text: &str) -> Incoming<TcpStream> {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn unread_answers_of_a_store_fill_only_its_share() {
+async fn unread_responses_of_a_site_token_use_only_its_share_of_the_budget() {
     let world = World::start_with_unread_timeout(NO_TIMEOUT).await;
     let admin = world.client();
     let token = admin.post("tokens", json!({"name": "store", "scope": "read", "site": "default"})).expect(201).json();

@@ -17,7 +17,7 @@ fn import_of(site: &str, twins: usize) -> String {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_site_goes_alone_only_when_nothing_hangs_on_it() {
+async fn site_deletion_without_cascade_requires_an_empty_site() {
     let world = World::start().await;
     let client = world.client();
     assert_eq!(client.delete("sites/nowhere").problem(404), "site-not-found");
@@ -50,7 +50,7 @@ async fn a_site_goes_alone_only_when_nothing_hangs_on_it() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn with_all_that_hangs_on_it_a_site_goes_and_versions_do_not_go_back() {
+async fn cascade_deletes_twins_and_gateways_and_versions_never_go_back() {
     let world = World::start().await;
     let client = world.client();
     client.put("sites/s", json!({"enrolment": "open"})).expect(201);
@@ -88,7 +88,7 @@ async fn with_all_that_hangs_on_it_a_site_goes_and_versions_do_not_go_back() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn nothing_comes_into_a_site_while_it_goes() {
+async fn twins_imported_during_a_site_deletion_do_not_survive_it() {
     let world = World::start().await;
     let client = world.client();
     for round in 0..3 {
@@ -174,7 +174,7 @@ async fn with_two_sites(twins: usize) -> (World, Client) {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_site_that_goes_while_a_backup_is_taken_leaves_nothing_behind_in_the_restored_node() {
+async fn site_deleted_during_a_backup_leaves_nothing_in_the_restored_node() {
     // Up to state format 3, the directory was a separate Raft group, which a backup read after the cell. This splices a
     // slow backup: the cell from before the site's deletion, and the directory from after it. The fixtures have no
     // keys, so a fresh CA is added.
@@ -201,7 +201,7 @@ async fn a_site_that_goes_while_a_backup_is_taken_leaves_nothing_behind_in_the_r
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn backups_taken_while_a_site_with_many_twins_is_deleted_are_each_of_one_moment() {
+async fn backups_during_a_site_deletion_restore_the_site_whole_or_not_at_all() {
     const TWINS: usize = 2_000;
     let (world, client) = with_two_sites(TWINS).await;
     let other = world.client();

@@ -109,7 +109,7 @@ const LIMITED: [&str; 50] = [
 ];
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn every_operation_refuses_the_token_of_a_site_or_shows_and_changes_nothing_of_others() {
+async fn every_operation_refuses_a_site_token_or_confines_it_to_its_site() {
     let (world, admin, manager) = two_stores().await;
     walk_operations(&admin, &[&manager, &console_of(&manager)]);
     for path in ["console:signIn", "console:signOut"] {
@@ -187,7 +187,7 @@ pub(super) fn walk_operations(admin: &Client, callers: &[&Client]) {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn it_steers_its_own_twins_and_no_way_of_asking_reaches_others() {
+async fn site_token_changes_its_own_twins_and_cannot_reach_other_sites() {
     let (world, admin, manager) = two_stores().await;
     let key = [("Idempotency-Key", "k")];
     manager.json("PATCH", "twins/ours", &key, json!({ "desired": { "price": 2 } })).expect(200);
@@ -231,7 +231,7 @@ async fn it_steers_its_own_twins_and_no_way_of_asking_reaches_others() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn its_streams_tell_of_its_site_alone_also_of_an_id_that_another_site_had_meanwhile() {
+async fn site_token_streams_omit_other_sites_events_even_for_a_reused_twin_id() {
     let (world, admin, manager) = two_stores().await;
     let streams = [manager.observe("events"), manager.observe("twins/ours/events")];
     admin.patch("twins/theirs", json!({ "tags": { "a": 1 } })).expect(200);
@@ -267,7 +267,7 @@ async fn one_site_cannot_take_the_event_streams_of_the_others() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn tokens_end_with_their_site_and_take_no_room_of_others() {
+async fn site_tokens_are_deleted_with_their_site_and_do_not_count_against_the_token_limit() {
     let (world, admin, manager) = two_stores().await;
     let add = |body: Value| admin.post("tokens", body);
     assert_eq!(add(json!({ "name": "x", "scope": "read", "site": "none" })).problem(404), "site-not-found");
@@ -340,7 +340,7 @@ async fn a_recreated_site_shows_no_events_alarms_or_counts_of_the_deleted_one() 
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn with_several_cells_any_node_shows_it_its_site_alone() {
+async fn site_token_sees_only_its_site_at_any_node_with_several_cells() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;
     let admin = &clients[0];

@@ -19,7 +19,7 @@ fn summary(client: &Client, id: &str) -> Value {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_store_replaces_a_label_unless_a_change_has_yet_to_reach_it_and_the_back_office_moves_it() {
+async fn site_token_replaces_a_device_unless_a_change_is_pending_and_an_admin_moves_it() {
     let world = World::start().await;
     let admin = world.client();
     admin.put("sites/store", json!({})).expect(201);
@@ -73,7 +73,7 @@ async fn a_store_replaces_a_label_unless_a_change_has_yet_to_reach_it_and_the_ba
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_device_moves_between_cells_unless_its_credentials_cannot() {
+async fn device_moves_between_cells_unless_it_has_its_own_credentials() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;
     let n1 = &clients[0];

@@ -14,7 +14,7 @@ fn desired(client: &Client, twin: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replaced_or_moved_device_gets_no_value_that_a_rule_holds() {
+async fn replacing_or_moving_a_device_does_not_copy_values_set_by_rules() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;
     let client = &clients[0];

@@ -89,7 +89,7 @@ async fn a_new_twin_gets_the_values_that_it_lacks_and_an_import_only_the_tags() 
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_template_admits_only_its_own_sites_ids_up_to_its_bound_in_a_further_cell() {
+async fn template_admits_only_the_sites_own_ids_up_to_its_limit_in_a_further_cell() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three_with(folder.path(), |_| {}).await;
     let admin = &clients[0];
@@ -137,7 +137,7 @@ async fn a_template_admits_only_its_own_sites_ids_up_to_its_bound_in_a_further_c
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_device_whose_values_a_filter_refuses_reports_and_has_an_alarm() {
+async fn device_whose_template_values_fail_a_filter_is_admitted_with_an_alarm() {
     let store = Store::open().await;
     store.client.put("templates/fridge", fridges()).expect(201);
     store
@@ -192,7 +192,7 @@ async fn an_unknown_id_fails_no_request_of_a_report_token_whose_site_is_in_a_fur
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_sites_token_takes_no_id_that_a_template_gives_to_another_site() {
+async fn site_token_cannot_take_an_id_that_a_template_assigns_to_another_site() {
     let world = World::start().await;
     let admin = world.client();
     admin.put("templates/fridge", fridges()).expect(201);

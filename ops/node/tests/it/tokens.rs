@@ -22,7 +22,7 @@ fn made(client: &Client, name: &str, scope: &str) -> Client {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn tokens_are_made_listed_and_revoked_without_a_restart() {
+async fn tokens_are_created_listed_and_revoked_without_a_restart() {
     let world = World::start().await;
     let admin = world.client();
     let ci = made(&admin, "ci", "steer");
@@ -77,7 +77,7 @@ async fn a_revoked_token_is_refused_by_the_next_request_however_often_it_was_use
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_wrong_token_is_answered_like_any_other_and_counted() {
+async fn all_wrong_tokens_get_the_same_response_and_are_counted() {
     let world = World::start().await;
     let admin = world.client();
     let ci = made(&admin, "ci", "read");
@@ -100,7 +100,7 @@ async fn a_wrong_token_is_answered_like_any_other_and_counted() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_token_ends_by_itself_and_whoever_has_it_hears_so() {
+async fn token_expires_and_only_its_holder_gets_token_expired() {
     let world = World::start().await;
     let admin = world.client();
     let made =
@@ -133,7 +133,7 @@ async fn a_stream_ends_with_the_token_that_opened_it() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn the_last_token_that_can_make_tokens_is_not_revoked() {
+async fn last_permanent_operate_token_cannot_be_revoked() {
     let world = World::start().await;
     let admin = world.client();
     assert_eq!(admin.delete("tokens/admin").problem(409), "last-token");
@@ -157,7 +157,7 @@ async fn started(dir: &std::path::Path) -> Node {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn the_data_directory_holds_no_token_once_the_first_one_is_taken_away() {
+async fn data_directory_holds_no_token_once_the_token_file_is_removed() {
     let dir = tempfile::tempdir().unwrap();
     let node = started(dir.path()).await;
     let first = node.admin_token().to_owned();
@@ -195,7 +195,7 @@ async fn the_data_directory_holds_no_token_once_the_first_one_is_taken_away() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_line_put_into_the_data_directory_is_the_way_back_in_but_only_once() {
+async fn new_token_file_restores_access_but_a_revoked_one_stays_revoked() {
     use std::os::unix::fs::PermissionsExt as _;
     let dir = tempfile::tempdir().unwrap();
     let node = started(dir.path()).await;

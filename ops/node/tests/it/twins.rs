@@ -136,7 +136,7 @@ async fn a_twin_survives_a_restart_of_its_node() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_twin_that_no_device_touched_was_never_heard_also_above_a_floor() {
+async fn recreated_twin_has_no_last_activity_time() {
     let world = World::start().await;
     let client = world.client();
     client.put("twins/t", json!({})).expect(201);
@@ -151,7 +151,7 @@ async fn a_twin_that_no_device_touched_was_never_heard_also_above_a_floor() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_twin_goes_back_as_it_was_shown_unless_it_changed_meanwhile() {
+async fn twin_read_by_get_can_be_written_back_unless_it_changed_meanwhile() {
     let world = World::start().await;
     let client = world.client();
     client.put("twins/t;1", json!({"tags": {"floor": 1}, "desired": {"price": 3}})).expect(201);
@@ -172,7 +172,7 @@ async fn a_twin_goes_back_as_it_was_shown_unless_it_changed_meanwhile() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn twins_of_other_services_come_in_as_they_were_written() {
+async fn azure_and_aws_twin_formats_are_accepted_unchanged() {
     let world = World::start().await;
     let client = world.client();
     let azure = json!({

@@ -39,7 +39,7 @@ async fn with_label() -> (Store, TwinId) {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_change_is_answered_when_its_gateway_has_it_and_when_the_device_follows_by_word_or_by_deed() {
+async fn wait_ends_on_delivery_or_when_the_device_reports_or_acknowledges() {
     let (store, label) = with_label().await;
     let delivered = patch(&store.client, "wait=delivered", json!({"desired": {"price": 1}}));
     take_up_to(&store, 2).await;
@@ -78,7 +78,7 @@ async fn a_change_is_answered_when_its_gateway_has_it_and_when_the_device_follow
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_rejection_ends_the_wait_and_is_told() {
+async fn rejection_ends_the_wait_with_its_reason() {
     let (store, label) = with_label().await;
     let waits = patch(&store.client, "wait=applied", json!({"desired": {"price": -1}}));
     take_up_to(&store, 2).await;
@@ -93,7 +93,7 @@ async fn a_rejection_ends_the_wait_and_is_told() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_wait_ends_at_its_timeout_with_another_value_and_with_the_twin() {
+async fn wait_ends_on_timeout_overwrite_twin_deletion_or_shutdown() {
     let world = World::start().await;
     let client = world.client();
     client.put("twins/label", json!({})).expect(201);

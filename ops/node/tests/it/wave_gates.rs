@@ -79,7 +79,7 @@ async fn a_pilot_that_falls_back_during_the_soak_time_halts_the_rollout() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_pilot_that_dies_during_the_soak_time_halts_the_rollout_and_a_resumed_wave_soaks_on() {
+async fn pilot_going_offline_during_the_soak_halts_the_rollout_and_resume_continues_the_soak() {
     let fleet = Fleet::open().await;
     fleet.start("fw", json!({"soak": "PT1H", "halt": {"rejectedPercent": 2}})).await;
     fleet.0.until("changes/fw", |change| change["soaking"] == true);

@@ -70,7 +70,7 @@ async fn start(dir: &std::path::Path, clock: &Arc<ManualClock>) -> Node {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_will_of_a_device_that_never_comes_back_after_a_power_cut_is_published_once_it_had_its_time() {
+async fn will_is_published_after_a_grace_period_if_the_device_stays_offline_after_a_power_cut() {
     let (dir, clock) = (tempfile::tempdir().unwrap(), Arc::new(ManualClock::new(WallTime::new(0))));
     let before = start(&dir.path().join("before"), &clock).await;
     let register = |id: &str| {

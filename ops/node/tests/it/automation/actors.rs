@@ -89,7 +89,7 @@ async fn the_first_call_or_message_creates_its_twin_once_within_admit_and_the_ca
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn the_reminders_that_a_call_sets_run_turn_or_the_log_names_the_remedy() {
+async fn reminders_set_by_a_call_invoke_turn_or_log_how_to_handle_them() {
     let store = Store::open_in(
         World::start_with(|options| NodeOptions { runner: RunnerCommand::on_thread(), ..options }).await,
     );

@@ -16,7 +16,7 @@ fn behaviour(client: &Client, twin: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn code_is_checked_tried_run_and_rolled_back_and_its_failures_open_an_alarm() {
+async fn code_is_validated_tested_run_and_rolled_back_and_failures_open_an_alarm() {
     let world =
         World::start_with(|options| NodeOptions { runner: RunnerCommand::beside_test_binary(), ..options }).await;
     let client = world.client();
@@ -63,7 +63,7 @@ async fn code_is_checked_tried_run_and_rolled_back_and_its_failures_open_an_alar
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_with_expensive_turns_delays_another_store_by_only_a_few() {
+async fn site_with_expensive_turns_delays_another_site_by_only_a_few_turns() {
     let world =
         World::start_with(|options| NodeOptions { runner: RunnerCommand::beside_test_binary(), ..options }).await;
     let client = world.client();
@@ -98,7 +98,7 @@ async fn a_store_with_expensive_turns_delays_another_store_by_only_a_few() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn many_fridges_count_exactly_into_one_twin_across_a_move_and_a_failover() {
+async fn messages_from_many_twins_arrive_once_and_in_order_across_a_move_and_a_failover() {
     const FRIDGES: u64 = 100;
     let folder = tempfile::tempdir().unwrap();
     let (mut nodes, mut clients) =

@@ -77,7 +77,7 @@ async fn check_verdicts(qos: u8) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_sink_shows_its_certificate_to_a_self_signed_broker_and_hides_its_key() {
+async fn sink_presents_its_client_certificate_to_a_self_signed_broker_and_hides_its_key() {
     // A self-signed CA certificate, as `openssl req -x509` creates. It also issues the client's certificate.
     let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

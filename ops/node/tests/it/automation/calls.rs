@@ -40,7 +40,7 @@ fn state(client: &Client) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_call_is_answered_refused_or_fails_and_a_key_gives_it_one_effect() {
+async fn call_replies_is_refused_or_fails_and_takes_effect_once_per_idempotency_key() {
     let store = store(RunnerCommand::beside_test_binary()).await;
     let client = &store.client;
     let call = |name: &str, headers: &[(&str, &str)], payload: Value| {
@@ -157,7 +157,7 @@ async fn code_invokes_its_devices_methods_in_order_and_never_those_of_a_box() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_key_outlives_a_move_and_a_failover_which_the_sdk_rides_out() {
+async fn calls_take_effect_once_across_a_site_move_and_a_failover() {
     let folder = tempfile::tempdir().unwrap();
     let (mut nodes, mut clients) =
         three_with(folder.path(), |options| options.runner = RunnerCommand::on_thread()).await;

@@ -72,7 +72,7 @@ async fn a_rate_limiting_nginx_gets_every_item_in_order_and_refuses_few() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_wrong_configuration_drops_nothing_and_a_bad_item_shows_with_its_reason() {
+async fn receiver_that_rejects_everything_loses_nothing_but_one_bad_item_is_dropped_with_its_reason() {
     let receiver = Receiver::start().unwrap();
     let store = store_sending_to(receiver.addr).await;
     store.client.put("sinks/ops", webhook(&receiver)).expect(201);
@@ -114,7 +114,7 @@ async fn an_unreadable_item_shows_as_the_sinks_error() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_test_a_resume_and_a_put_each_end_the_pause() {
+async fn testing_resuming_or_updating_a_sink_ends_its_rate_limit_pause() {
     let receiver = Receiver::start().unwrap();
     let store = store_sending_to(receiver.addr).await;
     let client = &store.client;
@@ -137,7 +137,7 @@ async fn a_test_a_resume_and_a_put_each_end_the_pause() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_new_url_is_signed_with_the_old_secret_too() {
+async fn webhook_is_signed_with_old_and_new_secret_after_a_url_change() {
     let receiver = Receiver::start().unwrap();
     let dead = TcpListener::bind("127.0.0.1:0").unwrap();
     let dead_addr = dead.local_addr().unwrap();

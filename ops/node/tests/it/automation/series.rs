@@ -90,7 +90,7 @@ async fn ranges_cover_old_points_blocks_and_the_current_step_until_the_twin_is_d
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn blocks_go_when_they_are_older_than_keep_and_with_their_series() {
+async fn blocks_are_deleted_when_older_than_keep_or_with_their_series() {
     let store = with_readings(&Arc::default()).await;
     store.client.put("series/t", definition("PT30M")).expect(200);
     until(|| stored_blocks(&store), |blocks| *blocks == 1);

@@ -112,7 +112,7 @@ async fn influxdb_stores_each_reading_and_a_bad_one_is_a_gap() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mosquitto_takes_an_alarm_on_its_topic() {
+async fn mosquitto_receives_an_alarm_on_its_topic() {
     let addr = free_local();
     let config = format!("listener {} 127.0.0.1\nallow_anonymous true\n", addr.port());
     let Some(_server) = Server::start("mosquitto", &["-c", "config"], &config, addr) else { return };
@@ -154,7 +154,7 @@ async fn mosquitto_takes_an_alarm_on_its_topic() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nats_takes_an_alarm_over_mqtt() {
+async fn nats_receives_an_alarm_over_mqtt() {
     let (nats, mqtt) = (free_local(), free_local());
     let config = format!(
         "server_name: test\nlisten: \"{nats}\"\njetstream {{ store_dir: data }}\nmqtt {{ listen: \"{mqtt}\" }}\n"

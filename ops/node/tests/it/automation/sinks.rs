@@ -97,7 +97,7 @@ async fn a_deleted_site_leaves_only_its_alarm_messages_in_a_paused_sink() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn secrets_are_shown_once_and_a_restored_sink_waits_with_its_queue() {
+async fn secrets_are_shown_once_and_a_restored_sink_is_paused_with_its_queue() {
     let receiver = Receiver::start().unwrap();
     let store = store_sending_to(receiver.addr).await;
     let client = &store.client;
@@ -147,7 +147,7 @@ async fn secrets_are_shown_once_and_a_restored_sink_waits_with_its_queue() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_chat_message_is_one_line_in_which_a_device_can_mention_nobody() {
+async fn chat_message_escapes_mentions_from_a_device() {
     let receiver = Receiver::start().unwrap();
     let store = store_sending_to(receiver.addr).await;
     store

@@ -102,7 +102,7 @@ async fn a_new_rule_finds_idle_twins_and_a_store_sees_only_its_own_alarms() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_filter_refuses_every_writer_by_name_and_path() {
+async fn filter_refuses_every_kind_of_write_and_names_itself_and_the_path() {
     let world = World::start().await;
     let client = world.client();
     client.put("twins/label", json!({"desired": {"price": 2}})).expect(201);

@@ -118,7 +118,7 @@ fn check(place: &str, expression: &str, known: &BTreeMap<String, BTreeSet<String
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn dashboards_and_alerts_use_metrics_and_labels_that_a_node_shows() {
+async fn dashboards_and_alerts_use_metrics_and_labels_that_a_node_exports() {
     let world = World::start().await;
     let client = world.client();
     client.put("twins/t", json!({"desired": {"a": 1}})).expect(201);
@@ -173,7 +173,7 @@ const UNSEEN: [&str; 8] = [
 ];
 
 #[test]
-fn a_metric_or_label_that_is_not_there_is_found() {
+fn check_rejects_unknown_metrics_and_labels() {
     let known = documented();
     let fails = |expression: &str| std::panic::catch_unwind(|| check("test", expression, &documented())).is_err();
     check("test", r#"sum by (route) (rate(twinmesh_http_requests_total{status=~"5.."}[5m]))"#, &known);

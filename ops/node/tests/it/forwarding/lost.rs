@@ -7,7 +7,7 @@ use super::*;
 const KEY: &str = "Idempotency-Key";
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn what_lost_its_answer_is_repeated_once_if_it_reads_or_has_a_key() {
+async fn lost_response_is_retried_once_for_reads_and_writes_with_an_idempotency_key() {
     let two = Two::start().await;
     let client = two.client();
     client.put("twins/t", json!({})).expect(201);
@@ -42,7 +42,7 @@ async fn what_lost_its_answer_is_repeated_once_if_it_reads_or_has_a_key() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_change_with_a_key_goes_to_the_next_active_node_once_there_is_one() {
+async fn write_with_an_idempotency_key_is_retried_on_the_next_active_node() {
     let two = Two::start_with(true).await;
     let client = two.client();
     let put = |id: &str| client.json("PUT", &format!("twins/{id}"), &[(KEY, "k")], json!({"tags": {"of": id}}));

@@ -191,7 +191,7 @@ impl Two {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_standby_gives_the_active_nodes_answers() {
+async fn standby_relays_the_active_nodes_responses() {
     let two = Two::start().await;
     let (client, direct) = (two.client(), two.client_of_active());
     let made = client.put("twins/a%25b", json!({"tags": {"t": 1}})).expect(201);
@@ -219,7 +219,7 @@ async fn a_standby_gives_the_active_nodes_answers() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn what_is_about_the_standby_itself_is_answered_by_it() {
+async fn standby_serves_node_local_routes_itself() {
     let two = Two::start().await;
     let own = client_of(&two.standby);
     own.get("/healthz").expect(200);
@@ -231,7 +231,7 @@ async fn what_is_about_the_standby_itself_is_answered_by_it() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_standby_signs_browsers_in_by_codes_of_the_active_node() {
+async fn console_sign_in_works_through_a_standby() {
     let two = Two::start().await;
     let client = two.client();
     client.get("/").expect(200);
@@ -246,7 +246,7 @@ async fn a_standby_signs_browsers_in_by_codes_of_the_active_node() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn the_active_node_holds_everything_against_the_clients_own_address() {
+async fn forwarded_request_is_audited_with_the_clients_address() {
     let two = Two::start().await;
     let client = two.client();
     let stream = client.connect();
@@ -260,7 +260,7 @@ async fn the_active_node_holds_everything_against_the_clients_own_address() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_batch_is_answered_while_it_is_sent() {
+async fn forwarded_batch_streams_results_while_it_is_sent() {
     let two = Two::start().await;
     let client = two.client();
     client.put("twins/t", json!({})).expect(201);
@@ -282,7 +282,7 @@ async fn a_batch_is_answered_while_it_is_sent() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn events_arrive_as_they_happen_until_the_client_or_the_standby_goes() {
+async fn forwarded_events_stream_until_the_client_disconnects_or_the_standby_stops() {
     let two = Two::start().await;
     let (client, direct) = (two.client(), two.client_of_active());
     let observers = || direct.metric::<u64>("twinmesh_observers");
@@ -304,7 +304,7 @@ async fn events_arrive_as_they_happen_until_the_client_or_the_standby_goes() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_backup_comes_through_whole_and_no_faster_than_it_is_read() {
+async fn forwarded_backup_arrives_complete_and_with_back_pressure() {
     /// Enough twins for 10 MB of values, more than the sockets and all other buffers on the path hold.
     const TWINS: usize = 600;
     const VALUE_BYTES: usize = 4 * 4_000;
@@ -334,7 +334,7 @@ async fn a_backup_comes_through_whole_and_no_faster_than_it_is_read() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn an_active_node_that_dies_cuts_the_answer_and_then_there_is_none() {
+async fn losing_the_active_node_truncates_open_responses_and_new_requests_get_503() {
     let two = Two::start().await;
     let client = two.client();
     let mut events = client.open("GET", "events");
@@ -358,7 +358,7 @@ async fn an_active_node_that_dies_cuts_the_answer_and_then_there_is_none() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_request_is_sent_on_once_only() {
+async fn forwarded_request_is_not_forwarded_again() {
     let two = Two::start().await;
     let (mut ours, theirs) = duplex(LINK_BYTES);
     two.standby.forwarded().serve(Box::new(theirs), None).await.unwrap();
@@ -371,7 +371,7 @@ async fn a_request_is_sent_on_once_only() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_standby_reads_its_own_copy_for_those_who_take_what_is_old() {
+async fn standby_serves_stale_reads_from_its_own_replica() {
     let two = Two::start().await;
     let client = two.client();
     let own = client_of(&two.standby);

@@ -39,7 +39,7 @@ fn describe_fridges(admin: &Client, max: i32) {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_code_reaches_one_alarm_and_six_hours_of_its_value_and_nothing_else() {
+async fn link_code_grants_only_one_alarm_and_six_hours_of_its_readings() {
     let chain = Chain::start().await;
     let admin = &chain.store.client;
     describe_fridges(admin, 8);

@@ -64,7 +64,7 @@ pub(super) fn mails(mailbox: &Mailbox) -> Vec<String> {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn an_undelivered_step_stops_the_heartbeat_until_a_corrected_role_is_told() {
+async fn undelivered_step_stops_the_heartbeat_until_a_corrected_role_is_notified() {
     let mailbox = Mailbox::start().unwrap();
     let monitor = Receiver::start().unwrap();
     let (world, admin, clock) = start(&[mailbox.addr, monitor.addr]).await;
@@ -113,7 +113,7 @@ async fn an_undelivered_step_stops_the_heartbeat_until_a_corrected_role_is_told(
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_chat_that_is_gone_falls_back_and_its_messages_have_a_text() {
+async fn policy_webhook_has_a_text_and_falls_back_after_a_410() {
     let mailbox = Mailbox::start().unwrap();
     let chat = Receiver::start().unwrap();
     let (world, admin, clock) = start(&[mailbox.addr, chat.addr]).await;

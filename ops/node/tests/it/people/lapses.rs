@@ -74,7 +74,7 @@ fn open_alarms(admin: &Client) -> Vec<String> {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_retag_is_on_record_and_reaches_the_rules_policy_again_for_a_further_twin() {
+async fn retag_out_of_a_rule_is_recorded_and_notified_again_for_a_second_twin() {
     let mailbox = Mailbox::start().unwrap();
     let (world, admin, clock) = start(&[mailbox.addr]).await;
     set_up(&admin, &mailbox);
@@ -130,7 +130,7 @@ async fn a_retag_is_on_record_and_reaches_the_rules_policy_again_for_a_further_t
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_typo_in_a_policy_reaches_its_fallback_on_a_delay_that_survives_a_restart() {
+async fn typo_in_a_policy_notifies_its_fallback_after_a_delay_that_survives_a_restart() {
     let mailbox = Mailbox::start().unwrap();
     let (world, admin, clock) = start(&[mailbox.addr]).await;
     set_up(&admin, &mailbox);
@@ -218,7 +218,7 @@ async fn a_dead_gateway_opens_a_lapse_only_for_policies_that_its_system_alarm_mi
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn an_installing_site_a_mute_and_system_alarms_off_tell_nobody() {
+async fn lapses_notify_nobody_during_installation_a_mute_or_with_system_alarms_off() {
     let mailbox = Mailbox::start().unwrap();
     let (world, admin, clock) = start(&[mailbox.addr]).await;
     set_up(&admin, &mailbox);

@@ -75,7 +75,7 @@ impl Chain {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn an_alarm_escalates_until_it_is_acknowledged_and_all_who_were_told_hear_of_its_end() {
+async fn alarm_escalates_until_acknowledged_and_all_recipients_are_notified_when_it_clears() {
     let chain = Chain::start().await;
     let manager = person(&chain.store.client, &chain.mailbox, "manager@chain.example");
     report(&chain.store.gateway, "fridge", 11.0).await;
@@ -156,7 +156,7 @@ async fn mail_waits_for_the_end_of_a_mute_and_for_its_server_and_survives_a_rest
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn the_alarms_of_many_stores_are_one_message_and_a_step_that_reaches_nobody_is_named_and_falls_back() {
+async fn alarms_of_many_sites_share_one_mail_and_a_step_without_recipients_warns_and_falls_back() {
     let chain = Chain::start().await;
     let admin = &chain.store.client;
     let policy = admin.get("policies/critical").json();
@@ -178,7 +178,7 @@ async fn the_alarms_of_many_stores_are_one_message_and_a_step_that_reaches_nobod
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_policy_leaves_out_the_alarms_in_its_except() {
+async fn policy_skips_the_alarms_in_its_except_list() {
     let chain = Chain::start().await;
     let admin = &chain.store.client;
     for (name, except) in [("it", "warm"), ("shop", "behaviour-failed")] {
@@ -196,7 +196,7 @@ async fn a_policy_leaves_out_the_alarms_in_its_except() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_closure_silences_only_what_it_names_and_ends_by_itself() {
+async fn site_closure_silences_only_the_selected_twins_and_expires() {
     let chain = Chain::start().await;
     let admin = &chain.store.client;
     put(

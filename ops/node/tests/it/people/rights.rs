@@ -63,7 +63,7 @@ fn sees_only(nodes: &[Client], caller: &Client, sites: &BTreeSet<String>) {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn a_manager_has_one_store_and_an_area_manager_twelve_in_three_cells_also_after_a_move_and_retagging() {
+async fn roles_confine_people_to_their_sites_across_cells_moves_and_retags() {
     let folder = tempfile::tempdir().unwrap();
     let mailbox = Mailbox::start().unwrap();
     let (nodes, clients) =
@@ -141,7 +141,7 @@ async fn a_manager_has_one_store_and_an_area_manager_twelve_in_three_cells_also_
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn roles_add_up_for_each_site_and_links_and_sessions_end() {
+async fn roles_combine_per_site_and_links_and_sessions_expire() {
     let mailbox = Mailbox::start().unwrap();
     let clock = Arc::<FastClock>::default();
     let world =

@@ -98,7 +98,7 @@ impl Office {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn user_info_completes_a_thin_token_and_its_denial_wins() {
+async fn user_info_supplies_missing_claims_and_its_unverified_email_wins() {
     let office = Office::start().await;
     let thin = json!({ "email": ANNA });
     let verified = json!({"email": ANNA, "email_verified": true});
@@ -119,7 +119,7 @@ async fn user_info_completes_a_thin_token_and_its_denial_wins() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn withdrawn_trust_ends_sessions_for_good() {
+async fn withdrawn_trust_ends_sessions_permanently() {
     let office = Office::start().await;
     office.trust_addresses(true);
     let guest = office.sign_in(&json!({"sub": "guest", "email": ANNA}), json!({})).unwrap();
@@ -135,7 +135,7 @@ async fn withdrawn_trust_ends_sessions_for_good() {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn the_key_of_sign_in_is_never_shown() {
+async fn sign_in_secret_is_never_shown() {
     let office = Office::start().await;
     assert_eq!(office.trust_addresses(false)["secret"], Value::Null);
     office.world.node.shutdown().await;
@@ -164,7 +164,7 @@ async fn start_with_links() -> (World, Mailbox) {
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
-async fn links_from_before_a_restart_lock_nobody_out_and_a_link_keeps_its_page() {
+async fn links_from_before_a_restart_block_no_new_link_and_a_link_keeps_its_return_page() {
     let (world, mailbox) = start_with_links().await;
     for _ in 0..3 {
         code_for(&world.client(), &mailbox, ANNA);
