@@ -157,7 +157,7 @@ pub(crate) fn load_or_create(
     }
     let node = match of_files {
         Some(node) => node.to_owned(),
-        None => draw()?,
+        None => random_id()?,
     };
     create(data_dir, &path, &IdentityFile { version: VERSION, node: node.clone(), ca: None })
         .map_err(|cause| IdentityError::Io { path, cause })?;
@@ -166,8 +166,8 @@ pub(crate) fn load_or_create(
 
 /// Generates the id of a new directory, and returns it with the content of its [`IDENTITY_FILE`]. `ca` is the SHA-256
 /// of the CA that the node's gateways trust, if known.
-pub(crate) fn drawn(ca: Option<&str>) -> Result<(String, String), IdentityError> {
-    let written = IdentityFile { version: VERSION, node: draw()?, ca: ca.map(ToOwned::to_owned) };
+pub(crate) fn generate(ca: Option<&str>) -> Result<(String, String), IdentityError> {
+    let written = IdentityFile { version: VERSION, node: random_id()?, ca: ca.map(ToOwned::to_owned) };
     let path = Path::new(IDENTITY_FILE);
     let text = serde_json::to_string(&written)
         .map_err(|error| IdentityError::Io { path: path.to_owned(), cause: error.into() })?;
@@ -209,7 +209,7 @@ impl OwnCaRecord for NodeCaRecord {
     }
 }
 
-fn draw() -> Result<String, IdentityError> {
+fn random_id() -> Result<String, IdentityError> {
     let mut bytes = [0; ID_BYTES];
     ring::rand::SystemRandom::new().fill(&mut bytes).map_err(|_| IdentityError::Entropy)?;
     Ok(bytes.iter().fold(String::new(), |mut text, byte| {
@@ -242,14 +242,14 @@ fn parse(path: &Path, bytes: &[u8]) -> Result<IdentityFile, IdentityError> {
 
 /// Writes the identity file atomically, so that a crash never leaves a partial file.
 fn create(data_dir: &Path, path: &Path, written: &IdentityFile) -> io::Result<()> {
-    let beside = path.with_extension("json.new");
+    let temporary = path.with_extension("json.new");
     // Remove any file that a crash or a user left under this name: opening a named pipe would block.
-    let _ = fs::remove_file(&beside);
-    let mut file = fs::File::create_new(&beside)?;
+    let _ = fs::remove_file(&temporary);
+    let mut file = fs::File::create_new(&temporary)?;
     file.write_all(serde_json::to_string(written)?.as_bytes())?;
     file.write_all(b"\n")?;
     file.sync_all()?;
-    fs::rename(&beside, path)?;
+    fs::rename(&temporary, path)?;
     fs::File::open(data_dir)?.sync_all()
 }
 

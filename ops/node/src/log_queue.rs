@@ -80,7 +80,7 @@ impl LogQueue {
     }
 
     fn write_to(&self, mut out: impl Write) {
-        let mut told = 0;
+        let mut dropped_logged = 0;
         loop {
             let mut lines = self.lines.lock();
             lines.is_writing = false;
@@ -91,9 +91,12 @@ impl LogQueue {
             drop(lines);
             write_all(&mut out, &text, LOG_RETRY_PAUSE);
             let dropped = self.dropped();
-            if dropped > told {
-                tracing::warn!(lines = dropped - told, "log lines were dropped because stderr was not read in time");
-                told = dropped;
+            if dropped > dropped_logged {
+                tracing::warn!(
+                    lines = dropped - dropped_logged,
+                    "log lines were dropped because stderr was not read in time"
+                );
+                dropped_logged = dropped;
             }
         }
     }

@@ -122,12 +122,12 @@ pub(crate) fn check_addresses(options: &NodeOptions) -> Result<(), MemberError> 
     if let Some(given) = peer.advertise.as_ref().filter(|given| !is_host_and_port(given)) {
         return Err(no_address(given, "--advertise-peer takes HOST:PORT"));
     }
-    let told = [
+    let listeners = [
         (peer.addr, peer.advertise.is_some(), "--advertise-peer HOST:PORT"),
         (options.http, options.advertise.is_some(), "--advertise HOST"),
         (options.quic, options.advertise.is_some(), "--advertise HOST"),
     ];
-    match told.into_iter().find(|(addr, is_told, _)| addr.ip().is_unspecified() && !is_told) {
+    match listeners.into_iter().find(|(addr, is_advertised, _)| addr.ip().is_unspecified() && !is_advertised) {
         Some((addr, _, flag)) => Err(MemberError::Unspecified { addr, flag }),
         None => UdpSocket::bind(peer.addr).map(drop).map_err(|cause| MemberError::Peer { addr: peer.addr, cause }),
     }

@@ -39,17 +39,17 @@ fn failed(path: &Path) -> impl FnOnce(io::Error) -> MemberError {
 pub(crate) async fn rejoin(options: &NodeOptions, peers: &[String], is_sealed: bool) -> Result<(), MemberError> {
     let dir = &options.data_dir;
     let seal = options.state_key.clone().map(ca_seal);
-    let beside = dir.join(REJOIN_DIR);
-    fs::create_dir_all(&beside).map_err(failed(&beside))?;
+    let staging_dir = dir.join(REJOIN_DIR);
+    fs::create_dir_all(&staging_dir).map_err(failed(&staging_dir))?;
     if is_sealed {
-        let path = beside.join(SEALED_FILE);
+        let path = staging_dir.join(SEALED_FILE);
         private_file::write(&path, b"").map_err(failed(&path))?;
     }
     let ca_path = dir.join(CA_FILE);
     let ca = read_small_text(&ca_path, CA_BYTES_MAX).map_err(|error| failed(&ca_path)(error.into()))?;
     // If an earlier attempt was interrupted, its new key is reused.
     let old = NodeKey::load_or_create(dir, seal.as_ref())?;
-    let new = NodeKey::load_or_create(&beside, seal.as_ref())?;
+    let new = NodeKey::load_or_create(&staging_dir, seal.as_ref())?;
     let replica = replica_of(&new);
     let request = JoinRequest {
         secret: None,
@@ -70,7 +70,7 @@ pub(crate) async fn rejoin(options: &NodeOptions, peers: &[String], is_sealed: b
                    (`twinctl node invite --replace`)";
         return Err(JoinError::Refused(why.to_owned()).into());
     }
-    let path = beside.join(MEMBER_FILE);
+    let path = staging_dir.join(MEMBER_FILE);
     let joined = serde_json::to_vec(&joined).map_err(|error| failed(&path)(error.into()))?;
     private_file::write(&path, &joined).map_err(failed(&path))
 }
@@ -79,15 +79,15 @@ pub(crate) async fn rejoin(options: &NodeOptions, peers: &[String], is_sealed: b
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RejoinStart {
     /// The node starts as a new replica: the old data files have been deleted.
-    pub(crate) begins: bool,
+    pub(crate) is_new_replica: bool,
     pub(crate) is_sealed: bool,
 }
 
 /// If the cluster has accepted a rejoin, deletes the old data files and installs the new replica's key and member file.
 /// Idempotent.
 pub(crate) fn begin(data_dir: &Path, disk: &dyn Disk) -> Result<RejoinStart, MemberError> {
-    let beside = data_dir.join(REJOIN_DIR);
-    let member = beside.join(MEMBER_FILE);
+    let staging_dir = data_dir.join(REJOIN_DIR);
+    let member = staging_dir.join(MEMBER_FILE);
     let Ok(joined) = fs::read(&member) else { return Ok(RejoinStart::default()) };
     let _: JoinedCluster = serde_json::from_slice(&joined).map_err(|error| failed(&member)(error.into()))?;
     for path in DataFileKind::ALL.map(|file| disk.path(file)) {
@@ -97,22 +97,22 @@ pub(crate) fn begin(data_dir: &Path, disk: &dyn Disk) -> Result<RejoinStart, Mem
         }
     }
     for name in [NODE_KEY_FILE, MEMBER_FILE] {
-        let from = beside.join(name);
+        let from = staging_dir.join(name);
         let to = data_dir.join(name);
         let bytes = fs::read(&from).map_err(failed(&from))?;
         private_file::write(&to, &bytes).map_err(failed(&to))?;
     }
     tracing::warn!("this node's disk was rolled back; discarding its data and replicating all twins from the cluster");
-    Ok(RejoinStart { begins: true, is_sealed: beside.join(SEALED_FILE).exists() })
+    Ok(RejoinStart { is_new_replica: true, is_sealed: staging_dir.join(SEALED_FILE).exists() })
 }
 
 /// Removes the staging folder, once the new replica's data files exist.
-pub(crate) fn has_begun(data_dir: &Path) -> Result<(), MemberError> {
-    let beside = data_dir.join(REJOIN_DIR);
+pub(crate) fn finish(data_dir: &Path) -> Result<(), MemberError> {
+    let staging_dir = data_dir.join(REJOIN_DIR);
     // Remove the member file first: while it exists, a start would delete the data files again.
-    let _may_be_gone = fs::remove_file(beside.join(MEMBER_FILE));
-    match fs::remove_dir_all(&beside) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(&beside)(error)),
+    let _may_be_gone = fs::remove_file(staging_dir.join(MEMBER_FILE));
+    match fs::remove_dir_all(&staging_dir) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(&staging_dir)(error)),
         _ => Ok(()),
     }
 }
@@ -126,23 +126,23 @@ mod tests {
     #[test]
     fn rejoin_replaces_the_old_replica_even_after_an_interruption() {
         let dir = tempfile::tempdir().unwrap();
-        let (disk, beside) = (DirectoryDisk::new(dir.path()), dir.path().join(REJOIN_DIR));
+        let (disk, staging_dir) = (DirectoryDisk::new(dir.path()), dir.path().join(REJOIN_DIR));
         let log = disk.path(DataFileKind::Log);
         fs::write(&log, "old").unwrap();
         assert_eq!(begin(dir.path(), &disk).unwrap(), RejoinStart::default());
         // The rejoin was requested, but the cluster has not responded yet.
-        fs::create_dir(&beside).unwrap();
-        fs::write(beside.join(NODE_KEY_FILE), "new").unwrap();
+        fs::create_dir(&staging_dir).unwrap();
+        fs::write(staging_dir.join(NODE_KEY_FILE), "new").unwrap();
         assert_eq!(begin(dir.path(), &disk).unwrap(), RejoinStart::default());
         assert!(log.exists());
         let joined = JoinedCluster { replica: 7, life: [1; 16], members: Vec::new() };
-        fs::write(beside.join(MEMBER_FILE), serde_json::to_vec(&joined).unwrap()).unwrap();
+        fs::write(staging_dir.join(MEMBER_FILE), serde_json::to_vec(&joined).unwrap()).unwrap();
         for _ in 0..2 {
-            assert_eq!(begin(dir.path(), &disk).unwrap(), RejoinStart { begins: true, is_sealed: false });
+            assert_eq!(begin(dir.path(), &disk).unwrap(), RejoinStart { is_new_replica: true, is_sealed: false });
             assert!(!log.exists() && fs::read(dir.path().join(NODE_KEY_FILE)).unwrap() == b"new");
             fs::write(&log, "half made").unwrap();
         }
-        has_begun(dir.path()).unwrap();
+        finish(dir.path()).unwrap();
         assert_eq!(begin(dir.path(), &disk).unwrap(), RejoinStart::default());
         assert!(log.exists());
     }

@@ -7,7 +7,7 @@ use twin_rest::audit::{AuditLog, Kind, Record, SecurityEventKind, SecurityMonito
 
 /// Returns the callback that audits each event. Repeated events are aggregated by their source, such as the peer
 /// address or the gateway.
-pub(crate) fn telling(watch: SecurityMonitor, audit: AuditLog) -> OnSecurityEvent {
+pub(crate) fn audit_callback(watch: SecurityMonitor, audit: AuditLog) -> OnSecurityEvent {
     Arc::new(move |event| match event {
         SecurityEvent::CredentialRefused { gateway, peer, how } => {
             watch.seen(SecurityEventKind::CredentialRefused, peer.clone(), |record| {

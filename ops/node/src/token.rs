@@ -122,13 +122,13 @@ impl TokenFile {
         ring::rand::SystemRandom::new().fill(&mut bytes).map_err(|_| TokenError::Entropy)?;
         let token = URL_SAFE_NO_PAD.encode(bytes);
         // Write a temporary file and rename it, so that a crash never leaves a partial token.
-        let beside = path.with_extension("token.new");
+        let temporary = path.with_extension("token.new");
         let write = || -> io::Result<()> {
-            let _ = fs::remove_file(&beside);
-            let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&beside)?;
+            let _ = fs::remove_file(&temporary);
+            let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
             file.write_all(format!("{token}\n").as_bytes())?;
             file.sync_all()?;
-            fs::rename(&beside, &path)?;
+            fs::rename(&temporary, &path)?;
             // The token's hash is about to be committed, so the rename must be durable first.
             fs::File::open(data_dir)?.sync_all()
         };

@@ -38,12 +38,12 @@ pub(super) async fn open_storage(options: &NodeOptions) -> Result<(Storage, Data
     storage_options.state_cache_bytes = options.state_cache_bytes;
     storage_options.dirty_bytes_max = options.dirty_bytes_max;
     let random = Arc::clone(&options.cluster.random);
-    let new_life = rejoin::begin(&data_dir, &*storage_options.disk)?;
-    let is_wanted = options.encrypt_state || new_life.is_sealed;
-    let begin_empty = options.begin_empty || new_life.begins;
+    let rejoin_start = rejoin::begin(&data_dir, &*storage_options.disk)?;
+    let is_wanted = options.encrypt_state || rejoin_start.is_sealed;
+    let begin_empty = options.begin_empty || rejoin_start.is_new_replica;
     storage_options.seal = options.state_key.clone().map(|key| SealOptions { key, is_wanted, random });
     identity::check(&data_dir, &*storage_options.disk, begin_empty)?;
-    first_start_fits(&data_dir, &storage_options)?;
+    check_first_start_space(&data_dir, &storage_options)?;
     let opening = tokio::task::spawn_blocking(move || {
         let mut files = OpenedFiles::open(storage_options)?;
         let id = identity::load_or_create(&data_dir, begin_empty, files.node())?;
@@ -57,7 +57,7 @@ pub(super) async fn open_storage(options: &NodeOptions) -> Result<(Storage, Data
         Ok::<_, NodeError>((files.start()?, facts))
     });
     let opened = opening.await??;
-    rejoin::has_begun(&options.data_dir)?;
+    rejoin::finish(&options.data_dir)?;
     Ok(opened)
 }
 
@@ -83,7 +83,7 @@ pub(super) fn open_certificates(
 
 /// Refuses a first start if the disk is too small to accept a first write. A start after an interrupted first start, or
 /// after a restore, also counts as first. Later starts are not checked.
-fn first_start_fits(data_dir: &Path, options: &StorageOptions) -> Result<(), NodeError> {
+fn check_first_start_space(data_dir: &Path, options: &StorageOptions) -> Result<(), NodeError> {
     let Some(needed_bytes) = options.first_start_bytes_left() else { return Ok(()) };
     // If the free space is unknown, try to start anyway.
     let free_bytes = options.disk.free_bytes().ok().flatten().unwrap_or(u64::MAX);

@@ -26,7 +26,7 @@ use crate::features::features;
 use crate::limits::AUDIT_WINDOW;
 use crate::member;
 use crate::options::NodeOptions;
-use crate::security_events::telling;
+use crate::security_events::audit_callback;
 use crate::token::TokenFile;
 
 /// The detail of a 503 during a slow start.
@@ -95,7 +95,7 @@ impl Node {
         // 4. Start the Raft groups. A full disk may keep a group from leading; meanwhile requests get a 503 with the
         //    reason.
         let mut cluster_options = options.cluster.clone();
-        cluster_options.on_security_event = Some(telling(watch.clone(), audit.clone()));
+        cluster_options.on_security_event = Some(audit_callback(watch.clone(), audit.clone()));
         let automation = AutomationSettings {
             sink_hosts: options.sink_hosts.clone(),
             delivery_speedup: options.delivery_speedup,
@@ -122,7 +122,7 @@ impl Node {
         let groups = Box::pin(NodeHandle::start(storage, cluster_options, Arc::clone(clock)));
         let cluster =
             answering(STARTING, Arc::clone(&budgets), &socket.listener, socket.tls.clone(), groups).await?.first_cell();
-        tell_of_recovery(&files.openings, &stats, clock.monotonic().saturating_sub(groups_started));
+        log_recovery(&files.openings, &stats, clock.monotonic().saturating_sub(groups_started));
         audit_restore(&cluster, &audit).await;
 
         // 5. Register the admin token, and start the listeners for gateways, REST and MQTT.
@@ -180,7 +180,7 @@ impl Node {
 }
 
 /// Logs what startup spent its time on. After a clean stop there is little to log.
-fn tell_of_recovery(openings: &StorageOpenStats, stats: &StorageStats, groups: Duration) {
+fn log_recovery(openings: &StorageOpenStats, stats: &StorageStats, groups: Duration) {
     let ms = |took: Duration| took.as_millis() as u64;
     tracing::info!(
         log_ms = ms(openings.log_took),

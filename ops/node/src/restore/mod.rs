@@ -202,7 +202,7 @@ pub fn restore(
     // Record the CA's fingerprint even if the backup omits the CA's files, so that another node's CA is not accepted in
     // their place.
     let (id, identity) =
-        identity::drawn(manifest.ca.as_deref()).map_err(|why| RestoreError::Incomplete(why.to_string()))?;
+        identity::generate(manifest.ca.as_deref()).map_err(|why| RestoreError::Incomplete(why.to_string()))?;
     let contents = node.finish(&id)?;
     let sources = [options.from.with_file_name("")];
     let missing_contents = copy_contents(contents, &sources, &options.data_dir, (options.key.as_ref(), sealed))?;

@@ -201,7 +201,7 @@ async fn write(
         progress(rows, about.max(rows));
     }
     let warnings = node.check_twins()?;
-    let (id, identity) = identity::drawn(NodeCaRecord::new(&options.from).known()?.as_deref())?;
+    let (id, identity) = identity::generate(NodeCaRecord::new(&options.from).known()?.as_deref())?;
     let sources: Vec<PathBuf> = [&options.from].into_iter().chain(&options.also).cloned().collect();
     let missing_contents = copy_contents(node.finish(&id)?, &sources, &options.to, (options.key.as_ref(), is_sealed))?;
     directory.write(IDENTITY_FILE, 0o644, identity.as_bytes())?;

@@ -19,14 +19,14 @@ use crate::world::client_of;
 /// Far less than one gateway has in flight, so that a batch of reports always exceeds the remaining budget.
 const TINY_BUDGET_BYTES: usize = 64 * 1024;
 
-struct Full {
+struct SaturatedNode {
     node: Node,
     client: Client,
     gateway: Gateway,
     dir: tempfile::TempDir,
 }
 
-impl Full {
+impl SaturatedNode {
     /// Starts a node with a tiny admission budget, and a gateway with the smallest outbox.
     async fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
@@ -47,7 +47,7 @@ impl Full {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn alarms_overtake_reports_when_node_and_outbox_are_saturated() {
-    let full = Full::start().await;
+    let full = SaturatedNode::start().await;
     let freezer = TwinId::new("freezer").unwrap();
     full.gateway.report(&freezer, &json!({"a": 1})).await.unwrap().acked().await.unwrap();
     let stop = Arc::new(AtomicBool::new(false));
@@ -149,7 +149,7 @@ async fn alarms_overtake_reports_when_node_and_outbox_are_saturated() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn alarms_survive_a_node_restart_and_are_deleted_with_the_twin() {
-    let mut full = Full::start().await;
+    let mut full = SaturatedNode::start().await;
     let door = TwinId::new("door").unwrap();
     full.gateway.alarm(&door, "open", Severity::Warning, &json!({"s": 30})).await.unwrap().acked().await.unwrap();
     full.node.shutdown().await;

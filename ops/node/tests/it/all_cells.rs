@@ -14,7 +14,7 @@ use crate::world::client_of;
 const STORES: [(&str, &str); 4] = [("a", "first"), ("b", "berlin"), ("c", "first"), ("d", "berlin")];
 
 /// Creates the cell `berlin` and the sites, with four twins each. In id order, the twins cycle through the sites.
-pub(super) fn furnish(client: &Client) {
+pub(super) fn populate(client: &Client) {
     let berlin = json!({"name": "berlin", "near": "n2"});
     // 400 means that an earlier attempt added the cell, but its response was lost.
     answered(|| client.post("cells", berlin.clone()), &[201, 400]);
@@ -67,7 +67,7 @@ fn export(client: &Client, query: &str) -> Vec<String> {
 async fn lists_queries_and_exports_cover_all_cells_at_any_node() {
     let folder = tempfile::tempdir().unwrap();
     let (mut nodes, mut clients) = three(folder.path()).await;
-    furnish(&clients[0]);
+    populate(&clients[0]);
     let by_site: Vec<String> = (0..4).flat_map(|at| (0..4).map(move |n| format!("{n}-{at}"))).collect();
     let by_id: Vec<String> = (0..4).flat_map(|n| (0..4).map(move |at| format!("{n}-{at}"))).collect();
     for client in &clients {

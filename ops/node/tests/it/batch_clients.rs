@@ -13,7 +13,7 @@ use crate::world::{NO_TIMEOUT, SHORT_TIMEOUT, World};
 
 /// Longer than the node's timeout for a client that does not read, and than the system's timeout for unacknowledged TCP
 /// data.
-const PATIENCE: Duration = Duration::from_secs(90);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Sends updates of 1,000 twins until the connection is closed. The thread returns how many it has sent.
 fn send_endlessly(batch: &Batch) -> std::thread::JoinHandle<u64> {
@@ -164,7 +164,7 @@ async fn batch_beyond_the_limit_of_open_batches_gets_429() {
     client.send("POST", "twins:batchUpdate", &ndjson, Some(b"")).expect(200);
     // A node that stops ends the responses of idle clients.
     let (stopped, ended) = tokio::join!(
-        async { tokio::time::timeout(PATIENCE, world.node.shutdown()).await },
+        async { tokio::time::timeout(WAIT_TIMEOUT, world.node.shutdown()).await },
         tokio::task::spawn_blocking(move || open.iter_mut().all(|batch| batch.next().is_none())),
     );
     stopped.unwrap();

@@ -15,7 +15,7 @@ use crate::looks::until;
 use crate::world::client_of;
 
 const LOCAL: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
-pub(super) const PATIENCE: Duration = Duration::from_secs(120);
+pub(super) const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) async fn start(
     folder: &Path,
@@ -105,7 +105,7 @@ pub(super) fn leader(client: &Client, name: &str) -> String {
 
 pub(super) async fn report(gateway: &Gateway, twin: &TwinId, price: u32) {
     let receipt = gateway.report(twin, &json!({ "price": price })).await.unwrap();
-    tokio::time::timeout(PATIENCE, receipt.acked()).await.expect("the report is acked").unwrap();
+    tokio::time::timeout(WAIT_TIMEOUT, receipt.acked()).await.expect("the report is acked").unwrap();
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
@@ -143,7 +143,7 @@ async fn gateway_reports_into_a_cell_led_by_another_node_and_any_node_serves_its
         assert_eq!(answered(|| client.get("twins/ours/desired/at"), &[200]), "first");
     }
     answered(|| n1.patch("twins/label", json!({"desired": {"price": 2}})), &[200]);
-    let change = tokio::time::timeout(PATIENCE, gateway.desired().recv()).await.unwrap().unwrap();
+    let change = tokio::time::timeout(WAIT_TIMEOUT, gateway.desired().recv()).await.unwrap().unwrap();
     assert_eq!(change.twin, label);
     assert_eq!(put(&clients[other], "twins/new", &json!({"site": "store"}))["site"], "store");
     assert_eq!(refused(|| n1.put("twins/label", json!({"site": "default"})), 409), "other-site");

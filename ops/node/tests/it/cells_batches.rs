@@ -12,13 +12,13 @@ fn send(client: &Client, path: &str, lines: &[String]) -> Vec<Value> {
     String::from_utf8(answer.body).unwrap().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-fn is_for_now(result: &Value) -> bool {
+fn is_retryable(result: &Value) -> bool {
     matches!(result["status"].as_u64(), Some(429 | 503)) && result["retryAfterMs"].is_u64()
 }
 
 /// Resends the whole batch until no item gets a retryable refusal.
 fn settled(client: &Client, path: &str, lines: &[String]) -> Vec<Value> {
-    until(|| send(client, path, lines), |results| !results.iter().any(is_for_now))
+    until(|| send(client, path, lines), |results| !results.iter().any(is_retryable))
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
@@ -49,7 +49,7 @@ async fn items_go_to_their_cells_and_are_answered_in_their_order() {
     );
     let import = || {
         let results = send(&clients[2], "imports", &lines);
-        if results.iter().any(is_for_now) {
+        if results.iter().any(is_retryable) {
             // If the first line for one of these twins was refused, a later line may have created the twin in another
             // site.
             for id in ["t1", "t2", "t3"] {
@@ -58,7 +58,7 @@ async fn items_go_to_their_cells_and_are_answered_in_their_order() {
         }
         results
     };
-    let results = until(import, |results| !results.iter().any(is_for_now));
+    let results = until(import, |results| !results.iter().any(is_retryable));
     for (n, result) in results[..200].iter().enumerate() {
         assert!(result["id"] == format!("t{n}") && result["status"].as_u64() < Some(300), "{n}: {result}");
     }
@@ -99,7 +99,7 @@ async fn items_go_to_their_cells_and_are_answered_in_their_order() {
         node.shutdown().await;
     }
     let results = send(&clients[stays], "twins:batchGet", &[ids[0].clone(), "{}".to_owned(), ids[2].clone()]);
-    assert_eq!(results.iter().map(is_for_now).collect::<Vec<_>>(), [true, false, true], "{results:?}");
+    assert_eq!(results.iter().map(is_retryable).collect::<Vec<_>>(), [true, false, true], "{results:?}");
     assert_eq!((&results[2]["id"], &results[2]["line"]), (&json!("t0"), &json!(3)));
     last.shutdown().await;
 }

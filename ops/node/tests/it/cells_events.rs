@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use twin_core::ids::TwinId;
 use twin_gateway::{Gateway, Options};
 
-use crate::cells::{PATIENCE, add_gateway, answered, leader, put, refused, report, three};
+use crate::cells::{WAIT_TIMEOUT, add_gateway, answered, leader, put, refused, report, three};
 use crate::cells_moves::move_to;
 use crate::http::{Client, Events};
 use crate::looks::until;
@@ -35,17 +35,17 @@ fn observe_only_cell(client: &Client) -> (Events, String) {
 pub(super) async fn press(gateway: &Gateway, numbers: RangeInclusive<u64>) {
     for number in numbers {
         let receipt = gateway.event(&TwinId::new("label").unwrap(), "pressed", &json!(number)).await.unwrap();
-        tokio::time::timeout(PATIENCE, receipt.acked()).await.expect("the event is acked").unwrap();
+        tokio::time::timeout(WAIT_TIMEOUT, receipt.acked()).await.expect("the event is acked").unwrap();
     }
 }
 
 /// Reads until the device's events with these numbers have arrived in order. Returns the resets received meanwhile.
 #[track_caller]
-fn hear(events: &mut Events, numbers: RangeInclusive<u64>) -> Vec<Value> {
+fn receive(events: &mut Events, numbers: RangeInclusive<u64>) -> Vec<Value> {
     let (mut next, mut resets, begun) = (*numbers.start(), Vec::new(), Instant::now());
     while numbers.contains(&next) {
         let line = events.line();
-        assert!(!line.is_empty() && begun.elapsed() < PATIENCE, "event {next} never came; resets: {resets:?}");
+        assert!(!line.is_empty() && begun.elapsed() < WAIT_TIMEOUT, "event {next} never came; resets: {resets:?}");
         assert_ne!(line, "event: arrival", "marks are not for clients");
         if let Some(id) = line.strip_prefix("id: ") {
             id.clone_into(&mut events.id);
@@ -64,8 +64,8 @@ fn hear(events: &mut Events, numbers: RangeInclusive<u64>) -> Vec<Value> {
 }
 
 #[track_caller]
-fn hear_without_loss(events: &mut Events, numbers: RangeInclusive<u64>) {
-    let resets = hear(events, numbers);
+fn receive_without_loss(events: &mut Events, numbers: RangeInclusive<u64>) {
+    let resets = receive(events, numbers);
     assert!(resets.iter().all(|reset| reset["eventsFollow"] == true), "{resets:?}");
 }
 
@@ -88,7 +88,7 @@ async fn events_arrive_in_order_across_a_new_cell_site_moves_and_leader_loss() {
     // The single-cell stream ends. Resuming from its id also replays the new cell's events, which had no observer yet.
     let begun = Instant::now();
     while !of_only_cell.line().is_empty() {
-        assert!(begun.elapsed() < PATIENCE, "a stream of the first cell alone goes on");
+        assert!(begun.elapsed() < WAIT_TIMEOUT, "a stream of the first cell alone goes on");
     }
     // Wait until all nodes know the new cell, or one could open a single-cell stream again.
     until(|| nodes.iter().all(|node| node.cluster().registry().has_further_cells()), |all_know| *all_know);
@@ -101,11 +101,11 @@ async fn events_arrive_in_order_across_a_new_cell_site_moves_and_leader_loss() {
         press(&gateway, numbers).await;
     }
     for events in &mut live {
-        hear_without_loss(events, 1..=10);
+        receive_without_loss(events, 1..=10);
     }
-    hear(&mut of_store, 3..=10);
-    hear(&mut of_label, 3..=10);
-    hear_without_loss(&mut observe(&clients[2], "events", &old_id), 1..=10);
+    receive(&mut of_store, 3..=10);
+    receive(&mut of_label, 3..=10);
+    receive_without_loss(&mut observe(&clients[2], "events", &old_id), 1..=10);
     put(&clients[0], "twins/ours", &json!({"tags": {"at": "the end"}}));
     let (kind, data) = of_others.next();
     assert!(kind == "reset" || data["deviceId"] == "ours", "each cell has the filter: {data}");
@@ -122,15 +122,15 @@ async fn events_arrive_in_order_across_a_new_cell_site_moves_and_leader_loss() {
     press(&gateway, 11..=12).await;
     live.push(observe(&clients[0], "events", &last_id));
     for events in &mut live {
-        hear_without_loss(events, 11..=12);
+        receive_without_loss(events, 11..=12);
     }
 
     // An id from another run is in no in-memory ring, so all events are replayed from stored rows, which also mark the
     // moves.
     let of_another_start = format!("{:016x}{}", 1, &old_id[16..]);
-    hear_without_loss(&mut observe(&clients[1], "events", &of_another_start), 1..=12);
+    receive_without_loss(&mut observe(&clients[1], "events", &of_another_start), 1..=12);
     for id in [format!("1:{old_id},9:{old_id}"), "nonsense".to_owned()] {
-        let resets = hear(&mut observe(&clients[1], "events", &id), 1..=12);
+        let resets = receive(&mut observe(&clients[1], "events", &id), 1..=12);
         assert_eq!(resets[0], json!({"reason": "unknown", "eventsFollow": false}), "{id}");
     }
 
@@ -144,7 +144,7 @@ async fn events_arrive_in_order_across_a_new_cell_site_moves_and_leader_loss() {
 /// first.
 fn sequence_up_to(mut events: Events, last: u64) -> Vec<String> {
     let (mut sequence, begun) = (Vec::new(), Instant::now());
-    while begun.elapsed() < PATIENCE && sequence.last() != Some(&last.to_string()) {
+    while begun.elapsed() < WAIT_TIMEOUT && sequence.last() != Some(&last.to_string()) {
         let line = events.line();
         if line.is_empty() {
             break;

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use twin_core::ids::TwinId;
 use twin_gateway::{Gateway, Options};
 
-use crate::cells::{PATIENCE, add_gateway, answered, leader, put, three};
+use crate::cells::{WAIT_TIMEOUT, add_gateway, answered, leader, put, three};
 use crate::http::Client;
 use crate::looks::until;
 
@@ -66,7 +66,7 @@ async fn reports_take_effect_once_while_their_site_moves_between_cells() {
             }
             let sent = receipts.len() as u64;
             for receipt in receipts {
-                tokio::time::timeout(PATIENCE, receipt.acked()).await.expect("each report is acked").unwrap();
+                tokio::time::timeout(WAIT_TIMEOUT, receipt.acked()).await.expect("each report is acked").unwrap();
             }
             sent
         }

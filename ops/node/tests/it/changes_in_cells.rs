@@ -10,8 +10,8 @@ use twin_node::NodeOptions;
 use twin_node::restore::{RestoreOptions, restore};
 use twin_node_harness::start_node;
 
-use crate::all_cells::furnish;
-use crate::cells::{PATIENCE, answered, three};
+use crate::all_cells::populate;
+use crate::cells::{WAIT_TIMEOUT, answered, three};
 use crate::http::Client;
 use crate::looks::until;
 use crate::world::client_of;
@@ -38,7 +38,7 @@ fn prices(client: &Client) -> Value {
 async fn a_list_covers_all_cells_at_any_node_and_is_reverted_from_a_backup() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;
-    furnish(&clients[0]);
+    populate(&clients[0]);
     let change = json!({"id": "list", "list": true, "settle": "PT0S"});
     answered(|| clients[1].post("changes", change.clone()), &[200, 201]);
     let list = |lines: &[(&str, u32)]| {
@@ -88,7 +88,7 @@ async fn a_list_covers_all_cells_at_any_node_and_is_reverted_from_a_backup() {
 async fn the_devices_of_a_job_are_listed_from_all_cells_at_any_node() {
     let folder = tempfile::tempdir().unwrap();
     let (nodes, clients) = three(folder.path()).await;
-    furnish(&clients[0]);
+    populate(&clients[0]);
     let plan = |execution_max_ms| ChangePlan {
         targets: ChangeTargets::Where("tags.n < 2".to_owned()),
         tags: None,
@@ -105,7 +105,7 @@ async fn the_devices_of_a_job_are_listed_from_all_cells_at_any_node() {
         for node in nodes.iter().cycle() {
             match node.cluster().feature::<Changes>().start(&id, plan.clone(), "test").await {
                 Ok(_) => break,
-                Err(error) => assert!(begun.elapsed() < PATIENCE, "{error}"),
+                Err(error) => assert!(begun.elapsed() < WAIT_TIMEOUT, "{error}"),
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }

@@ -19,7 +19,7 @@ const LEASE: Duration = Duration::from_secs(3600);
 
 async fn store_with_clock() -> (Store, Arc<AheadClock>) {
     let clock = Arc::new(AheadClock::default());
-    (Store::open_in(World::start_by(clock.clone()).await), clock)
+    (Store::open_in(World::start_with_clock(clock.clone()).await), clock)
 }
 
 fn id(name: &str) -> TwinId {

@@ -19,7 +19,7 @@ use crate::http::Client;
 use crate::looks::until;
 use crate::world::World;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The system clock, with its monotonic time advanced by `ahead_ms`.
 struct AheadClock {
@@ -47,7 +47,7 @@ struct Shop {
 impl Shop {
     async fn open() -> Self {
         let clock = Arc::new(AheadClock { system: SystemClock::new(), ahead_ms: AtomicU64::new(0) });
-        let world = World::start_by(clock.clone()).await;
+        let world = World::start_with_clock(clock.clone()).await;
         let client = world.client();
         client.put("sites/store", json!({"enrolment": "open"})).expect(201);
         Self { world, client, clock }
@@ -91,7 +91,7 @@ fn folder() -> TempDir {
 async fn example(gateway: &Gateway, twin: &TwinId, price: f64) {
     gateway.attach(twin).unwrap();
     let receipt = gateway.report(twin, &json!({"price": price, "currency": "EUR"})).await.unwrap();
-    tokio::time::timeout(PATIENCE, receipt.acked()).await.expect("the report is acked").unwrap();
+    tokio::time::timeout(WAIT_TIMEOUT, receipt.acked()).await.expect("the report is acked").unwrap();
 }
 
 #[track_caller]
@@ -276,7 +276,7 @@ async fn gateway_that_reconnects_first_after_an_outage_does_not_supersede_the_ot
 
     lines[0].heal();
     for receipt in receipts {
-        tokio::time::timeout(PATIENCE, receipt.acked()).await.expect("the report is acked").unwrap();
+        tokio::time::timeout(WAIT_TIMEOUT, receipt.acked()).await.expect("the report is acked").unwrap();
     }
     elsewhere(&g2, &stayed);
     g2.attach(&stayed).unwrap();

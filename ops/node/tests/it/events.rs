@@ -10,10 +10,10 @@ use twin_node::NodeOptions;
 use crate::world::{NO_TIMEOUT, World, client_of, start_in};
 
 /// The limit on open event streams in the tests of that limit.
-const PLACES: usize = 16;
+const OBSERVER_LIMIT: usize = 16;
 
-async fn with_few_places() -> World {
-    World::start_with(|options| NodeOptions { observers_max: PLACES, ..options }).await
+async fn with_low_observer_limit() -> World {
+    World::start_with(|options| NodeOptions { observers_max: OBSERVER_LIMIT, ..options }).await
 }
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
@@ -49,9 +49,9 @@ async fn observers_receive_committed_changes_filtered_by_site_or_twin() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn observers_are_bounded() {
-    let world = with_few_places().await;
+    let world = with_low_observer_limit().await;
     let client = world.client();
-    let open: Vec<_> = (0..PLACES).map(|_| client.observe("events")).collect();
+    let open: Vec<_> = (0..OBSERVER_LIMIT).map(|_| client.observe("events")).collect();
     assert_eq!(client.get("events").problem(429), "busy");
     drop(open);
     world.node.shutdown().await;
@@ -93,10 +93,10 @@ async fn resumed_observer_receives_many_missed_events_exactly_once() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn closed_event_streams_free_their_slots_within_retry_after() {
-    let world = with_few_places().await;
+    let world = with_low_observer_limit().await;
     let client = world.client();
     for round in 0..2 {
-        let open: Vec<_> = (0..PLACES).map(|_| client.observe("events")).collect();
+        let open: Vec<_> = (0..OBSERVER_LIMIT).map(|_| client.observe("events")).collect();
         let refused = client.get("events");
         assert_eq!(refused.problem(429), "busy", "round {round}");
         drop(open);
@@ -116,11 +116,11 @@ async fn closed_event_streams_free_their_slots_within_retry_after() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn head_request_uses_no_observer_slot() {
-    let world = with_few_places().await;
+    let world = with_low_observer_limit().await;
     let client = world.client();
     client.put("twins/t", json!({})).expect(201);
     // Leave capacity for exactly the two observers below.
-    let mut open: Vec<_> = (2..PLACES).map(|_| client.observe("events")).collect();
+    let mut open: Vec<_> = (2..OBSERVER_LIMIT).map(|_| client.observe("events")).collect();
     for path in ["events", "twins/t/events"] {
         // The connections stay open.
         let heads: Vec<_> = (0..3).map(|_| client.open("HEAD", path)).collect();

@@ -37,7 +37,7 @@ fn put(client: &Client, site: &str, id: &str, n: usize) {
 }
 
 /// Creates three sites with five twins each, and 400 twins in the default site.
-async fn furnish(world: &World) -> Client {
+async fn populate(world: &World) -> Client {
     let client = world.client();
     for site in ["store-1", "store-10", "store-2"] {
         client.put(&format!("sites/{site}"), json!({})).expect(201);
@@ -52,7 +52,7 @@ async fn furnish(world: &World) -> Client {
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn export_lists_every_twin_once_in_order_and_has_an_end_marker() {
     let world = World::start().await;
-    let client = furnish(&world).await;
+    let client = populate(&world).await;
     let all = export(&client, "");
     assert_eq!(all.len(), 415);
     let mut sorted = ids(&all);
@@ -92,7 +92,7 @@ async fn export_lists_every_twin_once_in_order_and_has_an_end_marker() {
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn export_resumes_from_any_line_without_gaps_or_duplicates() {
     let world = World::start().await;
-    let client = furnish(&world).await;
+    let client = populate(&world).await;
     let of_a_question = "where=tags.row+%3E+2+OR+ENDSWITH(deviceId,+'9')&";
     for filter in ["", "site=default&", "prefix=label&", "site=default&prefix=t-1&", of_a_question] {
         let all = ids(&export(&client, &format!("?{filter}")));
@@ -171,7 +171,7 @@ async fn import_keeps_the_sections_that_a_line_omits() {
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn export_imports_into_another_node_and_reimporting_changes_nothing() {
     let from = World::start().await;
-    let source = furnish(&from).await;
+    let source = populate(&from).await;
     Batch::open(&source).exchange((0..400).map(|n| setting(&format!("t-{n}"), n)).collect());
     let exported = String::from_utf8(source.get("exports").expect(200).body).unwrap();
     let all = export(&source, "");

@@ -6,7 +6,7 @@ use serde_json::json;
 use twin_core::ids::TwinId;
 use twin_gateway::{Enrolment, Gateway, OPEN_TUNNEL, Options, Value};
 
-use crate::cells::{PATIENCE, answered, leader, put, report, three};
+use crate::cells::{WAIT_TIMEOUT, answered, leader, put, report, three};
 use crate::gateway::Store;
 use crate::http::Client;
 use crate::looks::until;
@@ -35,7 +35,7 @@ async fn a_box_enrols_into_a_further_cell_and_every_node_reaches_it() {
             }
         }
     };
-    let credentials = tokio::time::timeout(PATIENCE, asking).await.unwrap().credentials;
+    let credentials = tokio::time::timeout(WAIT_TIMEOUT, asking).await.unwrap().credentials;
     let gateway = Gateway::open(Options::new(node, credentials, &state)).unwrap();
     gateway.on_method(OPEN_TUNNEL, |_| async { (200_u16, Value::Object([("tunnel".into(), "7".into())].into())) });
     report(&gateway, &TwinId::new("g1@store").unwrap(), 1).await;

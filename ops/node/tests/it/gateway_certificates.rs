@@ -11,7 +11,7 @@ use twin_gateway::{ClientCertificate, Credentials, Gateway, Options};
 
 use crate::http::Client;
 use crate::looks::{connected, refused, until};
-use crate::pki::{Made, Pki};
+use crate::pki::{IssuedCertificate, Pki};
 use crate::world::{World, client_of, start_in};
 
 struct Store {
@@ -30,14 +30,14 @@ impl Store {
     }
 
     /// Registers a gateway with a certificate, and returns the text of its credentials file.
-    fn register(&self, name: &str, made: &Made) -> String {
+    fn register(&self, name: &str, made: &IssuedCertificate) -> String {
         let body = json!({"name": name, "certificate": made.certificate});
         let answer = self.client.post("sites/store/gateways", body).expect(201);
         assert!(!String::from_utf8_lossy(&answer.body).contains("secret"));
         String::from_utf8(answer.body).unwrap()
     }
 
-    fn rotate(&self, name: &str, overlap_s: u64, made: &Made) -> String {
+    fn rotate(&self, name: &str, overlap_s: u64, made: &IssuedCertificate) -> String {
         let body = json!({"overlapSeconds": overlap_s, "certificate": made.certificate});
         let answer = self.client.post(&format!("sites/store/gateways/{name}/keys"), body).expect(201);
         String::from_utf8(answer.body).unwrap()
@@ -54,7 +54,7 @@ impl Store {
     }
 }
 
-fn credentials(file: &str, made: &Made) -> Credentials {
+fn credentials(file: &str, made: &IssuedCertificate) -> Credentials {
     let certificate = ClientCertificate::from_pem(&made.certificate, &made.key).unwrap();
     Credentials::from_json_with(file, certificate).unwrap()
 }
@@ -121,7 +121,8 @@ async fn overlong_certificate_chain_is_refused_by_the_sdk_and_at_registration() 
     let mine = store.pki.make("g1");
     let file = store.register("g1", &mine);
     // A chain that includes the issuer works too.
-    let chain = Made { certificate: format!("{}{}", mine.certificate, store.pki.pem), key: mine.key.clone() };
+    let chain =
+        IssuedCertificate { certificate: format!("{}{}", mine.certificate, store.pki.pem), key: mine.key.clone() };
     let gateway = store.gateway(&credentials(&file, &chain), "a");
     connected(&gateway);
     gateway.shutdown().await;
@@ -260,7 +261,7 @@ async fn replaced_certificate_file_is_used_for_the_next_connection() {
     let first = store.pki.make("g1");
     let file = store.register("g1", &first);
     let at = |name: &str| -> PathBuf { store.folder.path().join(name) };
-    let put = |made: &Made| {
+    let put = |made: &IssuedCertificate| {
         std::fs::write(at("g1.crt"), &made.certificate).unwrap();
         std::fs::write(at("g1.key"), &made.key).unwrap();
     };

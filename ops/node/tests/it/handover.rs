@@ -8,7 +8,7 @@ use twin_node::{JoinOptions, Node, NodeOptions, PeerOptions};
 
 use crate::cells::answered;
 use crate::http::Client;
-use crate::looks::{PATIENCE, until};
+use crate::looks::{WAIT_TIMEOUT, until};
 use crate::world::client_of;
 
 async fn start(folder: &Path, name: &str, join: Option<JoinOptions>) -> Node {
@@ -54,6 +54,6 @@ async fn shutdown_transfers_leadership_before_closing_streams() {
     for node in nodes {
         node.shutdown().await;
     }
-    tokio::time::timeout(PATIENCE, last.progress()).await.expect("its supervisor would end it");
+    tokio::time::timeout(WAIT_TIMEOUT, last.progress()).await.expect("its supervisor would end it");
     last.shutdown().await;
 }

@@ -6,7 +6,7 @@ use twin_gateway::{Gateway, Status};
 use twin_testkit::blocking::wait_for;
 
 /// The timeout for any wait in a test.
-pub const PATIENCE: Duration = Duration::from_secs(180);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// [`wait_for`], for a condition that the caller's location describes well enough.
 #[track_caller]

@@ -19,12 +19,12 @@ const LOCAL: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
 /// The system clock, with its wall time advanced by `by_ms`.
 #[derive(Default)]
-struct PutForward {
+struct AdvancedWallClock {
     clocks: SystemClock,
     by_ms: AtomicI64,
 }
 
-impl Clock for PutForward {
+impl Clock for AdvancedWallClock {
     fn wall(&self) -> WallTime {
         WallTime::new(self.clocks.wall().get() + self.by_ms.load(Ordering::Relaxed))
     }
@@ -91,7 +91,7 @@ fn invitation(client: &Client) -> JoinOptions {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn the_audit_log_has_the_nodes_that_were_refused() {
-    let (folder, clock) = (tempfile::tempdir().unwrap(), Arc::<PutForward>::default());
+    let (folder, clock) = (tempfile::tempdir().unwrap(), Arc::<AdvancedWallClock>::default());
     let local = |name: &str| NodeOptions::local(folder.path().join(name));
     let state_key = Some(StateKey::from_text(&"03".repeat(32)).unwrap());
     let (sealed, of_sealed) = first(NodeOptions { state_key, ..local("sealed") }).await;

@@ -11,7 +11,7 @@ pub struct Pki {
 }
 
 /// A certificate and its key, as PEM.
-pub struct Made {
+pub struct IssuedCertificate {
     pub certificate: String,
     pub key: String,
 }
@@ -25,17 +25,17 @@ impl Pki {
         Self { issuer: Issuer::new(params, key), pem }
     }
 
-    pub fn make(&self, name: &str) -> Made {
+    pub fn make(&self, name: &str) -> IssuedCertificate {
         self.make_for(&KeyPair::generate().unwrap(), name, Duration::from_secs(3600))
     }
 
     /// Makes a certificate that expires after `ends_in`.
-    pub fn make_for(&self, key: &KeyPair, name: &str, ends_in: Duration) -> Made {
+    pub fn make_for(&self, key: &KeyPair, name: &str, ends_in: Duration) -> IssuedCertificate {
         self.signed(key, name, |params| params.not_after = (SystemTime::now() + ends_in).into())
     }
 
     /// Makes a certificate that becomes valid only after `begins_in`, as if its issuer's clock were far ahead.
-    pub fn make_ahead(&self, name: &str, begins_in: Duration) -> Made {
+    pub fn make_ahead(&self, name: &str, begins_in: Duration) -> IssuedCertificate {
         let begins = SystemTime::now() + begins_in;
         self.signed(&KeyPair::generate().unwrap(), name, |params| {
             params.not_before = begins.into();
@@ -43,9 +43,9 @@ impl Pki {
         })
     }
 
-    fn signed(&self, key: &KeyPair, name: &str, lasting: impl FnOnce(&mut CertificateParams)) -> Made {
+    fn signed(&self, key: &KeyPair, name: &str, lasting: impl FnOnce(&mut CertificateParams)) -> IssuedCertificate {
         let mut params = CertificateParams::new(vec![format!("{name}.store.example")]).unwrap();
         lasting(&mut params);
-        Made { certificate: params.signed_by(key, &self.issuer).unwrap().pem(), key: key.serialize_pem() }
+        IssuedCertificate { certificate: params.signed_by(key, &self.issuer).unwrap().pem(), key: key.serialize_pem() }
     }
 }

@@ -9,7 +9,7 @@ use crate::http::Client;
 use crate::world::World;
 
 /// Creates three sites, each with a label of article 111 and price 1.
-fn furnish(client: &Client) {
+fn populate(client: &Client) {
     for site in ["s1", "s2", "s3"] {
         client.put(&format!("sites/{site}"), json!({})).expect(201);
         let label = json!({"site": site, "tags": {"sku": "111"}, "desired": {"price": 1, "sale": 0.5}});
@@ -42,7 +42,7 @@ fn with_pilot(mut plan: Value) -> Value {
 async fn resume_does_not_start_an_ambiguous_list_but_skips_faulty_lines() {
     let world = World::start().await;
     let client = &world.client();
-    furnish(client);
+    populate(client);
     client.post("changes", json!({"id": "list", "list": true, "settle": "PT0S"})).expect(201);
     let faulty = "id;price;sale\nin-s1;2,49;END\nin-s2;False\nnobody;3\n";
     assert_eq!(send(client, "PUT", "changes/list/list", faulty)["refused"], 3);
@@ -90,7 +90,7 @@ async fn resume_does_not_start_an_ambiguous_list_but_skips_faulty_lines() {
 async fn a_preview_shows_columns_waves_and_the_largest_changes_and_changes_nothing() {
     let world = World::start().await;
     let client = &world.client();
-    furnish(client);
+    populate(client);
     let waves = "%5B%7B%22percent%22:1%7D,%7B%22percent%22:100%7D%5D";
     let list = "Store,tags.sku,price,Notes\ns1,111,1.1,a\ns2,111,0.01,b\ns3,111,1,c\n";
     let shown =
@@ -126,7 +126,7 @@ async fn a_preview_shows_columns_waves_and_the_largest_changes_and_changes_nothi
 async fn a_list_finds_its_twins_at_the_start_and_skips_those_that_are_reassigned_before_their_wave() {
     let world = World::start().await;
     let client = &world.client();
-    furnish(client);
+    populate(client);
     let assign =
         |twin: &str, sku: &str| drop(client.patch(&format!("twins/{twin}"), json!({"tags": {"sku": sku}})).expect(200));
     client.put("twins/late", json!({"site": "s1", "tags": {"sku": "999"}})).expect(201);
@@ -149,7 +149,7 @@ async fn a_list_finds_its_twins_at_the_start_and_skips_those_that_are_reassigned
 async fn later_wave_skips_properties_written_since_the_start_even_with_the_same_value() {
     let world = World::start().await;
     let client = &world.client();
-    furnish(client);
+    populate(client);
     let start_at = rfc3339(WallTime::new(0));
     let older = json!({"id": "older", "where": "tags.sku = '111'", "desired": {"price": 2, "name": "Tea"}, "startAt": start_at});
     client.post("changes", with_pilot(older)).expect(201);

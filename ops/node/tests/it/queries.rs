@@ -13,7 +13,7 @@ fn ask(client: &Client, question: &str) -> Value {
 }
 
 /// Creates three sites with four twins each: one screen and three labels.
-fn furnish(client: &Client) {
+fn populate(client: &Client) {
     for site in ["store-1", "store-2", "store-3"] {
         client.put(&format!("sites/{site}"), json!({})).expect(201);
         for n in 0..4 {
@@ -27,7 +27,7 @@ fn furnish(client: &Client) {
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn queries_give_the_same_results_from_memory_and_from_the_state_file() {
     let mut world = World::start().await;
-    furnish(&world.client());
+    populate(&world.client());
     for _ in ["in memory", "in the file"] {
         let client = world.client();
         let late = ask(
@@ -72,7 +72,7 @@ async fn queries_give_the_same_results_from_memory_and_from_the_state_file() {
 async fn pages_have_every_twin_once_in_the_order_of_ids() {
     let world = World::start().await;
     let client = world.client();
-    furnish(&client);
+    populate(&client);
     register(&world.node, "t", 700).await;
     for (site, condition, count) in [
         ("", "tags.kind = 'label'", 9),

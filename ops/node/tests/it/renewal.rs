@@ -12,8 +12,8 @@ use twin_gateway::{Credentials, Gateway, Options};
 use twin_transports::tls::{NodeCertificates, SERVER_NAME};
 
 use crate::http::Client;
-use crate::looks::{PATIENCE, connected, refused, until};
-use crate::pki::{Made, Pki};
+use crate::looks::{WAIT_TIMEOUT, connected, refused, until};
+use crate::pki::{IssuedCertificate, Pki};
 use crate::world::World;
 
 struct Store {
@@ -36,7 +36,7 @@ impl Store {
     }
 
     /// Writes the gateway's certificate and key files.
-    fn put(&self, made: &Made) {
+    fn put(&self, made: &IssuedCertificate) {
         std::fs::write(self.at("g1.crt"), &made.certificate).unwrap();
         std::fs::write(self.at("g1.key"), &made.key).unwrap();
     }
@@ -147,7 +147,7 @@ async fn gateway_reconnects_once_its_credentials_file_has_the_nodes_new_ca() {
     let promised = gateway.report(&label, &json!({"n": 3})).await.unwrap();
     assert!(!gateway.status().connected);
     std::fs::write(store.at("g1.json"), file).unwrap();
-    tokio::time::timeout(PATIENCE, promised.acked()).await.expect("in time").unwrap();
+    tokio::time::timeout(WAIT_TIMEOUT, promised.acked()).await.expect("in time").unwrap();
     let twin = store.client.get("twins/label").expect(200).json();
     let reported = &twin["properties"]["reported"];
     assert_eq!((&reported["n"], &reported["$version"]), (&json!(3), &json!(4)), "each report took effect once");

@@ -13,7 +13,7 @@ use twin_gateway::{Gateway, Options, Severity};
 use crate::cells::{add_gateway, answered, leader, put, refused, report, three};
 use crate::cells_events::press;
 use crate::http::{Client, Response};
-use crate::looks::{PATIENCE, until};
+use crate::looks::{WAIT_TIMEOUT, until};
 use crate::world::World;
 
 /// Creates a site token. Each retry uses a new name, since an attempt whose response was lost may have taken the
@@ -385,7 +385,7 @@ async fn site_token_sees_only_its_site_at_any_node_with_several_cells() {
     until(moved, |place| place["cell"] == "first");
     let begun = Instant::now();
     while events.chunk().is_some() {
-        assert!(begun.elapsed() < PATIENCE, "the stream goes on in a cell where nothing happens to the site");
+        assert!(begun.elapsed() < WAIT_TIMEOUT, "the stream goes on in a cell where nothing happens to the site");
     }
     answered(|| manager.get("twins/of-kassel"), &[200]);
     for node in nodes {

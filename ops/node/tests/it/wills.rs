@@ -19,7 +19,7 @@ use twin_testkit::until;
 use crate::world::client_of;
 
 /// The timeout for any wait in these tests.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 /// MQTT keep-alive. A device times out after 1.5 times this, which is less than the node waits for it after a restart.
 const KEEP_ALIVE_S: u8 = 190;
 
@@ -38,17 +38,17 @@ impl Device {
         let mut config = twin_transports::tls::client_config(&node.ca_pem()).unwrap();
         config.alpn_protocols = vec![b"mqtt".to_vec()];
         let stream = TcpStream::connect(node.mqtt_addr().unwrap()).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         let tls = ClientConnection::new(Arc::new(config), ServerName::try_from("localhost").unwrap()).unwrap();
         let mut device = Self(StreamOwned::new(tls, stream));
-        assert_eq!(device.say(0x10, &connect), [0x20, 2, 0, 0]);
+        assert_eq!(device.send_packet(0x10, &connect), [0x20, 2, 0, 0]);
         let report = [topic, vec![0, 9], br#"{"online":true}"#.to_vec()].concat();
-        assert_eq!(device.say(0x32, &report), [0x40, 2, 0, 9]);
+        assert_eq!(device.send_packet(0x32, &report), [0x40, 2, 0, 9]);
         device
     }
 
     /// Sends a packet with the first byte `first`, and returns the four-byte response.
-    fn say(&mut self, first: u8, body: &[u8]) -> [u8; 4] {
+    fn send_packet(&mut self, first: u8, body: &[u8]) -> [u8; 4] {
         let mut answer = [0; 4];
         assert!(body.len() < 16_384);
         let length = [body.len() as u8 | 128, (body.len() >> 7) as u8];

@@ -54,11 +54,11 @@ impl Clock for AheadClock {
 
 impl World {
     pub async fn start() -> Self {
-        Self::start_by(Arc::new(SystemClock::new())).await
+        Self::start_with_clock(Arc::new(SystemClock::new())).await
     }
 
     /// Starts a node with this clock.
-    pub async fn start_by(clock: Arc<dyn Clock>) -> Self {
+    pub async fn start_with_clock(clock: Arc<dyn Clock>) -> Self {
         Self::start_with(|options| NodeOptions { clock, ..options }).await
     }
 

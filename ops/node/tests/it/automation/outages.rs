@@ -146,7 +146,7 @@ fn alarms(client: &Client, fridge: &str) -> Vec<([i64; 2], bool, bool)> {
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_day_offline_gives_the_alarms_and_series_of_a_box_that_stayed_online() {
     let time = Arc::new(TrueClock::new());
-    let world = World::start_by(time.clone()).await;
+    let world = World::start_with_clock(time.clone()).await;
     let client = world.client();
     client.put("sites/store", json!({"enrolment": "open"})).expect(201);
     let rule = json!({"when": "properties.reported.temperature > 8", "for": "PT70M", "until": "properties.reported.temperature < 6", "alarm": {}});

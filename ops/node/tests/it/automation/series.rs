@@ -51,7 +51,7 @@ fn stored_blocks(store: &Store) -> usize {
 
 /// A store whose fridge has reported 1.04, 2.04, 3.04 and 4.04 an hour apart. The first step was completed before the series got `keep`.
 async fn with_readings(clock: &Arc<FastClock>) -> Store {
-    let store = Store::open_in(World::start_by(clock.clone()).await);
+    let store = Store::open_in(World::start_with_clock(clock.clone()).await);
     store.client.put("series/t", json!({"path": "properties.reported.temperature", "step": "PT10S"})).expect(201);
     for (hour, temperature) in [1.04, 2.04, 3.04, 4.04].into_iter().enumerate() {
         if hour == 2 {

@@ -161,7 +161,7 @@ async fn nats_receives_an_alarm_over_mqtt() {
     );
     let Some(_server) = Server::start("nats-server", &["-c", "config"], &config, nats) else { return };
     let mut subscriber = TcpStream::connect(nats).unwrap();
-    subscriber.set_read_timeout(Some(crate::looks::PATIENCE)).unwrap();
+    subscriber.set_read_timeout(Some(crate::looks::WAIT_TIMEOUT)).unwrap();
     subscriber.write_all(b"CONNECT {\"verbose\":false}\r\nSUB twinmesh.store.fridge.alarm 1\r\nPING\r\n").unwrap();
     let mut lines = BufReader::new(subscriber).lines().map(Result::unwrap);
     lines.find(|line| line == "PONG").unwrap();

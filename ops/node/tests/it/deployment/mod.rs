@@ -140,7 +140,7 @@ async fn dashboards_and_alerts_use_metrics_and_labels_that_a_node_exports() {
     for alert in &alerts {
         check(&alert.name, &alert.expr, &known);
     }
-    let series = rules::tried_with();
+    let series = rules::input_series();
     assert!(series.len() >= alerts.len());
     for series in series {
         check("alerts_test.yml", series, &known);
@@ -150,18 +150,18 @@ async fn dashboards_and_alerts_use_metrics_and_labels_that_a_node_exports() {
             assert!(text.lines().any(|line| line.starts_with(&bucket)), "no {bucket}in\n{text}");
         }
     }
-    // Every metric must be on the dashboard, or be listed in `UNSEEN`.
+    // Every metric must be on the dashboard, or be listed in `WITHOUT_PANEL`.
     let unseen: Vec<&String> = known
         .keys()
         .filter(|sample| !used.contains(*sample) && !sample.ends_with("_sum") && !sample.ends_with("_count"))
-        .filter(|sample| !UNSEEN.contains(&sample.as_str()))
+        .filter(|sample| !WITHOUT_PANEL.contains(&sample.as_str()))
         .collect();
     assert!(unseen.is_empty(), "no panel shows {unseen:?}");
     world.node.shutdown().await;
 }
 
 /// Metrics without a panel, since they serve to debug the program rather than to operate a node.
-const UNSEEN: [&str; 8] = [
+const WITHOUT_PANEL: [&str; 8] = [
     "twinmesh_applied_rows_total",
     "twinmesh_entries_in_flight",
     "twinmesh_entry_bytes_total",

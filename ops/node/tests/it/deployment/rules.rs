@@ -85,7 +85,7 @@ fn quoted(value: &str, at: &str) -> String {
 }
 
 /// Returns the input series of the alerts' test cases.
-pub fn tried_with() -> Vec<&'static str> {
+pub fn input_series() -> Vec<&'static str> {
     let quoted = |line: &'static str| line.trim().strip_prefix("- series: '")?.strip_suffix('\'');
     TESTS.lines().filter_map(quoted).collect()
 }

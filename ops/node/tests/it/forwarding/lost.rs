@@ -8,7 +8,7 @@ const KEY: &str = "Idempotency-Key";
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn lost_response_is_retried_once_for_reads_and_writes_with_an_idempotency_key() {
-    let two = Two::start().await;
+    let two = NodePair::start().await;
     let client = two.client();
     client.put("twins/t", json!({})).expect(201);
     let opened = || two.link.opened.load(Ordering::Relaxed);
@@ -43,7 +43,7 @@ async fn lost_response_is_retried_once_for_reads_and_writes_with_an_idempotency_
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn write_with_an_idempotency_key_is_retried_on_the_next_active_node() {
-    let two = Two::start_with(true).await;
+    let two = NodePair::start_with(true).await;
     let client = two.client();
     let put = |id: &str| client.json("PUT", &format!("twins/{id}"), &[(KEY, "k")], json!({"tags": {"of": id}}));
     let nowhere = ActiveNode::Nowhere { retry_after: Duration::from_secs(1) };

@@ -4,7 +4,7 @@ use super::*;
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn a_query_whose_answer_was_lost_is_not_resent() {
-    let two = Two::start().await;
+    let two = NodePair::start().await;
     let client = two.client();
     let query = json!({"query": "SELECT COUNT() FROM devices"});
     let opened = || two.link.opened.load(Ordering::Relaxed);

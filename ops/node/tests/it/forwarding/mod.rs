@@ -145,14 +145,14 @@ async fn carry(mut from: ReadHalf<DuplexStream>, mut to: WriteHalf<DuplexStream>
 }
 
 /// An active node, `n1`, and a standby that forwards to it.
-struct Two {
+struct NodePair {
     active: Node,
     standby: Node,
     link: Arc<Link>,
     _directories: [TempDir; 2],
 }
 
-impl Two {
+impl NodePair {
     async fn start() -> Self {
         Self::start_with(false).await
     }
@@ -192,7 +192,7 @@ impl Two {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn standby_relays_the_active_nodes_responses() {
-    let two = Two::start().await;
+    let two = NodePair::start().await;
     let (client, direct) = (two.client(), two.client_of_active());
     let made = client.put("twins/a%25b", json!({"tags": {"t": 1}})).expect(201);
     let patched = client.patch("twins/a%25b", json!({"desired": {"price": 2}})).expect(200);
@@ -220,7 +220,7 @@ async fn standby_relays_the_active_nodes_responses() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn standby_serves_node_local_routes_itself() {
-    let two = Two::start().await;
+    let two = NodePair::start().await;
     let own = client_of(&two.standby);
     own.get("/healthz").expect(200);
     own.get("/openapi.json").expect(200);
@@ -232,7 +232,7 @@ async fn standby_serves_node_local_routes_itself() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn console_sign_in_works_through_a_standby() {
-    let two = Two::start().await;
+    let two = NodePair::start().await;
     let client = two.client();
     client.get("/").expect(200);
     assert_eq!(two.link.opened.load(Ordering::Relaxed), 0, "each node has the page itself");
@@ -247,7 +247,7 @@ async fn console_sign_in_works_through_a_standby() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn forwarded_request_is_audited_with_the_clients_address() {
-    let two = Two::start().await;
+    let two = NodePair::start().await;
     let client = two.client();
     let stream = client.connect();
     let from = stream.local_addr().unwrap().to_string();
@@ -261,7 +261,7 @@ async fn forwarded_request_is_audited_with_the_clients_address() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn forwarded_batch_streams_results_while_it_is_sent() {
-    let two = Two::start().await;
+    let two = NodePair::start().await;
     let client = two.client();
     client.put("twins/t", json!({})).expect(201);
     let request = client.request("POST", "twins:batchUpdate").chunked("application/x-ndjson").keep_alive();
@@ -283,7 +283,7 @@ async fn forwarded_batch_streams_results_while_it_is_sent() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn forwarded_events_stream_until_the_client_disconnects_or_the_standby_stops() {
-    let two = Two::start().await;
+    let two = NodePair::start().await;
     let (client, direct) = (two.client(), two.client_of_active());
     let observers = || direct.metric::<u64>("twinmesh_observers");
     let mut events = client.observe("events");
@@ -295,7 +295,7 @@ async fn forwarded_events_stream_until_the_client_disconnects_or_the_standby_sto
     drop(events);
     until("the observer's place is free", || observers() == 0);
     let mut events = client.observe("events");
-    let Two { active, standby, .. } = two;
+    let NodePair { active, standby, .. } = two;
     standby.shutdown().await;
     // The stream ends cleanly, without being cut off.
     while !events.line().is_empty() {}
@@ -308,7 +308,7 @@ async fn forwarded_backup_arrives_complete_and_with_back_pressure() {
     /// Enough twins for 10 MB of values, more than the sockets and all other buffers on the path hold.
     const TWINS: usize = 600;
     const VALUE_BYTES: usize = 4 * 4_000;
-    let two = Two::start().await;
+    let two = NodePair::start().await;
     let client = two.client();
     let text = "x".repeat(VALUE_BYTES / 4);
     let twin = |n| json!({"id": format!("t{n}"), "desired": {"a": text, "b": text, "c": text, "d": text}});
@@ -335,7 +335,7 @@ async fn forwarded_backup_arrives_complete_and_with_back_pressure() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn losing_the_active_node_truncates_open_responses_and_new_requests_get_503() {
-    let two = Two::start().await;
+    let two = NodePair::start().await;
     let client = two.client();
     let mut events = client.open("GET", "events");
     assert_eq!(events.status, 200);
@@ -359,7 +359,7 @@ async fn losing_the_active_node_truncates_open_responses_and_new_requests_get_50
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn forwarded_request_is_not_forwarded_again() {
-    let two = Two::start().await;
+    let two = NodePair::start().await;
     let (mut ours, theirs) = duplex(LINK_BYTES);
     two.standby.forwarded().serve(Box::new(theirs), None).await.unwrap();
     ours.write_all(&Request::new("GET /api/v1/twins").to_bytes()).await.unwrap();
@@ -372,7 +372,7 @@ async fn forwarded_request_is_not_forwarded_again() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn standby_serves_stale_reads_from_its_own_replica() {
-    let two = Two::start().await;
+    let two = NodePair::start().await;
     let client = two.client();
     let own = client_of(&two.standby);
     client.put("twins/t", json!({"desired": {"at": "active"}})).expect(201);
@@ -410,7 +410,7 @@ async fn standby_serves_stale_reads_from_its_own_replica() {
 
 #[twin_sim_kernel::test(flavor = "multi_thread")]
 async fn the_audit_log_of_each_node_is_read_through_any_of_them() {
-    let two = Two::start_with(true).await;
+    let two = NodePair::start_with(true).await;
     let (client, direct) = (two.client(), two.client_of_active());
     // Write alternately on the standby, as if it were active, and on the active node.
     for (at, active) in

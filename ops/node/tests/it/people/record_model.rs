@@ -47,7 +47,7 @@ struct Run {
 impl Run {
     async fn start() -> Self {
         let clock = Arc::<FastClock>::default();
-        let world = World::start_by(clock.clone()).await;
+        let world = World::start_with_clock(clock.clone()).await;
         let admin = world.client();
         for site in ["sites/store", "sites/other"] {
             admin.put(site, json!({"enrolment": "registered"})).expect(201);
