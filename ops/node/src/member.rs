@@ -156,7 +156,7 @@ pub(crate) async fn joined(
     if is_used {
         let key = NodeKey::load_or_create(&options.data_dir, seal)?.sha256();
         // Without the member file this node would start under the founder's replica id, which belongs to another node.
-        if is_of_member(storage, &key) {
+        if is_storage_of_non_founder(storage, &key) {
             return Err(MemberError::FileLost { path });
         }
         // The founder of a cluster may be started with the same `--join` option as the other nodes.
