@@ -138,7 +138,7 @@ impl GroupLog {
     }
 
     /// Reads consecutive entries of a range, from its first unpurged one. Stops after the entry that reaches
-    /// `bytes_max`, which counts separately for the parts on disk and in memory.
+    /// `bytes_max`.
     pub(super) fn read(&self, range: Range<u64>, bytes_max: u64) -> io::Result<Vec<Entry>> {
         loop {
             // Split the range and copy its in-memory part under the lock. An entry is evicted from memory only when it
@@ -155,14 +155,15 @@ impl GroupLog {
                 (disk_range, view.read_tail(tail_first.max(range.start)..range.end, tail_first, bytes_max))
             };
             if disk_range.is_empty() {
-                return Ok(memory);
+                return Ok(memory.into_iter().map(|(entry, _)| entry).collect());
             }
             let whole = disk_range.end - disk_range.start;
             let from = disk_range.start;
             match self.read_disk(disk_range, bytes_max) {
                 Ok((mut entries, used)) => {
-                    if entries.len() as u64 == whole && used < bytes_max {
-                        entries.extend(memory);
+                    if entries.len() as u64 == whole {
+                        let fitting = memory.into_iter().take_while(|(_, before)| used + before < bytes_max);
+                        entries.extend(fitting.map(|(entry, _)| entry));
                     }
                     return Ok(entries);
                 }
@@ -290,16 +291,17 @@ impl LogView {
         range.start.max(self.first)..range.end.min(tail_first)
     }
 
-    fn read_tail(&self, range: Range<u64>, tail_first: u64, bytes_max: u64) -> Vec<Entry> {
+    /// Copies entries from memory, each with the total size of those before it.
+    fn read_tail(&self, range: Range<u64>, tail_first: u64, bytes_max: u64) -> Vec<(Entry, u64)> {
         let skip = (range.start - tail_first) as usize;
         let count = range.end.saturating_sub(range.start) as usize;
         let mut used = 0;
-        let within = |tail: &&TailEntry| {
-            let more = used < bytes_max;
+        let within = |tail: &TailEntry| {
+            let before = used;
             used += tail.bytes;
-            more
+            (before < bytes_max).then(|| (tail.entry.clone(), before))
         };
-        self.tail.iter().skip(skip).take(count).take_while(within).map(|tail| tail.entry.clone()).collect()
+        self.tail.iter().skip(skip).take(count).map_while(within).collect()
     }
 
     /// A number for the next append.

@@ -134,9 +134,12 @@ async fn evicted_entries_are_read_from_the_journal() {
     assert_eq!(all.iter().map(|entry| entry.log_id.index).collect::<Vec<_>>(), (0..20).collect::<Vec<_>>());
     assert!(storage.stats().log_disk_reads.get() > 0, "10 MiB of entries stayed in memory");
     // Replication may get fewer entries, limited by bytes, but always at least one.
-    let some = reader.limited_get_log_entries(0, 20).await.expect("some");
-    assert!((1..=9).contains(&some.len()), "{} entries of 512 KiB at once", some.len());
-    assert_eq!(some[0].log_id.index, 0);
+    // The limit covers the entries on disk and in memory together.
+    for start in 0..20 {
+        let some = reader.limited_get_log_entries(start, 20).await.expect("some");
+        assert!((1..=9).contains(&some.len()), "{} entries of 512 KiB at once, from {start}", some.len());
+        assert_eq!(some[0].log_id.index, start);
+    }
     // A range that spans the entries on disk and those in memory.
     let mixed = reader.try_get_log_entries(5..20).await.expect("gapless");
     assert_eq!(mixed.len(), 15);
