@@ -33,13 +33,20 @@ struct ClaimQueueState {
 }
 
 impl ClaimQueue {
-    /// Queues the command if other commands of its twin are queued. Otherwise returns it.
+    /// Queues the command if other commands of its twin are queued, or refuses it as busy if the queue is full. Otherwise
+    /// returns it.
     pub(crate) fn queue_if_twin_waits(&self, twin: &TwinId, given: SubmittedCommand) -> Option<SubmittedCommand> {
         let mut state = self.0.lock();
         if state.count == 0 {
             return Some(given);
         }
+        let is_full = state.count >= CLAIMS_WAITING_MAX;
         let Some(others) = state.given.get_mut(twin) else { return Some(given) };
+        if is_full {
+            drop(state);
+            refuse_as_busy(given);
+            return None;
+        }
         others.push_back(given);
         state.count += 1;
         None
@@ -51,8 +58,7 @@ impl ClaimQueue {
         let mut state = self.0.lock();
         if state.count >= CLAIMS_WAITING_MAX {
             drop(state);
-            let what = "too many new twins are waiting for their ids to be reserved".to_owned();
-            given.reply.send(Err(Refusal::Busy { what, retry_after_ms: RETRY_BUSY_MS }));
+            refuse_as_busy(given);
             return false;
         }
         state.count += 1;
@@ -89,5 +95,34 @@ impl ClaimQueue {
             state.given.remove(twin);
         }
         given
+    }
+}
+
+fn refuse_as_busy(command: SubmittedCommand) {
+    let what = "too many new twins are waiting for their ids to be reserved".to_owned();
+    command.reply.send(Err(Refusal::Busy { what, retry_after_ms: RETRY_BUSY_MS }));
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::channel;
+
+    use super::*;
+
+    #[test]
+    fn commands_behind_a_pending_claim_are_bounded() {
+        let (answers, answered) = channel();
+        let command = || {
+            let answers = answers.clone();
+            let reply = ReplyHandle::once(move |answer| drop(answers.send(answer)));
+            SubmittedCommand { command: TwinCommand::Read, bytes: 0, reply, urgent: false }
+        };
+        let queue = ClaimQueue::default();
+        let twin = TwinId::new("new").unwrap();
+        queue.wait(&twin, SiteId::default_site(), command());
+        for _ in 0..CLAIMS_WAITING_MAX {
+            assert!(queue.queue_if_twin_waits(&twin, command()).is_none());
+        }
+        assert!(matches!(answered.try_iter().collect::<Vec<_>>()[..], [Err(Refusal::Busy { .. })]));
     }
 }
