@@ -23,7 +23,7 @@ use crate::request::departure::{client_left, has_gone};
 use crate::request::idempotency::{KEY, RETRY};
 use crate::request::problem::HttpProblem;
 use crate::request::segments::node_name;
-use crate::route::{API, Route, RouteTrait};
+use crate::route::{API, Route, RouteTrait, Scope};
 
 /// Why there is no response from the active node.
 enum ForwardFailure {
@@ -74,6 +74,9 @@ impl ResendableBody {
     }
 }
 
+/// Marks a forwarded request whose route needs no token.
+struct PublicRouteMarker;
+
 /// Forwards a request to the active node, and returns the response. Returns `None` if this node is the active one, and
 /// must serve the request itself.
 pub(crate) async fn forward(
@@ -91,6 +94,9 @@ pub(crate) async fn forward(
             return Some(refuse(rest, request, no_active_node(detail).retry_after(retry_after)));
         }
     };
+    if route.is_some_and(|route| route.scope == Scope::Public) {
+        request.extensions_mut().insert(PublicRouteMarker);
+    }
     if request.conn_data::<FromStandbyMarker>().is_some() {
         let detail = "the request was forwarded to a node that is no longer active; nothing was changed";
         return Some(refuse(rest, request, no_active_node(detail).retry_after(FORWARD_RETRY_AFTER)));
@@ -260,8 +266,10 @@ async fn send(
     if answer.status().is_success()
         && let Some(client) = request.conn_data::<AnonymousConnection>()
     {
-        // Treat a successful response as proof that the client has a valid token.
-        client.mark_authenticated();
+        // A success proves that the client has a valid token, unless the route needs none.
+        if !request.extensions().contains::<PublicRouteMarker>() {
+            client.mark_authenticated();
+        }
         if answer.headers().get("content-type").is_some_and(|kind| kind == MEDIA_TYPE) {
             client.takes_backup();
         }
