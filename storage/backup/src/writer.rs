@@ -24,8 +24,7 @@ impl BackupWriter {
         let mut writer = Self { digest: Context::new(&SHA256), frames: 0, cipher: key.map(BackupCipher::new) };
         let mut out = MAGIC.to_vec();
         out.extend_from_slice(&FORMAT_VERSION.to_be_bytes());
-        // Text and numbers always make JSON.
-        let manifest = serde_json::to_vec(manifest).unwrap_or_default();
+        let manifest = serde_json::to_vec(manifest).expect("plain data always encodes");
         put(&mut out, BackupFrameKind::Manifest, &[&manifest]);
         writer.frames += 1;
         writer.digest.update(&out);

@@ -231,6 +231,5 @@ pub(super) async fn answer_peer(first: Weak<CellReplica>, request: Vec<u8>) -> V
 
 /// Encodes the response to a request.
 pub(crate) fn encode_response<T: Serialize>(response: &Result<T, Refusal>) -> Vec<u8> {
-    // Plain records always encode.
-    rmp_serde::to_vec(response).unwrap_or_default()
+    rmp_serde::to_vec(response).expect("plain data always encodes")
 }

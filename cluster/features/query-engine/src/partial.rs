@@ -59,8 +59,7 @@ impl PartialAnswer {
             }
             sent.rows.push((twin, ranked, json));
         }
-        // Plain records always encode.
-        Ok(rmp_serde::to_vec(&sent).unwrap_or_default())
+        Ok(rmp_serde::to_vec(&sent).expect("plain data always encodes"))
     }
 }
 

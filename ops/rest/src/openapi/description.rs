@@ -40,16 +40,17 @@ pub(super) fn description() -> Value {
         let path = route.template(if route.scope == Scope::Public { "" } else { API });
         let mut operation = describe(&mut schemas);
         complete(&mut operation, route, &path);
-        let operation = route.fill(&serde_json::to_string(&operation).unwrap_or_default());
-        paths[path][route.method.as_str().to_lowercase()] = serde_json::from_str(&operation).unwrap_or_default();
+        let operation = route.fill(&serde_json::to_string(&operation).expect("plain data always encodes"));
+        paths[path][route.method.as_str().to_lowercase()] =
+            serde_json::from_str(&operation).expect("the operation was just encoded");
     }
     let mut openapi = OpenApiDescription::openapi();
     let components = openapi.components.get_or_insert_default();
     components.schemas.extend(schemas);
     components.add_security_scheme("token", SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer)));
     openapi.security = Some(vec![SecurityRequirement::new("token", Vec::<String>::new())]);
-    let text = serde_json::to_string(&openapi).unwrap_or_default();
-    let mut description: Value = serde_json::from_str(&text).unwrap_or_default();
+    let text = serde_json::to_string(&openapi).expect("plain data always encodes");
+    let mut description: Value = serde_json::from_str(&text).expect("the description was just encoded");
     description["paths"] = paths;
     // Requests refuse unknown members here. The type cannot declare that, because clients also parse responses with it.
     description["components"]["schemas"]["ChangeMethod"]["additionalProperties"] = false.into();

@@ -124,7 +124,7 @@ pub(crate) enum ConvergenceState {
 
 /// Copies a value into the type that the bodies of `twin-api` hold. Both sort their members, so the JSON is the same.
 pub(crate) fn json_value(value: &Value) -> serde_json::Value {
-    serde_json::to_value(value).unwrap_or_default()
+    serde_json::to_value(value).expect("plain data always encodes")
 }
 
 /// Formats a time as RFC 3339; `None` for zero, which means never.

@@ -289,7 +289,7 @@ impl HttpProblem {
             retry_after_ms: retry_after.map(|after| after.as_millis() as u64),
             scope: *scope,
         };
-        response.body(serde_json::to_vec(&body).unwrap_or_default())
+        response.body(serde_json::to_vec(&body).expect("plain data always encodes"))
     }
 }
 

@@ -251,7 +251,7 @@ impl<'a> StoredTwin<'a> {
         let reported = hot.raw()?;
         let desired = row(self.desired, RowKind::Desired, 1)?.0.raw()?;
         let mut site = row(self.head, RowKind::Head, 5)?.0;
-        let number = |number: u64| rmp_serde::to_vec(&number).unwrap_or_default();
+        let number = |number: u64| rmp_serde::to_vec(&number).expect("plain data always encodes");
         let tags_version = number(self.version(SectionKind::Tags)?.get());
         let mut out = Vec::with_capacity(VIEW_OVERHEAD_BYTES + desired.len() + reported.len() + tags.len());
         out.push(0x99);

@@ -37,8 +37,7 @@ pub struct InvalidJoinToken;
 impl JoinToken {
     /// Encodes the token as the text of a token file.
     pub fn to_text(&self) -> String {
-        // Plain records always encode.
-        let bytes = rmp_serde::to_vec(self).unwrap_or_default();
+        let bytes = rmp_serde::to_vec(self).expect("plain data always encodes");
         format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
     }
 

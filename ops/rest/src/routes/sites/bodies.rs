@@ -150,8 +150,10 @@ pub(super) fn gateway_body(gateway: GatewayView) -> api::Gateway {
 
 pub(super) fn site_body(rest: &RestState, site: SiteView) -> Result<api::Site, Refusal> {
     let profile = rest.cluster.site_profile(&site.id)?;
-    let tags =
-        profile.tags.iter().map(|(name, value)| (name.to_string(), serde_json::to_value(value).unwrap_or_default()));
+    let tags = profile
+        .tags
+        .iter()
+        .map(|(name, value)| (name.to_string(), serde_json::to_value(value).expect("plain data always encodes")));
     let enrolment = match site.enrolment {
         EnrolmentPolicy::Registered => "registered",
         EnrolmentPolicy::Open => "open",

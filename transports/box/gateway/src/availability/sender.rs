@@ -52,7 +52,9 @@ async fn send(shared: &GatewayShared, session: u64, due: Vec<(TwinId, Declaratio
         };
         let items = std::iter::from_fn(|| due.next_if(&mut fits)).take(DECLARATIONS_MAX).collect();
         let request = DeclarationRequest { items };
-        let response = shared.ask_feature(FEATURE_NAME, rmp_serde::to_vec(&request).unwrap_or_default().into()).await?;
+        let response = shared
+            .ask_feature(FEATURE_NAME, rmp_serde::to_vec(&request).expect("plain data always encodes").into())
+            .await?;
         let accepted: Vec<bool> = rmp_serde::from_slice(&response).unwrap_or_default();
         let mut tracker = shared.availability.lock();
         for ((twin, declaration), _) in request.items.iter().zip(accepted).filter(|(_, is_accepted)| *is_accepted) {
