@@ -7,6 +7,7 @@
 
 pub mod alarm;
 pub mod availability;
+pub mod aws;
 pub mod behaviour_call;
 pub mod clock;
 pub mod command;

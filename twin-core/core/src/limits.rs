@@ -158,3 +158,10 @@ pub const LATER_WRITES_BYTES_MAX: usize = 8 * 1024;
 /// Byte that is prepended to a token of scope `edit` before hashing. It never occurs in UTF-8, so the hash matches no
 /// token that a node checks.
 pub const EDIT_TOKEN_HASH_PREFIX: u8 = 0xfe;
+
+/// Longest id of an AWS job. AWS's limit.
+pub const JOB_ID_BYTES_MAX: usize = 64;
+/// Group credentials of a cluster. A login may be checked against each of them.
+pub const GROUP_CREDENTIALS_MAX: usize = 8;
+/// Sites that one group credential may name: twice a large chain's stores.
+pub const GROUP_CREDENTIAL_SITES_MAX: usize = 1000;

@@ -6,6 +6,7 @@ use twin_cluster::feature::FeatureContext;
 use twin_cluster::rows::unreadable;
 use twin_content::Contents;
 use twin_core::availability::AvailabilityState;
+use twin_core::aws::is_in_job;
 use twin_core::content::names_in_value;
 use twin_core::convergence::Convergence;
 use twin_core::fleet_change::{FleetChangedProperty, PropertyAfterChange};
@@ -46,7 +47,8 @@ impl ConfirmationRules {
 
     /// Returns the evidence about a patched twin, and whether the change set content where the twin had no value. Blocks.
     ///
-    /// Content is recognised in the twin, not in the plan, so lists and reverts follow the same rule.
+    /// Content is recognised in the twin, not in the plan, so lists and reverts follow the same rule. An AWS job counts as content,
+    /// so that a device which starts one and never returns is counted as rejected.
     pub(crate) fn evidence(
         &self,
         cell: &FeatureContext,
@@ -63,12 +65,14 @@ impl ConfirmationRules {
             if state != Convergence::Superseded
                 && matches!(property.left, PropertyAfterChange::Desired(_))
                 && let Some(desired) = stored.value(SectionKind::Desired, &property.path).map_err(readable)?
-                && self.names_uploaded_content(cell, &desired)?
+                && (is_in_job(&property.path) || self.names_uploaded_content(cell, &desired)?)
             {
                 has_content = true;
                 let reported = stored.value(SectionKind::Reported, &property.path).map_err(readable)?;
                 evidence.has_unreported_content |= reported != Some(desired);
-                lacks_previous |= property.before.as_ref().is_some_and(|before| before.value.is_none());
+                // A revert never restores an earlier job.
+                lacks_previous |=
+                    !is_in_job(&property.path) && property.before.as_ref().is_some_and(|before| before.value.is_none());
             }
             evidence.properties.push(state);
         }

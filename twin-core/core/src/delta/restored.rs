@@ -47,6 +47,9 @@ impl Desired {
         let restored =
             earlier.map_or(Restored { is_held: false, holds_above, written: Vec::new() }, |earlier| *earlier);
         self.restored = Some(Box::new(Restored { is_held: false, ..restored }));
+        // The device may have run this job, and later ones, since the backup. A removal breaks no document rule.
+        let job = Op::Remove { path: Path::from_keys([crate::aws::JOB]) };
+        drop(self.section.apply(vec![job], self.section.updated()));
         self.section.raise(raise);
         self.reset_delta_floor();
     }

@@ -1,6 +1,7 @@
 //! The twin's step of a change of many twins.
 
 use super::{StepContext, StepResult, Twin, refused};
+use crate::aws::with_job_cancelled;
 use crate::command::{ChangeKind, SectionChange};
 use crate::fleet_change::without_skipped;
 use crate::fleet_change::{
@@ -48,7 +49,8 @@ impl Twin {
                         && !is_left_in_desired(desired, property, &property.path)
                 });
                 skipped.extend(overwritten.map(|property| property.path.clone()));
-                (undo_patch(tags, &touched, is_left_in_tags), undo_patch(desired, &touched, is_left_in_desired))
+                let undone = with_job_cancelled(undo_patch(desired, &touched, is_left_in_desired), desired, &touched);
+                (undo_patch(tags, &touched, is_left_in_tags), undone)
             }
         };
         let mut remaining = |kind, patch: Option<Value>| {

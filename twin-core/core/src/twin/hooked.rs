@@ -171,6 +171,10 @@ impl<'a> HookedTurn<'a> {
         author: Author,
         check: Option<WriteCheck<'_>>,
     ) -> Result<(), Refusal> {
+        // An edit in a store is limited to that site, like a site's token.
+        if author.gateway.is_some() && crate::aws::is_job_written(self.twin.desired(), &Path::root(), &patch) {
+            return Err(crate::aws::refuse_job());
+        }
         let desired = Some(SectionChange { at: Path::root(), kind: ChangeKind::Merge(patch) });
         let command = TwinCommand::SteerBriefly { tags: None, desired, precondition: <_>::default() };
         self.context.open_changes = (self.open_changes)();

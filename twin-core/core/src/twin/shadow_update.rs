@@ -7,14 +7,18 @@
 
 use super::incarnation::ExistingTwin;
 use super::{CommandEffect, StepContext, Twin};
+use crate::aws::{JOB_STATUS, JobExecution, JobStatus, shadow_change};
 use crate::command::{ChangeKind, CommandAnswer, SectionChange};
+use crate::convergence::{DesiredRejection, store_rejection};
 use crate::event::TwinEventKind;
-use crate::ids::SiteId;
+use crate::ids::{MQTT_GATEWAY, SiteId};
+use crate::op::Op;
 use crate::recovery::short_version;
 use crate::refusal::Refusal;
 use crate::report::PackedReport;
 use crate::rows::{ChangedRows, RowKind};
 use crate::section::PackedReported;
+use crate::section::Reported;
 use crate::view::state_version;
 
 /// Changes to `desired` and `reported` that are made in one step.
@@ -77,12 +81,13 @@ impl ExistingTwin {
             Some(change) => {
                 let mut next = self.hot.reported.to_section();
                 let is_again = matches!(change.kind, ChangeKind::Again(_));
-                let ops = next.ops_of(change)?;
+                let ops = next.ops_of(shadow_change(&next, change))?;
                 let applied = if is_again { next.apply_again(ops, context.now) } else { next.apply(ops, context.now) };
                 applied?.map(|ops| (next, ops))
             }
             None => None,
         };
+        let desired = desired.map(|change| shadow_change(self.desired.section(), change));
         // This is the last step that can be refused, so `reported` is stored only after it.
         let mut effect = self.steer(None, desired, context, None)?;
         if let Some((next, ops)) = next {
@@ -93,7 +98,34 @@ impl ExistingTwin {
                 let ops = PackedReport::from(&ops[..]);
                 effect = effect.event(TwinEventKind::Reported { version, ops });
             }
+            if ops.iter().any(writes_job_status) {
+                self.follow_job(&next, &mut effect);
+            }
         }
         Ok((CommandEffect { answer: CommandAnswer::Done, ..effect }, before))
     }
+
+    /// Makes convergence follow the job's new status: a started job is delivered, and a failed one is rejected.
+    fn follow_job(&mut self, reported: &Reported, effect: &mut CommandEffect) {
+        let Some(job) = JobExecution::read(self.desired.section(), reported) else { return };
+        let version = job.written;
+        // A gateway or an Azure device resumes from the delivered version, and would skip changes if another client raised it.
+        let is_resumed_from =
+            self.head.listens != 0 || self.gateway().is_some_and(|gateway| gateway.name.as_str() != MQTT_GATEWAY);
+        if job.status != JobStatus::Queued && !is_resumed_from && self.head.delivered < version {
+            self.head.delivered = version;
+            effect.changed.insert(RowKind::Head);
+            effect.events.push(TwinEventKind::Delivered { version });
+        }
+        if let Some((path, reason)) = job.rejection() {
+            let rejection = DesiredRejection { path: path.clone(), version, reason: reason.clone() };
+            store_rejection(&mut self.head.rejections, rejection);
+            effect.changed.insert(RowKind::Head);
+            effect.events.push(TwinEventKind::Rejected { path, version, reason });
+        }
+    }
+}
+
+fn writes_job_status(op: &Op) -> bool {
+    op.path().keys().first().is_some_and(|key| **key == *JOB_STATUS)
 }

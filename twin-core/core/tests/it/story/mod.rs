@@ -2,6 +2,7 @@
 
 mod alarms;
 mod availability;
+mod aws;
 mod both;
 mod gateways;
 mod lives;

@@ -11,7 +11,7 @@ use twin_core::value::Value;
 use super::{Stored, json, sender, set};
 
 /// Restores the twin from `backup` into the next lineage.
-fn restored(backup: &Stored) -> Stored {
+pub(super) fn restored(backup: &Stored) -> Stored {
     let raise = CounterRaise::past(1).unwrap();
     let mut rows = TwinRows::default();
     for kind in RowKind::ALL {

@@ -78,7 +78,10 @@ impl Snapshot {
     /// The desired properties as they would be if the twin's active rules ended. A copy of the twin gets these, because
     /// the rules' state is not copied.
     pub(super) fn released_desired(&self) -> Members {
-        self.with_held(self.desired.clone(), HeldValue::release)
+        let mut desired = self.with_held(self.desired.clone(), HeldValue::release);
+        // The copy has no record of an AWS job's outcome, so its device would run the job.
+        desired.remove(twin_core::aws::JOB);
+        desired
     }
 
     /// Applies each of the twin's held values to these desired properties.

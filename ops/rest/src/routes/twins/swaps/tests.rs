@@ -266,3 +266,15 @@ fn unfinished_move_conflicts_with_another_move_or_a_new_registration() {
     assert_eq!(relocate(&memory, "b", None), Ok(true));
     assert_eq!(memory.get("old").unwrap().desired, memory.last_price());
 }
+
+#[test]
+fn neither_a_replacement_nor_a_move_copies_an_aws_job() {
+    let desired = r#"{"price": 1, "aws:job": {"id": "wipe", "document": "{}"}}"#;
+    let memory = Memory::with_label(None);
+    memory.set("old", "a", "{}", desired);
+    relocate(&memory, "b", None).unwrap();
+    assert_eq!(memory.get("old").unwrap().desired, object(r#"{"price": 1}"#));
+    memory.set("old", "b", "{}", desired);
+    replace(&memory, true).unwrap();
+    assert_eq!(memory.get("new").unwrap().desired, object(r#"{"price": 1}"#));
+}
